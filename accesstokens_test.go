@@ -12,8 +12,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// TestAccessTokenExpiry checks that an idle member writes at most about one log entry per hour for the expiry of access
-// tokens, and that a watch ends when its token expires.
+// TestAccessTokenExpiry checks that an idle member writes at most about one log entry per hour for
+// the expiry of access tokens, and that a watch ends when its token expires.
 func TestAccessTokenExpiry(t *testing.T) { synctest.Test(t, testAccessTokenExpiry) }
 
 func testAccessTokenExpiry(t *testing.T) {

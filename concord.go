@@ -25,17 +25,18 @@ const Version = member.Version
 // and joins the cluster with a new member ID.
 var ErrRemoved = member.ErrRemoved
 
-// ErrRemovedWhileAbsent means that the cluster has removed this member automatically, because it was unreachable for too long. The
-// error also matches [ErrRemoved].
+// ErrRemovedWhileAbsent means that the cluster has removed this member automatically, because it
+// was unreachable for too long. The error also matches [ErrRemoved].
 //
-// To rejoin, call [Node.Close], and then [Open] with the same arguments as before. Open moves the old data aside, and joins the cluster
-// with a new member ID.
+// To rejoin, call [Node.Close], and then [Open] with the same arguments as before. Open moves the
+// old data aside, and joins the cluster with a new member ID.
 var ErrRemovedWhileAbsent = member.ErrRemovedWhileAbsent
 
-// ErrLostEntries is the error with which a member stops if its Raft log lacks entries that it has acknowledged, for example
-// because its data directory is an old copy. The member never runs with this data again. If the option [Heal] is set, call
-// [Node.Close] and then [Open] with the same arguments, so that the member gets new data from the cluster. An error of Open
-// matches ErrLostEntries only if another call of Open can succeed.
+// ErrLostEntries is the error with which a member stops if its Raft log lacks entries that it has
+// acknowledged, for example because its data directory is an old copy. The member never runs with
+// this data again. If the option [Heal] is set, call [Node.Close] and then [Open] with the same
+// arguments, so that the member gets new data from the cluster. An error of Open matches
+// ErrLostEntries only if another call of Open can succeed.
 var ErrLostEntries = member.ErrLostEntries
 
 // ErrClusterConflict means that another cluster has the same name and secret as this one, but
@@ -48,15 +49,16 @@ var ErrClusterConflict = member.ErrClusterConflict
 // are safe for concurrent use. After Close, or after the member has failed, methods
 // return [kv.ErrClosed].
 //
-// A Node also has the methods of [Admin] and implements [kv.Cluster], so that it can
-// be passed to server.New. Two further methods create the first access token, and do not check the rights of the caller:
+// A Node also has the methods of [Admin] and implements [kv.Cluster], so that it can be passed to
+// server.New. Two further methods create the first access token, and do not check the rights of the
+// caller:
 //
 //	Bootstrap(ctx context.Context, id kv.TokenID) (done bool, err error)
 //	EnsureRootToken(ctx context.Context, id kv.TokenID) error
 //
-// Bootstrap enables authentication and creates a token with the role root, unless authentication was ever configured before.
-// EnsureRootToken makes sure that the token exists, has the role root and does not expire. [kv.NewSecretToken] returns a new
-// token, and [kv.ParseSecretToken] its ID.
+// Bootstrap enables authentication and creates a token with the role root, unless authentication
+// was ever configured before. EnsureRootToken makes sure that the token exists, has the role root
+// and does not expire. [kv.NewSecretToken] returns a new token, and [kv.ParseSecretToken] its ID.
 type Node struct {
 	serverMethods
 	backupHandle
@@ -72,19 +74,20 @@ type (
 	wiringHandle = wiring.Handle
 )
 
-// Open opens the member whose data is in the directory dir, and creates the
-// directory if it does not exist. The directory is locked until the member is
-// closed. Each member needs its own directory. A relative path, also in an option, refers to the working directory at this call.
+// Open opens the member whose data is in the directory dir, and creates the directory if it does
+// not exist. The directory is locked until the member is closed. Each member needs its own
+// directory. A relative path, also in an option, refers to the working directory at this call.
 //
-// The member leaves other files in dir alone. It uses names such as "wal", "snap" and "history", and the first call of Open fails
-// if one of them is taken.
+// The member leaves other files in dir alone. It uses names such as "wal", "snap" and "history",
+// and the first call of Open fails if one of them is taken.
 //
-// An option for a cluster, such as [Secret], is an error without the name of a [Cluster] or a list of [Peers].
+// An option for a cluster, such as [Secret], is an error without the name of a [Cluster] or a list
+// of [Peers].
 //
-// If the cluster does not exist yet, Open waits until enough members have started,
-// or until ctx ends. After a restart, Open waits until the member has applied its own log, so reads at the level [kv.Eventual]
-// find the earlier keys. Open can return before the member is able to serve other requests:
-// [Node.Ready] waits for that. After Open has returned, ctx has no effect.
+// If the cluster does not exist yet, Open waits until enough members have started, or until ctx
+// ends. After a restart, Open waits until the member has applied its own log, so reads at the level
+// [kv.Eventual] find the earlier keys. Open can return before the member is able to serve other
+// requests: [Node.Ready] waits for that. After Open has returned, ctx has no effect.
 func Open(ctx context.Context, dir string, opts ...Option) (*Node, error) {
 	cfg := newConfig(dir, opts)
 	if dns := cfg.registry.DNS; dns != nil {
@@ -107,11 +110,12 @@ func Open(ctx context.Context, dir string, opts ...Option) (*Node, error) {
 	return node, nil
 }
 
-// Ready waits until the member can serve linearizable reads: the cluster has a leader, and the member has applied all entries that were
-// committed before the call.
+// Ready waits until the member can serve linearizable reads: the cluster has a leader, and the
+// member has applied all entries that were committed before the call.
 //
 // Ready fails if the data of the members has diverged:
-//   - [kv.ErrQuarantined] means that this member differs from the others, and has stopped serving requests.
+//   - [kv.ErrQuarantined] means that this member differs from the others, and has stopped serving
+//     requests.
 //   - [kv.ErrCorrupt] means that no majority of the voters has the same data.
 func (n *Node) Ready(ctx context.Context) error { return n.member.ReadyForReads(ctx) }
 
@@ -119,21 +123,23 @@ func (n *Node) Ready(ctx context.Context) error { return n.member.ReadyForReads(
 // after an error from which it cannot recover. [Node.Err] returns that error.
 func (n *Node) Done() <-chan struct{} { return n.member.Done() }
 
-// Err returns the error that ended the member, such as a failed disk. It returns nil
-// while the member runs, even without a leader, and after Close. Use [Node.Ready] to test whether the member can serve requests.
+// Err returns the error that ended the member, such as a failed disk. It returns nil while the
+// member runs, even without a leader, and after Close. Use [Node.Ready] to test whether the member
+// can serve requests.
 func (n *Node) Err() error { return n.member.Err() }
 
-// Close stops the member and releases its directory and ports. If the member is a voter and a learner is ready to replace it,
-// Close first waits up to five election timeouts for that replacement. A leader also transfers the leadership. The member
-// remains in the cluster; Admin().Leave removes it. All acknowledged writes are already durable. Calls in progress return an
-// error. Further calls of Close return the result of the first.
+// Close stops the member and releases its directory and ports. If the member is a voter and a
+// learner is ready to replace it, Close first waits up to five election timeouts for that
+// replacement. A leader also transfers the leadership. The member remains in the cluster;
+// Admin().Leave removes it. All acknowledged writes are already durable. Calls in progress return
+// an error. Further calls of Close return the result of the first.
 func (n *Node) Close() error {
 	n.registry.Close()
 	return n.member.Close()
 }
 
-// DNSAddr returns the address of the member's DNS server. It returns "" without the option [DNS], and if the
-// port was in use.
+// DNSAddr returns the address of the member's DNS server. It returns "" without the option [DNS],
+// and if the port was in use.
 func (n *Node) DNSAddr() string { return n.registry.DNSAddr() }
 
 // Get returns the value of a key. It returns [kv.ErrKeyNotFound] if the key does not
@@ -167,7 +173,8 @@ func (n *Node) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return n.member.Txn(ctx, t)
 }
 
-// Watch returns the changes of a range in the order of their revisions, until ctx ends. See [kv.Watcher].
+// Watch returns the changes of a range in the order of their revisions, until ctx ends. See
+// [kv.Watcher].
 func (n *Node) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
 	return n.member.Watch(ctx, w)
 }
@@ -177,7 +184,8 @@ func (n *Node) Compact(ctx context.Context, rev kv.Revision) (kv.Header, error) 
 	return n.member.Compact(ctx, rev)
 }
 
-// Grant creates a lease. Its keys are deleted when the lease expires or is revoked. See [kv.Leaser].
+// Grant creates a lease. Its keys are deleted when the lease expires or is revoked. See
+// [kv.Leaser].
 func (n *Node) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
 	return n.member.Grant(ctx, g)
 }
@@ -192,8 +200,8 @@ func (n *Node) Revoke(ctx context.Context, id kv.LeaseID) (kv.Header, error) {
 	return n.member.Revoke(ctx, id)
 }
 
-// TimeToLive returns the remaining time of a lease. If the last argument is true, it also returns the keys that are attached to
-// the lease.
+// TimeToLive returns the remaining time of a lease. If the last argument is true, it also returns
+// the keys that are attached to the lease.
 func (n *Node) TimeToLive(ctx context.Context, id kv.LeaseID, keys bool) (kv.LeaseResult, error) {
 	return n.member.TimeToLive(ctx, id, keys)
 }
@@ -201,20 +209,22 @@ func (n *Node) TimeToLive(ctx context.Context, id kv.LeaseID, keys bool) (kv.Lea
 // Leases returns the IDs of all leases.
 func (n *Node) Leases(ctx context.Context) (kv.LeasesResult, error) { return n.member.Leases(ctx) }
 
-// Status returns the state of this member: its role, the leader, and the revision that it has applied.
+// Status returns the state of this member: its role, the leader, and the revision that it has
+// applied.
 func (n *Node) Status() kv.Status { return n.member.Status() }
 
 // Settings returns the cluster settings that this member has applied.
 func (n *Node) Settings() Settings { return Settings(n.member.Settings()) }
 
-// ChangeSettings calls change with the current cluster settings, and stores the fields that it has changed. Concurrent
-// changes of other fields are not lost.
+// ChangeSettings calls change with the current cluster settings, and stores the fields that it has
+// changed. Concurrent changes of other fields are not lost.
 func (n *Node) ChangeSettings(ctx context.Context, change func(*Settings)) error {
 	return n.member.ChangeSettings(ctx, func(s *member.Settings) { change((*Settings)(s)) })
 }
 
-// SetSettings replaces all cluster settings, even those that s leaves at their zero value. It rejects a call that would turn off both
-// the autopilot and the retention of old revisions, because the caller has probably forgotten to set these fields.
+// SetSettings replaces all cluster settings, even those that s leaves at their zero value. It
+// rejects a call that would turn off both the autopilot and the retention of old revisions, because
+// the caller has probably forgotten to set these fields.
 //
 // Deprecated: use [Node.ChangeSettings].
 func (n *Node) SetSettings(ctx context.Context, s Settings) error {
@@ -225,16 +235,17 @@ func (n *Node) SetSettings(ctx context.Context, s Settings) error {
 	return n.member.SetSettings(ctx, member.Settings(s))
 }
 
-// History returns the interface for reading the past changes of the cluster, with their time and author, and for configuring
-// how they are recorded. The recording is disabled by default; see [EnableHistory].
+// History returns the interface for reading the past changes of the cluster, with their time and
+// author, and for configuring how they are recorded. The recording is disabled by default; see
+// [EnableHistory].
 //
-// This history is on disk. In contrast, the field History of [kv.ReadRules] sets how long old revisions stay in memory for
-// [Node.Range] and [Node.Watch].
+// This history is on disk. In contrast, the field History of [kv.ReadRules] sets how long old
+// revisions stay in memory for [Node.Range] and [Node.Watch].
 func (n *Node) History() kv.History { return n.member.History() }
 
-// Subscribe returns a subscription to the member's events with these names, or to all
-// events if there are no names. The subscription ends when ctx ends. [observe.Names]
-// lists the names. An unknown name is an error. With [WithToken], the token needs the right to read telemetry.
+// Subscribe returns a subscription to the member's events with these names, or to all events if
+// there are no names. The subscription ends when ctx ends. [observe.Names] lists the names. An
+// unknown name is an error. With [WithToken], the token needs the right to read telemetry.
 func (n *Node) Subscribe(ctx context.Context, names ...string) (*observe.Subscription, error) {
 	return n.member.Subscribe(ctx, names...)
 }
@@ -250,10 +261,12 @@ func (n *Node) Capabilities() kv.Capabilities {
 // Admin returns the methods that manage the cluster and this member.
 func (n *Node) Admin() Admin { return n.member }
 
-// Admin contains the methods that manage a cluster: its members, users, access tokens, autopilot, alarms
-// and backups. [Node] implements it. Package kv documents the methods, as in 'go doc kv.Cluster.Members':
+// Admin contains the methods that manage a cluster: its members, users, access tokens, autopilot,
+// alarms and backups. [Node] implements it. Package kv documents the methods, as in 'go doc
+// kv.Cluster.Members':
 //
-//   - [kv.Cluster]: Status, Members, AddMember, PromoteMember, RemoveMember, UpdateMember, MoveLeader.
+//   - [kv.Cluster]: Status, Members, AddMember, PromoteMember, RemoveMember, UpdateMember,
+//     MoveLeader.
 //   - [kv.ClusterAdmin]: Overview, Follow, Leave.
 //   - [kv.AutopilotAdmin]: Autopilot, SetAutopilot.
 //   - [kv.ReadSettings]: ReadRules, ChangeReadRules.
@@ -283,10 +296,10 @@ type Admin interface {
 }
 
 // WithToken returns a context for calls that are authenticated by an access token, such as
-// "sk_concord_…". If authentication is enabled, these calls have the rights of the token. They return
-// [kv.ErrInvalidAuthToken] if the token is invalid, unknown, revoked or expired. The methods that a server needs
-// before it knows a caller ignore the token: Ready, Responds, AuthStatus, CheckPassword, TokenCaller, AddToken, Bootstrap and
-// EnsureRootToken.
+// "sk_concord_…". If authentication is enabled, these calls have the rights of the token. They
+// return [kv.ErrInvalidAuthToken] if the token is invalid, unknown, revoked or expired. The methods
+// that a server needs before it knows a caller ignore the token: Ready, Responds, AuthStatus,
+// CheckPassword, TokenCaller, AddToken, Bootstrap and EnsureRootToken.
 func WithToken(ctx context.Context, secret string) context.Context {
 	return access.WithToken(ctx, secret)
 }

@@ -37,8 +37,8 @@ func ByHand() Option { return OperatorManaged() }
 // Deprecated: use [JoinExisting].
 func Reserved() Option { return JoinExisting() }
 
-// Ballast excludes the given number of bytes from [MemoryLimit]. It is for programs with a heap ballast: a large, unused allocation
-// that makes the garbage collector run less often.
+// Ballast excludes the given number of bytes from [MemoryLimit]. It is for programs with a heap
+// ballast: a large, unused allocation that makes the garbage collector run less often.
 //
 // Deprecated: set GOGC or call [runtime/debug.SetGCPercent] instead.
 func Ballast(bytes int64) Option { return func(c *config) { c.Ballast = bytes } }

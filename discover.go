@@ -13,8 +13,9 @@ import (
 type DiscoveredProcess struct {
 	// Cluster is the name of the cluster that the process belongs to.
 	Cluster string
-	// Stranger explains why the process does not belong to the cluster that [Discover] searched for. It is empty for a process of that
-	// cluster. If Stranger is set, all other fields except Cluster, From and Source are empty.
+	// Stranger explains why the process does not belong to the cluster that [Discover] searched
+	// for. It is empty for a process of that cluster. If Stranger is set, all other fields except
+	// Cluster, From and Source are empty.
 	Stranger string
 	// Member and Name identify the process. ClusterID is 0 until the process belongs to
 	// a cluster.

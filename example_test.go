@@ -101,7 +101,8 @@ func ExampleNode_Watch() {
 	// 3: DELETE svc/a
 }
 
-// openExample opens a store in a temporary directory. done closes the store and deletes the directory.
+// openExample opens a store in a temporary directory. done closes the store and deletes the
+// directory.
 func openExample(ctx context.Context) (db *concord.Node, done func()) {
 	dir, err := os.MkdirTemp("", "concord-")
 	if err != nil {

@@ -7,19 +7,22 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// serverMethods lists the methods of [Node] that are kept only for backward compatibility. The other methods are in concord.go.
+// serverMethods lists the methods of [Node] that are kept only for backward compatibility. The
+// other methods are in concord.go.
 //
-// Do not add methods here. If the server needs a new member feature, expose it through package internal/keys/wiring.
+// Do not add methods here. If the server needs a new member feature, expose it through package
+// internal/keys/wiring.
 type serverMethods interface {
 	Admin
 	kv.CallbackWatcher
 	kv.MemoryReporter
 
-	// Bootstrap enables authentication and creates an access token with the role root. If authentication was ever
-	// configured before, it changes nothing and returns false. It does not check the rights of the caller.
+	// Bootstrap enables authentication and creates an access token with the role root. If
+	// authentication was ever configured before, it changes nothing and returns false. It does not
+	// check the rights of the caller.
 	Bootstrap(ctx context.Context, id kv.TokenID) (done bool, err error)
-	// EnsureRootToken makes sure that the access token with the given ID exists, has the role root and does not expire. It does
-	// not check the permissions of the caller.
+	// EnsureRootToken makes sure that the access token with the given ID exists, has the role root
+	// and does not expire. It does not check the permissions of the caller.
 	EnsureRootToken(ctx context.Context, id kv.TokenID) error
 	// Responds returns an error if the Raft loop of this member does not respond before ctx ends.
 	Responds(ctx context.Context) error
@@ -36,7 +39,8 @@ type serverMethods interface {
 	//
 	// Deprecated: use [Node.Subscribe]. Servers use the field Observe of [Node.Capabilities].
 	Listen(o observe.Observer, count func(observe.API)) (stop func())
-	// TellLimit reports to the observers that a limit of a server was reached, or is no longer reached.
+	// TellLimit reports to the observers that a limit of a server was reached, or is no longer
+	// reached.
 	//
 	// Deprecated: only servers need it, and they use the field ReportLimit of [Node.Capabilities].
 	TellLimit(l observe.Limit)

@@ -37,13 +37,14 @@ func newConfig(dir string, opts []Option) config {
 // it was chosen.
 func Name(name string) Option { return func(c *config) { c.Name = name } }
 
-// Zone sets the failure domain of the member, such as a data center; see [kv.CheckZone]. At feature level 3, the
-// autopilot spreads the voters over the zones. The zone can change at each start.
+// Zone sets the failure domain of the member, such as a data center; see [kv.CheckZone]. At feature
+// level 3, the autopilot spreads the voters over the zones. The zone can change at each start.
 func Zone(name string) Option { return func(c *config) { c.Zone = name } }
 
-// NeverVote keeps the member a learner, for example in a distant region. It can join an existing cluster, but cannot form one. If the
-// member is already a voter, the autopilot promotes a learner in its place and demotes the member. The option needs feature level 3;
-// otherwise [Open] or [Node.Err] returns [kv.ErrLevelTooLow].
+// NeverVote keeps the member a learner, for example in a distant region. It can join an existing
+// cluster, but cannot form one. If the member is already a voter, the autopilot promotes a learner
+// in its place and demotes the member. The option needs feature level 3; otherwise [Open] or
+// [Node.Err] returns [kv.ErrLevelTooLow].
 func NeverVote() Option { return func(c *config) { c.NeverVote = true } }
 
 // ClientAddrs sets the addresses at which this program serves clients. They are
@@ -51,24 +52,27 @@ func NeverVote() Option { return func(c *config) { c.NeverVote = true } }
 // replaced by the addresses of this machine.
 func ClientAddrs(addrs ...string) Option { return func(c *config) { c.ClientAddrs = addrs } }
 
-// Logger sets the logger of the member. The default discards all log output. The handler is called in the background, so it
-// cannot block the member. If 4,096 records wait for it, further ones are lost, and a warning reports their number.
+// Logger sets the logger of the member. The default discards all log output. The handler is called
+// in the background, so it cannot block the member. If 4,096 records wait for it, further ones are
+// lost, and a warning reports their number.
 func Logger(l *slog.Logger) Option { return func(c *config) { c.Logger = l } }
 
 // Limits sets the largest requests that the member accepts. See [kv.Limits] for the defaults.
 func Limits(l kv.Limits) Option { return func(c *config) { c.Limits = l } }
 
-// Schemas lets the member check writes against the schemas of the cluster. Pass the function Compile of package
-// schema. Without this option, the member refuses to write keys that have an enforced schema.
+// Schemas lets the member check writes against the schemas of the cluster. Pass the function
+// Compile of package schema. Without this option, the member refuses to write keys that have an
+// enforced schema.
 func Schemas(compile kv.SchemaCompiler) Option { return func(c *config) { c.CompileSchema = compile } }
 
 // MemoryLimit sets how much memory the process may use, in bytes, at least 64 MiB.
 // 0, the default, means no limit.
 //
-// A member that uses seven eighths of the limit is called full. If a majority of the voters is not full, these voters continue
-// without the full member. Writes and linearizable reads on the full member then fail with [kv.ErrNoLeader] until the data
-// fits into its memory again. Without such a majority, all members reject writes that increase the data, with
-// [kv.ErrNoMemory]. Reads, deletes, lease renewals and compaction then continue, and fewer old revisions are retained. The
+// A member that uses seven eighths of the limit is called full. If a majority of the voters is not
+// full, these voters continue without the full member. Writes and linearizable reads on the full
+// member then fail with [kv.ErrNoLeader] until the data fits into its memory again. Without such a
+// majority, all members reject writes that increase the data, with [kv.ErrNoMemory]. Reads,
+// deletes, lease renewals and compaction then continue, and fewer old revisions are retained. The
 // member is no longer full when its memory use has fallen to 13/16 of the limit.
 //
 // The last eighth is reserved for memory that the garbage collector has not freed yet. If
@@ -86,22 +90,25 @@ func Timing(heartbeat, election time.Duration) Option {
 	return func(c *config) { c.Heartbeat, c.ElectionTimeout = heartbeat, election }
 }
 
-// AutoCompaction sets how this member compacts old revisions while it is the leader. Use the same value on all members.
+// AutoCompaction sets how this member compacts old revisions while it is the leader. Use the same
+// value on all members.
 //
-// The option overrides the cluster's retention settings ([Settings]), with two side effects. The total size of old revisions is no
-// longer limited. And compaction no longer waits for slow watches.
+// The option overrides the cluster's retention settings ([Settings]), with two side effects. The
+// total size of old revisions is no longer limited. And compaction no longer waits for slow
+// watches.
 func AutoCompaction(how Compaction) Option {
 	return func(c *config) { c.Compaction = (*member.Compaction)(&how) }
 }
 
-// EnableHistory makes a new cluster record its history from the start, for 30 days and up to 1 GiB. All members
-// that form the cluster need the option. It has no effect on a cluster that exists; use [Node.History] to
-// enable history there, and to change the limits.
+// EnableHistory makes a new cluster record its history from the start, for 30 days and up to 1 GiB.
+// All members that form the cluster need the option. It has no effect on a cluster that exists; use
+// [Node.History] to enable history there, and to change the limits.
 func EnableHistory() Option { return func(c *config) { c.History = true } }
 
-// InitialLevel limits the feature level of a new cluster, so that older versions of Concord can join it. The default is
-// [FeatureLevel], and [EnableHistory] needs at least 2. The option has no effect on an existing cluster; use
-// [kv.Capabilities.Level] to raise the feature level of such a cluster.
+// InitialLevel limits the feature level of a new cluster, so that older versions of Concord can
+// join it. The default is [FeatureLevel], and [EnableHistory] needs at least 2. The option has no
+// effect on an existing cluster; use [kv.Capabilities.Level] to raise the feature level of such a
+// cluster.
 func InitialLevel(level uint32) Option { return func(c *config) { c.InitialLevel = level } }
 
 // Observe registers functions that the member calls for its events. It can be used
@@ -171,20 +178,22 @@ func NewSecret() string { return secret.New() }
 // Rejoin needs the option [Cluster] or [Peers].
 func Rejoin() Option { return func(c *config) { c.Rejoin = true } }
 
-// Heal lets a member discard damaged or outdated data and rejoin automatically, as 'concord serve' does. A member heals at most once
-// per day. Healing needs feature level 4.
+// Heal lets a member discard damaged or outdated data and rejoin automatically, as 'concord serve'
+// does. A member heals at most once per day. Healing needs feature level 4.
 //
 // Unlike with [Rejoin], [Open] first checks that nothing would be lost:
 //   - The other voters must have a leader.
 //   - They must have all committed entries that this member can still read.
 func Heal() Option { return func(c *config) { c.Heal = true } }
 
-// LeaveOnClose makes [Node.Close] remove the member from its [Cluster], so that an application can scale down to one copy. The next
-// [Open] of the directory joins the cluster as a new member, and copies the data again. Close tries to leave for at most 15 election
-// timeouts; [Node.Stop] reports a failure.
+// LeaveOnClose makes [Node.Close] remove the member from its [Cluster], so that an application can
+// scale down to one copy. The next [Open] of the directory joins the cluster as a new member, and
+// copies the data again. Close tries to leave for at most 15 election timeouts; [Node.Stop] reports
+// a failure.
 //
-// The last voter does not leave. If all members stop, only its directory has the current data, and the others wait for it at their
-// next start. Keep all directories in that case. A member that crashes does not leave either.
+// The last voter does not leave. If all members stop, only its directory has the current data, and
+// the others wait for it at their next start. Keep all directories in that case. A member that
+// crashes does not leave either.
 func LeaveOnClose() Option { return func(c *config) { c.LeaveOnClose = true } }
 
 // KeepData resolves a conflict between two clusters that have the same name and secret. It declares
@@ -192,33 +201,38 @@ func LeaveOnClose() Option { return func(c *config) { c.LeaveOnClose = true } }
 // [Rejoin]. Without KeepData, a cluster with a single voter rejects writes during a conflict. This
 // prevents clients from using two separate stores as if they were one.
 //
-// KeepData has a narrower effect in a cluster that an operator has recovered from a single member. It makes the member forget
-// those members of the original cluster that it had found before this start and that no longer respond. If they return and
-// have a leader, the recovered cluster rejects writes again.
+// KeepData has a narrower effect in a cluster that an operator has recovered from a single member.
+// It makes the member forget those members of the original cluster that it had found before this
+// start and that no longer respond. If they return and have a leader, the recovered cluster rejects
+// writes again.
 func KeepData() Option { return func(c *config) { c.KeepData = true } }
 
 // ServeConflict makes [Open] return a member instead of the error [ErrClusterConflict]. This member
 // serves reads, rejects writes, and reports the conflict in its health conditions.
 func ServeConflict() Option { return func(c *config) { c.ServeConflict = true } }
 
-// Peers forms a cluster from a fixed list of members. The first argument is the address to listen on (HOST:PORT). The second
-// argument maps the name of every member, including this one, to its peer address. Every member needs the same map.
+// Peers forms a cluster from a fixed list of members. The first argument is the address to listen
+// on (HOST:PORT). The second argument maps the name of every member, including this one, to its
+// peer address. Every member needs the same map.
 func Peers(own string, all map[string]string) Option {
 	return func(c *config) { c.WantsPeers, c.PeerAddr, c.Peers = true, own, all }
 }
 
-// PeerListener makes the member accept peer connections on l, instead of on the address from [Peers] or [Listen]. The member closes l.
+// PeerListener makes the member accept peer connections on l, instead of on the address from
+// [Peers] or [Listen]. The member closes l.
 //
-// The member may later need a new listener, for example after it has renamed a damaged data directory. By default, it listens on the
-// address of l again. To supply the listener yourself, give l the method "Again() (net.Listener, error)".
+// The member may later need a new listener, for example after it has renamed a damaged data
+// directory. By default, it listens on the address of l again. To supply the listener yourself,
+// give l the method "Again() (net.Listener, error)".
 func PeerListener(l net.Listener) Option { return func(c *config) { c.PeerListener = l } }
 
 // PeerTLS sets the TLS configuration for all connections between members. All members need it.
 //
-// The first argument is for incoming connections. It must define which client certificates are accepted.
+// The first argument is for incoming connections. It must define which client certificates are
+// accepted.
 //
-// The callback runs for every outgoing connection, so it can return renewed certificates. An empty ServerName defaults to the host name
-// of the peer's address.
+// The callback runs for every outgoing connection, so it can return renewed certificates. An empty
+// ServerName defaults to the host name of the peer's address.
 func PeerTLS(server *tls.Config, client func() *tls.Config) Option {
 	return func(c *config) { c.PeerTLS = member.TLSConfig{Server: server, Client: client} }
 }
@@ -227,17 +241,19 @@ func PeerTLS(server *tls.Config, client func() *tls.Config) Option {
 // Members with different tokens do not form a cluster together. The default is empty.
 func ClusterToken(token string) Option { return func(c *config) { c.Token = token } }
 
-// OperatorManaged disables autopilot for a member that uses [Peers]. As in etcd, an operator then adds, promotes and removes members.
+// OperatorManaged disables autopilot for a member that uses [Peers]. As in etcd, an operator then
+// adds, promotes and removes members.
 //
-// The member never adds itself to an existing cluster, and stops when it is removed. It connects to the addresses in the cluster's
-// member list, not to those in [Peers].
+// The member never adds itself to an existing cluster, and stops when it is removed. It connects to
+// the addresses in the cluster's member list, not to those in [Peers].
 func OperatorManaged() Option { return func(c *config) { c.OperatorManaged = true } }
 
-// JoinExisting starts a member that an operator has added with [Admin].AddMember, like etcd's initial-cluster-state "existing". It
-// implies [OperatorManaged], and has no effect on a member that has data.
+// JoinExisting starts a member that an operator has added with [Admin].AddMember, like etcd's
+// initial-cluster-state "existing". It implies [OperatorManaged], and has no effect on a member
+// that has data.
 //
-// [Open] asks the other [Peers] to look up this member by its peer address. It fails if none of them knows the member, or if the member
-// was started before.
+// [Open] asks the other [Peers] to look up this member by its peer address. It fails if none of
+// them knows the member, or if the member was started before.
 func JoinExisting() Option {
 	return func(c *config) { c.OperatorManaged, c.JoinExisting = true, true }
 }
@@ -251,9 +267,9 @@ type clusterConfig member.ClusterConfig
 // value. n must be more than half the number of Concord processes that start with an empty data
 // directory. Otherwise these processes could form two separate clusters.
 //
-// Size does not limit the voters. A cluster that one to four members have formed grows to three voters when more members join;
-// [Settings].Voters has the rule. A closed voter keeps its vote unless a learner takes it. To run fewer members later, use
-// [LeaveOnClose].
+// Size does not limit the voters. A cluster that one to four members have formed grows to three
+// voters when more members join; [Settings].Voters has the rule. A closed voter keeps its vote
+// unless a learner takes it. To run fewer members later, use [LeaveOnClose].
 func Size(n int) ClusterOption { return func(c *clusterConfig) { c.Size = n } }
 
 // Join adds the peer addresses of members of this cluster (HOST or HOST:PORT, default port 2380).
@@ -273,10 +289,11 @@ func JoinDNS(names ...string) ClusterOption {
 // file again when it changes.
 func JoinFile(path string) ClusterOption { return func(c *clusterConfig) { c.SeedFile = path } }
 
-// Listen sets the address on which the member listens for other members. The default is :2380, or the next free port if that one is in
-// use.
+// Listen sets the address on which the member listens for other members. The default is :2380, or
+// the next free port if that one is in use.
 //
-// The optional arguments are the addresses at which other members reach this member. They default to the addresses of all interfaces.
+// The optional arguments are the addresses at which other members reach this member. They default
+// to the addresses of all interfaces.
 func Listen(addr string, advertise ...string) ClusterOption {
 	return func(c *clusterConfig) { c.Listen, c.Advertise = addr, advertise }
 }
@@ -285,8 +302,9 @@ func Listen(addr string, advertise ...string) ClusterOption {
 // free port, on the addresses of [Listen].
 func Gossip(addr string) ClusterOption { return func(c *clusterConfig) { c.Gossip = addr } }
 
-// JoinOnly prevents a member without data from forming a new cluster. The member waits until it finds the existing cluster.
-// Members that have lost their disks therefore never start a new, empty cluster.
+// JoinOnly prevents a member without data from forming a new cluster. The member waits until it
+// finds the existing cluster. Members that have lost their disks therefore never start a new, empty
+// cluster.
 func JoinOnly() ClusterOption { return func(c *clusterConfig) { c.JoinOnly = true } }
 
 // NoMulticast disables discovery by multicast.
@@ -304,14 +322,16 @@ type DNSConfig struct {
 	Addr string
 	// Domains contains the domains for which the server responds; default concord.
 	Domains []string
-	// Allow lists the networks from which clients may send DNS queries; default: loopback and private networks.
+	// Allow lists the networks from which clients may send DNS queries; default: loopback and
+	// private networks.
 	Allow []netip.Prefix
-	// Rate is the maximum number of UDP responses per second to one client network. 0 means the default, and
-	// a negative number means no limit.
+	// Rate is the maximum number of UDP responses per second to one client network. 0 means the
+	// default, and a negative number means no limit.
 	Rate int
 	// TTL is the time for which resolvers may cache a response; default 0.
 	TTL time.Duration
-	// Datacenter is the optional label before the domain, as in web.service.dc1.consul; default dc1.
+	// Datacenter is the optional label before the domain, as in web.service.dc1.consul; default
+	// dc1.
 	Datacenter string
 }
 
@@ -322,17 +342,18 @@ func (d DNSConfig) internal() *dnsapi.Config {
 	return &dnsapi.Config{Addr: d.Addr, Domains: d.Domains, Allow: d.Allow, Rate: d.Rate, TTL: d.TTL, Datacenter: d.Datacenter}
 }
 
-// DNS starts a DNS server that resolves the names of services and members, such as web.service.concord.
-// DNS has no authentication: each allowed client can resolve all services. If the port is in use, the
-// member logs a warning and runs without a DNS server, see [Node.DNSAddr].
+// DNS starts a DNS server that resolves the names of services and members, such as
+// web.service.concord. DNS has no authentication: each allowed client can resolve all services. If
+// the port is in use, the member logs a warning and runs without a DNS server, see [Node.DNSAddr].
 func DNS(d DNSConfig) Option { return func(c *config) { c.registry.SetDNS(d.internal()) } }
 
-// NoHealthChecks prevents this member from running the health checks of services. The other members then
-// run all checks.
+// NoHealthChecks prevents this member from running the health checks of services. The other members
+// then run all checks.
 func NoHealthChecks() Option { return func(c *config) { c.registry.NoChecks = true } }
 
-// ExcludeFromHealthChecks adds addresses of this program, as HOST:PORT, to which health checks must not
-// connect. The addresses in the member list, and the addresses for gossip and DNS, are always excluded.
+// ExcludeFromHealthChecks adds addresses of this program, as HOST:PORT, to which health checks must
+// not connect. The addresses in the member list, and the addresses for gossip and DNS, are always
+// excluded.
 func ExcludeFromHealthChecks(addrs ...string) Option {
 	return func(c *config) { c.registry.Excluded = append(c.registry.Excluded, addrs...) }
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// TestWatchAfterInstalledSnapshot checks that a watch receives all events although its member was disconnected and then
-// received the state as a snapshot of another member.
+// TestWatchAfterInstalledSnapshot checks that a watch receives all events although its member was
+// disconnected and then received the state as a snapshot of another member.
 func TestWatchAfterInstalledSnapshot(t *testing.T) {
 	installed := make(chan struct{}, 10)
 	c := concordtest.Start(t, 3, concord.SnapshotEvery(4<<10), concord.Observe(observe.Observer{Snapshot: func(e observe.Snapshot) {
@@ -51,8 +51,8 @@ func TestWatchAfterInstalledSnapshot(t *testing.T) {
 		}
 	}
 	c.Partition([]int{leader, other}, []int{disconnected})
-	// Up to 256 messages that were sent before the partition arrive after it. Therefore the log of the leader must
-	// have discarded more entries than that.
+	// Up to 256 messages that were sent before the partition arrive after it. Therefore the log of
+	// the leader must have discarded more entries than that.
 	for sent := node.Figures().Log.Last; node.Figures().Log.First <= sent+300; {
 		put()
 	}
@@ -84,7 +84,8 @@ func TestWatchAfterInstalledSnapshot(t *testing.T) {
 	}
 }
 
-// The member itself has applied all compacted revisions, so it knows that they have not changed the watched key.
+// The member itself has applied all compacted revisions, so it knows that they have not changed the
+// watched key.
 func TestIdleWatchSurvivesCompactionAndSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := concordtest.Start(t, 3, concord.SnapshotEvery(4<<10))

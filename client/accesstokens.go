@@ -23,8 +23,8 @@ func (c *Client) CreateToken(ctx context.Context, t kv.NewAccessToken) (kv.Acces
 	return token, wire.ToHeader(created.Header), err
 }
 
-// checkNewToken rejects invalid values that the JSON request cannot express. The server would never see them, so the client must check.
-// The errors are the same as from an embedded member.
+// checkNewToken rejects invalid values that the JSON request cannot express. The server would never
+// see them, so the client must check. The errors are the same as from an embedded member.
 func checkNewToken(t *kv.NewAccessToken) error {
 	switch {
 	case t.TTL < 0:
@@ -78,8 +78,9 @@ type RevokedToken struct {
 	Name string
 }
 
-// RevokeTokenByName is like [Client.RevokeAccessToken], but identifies the token by a text. The argument name can be the name of the
-// token, the result of [kv.TokenID.String], or the complete ID in hexadecimal.
+// RevokeTokenByName is like [Client.RevokeAccessToken], but identifies the token by a text. The
+// argument name can be the name of the token, the result of [kv.TokenID.String], or the complete ID
+// in hexadecimal.
 func (c *Client) RevokeTokenByName(ctx context.Context, name string) (RevokedToken, error) {
 	if name == "" {
 		return RevokedToken{}, kv.Errorf(kv.InvalidArgument, "the name of the access token is empty")
@@ -96,8 +97,9 @@ func (c *Client) Can(ctx context.Context, q kv.AccessQuery) (kv.AccessDecision, 
 	return c.CanByName(ctx, name, kv.Permission{Access: q.Access, Key: q.Key, End: q.End})
 }
 
-// CanByName is like [Client.Can], but selects a user or a token by name. Token names are the same as for [Client.RevokeTokenByName]. If
-// a user and a token share a name, write "user:NAME" or "token:NAME".
+// CanByName is like [Client.Can], but selects a user or a token by name. Token names are the same
+// as for [Client.RevokeTokenByName]. If a user and a token share a name, write "user:NAME" or
+// "token:NAME".
 func (c *Client) CanByName(ctx context.Context, name string, p kv.Permission) (kv.AccessDecision, error) {
 	if len(p.Key) == 0 {
 		return kv.AccessDecision{}, kv.ErrEmptyKey

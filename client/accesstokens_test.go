@@ -91,7 +91,8 @@ func TestAccessTokens(t *testing.T) {
 	wantErr(t, "list with a revoked token", err, kv.ErrInvalidAuthToken)
 }
 
-// A watch without events outlives any number of tokens, and a call gets the permissions of a new token.
+// A watch without events outlives any number of tokens, and a call gets the permissions of a new
+// token.
 func TestLoadToken(t *testing.T) {
 	t.Parallel()
 	k, ctx := newTokenTest(t), t.Context()

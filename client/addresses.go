@@ -17,12 +17,13 @@ import (
 
 const (
 	refreshPause = time.Second // between two lookups of a name, or two reads of the profile
-	// lookupGrace is how long a new connection waits for a DNS lookup. After that, it uses the addresses from the previous lookup.
+	// lookupGrace is how long a new connection waits for a DNS lookup. After that, it uses the
+	// addresses from the previous lookup.
 	lookupGrace = 250 * time.Millisecond
 )
 
-// hostName is a configured DNS name, which can resolve to several IP addresses. Each address gets its own endpoint, and these endpoints
-// share one hostName.
+// hostName is a configured DNS name, which can resolve to several IP addresses. Each address gets
+// its own endpoint, and these endpoints share one hostName.
 type hostName struct {
 	// These fields are set when the hostName is created, and never change.
 	client              *Client
@@ -33,14 +34,15 @@ type hostName struct {
 	ended  time.Time // when that lookup has ended; zero while it runs
 }
 
-// lookup is one DNS lookup of a host name. It can take seconds if a name server is down, so it may outlive the connection attempt that
-// started it.
+// lookup is one DNS lookup of a host name. It can take seconds if a name server is down, so it may
+// outlive the connection attempt that started it.
 type lookup struct {
 	done chan struct{}
 	err  error
 }
 
-// endpoints returns the current list of the client's endpoints. The caller must not change the result.
+// endpoints returns the current list of the client's endpoints. The caller must not change the
+// result.
 func (c *Client) endpoints() []*endpoint { return *c.all.Load() }
 
 // add appends an endpoint. The caller holds listMu.
@@ -49,7 +51,8 @@ func (c *Client) add(e *endpoint) {
 	c.all.Store(&all)
 }
 
-// configure updates the client's configured endpoints to match the given addresses. The caller holds listMu.
+// configure updates the client's configured endpoints to match the given addresses. The caller
+// holds listMu.
 func (c *Client) configure(addresses []string) error {
 	for _, address := range addresses {
 		if slices.ContainsFunc(c.endpoints(), func(e *endpoint) bool { return e.address == address && !e.obsolete.Load() }) {
@@ -82,7 +85,8 @@ func needsLookup(host string) bool {
 	return err != nil
 }
 
-// refresh looks for other addresses after a failure: it reads the profile again, and starts a lookup of each host name.
+// refresh looks for other addresses after a failure: it reads the profile again, and starts a
+// lookup of each host name.
 func (c *Client) refresh() {
 	c.listMu.Lock()
 	defer c.listMu.Unlock()
@@ -116,8 +120,9 @@ func (c *Client) remove(selected func(*endpoint) bool) {
 	}
 }
 
-// start begins a DNS lookup of the host name in the background, and returns this lookup. If an earlier lookup is still running or has
-// just ended, start returns that one instead. The caller holds listMu.
+// start begins a DNS lookup of the host name in the background, and returns this lookup. If an
+// earlier lookup is still running or has just ended, start returns that one instead. The caller
+// holds listMu.
 func (n *hostName) start() *lookup {
 	if n.lookup != nil {
 		running := n.ended.IsZero()
@@ -143,8 +148,9 @@ func (n *hostName) start() *lookup {
 	return l
 }
 
-// assign updates the client's endpoints after the host name n has resolved to ips. Each new IP address gets an endpoint. An endpoint of
-// n whose address is no longer in ips is marked obsolete. The caller holds listMu.
+// assign updates the client's endpoints after the host name n has resolved to ips. Each new IP
+// address gets an endpoint. An endpoint of n whose address is no longer in ips is marked obsolete.
+// The caller holds listMu.
 func (n *hostName) assign(ips []string) error {
 	c := n.client
 	own := slices.DeleteFunc(slices.Clone(c.endpoints()), func(e *endpoint) bool { return e.name != n || e.obsolete.Load() })
@@ -173,8 +179,8 @@ func (n *hostName) assign(ips []string) error {
 
 var errSlowLookup = errors.New("the lookup of the name has not finished")
 
-// wait waits for a DNS lookup of the name, and returns the error of that lookup. It reuses a running or recent lookup. It returns
-// errSlowLookup if lookupGrace passes or ctx ends first.
+// wait waits for a DNS lookup of the name, and returns the error of that lookup. It reuses a
+// running or recent lookup. It returns errSlowLookup if lookupGrace passes or ctx ends first.
 func (n *hostName) wait(ctx context.Context) error {
 	n.client.listMu.Lock()
 	l := n.start()

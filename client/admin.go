@@ -9,12 +9,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The methods in this file need a Concord server. With etcd, their errors have the code [kv.Unsupported].
+// The methods in this file need a Concord server. With etcd, their errors have the code
+// [kv.Unsupported].
 
 var _ kv.ReadSettings = (*Client)(nil)
 
-// ClusterMembers returns the members, sorted by ID. It is a linearizable read. Unlike [Client.Members], it
-// returns the addresses exactly as the members have stored them.
+// ClusterMembers returns the members, sorted by ID. It is a linearizable read. Unlike
+// [Client.Members], it returns the addresses exactly as the members have stored them.
 func (c *Client) ClusterMembers(ctx context.Context) (all []kv.Member, err error) {
 	list, err := send(ctx, c, &wire.GetMembers, wire.None{})
 	for i := range list.Members {
@@ -23,8 +24,8 @@ func (c *Client) ClusterMembers(ctx context.Context) (all []kv.Member, err error
 	return all, err
 }
 
-// ClusterAdd adds a learner that has not started yet, and returns it with its ID. name can be empty. Each peer
-// address has the form host:port. [Client.AddMember] uses etcd's API instead.
+// ClusterAdd adds a learner that has not started yet, and returns it with its ID. name can be
+// empty. Each peer address has the form host:port. [Client.AddMember] uses etcd's API instead.
 func (c *Client) ClusterAdd(ctx context.Context, name string, peerAddrs []string) (kv.Member, error) {
 	return changedMember(send(ctx, c, &wire.AddMember, wire.NewMember{Name: name, PeerAddrs: peerAddrs}))
 }
@@ -35,29 +36,32 @@ func (c *Client) ClusterPromote(ctx context.Context, member string) (kv.Member, 
 	return changedMember(send(ctx, c, &wire.PromoteMember, wire.MemberRef{Member: member}))
 }
 
-// ClusterDemote turns a voter into a learner, and returns it. Pass the member's name or hexadecimal ID. The learner is not promoted
-// automatically; use [Client.ClusterPromote].
+// ClusterDemote turns a voter into a learner, and returns it. Pass the member's name or hexadecimal
+// ID. The learner is not promoted automatically; use [Client.ClusterPromote].
 //
 // The cluster must have enabled feature level 3.
 func (c *Client) ClusterDemote(ctx context.Context, member string) (kv.Member, error) {
 	return changedMember(send(ctx, c, &wire.DemoteMember, wire.MemberRef{Member: member}))
 }
 
-// ClusterRemove removes a member from the cluster, and returns it. The argument member is its name or its hexadecimal ID. A leader
-// first transfers its leadership. The request is rejected if too few voters would be available for a quorum after the removal. Prefer
-// this method to [Client.RemoveMember], which uses etcd's API, unless the server can be etcd.
+// ClusterRemove removes a member from the cluster, and returns it. The argument member is its name
+// or its hexadecimal ID. A leader first transfers its leadership. The request is rejected if too
+// few voters would be available for a quorum after the removal. Prefer this method to
+// [Client.RemoveMember], which uses etcd's API, unless the server can be etcd.
 func (c *Client) ClusterRemove(ctx context.Context, member string) (kv.Member, error) {
 	return changedMember(send(ctx, c, &wire.RemoveMember, wire.MemberRef{Member: member}))
 }
 
-// ClusterMoveLeader transfers the leadership to a voter, and returns the new leader. Pass the voter's name or hexadecimal ID, or "" to
-// let the leader choose. Unlike [Client.MoveLeader], it works at every endpoint.
+// ClusterMoveLeader transfers the leadership to a voter, and returns the new leader. Pass the
+// voter's name or hexadecimal ID, or "" to let the leader choose. Unlike [Client.MoveLeader], it
+// works at every endpoint.
 func (c *Client) ClusterMoveLeader(ctx context.Context, member string) (kv.Member, error) {
 	return changedMember(send(ctx, c, &wire.MoveLeader, wire.MemberRef{Member: member}))
 }
 
-// ClusterLeave makes the contacted member leave its cluster and stop. It returns the removed member. Use a client with only one
-// endpoint. The parameter "member" is an optional safety check: if set, it must be that member's name or hexadecimal ID.
+// ClusterLeave makes the contacted member leave its cluster and stop. It returns the removed
+// member. Use a client with only one endpoint. The parameter "member" is an optional safety check:
+// if set, it must be that member's name or hexadecimal ID.
 func (c *Client) ClusterLeave(ctx context.Context, member string) (kv.Member, error) {
 	return changedMember(send(ctx, c, &wire.Leave, wire.MemberRef{Member: member}))
 }
@@ -77,10 +81,11 @@ type AutopilotChange struct {
 	Enabled   *bool
 	Voters    *int
 	DeadAfter *time.Duration
-	// RemoveAfter is how long a learner must be unreachable before the leader removes it. It needs feature level 3 or higher; see
-	// [Client.RaiseLevel].
+	// RemoveAfter is how long a learner must be unreachable before the leader removes it. It needs
+	// feature level 3 or higher; see [Client.RaiseLevel].
 	RemoveAfter *time.Duration
-	// LeaderZone is the zone in which the leader should run; "" removes the preference. It needs feature level 3 or higher.
+	// LeaderZone is the zone in which the leader should run; "" removes the preference. It needs
+	// feature level 3 or higher.
 	LeaderZone *string
 }
 
@@ -90,7 +95,8 @@ func (c *Client) ChangeAutopilot(ctx context.Context, change AutopilotChange) (k
 		Enabled: change.Enabled, Voters: change.Voters, DeadAfterMillis: wire.OptionalMillis(change.DeadAfter),
 		RemoveAfterMillis: wire.OptionalMillis(change.RemoveAfter), LeaderZone: change.LeaderZone,
 	})
-	// Older Concord versions silently ignore RemoveAfter and LeaderZone. Detect such a member: its response lacks RemoveAfterMillis.
+	// Older Concord versions silently ignore RemoveAfter and LeaderZone. Detect such a member: its
+	// response lacks RemoveAfterMillis.
 	setsLeaderZone := change.LeaderZone != nil && *change.LeaderZone != ""
 	needsLevel3 := change.RemoveAfter != nil || setsLeaderZone
 	ignored := needsLevel3 && a.RemoveAfterMillis == 0
@@ -118,7 +124,8 @@ func (c *Client) Level(ctx context.Context) (kv.ClusterLevel, error) {
 	return kv.ClusterLevel(l), err
 }
 
-// RaiseLevel raises the feature level of the cluster, which enables the features of a newer Concord version. See [kv.LevelAdmin].
+// RaiseLevel raises the feature level of the cluster, which enables the features of a newer Concord
+// version. See [kv.LevelAdmin].
 func (c *Client) RaiseLevel(ctx context.Context, level uint32) error {
 	_, err := send(ctx, c, &wire.RaiseLevel, wire.LevelChange{Level: level})
 	return err

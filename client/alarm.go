@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Alarms returns the active alarms of all members. It is a linearizable read. An alarm of the type [kv.AlarmDataMismatch] is reported
-// with the type [kv.AlarmCorrupt], as in etcd.
+// Alarms returns the active alarms of all members. It is a linearizable read. An alarm of the type
+// [kv.AlarmDataMismatch] is reported with the type [kv.AlarmCorrupt], as in etcd.
 func (c *Client) Alarms(ctx context.Context) ([]kv.Alarm, error) {
 	return c.alarm(ctx, readOnly, &pb.AlarmRequest{Action: pb.AlarmRequest_GET})
 }

@@ -24,7 +24,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
-// cheapHashes contains password hashes with the lowest cost, by password. Hashes with the default cost would slow down many tests.
+// cheapHashes contains password hashes with the lowest cost, by password. Hashes with the default
+// cost would slow down many tests.
 var cheapHashes = map[string]string{
 	"secret": "$argon2id$v=19$m=8,t=1,p=1$c2FsdHNhbHQ$+RsCrdHrAKGEJIDLM0Esow",
 	"pass":   "$argon2id$v=19$m=8,t=1,p=1$c2FsdHNhbHQ$be9u4bYuKX9c6hrwwf4UUw",

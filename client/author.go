@@ -8,7 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// authorHeaders provides the request headers that tell the server who makes a change. The string is the value of [Config.Author].
+// authorHeaders provides the request headers that tell the server who makes a change. The string is
+// the value of [Config.Author].
 type authorHeaders string
 
 // of returns the headers for a call, or nil.

@@ -15,9 +15,10 @@ import (
 // backupFormat requests Concord's backup format instead of etcd's; see api/extensions.md.
 const backupFormat = 1
 
-// Backup requests a backup from the member at the current endpoint, and writes it to w. If that member fails before it has sent any
-// data, Backup tries the next endpoint. The member continues to serve requests. If Backup returns an error, the written data is not a
-// complete backup. [Config.Timeout] does not apply. If the server is etcd, Backup returns [kv.ErrUnsupported].
+// Backup requests a backup from the member at the current endpoint, and writes it to w. If that
+// member fails before it has sent any data, Backup tries the next endpoint. The member continues to
+// serve requests. If Backup returns an error, the written data is not a complete backup.
+// [Config.Timeout] does not apply. If the server is etcd, Backup returns [kv.ErrUnsupported].
 func (c *Client) Backup(ctx context.Context, w io.Writer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -43,7 +44,8 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) error {
 	return err
 }
 
-// copyBackup streams a backup from e to w. If started is true, w has received data, so the caller must not retry.
+// copyBackup streams a backup from e to w. If started is true, w has received data, so the caller
+// must not retry.
 func copyBackup(ctx context.Context, e *endpoint, w io.Writer) (started bool, _ error) {
 	req := new(pb.SnapshotRequest)
 	extension.Set(req, &extension.SnapshotRequest{Wanted: true, Format: backupFormat})

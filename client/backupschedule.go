@@ -32,14 +32,15 @@ type BackupSchedule = wire.BackupSchedule
 //   - OwnDestination string: The setting backup-to of the member.
 type BackupMember = wire.BackupMember
 
-// BackupSchedule returns the stored backup schedule. For each member, the result also reports whether that member can use the storage
-// location of the backups.
+// BackupSchedule returns the stored backup schedule. For each member, the result also reports
+// whether that member can use the storage location of the backups.
 func (c *Client) BackupSchedule(ctx context.Context) (BackupSchedule, error) {
 	return withScheduleSupport(send(ctx, c, &wire.GetBackupSchedule, wire.None{}))
 }
 
-// ChangeBackupSchedule stores a backup schedule, and needs the role root. One member first tests the storage location of the backups, which
-// can take 20 seconds. The other members test it too, but the result can show their tests as pending.
+// ChangeBackupSchedule stores a backup schedule, and needs the role root. One member first tests
+// the storage location of the backups, which can take 20 seconds. The other members test it too,
+// but the result can show their tests as pending.
 func (c *Client) ChangeBackupSchedule(ctx context.Context, change kv.BackupScheduleChange) (BackupSchedule, error) {
 	return withScheduleSupport(send(ctx, c, &wire.ChangeBackupSchedule, wire.FromBackupChange(&change)))
 }

@@ -21,21 +21,22 @@ const (
 	// neverRetry is for writes without a request ID, even idempotent ones: the first copy of a
 	// repeated grant could arrive after the revocation.
 	neverRetry retryPolicy = iota
-	// retryOnConcord is the policy for writes with a request ID. They are retried only if the server is Concord, because etcd would
-	// execute them twice.
+	// retryOnConcord is the policy for writes with a request ID. They are retried only if the
+	// server is Concord, because etcd would execute them twice.
 	retryOnConcord
-	// harmless is the retry policy for writes that may safely run twice or late, such as lease renewals. Their errors omit the warning
-	// that the write may have succeeded.
+	// harmless is the retry policy for writes that may safely run twice or late, such as lease
+	// renewals. Their errors omit the warning that the write may have succeeded.
 	harmless
-	// readOnly is the retry policy for reads, which are always retried. A read changes nothing, so its error message omits the note on
-	// whether the request has taken effect.
+	// readOnly is the retry policy for reads, which are always retried. A read changes nothing, so
+	// its error message omits the note on whether the request has taken effect.
 	readOnly
 )
 
 // request is a function that sends one gRPC request over conn and returns the response.
 type request[R any] func(ctx context.Context, conn *connection, opts ...grpc.CallOption) (R, error)
 
-// unary returns a function that sends req by calling the given unary method of a generated gRPC client, such as pb.KVClient.Range.
+// unary returns a function that sends req by calling the given unary method of a generated gRPC
+// client, such as pb.KVClient.Range.
 func unary[C, Q, R any](
 	newClient func(grpc.ClientConnInterface) C, method func(C, context.Context, Q, ...grpc.CallOption) (R, error), req Q,
 ) request[R] {
@@ -54,8 +55,8 @@ func call[R any](ctx context.Context, c *Client, again retryPolicy, f request[R]
 	return retry.InTurn(ctx, func(ctx context.Context) (R, error) { return callNow(ctx, c, again, f) })
 }
 
-// callNow sends a request with failover and retries, like the function call. Unlike call, it does not first wait behind other calls that a
-// rate limit has delayed.
+// callNow sends a request with failover and retries, like the function call. Unlike call, it does
+// not first wait behind other calls that a rate limit has delayed.
 func callNow[R any](ctx context.Context, c *Client, again retryPolicy, f request[R]) (R, error) {
 	started := time.Now()
 	if _, ok := ctx.Deadline(); !ok {
@@ -98,15 +99,16 @@ func callNow[R any](ctx context.Context, c *Client, again retryPolicy, f request
 				return none, c.finalError(ctx, err, unknown)
 			}
 			if mayBeExecuted {
-				// The failed attempt may have been executed. Retry only if the request is safe to repeat; a write could otherwise take
-				// effect twice.
+				// The failed attempt may have been executed. Retry only if the request is safe to
+				// repeat; a write could otherwise take effect twice.
 				if !c.mayRepeat(ctx, again) {
 					return none, c.finalError(ctx, err, unknown)
 				}
 				continue
 			}
-			// A full disk affects only one member, so the client tries each other endpoint once. It does not do this if the memory limit
-			// was reached, because all members hold the same data in memory.
+			// A full disk affects only one member, so the client tries each other endpoint once. It
+			// does not do this if the memory limit was reached, because all members hold the same
+			// data in memory.
 			diskFull := errors.Is(err, kv.ErrNoSpace) && !errors.Is(err, kv.ErrNoMemory)
 			if diskFull && rounds == 0 {
 				continue
@@ -131,8 +133,8 @@ func (c *Client) newBackoff() retry.Backoff {
 	return retry.Backoff{First: c.cfg.Backoff, Max: c.cfg.MaxBackoff}
 }
 
-// waitForRate reports whether to retry a rate-limited call at the same endpoint, and sleeps before it returns true. A caller enables
-// such retries with [retry.Paced].
+// waitForRate reports whether to retry a rate-limited call at the same endpoint, and sleeps before
+// it returns true. A caller enables such retries with [retry.Paced].
 func (c *Client) waitForRate(ctx context.Context, err error, pause *retry.Backoff) bool {
 	if !retry.WaitsForRate(ctx, err) || c.ctx.Err() != nil {
 		return false
@@ -140,8 +142,9 @@ func (c *Client) waitForRate(ctx context.Context, err error, pause *retry.Backof
 	return pause.Wait(ctx)
 }
 
-// paced calls f, and retries after a pause if a rate limit rejects the request. It retries only if ctx was created by [retry.Paced].
-// Use it instead of the function [call] for requests that choose their own endpoint.
+// paced calls f, and retries after a pause if a rate limit rejects the request. It retries only if
+// ctx was created by [retry.Paced]. Use it instead of the function [call] for requests that choose
+// their own endpoint.
 func (c *Client) paced(ctx context.Context, f func(context.Context) error) error {
 	_, err := retry.InTurn(ctx, func(ctx context.Context) (none struct{}, err error) {
 		ctx, cancel := c.withTimeout(ctx)
@@ -254,8 +257,8 @@ func (c *Client) mayRepeat(ctx context.Context, again retryPolicy) bool {
 	if again != retryOnConcord {
 		return again != neverRetry
 	}
-	// Ask the server whether it is Concord or etcd, and retry until it answers. Repeating a write is safe only with Concord, which
-	// detects duplicates by their request ID.
+	// Ask the server whether it is Concord or etcd, and retry until it answers. Repeating a write
+	// is safe only with Concord, which detects duplicates by their request ID.
 	pause := c.newBackoff()
 	for {
 		kind, err := c.findServerKind(ctx)
@@ -272,9 +275,10 @@ func (c *Client) mayRepeat(ctx context.Context, again retryPolicy) bool {
 	}
 }
 
-// keepUnknownOutcome returns the error of a call whose last attempt failed with err. If the server may have executed an earlier
-// attempt, the parameter unknown is the error of that attempt. The returned error then reports an unknown outcome, and does not wrap
-// err. A failed retry does not prove that the earlier attempt has failed too, because that attempt can still be pending in a
+// keepUnknownOutcome returns the error of a call whose last attempt failed with err. If the server
+// may have executed an earlier attempt, the parameter unknown is the error of that attempt. The
+// returned error then reports an unknown outcome, and does not wrap err. A failed retry does not
+// prove that the earlier attempt has failed too, because that attempt can still be pending in a
 // partitioned member, and because the store does not retain errors for a request ID.
 func keepUnknownOutcome(err, unknown error, again retryPolicy) error {
 	if unknown == nil || again == harmless || errors.Is(err, kv.ErrUnavailable) {
@@ -283,7 +287,8 @@ func keepUnknownOutcome(err, unknown error, again retryPolicy) error {
 	return unavailable(fmt.Sprintf("%v; an earlier attempt of the same call failed: %v", err, unknown), kv.ErrUnavailable, unknown)
 }
 
-// finalError chooses the error to report when the client gives up on a call. The two error arguments are:
+// finalError chooses the error to report when the client gives up on a call. The two error
+// arguments are:
 //   - the error of the final attempt;
 //   - the error of the latest attempt that the server may have executed, or nil.
 func (c *Client) finalError(ctx context.Context, last, unknown error) error {

@@ -21,8 +21,8 @@ func (c *Client) ChangeToken(ctx context.Context, id kv.TokenID, change kv.Token
 	return c.ChangeTokenByName(ctx, wire.FromTokenID(id), change)
 }
 
-// ChangeTokenByName is like [Client.ChangeToken], but identifies the access token by a text: its name, the result of
-// [kv.TokenID.String], or its complete ID in hexadecimal.
+// ChangeTokenByName is like [Client.ChangeToken], but identifies the access token by a text: its
+// name, the result of [kv.TokenID.String], or its complete ID in hexadecimal.
 func (c *Client) ChangeTokenByName(ctx context.Context, name string, change kv.TokenChange) (t kv.AccessToken, h kv.Header, err error) {
 	if name == "" {
 		return t, h, kv.Errorf(kv.InvalidArgument, "the name of the access token is empty")
@@ -52,8 +52,9 @@ type LeaseDetails struct {
 	Creator   string
 }
 
-// DescribeLeases is like [Client.Leases], but also returns the TTL, the remaining time, the number of keys and the creator of each
-// lease. It needs a Concord server. It reads the leases in pages, so the result can lack leases that were granted during the call.
+// DescribeLeases is like [Client.Leases], but also returns the TTL, the remaining time, the number
+// of keys and the creator of each lease. It needs a Concord server. It reads the leases in pages,
+// so the result can lack leases that were granted during the call.
 func (c *Client) DescribeLeases(ctx context.Context) (all []LeaseDetails, _ error) {
 	query := url.Values{}
 	for {

@@ -10,7 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// childList is the response of GET /v1/keys with the parameter delimiter. An item is a key or a prefix.
+// childList is the response of GET /v1/keys with the parameter delimiter. An item is a key or a
+// prefix.
 type childList struct {
 	Keys []struct {
 		Key, Prefix  string
@@ -22,8 +23,8 @@ type childList struct {
 	Revision kv.Revision
 }
 
-// Children lists the direct children of a key prefix, like [kv.Children]. With a Concord server, it needs only one request. The result
-// may lack [kv.Child.KV] and the timestamp in its header.
+// Children lists the direct children of a key prefix, like [kv.Children]. With a Concord server, it
+// needs only one request. The result may lack [kv.Child.KV] and the timestamp in its header.
 func (c *Client) Children(ctx context.Context, r kv.ChildrenRequest) (kv.ChildrenResult, error) {
 	query := url.Values{
 		"prefix": {string(r.Prefix)}, "delimiter": {cmp.Or(r.Delimiter, "/")}, "start-after": {string(r.After)}, "keys-only": {"true"},
@@ -35,8 +36,9 @@ func (c *Client) Children(ctx context.Context, r kv.ChildrenRequest) (kv.Childre
 		return kv.ChildrenResult{}, err
 	}
 	if err != nil {
-		// Fall back to gRPC. The HTTP request can have failed because the server is etcd, or because a proxy has rejected it. If the
-		// cause is different, the gRPC call fails too, and its error has more details.
+		// Fall back to gRPC. The HTTP request can have failed because the server is etcd, or
+		// because a proxy has rejected it. If the cause is different, the gRPC call fails too, and
+		// its error has more details.
 		return kv.Children(ctx, c, r)
 	}
 	res := kv.ChildrenResult{Header: kv.Header{Revision: cmp.Or(r.Revision, list.Revision)}, More: list.More}

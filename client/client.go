@@ -7,8 +7,9 @@
 // which a Concord cluster executes it only once. etcd does not support request IDs; a
 // write that may have reached an etcd server is not retried.
 //
-// gRPC, which this package imports, adds the pages /debug/requests and /debug/events to [net/http.DefaultServeMux]. They respond
-// to callers on the same machine. The build tag grpcnotrace removes them.
+// gRPC, which this package imports, adds the pages /debug/requests and /debug/events to
+// [net/http.DefaultServeMux]. They respond to callers on the same machine. The build tag
+// grpcnotrace removes them.
 package client
 
 import (
@@ -27,19 +28,24 @@ import (
 
 // Config configures a Client. Only Endpoints is required. In other fields, zero means the default.
 type Config struct {
-	// Endpoints are the client addresses of the members, as host:port or as URL with
-	// the scheme http, https or unix. The client tries them in this order. Each address of a host name counts as an endpoint.
+	// Endpoints are the client addresses of the members, as host:port or as URL with the scheme
+	// http, https or unix. The client tries them in this order. Each address of a host name counts
+	// as an endpoint.
 	Endpoints []string
-	// Profile is the path of a file with connection settings; [LoadProfile] sets it. After a failure, the client reloads the endpoints
-	// and the token from this file. If you override Endpoints or Token before calling [New], that setting is never reloaded.
+	// Profile is the path of a file with connection settings; [LoadProfile] sets it. After a
+	// failure, the client reloads the endpoints and the token from this file. If you override
+	// Endpoints or Token before calling [New], that setting is never reloaded.
 	Profile string
-	// LoadEndpoints, if set, returns the current addresses of the members, or nil to keep the old ones. The client calls it when an
-	// endpoint fails, at most once per second. The client holds a lock meanwhile, so the function must not block or use the client.
+	// LoadEndpoints, if set, returns the current addresses of the members, or nil to keep the old
+	// ones. The client calls it when an endpoint fails, at most once per second. The client holds a
+	// lock meanwhile, so the function must not block or use the client.
 	LoadEndpoints func() []string
-	// LearnMembers lets the client fail over to Concord members that are not listed in Endpoints. The client reads the member list in
-	// the background. It sends credentials to a new address only after the expected member has responded there.
+	// LearnMembers lets the client fail over to Concord members that are not listed in Endpoints.
+	// The client reads the member list in the background. It sends credentials to a new address
+	// only after the expected member has responded there.
 	//
-	// The setting has no effect if the client connects through a proxy, a port mapping or a Unix socket.
+	// The setting has no effect if the client connects through a proxy, a port mapping or a Unix
+	// socket.
 	LearnMembers bool
 	// TLS is the configuration for all endpoints. If it is nil, only endpoints with the
 	// scheme https use TLS, with the default configuration.
@@ -55,10 +61,11 @@ type Config struct {
 	// ConnectTimeout is the time limit of a call while no endpoint accepts a connection. The
 	// default is the value of Timeout. The client tries each endpoint at least once.
 	ConnectTimeout time.Duration
-	// Stall is the time without any response from an endpoint after which the client checks the health of the endpoint; default 1 s.
-	// If the endpoint does not respond within twice this time, the client closes the connection. If the deadline of a call is near,
-	// the client checks earlier. The call can then move to another endpoint in two cases. Either only the other endpoint has a
-	// connection, or only the other endpoint has a quorum.
+	// Stall is the time without any response from an endpoint after which the client checks the
+	// health of the endpoint; default 1 s. If the endpoint does not respond within twice this time,
+	// the client closes the connection. If the deadline of a call is near, the client checks
+	// earlier. The call can then move to another endpoint in two cases. Either only the other
+	// endpoint has a connection, or only the other endpoint has a quorum.
 	Stall time.Duration
 	// Backoff is the pause after all endpoints have failed. It doubles after each further failure
 	// of all endpoints, up to MaxBackoff. Half of each pause is random. The defaults are 20 ms and
@@ -70,17 +77,21 @@ type Config struct {
 	// Token is an access token, or a login token from [Client.Login]. Set either Token, or User and
 	// Password. [New] rejects an access token that is incomplete or mistyped.
 	Token string
-	// If LoadToken is set, the client calls it after the cluster has rejected Token or denied a permission. If the result
-	// is another token, the client repeats the call or continues the watch with it, and uses it from then on.
+	// If LoadToken is set, the client calls it after the cluster has rejected Token or denied a
+	// permission. If the result is another token, the client repeats the call or continues the
+	// watch with it, and uses it from then on.
 	LoadToken func() string
-	// JWTSource makes the client log in with the identity that its platform gives it, and renew the login in the background:
-	// "file:PATH" for Kubernetes, "env:VARIABLE" for GitLab CI, or "github:AUDIENCE" for GitHub Actions.
+	// JWTSource makes the client log in with the identity that its platform gives it, and renew the
+	// login in the background: "file:PATH" for Kubernetes, "env:VARIABLE" for GitLab CI, or
+	// "github:AUDIENCE" for GitHub Actions.
 	JWTSource string
-	// Author is the name that the history shows for the changes of this client, for example "deploy@build-1". The history marks the
-	// name as unverified. To set a name and a message only for some calls, pass them a context from [kv.WithAuthor].
+	// Author is the name that the history shows for the changes of this client, for example
+	// "deploy@build-1". The history marks the name as unverified. To set a name and a message only
+	// for some calls, pass them a context from [kv.WithAuthor].
 	Author string
-	// ClusterID, if not 0, is verified on each new connection before the connection carries a call. An
-	// endpoint of another cluster counts as unreachable. A restore from a backup changes the cluster ID.
+	// ClusterID, if not 0, is verified on each new connection before the connection carries a call.
+	// An endpoint of another cluster counts as unreachable. A restore from a backup changes the
+	// cluster ID.
 	ClusterID kv.ClusterID
 	// NoRequestIDs disables request IDs. The client then never retries a write that may
 	// have reached a server.
@@ -130,46 +141,57 @@ func (c *Config) tls() *tls.Config {
 //
 // The client itself:
 //   - Wait and end: [Client.Ready], [Client.Close], [Client.Done], [Client.Err].
-//   - Describe the connection: [Client.Endpoints], [Client.LearnedEndpoints], [Client.RespondingCluster], [Client.CredentialID].
+//   - Describe the connection: [Client.Endpoints], [Client.LearnedEndpoints],
+//     [Client.RespondingCluster], [Client.CredentialID].
 //   - Call any route of the HTTP API: [Client.CallHTTP].
 //
 // Keys:
 //   - Read: [Client.Get], [Client.Range], [Client.Find], [Client.Children].
 //   - Write: [Client.Put], [Client.Delete], [Client.Txn], [Client.RequestLimits].
 //   - Watch: [Client.Watch], [Client.WatchFiltered].
-//   - Leases: [Client.Grant], [Client.KeepAlive], [Client.Revoke], [Client.TimeToLive], [Client.Leases], [Client.DescribeLeases].
-//   - Old revisions in memory: [Client.RevisionAgo], [Client.Compact], [Client.ReadRules], [Client.ChangeReadRules].
-//   - The history in the journal: [Client.Records], [Client.RangeAt], [Client.RevisionAtTime], [Client.EachJournal],
-//     [Client.HistoryStatus], [Client.ChangeHistory], [Client.Purge].
-//   - Schemas: [Client.Schemas], [Client.Schema], [Client.SetSchema], [Client.RemoveSchema], [Client.CheckWrites].
+//   - Leases: [Client.Grant], [Client.KeepAlive], [Client.Revoke], [Client.TimeToLive],
+//     [Client.Leases], [Client.DescribeLeases].
+//   - Old revisions in memory: [Client.RevisionAgo], [Client.Compact], [Client.ReadRules],
+//     [Client.ChangeReadRules].
+//   - The history in the journal: [Client.Records], [Client.RangeAt], [Client.RevisionAtTime],
+//     [Client.EachJournal], [Client.HistoryStatus], [Client.ChangeHistory], [Client.Purge].
+//   - Schemas: [Client.Schemas], [Client.Schema], [Client.SetSchema], [Client.RemoveSchema],
+//     [Client.CheckWrites].
 //   - Quotas: [Client.Quotas], [Client.SetQuota], [Client.RemoveQuota].
-//   - Programs that read a configuration: [Client.Readers], [Client.ReportReader], [Client.RemoveReader].
+//   - Programs that read a configuration: [Client.Readers], [Client.ReportReader],
+//     [Client.RemoveReader].
 //
 // Access:
-//   - Authentication: [Client.AuthStatus], [Client.EnableAuth], [Client.DisableAuth], [Client.Login], [Client.BrowserLogin].
-//   - Users: [Client.Users], [Client.User], [Client.AddUser], [Client.DeleteUser], [Client.SetPassword], [Client.GrantRole],
-//     [Client.RevokeRole].
-//   - Roles: [Client.AuthRoles], [Client.AuthRole], [Client.AddRole], [Client.DeleteRole], [Client.GrantPermission],
-//     [Client.RevokePermission].
-//   - Access tokens: [Client.AccessTokens], [Client.ExpiredTokens], [Client.CreateToken], [Client.ChangeToken],
-//     [Client.ChangeTokenByName], [Client.RevokeAccessToken], [Client.RevokeTokenByName].
-//   - OpenID Connect: [Client.Issuers], [Client.SetIssuer], [Client.DeleteIssuer], [Client.SetIssuerRule],
-//     [Client.DeleteIssuerRule], [Client.IssuerLogins], [Client.EndIssuerLogin].
+//   - Authentication: [Client.AuthStatus], [Client.EnableAuth], [Client.DisableAuth],
+//     [Client.Login], [Client.BrowserLogin].
+//   - Users: [Client.Users], [Client.User], [Client.AddUser], [Client.DeleteUser],
+//     [Client.SetPassword], [Client.GrantRole], [Client.RevokeRole].
+//   - Roles: [Client.AuthRoles], [Client.AuthRole], [Client.AddRole], [Client.DeleteRole],
+//     [Client.GrantPermission], [Client.RevokePermission].
+//   - Access tokens: [Client.AccessTokens], [Client.ExpiredTokens], [Client.CreateToken],
+//     [Client.ChangeToken], [Client.ChangeTokenByName], [Client.RevokeAccessToken],
+//     [Client.RevokeTokenByName].
+//   - OpenID Connect: [Client.Issuers], [Client.SetIssuer], [Client.DeleteIssuer],
+//     [Client.SetIssuerRule], [Client.DeleteIssuerRule], [Client.IssuerLogins],
+//     [Client.EndIssuerLogin].
 //   - Check a permission: [Client.Can], [Client.CanByName], [Client.CanJWT].
 //   - Callers and their leases: [Client.Callers], [Client.LeaseRules], [Client.SetLeaseRules].
 //   - Hide secret values: [Client.SecretKeys], [Client.ChangeSecretKeys].
 //   - End or replace credentials: [Client.Offboard], [Client.RotateKeys].
 //
 // The cluster:
-//   - Health: [Client.ClusterStatus], [Client.Status], [Client.Diagnose], [Client.Alarms], [Client.ClearAlarm],
-//     [Client.LogLevel], [Client.SetLogLevel].
-//   - Members, through Concord's HTTP API: [Client.ClusterMembers], [Client.ClusterAdd], [Client.ClusterPromote],
-//     [Client.ClusterDemote], [Client.ClusterRemove], [Client.ClusterLeave], [Client.ClusterMoveLeader].
-//   - Members, through etcd's API, which also works with etcd: [Client.Members], [Client.AddMember], [Client.PromoteMember],
-//     [Client.UpdateMember], [Client.RemoveMember], [Client.MoveLeader].
+//   - Health: [Client.ClusterStatus], [Client.Status], [Client.Diagnose], [Client.Alarms],
+//     [Client.ClearAlarm], [Client.LogLevel], [Client.SetLogLevel].
+//   - Members, through Concord's HTTP API: [Client.ClusterMembers], [Client.ClusterAdd],
+//     [Client.ClusterPromote], [Client.ClusterDemote], [Client.ClusterRemove],
+//     [Client.ClusterLeave], [Client.ClusterMoveLeader].
+//   - Members, through etcd's API, which also works with etcd: [Client.Members],
+//     [Client.AddMember], [Client.PromoteMember], [Client.UpdateMember], [Client.RemoveMember],
+//     [Client.MoveLeader].
 //   - Autopilot: [Client.Autopilot], [Client.ChangeAutopilot].
 //   - Feature level: [Client.Level], [Client.MemberLevel], [Client.RaiseLevel].
-//   - Backups: [Client.Backup], [Client.BackupSchedule], [Client.ChangeBackupSchedule], [Client.RemoveBackupSchedule].
+//   - Backups: [Client.Backup], [Client.BackupSchedule], [Client.ChangeBackupSchedule],
+//     [Client.RemoveBackupSchedule].
 type Client struct {
 	// Set by New, then read only.
 	cfg     Config
@@ -232,8 +254,8 @@ func New(cfg Config) (_ *Client, err error) {
 
 // Close ends all calls and watches and closes the connections.
 func (c *Client) Close() error {
-	// Hold listMu while the client stops. Otherwise a running DNS lookup could add an endpoint afterwards, and nothing would close
-	// that endpoint.
+	// Hold listMu while the client stops. Otherwise a running DNS lookup could add an endpoint
+	// afterwards, and nothing would close that endpoint.
 	c.listMu.Lock()
 	c.stop()
 	c.listMu.Unlock()

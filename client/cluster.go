@@ -20,8 +20,8 @@ func (c *Client) Status(ctx context.Context, endpoint string) (kv.Status, error)
 	endpoint = cmp.Or(endpoint, c.current.Load().address)
 	var status kv.Status
 	var err error = kv.Errorf(kv.InvalidArgument, "endpoint %q is not configured for this client", endpoint)
-	// Create an empty slice of endpoints. The type []*endpoint cannot be written here, because the parameter endpoint shadows the type
-	// name.
+	// Create an empty slice of endpoints. The type []*endpoint cannot be written here, because the
+	// parameter endpoint shadows the type name.
 	tried := c.endpoints()[:0:0]
 	for e := c.current.Load(); e != nil; e = c.untried(tried) { // a name can have several addresses
 		tried = append(tried, e)
@@ -70,7 +70,8 @@ func (c *Client) status(ctx context.Context, e *endpoint) (kv.Status, error) {
 	return st, nil
 }
 
-// Members returns the members, sorted by ID. It is a linearizable read through etcd's API; see also [Client.ClusterMembers].
+// Members returns the members, sorted by ID. It is a linearizable read through etcd's API; see also
+// [Client.ClusterMembers].
 func (c *Client) Members(ctx context.Context) ([]kv.Member, error) {
 	req := &pb.MemberListRequest{Linearizable: true}
 	resp, err := call(ctx, c, readOnly, unary(pb.NewClusterClient, pb.ClusterClient.MemberList, req))
@@ -84,8 +85,9 @@ func (c *Client) Members(ctx context.Context) ([]kv.Member, error) {
 	return out, nil
 }
 
-// AddMember adds a member with the given peer addresses. The cluster chooses its ID.
-// The member sets its name and client addresses when it starts. The call uses etcd's API; see also [Client.ClusterAdd].
+// AddMember adds a member with the given peer addresses. The cluster chooses its ID. The member
+// sets its name and client addresses when it starts. The call uses etcd's API; see also
+// [Client.ClusterAdd].
 func (c *Client) AddMember(ctx context.Context, m kv.Member) (kv.Member, error) {
 	if m.ID != 0 {
 		return kv.Member{}, kv.Errorf(kv.Unsupported, "a client request must not set the ID of a new member: %w", kv.ErrUnsupported)
@@ -106,9 +108,10 @@ func (c *Client) PromoteMember(ctx context.Context, id kv.MemberID) error {
 	return err
 }
 
-// RemoveMember removes a member through etcd's API. The ID of the removed member cannot be used again. By default, the server rejects
-// the request if too few voters would be available for a quorum after the removal. With a Concord server, prefer
-// [Client.ClusterRemove]: it also accepts a name, and transfers the leadership before it removes a leader.
+// RemoveMember removes a member through etcd's API. The ID of the removed member cannot be used
+// again. By default, the server rejects the request if too few voters would be available for a
+// quorum after the removal. With a Concord server, prefer [Client.ClusterRemove]: it also accepts a
+// name, and transfers the leadership before it removes a leader.
 func (c *Client) RemoveMember(ctx context.Context, id kv.MemberID) error {
 	req := &pb.MemberRemoveRequest{ID: uint64(id)}
 	_, err := call(ctx, c, neverRetry, unary(pb.NewClusterClient, pb.ClusterClient.MemberRemove, req))
@@ -122,8 +125,9 @@ func (c *Client) UpdateMember(ctx context.Context, m kv.Member) error {
 	return err
 }
 
-// MoveLeader transfers leadership to the given member. If the ID is 0, the leader chooses the member with the most up-to-date log.
-// [Config.Endpoints] must include the current leader. [Client.ClusterMoveLeader] has no such requirement.
+// MoveLeader transfers leadership to the given member. If the ID is 0, the leader chooses the
+// member with the most up-to-date log. [Config.Endpoints] must include the current leader.
+// [Client.ClusterMoveLeader] has no such requirement.
 func (c *Client) MoveLeader(ctx context.Context, to kv.MemberID) error {
 	if to == 0 {
 		if err := c.requireConcord(ctx, "a leadership transfer without a target"); err != nil {

@@ -23,8 +23,9 @@ import (
 
 // clusterCheck verifies that an endpoint belongs to the cluster [Config.ClusterID].
 //
-// gRPC can silently reconnect to a different server. So the check is a [credentials.PerRPCCredentials] hook, which gRPC calls for each
-// request after choosing the connection.
+// gRPC can silently reconnect to a different server. So the check is a
+// [credentials.PerRPCCredentials] hook, which gRPC calls for each request after choosing the
+// connection.
 type clusterCheck struct {
 	endpoint *endpoint
 	want     kv.ClusterID
@@ -36,7 +37,8 @@ type checkedConn struct {
 	verified atomic.Bool
 }
 
-// checkedTransport attaches a checkedConn to each gRPC connection, to record whether the cluster ID was verified on that connection.
+// checkedTransport attaches a checkedConn to each gRPC connection, to record whether the cluster ID
+// was verified on that connection.
 type checkedTransport struct {
 	credentials.TransportCredentials
 }
@@ -50,11 +52,12 @@ func (t checkedTransport) Clone() credentials.TransportCredentials { return t }
 
 func (clusterCheck) RequireTransportSecurity() bool { return false }
 
-// checkingKey is the context key that marks the calls with which the client requests the cluster ID. Such calls skip the check of the
-// cluster ID.
+// checkingKey is the context key that marks the calls with which the client requests the cluster
+// ID. Such calls skip the check of the cluster ID.
 type checkingKey struct{}
 
-// GetRequestMetadata returns an error unless the connection of a call leads to the expected cluster.
+// GetRequestMetadata returns an error unless the connection of a call leads to the expected
+// cluster.
 func (c clusterCheck) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
 	call, _ := credentials.RequestInfoFromContext(ctx)
 	conn, ok := call.AuthInfo.(*checkedConn)
@@ -71,8 +74,9 @@ func (c clusterCheck) GetRequestMetadata(ctx context.Context, _ ...string) (map[
 	return nil, nil
 }
 
-// needsNoClusterCheck reports whether a call may use a connection whose cluster ID is not verified yet. This is allowed for the
-// request that reads the cluster ID, for a login before that request, and for the health check.
+// needsNoClusterCheck reports whether a call may use a connection whose cluster ID is not verified
+// yet. This is allowed for the request that reads the cluster ID, for a login before that request,
+// and for the health check.
 func needsNoClusterCheck(ctx context.Context, method string) bool {
 	if ctx.Value(checkingKey{}) != nil {
 		return true
@@ -80,8 +84,8 @@ func needsNoClusterCheck(ctx context.Context, method string) bool {
 	return method == pb.Auth_Authenticate_FullMethodName || method == healthpb.Health_Check_FullMethodName
 }
 
-// verify requests the cluster ID and compares it with c.want. If the IDs are equal, it marks the connection that carried the request
-// as verified. The error is a gRPC status.
+// verify requests the cluster ID and compares it with c.want. If the IDs are equal, it marks the
+// connection that carried the request as verified. The error is a gRPC status.
 func (c clusterCheck) verify(ctx context.Context) error {
 	ctx = context.WithValue(ctx, checkingKey{}, true)
 	var from peer.Peer
@@ -124,8 +128,8 @@ func (e statusError) GRPCStatus() *status.Status { return status.New(codes.Unava
 // anonymousKey marks the context of a call that is sent without a token.
 type anonymousKey struct{}
 
-// anonymousClusterID requests the cluster ID without a token. It waits at most one second, because the server cannot answer this request
-// while the cluster has no quorum.
+// anonymousClusterID requests the cluster ID without a token. It waits at most one second, because
+// the server cannot answer this request while the cluster has no quorum.
 func anonymousClusterID(ctx context.Context, conn grpc.ClientConnInterface) (id kv.ClusterID, ok bool) {
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, anonymousKey{}, true), time.Second)
 	defer cancel()
@@ -143,8 +147,9 @@ func (c clusterCheck) checkHTTP(t *http.Transport, timeout time.Duration) {
 			}
 			ctx, cancel := context.WithTimeout(ctx, timeout) // the transport removes the deadline of the request
 			defer cancel()
-			// Verify the cluster ID over a separate gRPC connection to the same address. If a different server has taken over that
-			// address since the HTTP connection was opened, the HTTP connection is broken anyway.
+			// Verify the cluster ID over a separate gRPC connection to the same address. If a
+			// different server has taken over that address since the HTTP connection was opened,
+			// the HTTP connection is broken anyway.
 			if err := c.verify(ctx); err != nil {
 				_ = conn.Close() // it is unused
 				if status.Code(err) == codes.Unauthenticated {
@@ -159,8 +164,8 @@ func (c clusterCheck) checkHTTP(t *http.Transport, timeout time.Duration) {
 	t.DialTLSContext = checked(t.DialTLSContext)
 }
 
-// RespondingCluster returns the ID of the cluster at the current endpoint, or 0 if the endpoint does not respond. The call needs no
-// valid credentials.
+// RespondingCluster returns the ID of the cluster at the current endpoint, or 0 if the endpoint
+// does not respond. The call needs no valid credentials.
 func (c *Client) RespondingCluster(ctx context.Context) kv.ClusterID {
 	id, _ := anonymousClusterID(context.WithValue(ctx, checkingKey{}, true), c.current.Load().conn.Load())
 	return id

@@ -25,15 +25,18 @@ import (
 )
 
 const (
-	// proxyStreamBytes is the maximum number of bytes that the client sends on one stream through a proxy. The limit is necessary
-	// because a proxy treats the whole stream as one request, and nginx ends a request after 1 MiB by default.
+	// proxyStreamBytes is the maximum number of bytes that the client sends on one stream through a
+	// proxy. The limit is necessary because a proxy treats the whole stream as one request, and
+	// nginx ends a request after 1 MiB by default.
 	proxyStreamBytes = 1_000_000
-	// callOverheadBytes is an upper bound for the bytes that one call adds to a [combinedStream], not counting the request itself. It
-	// covers the framing of the request, and a possible later message that cancels the call.
+	// callOverheadBytes is an upper bound for the bytes that one call adds to a [combinedStream],
+	// not counting the request itself. It covers the framing of the request, and a possible later
+	// message that cancels the call.
 	callOverheadBytes = 128
 )
 
-// combinedStream sends the calls of many goroutines in few messages; see the method Combined in api/kvstream.proto.
+// combinedStream sends the calls of many goroutines in few messages; see the method Combined in
+// api/kvstream.proto.
 type combinedStream struct {
 	// Set by openCombined, then read only.
 	stream      grpc.ClientStream
@@ -45,18 +48,19 @@ type combinedStream struct {
 
 	// unused contains values of the type *combinedCall.
 	unused sync.Pool
-	// spent is true if the stream must be replaced, because it has ended or has reached the byte limit proxyStreamBytes. It changes only
-	// while mu is held.
+	// spent is true if the stream must be replaced, because it has ended or has reached the byte
+	// limit proxyStreamBytes. It changes only while mu is held.
 	spent atomic.Bool
 
 	mu sync.Mutex
-	// calls contains the calls whose result has not arrived yet, by call number. A canceled call also stays here until its result
-	// arrives.
+	// calls contains the calls whose result has not arrived yet, by call number. A canceled call
+	// also stays here until its result arrives.
 	calls map[uint64]*combinedCall
-	// Calls are numbered in ascending order. lastCall is the number of the newest call. lastSent is the highest number of a call that
-	// the server may have received.
+	// Calls are numbered in ascending order. lastCall is the number of the newest call. lastSent is
+	// the highest number of a call that the server may have received.
 	lastCall, lastSent uint64
-	// room is the number of bytes that the client may still send on this stream; see proxyStreamBytes.
+	// room is the number of bytes that the client may still send on this stream; see
+	// proxyStreamBytes.
 	room int64
 	// queue contains the unsent messages.
 	queue []queuedBatch
@@ -73,8 +77,8 @@ type queuedBatch struct {
 
 // combinedCall is a call that waits for its result.
 type combinedCall struct {
-	// This channel receives true when the call has ended, or false when it has timed out. Read the result fields only after receiving
-	// true.
+	// This channel receives true when the call has ended, or false when it has timed out. Read the
+	// result fields only after receiving true.
 	done  chan bool
 	timer *time.Timer
 	kind  extension.ItemKind // whether data is a response or an error status
@@ -89,10 +93,12 @@ func newCombinedCall() any {
 	return c
 }
 
-// batchCodec is a gRPC codec that copies each received message into the reusable buffer of an [extension.Batch].
+// batchCodec is a gRPC codec that copies each received message into the reusable buffer of an
+// [extension.Batch].
 type batchCodec struct{ encoding.CodecV2 }
 
-// Name returns an empty codec name, so that gRPC uses the same content type for streams with this codec as for other calls.
+// Name returns an empty codec name, so that gRPC uses the same content type for streams with this
+// codec as for other calls.
 func (batchCodec) Name() string { return "" }
 
 func (batchCodec) Unmarshal(data mem.BufferSlice, v any) error {
@@ -102,8 +108,8 @@ func (batchCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	return nil
 }
 
-// openCombined opens a gRPC stream that many calls on c can share. It returns nil if the server rejects the stream or does not respond
-// in time.
+// openCombined opens a gRPC stream that many calls on c can share. It returns nil if the server
+// rejects the stream or does not respond in time.
 func openCombined(c *connection) *combinedStream {
 	ctx, cancel := context.WithCancel(context.Background())
 	timeout := time.AfterFunc(streamPeriod, cancel)
@@ -171,8 +177,8 @@ func (s *combinedStream) call(ctx context.Context, kind extension.ItemKind, enco
 		<-ctx.Done()
 		return status.FromContextError(ctx.Err()).Err()
 	}
-	// Do not reuse c for another call if its timer has fired. The timer's signal may still be in c.done, and the next call would take
-	// it for its own timeout.
+	// Do not reuse c for another call if its timer has fired. The timer's signal may still be in
+	// c.done, and the next call would take it for its own timeout.
 	reusable := !expired && c.err == nil && cap(c.data) <= extension.MaxBatchBytes
 	if reusable {
 		defer s.unused.Put(c)
@@ -198,7 +204,8 @@ func (c *combinedCall) result(decode func([]byte) bool) error {
 	return status.Error(codes.Internal, "the server has sent a malformed result")
 }
 
-// start sends or queues a call, and returns its number. It returns 0 if the stream does not accept the call.
+// start sends or queues a call, and returns its number. It returns 0 if the stream does not accept
+// the call.
 func (s *combinedStream) start(c *combinedCall, item extension.Item) uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -215,8 +222,8 @@ func (s *combinedStream) start(c *combinedCall, item extension.Item) uint64 {
 	s.calls[item.Call] = c
 	s.enqueue(item)
 	if len(s.calls) == 1 && !s.sending {
-		// Send the message directly from this goroutine. The server has answered all other calls, so HTTP/2 flow control cannot block
-		// the send.
+		// Send the message directly from this goroutine. The server has answered all other calls,
+		// so HTTP/2 flow control cannot block the send.
 		s.sending = true
 		s.sendFirst()
 		s.sending = false
@@ -245,7 +252,8 @@ func (s *combinedStream) enqueue(item extension.Item) {
 	last.lastCall = s.lastCall
 }
 
-// wakeSender wakes the goroutine sendAll if messages are queued and no goroutine is sending them. The caller holds s.mu.
+// wakeSender wakes the goroutine sendAll if messages are queued and no goroutine is sending them.
+// The caller holds s.mu.
 func (s *combinedStream) wakeSender() {
 	if len(s.queue) > 0 && !s.sending {
 		s.sending = true
@@ -253,12 +261,13 @@ func (s *combinedStream) wakeSender() {
 	}
 }
 
-// sendFirst sends the first message of the queue. The caller holds s.mu; sendFirst unlocks it while it sends.
+// sendFirst sends the first message of the queue. The caller holds s.mu; sendFirst unlocks it while
+// it sends.
 func (s *combinedStream) sendFirst() {
 	first := s.queue[0]
 	s.queue = slices.Delete(s.queue, 0, 1)
-	// Mark the calls as sent before SendMsg starts. Otherwise [combinedStream.end] could report a call as not sent although the server
-	// has received it, and the caller would send it again.
+	// Mark the calls as sent before SendMsg starts. Otherwise [combinedStream.end] could report a
+	// call as not sent although the server has received it, and the caller would send it again.
 	s.lastSent = first.lastCall
 	s.mu.Unlock()
 	_ = s.stream.SendMsg(first.Message()) // receiveAll gets the status of a failed stream
@@ -321,7 +330,8 @@ func (s *combinedStream) deliver(batch extension.Batch) error {
 	return nil
 }
 
-// retire makes the stream reject new calls. The stream is closed after its last call has received its result.
+// retire makes the stream reject new calls. The stream is closed after its last call has received
+// its result.
 func (s *combinedStream) retire() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -338,8 +348,8 @@ func (s *combinedStream) closeIfUnused() {
 // end closes the stream and fails all calls that are waiting for a response.
 func (s *combinedStream) end(cause error) {
 	s.close()
-	// Only [kv.ErrClosed] guarantees that the server has not executed the waiting calls. Any other error becomes Unavailable, which
-	// means "outcome unknown".
+	// Only [kv.ErrClosed] guarantees that the server has not executed the waiting calls. Any other
+	// error becomes Unavailable, which means "outcome unknown".
 	if !errors.Is(fromStatus(cause), kv.ErrClosed) {
 		cause = status.Error(codes.Unavailable, status.Convert(cause).Message())
 	}

@@ -7,10 +7,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Combined puts and reads are encoded without etcd's generated types, to avoid their allocations. The field numbers
-// are those of etcd's rpc.proto and kv.proto, and from 1000 those of api/concord.proto.
+// Combined puts and reads are encoded without etcd's generated types, to avoid their allocations.
+// The field numbers are those of etcd's rpc.proto and kv.proto, and from 1000 those of
+// api/concord.proto.
 
-// appendPut appends the protobuf encoding of the PutRequest for op to b. The result is the same as the encoding of fromPut's result.
+// appendPut appends the protobuf encoding of the PutRequest for op to b. The result is the same as
+// the encoding of fromPut's result.
 func appendPut(b []byte, op *kv.Op, id kv.RequestID) []byte {
 	b = extension.AppendBytes(b, 1, op.Key)
 	b = extension.AppendBytes(b, 2, op.Value)
@@ -29,7 +31,8 @@ func appendPut(b []byte, op *kv.Op, id kv.RequestID) []byte {
 	return b
 }
 
-// appendRange encodes r as a protobuf RangeRequest and appends it to b. It produces the same bytes as marshaling rangeRequest(r).
+// appendRange encodes r as a protobuf RangeRequest and appends it to b. It produces the same bytes
+// as marshaling rangeRequest(r).
 func appendRange(b []byte, r *kv.Range) []byte {
 	b = extension.AppendBytes(b, 1, r.Key)
 	b = extension.AppendBytes(b, 2, r.End)
@@ -55,14 +58,15 @@ func appendBool(b []byte, number protowire.Number, value bool) []byte {
 	return extension.AppendInteger(b, number, protowire.EncodeBool(value))
 }
 
-// keysResponse is a decoded RangeResponse or PutResponse. One type serves both, because RangeResponse.kvs and PutResponse.prev_kv have
-// the same protobuf field number.
+// keysResponse is a decoded RangeResponse or PutResponse. One type serves both, because
+// RangeResponse.kvs and PutResponse.prev_kv have the same protobuf field number.
 type keysResponse struct {
 	kv.RangeResult
 	cluster uint64
 }
 
-// decode decodes the protobuf message b into r, and returns false if b is malformed. It copies the data, so b can be reused.
+// decode decodes the protobuf message b into r, and returns false if b is malformed. It copies the
+// data, so b can be reused.
 func (r *keysResponse) decode(b []byte, keysOnly bool) bool {
 	for f := (extension.Field{}); len(b) > 0; {
 		b = f.Consume(b)
@@ -130,8 +134,8 @@ func decodeKV(b []byte) (k kv.KeyValue, ok bool) {
 			k.Expires = kv.Time(f.Integer)
 		}
 	}
-	// Copy the key and the value, because the memory of b is reused. Keep an empty value non-nil, because nil means that the request
-	// has excluded values.
+	// Copy the key and the value, because the memory of b is reused. Keep an empty value non-nil,
+	// because nil means that the request has excluded values.
 	k.Key = append([]byte(nil), k.Key...)
 	k.Value = append([]byte{}, k.Value...)
 	return k, true

@@ -17,33 +17,35 @@ import (
 )
 
 const (
-	// streamPeriod is how often the client replaces its [combinedStream], the gRPC stream that carries many calls. The replacement is
-	// necessary because proxies can close streams that stay open for a long time.
+	// streamPeriod is how often the client replaces its [combinedStream], the gRPC stream that
+	// carries many calls. The replacement is necessary because proxies can close streams that stay
+	// open for a long time.
 	streamPeriod = 5 * time.Second
-	// minCallsForStream is the number of calls per streamPeriod at which the client switches from unary calls to one shared gRPC
-	// stream; see [combinedStream].
+	// minCallsForStream is the number of calls per streamPeriod at which the client switches from
+	// unary calls to one shared gRPC stream; see [combinedStream].
 	minCallsForStream = 16
-	// maxCombinedKeys keeps large reads off the gRPC stream that calls share ([combinedStream]). A range request that can return more
-	// keys than this is sent as a unary call.
+	// maxCombinedKeys keeps large reads off the gRPC stream that calls share ([combinedStream]). A
+	// range request that can return more keys than this is sent as a unary call.
 	maxCombinedKeys = 16
 )
 
-// connection is a gRPC connection that sends frequent calls of the service KV together on one [combinedStream]. A call never waits for
-// this stream to open: while there is no stream, the call is sent as a unary call. If the server or a proxy does not support the
-// method Combined, all calls are unary calls.
+// connection is a gRPC connection that sends frequent calls of the service KV together on one
+// [combinedStream]. A call never waits for this stream to open: while there is no stream, the call
+// is sent as a unary call. If the server or a proxy does not support the method Combined, all calls
+// are unary calls.
 type connection struct {
 	*grpc.ClientConn
 	session *session
 	running sync.WaitGroup
 
-	// stream is the gRPC stream on which new calls are sent, several in one message. It is nil while calls are rare, and each call is
-	// then sent as a unary call.
+	// stream is the gRPC stream on which new calls are sent, several in one message. It is nil
+	// while calls are rare, and each call is then sent as a unary call.
 	stream atomic.Pointer[combinedStream]
-	// calls counts the calls that could use a [combinedStream], and is reset after each streamPeriod. Such a stream is opened when the
-	// count reaches minCallsForStream.
+	// calls counts the calls that could use a [combinedStream], and is reset after each
+	// streamPeriod. Such a stream is opened when the count reaches minCallsForStream.
 	calls atomic.Int64
-	// largeRead is true if the last read returned a large value. The next read then uses a unary call instead of the shared
-	// [combinedStream], to avoid extra copies of the value.
+	// largeRead is true if the last read returned a large value. The next read then uses a unary
+	// call instead of the shared [combinedStream], to avoid extra copies of the value.
 	largeRead atomic.Bool
 
 	// mu guards the following fields, and the replacement of stream.
@@ -52,12 +54,13 @@ type connection struct {
 	closed bool
 }
 
-// Invoke implements [grpc.ClientConnInterface]. If possible, it batches the call with others on the shared [combinedStream].
+// Invoke implements [grpc.ClientConnInterface]. If possible, it batches the call with others on the
+// shared [combinedStream].
 func (c *connection) Invoke(ctx context.Context, method string, request, response any, opts ...grpc.CallOption) error {
 	kind := extension.CombinedKinds[method]
 	message := request.(proto.Message)
-	// Only deletions and transactions are batched here. The code for puts and reads has its own encoders, and calls
-	// [connection.combine] directly.
+	// Only deletions and transactions are batched here. The code for puts and reads has its own
+	// encoders, and calls [connection.combine] directly.
 	combinable := kind == extension.KindDeleteRange || kind == extension.KindTxn
 	if combinable && proto.Size(message) <= extension.MaxItemBytes {
 		encode := func(b []byte) []byte {
@@ -73,16 +76,17 @@ func (c *connection) Invoke(ctx context.Context, method string, request, respons
 	return c.ClientConn.Invoke(ctx, method, request, response, opts...)
 }
 
-// combine makes one call over the shared [combinedStream], and waits for the response. If it returns errNotSent, make a normal unary
-// call instead. All options except [grpc.Peer] are ignored.
+// combine makes one call over the shared [combinedStream], and waits for the response. If it
+// returns errNotSent, make a normal unary call instead. All options except [grpc.Peer] are ignored.
 //
-// The encode callback appends the request to a buffer. The decode callback parses the response and reports success; it must not keep
-// the bytes.
+// The encode callback appends the request to a buffer. The decode callback parses the response and
+// reports success; it must not keep the bytes.
 func (c *connection) combine(
 	ctx context.Context, kind extension.ItemKind, encode func([]byte) []byte, decode func([]byte) bool, opts []grpc.CallOption,
 ) error {
 	caller := withoutTimeout(ctx)
-	// All calls on the shared stream have the same gRPC headers. A call that needs its own headers must be sent as a unary call.
+	// All calls on the shared stream have the same gRPC headers. A call that needs its own headers
+	// must be sent as a unary call.
 	_, hasMetadata := metadata.FromOutgoingContext(caller)
 	needsOwnHeaders := hasMetadata || wire.HasStatedFields(kv.AuthorOf(caller))
 	if needsOwnHeaders || caller.Err() != nil {
@@ -101,7 +105,8 @@ func (c *connection) combine(
 	return err
 }
 
-// expectsSmallResult reports whether the response to r is probably small enough to share a [combinedStream] with other calls.
+// expectsSmallResult reports whether the response to r is probably small enough to share a
+// [combinedStream] with other calls.
 func (c *connection) expectsSmallResult(r *kv.Range) bool {
 	oneKey := len(r.End) == 0
 	fewKeys := r.Limit > 0 && r.Limit <= maxCombinedKeys
@@ -111,8 +116,8 @@ func (c *connection) expectsSmallResult(r *kv.Range) bool {
 	return !c.largeRead.Load()
 }
 
-// observeRead records whether a read has returned a large value. If so, the next read uses a unary call instead of the shared
-// [combinedStream], to avoid extra copies of the value.
+// observeRead records whether a read has returned a large value. If so, the next read uses a unary
+// call instead of the shared [combinedStream], to avoid extra copies of the value.
 func (c *connection) observeRead(result []kv.KeyValue) {
 	if len(result) == 0 {
 		return
@@ -123,16 +128,17 @@ func (c *connection) observeRead(result []kv.KeyValue) {
 	}
 }
 
-// currentStream returns the gRPC stream that many calls share, or nil if the call must be sent as a unary call. It also counts the
-// calls, and opens such a stream in the background once they are frequent.
+// currentStream returns the gRPC stream that many calls share, or nil if the call must be sent as a
+// unary call. It also counts the calls, and opens such a stream in the background once they are
+// frequent.
 func (c *connection) currentStream() *combinedStream {
 	calls := c.calls.Add(1)
 	s := c.stream.Load()
 	if s != nil && s.credentials == c.session.current() && !s.spent.Load() {
 		return s
 	}
-	// While no stream is open, most calls can skip the mutex. Only two calls per streamPeriod need it: the first starts the period's
-	// timer, and call number minCallsForStream opens the stream.
+	// While no stream is open, most calls can skip the mutex. Only two calls per streamPeriod need
+	// it: the first starts the period's timer, and call number minCallsForStream opens the stream.
 	if s == nil && calls != 1 && calls != minCallsForStream {
 		return nil
 	}
@@ -153,8 +159,8 @@ func (c *connection) currentStream() *combinedStream {
 	return nil
 }
 
-// endPeriod runs once per streamPeriod. If calls are still frequent, it replaces the gRPC stream that they share with a new one.
-// Otherwise it closes that stream.
+// endPeriod runs once per streamPeriod. If calls are still frequent, it replaces the gRPC stream
+// that they share with a new one. Otherwise it closes that stream.
 func (c *connection) endPeriod() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -168,7 +174,8 @@ func (c *connection) endPeriod() {
 	c.running.Go(c.open)
 }
 
-// open opens a new [combinedStream]. The connection then sends its calls together on this gRPC stream instead of as unary calls.
+// open opens a new [combinedStream]. The connection then sends its calls together on this gRPC
+// stream instead of as unary calls.
 func (c *connection) open() {
 	s := openCombined(c)
 	c.mu.Lock()

@@ -25,8 +25,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
-// streamStore counts the transactions that arrive on a stream of the service KVStream. A transaction on the key
-// "block" waits until its context ends or release is closed.
+// streamStore counts the transactions that arrive on a stream of the service KVStream. A
+// transaction on the key "block" waits until its context ends or release is closed.
 type streamStore struct {
 	kv.Store
 	streamed atomic.Int64
@@ -172,7 +172,8 @@ func TestStreamsStayBelowTheBodyLimitOfAProxy(t *testing.T) {
 	}
 }
 
-// A combined write whose connection is lost may have been executed, so only its request ID allows a retry.
+// A combined write whose connection is lost may have been executed, so only its request ID allows a
+// retry.
 func TestLostCombinedWrite(t *testing.T) {
 	t.Parallel()
 	s := newStreamStore(kvtest.NewModel(kv.Limits{}))
@@ -246,7 +247,8 @@ func TestLateResultsReachNoOtherCall(t *testing.T) {
 	callers.Wait()
 }
 
-// Without request IDs, the client can continue on another member only if it knows that a write was not executed.
+// Without request IDs, the client can continue on another member only if it knows that a write was
+// not executed.
 func TestStopServerWithStreams(t *testing.T) {
 	t.Parallel()
 	s := newStreamStore(kvtest.NewModel(kv.Limits{}))

@@ -21,7 +21,8 @@ func fromRange(r *kv.Range) *pb.RangeRequest {
 	}
 }
 
-// rangeRequest converts r to etcd's RangeRequest, and adds Concord's extension fields, such as the read level [kv.Leader].
+// rangeRequest converts r to etcd's RangeRequest, and adds Concord's extension fields, such as the
+// read level [kv.Leader].
 func rangeRequest(r *kv.Range) *pb.RangeRequest {
 	req := fromRange(r)
 	ext := &extension.ReadRequest{Wanted: true}
@@ -56,7 +57,8 @@ func milliseconds(d time.Duration) uint64 {
 	return uint64((d-1)/time.Millisecond) + 1
 }
 
-// seconds rounds a positive duration up to whole seconds. It does not overflow for the longest duration.
+// seconds rounds a positive duration up to whole seconds. It does not overflow for the longest
+// duration.
 func seconds(d time.Duration) int64 { return int64((d-1)/time.Second) + 1 }
 
 func fromDelete(op *kv.Op) *pb.DeleteRangeRequest {
@@ -122,7 +124,8 @@ func (c *Client) header(p *pb.ResponseHeader) kv.Header {
 	return h
 }
 
-// observeServer records what a response reveals about its server: whether it is Concord or etcd, and its cluster ID.
+// observeServer records what a response reveals about its server: whether it is Concord or etcd,
+// and its cluster ID.
 func (c *Client) observeServer(kind serverKind, cluster uint64) {
 	if c.server.Load() != int32(kind) {
 		c.server.Store(int32(kind))

@@ -13,8 +13,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Diagnose returns the problems of the cluster. It requires the [kv.ReadTelemetry] right, and works without a quorum. One member
-// collects the data from all others, so Diagnose prefers the member that can reach the most peers.
+// Diagnose returns the problems of the cluster. It requires the [kv.ReadTelemetry] right, and works
+// without a quorum. One member collects the data from all others, so Diagnose prefers the member
+// that can reach the most peers.
 func (c *Client) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (kv.Diagnosis, error) {
 	query := url.Values{"keys": {strconv.FormatBool(r.Keys)}, "files": {strconv.FormatBool(r.Files)}}
 	if r.Since > 0 {
@@ -27,9 +28,9 @@ func (c *Client) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (kv.Diagno
 	return d, sinceVersion(err, "0.4.0")
 }
 
-// bestInformed returns the endpoint whose member is best placed to diagnose the cluster. If the cluster serves requests, this is the
-// leader. Otherwise it is the member that reaches the most other members. The result is nil if the client has only one endpoint, or if
-// no endpoint responds.
+// bestInformed returns the endpoint whose member is best placed to diagnose the cluster. If the
+// cluster serves requests, this is the leader. Otherwise it is the member that reaches the most
+// other members. The result is nil if the client has only one endpoint, or if no endpoint responds.
 func (c *Client) bestInformed(ctx context.Context) (best *endpoint) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()

@@ -36,23 +36,24 @@ type endpoint struct {
 	dial    func() (*connection, error)
 	http    httpEndpoint // for Concord's HTTP API
 
-	// learned contains the cluster ID and the member ID of an endpoint that [Config.LearnMembers] has found. It is set before the
-	// first connection. It is zero for a configured endpoint.
+	// learned contains the cluster ID and the member ID of an endpoint that [Config.LearnMembers]
+	// has found. It is set before the first connection. It is zero for a configured endpoint.
 	learned identity
 	verify  func(context.Context) error
 
-	// These fields hold the endpoint's host name and the IP address from its first successful DNS lookup. Both are nil if the endpoint
-	// has no host name.
+	// These fields hold the endpoint's host name and the IP address from its first successful DNS
+	// lookup. Both are nil if the endpoint has no host name.
 	name *hostName
 	ip   atomic.Pointer[string]
-	// obsolete is true if the host name no longer resolves to this address, or if the profile no longer lists it. The client removes
-	// the endpoint when a call next fails there.
+	// obsolete is true if the host name no longer resolves to this address, or if the profile no
+	// longer lists it. The client removes the endpoint when a call next fails there.
 	obsolete atomic.Bool
 
 	// The method watchStalls uses these counters to detect an endpoint that does not respond.
 	callsInProgress atomic.Int64
 	answeredCalls   atomic.Uint64
-	// These fields hold the state of the endpoint at the previous check for stalled calls. Only [Client.watchStalls] uses them.
+	// These fields hold the state of the endpoint at the previous check for stalled calls. Only
+	// [Client.watchStalls] uses them.
 	wasWaiting  bool
 	seenAnswers uint64
 
@@ -69,8 +70,9 @@ type endpoint struct {
 	conn   atomic.Pointer[connection]
 }
 
-// These are the HTTP/2 flow-control window sizes, in bytes. Fixed sizes turn off gRPC's automatic window sizing, whose pings double the
-// number of packets per call. connWindow equals the maximum of the automatic sizing.
+// These are the HTTP/2 flow-control window sizes, in bytes. Fixed sizes turn off gRPC's automatic
+// window sizing, whose pings double the number of packets per call. connWindow equals the maximum
+// of the automatic sizing.
 const (
 	streamWindow = 4 << 20
 	connWindow   = 16 << 20
@@ -114,7 +116,8 @@ func newEndpoint(address string, cfg *Config, session *session) (*endpoint, erro
 		if session != nil {
 			opts = append(opts, grpc.WithPerRPCCredentials(session))
 		}
-		// Escape %, because gRPC parses the target as a URL, and an IPv6 address with a zone contains this character.
+		// Escape %, because gRPC parses the target as a URL, and an IPv6 address with a zone
+		// contains this character.
 		conn, err := grpc.NewClient("passthrough:///"+strings.ReplaceAll(target, "%", "%25"), opts...)
 		if err != nil {
 			return nil, err
@@ -164,7 +167,8 @@ func parseEndpoint(address string, config func() *tls.Config) (target string, _ 
 	return rest, tlsCredentials{TransportCredentials: load(), load: load}, nil
 }
 
-// isHostPort reports whether s has the form host:port, with a port from 1 to 65535 and without other parts of a URL.
+// isHostPort reports whether s has the form host:port, with a port from 1 to 65535 and without
+// other parts of a URL.
 func isHostPort(s string) bool {
 	host, port, err := net.SplitHostPort(s)
 	if err != nil {
@@ -177,7 +181,8 @@ func isHostPort(s string) bool {
 	return !strings.ContainsAny(host, "/?#@\"\\ ")
 }
 
-// tlsFor returns a copy of cfg for a connection to hostPort. If cfg has no server name, the copy uses the host. cfg can be nil.
+// tlsFor returns a copy of cfg for a connection to hostPort. If cfg has no server name, the copy
+// uses the host. cfg can be nil.
 func tlsFor(hostPort string, cfg *tls.Config) *tls.Config {
 	host, _, _ := net.SplitHostPort(hostPort)
 	cfg = cmp.Or(cfg.Clone(), new(tls.Config))
@@ -197,8 +202,8 @@ func (c tlsCredentials) ClientHandshake(ctx context.Context, authority string, c
 
 func (c tlsCredentials) Clone() credentials.TransportCredentials { return c }
 
-// notSent returns the error for a call that could not be sent because the endpoint has no connection. It also saves that error in
-// e.notSentReason.
+// notSent returns the error for a call that could not be sent because the endpoint has no
+// connection. It also saves that error in e.notSentReason.
 func (e *endpoint) notSent(err error) error {
 	why := strings.TrimPrefix(err.Error(), connectionLost)
 	reason := classify(err)
@@ -226,8 +231,8 @@ func (e *endpoint) notSent(err error) error {
 	return failure
 }
 
-// connect opens a network connection to e, and records the result in e.dialError. If the address of e came from the member list, connect
-// first verifies that the expected member responds there.
+// connect opens a network connection to e, and records the result in e.dialError. If the address of
+// e came from the member list, connect first verifies that the expected member responds there.
 func (e *endpoint) connect(ctx context.Context, timeout time.Duration) (conn net.Conn, err error) {
 	if e.verify != nil {
 		err = e.verify(ctx)

@@ -24,7 +24,8 @@ const connectionLost = "connection lost: "
 
 var errConnectionLost = errors.New("connection lost")
 
-// tooLarge converts gRPC's error message for an oversized request, which starts with grpcTooLarge, to a clearer message for the user.
+// tooLarge converts gRPC's error message for an oversized request, which starts with grpcTooLarge,
+// to a clearer message for the user.
 func tooLarge(message string) string {
 	var size, limit int64
 	if _, err := fmt.Sscanf(strings.TrimPrefix(message, grpcTooLarge), " (%d vs. %d)", &size, &limit); err != nil {

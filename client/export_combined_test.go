@@ -1,6 +1,7 @@
 package client
 
-// StartCombining makes c combine its next calls, however rare they are. It reports whether the server accepts that.
+// StartCombining makes c combine its next calls, however rare they are. It reports whether the
+// server accepts that.
 func StartCombining(c *Client) bool {
 	conn := c.endpoints()[0].conn.Load()
 	conn.open()

@@ -5,7 +5,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// writeFields returns the fields that Concord adds to a write request of the etcd API. id is the request ID; it may be zero.
+// writeFields returns the fields that Concord adds to a write request of the etcd API. id is the
+// request ID; it may be zero.
 func writeFields(id kv.RequestID) *extension.WriteRequest {
 	x := &extension.WriteRequest{Wanted: true}
 	if !id.IsZero() {

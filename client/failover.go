@@ -13,8 +13,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// round yields each endpoint once for failover, starting with the current one. The caller breaks out of the loop when an endpoint
-// works. If the loop continues instead, the client treats that endpoint as failed.
+// round yields each endpoint once for failover, starting with the current one. The caller breaks
+// out of the loop when an endpoint works. If the loop continues instead, the client treats that
+// endpoint as failed.
 func (c *Client) round(ctx context.Context) iter.Seq[*endpoint] {
 	return func(yield func(*endpoint) bool) {
 		var tried []*endpoint
@@ -29,8 +30,8 @@ func (c *Client) round(ctx context.Context) iter.Seq[*endpoint] {
 	}
 }
 
-// leave switches the client from the failed endpoint to the next one in the list. It does not switch if a concurrent call has already
-// done so.
+// leave switches the client from the failed endpoint to the next one in the list. It does not
+// switch if a concurrent call has already done so.
 func (c *Client) leave(failed *endpoint) {
 	c.refresh()
 	all := c.endpoints()
@@ -39,8 +40,8 @@ func (c *Client) leave(failed *endpoint) {
 	c.remove(func(e *endpoint) bool { return e == failed && e.obsolete.Load() })
 }
 
-// untried returns the next endpoint that a call has not tried yet, or nil. The search starts at the client's current endpoint, which
-// concurrent calls can change at any time.
+// untried returns the next endpoint that a call has not tried yet, or nil. The search starts at the
+// client's current endpoint, which concurrent calls can change at any time.
 func (c *Client) untried(tried []*endpoint) *endpoint {
 	all := c.endpoints()
 	start := max(0, slices.Index(all, c.current.Load()))
@@ -52,8 +53,8 @@ func (c *Client) untried(tried []*endpoint) *endpoint {
 	return nil
 }
 
-// awaitAddress waits for the first DNS lookup of the endpoint's host name. It gives up on a slow lookup if another endpoint already has
-// an IP address.
+// awaitAddress waits for the first DNS lookup of the endpoint's host name. It gives up on a slow
+// lookup if another endpoint already has an IP address.
 func (c *Client) awaitAddress(ctx context.Context, e *endpoint) {
 	for e.unresolved() {
 		err := e.name.wait(ctx)
@@ -68,8 +69,8 @@ func (c *Client) awaitAddress(ctx context.Context, e *endpoint) {
 	}
 }
 
-// patience returns how long a call waits for a response before it considers other endpoints: [Config.Stall], but at most a quarter of
-// the time until the deadline of ctx.
+// patience returns how long a call waits for a response before it considers other endpoints:
+// [Config.Stall], but at most a quarter of the time until the deadline of ctx.
 func (c *Client) patience(ctx context.Context) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok {
 		return min(c.cfg.Stall, time.Until(deadline)/4)
@@ -79,7 +80,8 @@ func (c *Client) patience(ctx context.Context) time.Duration {
 
 var errAbandoned = errors.New("another endpoint works")
 
-// attempt sends a request to one endpoint. If that endpoint hangs, attempt switches the client to a working one.
+// attempt sends a request to one endpoint. If that endpoint hangs, attempt switches the client to a
+// working one.
 func attempt[R any](ctx context.Context, c *Client, e *endpoint, again retryPolicy, f request[R]) (res R, sent bool, err error) {
 	if len(c.endpoints()) == 1 || e.conn.Load().stream.Load() != nil { // calls that share a stream are too frequent for a timer each
 		return callEndpoint(ctx, e, f)
@@ -92,8 +94,8 @@ func attempt[R any](ctx context.Context, c *Client, e *endpoint, again retryPoli
 			return
 		}
 		c.current.CompareAndSwap(e, other)
-		// Cancel the request only if it was not sent yet, or if it is safe to repeat. Otherwise keep waiting, because only the response
-		// tells whether the request was executed.
+		// Cancel the request only if it was not sent yet, or if it is safe to repeat. Otherwise
+		// keep waiting, because only the response tells whether the request was executed.
 		waitsToSend := e.isConnecting() || c.session.isLoggingIn()
 		if waitsToSend || c.mayRepeat(limited, again) {
 			abandon(errAbandoned)
@@ -131,12 +133,13 @@ func (c *Client) preferQuorum(ctx context.Context) {
 	}
 }
 
-// betterThan returns a working endpoint to use instead of e. It returns nil if there is none, or if e itself turns out to work.
+// betterThan returns a working endpoint to use instead of e. It returns nil if there is none, or if
+// e itself turns out to work.
 func (c *Client) betterThan(ctx context.Context, e *endpoint) *endpoint {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	// An endpoint normally counts as working if it can reach a quorum. If e is still connecting, it is enough for an endpoint to be
-	// connected and to respond.
+	// An endpoint normally counts as working if it can reach a quorum. If e is still connecting, it
+	// is enough for an endpoint to be connected and to respond.
 	works := hasQuorum
 	if e.isConnecting() {
 		works = func(ctx context.Context, e *endpoint) bool {
@@ -167,8 +170,8 @@ func (c *Client) betterThan(ctx context.Context, e *endpoint) *endpoint {
 	return nil
 }
 
-// hasQuorum reports whether the member at e can reach a quorum. It tests this with a linearizable read that needs no login. It also
-// returns true if the member rejects the credentials.
+// hasQuorum reports whether the member at e can reach a quorum. It tests this with a linearizable
+// read that needs no login. It also returns true if the member rejects the credentials.
 func hasQuorum(ctx context.Context, e *endpoint) bool {
 	_, err := pb.NewAuthClient(e.conn.Load()).AuthStatus(ctx, new(pb.AuthStatusRequest))
 	if err == nil {

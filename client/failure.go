@@ -16,8 +16,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// ConnectFailure is the reason why an endpoint could not serve a call. Test for it with [errors.Is]: the error of
-// a call can wrap one reason for each endpoint. Later versions can add reasons.
+// ConnectFailure is the reason why an endpoint could not serve a call. Test for it with
+// [errors.Is]: the error of a call can wrap one reason for each endpoint. Later versions can add
+// reasons.
 type ConnectFailure string
 
 // The reasons for the failure of a connection.
@@ -47,8 +48,8 @@ const (
 // Error describes the reason.
 func (f ConnectFailure) Error() string { return string(f) }
 
-// libraryFailures recognizes connection errors by their message, because gRPC and the standard library have no types for these errors. The
-// first entry that matches applies.
+// libraryFailures recognizes connection errors by their message, because gRPC and the standard
+// library have no types for these errors. The first entry that matches applies.
 var libraryFailures = []struct {
 	text   string
 	reason ConnectFailure
@@ -68,7 +69,8 @@ var libraryFailures = []struct {
 	{"malformed HTTP", ErrOtherProtocol},
 }
 
-// classify returns the [ConnectFailure] for an error of a connection, or nil if the error does not show one.
+// classify returns the [ConnectFailure] for an error of a connection, or nil if the error does not
+// show one.
 func classify(err error) error {
 	if reason, ok := errors.AsType[ConnectFailure](err); ok {
 		return reason
@@ -91,8 +93,8 @@ func classify(err error) error {
 	return nil
 }
 
-// classifyHandshake is like classify, but recognizes only the errors with which the client itself aborts a TLS handshake, such as an
-// untrusted server certificate. err can be nil.
+// classifyHandshake is like classify, but recognizes only the errors with which the client itself
+// aborts a TLS handshake, such as an untrusted server certificate. err can be nil.
 func classifyHandshake(err error) error {
 	invalid, ok := errors.AsType[x509.CertificateInvalidError](err)
 	switch {
@@ -108,7 +110,8 @@ func classifyHandshake(err error) error {
 	return nil
 }
 
-// unavailable returns an error with the code [kv.Unavailable] and the given message. The error wraps all causes that are not nil.
+// unavailable returns an error with the code [kv.Unavailable] and the given message. The error
+// wraps all causes that are not nil.
 func unavailable(message string, causes ...error) *kv.Error {
 	return &kv.Error{Code: kv.Unavailable, Message: message, Err: errors.Join(causes...)}
 }
@@ -132,7 +135,8 @@ func unreachable(missed []error, cause error) error {
 
 const nothingDone = "nothing was done: "
 
-// recordingTransport stores the result of each handshake, because gRPC passes on only the text of an error.
+// recordingTransport stores the result of each handshake, because gRPC passes on only the text of
+// an error.
 type recordingTransport struct {
 	credentials.TransportCredentials
 	result *atomic.Pointer[error]

@@ -166,7 +166,8 @@ func testFailover(t *testing.T) {
 	}
 }
 
-// A server receives requests but does not respond. The client must detect this and use the other server.
+// A server receives requests but does not respond. The client must detect this and use the other
+// server.
 func TestFrozenServer(t *testing.T) { virtual.Run(t, testFrozenServer) }
 
 func testFrozenServer(t *testing.T) {
@@ -477,7 +478,8 @@ func TestCluster(t *testing.T) {
 	}
 }
 
-// Silent servers must not use up the time limit of a call, even if it is shorter than the other time limits.
+// Silent servers must not use up the time limit of a call, even if it is shorter than the other
+// time limits.
 func TestShortCallWithSilentServers(t *testing.T) { virtual.Run(t, testShortCallWithSilentServers) }
 
 func testShortCallWithSilentServers(t *testing.T) {

@@ -16,16 +16,16 @@ import (
 
 // FindResult is the result of [Client.Find].
 type FindResult struct {
-	// RangeResult contains the matching keys. If More is true, Count is not exact: it exceeds the request's limit, but even more keys
-	// may match.
+	// RangeResult contains the matching keys. If More is true, Count is not exact: it exceeds the
+	// request's limit, but even more keys may match.
 	kv.RangeResult
 	// Scanned is the number of keys that were read.
 	Scanned int64
 	// Skipped is the number of keys whose value could not be evaluated, because it is not a JSON
 	// object, or because it is too large.
 	Skipped int64
-	// Hint describes a probable mistake in the condition that was passed to [Client.Find], such as a misspelled field. It is empty if none
-	// was detected.
+	// Hint describes a probable mistake in the condition that was passed to [Client.Find], such as
+	// a misspelled field. It is empty if none was detected.
 	Hint string
 }
 
@@ -33,9 +33,9 @@ type FindResult struct {
 //
 //	role == "web" && weight > 0
 //
-// docs/reference/keys.md describes the syntax. The member that receives the request reads the keys and
-// returns only those that match; r.Limit is the maximum number of matching keys. If the server does
-// not support conditions, the client reads the range and selects the keys itself.
+// docs/reference/keys.md describes the syntax. The member that receives the request reads the keys
+// and returns only those that match; r.Limit is the maximum number of matching keys. If the server
+// does not support conditions, the client reads the range and selects the keys itself.
 func (c *Client) Find(ctx context.Context, r kv.Range, where string) (FindResult, error) {
 	f, err := filter.Compile(where)
 	if err != nil {
@@ -56,7 +56,8 @@ func (c *Client) Find(ctx context.Context, r kv.Range, where string) (FindResult
 	return FindResult(res), err
 }
 
-// find sends the range request r with the filter expression "where". filtered is false if the server ignored the filter.
+// find sends the range request r with the filter expression "where". filtered is false if the
+// server ignored the filter.
 func (c *Client) find(ctx context.Context, r *kv.Range, where string) (res FindResult, filtered bool, err error) {
 	req := fromRange(r)
 	extension.Set(req, &extension.ReadRequest{Wanted: true, Level: proto.Uint64(uint64(r.Level)), Where: where})
@@ -92,17 +93,19 @@ type FilteredWatch struct {
 // filterProgress is the default time between two progress notifications of [Client.WatchFiltered].
 const filterProgress = 10 * time.Second
 
-// WatchFiltered is like [Client.Watch], but yields only changes of keys that match a condition before or
-// after the change. The field Match of an event contains the effect: the key starts to match, changes, or
-// no longer matches. The member evaluates the condition, so that other changes do not use the network. If
-// the server does not support conditions, the client selects the changes itself.
+// WatchFiltered is like [Client.Watch], but yields only changes of keys that match a condition
+// before or after the change. The field Match of an event contains the effect: the key starts to
+// match, changes, or no longer matches. The member evaluates the condition, so that other changes
+// do not use the network. If the server does not support conditions, the client selects the changes
+// itself.
 //
 // By default, the watch yields a progress notification every 10 seconds without changes.
 //
-// A compaction can delete changes that the watch has not yet received, for example while the connection is
-// interrupted. Without Initial, the watch then ends with [kv.ErrCompacted]. With Initial, it reads the keys
-// again, yields one event without Prev for each key that differs, and continues. For this purpose, the watch
-// stores the names of all matching keys. The same applies if the cluster is restored or created again.
+// A compaction can delete changes that the watch has not yet received, for example while the
+// connection is interrupted. Without Initial, the watch then ends with [kv.ErrCompacted]. With
+// Initial, it reads the keys again, yields one event without Prev for each key that differs, and
+// continues. For this purpose, the watch stores the names of all matching keys. The same applies if
+// the cluster is restored or created again.
 func (c *Client) WatchFiltered(ctx context.Context, w FilteredWatch) iter.Seq2[kv.WatchBatch, error] {
 	return func(yield func(kv.WatchBatch, error) bool) {
 		f := &eventFilter{where: w.Where, prev: w.PrevKV, selection: filter.Selection{Changed: w.Changed}}

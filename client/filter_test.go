@@ -87,7 +87,8 @@ func serveAsEtcd(t *testing.T, addr string) string {
 	return l.Addr().String()
 }
 
-// TestFilter runs the same queries on a server that supports conditions, and on a server that ignores them.
+// TestFilter runs the same queries on a server that supports conditions, and on a server that
+// ignores them.
 func TestFilter(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -126,7 +127,8 @@ func testFind(t *testing.T, m kv.KV, c *client.Client) {
 	}
 }
 
-// eventsOf returns the next events of a watch as text, such as "enter a, leave b". It skips other batches.
+// eventsOf returns the next events of a watch as text, such as "enter a, leave b". It skips other
+// batches.
 func eventsOf(t *testing.T, next func() (kv.WatchBatch, error, bool)) string {
 	t.Helper()
 	for {
@@ -175,8 +177,8 @@ func testWatchFiltered(t *testing.T, m kv.KV, c *client.Client) {
 	}
 }
 
-// TestWatchFilteredAfterCompaction compacts changes before the watch has received them. The watch must yield
-// the keys that differ, and continue.
+// TestWatchFilteredAfterCompaction compacts changes before the watch has received them. The watch
+// must yield the keys that differ, and continue.
 func TestWatchFilteredAfterCompaction(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -224,8 +226,8 @@ func TestWatchFilteredAfterCompaction(t *testing.T) {
 	}
 }
 
-// TestWatchFilteredAdvances checks that a watch reports the current revision while no change matches. A new
-// stream then starts after the compacted revisions.
+// TestWatchFilteredAdvances checks that a watch reports the current revision while no change
+// matches. A new stream then starts after the compacted revisions.
 func TestWatchFilteredAdvances(t *testing.T) {
 	t.Parallel()
 	m := kvtest.NewModel(kv.Limits{})
@@ -262,8 +264,9 @@ func TestWatchFilteredAdvances(t *testing.T) {
 	}
 }
 
-// TestProgressRetainsServerKind requests a progress notification, whose header has none of Concord's fields.
-// The client must then still accept requests that etcd does not support, such as a TTL.
+// TestProgressRetainsServerKind requests a progress notification, whose header has none of
+// Concord's fields. The client must then still accept requests that etcd does not support, such as
+// a TTL.
 func TestProgressRetainsServerKind(t *testing.T) {
 	t.Parallel()
 	m := kvtest.NewModel(kv.Limits{})

@@ -16,7 +16,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
-// A watch of a client waits silently for another member, so the packages that use watches must detect an outage themselves.
+// A watch of a client waits silently for another member, so the packages that use watches must
+// detect an outage themselves.
 func TestSignalsReportAnOutage(t *testing.T) {
 	need.Long(t)
 	virtual.Run(t, testSignalsReportAnOutage)

@@ -100,7 +100,8 @@ func open(t testing.TB, cfg client.Config) *client.Client {
 	return c
 }
 
-// shortTimeout is only for tests in virtual time. In real time, it could expire before the expected error occurs.
+// shortTimeout is only for tests in virtual time. In real time, it could expire before the expected
+// error occurs.
 const shortTimeout = 300 * time.Millisecond
 
 // The client with a server must behave like every other store.

@@ -13,13 +13,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The methods in this file need a Concord server with a history. With other servers, their errors have the code
-// [kv.Unsupported]. Package history builds diff, blame and undo on them.
+// The methods in this file need a Concord server with a history. With other servers, their errors
+// have the code [kv.Unsupported]. Package history builds diff, blame and undo on them.
 
 var _ kv.History = (*Client)(nil)
 
-// Records implements [kv.History]. q.Revisions can contain only about 1,000 revisions, because they are sent in the URL. A member of
-// version 0.2.0 ignores q.HideRoutine, and rejects q.OnlyDeletions.
+// Records implements [kv.History]. q.Revisions can contain only about 1,000 revisions, because they
+// are sent in the URL. A member of version 0.2.0 ignores q.HideRoutine, and rejects
+// q.OnlyDeletions.
 func (c *Client) Records(ctx context.Context, q kv.HistoryQuery) (kv.HistoryPage, error) {
 	revisions := make([]string, len(q.Revisions))
 	for i, rev := range q.Revisions {
@@ -49,11 +50,13 @@ func (c *Client) Records(ctx context.Context, q kv.HistoryQuery) (kv.HistoryPage
 	return wire.ToHistoryPage(&page), err
 }
 
-// onlyEndpoint is a context key. [Client.EachJournal] uses it to send a request to one specific endpoint.
+// onlyEndpoint is a context key. [Client.EachJournal] uses it to send a request to one specific
+// endpoint.
 type onlyEndpoint struct{ client *Client }
 
-// EachJournal helps to find history records that only some members have. It yields one context per known endpoint. A [kv.History]
-// method that is called with such a context queries only that endpoint.
+// EachJournal helps to find history records that only some members have. It yields one context per
+// known endpoint. A [kv.History] method that is called with such a context queries only that
+// endpoint.
 func (c *Client) EachJournal(ctx context.Context) iter.Seq[context.Context] {
 	return func(yield func(context.Context) bool) {
 		c.LearnedEndpoints(ctx) // waits for the first search
@@ -84,8 +87,8 @@ func (c *Client) RevisionAtTime(ctx context.Context, t time.Time) (kv.Revision, 
 	return res.Revision, err
 }
 
-// HistoryStatus implements [kv.History]. Each member stores its own journal of past changes; the result describes the journal of the first
-// member that responds.
+// HistoryStatus implements [kv.History]. Each member stores its own journal of past changes; the
+// result describes the journal of the first member that responds.
 func (c *Client) HistoryStatus(ctx context.Context) (kv.HistoryStatus, error) {
 	status, err := sendHistory(ctx, c, &wire.GetHistoryStatus, nil, wire.None{})
 	return wire.ToHistoryStatus(&status), err
@@ -101,14 +104,15 @@ func (c *Client) Purge(ctx context.Context, key, end []byte) (kv.PurgeResult, er
 	return wire.ToPurged(&purged), err
 }
 
-// RequestLimits returns the limits that a member applies to requests. It asks the first endpoint that responds.
+// RequestLimits returns the limits that a member applies to requests. It asks the first endpoint
+// that responds.
 func (c *Client) RequestLimits(ctx context.Context) (kv.Limits, error) {
 	limits, err := sendHistory(ctx, c, &wire.GetLimits, nil, wire.None{})
 	return kv.Limits(limits), err
 }
 
-// sendHistory is like sendTo for the HTTP routes of the history. If the member is too old to have the route, the error has the code
-// [kv.Unsupported].
+// sendHistory is like sendTo for the HTTP routes of the history. If the member is too old to have
+// the route, the error has the code [kv.Unsupported].
 func sendHistory[Q, A any](ctx context.Context, c *Client, e *wire.Endpoint[Q, A], query url.Values, request Q) (A, error) {
 	response, err := sendTo(ctx, c, e, "", query, request)
 	if kv.CodeOf(err) == kv.NotFound && !errors.Is(err, kv.ErrKeyNotFound) { // the route does not exist

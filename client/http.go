@@ -21,8 +21,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// maxHTTPResponse returns the maximum size in bytes of the response for a URL path. The limit for the history is higher, because one
-// record can contain two values of the maximum size, and JSON encoding can make a value six times as long.
+// maxHTTPResponse returns the maximum size in bytes of the response for a URL path. The limit for
+// the history is higher, because one record can contain two values of the maximum size, and JSON
+// encoding can make a value six times as long.
 func maxHTTPResponse(path string) int64 {
 	if strings.HasPrefix(path, wire.GetHistory.Path) {
 		return 1 << 30
@@ -53,8 +54,8 @@ func (c *Client) CallHTTP(ctx context.Context, method, path string, request, ans
 	return c.paced(ctx, func(ctx context.Context) error { return c.sendHTTP(ctx, method, path, body, answer) })
 }
 
-// sendHTTP is like [Client.CallHTTP], but takes a body that is already encoded. It does not wait and retry if a rate limit rejects the
-// request.
+// sendHTTP is like [Client.CallHTTP], but takes a body that is already encoded. It does not wait
+// and retry if a rate limit rejects the request.
 func (c *Client) sendHTTP(ctx context.Context, method, path string, body []byte, answer any) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -85,7 +86,8 @@ func (c *Client) sendHTTP(ctx context.Context, method, path string, body []byte,
 	return noEndpointAnswered(missed)
 }
 
-// decodeHTTPResponse decodes text, the body of a successful response, into answer. answer can be nil.
+// decodeHTTPResponse decodes text, the body of a successful response, into answer. answer can be
+// nil.
 func decodeHTTPResponse(address, method, path string, text []byte, answer any) error {
 	if answer == nil {
 		return nil
@@ -99,12 +101,14 @@ func decodeHTTPResponse(address, method, path string, text []byte, answer any) e
 	return nil
 }
 
-// send calls the HTTP route e, which must have no wildcard in its path and need no query parameters.
+// send calls the HTTP route e, which must have no wildcard in its path and need no query
+// parameters.
 func send[Q, A any](ctx context.Context, c *Client, e *wire.Endpoint[Q, A], request Q) (A, error) {
 	return sendTo(ctx, c, e, "", nil, request)
 }
 
-// sendTo calls the HTTP route e. name replaces the wildcard in the path of the route, and query contains the query parameters.
+// sendTo calls the HTTP route e. name replaces the wildcard in the path of the route, and query
+// contains the query parameters.
 func sendTo[Q, A any](ctx context.Context, c *Client, e *wire.Endpoint[Q, A], name string, query url.Values, request Q) (A, error) {
 	var body any
 	if _, none := any(request).(wire.None); !none {
@@ -246,8 +250,8 @@ func responseTooLarge(address, method, path string) error {
 	return kv.WithNextStep(err, "request less data at a time")
 }
 
-// sinceVersion turns a [kv.NotFound] error into "this member is too old". Pass the Concord version that introduced the HTTP route. Do
-// not use it for routes that can return kv.NotFound themselves.
+// sinceVersion turns a [kv.NotFound] error into "this member is too old". Pass the Concord version
+// that introduced the HTTP route. Do not use it for routes that can return kv.NotFound themselves.
 func sinceVersion(err error, version string) error {
 	if err != nil && kv.CodeOf(err) == kv.NotFound {
 		return kv.WithNextStep(kv.Errorf(kv.Unsupported, "this member runs a version of Concord before %s", version), "upgrade the members")

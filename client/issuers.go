@@ -85,7 +85,8 @@ type JWTResult = wire.JWTResult
 //
 // Fields:
 //   - Allowed bool
-//   - Because string: One of: authentication is off, role root, permissions, no permission, unknown user or token.
+//   - Because string: One of: authentication is off, role root, permissions, no permission, unknown
+//     user or token.
 //   - Rules []AccessRule: The permissions that together allow the access.
 //   - Missing *AccessPermission: The first key without permission; null if the access is allowed.
 //   - Header ResponseHeader (embedded)
@@ -131,8 +132,8 @@ type ResponseHeader = wire.Header
 //   - TTLMillis int64
 type ExternalLogin = wire.ExternalLogin
 
-// Issuers returns the trusted OpenID Connect issuers and their rules. The methods that change issuers or rules return the same list,
-// after the change.
+// Issuers returns the trusted OpenID Connect issuers and their rules. The methods that change
+// issuers or rules return the same list, after the change.
 func (c *Client) Issuers(ctx context.Context) (Issuers, error) {
 	all, err := send(ctx, c, &wire.ListIssuers, wire.None{})
 	return all, sinceVersion(err, "0.4.0")
@@ -144,25 +145,27 @@ func (c *Client) SetIssuer(ctx context.Context, name string, s IssuerSettings) (
 	return all, sinceVersion(err, "0.4.0")
 }
 
-// DeleteIssuer deletes a trusted OpenID Connect issuer and its login rules, and revokes all logins that these rules have granted. The
-// caller needs the role root.
+// DeleteIssuer deletes a trusted OpenID Connect issuer and its login rules, and revokes all logins
+// that these rules have granted. The caller needs the role root.
 func (c *Client) DeleteIssuer(ctx context.Context, name string) (Issuers, error) {
 	return sendTo(ctx, c, &wire.DeleteIssuer, name, nil, wire.None{})
 }
 
-// SetIssuerRule adds or replaces a rule that lets identities of an OpenID Connect issuer log in. If the new rule has different
-// conditions or a shorter TTL than the old rule, the logins under the old rule are revoked.
+// SetIssuerRule adds or replaces a rule that lets identities of an OpenID Connect issuer log in. If
+// the new rule has different conditions or a shorter TTL than the old rule, the logins under the
+// old rule are revoked.
 func (c *Client) SetIssuerRule(ctx context.Context, name string, s RuleSettings) (Issuers, error) {
 	return sendTo(ctx, c, &wire.SetIssuerRule, name, nil, s)
 }
 
-// DeleteIssuerRule deletes a login rule of an OpenID Connect issuer, and revokes the logins that the rule has granted.
+// DeleteIssuerRule deletes a login rule of an OpenID Connect issuer, and revokes the logins that
+// the rule has granted.
 func (c *Client) DeleteIssuerRule(ctx context.Context, name string) (Issuers, error) {
 	return sendTo(ctx, c, &wire.DeleteIssuerRule, name, nil, wire.None{})
 }
 
-// IssuerLogins returns the current logins of external identities. If who is not empty, it returns only those with this
-// ID, email address, or oidc:ISSUER:SUBJECT.
+// IssuerLogins returns the current logins of external identities. If who is not empty, it returns
+// only those with this ID, email address, or oidc:ISSUER:SUBJECT.
 func (c *Client) IssuerLogins(ctx context.Context, who string) (IssuerLogins, error) {
 	query := url.Values{}
 	if who != "" {
@@ -172,9 +175,10 @@ func (c *Client) IssuerLogins(ctx context.Context, who string) (IssuerLogins, er
 	return all, sinceVersion(err, "0.5.0")
 }
 
-// EndIssuerLogin revokes a login that was made through an OpenID Connect issuer. idOrToken is the ID or the token of the login. The
-// client converts a token to its ID, and sends only the ID. A caller may always revoke its own login. The error for an unknown login
-// wraps [kv.ErrTokenNotFound].
+// EndIssuerLogin revokes a login that was made through an OpenID Connect issuer. idOrToken is the
+// ID or the token of the login. The client converts a token to its ID, and sends only the ID. A
+// caller may always revoke its own login. The error for an unknown login wraps
+// [kv.ErrTokenNotFound].
 func (c *Client) EndIssuerLogin(ctx context.Context, idOrToken string) (IssuerLogin, error) {
 	if id, isToken := trust.LoginID(idOrToken); isToken {
 		idOrToken = id.String()
@@ -192,10 +196,12 @@ func (c *Client) CanJWT(ctx context.Context, jwt string, p kv.Permission) (JWTRe
 	return result, sinceVersion(err, "0.4.0")
 }
 
-// BrowserLogin logs a person in at an OpenID Connect issuer, and returns the token. issuer can be empty if the cluster has only one.
+// BrowserLogin logs a person in at an OpenID Connect issuer, and returns the token. issuer can be
+// empty if the cluster has only one.
 //
-// The callback must open the given address in a browser. It must then wait for a request to redirectURI whose query parameter "state"
-// equals the given state. It returns the query string of that request.
+// The callback must open the given address in a browser. It must then wait for a request to
+// redirectURI whose query parameter "state" equals the given state. It returns the query string of
+// that request.
 func (c *Client) BrowserLogin(
 	ctx context.Context, issuer, redirectURI string, visit func(address, state string) (query string, err error),
 ) (ExternalLogin, error) {

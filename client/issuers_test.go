@@ -73,7 +73,8 @@ func (f *trusting) logins(rule string) int {
 	return all.Rules[slices.IndexFunc(all.Rules, func(r client.IssuerRule) bool { return r.Name == rule })].Logins
 }
 
-// watch returns a function that waits for the next event of the key a. The watch is running when watch returns.
+// watch returns a function that waits for the next event of the key a. The watch is running when
+// watch returns.
 func (f *trusting) watch(c *client.Client) func() error {
 	put, err := kv.Put(f.Context(), c, "a", "")
 	f.ok(nil, err)

@@ -23,7 +23,8 @@ type jwtLogin struct {
 	source  jwtsource.Source
 	kind    string // file, env or github
 	reading singleflight.Group
-	// jwt and err are the result of the last read of the JWT source, at the time readAt. Only readOnce uses these fields.
+	// jwt and err are the result of the last read of the JWT source, at the time readAt. Only
+	// readOnce uses these fields.
 	jwt    string
 	err    error
 	readAt time.Time
@@ -31,8 +32,8 @@ type jwtLogin struct {
 	ttls chan time.Duration
 }
 
-// read returns the current JWT. If the JWT source fails, read retries for up to 15 seconds. It retries here because a failover to
-// another endpoint would not repair the source.
+// read returns the current JWT. If the JWT source fails, read retries for up to 15 seconds. It
+// retries here because a failover to another endpoint would not repair the source.
 func (j *jwtLogin) read(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()
@@ -51,8 +52,8 @@ func (j *jwtLogin) read(ctx context.Context) (string, error) {
 	}
 }
 
-// readOnce reads the JWT from its source. A JWT or error from GitHub Actions is cached for one second, so that retries do not flood
-// GitHub.
+// readOnce reads the JWT from its source. A JWT or error from GitHub Actions is cached for one
+// second, so that retries do not flood GitHub.
 func (j *jwtLogin) readOnce() (any, error) {
 	if j.kind != "github" || time.Since(j.readAt) > time.Second {
 		j.jwt, j.err = j.source(j.ctx)
@@ -61,10 +62,11 @@ func (j *jwtLogin) readOnce() (any, error) {
 	return j.jwt, j.err
 }
 
-// exchange logs in at e with the current JWT. old is the gRPC metadata with the previous login token, or nil. If extend is true,
-// exchange asks the cluster to extend that token; otherwise it requests a new one. An error is permanent only if the cluster rejects
-// the JWT, or if the first login reaches a member that does not support JWTs. All other errors are temporary, so that callers do not
-// mistake an outage for the loss of their access.
+// exchange logs in at e with the current JWT. old is the gRPC metadata with the previous login
+// token, or nil. If extend is true, exchange asks the cluster to extend that token; otherwise it
+// requests a new one. An error is permanent only if the cluster rejects the JWT, or if the first
+// login reaches a member that does not support JWTs. All other errors are temporary, so that
+// callers do not mistake an outage for the loss of their access.
 func (s *session) exchange(ctx context.Context, e *endpoint, old *map[string]string, extend bool) error {
 	request := wire.JWTLogin{AwaitsJWT: old != nil && s.jwt.kind == "file"}
 	var login wire.ExternalLogin
@@ -109,8 +111,8 @@ func (e *endpoint) postJWT(ctx context.Context, request wire.JWTLogin) (login wi
 	return login, sinceVersion(err, "0.4.0")
 }
 
-// renewLogin keeps the login token from expiring until the client is closed. The token itself does not change, so streams and request
-// IDs stay valid.
+// renewLogin keeps the login token from expiring until the client is closed. The token itself does
+// not change, so streams and request IDs stay valid.
 func (c *Client) renewLogin() {
 	var ttl time.Duration
 	var due <-chan time.Time // nil until the first login
@@ -123,7 +125,8 @@ func (c *Client) renewLogin() {
 		case <-due:
 			for e := range c.responsiveFirst(c.ctx) {
 				ctx, cancel := context.WithTimeout(c.ctx, min(max(ttl/6, time.Second), 15*time.Second))
-				// A failed renewal is not reported. If the token expires, the client's next call logs in again.
+				// A failed renewal is not reported. If the token expires, the client's next call
+				// logs in again.
 				err := c.session.exchange(ctx, e, c.session.current(), true)
 				cancel()
 				if kv.CodeOf(err) != kv.Unavailable {

@@ -38,7 +38,8 @@ func testKeepAliveOnPartitionedMember(t *testing.T) {
 	}
 }
 
-// If the deadline of a renewal is earlier than twice Config.Stall, the client still tries the next member.
+// If the deadline of a renewal is earlier than twice Config.Stall, the client still tries the next
+// member.
 func TestKeepAliveWithEarlyDeadline(t *testing.T) {
 	need.Long(t)
 	virtual.Run(t, testKeepAliveWithEarlyDeadline)

@@ -23,8 +23,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
-// The first attempt waits in a member that is cut off, and the state machine rejects the second attempt. The
-// rejection is not final, because the first attempt can run when the partition ends.
+// The first attempt waits in a member that is cut off, and the state machine rejects the second
+// attempt. The rejection is not final, because the first attempt can run when the partition ends.
 func TestRejectedWriteIsNotExecutedLater(t *testing.T) {
 	virtual.Run(t, testRejectedWriteIsNotExecutedLater)
 }
@@ -58,7 +58,8 @@ func (s scripted) KeepAlive(context.Context, kv.LeaseID) (kv.LeaseResult, error)
 	return kv.LeaseResult{}, <-s.errs
 }
 
-// After an attempt with an unknown outcome, no error of a write is definite. The errors of reads and renewals are.
+// After an attempt with an unknown outcome, no error of a write is definite. The errors of reads
+// and renewals are.
 func TestWriteWithDefiniteErrorNeverTakesEffect(t *testing.T) {
 	t.Parallel()
 	s := scripted{kvtest.NewModel(kv.Limits{}), make(chan error, 2)}
@@ -97,8 +98,8 @@ func (s *overloadedOnce) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error
 	return s.Store.Txn(ctx, t)
 }
 
-// A process releases a lock while its member is cut off, and acquires the lock again through another member.
-// The first copy of the release must not end the second acquisition.
+// A process releases a lock while its member is cut off, and acquires the lock again through
+// another member. The first copy of the release must not end the second acquisition.
 func TestLateReleaseLeavesTheNextAcquisition(t *testing.T) {
 	for name, noIDs := range map[string]bool{"default client and one overload": false, "NoRequestIDs": true} {
 		virtual.Subtest(t, name, func(t *testing.T) {

@@ -39,8 +39,8 @@ func (c *Client) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) 
 		case errors.Is(err, kv.ErrLeaseExists):
 			continue // with another ID
 		case errors.Is(err, kv.ErrUnavailable) && ctx.Err() == nil:
-			// The request may have succeeded despite the error, so look for the lease. Its ID is random, so no other request can have
-			// created it.
+			// The request may have succeeded despite the error, so look for the lease. Its ID is
+			// random, so no other request can have created it.
 			found, findErr := c.TimeToLive(ctx, g.ID, false)
 			if findErr == nil {
 				return found, nil
@@ -64,7 +64,8 @@ func (c *Client) grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) 
 	return res, nil
 }
 
-// lease converts a lease response to a [kv.LeaseResult]. Pass the granted TTL and the remaining TTL in seconds.
+// lease converts a lease response to a [kv.LeaseResult]. Pass the granted TTL and the remaining TTL
+// in seconds.
 func (c *Client) lease(h *pb.ResponseHeader, m protoreflect.ProtoMessage, ttl, left int64) kv.LeaseResult {
 	res := kv.LeaseResult{
 		Header: c.header(h),
@@ -79,10 +80,11 @@ func (c *Client) lease(h *pb.ResponseHeader, m protoreflect.ProtoMessage, ttl, l
 	return res
 }
 
-// KeepAlive implements [kv.Leaser]. It fails over quickly, so that the lease does not expire while one member hangs.
+// KeepAlive implements [kv.Leaser]. It fails over quickly, so that the lease does not expire while
+// one member hangs.
 //
-// Each attempt times out after twice [Config.Stall]. With several endpoints, the first attempt also gets at most a quarter of the time
-// until the deadline of ctx.
+// Each attempt times out after twice [Config.Stall]. With several endpoints, the first attempt also
+// gets at most a quarter of the time until the deadline of ctx.
 func (c *Client) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, error) {
 	req := &pb.LeaseKeepAliveRequest{ID: int64(id)}
 	extension.Set(req, &extension.Request{Wanted: true})

@@ -21,15 +21,16 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// membersInterval is the time between two reads of the member list. After a failure, the pause starts at
-// membersRetry, and doubles up to membersInterval.
+// membersInterval is the time between two reads of the member list. After a failure, the pause
+// starts at membersRetry, and doubles up to membersInterval.
 const (
 	membersInterval = 30 * time.Second
 	membersRetry    = 500 * time.Millisecond
 )
 
-// LearnedEndpoints returns the addresses that the client has found with [Config.LearnMembers]. The first search starts after
-// the first response; LearnedEndpoints waits for the end of this search or of ctx.
+// LearnedEndpoints returns the addresses that the client has found with [Config.LearnMembers]. The
+// first search starts after the first response; LearnedEndpoints waits for the end of this search
+// or of ctx.
 func (c *Client) LearnedEndpoints(ctx context.Context) (addresses []string) {
 	for c.members != nil && !c.members.started.Load() {
 		if !retry.Sleep(ctx, time.Millisecond) {
@@ -54,15 +55,15 @@ type memberFinder struct {
 	changed chan struct{} // cluster has changed
 	started atomic.Bool   // the first call of refresh has ended
 
-	// The origin is a configured endpoint that reaches a member without a proxy, or nil if there is none. Only [memberFinder.run] uses
-	// this group of fields.
+	// The origin is a configured endpoint that reaches a member without a proxy, or nil if there is
+	// none. Only [memberFinder.run] uses this group of fields.
 	origin         *endpoint
 	originIdentity identity
 	originIsLocal  bool
 }
 
-// observe is called with the cluster ID of each response. If the ID has changed, it starts a new search for the members of the
-// cluster. If f is nil, it does nothing.
+// observe is called with the cluster ID of each response. If the ID has changed, it starts a new
+// search for the members of the cluster. If f is nil, it does nothing.
 func (f *memberFinder) observe(cluster uint64) {
 	if f == nil || cluster == 0 || f.cluster.Load() == cluster {
 		return
@@ -71,9 +72,11 @@ func (f *memberFinder) observe(cluster uint64) {
 	f.wake()
 }
 
-// observeHTTP starts the discovery of the cluster's members after the first HTTP response. f may be nil.
+// observeHTTP starts the discovery of the cluster's members after the first HTTP response. f may be
+// nil.
 //
-// Unlike [memberFinder.observe], it cannot notice that a different cluster now answers, because HTTP responses contain no cluster ID.
+// Unlike [memberFinder.observe], it cannot notice that a different cluster now answers, because
+// HTTP responses contain no cluster ID.
 func (f *memberFinder) observeHTTP() {
 	if f != nil && f.cluster.Load() == 0 && !f.started.Load() {
 		f.wake()
@@ -87,8 +90,9 @@ func (f *memberFinder) wake() {
 	}
 }
 
-// run periodically discovers the endpoints of the cluster's members, until ctx ends. It starts only after the client has received its
-// first response. Otherwise, the client would connect and log in before the application's first call.
+// run periodically discovers the endpoints of the cluster's members, until ctx ends. It starts only
+// after the client has received its first response. Otherwise, the client would connect and log in
+// before the application's first call.
 func (f *memberFinder) run(ctx context.Context) {
 	var next <-chan time.Time
 	pause := membersRetry
@@ -116,8 +120,8 @@ func (f *memberFinder) run(ctx context.Context) {
 	}
 }
 
-// refresh reads the member list and updates the learned endpoints. It returns false if it could not read the list or reach a member,
-// so that the caller tries again soon.
+// refresh reads the member list and updates the learned endpoints. It returns false if it could not
+// read the list or reach a member, so that the caller tries again soon.
 func (f *memberFinder) refresh(ctx context.Context) (complete bool) {
 	c := f.client
 	cluster := f.cluster.Load()
@@ -174,8 +178,8 @@ func (f *memberFinder) refresh(ctx context.Context) (complete bool) {
 
 func (e *endpoint) isLearned() bool { return e.learned != identity{} }
 
-// isEndpointOf reports whether e is a client address of the member m. For an endpoint that the client has discovered by itself, the
-// member ID must match too.
+// isEndpointOf reports whether e is a client address of the member m. For an endpoint that the
+// client has discovered by itself, the member ID must match too.
 func isEndpointOf(e *endpoint, m *pb.Member) bool {
 	if e.isLearned() && e.learned.member != m.ID {
 		return false
@@ -183,15 +187,16 @@ func isEndpointOf(e *endpoint, m *pb.Member) bool {
 	return slices.Contains(toAddrs(m.ClientURLs), e.target)
 }
 
-// setOrigin reports whether the endpoint reaches a member directly. If so, it saves the endpoint in f.origin.
+// setOrigin reports whether the endpoint reaches a member directly. If so, it saves the endpoint in
+// f.origin.
 func (f *memberFinder) setOrigin(ctx context.Context, e *endpoint, remote net.Addr, list *pb.MemberListResponse) bool {
 	tcp, ok := remote.(*net.TCPAddr)
 	self := slices.IndexFunc(list.Members, func(m *pb.Member) bool { return m.ID == list.Header.MemberId })
 	if !ok || self < 0 {
 		return false
 	}
-	// If the member does not advertise the connection's remote address, there is a proxy or NAT in between. The client must not bypass
-	// it.
+	// If the member does not advertise the connection's remote address, there is a proxy or NAT in
+	// between. The client must not bypass it.
 	for _, addr := range toAddrs(list.Members[self].ClientURLs) {
 		if isAddress(ctx, addr, tcp) {
 			f.origin = e
@@ -203,14 +208,16 @@ func (f *memberFinder) setOrigin(ctx context.Context, e *endpoint, remote net.Ad
 	return false
 }
 
-// isAddress reports whether a connection's remote address matches a member's advertised client address.
+// isAddress reports whether a connection's remote address matches a member's advertised client
+// address.
 func isAddress(ctx context.Context, advertised string, remote *net.TCPAddr) bool {
 	host, port, err := net.SplitHostPort(advertised)
 	_, remotePort, _ := net.SplitHostPort(remote.String())
 	if err != nil || port != remotePort {
 		return false
 	}
-	// Accept any loopback address. A member that listens on all interfaces is reachable there, but does not advertise it.
+	// Accept any loopback address. A member that listens on all interfaces is reachable there, but
+	// does not advertise it.
 	if remote.IP.IsLoopback() {
 		return true
 	}
@@ -218,8 +225,9 @@ func isAddress(ctx context.Context, advertised string, remote *net.TCPAddr) bool
 	return slices.ContainsFunc(ips, remote.IP.Equal)
 }
 
-// learn adds an endpoint for the member id, and reports whether it has succeeded. It uses the first address in addrs at which that
-// member responds. The URL scheme comes from the client's configuration, so that a server cannot disable TLS.
+// learn adds an endpoint for the member id, and reports whether it has succeeded. It uses the first
+// address in addrs at which that member responds. The URL scheme comes from the client's
+// configuration, so that a server cannot disable TLS.
 func (f *memberFinder) learn(ctx context.Context, id identity, addrs []string) bool {
 	scheme, _, _ := strings.Cut(f.origin.http.base, "://")
 	for _, addr := range addrs {
@@ -241,21 +249,23 @@ func (f *memberFinder) learn(ctx context.Context, id identity, addrs []string) b
 	return false
 }
 
-// configs returns the client configurations to try, in order, when connecting to a newly discovered member.
+// configs returns the client configurations to try, in order, when connecting to a newly discovered
+// member.
 func (f *memberFinder) configs(scheme string) []*Config {
 	own := &f.client.cfg
 	if scheme != "https" {
 		return []*Config{own}
 	}
-	// The members may share one certificate that lacks their IP addresses. So also try to verify it against the host name of a
-	// configured endpoint.
+	// The members may share one certificate that lacks their IP addresses. So also try to verify it
+	// against the host name of a configured endpoint.
 	origin := f.origin.target
 	shared := *own
 	shared.LoadTLS = func() *tls.Config { return tlsFor(origin, own.tls()) }
 	return []*Config{own, &shared}
 }
 
-// connect returns a new endpoint for the address. It returns nil if the expected member does not respond there.
+// connect returns a new endpoint for the address. It returns nil if the expected member does not
+// respond there.
 func (f *memberFinder) connect(ctx context.Context, id identity, address string, cfg *Config) *endpoint {
 	verify := func(ctx context.Context) error {
 		if id.cluster != f.cluster.Load() {
@@ -271,7 +281,8 @@ func (f *memberFinder) connect(ctx context.Context, id identity, address string,
 		return nil
 	}
 	e.learned = id
-	// Check the member's identity again before each new connection, because another cluster can take over the address.
+	// Check the member's identity again before each new connection, because another cluster can
+	// take over the address.
 	e.verify = verify
 	e.conn.Load().Connect()
 	return e
@@ -281,7 +292,8 @@ type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error
 
 var errOtherMember = kv.Errorf(kv.Unavailable, "the address no longer belongs to this member of the cluster")
 
-// checkIdentity returns an error unless the member with the given ID responds at the given address. It sends no token and no password.
+// checkIdentity returns an error unless the member with the given ID responds at the given address.
+// It sends no token and no password.
 func checkIdentity(ctx context.Context, id identity, address string, cfg *Config) (err error) {
 	e, err := newEndpoint(address, cfg, nil)
 	if err != nil {

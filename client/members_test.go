@@ -125,7 +125,8 @@ func TestLearnMembers(t *testing.T) {
 	}
 }
 
-// The new cluster has the same ID, and higher revisions than the watch. Only the values show that it is another one.
+// The new cluster has the same ID, and higher revisions than the watch. Only the values show that
+// it is another one.
 func TestStateWatchAfterReplacement(t *testing.T) {
 	t.Parallel()
 	addr, stop := serve(t, storeWith(t, "p/a", "old", "p/b", "same"), server.Config{})

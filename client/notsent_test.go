@@ -43,7 +43,8 @@ func TestConnectTimeout(t *testing.T) {
 	}
 }
 
-// gRPC returns a bare io.EOF if it repeats a call after a GOAWAY, and the next server rejects the call before its request is sent.
+// gRPC returns a bare io.EOF if it repeats a call after a GOAWAY, and the next server rejects the
+// call before its request is sent.
 func TestEOFIsALostConnection(t *testing.T) {
 	t.Parallel()
 	c, err := New(Config{Endpoints: []string{"127.0.0.1:1"}})

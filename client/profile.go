@@ -8,15 +8,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// LoadProfile returns the configuration in a profile that 'concord login' has saved. name is the name or the
-// path of the profile. An empty name selects the profile in the variable CONCORD_PROFILE, or else the only
-// profile of the user. [New] never loads a profile by itself.
+// LoadProfile returns the configuration in a profile that 'concord login' has saved. name is the
+// name or the path of the profile. An empty name selects the profile in the variable
+// CONCORD_PROFILE, or else the only profile of the user. [New] never loads a profile by itself.
 //
-// A profile contains no password: if the result has a User, set its Password. ClusterID is 0, so that the
-// program also works after the cluster was restored from a backup with its keys.
+// A profile contains no password: if the result has a User, set its Password. ClusterID is 0, so
+// that the program also works after the cluster was restored from a backup with its keys.
 //
-// If a command such as 'concord run --profile prod --token-file FILE' has started the program, the result has
-// the credentials of that command instead of those in the profile.
+// If a command such as 'concord run --profile prod --token-file FILE' has started the program, the
+// result has the credentials of that command instead of those in the profile.
 func LoadProfile(name string) (cfg Config, err error) {
 	if name == "" {
 		name, err = profile.Default()
@@ -41,10 +41,11 @@ func LoadProfile(name string) (cfg Config, err error) {
 	return cfg, err
 }
 
-// followProfile makes the client reload its endpoints and its token from the file [Config.Profile] after a failure. A setting is not
-// reloaded if the caller has set a different value in [Config].
+// followProfile makes the client reload its endpoints and its token from the file [Config.Profile]
+// after a failure. A setting is not reloaded if the caller has set a different value in [Config].
 func (c *Client) followProfile() {
-	// Compare with what LoadProfile has read. Otherwise, a later change of the file would look like a value of the caller.
+	// Compare with what LoadProfile has read. Otherwise, a later change of the file would look like
+	// a value of the caller.
 	first := c.cfg.loaded
 	if first == nil || first.Path != c.cfg.Profile {
 		first = profile.Reload(c.cfg.Profile)

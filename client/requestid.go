@@ -11,20 +11,23 @@ import (
 // rejects the retry of a request whose result it no longer has.
 const resultWindow = 64
 
-// requestIDs generates the IDs by which the store recognizes retried requests. Each consists of a client ID and a sequence number.
+// requestIDs generates the IDs by which the store recognizes retried requests. Each consists of a
+// client ID and a sequence number.
 type requestIDs struct {
 	random func() [16]byte
 
 	mu sync.Mutex
-	// clients contains the client IDs in use. The store remembers only the last resultWindow requests per client ID, so a new request
-	// uses another ID if it would push out one that is still pending.
+	// clients contains the client IDs in use. The store remembers only the last resultWindow
+	// requests per client ID, so a new request uses another ID if it would push out one that is
+	// still pending.
 	clients []*clientIDs
 }
 
 // clientIDs tracks the sequence numbers of the pending requests of one client ID.
 type clientIDs struct {
 	client [16]byte
-	// base is the lowest sequence number of a pending request. It equals next if no request is pending.
+	// base is the lowest sequence number of a pending request. It equals next if no request is
+	// pending.
 	base uint64
 	// next is the first unused sequence number.
 	next uint64
@@ -46,8 +49,8 @@ func (s *requestIDs) next() (id kv.RequestID, done func()) {
 	return s.nextOf(l)
 }
 
-// nextOf allocates a request ID, and returns a function to call when the request has ended. The caller holds s.mu, and must ensure that
-// a sequence number is free (l.next-l.base < resultWindow).
+// nextOf allocates a request ID, and returns a function to call when the request has ended. The
+// caller holds s.mu, and must ensure that a sequence number is free (l.next-l.base < resultWindow).
 func (s *requestIDs) nextOf(l *clientIDs) (kv.RequestID, func()) {
 	seq := l.next
 	l.next++

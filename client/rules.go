@@ -14,12 +14,12 @@ var (
 	_ kv.SchemaAdmin = (*Client)(nil)
 )
 
-// errNotText rejects text that is not valid UTF-8. The client must reject it, because the JSON encoder would silently replace the
-// invalid bytes.
+// errNotText rejects text that is not valid UTF-8. The client must reject it, because the JSON
+// encoder would silently replace the invalid bytes.
 var errNotText = kv.Errorf(kv.InvalidArgument, "quotas and schemas must consist of valid UTF-8")
 
-// sendRule calls the HTTP route e, which manages quotas or schemas. prefix is the key prefix of the quota or schema. It is sent as a query
-// parameter, and can be empty.
+// sendRule calls the HTTP route e, which manages quotas or schemas. prefix is the key prefix of the
+// quota or schema. It is sent as a query parameter, and can be empty.
 func sendRule[Q, A any](ctx context.Context, c *Client, e *wire.Endpoint[Q, A], prefix string, request Q) (A, error) {
 	response, err := sendTo(ctx, c, e, "", queryOf(map[string]string{"prefix": prefix}), request)
 	ruleNotFound := errors.Is(err, kv.ErrQuotaNotFound) || errors.Is(err, kv.ErrSchemaNotFound)
@@ -54,8 +54,8 @@ func (c *Client) RemoveQuota(ctx context.Context, prefix string) error {
 	return err
 }
 
-// Schemas lists the schemas that validate the values under key prefixes. The result omits the text of each schema, which
-// [Client.Schema] returns. See [kv.SchemaAdmin].
+// Schemas lists the schemas that validate the values under key prefixes. The result omits the text
+// of each schema, which [Client.Schema] returns. See [kv.SchemaAdmin].
 func (c *Client) Schemas(ctx context.Context) (all []kv.Schema, _ error) {
 	res, err := sendRule(ctx, c, &wire.GetSchemas, "", wire.None{})
 	for _, s := range res.Schemas {

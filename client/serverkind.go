@@ -38,8 +38,8 @@ func (c *Client) isConcord(ctx context.Context) bool {
 	return kind == concordServer
 }
 
-// findServerKind finds out whether the server is Concord or etcd. It tries the endpoints in turn until one answers. err is the error of
-// the last request.
+// findServerKind finds out whether the server is Concord or etcd. It tries the endpoints in turn
+// until one answers. err is the error of the last request.
 func (c *Client) findServerKind(ctx context.Context) (_ serverKind, err error) {
 	for e := range c.round(ctx) {
 		if kind := serverKind(c.server.Load()); kind != unknownServer {
@@ -53,8 +53,9 @@ func (c *Client) findServerKind(ctx context.Context) (_ serverKind, err error) {
 	return serverKind(c.server.Load()), err
 }
 
-// requireConcord returns an error unless the server is Concord. Call it before sending extension fields, which etcd would silently
-// ignore. Pass a description of the request for the error message.
+// requireConcord returns an error unless the server is Concord. Call it before sending extension
+// fields, which etcd would silently ignore. Pass a description of the request for the error
+// message.
 func (c *Client) requireConcord(ctx context.Context, what string) error {
 	var err error
 	kind := serverKind(c.server.Load())

@@ -21,7 +21,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// session holds a client's credentials and its current token. All endpoints share one session. A nil session has no credentials.
+// session holds a client's credentials and its current token. All endpoints share one session. A
+// nil session has no credentials.
 type session struct {
 	// user and password are immutable. user is empty if [Config.Token] is set.
 	user, password string
@@ -31,8 +32,8 @@ type session struct {
 	// metadata contains the token for gRPC. It is nil before the first login, and empty
 	// if authentication is disabled.
 	metadata atomic.Pointer[map[string]string]
-	// loginLock is a mutex in the form of a channel, so that a wait for it can be canceled. It is held during a login, and while
-	// loadToken runs.
+	// loginLock is a mutex in the form of a channel, so that a wait for it can be canceled. It is
+	// held during a login, and while loadToken runs.
 	loginLock chan struct{}
 }
 
@@ -78,7 +79,8 @@ func checkToken(token string) error {
 	return nil
 }
 
-// setToken sets the token that further calls send in their gRPC metadata. An empty token means that authentication is disabled.
+// setToken sets the token that further calls send in their gRPC metadata. An empty token means that
+// authentication is disabled.
 func (s *session) setToken(token string) {
 	headers := map[string]string{}
 	if token != "" {
@@ -151,15 +153,16 @@ func (s *session) login(ctx context.Context, e *endpoint, old *map[string]string
 	return nil
 }
 
-// loginFailure converts the error of a failed login to a temporary error. The result also says that the actual request was never sent.
+// loginFailure converts the error of a failed login to a temporary error. The result also says that
+// the actual request was never sent.
 func (e *endpoint) loginFailure(err error) error {
 	failure := unavailable(nothingDone+"cannot log in at "+e.address+": "+wire.ForRead(err).Error(), errNotSent, classify(err))
 	e.notSentReason.Store(failure)
 	return failure
 }
 
-// replaceToken reloads a rejected token through [Config.LoadToken], and reports whether the token has changed. Pass the gRPC metadata
-// of the rejected call.
+// replaceToken reloads a rejected token through [Config.LoadToken], and reports whether the token
+// has changed. Pass the gRPC metadata of the rejected call.
 func (s *session) replaceToken(ctx context.Context, old *map[string]string) bool {
 	select {
 	case s.loginLock <- struct{}{}:
@@ -183,8 +186,8 @@ func (s *session) replaceToken(ctx context.Context, old *map[string]string) bool
 // the new token, so without this limit a call might never end.
 const maxLogins = 5
 
-// retryAfterLogin gets a new token if that can fix a failed call. Pass the gRPC metadata and the error of that call. It returns either
-// true, which means retry, or the error to report.
+// retryAfterLogin gets a new token if that can fix a failed call. Pass the gRPC metadata and the
+// error of that call. It returns either true, which means retry, or the error to report.
 func (s *session) retryAfterLogin(ctx context.Context, e *endpoint, old *map[string]string, err error) (again bool, failed error) {
 	if s == nil {
 		return false, err
@@ -212,15 +215,17 @@ func (s *session) retryAfterLogin(ctx context.Context, e *endpoint, old *map[str
 	return false, err
 }
 
-// authEnabledSinceLogin reports whether a call has failed because authentication was turned on after the client's last login. The
-// arguments are the call's error and the gRPC metadata that was sent with the call.
+// authEnabledSinceLogin reports whether a call has failed because authentication was turned on
+// after the client's last login. The arguments are the call's error and the gRPC metadata that was
+// sent with the call.
 func authEnabledSinceLogin(err error, old *map[string]string) bool {
 	sentNoToken := old == nil || len(*old) == 0 // old is nil if a watch has made the first login
 	return sentNoToken && errors.Is(err, kv.ErrUserEmpty)
 }
 
-// CredentialID returns a text that is equal for clients with the same credentials. The text is a hash of the credentials. For a
-// password, the hash is deliberately slow, so that a weak password is hard to guess from it.
+// CredentialID returns a text that is equal for clients with the same credentials. The text is a
+// hash of the credentials. For a password, the hash is deliberately slow, so that a weak password
+// is hard to guess from it.
 func (c *Client) CredentialID() string {
 	secret := c.cfg.Password
 	salt := "concord " + c.cfg.User

@@ -13,24 +13,27 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// stateWatch is a watch that first yields the existing keys, and then their changes; see [FilteredWatch.Initial]. [keymirror.Run] calls
-// its methods to read the keys and to report changes.
+// stateWatch is a watch that first yields the existing keys, and then their changes; see
+// [FilteredWatch.Initial]. [keymirror.Run] calls its methods to read the keys and to report
+// changes.
 type stateWatch struct {
 	client *Client
 	req    FilteredWatch
 	filter *eventFilter
 	yield  func(kv.WatchBatch, error) bool
 
-	// known contains the keys that match the watch's filter, each in the version that was last yielded to the caller.
+	// known contains the keys that match the watch's filter, each in the version that was last
+	// yielded to the caller.
 	known map[string]keyVersion
-	// This map holds the last delivered value of each key, for events that arrive without a previous value. It is nil if the caller has
-	// not requested previous values.
+	// This map holds the last delivered value of each key, for events that arrive without a
+	// previous value. It is nil if the caller has not requested previous values.
 	previous map[string]*kv.KeyValue
 }
 
 // keyVersion is a fingerprint of a key, used to detect whether the key has changed.
 type keyVersion struct {
-	// revision is the key's ModRevision. It is 0 if the watch ignores puts that leave the value unchanged ([FilteredWatch.Changed]).
+	// revision is the key's ModRevision. It is 0 if the watch ignores puts that leave the value
+	// unchanged ([FilteredWatch.Changed]).
 	revision kv.Revision
 	value    [sha256.Size]byte
 }
@@ -108,8 +111,8 @@ func (s *stateWatch) omits(ev kv.Event) bool {
 	return false
 }
 
-// record applies the event to the watch's local copy of the keys' versions and values. If ev.Prev is nil, record first fills it in from
-// that copy.
+// record applies the event to the watch's local copy of the keys' versions and values. If ev.Prev
+// is nil, record first fills it in from that copy.
 func (s *stateWatch) record(ev *kv.Event) {
 	key := string(ev.KV.Key)
 	ev.Prev = cmp.Or(ev.Prev, s.previous[key])
@@ -128,12 +131,12 @@ func (s *stateWatch) record(ev *kv.Event) {
 	}
 }
 
-// Listed is called once all existing keys have been read. It has nothing to do: the watch sends an empty batch next, which tells the
-// application that the list is complete.
+// Listed is called once all existing keys have been read. It has nothing to do: the watch sends an
+// empty batch next, which tells the application that the list is complete.
 func (*stateWatch) Listed(kv.Revision) error { return nil }
 
-// findUnmatched turns the batch's delete events into puts for keys that still exist. These keys only looked deleted, because they have
-// stopped matching the watch's filter.
+// findUnmatched turns the batch's delete events into puts for keys that still exist. These keys
+// only looked deleted, because they have stopped matching the watch's filter.
 func (s *stateWatch) findUnmatched(ctx context.Context, b kv.WatchBatch) error {
 	var keys [][]byte
 	var deletes []*kv.Event

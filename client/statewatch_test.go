@@ -68,7 +68,8 @@ type following struct {
 	next func() (map[string]string, error, bool)
 }
 
-// await reads changes until the state is want, such as "a1=x a2=y", or until the follower ends with an error.
+// await reads changes until the state is want, such as "a1=x a2=y", or until the follower ends with
+// an error.
 func (f following) await(want string) error {
 	f.t.Helper()
 	for got := "nothing"; got != want; {
@@ -95,7 +96,8 @@ func (f following) expect(want string) {
 	}
 }
 
-// running waits for the state before, and then for a further change, which proves that the watch is open.
+// running waits for the state before, and then for a further change, which proves that the watch is
+// open.
 func (f following) running(s kv.KV, before string) {
 	f.t.Helper()
 	f.expect(before)
@@ -103,7 +105,8 @@ func (f following) running(s kv.KV, before string) {
 	f.expect(before + " a9=on")
 }
 
-// write executes puts of the form KEY=VALUE, and deletes the other keys. It returns the last revision.
+// write executes puts of the form KEY=VALUE, and deletes the other keys. It returns the last
+// revision.
 func write(t *testing.T, s kv.KV, changes ...string) kv.Revision {
 	t.Helper()
 	var res kv.TxnResult

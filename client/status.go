@@ -7,8 +7,8 @@ import (
 	"github.com/concord-kv/concord/internal/api/wire"
 )
 
-// ClusterStatus describes a cluster and all its members. IDs are hexadecimal. It is the JSON object of GET /v1/cluster/status.
-// Later versions can add fields to it, and to the types of its fields.
+// ClusterStatus describes a cluster and all its members. IDs are hexadecimal. It is the JSON object
+// of GET /v1/cluster/status. Later versions can add fields to it, and to the types of its fields.
 //
 // Fields:
 //   - Cluster string
@@ -52,11 +52,12 @@ type ClusterAlarm = wire.Alarm
 //   - Problem string: The reason why backups fail or are too old; empty if there is no problem.
 type ClusterBackups = wire.Backups
 
-// ClusterZones describes how the voting members are spread over failure zones, such as data centers.
+// ClusterZones describes how the voting members are spread over failure zones, such as data
+// centers.
 //
 // Fields:
-//   - Summary string: For example: survives the loss of any one zone. Empty if the cluster does not serve requests, or if its
-//     tolerance is unknown.
+//   - Summary string: For example: survives the loss of any one zone. Empty if the cluster does not
+//     serve requests, or if its tolerance is unknown.
 //   - List []ClusterZone
 type ClusterZones = wire.Zones
 
@@ -74,14 +75,16 @@ type ClusterZone = wire.Zone
 //
 // Fields:
 //   - Member MemberInfo (embedded)
-//   - FeatureLevel uint32: The highest feature level that the program of the member supports; 0 if unknown.
+//   - FeatureLevel uint32: The highest feature level that the program of the member supports; 0 if
+//     unknown.
 //   - Answered bool: If false, role and the following fields are missing.
 //   - Error string: The reason why the member did not respond.
 //   - SilentMillis int64: The time since another member last received a message from this member.
 //   - Connected bool: Whether the leader is connected to this member.
 //   - Unacknowledged bool: True if the member does not receive, store and apply the log in time.
 //   - Fault string: The reason for unacknowledged, for example: has a full disk.
-//   - LagEntries uint64: The number of entries that the leader has committed and the member has not applied.
+//   - LagEntries uint64: The number of entries that the leader has committed and the member has not
+//     applied.
 //   - LagMillis int64: The age of the oldest of these entries, with a precision of 0.1 s.
 //   - RoundTripMicros int64: The round-trip time from the leader; 0 if unknown.
 //   - Report *MemberReport (embedded)
@@ -108,10 +111,11 @@ type MemberInfo = wire.Member
 //   - Committed uint64
 //   - Applied uint64
 //   - Revision int64
-//   - Hash string: The state hash at the applied index. It is equal on all members at the same index. 0 without the role root or
-//     concord:backup.
+//   - Hash string: The state hash at the applied index. It is equal on all members at the same
+//     index. 0 without the role root or concord:backup.
 //   - Version string
-//   - ClusterLevel uint32: The feature level that the cluster uses; 0 if the member is too old to report it.
+//   - ClusterLevel uint32: The feature level that the cluster uses; 0 if the member is too old to
+//     report it.
 //   - Up int64: In milliseconds.
 //   - Disk MemberDisk
 //   - Memory MemberMemory
@@ -124,8 +128,8 @@ type MemberReport = wire.Report
 // MemberDisk is the state of the disk with the data directory.
 //
 // Fields:
-//   - WriteP99Micros int64: 99th percentile of the log write latency in the last minute, interpolated between the bounds of a
-//     histogram; 0 without writes.
+//   - WriteP99Micros int64: 99th percentile of the log write latency in the last minute,
+//     interpolated between the bounds of a histogram; 0 without writes.
 //   - FreeBytes int64: -1 if unknown.
 //   - Full bool
 //   - Stalled bool
@@ -157,7 +161,8 @@ type MemberCopy = wire.Copy
 //   - Minor bool: Whether the member still serves linearizable reads.
 type MemberProblem = wire.Problem
 
-// MemberLoad describes the load of a member: counters that have accumulated since its start, and gauges.
+// MemberLoad describes the load of a member: counters that have accumulated since its start, and
+// gauges.
 //
 // Fields:
 //   - ProcessorMillis int64: The CPU time of the process; -1 if unknown.
@@ -184,7 +189,8 @@ type MemberLoad = wire.Load
 //   - Latencies Latencies (embedded)
 type CallCounts = wire.Calls
 
-// Latencies is a histogram of durations. Its method Durations converts it to a kv.DurationHistogram.
+// Latencies is a histogram of durations. Its method Durations converts it to a
+// kv.DurationHistogram.
 //
 // Fields:
 //   - Count uint64
@@ -199,10 +205,11 @@ type Latencies = wire.Latencies
 //   - Count uint64
 type LatencyBucket = wire.Bucket
 
-// ClusterStatus returns the health, the lag and the load of all members. It works without a majority. One member collects the data, and
-// waits at most one second for the others.
+// ClusterStatus returns the health, the lag and the load of all members. It works without a
+// majority. One member collects the data, and waits at most one second for the others.
 //
-// If that member reports the cluster as unavailable, the client tries to ask a member that can reach a majority.
+// If that member reports the cluster as unavailable, the client tries to ask a member that can
+// reach a majority.
 func (c *Client) ClusterStatus(ctx context.Context) (ClusterStatus, error) {
 	status, err := send(ctx, c, &wire.GetStatus, wire.None{})
 	if err == nil && !status.Health.Serving && len(c.endpoints()) > 1 {
@@ -220,8 +227,8 @@ func (c *Client) ClusterStatus(ctx context.Context) (ClusterStatus, error) {
 	return status, err
 }
 
-// MemberLevel returns the highest feature level that every member supports; see [kv.Member.Level]. It ignores members that have not
-// started yet.
+// MemberLevel returns the highest feature level that every member supports; see [kv.Member.Level].
+// It ignores members that have not started yet.
 func (c *Client) MemberLevel(ctx context.Context) (uint32, error) {
 	status, err := c.ClusterStatus(ctx)
 	lowest := uint32(0)

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// timeoutContext is a context with a deadline that starts its timer lazily, on the first call of Done or Err. Successful calls on a
-// [combinedStream] thus avoid the cost of this timer.
+// timeoutContext is a context with a deadline that starts its timer lazily, on the first call of
+// Done or Err. Successful calls on a [combinedStream] thus avoid the cost of this timer.
 //
 // After the deadline, its [context.Cause] is errTimeout.
 type timeoutContext struct {
@@ -51,8 +51,8 @@ func (t *timeoutContext) stop() {
 	}
 }
 
-// withoutTimeout removes the timeout from ctx if ctx is a timeoutContext, by returning its parent. Any other context is returned
-// unchanged.
+// withoutTimeout removes the timeout from ctx if ctx is a timeoutContext, by returning its parent.
+// Any other context is returned unchanged.
 func withoutTimeout(ctx context.Context) context.Context {
 	if t, ok := ctx.(*timeoutContext); ok {
 		return t.parent

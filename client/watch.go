@@ -21,12 +21,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Watch yields changes as [kv.Watcher] describes. If the connection or the member fails, the watch continues at
-// another endpoint after the last yielded revision. Each change is yielded exactly once. Each watch
-// has its own stream, so a slow watch does not block others.
+// Watch yields changes as [kv.Watcher] describes. If the connection or the member fails, the watch
+// continues at another endpoint after the last yielded revision. Each change is yielded exactly
+// once. Each watch has its own stream, so a slow watch does not block others.
 //
-// If the cluster is restored or created again, the revisions of the watch have no meaning in the new
-// cluster. The watch then ends with an error that matches [kv.ErrCompacted]: read the keys again.
+// If the cluster is restored or created again, the revisions of the watch have no meaning in the
+// new cluster. The watch then ends with an error that matches [kv.ErrCompacted]: read the keys
+// again.
 func (c *Client) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
 	return c.watch(ctx, w, nil)
 }
@@ -74,8 +75,8 @@ type watch struct {
 	stopped      bool        // the caller has left its loop over the watch
 	parts        []kv.Event  // fragments of one response
 
-	// yielded is signaled whenever the watch yields a result to the caller. The signal restarts the timer for progress notifications;
-	// see [kv.WatchRequest.Progress].
+	// yielded is signaled whenever the watch yields a result to the caller. The signal restarts the
+	// timer for progress notifications; see [kv.WatchRequest.Progress].
 	yielded chan struct{}
 	running sync.WaitGroup
 
@@ -88,8 +89,8 @@ type watch struct {
 // errStopped ends the stream of a watch after the caller has left the loop over the watch.
 var errStopped = errors.New("the watch cannot be used any more: the loop over its events has ended")
 
-// run runs the watch, and moves it to the next endpoint after each temporary failure. It returns when the caller ends the watch, or after a
-// permanent error.
+// run runs the watch, and moves it to the next endpoint after each temporary failure. It returns
+// when the caller ends the watch, or after a permanent error.
 func (f *watch) run(ctx context.Context) error {
 	pause := f.client.newBackoff()
 	for {
@@ -109,8 +110,8 @@ func (f *watch) run(ctx context.Context) error {
 	}
 }
 
-// runAt runs the watch at the endpoint e until it stops or fails there. It returns nil if the watch has stopped or can be retried, and an
-// error only if the failure is permanent.
+// runAt runs the watch at the endpoint e until it stops or fails there. It returns nil if the watch
+// has stopped or can be retried, and an error only if the failure is permanent.
 func (f *watch) runAt(ctx context.Context, e *endpoint) error {
 	for logins := 0; ; logins++ {
 		before := f.next
@@ -123,8 +124,9 @@ func (f *watch) runAt(ctx context.Context, e *endpoint) error {
 		if resumable(err) || f.waitsForRate(ctx, err) {
 			return nil
 		}
-		// Reset the count of logins if the watch has made progress since the last login. The limit maxLogins must apply only to
-		// consecutive logins that did not help, because a long-running watch needs a new login each time its token expires.
+		// Reset the count of logins if the watch has made progress since the last login. The limit
+		// maxLogins must apply only to consecutive logins that did not help, because a long-running
+		// watch needs a new login each time its token expires.
 		advanced := f.next != before
 		tokenExpiredLater := f.accepted && errors.Is(err, kv.ErrInvalidAuthToken)
 		if advanced || tokenExpiredLater {
@@ -144,25 +146,27 @@ func (f *watch) runAt(ctx context.Context, e *endpoint) error {
 	}
 }
 
-// waitsForRate reports whether a rate limit has rejected the watch, and the watch should wait and retry instead of failing.
+// waitsForRate reports whether a rate limit has rejected the watch, and the watch should wait and
+// retry instead of failing.
 func (f *watch) waitsForRate(ctx context.Context, err error) bool {
 	if retry.WaitsForRate(ctx, err) {
 		return true
 	}
-	// Do not end an established watch because of a rate limit. After an outage, for example, all watches reconnect at once and can
-	// easily hit the limit.
+	// Do not end an established watch because of a rate limit. After an outage, for example, all
+	// watches reconnect at once and can easily hit the limit.
 	return f.opened && errors.Is(err, kv.ErrRateLimited)
 }
 
-// resumable reports whether a failed watch can continue later or at another endpoint. The caller must handle rate limits and other
-// server limits itself.
+// resumable reports whether a failed watch can continue later or at another endpoint. The caller
+// must handle rate limits and other server limits itself.
 func resumable(err error) bool {
-	// Do not use [retry.Temporary] here: it treats the error of a stopped member as permanent, but a watch can continue at another
-	// member.
+	// Do not use [retry.Temporary] here: it treats the error of a stopped member as permanent, but
+	// a watch can continue at another member.
 	return errors.Is(err, io.EOF) || kv.CodeOf(err) == kv.Unavailable || kv.CodeOf(err) == kv.Canceled
 }
 
-// runStream opens one stream at e and yields its responses. It returns the error that has ended the stream.
+// runStream opens one stream at e and yields its responses. It returns the error that has ended the
+// stream.
 func (f *watch) runStream(ctx context.Context, e *endpoint) error {
 	// With this metadata, a member ends the stream when it has no leader.
 	ctx, cancel := context.WithCancel(metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader))
@@ -209,9 +213,9 @@ func (f *watch) runStream(ctx context.Context, e *endpoint) error {
 	}
 }
 
-// checkCluster returns an error if the cluster was restored or recreated while this watch was reconnecting. The signs are a new cluster
-// ID, or a revision that has gone backwards. The ID alone is not enough: a restore can keep it, and etcd derives it from the
-// configuration.
+// checkCluster returns an error if the cluster was restored or recreated while this watch was
+// reconnecting. The signs are a new cluster ID, or a revision that has gone backwards. The ID alone
+// is not enough: a restore can keep it, and etcd derives it from the configuration.
 func (f *watch) checkCluster(ctx context.Context, h *pb.ResponseHeader) error {
 	id := h.GetClusterId()
 	switch {
@@ -231,7 +235,8 @@ func (f *watch) checkCluster(ctx context.Context, h *pb.ResponseHeader) error {
 	})
 }
 
-// start creates the watch on a new gRPC stream. If a progress request is still unanswered, start sends that request again.
+// start creates the watch on a new gRPC stream. If a progress request is still unanswered, start
+// sends that request again.
 func (f *watch) start(stream pb.Watch_WatchClient) error {
 	create := &pb.WatchCreateRequest{
 		Key: f.req.Key, RangeEnd: f.req.End, StartRevision: int64(f.next), PrevKv: f.req.PrevKV, Fragment: true,
@@ -264,8 +269,9 @@ func progressRequest() *pb.WatchRequest {
 	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: new(pb.WatchProgressRequest)}}
 }
 
-// wholeStream is the watch ID in a response that is meant for all watches of a gRPC stream. Such a response lacks Concord's extra
-// header fields, so do not use it to detect whether the server is Concord or etcd.
+// wholeStream is the watch ID in a response that is meant for all watches of a gRPC stream. Such a
+// response lacks Concord's extra header fields, so do not use it to detect whether the server is
+// Concord or etcd.
 const wholeStream = -1
 
 // receive handles one response of the stream. It yields one batch for each revision with events.
@@ -313,8 +319,9 @@ func (f *watch) receive(r *pb.WatchResponse) error {
 	return nil
 }
 
-// created handles the response with which the server confirms that it has created the watch. The watch receives one such response
-// after each reconnection, but yields an empty batch only for the first.
+// created handles the response with which the server confirms that it has created the watch. The
+// watch receives one such response after each reconnection, but yields an empty batch only for the
+// first.
 func (f *watch) created(now kv.Revision) error {
 	if f.opened {
 		return nil

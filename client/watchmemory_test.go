@@ -15,8 +15,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
-// The watches of one stream need more memory than the member has for events. A progress response waits for a watch that
-// catches up, and new events of the other watches wait for this response.
+// The watches of one stream need more memory than the member has for events. A progress response
+// waits for a watch that catches up, and new events of the other watches wait for this response.
 // The test is not parallel, because the memory limit applies to the whole process.
 func TestProgressRequestDoesNotBlockWatchesThatNeedMemory(t *testing.T) {
 	need.Long(t)

@@ -50,8 +50,8 @@ func (f *watch) startProgress(ctx context.Context) {
 
 const progressRetryInterval = 250 * time.Millisecond
 
-// repeatProgressRequest sends an unanswered progress request again. Only etcd needs this: it ignores progress requests while a watch
-// has unsent events.
+// repeatProgressRequest sends an unanswered progress request again. Only etcd needs this: it
+// ignores progress requests while a watch has unsent events.
 func (f *watch) repeatProgressRequest() {
 	f.mu.Lock()
 	pending := f.progressPending

@@ -20,8 +20,10 @@
 //
 //   - After [Cluster.Kill] of the leader, the other members elect a new leader immediately. After a
 //     partition has isolated the leader, they start an election after 0.5 to 1 s.
-//   - A write to a leader without a majority waits until its context ends. The error wraps kv.ErrUnavailable.
-//   - After five election timeouts without a majority (2.5 s), writes fail with kv.ErrNoLeader and change no data.
+//   - A write to a leader without a majority waits until its context ends. The error wraps
+//     kv.ErrUnavailable.
+//   - After five election timeouts without a majority (2.5 s), writes fail with kv.ErrNoLeader and
+//     change no data.
 //   - Calls to a stopped member return kv.ErrClosed.
 //
 // Package concordtest is not a deterministic simulator: the Go scheduler determines the order
@@ -177,7 +179,8 @@ func (c *Cluster) leader(ctx context.Context) (int, error) {
 			claims, terms[i] = append(claims, i), s.Term
 		}
 	}
-	// Sort the members that claim to be the leader, highest term first. They came from a map, in random order.
+	// Sort the members that claim to be the leader, highest term first. They came from a map, in
+	// random order.
 	slices.SortFunc(claims, func(a, b int) int { return cmp.Compare(terms[b], terms[a]) })
 	for _, i := range claims {
 		ctx, cancel := context.WithTimeout(ctx, leaderProbeTimeout)
@@ -198,7 +201,8 @@ var (
 	errChanging  = errors.New("a membership change is in progress")
 )
 
-// WaitReady waits until the given members serve requests. Without arguments, it waits for all running members. A member is ready when:
+// WaitReady waits until the given members serve requests. Without arguments, it waits for all
+// running members. A member is ready when:
 //   - it can reach a majority, and has caught up with the leader;
 //   - its version appears in the member list;
 //   - it is a voter again, if it had lost its data.

@@ -79,8 +79,8 @@ func (c *Cluster) Restart(i int) {
 	c.start(m)
 }
 
-// Add starts a new member, waits until it has joined as a learner, and returns its index. The autopilot promotes the learner if the
-// cluster has fewer voters than concord.Settings.Voters.
+// Add starts a new member, waits until it has joined as a learner, and returns its index. The
+// autopilot promotes the learner if the cluster has fewer voters than concord.Settings.Voters.
 func (c *Cluster) Add() int {
 	c.t.Helper()
 	i := c.newMember()

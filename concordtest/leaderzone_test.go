@@ -8,7 +8,8 @@ import (
 	"github.com/concord-kv/concord"
 )
 
-// The only voter of the leader zone loses its link for 4 of every 18 election timeouts. Each loss costs an election if it leads.
+// The only voter of the leader zone loses its link for 4 of every 18 election timeouts. Each loss
+// costs an election if it leads.
 func TestFlappingMemberLeadsEverMoreRarely(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const flapping, flaps = 2, 12

@@ -9,7 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// RemoveMember makes no check before it asks the leader, as if concurrent commands had all passed their checks.
+// RemoveMember makes no check before it asks the leader, as if concurrent commands had all passed
+// their checks.
 func TestRemovalsKeepTheMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := Start(t, 5)

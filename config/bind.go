@@ -14,11 +14,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Validator is an optional interface of the structs that [Bind] fills. If Validate returns an error for
-// the new values of the keys, the binding retains the last valid value.
+// Validator is an optional interface of the structs that [Bind] fills. If Validate returns an error
+// for the new values of the keys, the binding retains the last valid value.
 type Validator interface{ Validate() error }
 
-// Binding contains a value that is updated when keys in a store change. Its methods are safe for concurrent use.
+// Binding contains a value that is updated when keys in a store change. Its methods are safe for
+// concurrent use.
 type Binding[T any] struct {
 	cancel   context.CancelFunc
 	done     chan struct{} // closed when the binding no longer follows the keys
@@ -47,18 +48,19 @@ type Binding[T any] struct {
 // prefix loses several keys at once and is then empty, or if the cluster is new and empty. Bind
 // then logs a warning to [log/slog.Default]. It also warns if no key matches a field.
 //
-// defaults contains the values of fields without a key. The key of a field is prefix, followed by the
-// name in the tag json, or by the name of the field in lower case. A nested struct or map, or a pointer to
-// one, receives the keys with the prefix NAME/, unless the key NAME exists: its value is then a JSON object.
-// The fields of an embedded struct have no prefix of their own. Keys below the name of a slice are an
-// error. Other keys are ignored.
+// defaults contains the values of fields without a key. The key of a field is prefix, followed by
+// the name in the tag json, or by the name of the field in lower case. A nested struct or map, or a
+// pointer to one, receives the keys with the prefix NAME/, unless the key NAME exists: its value is
+// then a JSON object. The fields of an embedded struct have no prefix of their own. Keys below the
+// name of a slice are an error. Other keys are ignored.
 //
-// The value of a key is the text of the field: a string, a number, true or false, a [time.Duration] such
-// as 1m30s, or the text of an [encoding.TextUnmarshaler]. An integer is decimal unless it starts with 0x,
-// 0o or 0b; an [io/fs.FileMode] such as 0644 is octal. Slices, maps and all other types are JSON. Pointers
-// accept JSON, and otherwise the text. The type any receives a JSON list or object, a boolean or number that
-// converts back to the same text, and otherwise the text. An empty value makes a pointer, slice, map or
-// interface nil. A value that does not fit its type is an error.
+// The value of a key is the text of the field: a string, a number, true or false, a [time.Duration]
+// such as 1m30s, or the text of an [encoding.TextUnmarshaler]. An integer is decimal unless it
+// starts with 0x, 0o or 0b; an [io/fs.FileMode] such as 0644 is octal. Slices, maps and all other
+// types are JSON. Pointers accept JSON, and otherwise the text. The type any receives a JSON list
+// or object, a boolean or number that converts back to the same text, and otherwise the text. An
+// empty value makes a pointer, slice, map or interface nil. A value that does not fit its type is
+// an error.
 func Bind[T any](ctx context.Context, s kv.Store, prefix string, defaults T) (*Binding[T], error) {
 	return bind(ctx, s, prefix, false, fieldDecoder(prefix, defaults))
 }
@@ -79,8 +81,8 @@ func fieldDecoder[T any](prefix string, defaults T) func(*View) (T, error) {
 	}
 }
 
-// BindJSON is like [Bind], but decodes the value from a single key that contains JSON. If the key does not exist, it uses the given
-// defaults.
+// BindJSON is like [Bind], but decodes the value from a single key that contains JSON. If the key
+// does not exist, it uses the given defaults.
 func BindJSON[T any](ctx context.Context, s kv.Store, key string, defaults T) (*Binding[T], error) {
 	return bind(ctx, s, key, true, jsonDecoder(key, defaults))
 }
@@ -104,8 +106,8 @@ func validate(value any) error {
 	return nil
 }
 
-// bind returns a binding without a cache. If single is true, the binding follows only the key that equals prefix. Otherwise it
-// follows all keys that start with prefix.
+// bind returns a binding without a cache. If single is true, the binding follows only the key that
+// equals prefix. Otherwise it follows all keys that start with prefix.
 func bind[T any](ctx context.Context, s kv.Store, prefix string, single bool, decode func(*View) (T, error)) (*Binding[T], error) {
 	from := source{ctx, s, prefix, single}
 	g := guard[T]{source: from, decode: decode}
@@ -130,7 +132,8 @@ func bind[T any](ctx context.Context, s kv.Store, prefix string, single bool, de
 	})
 }
 
-// start creates a binding, and runs the callback in a goroutine to keep it up to date. It waits for the binding's first value or error.
+// start creates a binding, and runs the callback in a goroutine to keep it up to date. It waits for
+// the binding's first value or error.
 func start[T any](ctx context.Context, from source, run func(context.Context, *Binding[T]) error) (*Binding[T], error) {
 	ctx, cancel := context.WithCancel(ctx)
 	b := &Binding[T]{source: from, cancel: cancel, done: make(chan struct{}), changed: make(chan struct{})}
@@ -165,7 +168,8 @@ func (b *Binding[T]) setResult(value T, view *View, err error) {
 	}
 }
 
-// set stores err as the result of [Binding.Err]. If value is not nil, set also makes it the current value of the binding.
+// set stores err as the result of [Binding.Err]. If value is not nil, set also makes it the current
+// value of the binding.
 func (b *Binding[T]) set(value *T, revision kv.Revision, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -203,7 +207,8 @@ func (b *Binding[T]) Revision() kv.Revision {
 //   - The store is unavailable.
 //   - The binding has ended.
 //
-// Err notices the start and the end of an outage within about ten seconds. [Binding.Changes] does not report outages.
+// Err notices the start and the end of an outage within about ten seconds. [Binding.Changes] does
+// not report outages.
 func (b *Binding[T]) Err() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -15,14 +15,17 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Cache configures a file in which a [Binding] saves its last valid configuration. Only the field File is required.
+// Cache configures a file in which a [Binding] saves its last valid configuration. Only the field
+// File is required.
 type Cache struct {
-	// File is the path of the cache file, whose directory must exist. The file gets the mode 0600, and is not encrypted.
+	// File is the path of the cache file, whose directory must exist. The file gets the mode 0600,
+	// and is not encrypted.
 	File string
-	// Wait is how long a new [Binding] waits for the store before it falls back to the cache file; 0 means 5s.
+	// Wait is how long a new [Binding] waits for the store before it falls back to the cache file;
+	// 0 means 5s.
 	Wait time.Duration
-	// Logger receives a warning when a [Binding] falls back to the cache file, erases it, or fails to read or write it. The default is
-	// [slog.Default].
+	// Logger receives a warning when a [Binding] falls back to the cache file, erases it, or fails
+	// to read or write it. The default is [slog.Default].
 	Logger *slog.Logger
 }
 
@@ -42,29 +45,34 @@ func (e *CachedError) Error() string {
 // Unwrap returns the reason.
 func (e *CachedError) Unwrap() error { return e.Err }
 
-// BindCached is like [Bind], but saves the keys of each valid value in a file. If the store is unavailable at the start, or
-// its values are invalid or gone, the binding uses the saved keys until the store provides valid ones.
-// The deletion or expiry of the last single key restores its default, also in the file.
+// BindCached is like [Bind], but saves the keys of each valid value in a file. If the store is
+// unavailable at the start, or its values are invalid or gone, the binding uses the saved keys
+// until the store provides valid ones. The deletion or expiry of the last single key restores its
+// default, also in the file.
 //
-// A file that is damaged, or is for another cluster or prefix, is not used. If the cluster from which the keys were saved rejects the
-// credential that read them, the saved keys are erased. BindCached returns an error if the path contains a file that is not a cache.
+// A file that is damaged, or is for another cluster or prefix, is not used. If the cluster from
+// which the keys were saved rejects the credential that read them, the saved keys are erased.
+// BindCached returns an error if the path contains a file that is not a cache.
 //
-// During an outage, the endpoints of a client or the cluster ID of an embedded member identify the cluster. A type that wraps
-// a client must therefore pass on the methods Endpoints, RespondingCluster and CredentialID. Unlike Bind, BindCached reads
-// all keys of the prefix again after each change.
+// During an outage, the endpoints of a client or the cluster ID of an embedded member identify the
+// cluster. A type that wraps a client must therefore pass on the methods Endpoints,
+// RespondingCluster and CredentialID. Unlike Bind, BindCached reads all keys of the prefix again
+// after each change.
 func BindCached[T any](ctx context.Context, s kv.Store, prefix string, defaults T, c Cache) (*Binding[T], error) {
 	f := &cachedFollower[T]{guard: guard[T]{source: source{ctx, s, prefix, false}, decode: fieldDecoder(prefix, defaults)}}
 	return f.bind(ctx, s, c, fmt.Sprintf("the prefix %q", prefix))
 }
 
-// BindJSONCached is like [BindJSON], but also caches the configuration in a local file for use during an outage; see [BindCached].
+// BindJSONCached is like [BindJSON], but also caches the configuration in a local file for use
+// during an outage; see [BindCached].
 func BindJSONCached[T any](ctx context.Context, s kv.Store, key string, defaults T, c Cache) (*Binding[T], error) {
 	f := &cachedFollower[T]{guard: guard[T]{source: source{ctx, s, key, true}, decode: jsonDecoder(key, defaults)}}
 	return f.bind(ctx, s, c, fmt.Sprintf("the key %q", key))
 }
 
-// cachedFollower keeps a decoded configuration of type T and its cache file up to date. After each change, it reads the keys again
-// instead of using the watch event. The cache needs the cluster ID, which events do not contain.
+// cachedFollower keeps a decoded configuration of type T and its cache file up to date. After each
+// change, it reads the keys again instead of using the watch event. The cache needs the cluster ID,
+// which events do not contain.
 type cachedFollower[T any] struct {
 	guard[T]
 	cache *lastgood.Cache
@@ -106,7 +114,8 @@ func (f *cachedFollower[T]) bind(ctx context.Context, s kv.Store, c Cache, subje
 	})
 }
 
-// update reads the configuration keys once, and updates the value in b. If it returns an error, b receives no further updates.
+// update reads the configuration keys once, and updates the value in b. If it returns an error, b
+// receives no further updates.
 func (f *cachedFollower[T]) update(ctx context.Context, keys *keymirror.Tracker, b *Binding[T]) error {
 	starting, limited := f.last == nil && f.saved.IsZero(), ctx
 	if starting {
@@ -131,8 +140,8 @@ func (f *cachedFollower[T]) update(ctx context.Context, keys *keymirror.Tracker,
 		return nil
 	}
 	gone := len(view.Keys) == 0 && !f.source.single
-	// A new copy decides like one that has run with the saved keys. Otherwise a deleted prefix would
-	// overwrite the good values in the file.
+	// A new copy decides like one that has run with the saved keys. Otherwise a deleted prefix
+	// would overwrite the good values in the file.
 	isLoss := func() bool { return f.isLoss(limited, view, snapshot.ClusterID()) }
 	if starting && gone && f.fallback(ctx, b, f.source.goneError(), isLoss) == nil {
 		f.last = view

@@ -11,12 +11,12 @@ func clone[T any](value T) T {
 	return value
 }
 
-// unshare deep-copies the parts of v that a decoder could modify. Without this, decoding into v would also change the defaults and
-// earlier configurations, which share memory with v.
+// unshare deep-copies the parts of v that a decoder could modify. Without this, decoding into v
+// would also change the defaults and earlier configurations, which share memory with v.
 func unshare(v reflect.Value) { copyContainers(v, map[any]reflect.Value{}) }
 
-// copyContainers replaces the maps and slices in v with clones. The map argument tracks the pointers that were already cloned, to
-// handle cycles. If it is nil, pointers are not followed.
+// copyContainers replaces the maps and slices in v with clones. The map argument tracks the
+// pointers that were already cloned, to handle cycles. If it is nil, pointers are not followed.
 func copyContainers(v reflect.Value, copies map[any]reflect.Value) {
 	switch v.Kind() {
 	case reflect.Struct:
@@ -70,7 +70,8 @@ func copyPointer(p reflect.Value, copies map[any]reflect.Value) reflect.Value {
 	return out
 }
 
-// copyTarget returns a pointer to a shallow copy of the target of p, or to a zero value if p is nil.
+// copyTarget returns a pointer to a shallow copy of the target of p, or to a zero value if p is
+// nil.
 func copyTarget(p reflect.Value) reflect.Value {
 	out := reflect.New(p.Type().Elem())
 	if !p.IsNil() {
@@ -79,8 +80,8 @@ func copyTarget(p reflect.Value) reflect.Value {
 	return out
 }
 
-// copyNumber replaces a big.Int, big.Rat or big.Float with a deep copy. These types need special handling, because their digits are in
-// unexported slices.
+// copyNumber replaces a big.Int, big.Rat or big.Float with a deep copy. These types need special
+// handling, because their digits are in unexported slices.
 func copyNumber(v reflect.Value) {
 	if !v.CanSet() {
 		return

@@ -43,8 +43,8 @@ func decode(v reflect.Value, data []byte) (err error) {
 	return err
 }
 
-// decodeKind parses data into v according to v.Kind(). It handles the types that have no special parser. The string "text" is data with
-// surrounding white space removed.
+// decodeKind parses data into v according to v.Kind(). It handles the types that have no special
+// parser. The string "text" is data with surrounding white space removed.
 func decodeKind(v reflect.Value, data []byte, text string) (err error) {
 	switch {
 	case len(data) == 0 && canBeNil(v.Kind()): // 'concord apply' writes null as an empty value
@@ -86,8 +86,9 @@ func canBeNil(k reflect.Kind) bool {
 	return k == reflect.Pointer || k == reflect.Slice || k == reflect.Map || k == reflect.Interface
 }
 
-// hasOwnType decides how data is decoded into an interface{} value: as JSON (true), or as a plain string (false). Booleans and numbers
-// count as JSON only if their text is preserved. For example, the version 1.10 stays a string, because as a number it would become 1.1.
+// hasOwnType decides how data is decoded into an interface{} value: as JSON (true), or as a plain
+// string (false). Booleans and numbers count as JSON only if their text is preserved. For example,
+// the version 1.10 stays a string, because as a number it would become 1.1.
 func hasOwnType(data []byte) bool {
 	var value any
 	if json.Unmarshal(data, &value) != nil {
@@ -99,14 +100,15 @@ func hasOwnType(data []byte) bool {
 	case bool:
 		return strconv.FormatBool(value) == string(data)
 	case float64:
-		// Treat "-0" as a string, not a number. Other programming languages would print that number as "0", which differs from the
-		// stored text.
+		// Treat "-0" as a string, not a number. Other programming languages would print that number
+		// as "0", which differs from the stored text.
 		return strconv.FormatFloat(value, 'f', -1, 64) == string(data) && string(data) != "-0"
 	}
 	return false
 }
 
-// isJSONFor decides how to decode data for the pointer type t: as JSON (true), or as plain text (false).
+// isJSONFor decides how to decode data for the pointer type t: as JSON (true), or as plain text
+// (false).
 func isJSONFor(t reflect.Type, data []byte, text string) bool {
 	target := withoutPointers(t)
 	if reflect.PointerTo(target).Implements(reflect.TypeFor[json.Unmarshaler]()) && !decodesText(target) {
@@ -118,8 +120,8 @@ func isJSONFor(t reflect.Type, data []byte, text string) bool {
 	return json.Unmarshal(data, reflect.New(t).Interface()) == nil
 }
 
-// decodeName converts the last part of a store key to a Go map key. For example, "80" from "ports/80" becomes 80 for a map[int]string.
-// It stores the result in its first argument.
+// decodeName converts the last part of a store key to a Go map key. For example, "80" from
+// "ports/80" becomes 80 for a map[int]string. It stores the result in its first argument.
 func decodeName(key reflect.Value, name string) error {
 	switch {
 	case decodesText(key.Type()):
@@ -132,8 +134,8 @@ func decodeName(key reflect.Value, name string) error {
 	return decode(key, []byte(name))
 }
 
-// baseOf returns the base for [strconv.ParseInt]. Integers can have the forms of YAML and TOML, such as
-// 0x1f, 0o644 and 8_080. A leading zero alone does not select the base 8.
+// baseOf returns the base for [strconv.ParseInt]. Integers can have the forms of YAML and TOML,
+// such as 0x1f, 0o644 and 8_080. A leading zero alone does not select the base 8.
 func baseOf(text string) int {
 	if digits := strings.TrimLeft(text, "+-"); len(digits) > 1 && digits[0] == '0' && !strings.ContainsAny(digits[1:2], "xXoObB") {
 		return 10
@@ -141,8 +143,9 @@ func baseOf(text string) int {
 	return 0
 }
 
-// parseMode parses a file mode. A leading zero means octal, as in 0644. A decimal number is rejected if it sets bits that fs.FileMode
-// does not define, which catches mistakes such as 644 for 0644.
+// parseMode parses a file mode. A leading zero means octal, as in 0644. A decimal number is
+// rejected if it sets bits that fs.FileMode does not define, which catches mistakes such as 644
+// for 0644.
 func parseMode(text string) (fs.FileMode, error) {
 	const defined = fs.ModePerm | fs.ModeType | fs.ModeAppend | fs.ModeExclusive | fs.ModeTemporary |
 		fs.ModeSetuid | fs.ModeSetgid | fs.ModeSticky
@@ -153,7 +156,8 @@ func parseMode(text string) (fs.FileMode, error) {
 	return fs.FileMode(n), err
 }
 
-// parseFloat is like [strconv.ParseFloat], but also rejects a number that is so small that it would become 0.
+// parseFloat is like [strconv.ParseFloat], but also rejects a number that is so small that it would
+// become 0.
 func parseFloat(text string, bits int) (float64, error) {
 	n, err := strconv.ParseFloat(text, bits)
 	if err != nil || n != 0 {
@@ -171,8 +175,8 @@ func parseFloat(text string, bits int) (float64, error) {
 
 var errDuration = errors.New("not a duration such as 1m30s")
 
-// invalidValue returns the error for a key whose value cannot be decoded into the type t. The error omits the value, which can be a
-// secret.
+// invalidValue returns the error for a key whose value cannot be decoded into the type t. The error
+// omits the value, which can be a secret.
 func invalidValue(key string, t reflect.Type, err error) error {
 	var number *strconv.NumError
 	if errors.As(err, &number) {

@@ -22,8 +22,9 @@ func fill(target any, prefix string, keys map[string]kv.KeyValue) (found bool, _
 	return found, errors.Join(f.errs...)
 }
 
-// filler fills a Go value, such as a struct, from the keys of the store. Each method reports whether it has found a matching key. The
-// methods take key names such as "db/port", and paths such as "db/" or "". Both are relative to filler.prefix.
+// filler fills a Go value, such as a struct, from the keys of the store. Each method reports
+// whether it has found a matching key. The methods take key names such as "db/port", and paths such
+// as "db/" or "". Both are relative to filler.prefix.
 type filler struct {
 	prefix string
 	keys   map[string]kv.KeyValue
@@ -45,8 +46,8 @@ func (f *filler) below(path string) []string {
 	return f.names[from:to]
 }
 
-// The method value loads one configuration setting into v, and reports whether the setting exists. For example, it reads "db" from the
-// key "db", or from keys such as "db/port".
+// The method value loads one configuration setting into v, and reports whether the setting exists.
+// For example, it reads "db" from the key "db", or from keys such as "db/port".
 func (f *filler) value(v reflect.Value, name string) bool {
 	path := name + "/"
 	names := f.below(path)
@@ -82,7 +83,8 @@ func (f *filler) value(v reflect.Value, name string) bool {
 	return false
 }
 
-// fillPointer lets the callback fill a copy of the value that p points to. If the callback returns true, p is set to point to the copy.
+// fillPointer lets the callback fill a copy of the value that p points to. If the callback returns
+// true, p is set to point to the copy.
 func fillPointer(p reflect.Value, fill func(target reflect.Value) bool) bool {
 	target := copyTarget(p)
 	found := fill(target.Elem())
@@ -92,7 +94,8 @@ func fillPointer(p reflect.Value, fill func(target reflect.Value) bool) bool {
 	return found
 }
 
-// fields loads the struct v from the keys under the given path. The last argument lists the struct types that embed v.
+// fields loads the struct v from the keys under the given path. The last argument lists the struct
+// types that embed v.
 func (f *filler) fields(v reflect.Value, path string, outer []reflect.Type) (found bool) {
 	// Skip a struct type that embeds a pointer to itself, to avoid an endless recursion.
 	if slices.Contains(outer, v.Type()) {
@@ -117,7 +120,8 @@ func (f *filler) fields(v reflect.Value, path string, outer []reflect.Type) (fou
 	return found
 }
 
-// embedded sets the fields of v from the keys below path. v is an embedded struct, or an embedded pointer to a struct.
+// embedded sets the fields of v from the keys below path. v is an embedded struct, or an embedded
+// pointer to a struct.
 func (f *filler) embedded(v reflect.Value, path string, outer []reflect.Type) bool {
 	if v.Kind() == reflect.Struct {
 		return f.fields(v, path, outer)
@@ -131,8 +135,8 @@ func (f *filler) embedded(v reflect.Value, path string, outer []reflect.Type) bo
 	return false
 }
 
-// elements fills a copy of the Go map v from the given store keys. For example, with the path "ports/", the key "ports/http" sets the
-// map element "http".
+// elements fills a copy of the Go map v from the given store keys. For example, with the path
+// "ports/", the key "ports/http" sets the map element "http".
 func (f *filler) elements(v reflect.Value, path string, names []string) (found bool) {
 	t, out := v.Type(), copyMap(v)
 	used := map[any]string{} // the name for each key of the map
@@ -165,9 +169,9 @@ func (f *filler) elements(v reflect.Value, path string, names []string) (found b
 	return found
 }
 
-// elementName returns the path of the map element to which a store key belongs. t is the map's element type. For example, a map is
-// stored under "m/", and the key is "m/a/b". For a map of structs, the result is "m/a", and b is a field. For a map of strings, it is
-// "m/a/b".
+// elementName returns the path of the map element to which a store key belongs. t is the map's
+// element type. For example, a map is stored under "m/", and the key is "m/a/b". For a map of
+// structs, the result is "m/a", and b is a field. For a map of strings, it is "m/a/b".
 func (f *filler) elementName(t reflect.Type, path, name string) string {
 	first, _, _ := strings.Cut(name[len(path):], "/")
 	_, ownKey := f.keys[path+first]
@@ -178,14 +182,15 @@ func (f *filler) elementName(t reflect.Type, path, name string) string {
 	return name
 }
 
-// hasParts reports whether a value of type t is filled from several keys of the form NAME/PART, as a struct or a map is.
+// hasParts reports whether a value of type t is filled from several keys of the form NAME/PART, as
+// a struct or a map is.
 func hasParts(t reflect.Type) bool {
 	t = withoutPointers(t)
 	return !decodesText(t) && (t.Kind() == reflect.Struct || t.Kind() == reflect.Map)
 }
 
-// fieldName returns the key name for the struct field f: the name in its JSON tag, or else its own name in lower case. The second
-// result is false if the tag is "-".
+// fieldName returns the key name for the struct field f: the name in its JSON tag, or else its own
+// name in lower case. The second result is false if the tag is "-".
 func fieldName(f reflect.StructField) (name string, stored bool) {
 	tag := f.Tag.Get("json")
 	name, _, _ = strings.Cut(tag, ",")

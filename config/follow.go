@@ -11,17 +11,17 @@ import (
 // View contains the keys that start with a prefix, at one revision.
 type View struct {
 	Revision kv.Revision
-	// Keys contains the key-value pairs, indexed by key without the prefix. With the prefix "app/", the key "app/port" is in
-	// Keys["port"].
+	// Keys contains the key-value pairs, indexed by key without the prefix. With the prefix "app/",
+	// the key "app/port" is in Keys["port"].
 	Keys map[string]kv.KeyValue
 	// Changed contains the names of the keys that were written or deleted since the previous view,
 	// in ascending order. In the first view, it contains all names.
 	Changed []string
 }
 
-// Follow yields a view of the keys that start with prefix, and then a new view after each change. An
-// empty prefix selects all keys. The next iteration modifies the view, so copy data that the program
-// needs later. Unlike [Bind], Follow also yields the keys of locks and queues.
+// Follow yields a view of the keys that start with prefix, and then a new view after each change.
+// An empty prefix selects all keys. The next iteration modifies the view, so copy data that the
+// program needs later. Unlike [Bind], Follow also yields the keys of locks and queues.
 //
 // If a revision that Follow needs has been compacted, it reads the keys again, and yields the
 // difference as one change. It does the same if the cluster was restored or created again; the

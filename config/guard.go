@@ -71,7 +71,8 @@ func (s source) wereLost(ctx context.Context, last *View, empty kv.Revision) (bo
 		return true, nil
 	}
 	// A slow or stopped copy skips revisions, but must decide like the others. So search for the
-	// revision before the prefix became empty. If it has missed several such events, any one counts.
+	// revision before the prefix became empty. If it has missed several such events, any one
+	// counts.
 	before, keys := last.Revision, len(last.Keys)
 	for empty-before > 1 {
 		middle := before + (empty-before)/2

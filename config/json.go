@@ -18,8 +18,9 @@ func decodeJSON(key string, data []byte, target any) error {
 	v, data := reflect.ValueOf(target).Elem(), withoutMark(data)
 	err := json.Unmarshal(data, target)
 	if err == nil {
-		// Fail if decoding has lost data inside a JSON list, for example by rounding a number. Update writes lists back as a whole,
-		// which would make the loss permanent. Objects need no check, because Update writes only their changed fields.
+		// Fail if decoding has lost data inside a JSON list, for example by rounding a number.
+		// Update writes lists back as a whole, which would make the loss permanent. Objects need no
+		// check, because Update writes only their changed fields.
 		err = checkExact(v, onlyLists(data))
 	}
 	if err != nil {
@@ -28,8 +29,8 @@ func decodeJSON(key string, data []byte, target any) error {
 	return nil
 }
 
-// onlyLists returns a copy of the JSON data in which all scalar values outside of arrays are null. For example, {"a":1,"b":[2]} becomes
-// {"a":null,"b":[2]}.
+// onlyLists returns a copy of the JSON data in which all scalar values outside of arrays are null.
+// For example, {"a":1,"b":[2]} becomes {"a":null,"b":[2]}.
 func onlyLists(data json.RawMessage) json.RawMessage {
 	if bytes.HasPrefix(bytes.TrimSpace(data), []byte("[")) {
 		return data
@@ -42,7 +43,8 @@ func onlyLists(data json.RawMessage) json.RawMessage {
 	return out
 }
 
-// unmarshal decodes JSON into v. Unlike [json.Unmarshal], it returns an error if v cannot represent the data exactly.
+// unmarshal decodes JSON into v. Unlike [json.Unmarshal], it returns an error if v cannot represent
+// the data exactly.
 func unmarshal(data []byte, v reflect.Value) error {
 	if v.Kind() == reflect.Slice {
 		v.SetZero() // package json would retain fields of the earlier elements
@@ -54,8 +56,8 @@ func unmarshal(data []byte, v reflect.Value) error {
 	return checkExact(v, data)
 }
 
-// checkExact returns an error if information was lost when package json decoded data into v. Examples are a rounded number, an invalid
-// character, and a list that is too long for a Go array.
+// checkExact returns an error if information was lost when package json decoded data into v.
+// Examples are a rounded number, an invalid character, and a list that is too long for a Go array.
 func checkExact(v reflect.Value, data []byte) error {
 	if !utf8.Valid(data) || textfile.UnpairedSurrogate(data) >= 0 {
 		return errors.New("the JSON contains a character that is incomplete or not in UTF-8")
@@ -69,8 +71,8 @@ func checkExact(v reflect.Value, data []byte) error {
 	return checkDecoded(v, exact)
 }
 
-// checkDecoded returns an error if decoding JSON into v has lost data, for example by rounding a number. For comparison, pass the same
-// JSON decoded with [json.Decoder.UseNumber].
+// checkDecoded returns an error if decoding JSON into v has lost data, for example by rounding a
+// number. For comparison, pass the same JSON decoded with [json.Decoder.UseNumber].
 func checkDecoded(v reflect.Value, exact any) error {
 	inInterface := false
 	for v.Kind() == reflect.Pointer || v.Kind() == reflect.Interface {
@@ -112,14 +114,16 @@ func checkFloat(text string, bits int, inInterface bool) error {
 	if err != nil || !inInterface || strings.ContainsAny(text, ".eE") {
 		return err
 	}
-	// Package json stores numbers in an interface{} as float64. Reject an integer that this would silently round.
+	// Package json stores numbers in an interface{} as float64. Reject an integer that this would
+	// silently round.
 	if text != strconv.FormatFloat(n, 'f', -1, bits) {
 		return errors.New("an integer has too many digits for the type any; use an integer type or json.Number")
 	}
 	return nil
 }
 
-// memberOf returns the map element or struct field of v into which the JSON member with this name was decoded, or the zero Value.
+// memberOf returns the map element or struct field of v into which the JSON member with this name
+// was decoded, or the zero Value.
 func memberOf(v reflect.Value, name string) (member reflect.Value) {
 	switch v.Kind() {
 	case reflect.Map:

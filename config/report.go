@@ -8,10 +8,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Report starts sending status reports to the cluster, under the given name, until b is closed. They say which configuration revision b
-// uses, and whether b has rejected a newer one. They contain no values. Further calls have no effect.
+// Report starts sending status reports to the cluster, under the given name, until b is closed.
+// They say which configuration revision b uses, and whether b has rejected a newer one. They
+// contain no values. Further calls have no effect.
 //
-// Report returns [kv.ErrUnsupported] unless b reads from a Concord client or member. Later failures are logged to [slog.Default].
+// Report returns [kv.ErrUnsupported] unless b reads from a Concord client or member. Later failures
+// are logged to [slog.Default].
 func (b *Binding[T]) Report(name string) error {
 	registry, ok := b.source.store.(kv.ReaderRegistry)
 	if !ok {

@@ -24,7 +24,8 @@ func putValue(t *testing.T, s kv.KV, key, value string) {
 	}
 }
 
-// TestUpdateFieldsInOtherCase updates fields whose names differ in upper and lower case from those in the store.
+// TestUpdateFieldsInOtherCase updates fields whose names differ in upper and lower case from those
+// in the store.
 func TestUpdateFieldsInOtherCase(t *testing.T) {
 	type pool struct {
 		Hosts []string
@@ -55,8 +56,8 @@ func TestUpdateFieldsInOtherCase(t *testing.T) {
 	}
 }
 
-// TestBindRetainsEarlierValues checks that a new state changes neither the defaults nor a value that Get has
-// returned, although both contain pointers.
+// TestBindRetainsEarlierValues checks that a new state changes neither the defaults nor a value
+// that Get has returned, although both contain pointers.
 func TestBindRetainsEarlierValues(t *testing.T) {
 	type settings struct {
 		DB   *database

@@ -23,7 +23,8 @@ type source struct {
 	single bool
 }
 
-// settings returns a copy of a [View] with only the configuration keys. It omits, for example, the keys of locks and queues.
+// settings returns a copy of a [View] with only the configuration keys. It omits, for example, the
+// keys of locks and queues.
 func (s source) settings(all *View) *View {
 	view := &View{Revision: all.Revision, Keys: maps.Clone(all.Keys)}
 	maps.DeleteFunc(view.Keys, func(_ string, k kv.KeyValue) bool { return !keyclass.IsSetting(s.prefix, &k) })
@@ -44,18 +45,21 @@ func (s source) read(ctx context.Context, snapshot *keymirror.Snapshot) (*View, 
 	return s.settings(view), err
 }
 
-// sameKeys reports whether the views a and b contain the same keys with the same values and modification revisions. a can be nil.
+// sameKeys reports whether the views a and b contain the same keys with the same values and
+// modification revisions. a can be nil.
 func sameKeys(a, b *View) bool {
 	return a != nil && maps.EqualFunc(a.Keys, b.Keys, func(x, y kv.KeyValue) bool {
 		return x.ModRevision == y.ModRevision && bytes.Equal(x.Value, y.Value)
 	})
 }
 
-// probeInterval is how often a test read checks that the store responds. It is also the timeout of each test read.
+// probeInterval is how often a test read checks that the store responds. It is also the timeout of
+// each test read.
 const probeInterval = 5 * time.Second
 
-// watchStore detects outages of the store with periodic reads, and records them in b.outage. A watch cannot detect them: a network
-// client silently waits for another member instead of returning an error.
+// watchStore detects outages of the store with periodic reads, and records them in b.outage. A
+// watch cannot detect them: a network client silently waits for another member instead of returning
+// an error.
 func (b *Binding[T]) watchStore(ctx context.Context) {
 	for retry.Sleep(ctx, probeInterval) {
 		b.mu.Lock()
@@ -65,8 +69,9 @@ func (b *Binding[T]) watchStore(ctx context.Context) {
 		if outage == nil {
 			outage = b.source.probe(limited)
 		} else if b.source.isCurrent(limited, seen) {
-			// The outage is over, because the local copy of the keys is up to date again. A successful read would not be enough: the
-			// watch that updates the copy may still be disconnected.
+			// The outage is over, because the local copy of the keys is up to date again. A
+			// successful read would not be enough: the watch that updates the copy may still be
+			// disconnected.
 			outage = nil
 		}
 		cancel()

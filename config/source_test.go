@@ -12,7 +12,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// eachBinding runs a test with a binding of app/v=1 on the last of three members, with and without a cache.
+// eachBinding runs a test with a binding of app/v=1 on the last of three members, with and without
+// a cache.
 func eachBinding(t *testing.T, test func(*testing.T, *concordtest.Cluster, *config.Binding[field[int]])) {
 	for name, cached := range map[string]bool{"Bind": false, "BindCached": true} {
 		t.Run(name, func(t *testing.T) {

@@ -12,13 +12,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Update changes the JSON value of a key. It calls the function change with the current value, and writes
-// the result if no other client has changed the key in the meantime. Otherwise it starts again, so it can
-// call change several times. If the key does not exist, change receives the zero value, and Update creates the key.
+// Update changes the JSON value of a key. It calls the function change with the current value, and
+// writes the result if no other client has changed the key in the meantime. Otherwise it starts
+// again, so it can call change several times. If the key does not exist, change receives the zero
+// value, and Update creates the key.
 //
-// Update retains fields of a JSON object that T does not have, and also the lease and the TTL of the key. If
-// change returns an error, Update writes nothing and returns this error. Update also writes nothing if
-// change does not modify the value. It returns the revision of the key.
+// Update retains fields of a JSON object that T does not have, and also the lease and the TTL of
+// the key. If change returns an error, Update writes nothing and returns this error. Update also
+// writes nothing if change does not modify the value. It returns the revision of the key.
 func Update[T any](ctx context.Context, s kv.KV, key string, change func(*T) error) (kv.Revision, error) {
 	pause := retry.Backoff{First: time.Millisecond, Max: 100 * time.Millisecond}
 	for {
@@ -51,8 +52,8 @@ func Update[T any](ctx context.Context, s kv.KV, key string, change func(*T) err
 	}
 }
 
-// changed decodes the JSON value of a key, lets the callback modify it, and returns the new JSON. It returns nil if the key exists and
-// the callback has modified nothing.
+// changed decodes the JSON value of a key, lets the callback modify it, and returns the new JSON.
+// It returns nil if the key exists and the callback has modified nothing.
 func changed[T any](key string, current *kv.KeyValue, change func(*T) error) ([]byte, error) {
 	exists := current.ModRevision != 0
 	var value T
@@ -78,8 +79,8 @@ func changed[T any](key string, current *kv.KeyValue, change func(*T) error) ([]
 	return merge(withoutMark(current.Value), before, after), nil
 }
 
-// merge applies an edit to a stored JSON value. The last two arguments are the application's Go value before and after the edit, as
-// JSON. Stored fields that the Go type lacks remain unchanged.
+// merge applies an edit to a stored JSON value. The last two arguments are the application's Go
+// value before and after the edit, as JSON. Stored fields that the Go type lacks remain unchanged.
 func merge(stored, before, after json.RawMessage) json.RawMessage {
 	if bytes.Equal(before, after) {
 		return stored
@@ -112,14 +113,16 @@ func merge(stored, before, after json.RawMessage) json.RawMessage {
 	return out
 }
 
-// storedName returns how a stored JSON object spells the name of a struct field, for example "port" for "Port". The first map is the
-// stored object, and the second holds the struct's fields.
+// storedName returns how a stored JSON object spells the name of a struct field, for example "port"
+// for "Port". The first map is the stored object, and the second holds the struct's fields.
 func storedName(fields, old map[string]json.RawMessage, name string) string {
 	found, exists := name, fields[name] != nil
 	for other := range fields { // the order does not matter
-		// Match names case-insensitively, like package json. Skip a name that belongs to another struct field.
+		// Match names case-insensitively, like package json. Skip a name that belongs to another
+		// struct field.
 		if _, own := old[other]; other != name && !own && strings.EqualFold(other, name) && (!exists || other > found) {
-			// If the stored object spells the name in several ways, such as "Port" and "port", use the spelling that sorts last.
+			// If the stored object spells the name in several ways, such as "Port" and "port", use
+			// the spelling that sorts last.
 			found, exists = other, true
 		}
 	}

@@ -11,7 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// To use the lock NAME, a user needs only the permission to read and write the keys that start with NAME/.
+// To use the lock NAME, a user needs only the permission to read and write the keys that start with
+// NAME/.
 func TestPermissions(t *testing.T) {
 	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
 		s, ctx := c.Node(0), t.Context()

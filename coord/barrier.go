@@ -30,9 +30,11 @@ func (b *Barrier) Hold(ctx context.Context) error {
 // Release opens the barrier. All waiting processes continue.
 func (b *Barrier) Release(ctx context.Context) error {
 	key := []byte(b.key)
-	// Waiting processes wake up only when the barrier's key is deleted, so retry until the deletion succeeds.
+	// Waiting processes wake up only when the barrier's key is deleted, so retry until the deletion
+	// succeeds.
 	for {
-		// Delete only the current version of the key, so that a delayed duplicate of this request cannot undo a later [Barrier.Hold].
+		// Delete only the current version of the key, so that a delayed duplicate of this request
+		// cannot undo a later [Barrier.Hold].
 		res, err := retry.DeleteCurrent(ctx, b.store, key, []kv.Op{{Kind: kv.OpDelete, Key: key}})
 		if err != nil || res.Succeeded {
 			return err
@@ -40,7 +42,8 @@ func (b *Barrier) Release(ctx context.Context) error {
 	}
 }
 
-// Wait blocks until the barrier opens. It returns even if the barrier was open only briefly and is already closed again.
+// Wait blocks until the barrier opens. It returns even if the barrier was open only briefly and is
+// already closed again.
 func (b *Barrier) Wait(ctx context.Context) error {
 	var closedAt kv.Revision // the create revision of the key at the first read
 	return retry.Do(ctx, backoff(b.store), func() error {
@@ -76,9 +79,9 @@ type DoubleBarrier struct {
 	group string // ID of the participant's group
 }
 
-// NewDoubleBarrier returns the double barrier with the given name. size is the number of participants in
-// a group; all participants must use the same size. Only the options [TTL], [KeepWaiting], [Logger] and
-// [WithLeaseOf] have an effect.
+// NewDoubleBarrier returns the double barrier with the given name. size is the number of
+// participants in a group; all participants must use the same size. Only the options [TTL],
+// [KeepWaiting], [Logger] and [WithLeaseOf] have an effect.
 func NewDoubleBarrier(s kv.Store, name string, size int, opts ...Option) *DoubleBarrier {
 	return &DoubleBarrier{store: s, name: name, size: size, opts: newOptions(opts)}
 }
@@ -86,8 +89,8 @@ func NewDoubleBarrier(s kv.Store, name string, size int, opts ...Option) *Double
 // Enter waits until the group is complete. If more participants enter, they form the next group. If
 // a participant crashes while it waits, the group waits for another participant.
 //
-// The returned context ends if the lease of this participant is lost. The other participants then do
-// not wait for this participant in [DoubleBarrier.Leave].
+// The returned context ends if the lease of this participant is lost. The other participants then
+// do not wait for this participant in [DoubleBarrier.Leave].
 func (b *DoubleBarrier) Enter(ctx context.Context) (context.Context, error) {
 	if err := b.opts.check(b.name); err != nil {
 		return nil, err
@@ -116,10 +119,12 @@ func (b *DoubleBarrier) enterOnce(ctx context.Context) (context.Context, error) 
 	return l.ctx, nil
 }
 
-// This marker precedes the lease ID in each key of a double barrier, so that the key is not mistaken for a lock's key.
+// This marker precedes the lease ID in each key of a double barrier, so that the key is not
+// mistaken for a lock's key.
 const participant = "/participant-"
 
-// enter waits until a full group of participants has arrived at the barrier. It returns the ID of this group.
+// enter waits until a full group of participants has arrived at the barrier. It returns the ID of
+// this group.
 func (b *DoubleBarrier) enter(ctx context.Context, l *Lock) (group string, err error) {
 	ctx, cancel := joined(ctx, l.ctx)
 	defer cancel()
@@ -133,7 +138,8 @@ func (b *DoubleBarrier) enter(ctx context.Context, l *Lock) (group string, err e
 			if err != nil || group != "" {
 				return err
 			}
-			// Watch this participant's key until the group is complete. The last participant to arrive writes the group ID to that key.
+			// Watch this participant's key until the group is complete. The last participant to
+			// arrive writes the group ID to that key.
 			w := kv.WatchRequest{Key: l.place.key, Start: at + 1, RequireLeader: true}
 			if err := waitEvent(ctx, b.store, w); err != nil {
 				return err
@@ -143,8 +149,8 @@ func (b *DoubleBarrier) enter(ctx context.Context, l *Lock) (group string, err e
 	return group, cmp.Or(err, l.ended())
 }
 
-// tryComplete lets a group pass the barrier if enough participants are waiting. It returns the ID of the caller's group, or "" if the
-// caller must keep waiting.
+// tryComplete lets a group pass the barrier if enough participants are waiting. It returns the ID
+// of the caller's group, or "" if the caller must keep waiting.
 func (b *DoubleBarrier) tryComplete(ctx context.Context, l *Lock) (group string, at kv.Revision, err error) {
 	for {
 		res, err := b.store.Range(ctx, b.participants())
@@ -162,8 +168,8 @@ func (b *DoubleBarrier) tryComplete(ctx context.Context, l *Lock) (group string,
 			}
 			hasNoGroup := len(k.Value) == 0
 			if hasNoGroup && len(t.Success) < b.size {
-				// Add the participant to the group only if its key is unchanged since it was read. A concurrent call may have added it
-				// to another group.
+				// Add the participant to the group only if its key is unchanged since it was read.
+				// A concurrent call may have added it to another group.
 				t.Compare = append(t.Compare, kv.Compare{Key: k.Key, Target: kv.CompareMod, Number: int64(k.ModRevision)})
 				t.Success = append(t.Success, kv.Op{Kind: kv.OpPut, Key: k.Key, Lease: k.Lease})
 				group = strconv.FormatInt(int64(k.CreateRevision), 10)

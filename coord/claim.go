@@ -37,8 +37,8 @@ func (q *Queue) next(ctx context.Context) (*Job, error) {
 	if j != nil || err != nil {
 		return j, err
 	}
-	// Let only one idle worker watch the queue, so that a new job wakes only one worker. A lock selects this worker. If it crashes,
-	// another one takes over after the lock's TTL.
+	// Let only one idle worker watch the queue, so that a new job wakes only one worker. A lock
+	// selects this worker. If it crashes, another one takes over after the lock's TTL.
 	l, err := Acquire(ctx, q.store, q.name+queuekey.Waiting, TTL(min(q.opts.ttl, DefaultTTL)))
 	if errors.Is(err, kv.ErrQuotaExceeded) { // a quota limits the number of waiters
 		return q.waitJob(ctx)
@@ -70,8 +70,8 @@ func (q *Queue) waitJob(ctx context.Context) (j *Job, err error) {
 	return j, err
 }
 
-// A search for a job reads claimPage keys at first. Each further page is twice as large, up to maxClaimPage, because many
-// delayed jobs can precede the first available job.
+// A search for a job reads claimPage keys at first. Each further page is twice as large, up to
+// maxClaimPage, because many delayed jobs can precede the first available job.
 const (
 	claimPage    = 64
 	maxClaimPage = 4096
@@ -91,8 +91,8 @@ func (q *Queue) claim(ctx context.Context, try func(context.Context, string) (*J
 		if err != nil {
 			return nil, 0, err
 		}
-		// Remember the revision at which the first page of jobs was read. The caller watches from this revision, so it misses no job
-		// that becomes available while later pages are read.
+		// Remember the revision at which the first page of jobs was read. The caller watches from
+		// this revision, so it misses no job that becomes available while later pages are read.
 		if at == 0 {
 			at = res.Revision
 		}
@@ -104,7 +104,8 @@ func (q *Queue) claim(ctx context.Context, try func(context.Context, string) (*J
 				return j, 0, err
 			}
 			conflicts++
-			// Workers are competing for the same jobs. Skip a random number of jobs, so that they do not all try the same job next.
+			// Workers are competing for the same jobs. Skip a random number of jobs, so that they
+			// do not all try the same job next.
 			i += random.N(min(conflicts, claimPage/4))
 		}
 		switch {
@@ -121,10 +122,11 @@ func (q *Queue) claim(ctx context.Context, try func(context.Context, string) (*J
 	}
 }
 
-// unclaimed returns the jobs in one page of the queue that no worker has claimed. The page of jobs and the page of claims must start at
-// the same job.
+// unclaimed returns the jobs in one page of the queue that no worker has claimed. The page of jobs
+// and the page of claims must start at the same job.
 //
-// next is the start of the next page, or "" after the last page. Both results omit the queue's key prefix.
+// next is the start of the next page, or "" after the last page. Both results omit the queue's key
+// prefix.
 func (q *Queue) unclaimed(ctx context.Context, jobs, claims *kv.RangeResult) (free []string, next string) {
 	jobPrefix, claimPrefix := len(q.name)+len(queuekey.Jobs), len(q.name)+len(queuekey.Claims)
 	claimed := map[string]bool{}
@@ -158,12 +160,13 @@ func pageStartAfter(entry string) string {
 	return entry + "\x00"
 }
 
-// claimGrace is how long a stopping worker waits for the response to its request to claim a job. If it left at once, it might abandon a
-// job that it has just claimed, which counts as a failed attempt.
+// claimGrace is how long a stopping worker waits for the response to its request to claim a job. If
+// it left at once, it might abandon a job that it has just claimed, which counts as a failed
+// attempt.
 const claimGrace = time.Second
 
-// tryClaim tries to take one job of the queue for this worker. It returns nil if another worker has claimed or finished the job, or if
-// the job has used up its allowed attempts.
+// tryClaim tries to take one job of the queue for this worker. It returns nil if another worker has
+// claimed or finished the job, or if the job has used up its allowed attempts.
 func (q *Queue) tryClaim(ctx context.Context, entry string) (*Job, error) {
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
@@ -189,8 +192,8 @@ func (q *Queue) tryClaim(ctx context.Context, entry string) (*Job, error) {
 	return j, err
 }
 
-// unlessExhausted returns the newly claimed job j, unless j has used up all its attempts. In that case, it moves j to the permanently
-// failed jobs (dead letters) and returns nil.
+// unlessExhausted returns the newly claimed job j, unless j has used up all its attempts. In that
+// case, it moves j to the permanently failed jobs (dead letters) and returns nil.
 func (j *Job) unlessExhausted(ctx context.Context) (*Job, error) {
 	lastAttemptCrashed := j.abandoned && j.queue.opts.retries.isLast(j.Attempt-1)
 	if !lastAttemptCrashed {
@@ -207,8 +210,8 @@ func (j *Job) key() []byte { return []byte(j.queue.name + queuekey.Jobs + j.entr
 
 // claim tries to lock the job for this worker, and reads the job. It is safe to retry.
 //
-// It also returns nil if another worker was faster. To detect this, check whether the lock's creation revision (j.lock.place.created)
-// is still 0.
+// It also returns nil if another worker was faster. To detect this, check whether the lock's
+// creation revision (j.lock.place.created) is still 0.
 func (j *Job) claim(ctx context.Context) error {
 	err := j.claimWith(ctx, j.encodeClaim())
 	if errors.Is(err, kv.ErrQuotaExceeded) { // a full quota has room only for an empty claim
@@ -234,8 +237,8 @@ func (j *Job) claimWith(ctx context.Context, value []byte) error {
 		Failure: []kv.Op{{Kind: kv.OpRange, Range: &kv.Range{Key: l.place.key}}, {Kind: kv.OpRange, Range: &job}},
 	}
 	if j.workerKey != nil {
-		// Require that j.workerKey, which records the worker's current job, does not exist yet. This keeps a duplicate request from
-		// claiming a second job.
+		// Require that j.workerKey, which records the worker's current job, does not exist yet.
+		// This keeps a duplicate request from claiming a second job.
 		t.Compare = append(t.Compare, kv.Compare{Key: j.workerKey, Target: kv.CompareCreate})
 		t.Success = slices.Insert(t.Success, 0, kv.Op{Kind: kv.OpPut, Key: j.workerKey, Value: []byte(j.entry), Lease: j.lease})
 	}

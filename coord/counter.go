@@ -66,8 +66,8 @@ func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 		unusable := err != nil || outOfRange
 		switch {
 		case unusable && firstAttempt:
-			// The counter's cached value (c.last) is invalid or would overflow, but it may just be outdated. Clear it and retry, so
-			// that the transaction reads the current value.
+			// The counter's cached value (c.last) is invalid or would overflow, but it may just be
+			// outdated. Clear it and retry, so that the transaction reads the current value.
 			c.last = kv.KeyValue{}
 			continue
 		case err != nil:

@@ -38,9 +38,9 @@ func (l *Lock) run(ctx context.Context, work func(context.Context) error) error 
 // lockInContext is the context key for [FromContext].
 type lockInContext struct{}
 
-// FromContext returns the lock that [Do] or [Lead] holds while it calls the function work. ctx is the
-// context that work has received; for other contexts, the result is nil. Use the lock for its fencing
-// token and for [Fenced].
+// FromContext returns the lock that [Do] or [Lead] holds while it calls the function work. ctx is
+// the context that work has received; for other contexts, the result is nil. Use the lock for its
+// fencing token and for [Fenced].
 func FromContext(ctx context.Context) *Lock {
 	l, _ := ctx.Value(lockInContext{}).(*Lock)
 	return l

@@ -16,8 +16,10 @@
 //   - [Register] creates a key that exists as long as the process runs.
 //   - [NewQueue] distributes jobs to workers, with retries and dead letters.
 //   - [NewBarrier] makes processes wait until another process opens the barrier.
-//   - [NewDoubleBarrier] makes a fixed number of processes wait for each other, before and after their work.
-//   - [NewCounter] creates a counter that several processes can increase, for example for unique IDs.
+//   - [NewDoubleBarrier] makes a fixed number of processes wait for each other, before and after
+//     their work.
+//   - [NewCounter] creates a counter that several processes can increase, for example for unique
+//     IDs.
 //
 // While the store is full, Lead and Register log the error and try again. When the member or the
 // client is closed, the contexts of its locks and leases end, and waiting calls return an error.

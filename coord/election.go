@@ -26,16 +26,16 @@ type Election struct {
 	lock *Lock      // nil while this process is not the leader
 }
 
-// NewElection returns the election with the given name. The options [Shared], [Slots] and [Info] have no
-// effect.
+// NewElection returns the election with the given name. The options [Shared], [Slots] and [Info]
+// have no effect.
 func NewElection(s kv.Store, name string, opts ...Option) *Election {
 	o := newOptions(opts)
 	o.slots = 1
 	return &Election{store: s, name: name, opts: o}
 }
 
-// Campaign waits until this process is the leader and publishes value. The process is the
-// leader until the context of the returned lock ends. ctx limits only the wait. If the process is already
+// Campaign waits until this process is the leader and publishes value. The process is the leader
+// until the context of the returned lock ends. ctx limits only the wait. If the process is already
 // the leader, Campaign only publishes the value.
 func (e *Election) Campaign(ctx context.Context, value string) (*Lock, error) {
 	if err := e.opts.check(e.name); err != nil {
@@ -60,8 +60,9 @@ func (e *Election) Campaign(ctx context.Context, value string) (*Lock, error) {
 	return l, nil
 }
 
-// checkElectionValue rejects a value that would allow several leaders at once. An election is a lock, and the leader's value is stored
-// in the lock key. A JSON field "concord_lock" in that value could make other clients treat the lock as shared.
+// checkElectionValue rejects a value that would allow several leaders at once. An election is a
+// lock, and the leader's value is stored in the lock key. A JSON field "concord_lock" in that value
+// could make other clients treat the lock as shared.
 func checkElectionValue(value string) error {
 	if limit([]byte(value)) == 1 {
 		return nil
@@ -127,10 +128,9 @@ func (e *Election) Leader(ctx context.Context) (Leader, error) {
 // no leader, it yields a [Leader] with an empty Key. It can skip values that were replaced
 // quickly.
 //
-// If the store is temporarily unavailable, Observe yields an error: the last leader may be outdated.
-// It notices an outage within about ten seconds.
-// If the caller does not end the loop, Observe then continues. After any other error, and when ctx
-// ends, Observe ends.
+// If the store is temporarily unavailable, Observe yields an error: the last leader may be
+// outdated. It notices an outage within about ten seconds. If the caller does not end the loop,
+// Observe then continues. After any other error, and when ctx ends, Observe ends.
 func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
 	return func(yield func(Leader, error) bool) {
 		var last Leader
@@ -185,20 +185,21 @@ func (e *Election) oldest(ctx context.Context) (Leader, kv.Revision, error) {
 	}
 }
 
-// confirmInterval is how often [Election.Observe] reads the leader again while nothing changes. The purpose of this read is to detect
-// outages. The watch of a network client does not report them, but silently waits for another member.
+// confirmInterval is how often [Election.Observe] reads the leader again while nothing changes. The
+// purpose of this read is to detect outages. The watch of a network client does not report them,
+// but silently waits for another member.
 const confirmInterval = 5 * time.Second
 
-// oldestInTime is like oldest, but waits at most for confirmInterval. A network client would otherwise repeat the read silently until
-// the deadline of ctx.
+// oldestInTime is like oldest, but waits at most for confirmInterval. A network client would
+// otherwise repeat the read silently until the deadline of ctx.
 func (e *Election) oldestInTime(ctx context.Context) (Leader, kv.Revision, error) {
 	ctx, cancel := context.WithTimeout(ctx, confirmInterval)
 	defer cancel()
 	return e.oldest(ctx)
 }
 
-// waitChange waits for a change of the leader's key or, without a leader, for a new candidate. It returns nil after confirmInterval
-// at the latest.
+// waitChange waits for a change of the leader's key or, without a leader, for a new candidate. It
+// returns nil after confirmInterval at the latest.
 func (e *Election) waitChange(ctx context.Context, leader Leader, at kv.Revision) error {
 	w := kv.WatchRequest{Key: []byte(leader.Key), Start: at + 1, RequireLeader: true}
 	if leader.Key == "" {
@@ -206,8 +207,8 @@ func (e *Election) waitChange(ctx context.Context, leader Leader, at kv.Revision
 		w.End = kv.Prefix(w.Key)
 		w.NoDelete = true
 	}
-	// Use a timer instead of a context deadline. A deadline would be sent to the server, which could then end the watch with an error
-	// just before the local timeout.
+	// Use a timer instead of a context deadline. A deadline would be sent to the server, which
+	// could then end the watch with an error just before the local timeout.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	timer := time.AfterFunc(confirmInterval, cancel)

@@ -20,11 +20,12 @@ var (
 
 const retryPause = 100 * time.Millisecond
 
-// backoff returns the policy for pauses between retries. The pauses are short, so that after an outage a client soon learns whether it
-// still holds its lock.
+// backoff returns the policy for pauses between retries. The pauses are short, so that after an
+// outage a client soon learns whether it still holds its lock.
 func backoff(s kv.Store) retry.Backoff { return retry.Backoff{Max: 2 * retryPause, Store: s} }
 
-// cleanupTimeout is the timeout for cleanup work, such as releasing a lock after the caller's context has ended.
+// cleanupTimeout is the timeout for cleanup work, such as releasing a lock after the caller's
+// context has ended.
 const cleanupTimeout = 5 * time.Second
 
 // joined returns a child context of ctx that also ends when the second context ends.

@@ -92,7 +92,8 @@ func ExampleRegister() {
 	// Output: 10.0.0.1:80
 }
 
-// Up to three clients can hold this lock at the same time. With the option Try, Acquire does not wait.
+// Up to three clients can hold this lock at the same time. With the option Try, Acquire does not
+// wait.
 func ExampleAcquire() {
 	ctx := context.Background()
 	store, done := openExample()
@@ -114,8 +115,8 @@ func ExampleAcquire() {
 	// the lock is held by another client
 }
 
-// The store rejects the writes of a process that has lost its lock, even if the process has not noticed
-// the loss.
+// The store rejects the writes of a process that has lost its lock, even if the process has not
+// noticed the loss.
 func ExampleFenced() {
 	ctx := context.Background()
 	store, done := openExample()

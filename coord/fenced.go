@@ -13,7 +13,8 @@ import (
 // Transactions that only read, watches and leases do not depend on the lock.
 func Fenced(s kv.Store, l *Lock) kv.Store { return fenced{Store: s, held: l.Held()} }
 
-// FencedBy is like [Fenced] for a lock that another process holds. key and token are its [Lock.Key] and [Lock.Token].
+// FencedBy is like [Fenced] for a lock that another process holds. key and token are its [Lock.Key]
+// and [Lock.Token].
 func FencedBy(s kv.Store, key string, token kv.Revision) kv.Store {
 	if token == 0 {
 		token = -1 // 0 would match a missing key
@@ -26,7 +27,8 @@ func createdAt(key []byte, rev kv.Revision) kv.Compare {
 	return kv.Compare{Key: key, Target: kv.CompareCreate, Number: int64(rev)}
 }
 
-// fenced is a store whose writes succeed only while a lock is held. It adds a comparison to each transaction that writes.
+// fenced is a store whose writes succeed only while a lock is held. It adds a comparison to each
+// transaction that writes.
 type fenced struct {
 	kv.Store
 	held kv.Compare
@@ -37,11 +39,12 @@ func (f fenced) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 		return f.Store.Txn(ctx, t)
 	}
 	outer := kv.Txn{Compare: []kv.Compare{f.held}, Success: t.Success, ID: t.ID, Reserve: t.Reserve}
-	// If t has conditions, nest it inside the outer transaction, which checks the lock. Both branches of t then run only while the lock
-	// is held.
+	// If t has conditions, nest it inside the outer transaction, which checks the lock. Both
+	// branches of t then run only while the lock is held.
 	nested := len(t.Compare) > 0
 	if nested {
-		// The fields t.ID and t.Reserve were copied to the outer transaction, so clear them in the nested one.
+		// The fields t.ID and t.Reserve were copied to the outer transaction, so clear them in the
+		// nested one.
 		t.ID = kv.RequestID{}
 		t.Reserve = nil
 		outer.Success = []kv.Op{{Kind: kv.OpTxn, Txn: &t}}

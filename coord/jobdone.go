@@ -15,7 +15,8 @@ func (j *Job) Done(ctx context.Context) error {
 	return errors.Join(j.replace(ctx, nil), j.lock.Release(ctx))
 }
 
-// replace deletes the job and this worker's lock on it. It executes the given operations in the same transaction.
+// replace deletes the job and this worker's lock on it. It executes the given operations in the
+// same transaction.
 func (j *Job) replace(ctx context.Context, more []kv.Op) error {
 	t := kv.Txn{
 		Compare: []kv.Compare{j.lock.Held()},
@@ -49,8 +50,8 @@ func (j *Job) replace(ctx context.Context, more []kv.Op) error {
 	return err
 }
 
-// checkEnded checks whether this worker has deleted the job, in a request whose response was lost. It returns [ErrLost] if someone else
-// has deleted the job.
+// checkEnded checks whether this worker has deleted the job, in a request whose response was lost.
+// It returns [ErrLost] if someone else has deleted the job.
 func (j *Job) checkEnded(ctx context.Context) error {
 	s := j.queue.store
 	claim := &j.lock.place
@@ -68,8 +69,8 @@ func (j *Job) checkEnded(ctx context.Context) error {
 	}
 	if released != 0 {
 		res, err := s.Range(ctx, kv.Range{Key: j.key(), Revision: released, KeysOnly: true})
-		// If the job still existed when its lock was deleted, this worker has lost the job. The worker itself would have deleted both
-		// in one transaction.
+		// If the job still existed when its lock was deleted, this worker has lost the job. The
+		// worker itself would have deleted both in one transaction.
 		if len(res.KVs) > 0 {
 			return ErrLost
 		}
@@ -77,8 +78,8 @@ func (j *Job) checkEnded(ctx context.Context) error {
 			return err
 		}
 	}
-	// The revision that would show who deleted the job cannot be read, so check this worker's lease instead. If the lease still exists,
-	// no other worker can have received the job.
+	// The revision that would show who deleted the job cannot be read, so check this worker's lease
+	// instead. If the lease still exists, no other worker can have received the job.
 	_, err = s.TimeToLive(ctx, j.lease, false)
 	return err
 }

@@ -25,13 +25,16 @@ func isOneLineOfText(s string) bool {
 	return utf8.ValidString(s) && !strings.ContainsFunc(s, unicode.IsControl)
 }
 
-// OnlyAddedJobs makes a [Queue] skip, with a warning, keys that are not in the format that [Queue.Add] writes.
+// OnlyAddedJobs makes a [Queue] skip, with a warning, keys that are not in the format that
+// [Queue.Add] writes.
 //
-// Without this option, any key QUEUE/jobs/X counts as a job. The only exceptions are lock keys, and keys with a slash in X.
+// Without this option, any key QUEUE/jobs/X counts as a job. The only exceptions are lock keys, and
+// keys with a slash in X.
 func OnlyAddedJobs() Option { return func(o *options) { o.onlyAdded = true } }
 
-// isJob reports whether k, a key with the prefix NAME/jobs/, is a job of this queue. Not every such key is a job, because another
-// queue or a lock whose name starts with NAME/jobs has keys with the same prefix.
+// isJob reports whether k, a key with the prefix NAME/jobs/, is a job of this queue. Not every such
+// key is a job, because another queue or a lock whose name starts with NAME/jobs has keys with the
+// same prefix.
 func (q *Queue) isJob(ctx context.Context, k *kv.KeyValue) bool {
 	entry := string(k.Key[len(q.name)+len(queuekey.Jobs):])
 	if queuekey.IsEntry(entry) {

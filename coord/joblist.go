@@ -32,10 +32,11 @@ type JobInfo struct {
 	Data  []byte
 	// Attempts is the number of deliveries so far.
 	Attempts int64
-	// Reason describes the last failure of the job. It is retained until the job is done, but for at most seven days after that
-	// failure. The reason of a dead letter does not expire.
+	// Reason describes the last failure of the job. It is retained until the job is done, but for
+	// at most seven days after that failure. The reason of a dead letter does not expire.
 	Reason string
-	// Failed is the time of the job's last failure. It is zero if the time is unknown, as after the crash of a worker.
+	// Failed is the time of the job's last failure. It is zero if the time is unknown, as after the
+	// crash of a worker.
 	Failed time.Time
 	// Since is when the job entered its current state:
 	//   - For a waiting job, the time comes from the process that queued it.
@@ -54,20 +55,23 @@ type JobInfo struct {
 	entry string
 }
 
-// Entry returns the last path element of the job's key. This value is unique, whereas job IDs need not be. It changes when the job
-// fails or is retried.
+// Entry returns the last path element of the job's key. This value is unique, whereas job IDs need
+// not be. It changes when the job fails or is retried.
 func (j JobInfo) Entry() string { return j.entry }
 
-// ErrNotFailed means that a job is neither delayed nor dead, for example because another client has retried it.
+// ErrNotFailed means that a job is neither delayed nor dead, for example because another client has
+// retried it.
 var ErrNotFailed = &kv.Error{Code: kv.FailedPrecondition, Message: "the job is neither delayed nor dead"}
 
-// Jobs yields the jobs in the order of their delivery, and then the dead letters, all at one revision. An error ends the list.
+// Jobs yields the jobs in the order of their delivery, and then the dead letters, all at one
+// revision. An error ends the list.
 func (q *Queue) Jobs(ctx context.Context) iter.Seq2[JobInfo, error] {
 	return q.JobsAfter(ctx, JobWaiting, "")
 }
 
-// JobsAfter is like [Queue.Jobs], but continues a listing. Pass the state and the [JobInfo.Entry] of the last job seen; that job need
-// not exist any more. To list all dead letters, pass [JobDead] and "".
+// JobsAfter is like [Queue.Jobs], but continues a listing. Pass the state and the [JobInfo.Entry]
+// of the last job seen; that job need not exist any more. To list all dead letters, pass [JobDead]
+// and "".
 func (q *Queue) JobsAfter(ctx context.Context, state JobState, entry string) iter.Seq2[JobInfo, error] {
 	return func(yield func(JobInfo, error) bool) {
 		l := jobLister{queue: q, onlyDead: state == JobDead, after: entry}
@@ -134,12 +138,13 @@ func (l *jobLister) listJobs(ctx context.Context, claims map[string]kv.KeyValue,
 	return nil
 }
 
-// describe returns the details of the job that is stored in k. If claims[entry] exists, the job is running or delayed. Otherwise, the
-// job is waiting.
+// describe returns the details of the job that is stored in k. If claims[entry] exists, the job is
+// running or delayed. Otherwise, the job is waiting.
 func (l *jobLister) describe(entry string, k kv.KeyValue, claims map[string]kv.KeyValue) JobInfo {
 	j := newJobInfo(entry, k, JobWaiting)
-	// Count the attempts to run the job that have not reported a result. Each attempt increments the version of the job's key, which
-	// starts at 1. Reported failures are not counted, because they move the job to a new key.
+	// Count the attempts to run the job that have not reported a result. Each attempt increments
+	// the version of the job's key, which starts at 1. Reported failures are not counted, because
+	// they move the job to a new key.
 	withoutResult := k.Version - 1
 	claim, claimed := claims[entry]
 	switch {
@@ -188,8 +193,8 @@ func (l *jobLister) addFailures(ctx context.Context, jobs []JobInfo) error {
 			continue
 		}
 		j := failed[i]
-		// k.Value is the saved reason of a failure of the job. If j.Reason is set and differs, it comes from a later failure and must
-		// be kept.
+		// k.Value is the saved reason of a failure of the job. If j.Reason is set and differs, it
+		// comes from a later failure and must be kept.
 		hasLaterFailure := j.Reason != "" && j.Reason != string(k.Value)
 		if hasLaterFailure {
 			continue
@@ -202,8 +207,8 @@ func (l *jobLister) addFailures(ctx context.Context, jobs []JobInfo) error {
 }
 
 func (l *jobLister) listDead(ctx context.Context, yield func(JobInfo) bool) error {
-	// dead holds a permanently failed job until its failure reason has been read. The reason is in a separate key, which follows the
-	// job's key.
+	// dead holds a permanently failed job until its failure reason has been read. The reason is in
+	// a separate key, which follows the job's key.
 	var dead JobInfo
 	err := l.each(ctx, queuekey.Dead, func(entry string, k kv.KeyValue) bool {
 		if !queuekey.IsEntry(entry) {
@@ -223,7 +228,8 @@ func (l *jobLister) listDead(ctx context.Context, yield func(JobInfo) bool) erro
 	return err
 }
 
-// each calls f for the queue's keys under one sub-prefix, such as [queuekey.Claims], until f returns false.
+// each calls f for the queue's keys under one sub-prefix, such as [queuekey.Claims], until f
+// returns false.
 func (l *jobLister) each(ctx context.Context, kind string, f func(entry string, k kv.KeyValue) bool) error {
 	prefix := len(l.queue.name + kind)
 	for page, err := range l.pages(ctx, kind) {
@@ -240,7 +246,8 @@ func (l *jobLister) each(ctx context.Context, kind string, f func(entry string, 
 	return nil
 }
 
-// pages reads one kind of the queue's keys, such as [queuekey.Claims], with pagination. These keys have the prefix l.queue.name + kind.
+// pages reads one kind of the queue's keys, such as [queuekey.Claims], with pagination. These keys
+// have the prefix l.queue.name + kind.
 func (l *jobLister) pages(ctx context.Context, kind string) iter.Seq2[[]kv.KeyValue, error] {
 	return func(yield func([]kv.KeyValue, error) bool) {
 		r := pager.Prefix(l.queue.name + kind)
@@ -264,8 +271,9 @@ func newJobInfo(entry string, k kv.KeyValue, state JobState) JobInfo {
 	return JobInfo{ID: id, State: state, Data: k.Value, Attempts: earlier + k.Version - 1, entry: entry}
 }
 
-// FailedJob looks up a failed job by its [JobInfo.Entry]. The job must be waiting for a retry or be a dead letter; otherwise the error
-// is [ErrNotFailed]. The fields Reason, Failed and Delay of the result are not set.
+// FailedJob looks up a failed job by its [JobInfo.Entry]. The job must be waiting for a retry or be
+// a dead letter; otherwise the error is [ErrNotFailed]. The fields Reason, Failed and Delay of the
+// result are not set.
 func (q *Queue) FailedJob(ctx context.Context, entry string) (JobInfo, error) {
 	if !queuekey.IsEntry(entry) {
 		return JobInfo{}, ErrNotFailed
@@ -285,14 +293,15 @@ func (q *Queue) FailedJob(ctx context.Context, entry string) (JobInfo, error) {
 	return JobInfo{}, ErrNotFailed
 }
 
-// Retry makes a failed job available again. A delayed job becomes available at once. A dead letter goes to the end of the queue, and
-// its attempt count is reset. For any other job, Retry returns [ErrNotFailed]. j must come from [Queue.Jobs] or [Queue.FailedJob].
+// Retry makes a failed job available again. A delayed job becomes available at once. A dead letter
+// goes to the end of the queue, and its attempt count is reset. For any other job, Retry returns
+// [ErrNotFailed]. j must come from [Queue.Jobs] or [Queue.FailedJob].
 func (q *Queue) Retry(ctx context.Context, j JobInfo) error {
 	var t kv.Txn
 	switch j.State {
 	case JobDelayed:
-		// End the job's delay by deleting its claim key, which keeps workers from taking the job. Keep a claim key that has a lease: it
-		// belongs to a worker that has already taken the job.
+		// End the job's delay by deleting its claim key, which keeps workers from taking the job.
+		// Keep a claim key that has a lease: it belongs to a worker that has already taken the job.
 		claim := []byte(q.name + queuekey.Claims + j.entry)
 		t.Compare = []kv.Compare{{Key: claim, Target: kv.CompareCreate, Relation: kv.NotEqual}, {Key: claim, Target: kv.CompareLease}}
 		t.Success = []kv.Op{{Kind: kv.OpDelete, Key: claim}}
@@ -306,8 +315,8 @@ func (q *Queue) Retry(ctx context.Context, j JobInfo) error {
 	return q.changeFailed(keyclass.Intervention(ctx, "queue retry"), t)
 }
 
-// Discard deletes a dead letter. j must come from [Queue.Jobs] or [Queue.FailedJob]. For a job in another state, the error
-// matches [ErrNotFailed].
+// Discard deletes a dead letter. j must come from [Queue.Jobs] or [Queue.FailedJob]. For a job in
+// another state, the error matches [ErrNotFailed].
 func (q *Queue) Discard(ctx context.Context, j JobInfo) error {
 	if j.State != JobDead {
 		return &kv.Error{Code: kv.FailedPrecondition, Message: "the job is not a dead letter", Err: ErrNotFailed}
@@ -315,8 +324,8 @@ func (q *Queue) Discard(ctx context.Context, j JobInfo) error {
 	return q.changeFailed(ctx, q.deleteDead(j.entry))
 }
 
-// deleteDead returns a transaction that deletes a permanently failed job (a dead letter) and its stored failure reason. The transaction
-// does nothing if the job does not exist.
+// deleteDead returns a transaction that deletes a permanently failed job (a dead letter) and its
+// stored failure reason. The transaction does nothing if the job does not exist.
 func (q *Queue) deleteDead(entry string) kv.Txn {
 	key := q.name + queuekey.Dead + entry
 	return kv.Txn{
@@ -325,8 +334,8 @@ func (q *Queue) deleteDead(entry string) kv.Txn {
 	}
 }
 
-// changeFailed runs the transaction t, which modifies a failed job (a delayed job or a dead letter). It returns [ErrNotFailed] if the
-// comparisons of t do not hold.
+// changeFailed runs the transaction t, which modifies a failed job (a delayed job or a dead
+// letter). It returns [ErrNotFailed] if the comparisons of t do not hold.
 func (q *Queue) changeFailed(ctx context.Context, t kv.Txn) error {
 	res, err := q.store.Txn(ctx, t)
 	if err == nil && !res.Succeeded {

@@ -15,12 +15,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Queue is a queue of jobs. Only one worker at a time receives each job. If the worker crashes or loses
-// its lease, another worker receives the job. A job can therefore run more than once: use the fencing
-// token of [Job.Lock] for writes that must happen only once.
+// Queue is a queue of jobs. Only one worker at a time receives each job. If the worker crashes or
+// loses its lease, another worker receives the job. A job can therefore run more than once: use the
+// fencing token of [Job.Lock] for writes that must happen only once.
 //
-// Workers receive the jobs of one producer in the order in which the producer added them. For jobs of
-// different producers, the order depends on the clocks of their hosts. The methods of a Queue are safe for concurrent use.
+// Workers receive the jobs of one producer in the order in which the producer added them. For jobs
+// of different producers, the order depends on the clocks of their hosts. The methods of a Queue
+// are safe for concurrent use.
 type Queue struct {
 	store kv.Store
 	name  string
@@ -29,8 +30,9 @@ type Queue struct {
 	foreignKey sync.Once // logs the first key that [OnlyAddedJobs] excludes
 }
 
-// NewQueue returns the queue with the given name. The options [TTL], [RetryDelay], [MaxAttempts], [OnlyAddedJobs] and [Logger]
-// have an effect. The TTL determines how long a job of a crashed worker waits until another worker receives it.
+// NewQueue returns the queue with the given name. The options [TTL], [RetryDelay], [MaxAttempts],
+// [OnlyAddedJobs] and [Logger] have an effect. The TTL determines how long a job of a crashed
+// worker waits until another worker receives it.
 func NewQueue(s kv.Store, name string, opts ...Option) *Queue {
 	return &Queue{store: s, name: name, opts: newOptions(opts)}
 }
@@ -42,26 +44,26 @@ type Job struct {
 	Data []byte
 	// Attempt counts how often a worker has received the job, including this time.
 	//
-	// Stopping [Queue.Work] interrupts the running attempt. With the option [RetryDelay] or [MaxAttempts], the interrupted attempt is
-	// not counted.
+	// Stopping [Queue.Work] interrupts the running attempt. With the option [RetryDelay] or
+	// [MaxAttempts], the interrupted attempt is not counted.
 	Attempt int64
 
 	queue *Queue
 	entry string
 	lock  *Lock
 	lease kv.LeaseID
-	// workerKey is the key that records which job the worker is running; see [Proxy.workerKey]. It is nil unless the job was claimed
-	// through a [Proxy].
+	// workerKey is the key that records which job the worker is running; see [Proxy.workerKey]. It
+	// is nil unless the job was claimed through a [Proxy].
 	workerKey []byte
 	// abandoned is true if the previous worker has neither finished nor returned the job.
 	abandoned bool
-	// endWork cancels the context that [Queue.Work] has passed to the function that executes the job. It is nil if the job does not
-	// run in Work.
+	// endWork cancels the context that [Queue.Work] has passed to the function that executes the
+	// job. It is nil if the job does not run in Work.
 	endWork context.CancelFunc
 }
 
-// Add adds a job and returns its ID. If the error matches [kv.ErrUnavailable], the job may or may not
-// have been added.
+// Add adds a job and returns its ID. If the error matches [kv.ErrUnavailable], the job may or may
+// not have been added.
 func (q *Queue) Add(ctx context.Context, data []byte) (id string, err error) {
 	if err := q.opts.check(q.name); err != nil {
 		return "", err
@@ -71,12 +73,15 @@ func (q *Queue) Add(ctx context.Context, data []byte) (id string, err error) {
 	return id, err
 }
 
-// DefaultRemember is the time for which the command line and the HTTP API remember the ID of a job; see [Queue.AddWithID].
+// DefaultRemember is the time for which the command line and the HTTP API remember the ID of a job;
+// see [Queue.AddWithID].
 const DefaultRemember = 24 * time.Hour
 
-// AddWithID adds a job with an ID of at most [MaxJobID] bytes. The parameter remember is how long the queue remembers the ID. During
-// this time, further calls with the same ID add nothing and return false, even if the job is already done. A call can therefore be
-// repeated after any error. If remember is 0, the call neither checks nor remembers the ID. With an etcd server, remember must be 0.
+// AddWithID adds a job with an ID of at most [MaxJobID] bytes. The parameter remember is how long
+// the queue remembers the ID. During this time, further calls with the same ID add nothing and
+// return false, even if the job is already done. A call can therefore be repeated after any error.
+// If remember is 0, the call neither checks nor remembers the ID. With an etcd server, remember
+// must be 0.
 func (q *Queue) AddWithID(ctx context.Context, id string, data []byte, remember time.Duration) (added bool, err error) {
 	if err := cmp.Or(q.opts.check(q.name), checkJobID(id)); err != nil {
 		return false, err
@@ -92,8 +97,8 @@ func (q *Queue) AddWithID(ctx context.Context, id string, data []byte, remember 
 	return res.Succeeded, err
 }
 
-// Len returns the number of jobs in the queue, including running and delayed jobs, but no dead letters. It reads the
-// keys of all jobs.
+// Len returns the number of jobs in the queue, including running and delayed jobs, but no dead
+// letters. It reads the keys of all jobs.
 func (q *Queue) Len(ctx context.Context) (int64, error) { return q.count(ctx, math.MaxInt64) }
 
 // IsEmpty reports whether [Queue.Len] is 0. It reads only the first keys of a long queue.
@@ -102,7 +107,8 @@ func (q *Queue) IsEmpty(ctx context.Context) (bool, error) {
 	return n == 0 && err == nil, err
 }
 
-// count returns the number of jobs in the queue. It may stop counting when it has reached the given threshold.
+// count returns the number of jobs in the queue. It may stop counting when it has reached the given
+// threshold.
 func (q *Queue) count(ctx context.Context, enough int64) (n int64, _ error) {
 	r := pager.Prefix(q.name + queuekey.Jobs)
 	r.KeysOnly = true
@@ -125,8 +131,8 @@ func (q *Queue) count(ctx context.Context, enough int64) (n int64, _ error) {
 // Work calls the function do for one job after another, until ctx ends. If the function returns
 // nil, the job is deleted. Otherwise the error is logged, and the job moves to the end of the
 // queue; see [RetryDelay] and [MaxAttempts]. A failure after the end of ctx does not count towards
-// MaxAttempts. The context that the function receives ends when ctx ends. It also ends before another
-// worker can receive the job.
+// MaxAttempts. The context that the function receives ends when ctx ends. It also ends before
+// another worker can receive the job.
 //
 // Work returns the error of ctx, or an error after which a retry cannot succeed. Work continues at
 // the memory limit of the members. While a disk is full, it logs the error and tries again.
@@ -160,8 +166,8 @@ func (j *Job) run(ctx context.Context, do func(context.Context, *Job) error) err
 		return j.Interrupt(ctx)
 	}
 	err := do(work, j)
-	// Allow cleanupTimeout for marking the job as done or failed, even after ctx has ended. If the job stayed unmarked, the queue would
-	// assume that this worker has crashed.
+	// Allow cleanupTimeout for marking the job as done or failed, even after ctx has ended. If the
+	// job stayed unmarked, the queue would assume that this worker has crashed.
 	ending, endGrace := retry.WithGrace(ctx, cleanupTimeout)
 	defer endGrace()
 	if err != nil {

@@ -197,7 +197,8 @@ func TestQueueOfOtherPrograms(t *testing.T) {
 	})
 }
 
-// A worker receives a job that another worker loses while the worker reads a later page of the jobs.
+// A worker receives a job that another worker loses while the worker reads a later page of the
+// jobs.
 func TestJobIsReturnedBetweenPages(t *testing.T) {
 	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
 		q := NewQueue(c.Node(0), "mails")
@@ -347,8 +348,8 @@ func TestWorkWaitsForSpace(t *testing.T) {
 	})
 }
 
-// The member of worker A is cut off for four seconds while A claims a job. Worker B receives the job meanwhile.
-// B is healthy all the time, so it must keep the job.
+// The member of worker A is cut off for four seconds while A claims a job. Worker B receives the
+// job meanwhile. B is healthy all the time, so it must keep the job.
 func TestFailedClaimLeavesTheClaimOfAnotherWorker(t *testing.T) {
 	onCluster(t, 3, func(t *testing.T, c *concordtest.Cluster) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -393,8 +394,8 @@ func TestFailedClaimLeavesTheClaimOfAnotherWorker(t *testing.T) {
 	})
 }
 
-// An operator revokes the lease of a worker once. The job takes 5 s, and its function needs 100 ms to stop.
-// The second attempt must finish the job, and no two later attempts may overlap.
+// An operator revokes the lease of a worker once. The job takes 5 s, and its function needs 100 ms
+// to stop. The second attempt must finish the job, and no two later attempts may overlap.
 func TestWorkerThatLostItsJobLeavesTheNextClaim(t *testing.T) {
 	for name, limit := range map[string]int{"no limit": 0, "five attempts": 5} {
 		t.Run(name, func(t *testing.T) {

@@ -11,15 +11,18 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// suspendedTime returns the total time for which the machine was suspended. It is a variable so that tests can replace it.
+// suspendedTime returns the total time for which the machine was suspended. It is a variable so
+// that tests can replace it.
 var suspendedTime = suspend.Total
 
-// leaseNow returns the current time for computing lease deadlines. Unlike Go's monotonic clock, it also advances while the machine is
-// suspended. That is necessary because the lease's TTL keeps running in the store.
+// leaseNow returns the current time for computing lease deadlines. Unlike Go's monotonic clock, it
+// also advances while the machine is suspended. That is necessary because the lease's TTL keeps
+// running in the store.
 func leaseNow() time.Time { return time.Now().Add(suspendedTime()) }
 
-// resumeCheck is the longest time between two checks of the lease deadlines. One long timer would not work, because Go's timers stop
-// while the machine is suspended. After the machine resumes, an expired lease is noticed within resumeCheck.
+// resumeCheck is the longest time between two checks of the lease deadlines. One long timer would
+// not work, because Go's timers stop while the machine is suspended. After the machine resumes, an
+// expired lease is noticed within resumeCheck.
 const resumeCheck = 250 * time.Millisecond
 
 // keepers contains, for each store, the keeper that renews its leases. The variable is global
@@ -96,7 +99,8 @@ func (t *keeperTable) add(s kv.Leaser, l *Lease) {
 // maxTried is the maximum number of leases that a new lock tries when it looks for one to share.
 const maxTried = 16
 
-// borrow returns an existing lease that a new lock can share, or nil. It reserves the lock's key until [Lease.free] is called.
+// borrow returns an existing lease that a new lock can share, or nil. It reserves the lock's key
+// until [Lease.free] is called.
 func (t *keeperTable) borrow(s kv.Leaser, ttl time.Duration, keyOf func(kv.LeaseID) string) *Lease {
 	t.mu.Lock()
 	k := t.byStore[s]
@@ -122,20 +126,22 @@ func (t *keeperTable) borrow(s kv.Leaser, ttl time.Duration, keyOf func(kv.Lease
 	return nil
 }
 
-// acceptsLock reports whether a new lock with this TTL may share the lease l with other locks. The caller holds l.keeper.mu.
+// acceptsLock reports whether a new lock with this TTL may share the lease l with other locks. The
+// caller holds l.keeper.mu.
 func (l *Lease) acceptsLock(ttl time.Duration) bool {
 	if !l.shared || l.retired || l.requested != ttl {
 		return false
 	}
-	// Check the deadline too. If the machine has just woken from sleep, the lease may have expired although l.ctx is not canceled yet.
+	// Check the deadline too. If the machine has just woken from sleep, the lease may have expired
+	// although l.ctx is not canceled yet.
 	return l.ctx.Err() == nil && leaseNow().Before(l.deadline)
 }
 
-// CloseIdleLeases revokes the unused leases that this process keeps for future locks and jobs in s. It takes at most two seconds, and
-// also works if ctx has ended.
+// CloseIdleLeases revokes the unused leases that this process keeps for future locks and jobs in s.
+// It takes at most two seconds, and also works if ctx has ended.
 //
-// Call it before exiting if your access token has a limit on leases. Otherwise, the unused leases count towards that limit until they
-// expire.
+// Call it before exiting if your access token has a limit on leases. Otherwise, the unused leases
+// count towards that limit until they expire.
 func CloseIdleLeases(ctx context.Context, s kv.Leaser) {
 	if !reflect.ValueOf(s).Comparable() {
 		return
@@ -184,7 +190,8 @@ func (t *keeperTable) remove(l *Lease) {
 	t.removeIdle(k)
 }
 
-// removeIdle stops k and removes it from the table, if k has no more leases to renew. The caller holds t.mu.
+// removeIdle stops k and removes it from the table, if k has no more leases to renew. The caller
+// holds t.mu.
 func (t *keeperTable) removeIdle(k *keeper) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -215,7 +222,8 @@ func (k *keeper) wakeAt(t time.Time) {
 	k.next = t
 }
 
-// run is called when k.timer expires. It renews the leases that are due, and removes the keeper if no lease remains.
+// run is called when k.timer expires. It renews the leases that are due, and removes the keeper if
+// no lease remains.
 func (k *keeper) run() {
 	if k.renewDue() {
 		return
@@ -225,7 +233,8 @@ func (k *keeper) run() {
 	keepers.removeIdle(k)
 }
 
-// renewDue renews the leases that are due, and drops those that are expired or no longer needed. It reports whether any leases remain.
+// renewDue renews the leases that are due, and drops those that are expired or no longer needed. It
+// reports whether any leases remain.
 func (k *keeper) renewDue() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()

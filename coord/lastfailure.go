@@ -8,15 +8,16 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// failureTTL is the TTL of the key that stores why a job last failed. Workers of older Concord versions never delete this key, so it
-// must expire. The remaining TTL is also used to compute when the job failed.
+// failureTTL is the TTL of the key that stores why a job last failed. Workers of older Concord
+// versions never delete this key, so it must expire. The remaining TTL is also used to compute when
+// the job failed.
 const failureTTL = 7 * 24 * time.Hour
 
 // crashReason is the failure reason shown if a worker took a job but never reported a result.
 const crashReason = "a worker has crashed, or could not store the result"
 
-// failureKey returns the key that stores why the last attempt of a job has failed. It returns nil if the job has never been put back
-// into its queue.
+// failureKey returns the key that stores why the last attempt of a job has failed. It returns nil
+// if the job has never been put back into its queue.
 func (q *Queue) failureKey(entry string) []byte {
 	if _, deliveries := queuekey.ParseEntry(entry); deliveries == 0 {
 		return nil
@@ -24,8 +25,8 @@ func (q *Queue) failureKey(entry string) []byte {
 	return []byte(q.name + queuekey.Dead + entry + queuekey.Reason)
 }
 
-// keepFailure returns a put that saves why the job has failed, or nil. Call it whenever a job moves to a new key. The argument "next"
-// is the last part of the new key.
+// keepFailure returns a put that saves why the job has failed, or nil. Call it whenever a job moves
+// to a new key. The argument "next" is the last part of the new key.
 func (j *Job) keepFailure(ctx context.Context, next, reason string) []kv.Op {
 	put := kv.Op{Kind: kv.OpPut, Key: j.queue.failureKey(next), Value: shortReason(reason), TTL: failureTTL}
 	earlier := j.queue.failureKey(j.entry)

@@ -55,8 +55,9 @@ type Lease struct {
 	expires     time.Time
 	deadline    time.Time // when l.ctx is canceled
 	nextRenewal time.Time
-	// This map has an entry for each lock key that uses the lease. The value is normally nil. If a released lock's key still needs to
-	// be deleted, the value is the store to delete it from; see [Lease.free].
+	// This map has an entry for each lock key that uses the lease. The value is normally nil. If a
+	// released lock's key still needs to be deleted, the value is the store to delete it from; see
+	// [Lease.free].
 	keys map[string]kv.Store
 	// retired is true if this shared lease accepts no new locks; see [Lease.free].
 	retired bool
@@ -74,8 +75,8 @@ func NewLease(ctx context.Context, s kv.Leaser, ttl time.Duration) (*Lease, erro
 	return l, nil
 }
 
-// leaseFor finds or creates a shared lease for a new lock, and reserves the lock's key. keyOf must return that key for a given lease
-// ID.
+// leaseFor finds or creates a shared lease for a new lock, and reserves the lock's key. keyOf must
+// return that key for a given lease ID.
 //
 // Two locks with the same name never share a lease, because they would have the same key.
 func leaseFor(ctx context.Context, s kv.Leaser, ttl time.Duration, keyOf func(kv.LeaseID) string) (*Lease, error) {
@@ -90,8 +91,8 @@ func leaseFor(ctx context.Context, s kv.Leaser, ttl time.Duration, keyOf func(kv
 	return l, nil
 }
 
-// start creates the lease in the store and starts renewing it. If the lease is for a lock, keyOf returns the lock's key for a given
-// lease ID. Otherwise keyOf is nil.
+// start creates the lease in the store and starts renewing it. If the lease is for a lock, keyOf
+// returns the lock's key for a given lease ID. Otherwise keyOf is nil.
 func (l *Lease) start(ctx context.Context, keyOf func(kv.LeaseID) string) error {
 	sent, res, err := grant(ctx, l.store, l.requested)
 	if err != nil {
@@ -133,8 +134,8 @@ func (l *Lease) lockAndReserve(key string) (reserved, abandoned bool) {
 	return l.reserve(key), abandoned
 }
 
-// free is called after the lock with the given key was released. If the parameter s is nil, free lets other locks use this key with
-// this lease again.
+// free is called after the lock with the given key was released. If the parameter s is nil, free
+// lets other locks use this key with this lease again.
 //
 // A non-nil s means that the key is abandoned: it may still exist in the store s, or may be created
 // there later. Each renewal of the lease then looks for the key, and deletes it. A shared lease
@@ -154,8 +155,8 @@ func (l *Lease) free(ctx context.Context, key []byte, s kv.Store) {
 	}
 }
 
-// retireIfUsedOnce closes a shared lease to new locks if exactly one lock uses it. It reports whether it has done so. The lease can
-// then be revoked without affecting other locks.
+// retireIfUsedOnce closes a shared lease to new locks if exactly one lock uses it. It reports
+// whether it has done so. The lease can then be revoked without affecting other locks.
 func (l *Lease) retireIfUsedOnce() bool {
 	l.keeper.mu.Lock()
 	defer l.keeper.mu.Unlock()
@@ -166,8 +167,8 @@ func (l *Lease) retireIfUsedOnce() bool {
 	return true
 }
 
-// isUsed reports whether a lock that was not released uses the lease. The caller holds the mutex of the
-// keeper.
+// isUsed reports whether a lock that was not released uses the lease. The caller holds the mutex of
+// the keeper.
 func (l *Lease) isUsed() bool {
 	for _, abandoned := range l.keys { // the order has no effect
 		if abandoned == nil {
@@ -177,7 +178,8 @@ func (l *Lease) isUsed() bool {
 	return false
 }
 
-// grant creates a lease, and retries after temporary errors. The lease's TTL starts no earlier than the returned time.
+// grant creates a lease, and retries after temporary errors. The lease's TTL starts no earlier than
+// the returned time.
 func grant(ctx context.Context, s kv.Leaser, ttl time.Duration) (sent time.Time, res kv.LeaseResult, err error) {
 	started := time.Now()
 	// Choose the lease ID here, so that a retry can find the lease if a response is lost.
@@ -219,11 +221,13 @@ func randomLeaseID() kv.LeaseID {
 // long as the lease.
 func (l *Lease) ID() kv.LeaseID { return l.id }
 
-// Context returns a context that ends when the lease is lost or closed. If renewals fail, it ends with the cause [ErrLost], before the
-// store can delete the lease. After [Lease.Close], the cause is [ErrReleased]; see [context.Cause].
+// Context returns a context that ends when the lease is lost or closed. If renewals fail, it ends
+// with the cause [ErrLost], before the store can delete the lease. After [Lease.Close], the cause
+// is [ErrReleased]; see [context.Cause].
 func (l *Lease) Context() context.Context { return l.ctx }
 
-// Deadline returns the time at which the lease's context will be canceled, unless the lease is renewed before then.
+// Deadline returns the time at which the lease's context will be canceled, unless the lease is
+// renewed before then.
 func (l *Lease) Deadline() time.Time {
 	l.keeper.mu.Lock()
 	defer l.keeper.mu.Unlock()
@@ -241,8 +245,8 @@ func (l *Lease) Expires() time.Time {
 // extend updates the expiry time after a renewal. The caller holds l.keeper.mu, unless no other
 // goroutine can access the lease yet.
 func (l *Lease) extend(sent time.Time, ttl time.Duration) {
-	// The TTL counts from the request, not from the response. Otherwise a slow response would let the holder continue
-	// after the store has deleted the lease.
+	// The TTL counts from the request, not from the response. Otherwise a slow response would let
+	// the holder continue after the store has deleted the lease.
 	expires := sent.Add(ttl)
 	if !expires.After(l.expires) { // the response to a later renewal has arrived first
 		return
@@ -278,7 +282,8 @@ func (l *Lease) renew(sent time.Time) {
 	}
 }
 
-// setRevoked ends the context of the lease after the store has reported that the lease does not exist.
+// setRevoked ends the context of the lease after the store has reported that the lease does not
+// exist.
 func (l *Lease) setRevoked() {
 	l.cancel(errRevoked)
 	keepers.remove(l)
@@ -322,7 +327,8 @@ func (l *Lease) Close(ctx context.Context) error {
 	return l.closeErr
 }
 
-// revoke revokes the lease. It retries after temporary errors, but gives up once the lease has expired anyway.
+// revoke revokes the lease. It retries after temporary errors, but gives up once the lease has
+// expired anyway.
 func (l *Lease) revoke(ctx context.Context) error {
 	ctx, cancel := forCleanup(ctx)
 	defer cancel()

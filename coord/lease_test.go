@@ -82,8 +82,8 @@ func onFaultyStore(t *testing.T, test func(t *testing.T, f *faultyStore)) {
 	})
 }
 
-// The locks of a process share one lease, and locks with the same name use different leases. All leases
-// are renewed at the same time, once per third of the TTL.
+// The locks of a process share one lease, and locks with the same name use different leases. All
+// leases are renewed at the same time, once per third of the TTL.
 func TestLeasesAreRenewedTogether(t *testing.T) {
 	onFaultyStore(t, func(t *testing.T, f *faultyStore) {
 		var locks []*Lock
@@ -147,8 +147,8 @@ func TestLostResponses(t *testing.T) {
 	}
 }
 
-// After the crash of a holder, the next client receives the lock within the TTL and 100 ms. After a clean
-// release, it receives the lock immediately.
+// After the crash of a holder, the next client receives the lock within the TTL and 100 ms. After a
+// clean release, it receives the lock immediately.
 func TestHandOver(t *testing.T) {
 	onFaultyStore(t, func(t *testing.T, f *faultyStore) {
 		crashed := mustAcquire(t, f, "deploy")
@@ -264,7 +264,8 @@ func TestIdleLeaseIsRevoked(t *testing.T) {
 	})
 }
 
-// A machine resumes without a connection to the cluster. Its timers have stopped, but the TTL in the store has not.
+// A machine resumes without a connection to the cluster. Its timers have stopped, but the TTL in
+// the store has not.
 func TestDeadlineIncludesSuspension(t *testing.T) {
 	var suspended atomic.Int64
 	original := suspendedTime

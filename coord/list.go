@@ -23,7 +23,8 @@ type LockInfo struct {
 	Name string `json:"name"`
 	// Held is true if the client holds the lock, and false if it waits.
 	Held bool `json:"held"`
-	// Mode is "exclusive", "shared" or "slots". Elections and the locks of etcd clients are exclusive.
+	// Mode is "exclusive", "shared" or "slots". Elections and the locks of etcd clients are
+	// exclusive.
 	Mode string `json:"mode"`
 	// Slots is the number of slots if Mode is slots.
 	Slots int `json:"slots,omitempty"`
@@ -48,8 +49,9 @@ type LockInfo struct {
 // An empty prefix selects all. The result is sorted by name, and then in the order in which the
 // clients acquire the lock. List reads all keys that start with prefix.
 //
-// A client of the lock NAME needs a permission only for the keys that start with NAME/. If the caller may
-// read only these keys, List with the prefix NAME returns the lock NAME and the locks below it.
+// A client of the lock NAME needs a permission only for the keys that start with NAME/. If the
+// caller may read only these keys, List with the prefix NAME returns the lock NAME and the locks
+// below it.
 func List(ctx context.Context, s kv.KV, prefix string) ([]LockInfo, error) {
 	all, err := listKeys(ctx, s, prefix, prefix)
 	if errors.Is(err, kv.ErrPermissionDenied) && prefix != "" && !strings.HasSuffix(prefix, "/") {
@@ -58,8 +60,8 @@ func List(ctx context.Context, s kv.KV, prefix string) ([]LockInfo, error) {
 	return all, err
 }
 
-// listKeys scans the keys under keyPrefix, and returns the holders and waiters of the locks whose names start with prefix. keyPrefix
-// must equal prefix or prefix+"/".
+// listKeys scans the keys under keyPrefix, and returns the holders and waiters of the locks whose
+// names start with prefix. keyPrefix must equal prefix or prefix+"/".
 func listKeys(ctx context.Context, s kv.KV, keyPrefix, prefix string) ([]LockInfo, error) {
 	queues := map[string][]kv.KeyValue{}
 	for page, err := range pager.Pages(ctx, s, pager.Prefix(keyPrefix)) {
@@ -112,10 +114,11 @@ func describe(name string, queue []kv.KeyValue) []LockInfo {
 	return all
 }
 
-// Break releases the lock with the given name by force: it deletes the keys of all clients that hold
-// the lock. The contexts of these clients end a moment later, so two clients can run at the same time.
-// Use Break only if a holder does not respond. Break returns [ErrNotHeld] if no client holds the lock.
-// To release only the lock of a client that [List] has returned, use [LockInfo.Break].
+// Break releases the lock with the given name by force: it deletes the keys of all clients that
+// hold the lock. The contexts of these clients end a moment later, so two clients can run at the
+// same time. Use Break only if a holder does not respond. Break returns [ErrNotHeld] if no client
+// holds the lock. To release only the lock of a client that [List] has returned, use
+// [LockInfo.Break].
 func Break(ctx context.Context, s kv.KV, name string) error {
 	prefix := []byte(name + "/")
 	res, err := s.Range(ctx, kv.Range{Key: prefix, End: kv.Prefix(prefix)})
@@ -140,8 +143,8 @@ func Break(ctx context.Context, s kv.KV, name string) error {
 	return nil
 }
 
-// Break deletes the lock key of the holder or waiter that l describes; see the function [Break]. If that client has already released
-// the lock, Break changes nothing and returns [ErrNotHeld].
+// Break deletes the lock key of the holder or waiter that l describes; see the function [Break]. If
+// that client has already released the lock, Break changes nothing and returns [ErrNotHeld].
 func (l *LockInfo) Break(ctx context.Context, s kv.KV) error {
 	key := []byte(l.Key)
 	res, err := s.Txn(keyclass.Intervention(ctx, "lock break"), kv.Txn{

@@ -27,8 +27,8 @@ type Lock struct {
 	// guardTimer starts [Lock.guard] after guardDelay. It is nil until the lock is acquired.
 	guardTimer *time.Timer
 	guards     sync.WaitGroup
-	// createUnknown is true if any request to create the lock's key had an unknown outcome. The store may
-	// still execute that request later.
+	// createUnknown is true if any request to create the lock's key had an unknown outcome. The
+	// store may still execute that request later.
 	createUnknown bool
 	// deleted is true if the lock's key is already deleted, so that Release need not delete it.
 	deleted     bool
@@ -40,11 +40,12 @@ type Lock struct {
 // are released earlier need no watch.
 const guardDelay = 200 * time.Millisecond
 
-// Acquire waits until this process holds the lock with the given name. ctx limits only the wait; the
-// context of the lock continues until [Lock.Release] or until the lock is lost.
+// Acquire waits until this process holds the lock with the given name. ctx limits only the wait;
+// the context of the lock continues until [Lock.Release] or until the lock is lost.
 //
-// If the lease of a waiting client expires, Acquire returns [ErrLost] immediately, unless [KeepWaiting] is set.
-// If Acquire returns an error, this process does not hold the lock and does not wait for it.
+// If the lease of a waiting client expires, Acquire returns [ErrLost] immediately, unless
+// [KeepWaiting] is set. If Acquire returns an error, this process does not hold the lock and does
+// not wait for it.
 func Acquire(ctx context.Context, s kv.Store, name string, opts ...Option) (*Lock, error) {
 	o := newOptions(opts)
 	if err := o.check(name); err != nil {
@@ -57,7 +58,8 @@ func Acquire(ctx context.Context, s kv.Store, name string, opts ...Option) (*Loc
 	return acquire(ctx, s, name, r.encode, &o)
 }
 
-// acquire waits until this process holds the named lock. The callback supplies the value to store in the lock's key.
+// acquire waits until this process holds the named lock. The callback supplies the value to store
+// in the lock's key.
 func acquire(ctx context.Context, s kv.Store, name string, value func(*process) []byte, o *options) (*Lock, error) {
 	return throughOutages(ctx, s, o, name, func() (*Lock, error) { return acquireOnce(ctx, s, name, value, o) })
 }
@@ -78,8 +80,8 @@ func acquireOnce(ctx context.Context, s kv.Store, name string, value func(*proce
 			return l, nil
 		}
 		_ = l.Release(ctx) // if this fails, the lease expires
-		// Retry with another lease if the lease was revoked before the lock's key was created. This can happen because several locks
-		// share a lease.
+		// Retry with another lease if the lease was revoked before the lock's key was created. This
+		// can happen because several locks share a lease.
 		revokedBeforeEntry := l.place.created == 0 && errors.Is(err, errRevoked)
 		mayChangeLease := o.lease == nil && tries < maxTried
 		if !revokedBeforeEntry || !mayChangeLease {
@@ -118,7 +120,8 @@ func newLock(ctx context.Context, s kv.Store, o *options, keyOf func(kv.LeaseID)
 	return l, nil
 }
 
-// create runs the callback, which must create the lock's key and set l.place.created. It retries the callback after temporary errors.
+// create runs the callback, which must create the lock's key and set l.place.created. It retries
+// the callback after temporary errors.
 func (l *Lock) create(ctx context.Context, put func() error) error {
 	return l.retry(ctx, func() error {
 		if l.place.inherited {
@@ -169,8 +172,8 @@ func (l *Lock) queue(ctx context.Context, value []byte, try bool) error {
 			}
 			keys, revision, err := l.place.read(ctx)
 			if err != nil {
-				// Keep the old list of blocking keys. A failed read returns an empty list, which would mean that this client holds the
-				// lock.
+				// Keep the old list of blocking keys. A failed read returns an empty list, which
+				// would mean that this client holds the lock.
 				return err
 			}
 			blocking = keys
@@ -220,13 +223,14 @@ func (l *Lock) guard() {
 	l.cancel(err) // no effect if the context has ended
 }
 
-// Context returns a context that ends when the lock is lost or released. It ends before another client can acquire the lock.
-// [context.Cause] then returns an error that wraps [ErrLost] or [ErrReleased].
+// Context returns a context that ends when the lock is lost or released. It ends before another
+// client can acquire the lock. [context.Cause] then returns an error that wraps [ErrLost] or
+// [ErrReleased].
 func (l *Lock) Context() context.Context { return l.ctx }
 
 // Lease returns the lease of the lock. Other locks of this process with the same store and TTL can
-// share this lease. [Lease.Close] ends all of them, and keys that are attached to the lease can outlive
-// [Lock.Release]. For a lease that belongs to one lock, use [NewLease] and [WithLeaseOf].
+// share this lease. [Lease.Close] ends all of them, and keys that are attached to the lease can
+// outlive [Lock.Release]. For a lease that belongs to one lock, use [NewLease] and [WithLeaseOf].
 func (l *Lock) Lease() *Lease { return l.lease }
 
 // Key returns the key of this client in the store. It exists as long as the client holds the
@@ -246,8 +250,8 @@ func (l *Lock) Held() kv.Compare { return createdAt(l.place.key, l.place.created
 // released when its lease expires.
 func (l *Lock) Release(ctx context.Context) error {
 	l.releaseOnce.Do(func() {
-		// Cancel the lock's context first, to tell the holder to stop its work. As soon as the key is deleted, another client can
-		// acquire the lock.
+		// Cancel the lock's context first, to tell the holder to stop its work. As soon as the key
+		// is deleted, another client can acquire the lock.
 		l.cancel(ErrReleased)
 		l.detach()
 		if l.guardTimer != nil && l.guardTimer.Stop() {
@@ -275,8 +279,8 @@ func (l *Lock) releaseInStore(ctx context.Context) error {
 	err := l.deleteKey(ctx)
 	// Even after a successful deletion, a delayed put can still create the lock's key.
 	keyMayRemain := err != nil || l.createUnknown
-	// If the lock's key may still exist, retry its deletion at each lease renewal. The key would not expire by itself, because other
-	// locks can keep its lease alive.
+	// If the lock's key may still exist, retry its deletion at each lease renewal. The key would
+	// not expire by itself, because other locks can keep its lease alive.
 	if keyMayRemain {
 		l.lease.free(ctx, l.place.key, l.place.store)
 	} else {
@@ -285,8 +289,8 @@ func (l *Lock) releaseInStore(ctx context.Context) error {
 	return err
 }
 
-// deleteKey deletes the key of the lock, unless the key was meanwhile deleted and created again for another Lock. It retries until the
-// lease expires.
+// deleteKey deletes the key of the lock, unless the key was meanwhile deleted and created again for
+// another Lock. It retries until the lease expires.
 func (l *Lock) deleteKey(ctx context.Context) error {
 	ctx, cancel := forCleanup(ctx)
 	defer cancel()
@@ -312,8 +316,9 @@ func (l *Lock) deleteCurrent(ctx context.Context) error {
 	return p.delete(ctx)
 }
 
-// deleteIf returns a transaction that deletes a lock's key if the given comparison is true. The comparison must prove that the key
-// still belongs to this lock. By the time the request arrives, a newer lock of this or another process may use the same key.
+// deleteIf returns a transaction that deletes a lock's key if the given comparison is true. The
+// comparison must prove that the key still belongs to this lock. By the time the request arrives, a
+// newer lock of this or another process may use the same key.
 func deleteIf(own kv.Compare) kv.Txn {
 	return kv.Txn{Compare: []kv.Compare{own}, Success: []kv.Op{{Kind: kv.OpDelete, Key: own.Key}}}
 }

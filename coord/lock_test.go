@@ -64,7 +64,8 @@ func TestModes(t *testing.T) {
 					t.Errorf("%v: client %d (%s) waits = %v", queue, len(clients), q, w.waiting())
 				}
 			}
-			// Release in order. Every client must hold the lock when the clients before it have released it.
+			// Release in order. Every client must hold the lock when the clients before it have
+			// released it.
 			for _, w := range clients {
 				mustRelease(t, w.get(t))
 			}
@@ -115,8 +116,8 @@ func TestCanceledWait(t *testing.T) {
 	})
 }
 
-// A waiting client returns at the next renewal if its lease was revoked. If only its key was deleted, it
-// does not acquire the lock.
+// A waiting client returns at the next renewal if its lease was revoked. If only its key was
+// deleted, it does not acquire the lock.
 func TestWaiterLosesKey(t *testing.T) {
 	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
 		s := c.Node(0)
@@ -223,7 +224,8 @@ func TestInvalidOptions(t *testing.T) {
 	}
 }
 
-// Break does not release the lock of the next client if the holder releases the lock at the same time.
+// Break does not release the lock of the next client if the holder releases the lock at the same
+// time.
 func TestBreakOnlyHolders(t *testing.T) {
 	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
 		first := mustAcquire(t, c.Node(0), "deploy")

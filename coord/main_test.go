@@ -19,7 +19,8 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // onCluster runs a test with a new cluster of n members in virtual time.
 func onCluster(t *testing.T, n int, test func(t *testing.T, c *concordtest.Cluster)) {
 	t.Helper()
-	// The tests wait for minutes of virtual time, in which more frequent heartbeats would only cost CPU time.
+	// The tests wait for minutes of virtual time, in which more frequent heartbeats would only cost
+	// CPU time.
 	timing := concord.Timing(100*time.Millisecond, 500*time.Millisecond)
 	synctest.Test(t, func(t *testing.T) { test(t, concordtest.Start(t, n, timing)) })
 }

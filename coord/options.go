@@ -50,8 +50,9 @@ func Shared() Option { return func(o *options) { o.slots = shared } }
 
 // Slots allows up to n clients to hold the lock at the same time.
 //
-// Clients may use different limits. A client obeys its own limit and those of all holders and waiters ahead of it. For example, a
-// client with Slots(5) waits behind a holder with Slots(1). A holder never loses the lock because of a later client.
+// Clients may use different limits. A client obeys its own limit and those of all holders and
+// waiters ahead of it. For example, a client with Slots(5) waits behind a holder with Slots(1). A
+// holder never loses the lock because of a later client.
 func Slots(n int) Option {
 	return func(o *options) {
 		o.slots = n
@@ -69,11 +70,12 @@ func TTL(d time.Duration) Option { return func(o *options) { o.ttl = d } }
 // Try makes [Acquire] and [Do] return [ErrHeld] instead of waiting for the lock.
 func Try() Option { return func(o *options) { o.try = true } }
 
-// KeepWaiting makes a waiting call outlast any outage of the store, even one that began before the call. If the client's lease expires
-// meanwhile, the client rejoins the wait queue at its end, instead of returning [ErrLost].
+// KeepWaiting makes a waiting call outlast any outage of the store, even one that began before the
+// call. If the client's lease expires meanwhile, the client rejoins the wait queue at its end,
+// instead of returning [ErrLost].
 //
-// The option applies to locks, elections, [Queue.Next] and [DoubleBarrier.Enter]. It has no effect together with [Try] or
-// [WithLeaseOf].
+// The option applies to locks, elections, [Queue.Next] and [DoubleBarrier.Enter]. It has no effect
+// together with [Try] or [WithLeaseOf].
 func KeepWaiting() Option { return func(o *options) { o.keepWaiting = true } }
 
 // WithLeaseOf attaches the lock to the lease l instead of a new lease. [Lock.Release] then deletes
@@ -81,9 +83,11 @@ func KeepWaiting() Option { return func(o *options) { o.keepWaiting = true } }
 // same lease at the same time.
 func WithLeaseOf(l *Lease) Option { return func(o *options) { o.lease = l } }
 
-// Info attaches your own data, a map or a struct, to a lock. The data is stored as JSON, and [List] returns it in [LockInfo.Info].
+// Info attaches your own data, a map or a struct, to a lock. The data is stored as JSON, and [List]
+// returns it in [LockInfo.Info].
 func Info(v any) Option { return func(o *options) { o.info = v } }
 
-// Logger sets where [Lead] and [Register] log failures that do not stop them; default [slog.Default]. If the logger blocks, it can
-// delay a retry or another call that logs. It never delays the renewal of a lease.
+// Logger sets where [Lead] and [Register] log failures that do not stop them; default
+// [slog.Default]. If the logger blocks, it can delay a retry or another call that logs. It never
+// delays the renewal of a lease.
 func Logger(l *slog.Logger) Option { return func(o *options) { o.log = l } }

@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// throughOutages calls wait() and returns its result. With the option [KeepWaiting], it retries after an outage of the store or the
-// loss of the lease.
+// throughOutages calls wait() and returns its result. With the option [KeepWaiting], it retries
+// after an outage of the store or the loss of the lease.
 func throughOutages[T any](ctx context.Context, s kv.Store, o *options, name string, wait func() (T, error)) (T, error) {
 	result, err := wait()
 	keepsWaiting := o.keepWaiting && !o.try && o.lease == nil

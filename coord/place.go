@@ -24,8 +24,8 @@ type place struct {
 	key     []byte
 	limit   int
 	created kv.Revision
-	// inherited is true if late requests of an earlier lock can still create or delete the same key.
-	// This place then never adopts an existing key, which can have the limit of that lock.
+	// inherited is true if late requests of an earlier lock can still create or delete the same
+	// key. This place then never adopts an existing key, which can have the limit of that lock.
 	inherited bool
 }
 
@@ -47,8 +47,8 @@ func (p *place) delete(ctx context.Context) error {
 	return err
 }
 
-// The method before builds a range request for the lock's wait queue, newest key first. It excludes keys created after the given
-// revision; 0 means no limit.
+// The method before builds a range request for the lock's wait queue, newest key first. It excludes
+// keys created after the given revision; 0 means no limit.
 func (p *place) before(last kv.Revision, more int) *kv.Range {
 	prefix := []byte(p.name + "/")
 	r := &kv.Range{
@@ -61,8 +61,8 @@ func (p *place) before(last kv.Revision, more int) *kv.Range {
 	return r
 }
 
-// enter adds this client to the lock's queue, and returns the keys that it must wait for. It is safe to retry. With try=true, it
-// returns [ErrHeld] instead of queuing for a busy lock.
+// enter adds this client to the lock's queue, and returns the keys that it must wait for. It is
+// safe to retry. With try=true, it returns [ErrHeld] instead of queuing for a busy lock.
 func (p *place) enter(ctx context.Context, lease kv.LeaseID, value []byte, try bool) (blocking []kv.KeyValue, at kv.Revision, err error) {
 	prefix := []byte(p.name + "/")
 	t := kv.Txn{
@@ -91,25 +91,27 @@ func (p *place) enter(ctx context.Context, lease kv.LeaseID, value []byte, try b
 	if err := p.put(ctx, lease, value); err != nil {
 		return nil, 0, err
 	}
-	// Read the queue outside of a transaction. A transaction that reads a long queue would delay all other writes.
+	// Read the queue outside of a transaction. A transaction that reads a long queue would delay
+	// all other writes.
 	return p.read(ctx)
 }
 
-// read returns the keys of the clients that this client must wait for before it holds the lock. It returns [ErrLost] if this client's
-// own lock key was deleted.
+// read returns the keys of the clients that this client must wait for before it holds the lock. It
+// returns [ErrLost] if this client's own lock key was deleted.
 func (p *place) read(ctx context.Context) (blocking []kv.KeyValue, at kv.Revision, err error) {
 	return p.list(ctx, p.before(p.created, 1))
 }
 
-// list reads the lock's wait queue, and returns the keys that this client must wait for. It returns errDeleted if the client's own key
-// is gone.
+// list reads the lock's wait queue, and returns the keys that this client must wait for. It returns
+// errDeleted if the client's own key is gone.
 func (p *place) list(ctx context.Context, r *kv.Range) (blocking []kv.KeyValue, at kv.Revision, err error) {
 	for {
 		res, err := p.store.Range(ctx, *r)
 		if err != nil {
 			return nil, 0, err
 		}
-		// If this client has joined the lock's queue, its own key must be the first result. Check that, and skip the key.
+		// If this client has joined the lock's queue, its own key must be the first result. Check
+		// that, and skip the key.
 		if p.created != 0 {
 			if len(res.KVs) == 0 || res.KVs[0].CreateRevision != p.created {
 				return nil, 0, errDeleted
@@ -155,8 +157,8 @@ func (p *place) check(ctx context.Context) (at kv.Revision, err error) {
 	return res.Revision, nil
 }
 
-// ofLock returns the keys in res that belong to this lock. A read for the lock "a" can also return keys of the lock "a/b". The boolean
-// result is false if res is truncated (res.More).
+// ofLock returns the keys in res that belong to this lock. A read for the lock "a" can also return
+// keys of the lock "a/b". The boolean result is false if res is truncated (res.More).
 func (p *place) ofLock(res *kv.RangeResult) (keys []kv.KeyValue, complete bool) {
 	keys = slices.DeleteFunc(res.KVs, func(k kv.KeyValue) bool {
 		name, ok := lockOf(&k)
@@ -165,9 +167,11 @@ func (p *place) ofLock(res *kv.RangeResult) (keys []kv.KeyValue, complete bool) 
 	return keys, !res.More
 }
 
-// blocking returns the keys that this client must wait for, or nil if it holds the lock. Check again when any of them is deleted.
+// blocking returns the keys that this client must wait for, or nil if it holds the lock. Check
+// again when any of them is deleted.
 //
-// Pass the keys that are ahead in the lock's queue, newest first. The first p.limit keys are enough.
+// Pass the keys that are ahead in the lock's queue, newest first. The first p.limit keys are
+// enough.
 func (p *place) blocking(keys []kv.KeyValue) []kv.KeyValue {
 	if len(keys) >= p.limit {
 		return keys[:p.limit]
@@ -177,20 +181,20 @@ func (p *place) blocking(keys []kv.KeyValue) []kv.KeyValue {
 		if len(keys) < n {
 			continue
 		}
-		// The value of keys[i] allows at most n lock holders, and at least n clients are ahead of this one. Wait for one of them to
-		// leave.
+		// The value of keys[i] allows at most n lock holders, and at least n clients are ahead of
+		// this one. Wait for one of them to leave.
 		if i < n {
 			return keys[:n]
 		}
-		// Wait for keys[i] as well as for a free slot. The limit of n lock holders is stored in keys[i], so deleting that key removes
-		// the limit.
+		// Wait for keys[i] as well as for a free slot. The limit of n lock holders is stored in
+		// keys[i], so deleting that key removes the limit.
 		return append(slices.Clone(keys[:n-1]), keys[i])
 	}
 	return nil
 }
 
-// wait waits until one of the keys is deleted after the given revision. Like [waitEvent], it can return
-// earlier, so the caller must read the keys again. Each key has its own watch, so that
+// wait waits until one of the keys is deleted after the given revision. Like [waitEvent], it can
+// return earlier, so the caller must read the keys again. Each key has its own watch, so that
 // changes of other keys do not wake this client.
 func (p *place) wait(ctx context.Context, keys []kv.KeyValue, at kv.Revision) error {
 	if len(keys) == 1 {
@@ -220,8 +224,8 @@ func (p *place) waitLoss(ctx context.Context, at kv.Revision) error {
 	var lost error
 	w := kv.WatchRequest{Key: p.key, Start: at + 1, NoPut: true, RequireLeader: true}
 	err := waitBatch(retry.WithoutResume(ctx), p.store, w, func(b *kv.WatchBatch) bool {
-		// Read the key once after the watch has started. If the cluster was restored or recreated, the key can be gone without a delete
-		// event.
+		// Read the key once after the watch has started. If the cluster was restored or recreated,
+		// the key can be gone without a delete event.
 		if !checked && len(b.Events) == 0 {
 			checked = true
 			_, lost = p.check(ctx)

@@ -44,7 +44,8 @@ func (h *holders) enter(l *Lock, slots int) {
 	h.slots[l] = slots
 	maps.DeleteFunc(h.slots, func(other *Lock, _ int) bool { return other.Context().Err() != nil })
 	for other, limit := range h.slots {
-		// The limit of a client applies to the clients that were before it in the queue, and to itself.
+		// The limit of a client applies to the clients that were before it in the queue, and to
+		// itself.
 		before := 0
 		for o := range h.slots {
 			if o.Token() < other.Token() {
@@ -63,7 +64,8 @@ func (h *holders) enter(l *Lock, slots int) {
 	}
 }
 
-// enterJob records the worker of a job, and checks that the context of its previous worker has ended.
+// enterJob records the worker of a job, and checks that the context of its previous worker has
+// ended.
 func (h *holders) enterJob(j *Job) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -76,7 +78,8 @@ func (h *holders) enterJob(j *Job) {
 	h.workers[j.ID] = j.Lock()
 }
 
-// leaveJob records that a worker has stopped. Its context lasts until the response to Done, which can be late.
+// leaveJob records that a worker has stopped. Its context lasts until the response to Done, which
+// can be late.
 func (h *holders) leaveJob(j *Job) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -85,7 +88,8 @@ func (h *holders) leaveJob(j *Job) {
 	}
 }
 
-// hold keeps a lock for a random time. Nobody breaks a lock in this test, so its key may end only with its lease.
+// hold keeps a lock for a random time. Nobody breaks a lock in this test, so its key may end only
+// with its lease.
 func (h *holders) hold(l *Lock, r *rand.Rand) {
 	retry.Sleep(l.Context(), time.Duration(r.IntN(r.IntN(20_000)+1))*time.Millisecond)
 	if lost := context.Cause(l.Context()); errors.Is(lost, errDeleted) && l.Lease().Context().Err() == nil {
@@ -93,8 +97,8 @@ func (h *holders) hold(l *Lock, r *rand.Rand) {
 	}
 }
 
-// failoverStore changes to the next member after a temporary error. Unlike with one embedded member, a request
-// can therefore overtake an earlier one.
+// failoverStore changes to the next member after a temporary error. Unlike with one embedded
+// member, a request can therefore overtake an earlier one.
 type failoverStore struct {
 	kv.Store // for the methods that the test does not need
 	cluster  *concordtest.Cluster
@@ -151,8 +155,9 @@ func (s *failoverStore) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[
 	}
 }
 
-// TestNeverTwoHolders runs clients that lock, wait, work on jobs, fail and end at random, while members are
-// partitioned and killed. Half of the clients change their member. COORD_SEEDS sets the number of runs.
+// TestNeverTwoHolders runs clients that lock, wait, work on jobs, fail and end at random, while
+// members are partitioned and killed. Half of the clients change their member. COORD_SEEDS sets the
+// number of runs.
 func TestNeverTwoHolders(t *testing.T) {
 	need.Long(t)
 	runs, err := strconv.Atoi(os.Getenv("COORD_SEEDS"))
@@ -237,7 +242,8 @@ func (h *holders) client(ctx context.Context, s kv.Store, r *rand.Rand) {
 	_ = l.Release(ctx) // fails if the member is partitioned
 }
 
-// worker claims a job, holds it for a random time, and finishes or returns it. Jobs are rare, so that the workers compete.
+// worker claims a job, holds it for a random time, and finishes or returns it. Jobs are rare, so
+// that the workers compete.
 func (h *holders) worker(ctx context.Context, s kv.Store, r *rand.Rand) {
 	q := NewQueue(s, "q", TTL(10*time.Second))
 	if r.IntN(2) == 0 {

@@ -11,18 +11,20 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Proxy acquires locks and claims jobs on behalf of another process. That process grants, renews and revokes the lease itself. The
-// HTTP API uses a Proxy for its clients. All state is in the store, so any Proxy with the same lease can repeat or continue a call.
-// After the lease has expired or was revoked, the methods return [ErrLost] or [kv.ErrLeaseNotFound].
+// Proxy acquires locks and claims jobs on behalf of another process. That process grants, renews
+// and revokes the lease itself. The HTTP API uses a Proxy for its clients. All state is in the
+// store, so any Proxy with the same lease can repeat or continue a call. After the lease has
+// expired or was revoked, the methods return [ErrLost] or [kv.ErrLeaseNotFound].
 type Proxy struct {
 	Store kv.Store
 	Lease kv.LeaseID
-	// Wait is the maximum time for which a call waits for a lock or a job. 0 means that it does not wait.
+	// Wait is the maximum time for which a call waits for a lock or a job. 0 means that it does not
+	// wait.
 	Wait time.Duration
 }
 
-// Key returns the store key that represents p.Lease in the queue of the named lock. The key exists only while the owner of the lease
-// holds the lock or is waiting for it.
+// Key returns the store key that represents p.Lease in the queue of the named lock. The key exists
+// only while the owner of the lease holds the lock or is waiting for it.
 func (p Proxy) Key(ctx context.Context, name string) (string, error) {
 	own, err := p.find(ctx, name)
 	return string(own.key), err
@@ -34,8 +36,9 @@ type Holder struct {
 	Token kv.Revision
 }
 
-// Acquire acquires the named lock for p.Lease. It supports the options [Shared], [Slots] and [Info]. If Acquire waits without success,
-// it returns [ErrHeld], but the client keeps its place in the lock's queue.
+// Acquire acquires the named lock for p.Lease. It supports the options [Shared], [Slots] and
+// [Info]. If Acquire waits without success, it returns [ErrHeld], but the client keeps its place in
+// the lock's queue.
 func (p Proxy) Acquire(ctx context.Context, name string, opts ...Option) (Holder, error) {
 	o := newOptions(opts)
 	r, err := newRecord(&o)
@@ -45,8 +48,8 @@ func (p Proxy) Acquire(ctx context.Context, name string, opts ...Option) (Holder
 	return p.acquire(ctx, name, r.encode(new(process)))
 }
 
-// Campaign is like [Proxy.Acquire], but joins an election as a candidate with the given value. A repeated call with the same lease does
-// not change the candidate's value.
+// Campaign is like [Proxy.Acquire], but joins an election as a candidate with the given value. A
+// repeated call with the same lease does not change the candidate's value.
 func (p Proxy) Campaign(ctx context.Context, name, value string) (Holder, error) {
 	if err := cmp.Or(new(options).check(name), checkElectionValue(value)); err != nil {
 		return Holder{}, err
@@ -54,8 +57,8 @@ func (p Proxy) Campaign(ctx context.Context, name, value string) (Holder, error)
 	return p.acquire(ctx, name, []byte(value))
 }
 
-// Check succeeds if the client with the lease p.Lease holds the named lock. It returns [ErrHeld] if the client is still waiting for the
-// lock, and [ErrLost] if it is neither holding nor waiting.
+// Check succeeds if the client with the lease p.Lease holds the named lock. It returns [ErrHeld] if
+// the client is still waiting for the lock, and [ErrLost] if it is neither holding nor waiting.
 func (p Proxy) Check(ctx context.Context, name string) (Holder, error) {
 	own, err := p.find(ctx, name)
 	if err != nil {
@@ -74,7 +77,8 @@ func (p Proxy) Check(ctx context.Context, name string) (Holder, error) {
 	return Holder{Key: string(own.key), Token: own.created}, nil
 }
 
-// Proclaim replaces the value that the leader of an election publishes. token must be the fencing token of that leader.
+// Proclaim replaces the value that the leader of an election publishes. token must be the fencing
+// token of that leader.
 func (p Proxy) Proclaim(ctx context.Context, name string, token kv.Revision, value string) error {
 	own, err := p.find(ctx, name)
 	if err = cmp.Or(checkElectionValue(value), err); err != nil {
@@ -87,8 +91,8 @@ func (p Proxy) Proclaim(ctx context.Context, name string, token kv.Revision, val
 	return err
 }
 
-// find looks up this client's place in the queue of the named lock. If the client neither holds nor awaits the lock, the result has the
-// create revision 0.
+// find looks up this client's place in the queue of the named lock. If the client neither holds nor
+// awaits the lock, the result has the create revision 0.
 func (p Proxy) find(ctx context.Context, name string) (*place, error) {
 	own := &place{store: p.Store, name: name, key: []byte(lockKey(name, p.Lease))}
 	decimal := fmt.Appendf(nil, "%s/%d", name, int64(p.Lease)) // as some clients of etcd write it
@@ -103,7 +107,8 @@ func (p Proxy) find(ctx context.Context, name string) (*place, error) {
 	return own, err
 }
 
-// acquire joins the lock's wait queue, and waits up to p.Wait for the lock. A client that is already in the queue keeps its place.
+// acquire joins the lock's wait queue, and waits up to p.Wait for the lock. A client that is
+// already in the queue keeps its place.
 func (p Proxy) acquire(ctx context.Context, name string, value []byte) (Holder, error) {
 	own, err := p.find(ctx, name)
 	if err != nil {
@@ -133,7 +138,8 @@ func (p Proxy) acquire(ctx context.Context, name string, value []byte) (Holder, 
 			}
 			continue
 		}
-		// Also watch this client's own key. It is deleted when the lease ends, and the wait must then stop.
+		// Also watch this client's own key. It is deleted when the lease ends, and the wait must
+		// then stop.
 		watched := append(blocking, kv.KeyValue{Key: own.key})
 		if err := own.wait(waiting, watched, at); err != nil {
 			return Holder{}, cmp.Or(context.Cause(waiting), err)
@@ -141,8 +147,8 @@ func (p Proxy) acquire(ctx context.Context, name string, value []byte) (Holder, 
 	}
 }
 
-// enter adds this client to the wait queue of a lock. It must write to the store at most once, because a second write would reuse the
-// request ID by which the store detects retries.
+// enter adds this client to the wait queue of a lock. It must write to the store at most once,
+// because a second write would reuse the request ID by which the store detects retries.
 func (p Proxy) enter(ctx context.Context, own *place, value []byte) error {
 	own.limit = limit(value)
 	if p.Wait == 0 {
@@ -150,8 +156,8 @@ func (p Proxy) enter(ctx context.Context, own *place, value []byte) error {
 		if err != nil {
 			return err
 		}
-		// Check whether the client has already entered the lock's queue, for example through a duplicate of this request. Its own key
-		// must not cause ErrHeld.
+		// Check whether the client has already entered the lock's queue, for example through a
+		// duplicate of this request. Its own key must not cause ErrHeld.
 		hasEntered := slices.ContainsFunc(blocking, func(k kv.KeyValue) bool { return k.Lease == p.Lease })
 		if len(blocking) > 0 && !hasEntered {
 			return ErrHeld
@@ -160,10 +166,11 @@ func (p Proxy) enter(ctx context.Context, own *place, value []byte) error {
 	return own.put(ctx, p.Lease, value)
 }
 
-// leave removes p.Lease from the wait queue of the lock, because other clients hold the lock. It returns [ErrHeld] to report that the
-// lock was not acquired. The parameter blocking contains the keys of the clients that the lease waits for. If one of these keys has
-// been deleted meanwhile, the lease may now hold the lock. A concurrent duplicate of the request may even have told the client so. In
-// that case, leave keeps the lease in the queue and returns nil.
+// leave removes p.Lease from the wait queue of the lock, because other clients hold the lock. It
+// returns [ErrHeld] to report that the lock was not acquired. The parameter blocking contains the
+// keys of the clients that the lease waits for. If one of these keys has been deleted meanwhile,
+// the lease may now hold the lock. A concurrent duplicate of the request may even have told the
+// client so. In that case, leave keeps the lease in the queue and returns nil.
 func (p Proxy) leave(ctx context.Context, own *place, blocking []kv.KeyValue) error {
 	t := kv.Txn{Success: []kv.Op{{Kind: kv.OpTxn, Txn: new(deleteIf(createdAt(own.key, own.created)))}}}
 	for _, k := range blocking {

@@ -9,11 +9,11 @@ import (
 
 // Claim takes a job from the named queue. It returns nil if none is available within p.Wait.
 //
-// Use a new lease for each job of a queue. Another call with the same lease returns the same job, or [ErrLost] once that job was
-// finished or given back.
+// Use a new lease for each job of a queue. Another call with the same lease returns the same job,
+// or [ErrLost] once that job was finished or given back.
 //
-// The caller must monitor p.Lease itself. The context of the job's lock does not end when the lease expires, and [Lock.Lease] returns
-// nil.
+// The caller must monitor p.Lease itself. The context of the job's lock does not end when the lease
+// expires, and [Lock.Lease] returns nil.
 func (p Proxy) Claim(ctx context.Context, name string, opts ...Option) (*Job, error) {
 	q := NewQueue(p.Store, name, opts...)
 	j, err := p.resume(ctx, q)
@@ -37,7 +37,8 @@ func (p Proxy) Claim(ctx context.Context, name string, opts ...Option) (*Job, er
 	}
 }
 
-// Job returns the job that the worker with the lease p.Lease has claimed in the named queue. It returns [ErrLost] if there is none.
+// Job returns the job that the worker with the lease p.Lease has claimed in the named queue. It
+// returns [ErrLost] if there is none.
 func (p Proxy) Job(ctx context.Context, name string, opts ...Option) (*Job, error) {
 	j, err := p.claimed(ctx, NewQueue(p.Store, name, opts...))
 	if j == nil && err == nil {
@@ -46,8 +47,9 @@ func (p Proxy) Job(ctx context.Context, name string, opts ...Option) (*Job, erro
 	return j, err
 }
 
-// StopClaims stops the named queue from giving jobs to the worker that holds p.Lease. This includes calls of [Proxy.Claim] that are
-// still running. The worker keeps a job that it has already received.
+// StopClaims stops the named queue from giving jobs to the worker that holds p.Lease. This includes
+// calls of [Proxy.Claim] that are still running. The worker keeps a job that it has already
+// received.
 func (p Proxy) StopClaims(ctx context.Context, name string) error {
 	q := NewQueue(p.Store, name)
 	if err := q.opts.check(name); err != nil {
@@ -84,8 +86,8 @@ func (p Proxy) tryClaim(ctx context.Context, q *Queue, entry string) (*Job, erro
 	return j.unlessExhausted(ctx)
 }
 
-// resume returns the job that an earlier call has claimed with p.Lease, or nil. If that job has no attempts left, resume moves it to
-// the dead-letter queue and returns nil.
+// resume returns the job that an earlier call has claimed with p.Lease, or nil. If that job has no
+// attempts left, resume moves it to the dead-letter queue and returns nil.
 func (p Proxy) resume(ctx context.Context, q *Queue) (*Job, error) {
 	j, err := p.claimed(ctx, q)
 	if j == nil {
@@ -94,8 +96,8 @@ func (p Proxy) resume(ctx context.Context, q *Queue) (*Job, error) {
 	return j.unlessExhausted(ctx)
 }
 
-// claimed returns the job that this worker has taken with p.Lease, or nil if it has taken none yet. It returns [ErrLost] if the worker
-// no longer holds the job.
+// claimed returns the job that this worker has taken with p.Lease, or nil if it has taken none yet.
+// It returns [ErrLost] if the worker no longer holds the job.
 func (p Proxy) claimed(ctx context.Context, q *Queue) (*Job, error) {
 	if err := q.opts.check(q.name); err != nil {
 		return nil, err

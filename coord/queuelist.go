@@ -20,19 +20,21 @@ type QueueInfo struct {
 	Running int64  `json:"running"`
 	Delayed int64  `json:"delayed"`
 	Dead    int64  `json:"dead"`
-	// Failed counts the jobs that have failed at least once, and are now waiting, running or delayed.
+	// Failed counts the jobs that have failed at least once, and are now waiting, running or
+	// delayed.
 	Failed int64 `json:"failed,omitempty" doc:"The waiting, running and delayed jobs of which an earlier attempt has failed."`
 	// IdleWorkers counts the workers that wait for a job, except those that use HTTP.
 	IdleWorkers int64 `json:"idle_workers,omitempty" doc:"The workers that wait for a job, except those that use HTTP."`
 	// WaitingSince is [JobInfo.Since] of the oldest waiting job, or zero.
 	WaitingSince time.Time `json:"waiting_since,omitzero" doc:"The time since which the oldest waiting job is available."`
-	// DeadSince is the failure time ([JobInfo.Failed]) of the oldest permanently failed job (dead letter). It is zero if there is no
-	// such job.
+	// DeadSince is the failure time ([JobInfo.Failed]) of the oldest permanently failed job (dead
+	// letter). It is zero if there is no such job.
 	DeadSince time.Time `json:"dead_since,omitzero" doc:"The time of the oldest dead letter."`
 }
 
-// ListQueues returns the queues under a key prefix, sorted by name. It omits queues that have neither jobs nor dead letters. Only keys
-// in the format of [Queue.Add] count as jobs; see [OnlyAddedJobs]. ListQueues reads all keys with the prefix, but not their values.
+// ListQueues returns the queues under a key prefix, sorted by name. It omits queues that have
+// neither jobs nor dead letters. Only keys in the format of [Queue.Add] count as jobs; see
+// [OnlyAddedJobs]. ListQueues reads all keys with the prefix, but not their values.
 func ListQueues(ctx context.Context, s kv.KV, prefix string) ([]QueueInfo, error) {
 	c := jobCounter{queues: map[string]QueueInfo{}, claims: map[string]kv.LeaseID{}}
 	r := pager.Prefix(prefix)
@@ -48,8 +50,9 @@ func ListQueues(ctx context.Context, s kv.KV, prefix string) ([]QueueInfo, error
 	return slices.SortedFunc(maps.Values(c.queues), func(a, b QueueInfo) int { return cmp.Compare(a.Name, b.Name) }), nil
 }
 
-// jobCounter counts the jobs in work queues, given their keys. The keys must be added in ascending order, so that it sees a queue's job
-// locks ("/claims/") first, then its jobs ("/jobs/"), and then its idle workers ("/waiting").
+// jobCounter counts the jobs in work queues, given their keys. The keys must be added in ascending
+// order, so that it sees a queue's job locks ("/claims/") first, then its jobs ("/jobs/"), and then
+// its idle workers ("/waiting").
 type jobCounter struct {
 	queues map[string]QueueInfo
 	claims map[string]kv.LeaseID // by key
@@ -61,7 +64,8 @@ func (c *jobCounter) add(k *kv.KeyValue) {
 		return
 	}
 	key := string(k.Key)
-	// Queue keys have the form NAME/KIND/ENTRY, for example mail/jobs/ENTRY. Find the last two slashes.
+	// Queue keys have the form NAME/KIND/ENTRY, for example mail/jobs/ENTRY. Find the last two
+	// slashes.
 	end := strings.LastIndexByte(key, '/')
 	start := strings.LastIndexByte(key[:max(end, 0)], '/')
 	if start < 1 || !queuekey.IsEntry(key[end+1:]) {

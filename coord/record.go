@@ -16,8 +16,8 @@ import (
 // shared is a special value of options.slots. It requests a shared lock.
 const shared = 0
 
-// record is the JSON value that a client stores in its lock key. Elections and other client libraries use other formats. A key with
-// another format counts as an exclusive lock.
+// record is the JSON value that a client stores in its lock key. Elections and other client
+// libraries use other formats. A key with another format counts as an exclusive lock.
 type record struct {
 	// Lock is exclusive, shared or slots.
 	Lock string `json:"concord_lock"`
@@ -63,8 +63,8 @@ func (r record) encode(p *process) []byte {
 	return value
 }
 
-// claimRecord describes the worker that runs a job. It is the JSON value of the job's lock key. Older workers leave that value empty,
-// and so do workers that hit a storage quota.
+// claimRecord describes the worker that runs a job. It is the JSON value of the job's lock key.
+// Older workers leave that value empty, and so do workers that hit a storage quota.
 type claimRecord struct {
 	Started time.Time `json:"started"`
 	Host    string    `json:"host,omitempty"`
@@ -82,7 +82,8 @@ func (j *Job) encodeClaim() []byte {
 	return value
 }
 
-// thisProcess returns the PID, program name, host name and host address of this process. Each call costs several system calls.
+// thisProcess returns the PID, program name, host name and host address of this process. Each call
+// costs several system calls.
 func thisProcess() process {
 	p := process{PID: os.Getpid(), Address: hostAddress()}
 	p.Host, _ = os.Hostname() // empty if unknown
@@ -106,8 +107,8 @@ func hostAddress() string {
 	return ""
 }
 
-// parseRecord decodes the JSON that a client stores in its lock key. ok is false if the value has another format, for example because
-// another client library has written it.
+// parseRecord decodes the JSON that a client stores in its lock key. ok is false if the value has
+// another format, for example because another client library has written it.
 func parseRecord(value []byte) (r record, ok bool) {
 	if json.Unmarshal(value, &r) != nil {
 		return record{}, false
@@ -119,8 +120,8 @@ func parseRecord(value []byte) (r record, ok bool) {
 	return record{}, false
 }
 
-// limit decodes the value of a client's lock key. It returns how many clients may hold the lock at the same time, according to that
-// client.
+// limit decodes the value of a client's lock key. It returns how many clients may hold the lock at
+// the same time, according to that client.
 func limit(value []byte) int {
 	r, _ := parseRecord(value)
 	switch r.Lock {

@@ -15,7 +15,8 @@ import (
 // interrupted for too long, or if a client deletes the key, Register creates the key again.
 //
 // Register returns nil when ctx has ended and the key is deleted. Call it in a goroutine of its
-// own. It returns an error if a retry cannot succeed. Only the options [TTL] and [Logger] have an effect.
+// own. It returns an error if a retry cannot succeed. Only the options [TTL] and [Logger] have an
+// effect.
 func Register(ctx context.Context, s kv.Store, key, value string, opts ...Option) error {
 	o := newOptions(opts)
 	if err := o.check(key); err != nil {
@@ -41,7 +42,8 @@ func Register(ctx context.Context, s kv.Store, key, value string, opts ...Option
 	}
 }
 
-// register puts the key with a new lease, and puts it again whenever it is deleted, until ctx ends or the lease is lost.
+// register puts the key with a new lease, and puts it again whenever it is deleted, until ctx ends
+// or the lease is lost.
 func register(ctx context.Context, s kv.Store, key, value string, o *options) error {
 	l, err := NewLease(ctx, s, o.ttl)
 	if err != nil {
@@ -61,15 +63,16 @@ func register(ctx context.Context, s kv.Store, key, value string, o *options) er
 		}
 		err = retry.Do(ctx, backoff(s), func() error { return waitMissing(ctx, s, key) })
 		if errors.Is(err, kv.ErrPermissionDenied) {
-			// Without read permission, this client cannot notice a deletion of the key. Leave the key registered, and just wait until
-			// ctx ends.
+			// Without read permission, this client cannot notice a deletion of the key. Leave the
+			// key registered, and just wait until ctx ends.
 			<-ctx.Done()
 		}
 		if err != nil {
 			return cmp.Or(context.Cause(ctx), err)
 		}
 		o.log.WarnContext(ctx, "the registered key was deleted; creating it again", "key", key)
-		// Create the key only if it is still missing. If another client has written the key since the deletion, that value must stay.
+		// Create the key only if it is still missing. If another client has written the key since
+		// the deletion, that value must stay.
 		t.Compare = []kv.Compare{{Key: []byte(key), Target: kv.CompareCreate}}
 	}
 }

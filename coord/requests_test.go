@@ -31,8 +31,8 @@ func (s *requestCounter) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult,
 	return s.Store.Grant(ctx, g)
 }
 
-// TestRequestsOfFreeLock checks that a lock without other clients needs one request to acquire it and one to
-// release it. All locks share one lease.
+// TestRequestsOfFreeLock checks that a lock without other clients needs one request to acquire it
+// and one to release it. All locks share one lease.
 func TestRequestsOfFreeLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &requestCounter{Store: kvtest.NewModel(kv.Limits{})}

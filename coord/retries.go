@@ -18,17 +18,19 @@ type retryPolicy struct {
 	maxAttempts     int64 // 0 means no limit
 }
 
-// These are the first and the longest delay before [Queue.Work] retries a failed job. The option [RetryDelay] overrides them.
+// These are the first and the longest delay before [Queue.Work] retries a failed job. The option
+// [RetryDelay] overrides them.
 const (
 	defaultFirstDelay = 100 * time.Millisecond
 	defaultMaxDelay   = time.Minute
 )
 
-// RetryDelay makes a failed job wait before a worker receives it again. The argument first is the delay after the first attempt. The
-// delay doubles with each further attempt, up to limit. Other jobs do not wait. If first is 0, there is no delay.
+// RetryDelay makes a failed job wait before a worker receives it again. The argument first is the
+// delay after the first attempt. The delay doubles with each further attempt, up to limit. Other
+// jobs do not wait. If first is 0, there is no delay.
 //
-// Without this option, the delays of [Queue.Work] grow from 100 ms to one minute, and [Job.Return] has no delay. A server of
-// etcd does not support delays.
+// Without this option, the delays of [Queue.Work] grow from 100 ms to one minute, and [Job.Return]
+// has no delay. A server of etcd does not support delays.
 func RetryDelay(first, limit time.Duration) Option {
 	return func(o *options) {
 		o.retries.hasDelay = true
@@ -37,8 +39,9 @@ func RetryDelay(first, limit time.Duration) Option {
 	}
 }
 
-// MaxAttempts moves a job to the dead letters of its queue after n attempts have failed. The crash of a worker counts as
-// a failed attempt. A dead letter keeps its data until [Queue.Retry] is called. The default 0 means no limit.
+// MaxAttempts moves a job to the dead letters of its queue after n attempts have failed. The crash
+// of a worker counts as a failed attempt. A dead letter keeps its data until [Queue.Retry] is
+// called. The default 0 means no limit.
 func MaxAttempts(n int) Option { return func(o *options) { o.retries.maxAttempts = int64(n) } }
 
 func (p *retryPolicy) check() error {
@@ -66,12 +69,13 @@ func (p *retryPolicy) isLast(attempt int64) bool {
 	return p.maxAttempts > 0 && attempt >= p.maxAttempts
 }
 
-// Return puts the job at the end of the queue, so that a worker receives it again. The options [RetryDelay] and
-// [MaxAttempts] apply. The error is [ErrLost] if another worker may already have received the job.
+// Return puts the job at the end of the queue, so that a worker receives it again. The options
+// [RetryDelay] and [MaxAttempts] apply. The error is [ErrLost] if another worker may already have
+// received the job.
 func (j *Job) Return(ctx context.Context) error { return j.Fail(ctx, "a worker has returned the job") }
 
-// Interrupt puts the job at the end of the queue without a delay. The current attempt does not count towards [MaxAttempts]. Call it if
-// the worker shuts down before the job is done.
+// Interrupt puts the job at the end of the queue without a delay. The current attempt does not
+// count towards [MaxAttempts]. Call it if the worker shuts down before the job is done.
 func (j *Job) Interrupt(ctx context.Context) error { return j.requeue(ctx, j.Attempt-1, 0, "") }
 
 // Fail is like [Job.Return], and stores the first 500 bytes of a reason; see [JobInfo.Reason].
@@ -86,8 +90,8 @@ func (j *Job) Fail(ctx context.Context, reason string) error {
 	return j.requeue(ctx, j.Attempt, 0, reason)
 }
 
-// fail puts a failed job back into the queue, or moves it to the dead letters. Pass true if [Queue.Work] is stopping. If fail returns
-// an error, the worker should pause before its next job.
+// fail puts a failed job back into the queue, or moves it to the dead letters. Pass true if
+// [Queue.Work] is stopping. If fail returns an error, the worker should pause before its next job.
 func (j *Job) fail(ctx context.Context, cause error, stopped bool) error {
 	p := &j.queue.opts.retries
 	hasRetryOptions := p.hasDelay || p.maxAttempts > 0
@@ -114,10 +118,11 @@ func (j *Job) fail(ctx context.Context, cause error, stopped bool) error {
 	return nil
 }
 
-// requeue moves the job to a new key at the end of the queue. To delay the job, it also creates the job's claim key, which normally
-// shows that a worker is running the job. This key has a TTL instead of a lease, and the delay ends when the store deletes it. The
-// delay therefore does not depend on the clock of any worker. Workers of Concord's first release do not know delays, but they also
-// skip the job, because it looks claimed.
+// requeue moves the job to a new key at the end of the queue. To delay the job, it also creates the
+// job's claim key, which normally shows that a worker is running the job. This key has a TTL
+// instead of a lease, and the delay ends when the store deletes it. The delay therefore does not
+// depend on the clock of any worker. Workers of Concord's first release do not know delays, but
+// they also skip the job, because it looks claimed.
 func (j *Job) requeue(ctx context.Context, attempts int64, delay time.Duration, reason string) error {
 	name := j.queue.name
 	entry := queuekey.NewEntry(time.Now().Add(delay), j.ID, attempts)
@@ -147,14 +152,14 @@ func (j *Job) requeue(ctx context.Context, attempts int64, delay time.Duration, 
 	return j.endMove(ctx, err, delay, reason)
 }
 
-// delayClaim returns the operation that delays a queue job. The operation writes the job's lock key with the delay as its TTL. No
-// worker can take the job until that key expires.
+// delayClaim returns the operation that delays a queue job. The operation writes the job's lock key
+// with the delay as its TTL. No worker can take the job until that key expires.
 func delayClaim(key []byte, delay time.Duration, reason string) kv.Op {
 	return kv.Op{Kind: kv.OpPut, Key: key, Value: shortReason(reason), TTL: max(delay, time.Millisecond)}
 }
 
-// beginMove prepares for moving the job to the end of the queue or to the dead letters. It stops this worker's work on the job, because
-// another worker can take the moved job at once.
+// beginMove prepares for moving the job to the end of the queue or to the dead letters. It stops
+// this worker's work on the job, because another worker can take the moved job at once.
 //
 // Stopping the work may cancel ctx, so use the returned context for the move.
 func (j *Job) beginMove(ctx context.Context) (context.Context, context.CancelFunc) {
@@ -167,15 +172,16 @@ func (j *Job) beginMove(ctx context.Context) (context.Context, context.CancelFun
 	return forCleanup(ctx)
 }
 
-// fullDelay is the minimum time before a failed job is delivered again if the store is out of space.
+// fullDelay is the minimum time before a failed job is delivered again if the store is out of
+// space.
 const fullDelay = 5 * time.Second
 
-// endMove releases the job's lock after an attempt to requeue the job or to move it to the dead letters. The parameter moved is the
-// error of that attempt, or nil.
+// endMove releases the job's lock after an attempt to requeue the job or to move it to the dead
+// letters. The parameter moved is the error of that attempt, or nil.
 func (j *Job) endMove(ctx context.Context, moved error, delay time.Duration, reason string) error {
 	if errors.Is(moved, kv.ErrNoSpace) {
-		// The store is too full to requeue the failed job or to store it as a dead letter. Leave the job in place but delay it, so that
-		// later jobs can run and free space.
+		// The store is too full to requeue the failed job or to store it as a dead letter. Leave
+		// the job in place but delay it, so that later jobs can run and free space.
 		l := j.lock
 		t := kv.Txn{Compare: []kv.Compare{l.Held()}, Success: []kv.Op{delayClaim(l.place.key, max(delay, fullDelay), reason)}}
 		res, err := j.queue.store.Txn(ctx, t)

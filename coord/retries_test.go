@@ -227,7 +227,8 @@ func TestStopOfWorkerWithoutLimit(t *testing.T) {
 	}
 }
 
-// interruptedWrite stops a worker during its nth write. The store executes only the first write, which is the claim, in time.
+// interruptedWrite stops a worker during its nth write. The store executes only the first write,
+// which is the claim, in time.
 type interruptedWrite struct {
 	kv.Store
 	n    int

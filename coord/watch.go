@@ -9,12 +9,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// pollInterval is the time between two reads of the keys if the client must poll, because a limit on watches or streams has rejected
-// its watch.
+// pollInterval is the time between two reads of the keys if the client must poll, because a limit
+// on watches or streams has rejected its watch.
 const pollInterval = time.Second
 
-// waitEvent waits for the first event of a watch. It can also return nil without an event, so the caller must read the keys again. That
-// happens after a compaction, or if a server limit rejects the watch.
+// waitEvent waits for the first event of a watch. It can also return nil without an event, so the
+// caller must read the keys again. That happens after a compaction, or if a server limit rejects
+// the watch.
 func waitEvent(ctx context.Context, s kv.Watcher, w kv.WatchRequest) error {
 	return waitBatch(retry.WithoutResume(ctx), s, w, func(b *kv.WatchBatch) bool { return len(b.Events) > 0 })
 }

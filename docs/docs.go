@@ -1,5 +1,6 @@
-// Package docs contains the pages of the manual, so that the command 'concord manual' can print them
-// without a network and without installed files. Other programs must not depend on this package.
+// Package docs contains the pages of the manual, so that the command 'concord manual' can print
+// them without a network and without installed files. Other programs must not depend on this
+// package.
 package docs
 
 import "embed"

@@ -1,5 +1,6 @@
-// Package embedded runs a complete Concord member inside a Go program, with the code of 'concord serve'. The member discovers the
-// other copies of the program, serves the command line, etcd clients and the console, and repairs itself.
+// Package embedded runs a complete Concord member inside a Go program, with the code of 'concord
+// serve'. The member discovers the other copies of the program, serves the command line, etcd
+// clients and the console, and repairs itself.
 //
 //	err := embedded.Run(ctx, work, embedded.Cluster("app"))
 //
@@ -7,8 +8,8 @@
 //
 // # Settings
 //
-// Each flag of 'concord serve' is a setting, and error messages use the name of the flag. The first of these sources gives the value
-// of --data-dir, for example:
+// Each flag of 'concord serve' is a setting, and error messages use the name of the flag. The first
+// of these sources gives the value of --data-dir, for example:
 //
 //  1. the option Set("data-dir", "/data")
 //  2. the environment variable CONCORD_DATA_DIR
@@ -30,21 +31,24 @@
 //	CONCORD_ROOT_TOKEN_FILE   for prod: file with the first token
 //	CONCORD_LOG_LEVEL         debug, info (default), warn or error
 //
-// With dev, clients need no token. If neither address is set, further copies on one machine use the ports 2479 and 2480, 2579 and 2580,
-// and so on. Each copy takes the first free pair. A copy with a new name cannot join at the ports of a stopped voter, so start that
-// voter first.
+// With dev, clients need no token. If neither address is set, further copies on one machine use the
+// ports 2479 and 2480, 2579 and 2580, and so on. Each copy takes the first free pair. A copy with a
+// new name cannot join at the ports of a stopped voter, so start that voter first.
 //
-// With prod, network clients need a token. Without CONCORD_ROOT_TOKEN_FILE, one copy creates the first token, and writes it to the
-// file root.token in its data directory. Calls on the [concord.Node] never need a token.
+// With prod, network clients need a token. Without CONCORD_ROOT_TOKEN_FILE, one copy creates the
+// first token, and writes it to the file root.token in its data directory. Calls on the
+// [concord.Node] never need a token.
 //
 // # The process belongs to the program
 //
-// The member handles no signals, changes no setting of the Go runtime, and sends nothing to systemd. [Run] resolves relative paths once,
-// at its start.
+// The member handles no signals, changes no setting of the Go runtime, and sends nothing to
+// systemd. [Run] resolves relative paths once, at its start.
 //
-// The setting memory-limit (default 75% of the available memory) applies to the whole process, including the heap of the program. If
-// OTEL_EXPORTER_OTLP_ENDPOINT is set, the member sends its traces and metrics there.
+// The setting memory-limit (default 75% of the available memory) applies to the whole process,
+// including the heap of the program. If OTEL_EXPORTER_OTLP_ENDPOINT is set, the member sends its
+// traces and metrics there.
 //
-// Serve the pages of your program with your own [net/http.ServeMux]. Dependencies of this package add /debug/vars, /debug/requests and
-// /debug/events to the default mux. These pages need no token, and /debug/vars shows the command line.
+// Serve the pages of your program with your own [net/http.ServeMux]. Dependencies of this package
+// add /debug/vars, /debug/requests and /debug/events to the default mux. These pages need no token,
+// and /debug/vars shows the command line.
 package embedded

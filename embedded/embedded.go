@@ -14,17 +14,21 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// Run runs a member, and calls work on a new goroutine when the member is ready. That needs a majority of the voters. The member
-// stops when work returns. If work is nil, the member runs until ctx ends.
+// Run runs a member, and calls work on a new goroutine when the member is ready. That needs a
+// majority of the voters. The member stops when work returns. If work is nil, the member runs until
+// ctx ends.
 //
-// The context of work ends with ctx. work must then return; until it does, it can use db with another context. It must not close db.
+// The context of work ends with ctx. work must then return; until it does, it can use db with
+// another context. It must not close db.
 //
-// The context of work also ends when the member fails. After some failures, the member repairs itself by joining the cluster again.
-// Run then ignores the result of work, and calls it again with a new db. So create locks, watches and bindings inside work.
+// The context of work also ends when the member fails. After some failures, the member repairs
+// itself by joining the cluster again. Run then ignores the result of work, and calls it again with
+// a new db. So create locks, watches and bindings inside work.
 //
-// Run returns the errors of work and of the member. The end of ctx is no error, and neither is 'concord cluster leave'. If the other
-// copies have no majority without this one, the error matches [concord.ErrMajorityLost].
-// If the deadline of ctx passes before work was called, it matches [context.DeadlineExceeded].
+// Run returns the errors of work and of the member. The end of ctx is no error, and neither is
+// 'concord cluster leave'. If the other copies have no majority without this one, the error matches
+// [concord.ErrMajorityLost]. If the deadline of ctx passes before work was called, it matches
+// [context.DeadlineExceeded].
 func Run(ctx context.Context, work func(ctx context.Context, db *concord.Node) error, opts ...Option) error {
 	c := newConfig(opts)
 	s, err := settings.ForProgram(c.values)
@@ -51,8 +55,9 @@ func waitForStop(ctx context.Context, _ *concord.Node) error {
 	return nil
 }
 
-// explain adapts an error about an invalid setting for applications that embed Concord, and so lack its command-line flags. It adds the
-// code InvalidArgument and a hint on how to fix the setting. It returns other errors unchanged.
+// explain adapts an error about an invalid setting for applications that embed Concord, and so lack
+// its command-line flags. It adds the code InvalidArgument and a hint on how to fix the setting. It
+// returns other errors unchanged.
 func explain(err error) error {
 	if !clierr.IsUsage(err) {
 		return err
@@ -77,12 +82,13 @@ func newConfig(opts []Option) config {
 	return c
 }
 
-// Set sets any flag of 'concord serve', for example Set("env", "prod"), Set("no-console", "true") or Set("join", "a:2380,b:2380").
-// An unknown name or an empty value is an error. If two options set the same name, the last one counts.
+// Set sets any flag of 'concord serve', for example Set("env", "prod"), Set("no-console", "true")
+// or Set("join", "a:2380,b:2380"). An unknown name or an empty value is an error. If two options
+// set the same name, the last one counts.
 func Set(name, value string) Option { return func(c *config) { c.values[name] = value } }
 
-// Cluster sets the name of the cluster. Instances of the application with the same cluster name and secret form one cluster. Without a
-// cluster name, the member runs as a standalone store.
+// Cluster sets the name of the cluster. Instances of the application with the same cluster name and
+// secret form one cluster. Without a cluster name, the member runs as a standalone store.
 func Cluster(name string) Option { return Set("cluster", name) }
 
 // Name sets the name of this member. Each copy of the program needs its own name.
@@ -91,8 +97,9 @@ func Name(name string) Option { return Set("name", name) }
 // Secret sets the cluster secret; see [concord.Secret].
 func Secret(secret string) Option { return Set("secret", secret) }
 
-// Logger sends the log of the member to l instead of standard error. l then decides the level and the format, so the settings
-// log-level and log-format and the command 'concord log-level' do not apply.
+// Logger sends the log of the member to l instead of standard error. l then decides the level and
+// the format, so the settings log-level and log-format and the command 'concord log-level' do not
+// apply.
 func Logger(l *slog.Logger) Option { return func(c *config) { c.program.Logger = l } }
 
 // Observe registers functions for the events of the member; see [concord.Observe].

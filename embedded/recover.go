@@ -27,13 +27,14 @@ type Recovery struct {
 	NewerBackups string
 	// BackupsError is the reason why the scheduled backups could not be compared, or nil.
 	BackupsError error
-	// Left is true if this member had left its cluster before the recovery. In that case, the data directory of another member has
-	// newer data.
+	// Left is true if this member had left its cluster before the recovery. In that case, the data
+	// directory of another member has newer data.
 	Left bool
 	// Removed lists the other members of the old cluster.
 	Removed []kv.Member
-	// Credentials lists the tokens, users and login rules that are valid after the recovery. The recovery may have lost recent
-	// revocations, so check this list and revoke such credentials again.
+	// Credentials lists the tokens, users and login rules that are valid after the recovery. The
+	// recovery may have lost recent revocations, so check this list and revoke such credentials
+	// again.
 	Credentials []string
 	// Damage lists the damage in the directory. The data in the damaged part is lost.
 	Damage []error
@@ -41,12 +42,13 @@ type Recovery struct {
 	DamagedDir string
 }
 
-// Recover turns a stopped member into a cluster of one, as 'concord cluster recover --yes' does. Use it when the data of a majority is
-// lost for good. Pass the options of [Run], which determine the data directory. Afterwards, run this copy, and then run the others with
-// empty directories.
+// Recover turns a stopped member into a cluster of one, as 'concord cluster recover --yes' does.
+// Use it when the data of a majority is lost for good. Pass the options of [Run], which determine
+// the data directory. Afterwards, run this copy, and then run the others with empty directories.
 //
-// Acknowledged writes that only the other members had are lost, so call Recover only at the request of an operator. It refuses if it
-// finds a member that may still have a leader. It cannot tell a lost member from an unreachable one.
+// Acknowledged writes that only the other members had are lost, so call Recover only at the request
+// of an operator. It refuses if it finds a member that may still have a leader. It cannot tell a
+// lost member from an unreachable one.
 func Recover(ctx context.Context, opts ...Option) (Recovery, error) {
 	return runRecovery(ctx, recovery.Options{Confirmed: true}, opts)
 }

@@ -20,13 +20,14 @@ type Backup struct {
 	Location string
 	// IdentityFile contains the private key for encrypted backups.
 	IdentityFile string
-	// At is the point in time to restore, if Location contains scheduled backups. It is rounded down to a second. The zero value
-	// restores the newest state.
+	// At is the point in time to restore, if Location contains scheduled backups. It is rounded
+	// down to a second. The zero value restores the newest state.
 	At time.Time
-	// NewestAccess restores the tokens, users and roles from the newest backup state, even if [Backup.At] selects an earlier time for
-	// the data.
+	// NewestAccess restores the tokens, users and roles from the newest backup state, even if
+	// [Backup.At] selects an earlier time for the data.
 	NewestAccess bool
-	// ClusterID selects a cluster, if Location has the scheduled backups of several. 'concord backup ls' prints the IDs.
+	// ClusterID selects a cluster, if Location has the scheduled backups of several. 'concord
+	// backup ls' prints the IDs.
 	ClusterID string
 }
 
@@ -53,14 +54,17 @@ type Restored struct {
 	Dir string
 	// Status contains the number of keys and the revision of the new cluster.
 	Status kv.Status
-	// Report is a text for the operator. It has warnings about the backups, and says which credentials are valid.
+	// Report is a text for the operator. It has warnings about the backups, and says which
+	// credentials are valid.
 	Report string
 }
 
-// Restore creates the data directory of a new cluster from a backup, like 'concord backup restore'. Pass the options of [Run]; they
-// determine the member's name and directory. The directory must be empty or missing. Package concord can also open it.
+// Restore creates the data directory of a new cluster from a backup, like 'concord backup restore'.
+// Pass the options of [Run]; they determine the member's name and directory. The directory must be
+// empty or missing. Package concord can also open it.
 //
-// First stop all members of the old cluster. Restore only one member and start it. Then start the others with empty directories.
+// First stop all members of the old cluster. Restore only one member and start it. Then start the
+// others with empty directories.
 func Restore(ctx context.Context, from Backup, opts ...Option) (Restored, error) {
 	s, err := settings.ForProgram(newConfig(opts).values)
 	if err != nil {

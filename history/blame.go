@@ -14,7 +14,8 @@ import (
 type BlameRequest struct {
 	// Key and End select the keys, as in [DiffRequest].
 	Key, End []byte
-	// Limit is the maximum number of keys, at most [kv.MaxHistoryLimit]; 0 means [kv.DefaultHistoryLimit].
+	// Limit is the maximum number of keys, at most [kv.MaxHistoryLimit]; 0 means
+	// [kv.DefaultHistoryLimit].
 	Limit int
 	// Start is the [BlameResult.Next] of the previous result, or nil.
 	Start []byte
@@ -23,14 +24,16 @@ type BlameRequest struct {
 // BlameResult is the result of [Blame].
 type BlameResult struct {
 	Revision kv.Revision
-	// Keys contains one page of keys, in key order. A page can be empty even if it is not the last one; see Next.
+	// Keys contains one page of keys, in key order. A page can be empty even if it is not the last
+	// one; see Next.
 	Keys []LastChange
-	// Gaps lists ranges of revisions that are missing from the history. If a key was last changed in such a range, its
-	// [LastChange.Record] is nil.
+	// Gaps lists ranges of revisions that are missing from the history. If a key was last changed
+	// in such a range, its [LastChange.Record] is nil.
 	Gaps []kv.HistoryGap
 	// Next is the key at which the rest starts, or nil.
 	Next []byte
-	// Hidden counts the keys that were left out of the result because they start with [kv.ReservedPrefix].
+	// Hidden counts the keys that were left out of the result because they start with
+	// [kv.ReservedPrefix].
 	Hidden int
 }
 
@@ -38,13 +41,13 @@ type BlameResult struct {
 type LastChange struct {
 	Key      []byte
 	Revision kv.Revision
-	// Record gives the time and the author of the put; its list of changed keys is left empty. Record is nil if this revision is
-	// missing from the history.
+	// Record gives the time and the author of the put; its list of changed keys is left empty.
+	// Record is nil if this revision is missing from the history.
 	Record *kv.HistoryRecord
 }
 
-// revisionsPerQuery is the maximum number of revisions in one history query. It keeps the URL of the query below 8 KiB, the limit of common
-// proxies.
+// revisionsPerQuery is the maximum number of revisions in one history query. It keeps the URL of
+// the query below 8 KiB, the limit of common proxies.
 const revisionsPerQuery = 250
 
 // Blame returns the author and the time of the last change of each key.

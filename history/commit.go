@@ -15,10 +15,11 @@ import (
 
 // UndoResult describes the writes of [Plan.Commit].
 type UndoResult struct {
-	// Revisions contains the revision of each transaction that the undo has written. To revert the undo itself, undo these revisions.
+	// Revisions contains the revision of each transaction that the undo has written. To revert the
+	// undo itself, undo these revisions.
 	Revisions []kv.Revision
-	// Keys is the number of keys that the undo has written. It writes them in the order of [Plan.Changes], unless it has to reorder them to
-	// stay within a quota.
+	// Keys is the number of keys that the undo has written. It writes them in the order of
+	// [Plan.Changes], unless it has to reorder them to stay within a quota.
 	Keys int
 	// Warning describes a problem that has not prevented the undo, or is empty.
 	Warning string
@@ -47,12 +48,13 @@ func (p *Plan) batch(changes []Change) int {
 	return len(changes)
 }
 
-// Commit writes the changes, unless [Plan.Check] returns an error. If a key has changed since the plan was made, its
-// transaction writes nothing, and the error wraps [ErrConflict].
+// Commit writes the changes, unless [Plan.Check] returns an error. If a key has changed since the
+// plan was made, its transaction writes nothing, and the error wraps [ErrConflict].
 //
 // After an error, the result describes the transactions that have succeeded. If the error matches
-// [kv.ErrUnavailable], the outcome of the last transaction is unknown: it may also have succeeded. To revert the
-// remaining keys, call [PlanUndo] with the same revisions or the same target revision, and commit that plan.
+// [kv.ErrUnavailable], the outcome of the last transaction is unknown: it may also have succeeded.
+// To revert the remaining keys, call [PlanUndo] with the same revisions or the same target
+// revision, and commit that plan.
 //
 // If ctx ends, Commit waits up to 5 seconds for the outcome of the current transaction.
 func (p *Plan) Commit(ctx context.Context) (res UndoResult, err error) {
@@ -76,8 +78,8 @@ func (p *Plan) Commit(ctx context.Context) (res UndoResult, err error) {
 			slices.SortStableFunc(rest, func(a, b Change) int { return cmp.Compare(a.growth(), b.growth()) })
 			continue
 		} else if errors.Is(err, kv.ErrSchemaViolation) && p.exempt == nil {
-			// Call p.Violations for its side effect: it records in p.exempt which required keys the undo may delete despite the schema.
-			// Then retry the write.
+			// Call p.Violations for its side effect: it records in p.exempt which required keys the
+			// undo may delete despite the schema. Then retry the write.
 			_, _ = p.Violations(ctx)
 			continue
 		} else if err != nil {
@@ -115,8 +117,8 @@ func (c *Change) growth() (n int) {
 	return n
 }
 
-// mark returns a context whose writes appear in the history as part of this undo. Pass the revision of the undo's first transaction, or
-// 0 if there is none yet.
+// mark returns a context whose writes appear in the history as part of this undo. Pass the revision
+// of the undo's first transaction, or 0 if there is none yet.
 func (p *Plan) mark(ctx context.Context, first kv.Revision) context.Context {
 	var author kv.Author
 	if known := kv.AuthorOf(ctx); known != nil {
@@ -125,10 +127,12 @@ func (p *Plan) mark(ctx context.Context, first kv.Revision) context.Context {
 		author.Interface = kv.InterfaceEmbedded
 	}
 	author.Reverts, author.Restores, author.Continues = 0, p.Request.To, first
-	// Check whether all transactions to revert (p.Records) belong to a single operation, such as one large import.
+	// Check whether all transactions to revert (p.Records) belong to a single operation, such as
+	// one large import.
 	if n := len(p.Records); n > 0 &&
 		!slices.ContainsFunc(p.Records[:n-1], func(r kv.HistoryRecord) bool { return r.Author.Continues != p.Records[n-1].Revision }) {
-		// Record which operation this undo reverts, by storing the revision of that operation's newest transaction.
+		// Record which operation this undo reverts, by storing the revision of that operation's
+		// newest transaction.
 		author.Reverts = p.Records[0].Revision
 	} else if n > 0 && !slices.ContainsFunc(p.Changes, func(c Change) bool { return modRevision(c.New) >= p.Records[n-1].Revision }) {
 		author.Restores = p.Records[n-1].Revision - 1
@@ -172,8 +176,8 @@ func unchanged(key []byte, rev kv.Revision) kv.Compare {
 	return kv.Compare{Key: key, Target: kv.CompareMod, Relation: kv.Equal, Number: int64(rev)}
 }
 
-// conflict returns the error for an undo transaction whose comparisons have failed. If possible, the error names a key of batch that
-// another client has changed.
+// conflict returns the error for an undo transaction whose comparisons have failed. If possible,
+// the error names a key of batch that another client has changed.
 func (p *Plan) conflict(ctx context.Context, batch []Change) error {
 	keys := make([][]byte, len(batch))
 	for i := range batch {

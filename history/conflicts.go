@@ -14,11 +14,13 @@ type keyEvent struct {
 	kv.KeyChange
 	revision kv.Revision
 	author   *kv.Author
-	// prevFromMemory is true if Prev was read from the in-memory MVCC store, because the history record lacks the key's previous value.
+	// prevFromMemory is true if Prev was read from the in-memory MVCC store, because the history
+	// record lacks the key's previous value.
 	prevFromMemory bool
 }
 
-// keyUndo contains the history of one key for an undo: the changes to revert, and the other changes since then.
+// keyUndo contains the history of one key for an undo: the changes to revert, and the other changes
+// since then.
 type keyUndo struct {
 	// These lists hold changes of the key, newest first:
 	//   - selected: the changes that the undo reverts
@@ -29,8 +31,9 @@ type keyUndo struct {
 
 func (k *keyUndo) oldest() *keyEvent { return &k.selected[len(k.selected)-1] }
 
-// needsRecords reports whether the undo must search the history for later changes of the key. The key's current state can hide such
-// changes. For example, a client may have written the same value again, or created and deleted the key.
+// needsRecords reports whether the undo must search the history for later changes of the key. The
+// key's current state can hide such changes. For example, a client may have written the same value
+// again, or created and deleted the key.
 func (k *keyUndo) needsRecords() (needed bool) {
 	if newest := &k.selected[0]; newest.Omitted == 0 && !equal(newest.New, k.current) {
 		return false
@@ -45,13 +48,13 @@ func (k *keyUndo) needsRecords() (needed bool) {
 // keyState is a state of a key from a revision on.
 type keyState struct {
 	*keyEvent
-	// origin is the change that originally wrote this value. If an undo has restored the value, origin is not the undo but the earlier
-	// change.
+	// origin is the change that originally wrote this value. If an undo has restored the value,
+	// origin is not the undo but the earlier change.
 	origin *keyEvent
 }
 
-// conflict checks whether reverting the key would overwrite an unrelated write. It returns [Changed] if so, "" if not, and [Unverified]
-// if the history is too incomplete to tell.
+// conflict checks whether reverting the key would overwrite an unrelated write. It returns
+// [Changed] if so, "" if not, and [Unverified] if the history is too incomplete to tell.
 func (k *keyUndo) conflict(gaps []kv.HistoryGap, base kv.Revision) Reason {
 	events := append(slices.Concat(k.selected, k.others), keyEvent{KeyChange: kv.KeyChange{Prev: k.current}, revision: base + 1})
 	slices.SortStableFunc(events, func(a, b keyEvent) int { return cmp.Compare(a.revision, b.revision) })
@@ -80,7 +83,8 @@ func hasGap(gaps []kv.HistoryGap, series kv.Series, from, to kv.Revision) bool {
 	return slices.ContainsFunc(gaps, func(g kv.HistoryGap) bool { return g.Series == series && max(from, g.From) <= min(to, g.To) })
 }
 
-// originOf returns the write that first introduced the event's value. Pass the key's earlier states, oldest first.
+// originOf returns the write that first introduced the event's value. Pass the key's earlier
+// states, oldest first.
 func originOf(e *keyEvent, states []keyState) *keyEvent {
 	restores := func(s keyState) bool {
 		return (e.New == nil || e.Omitted == 0 && s.Omitted == 0) && equal(e.New, s.New)
@@ -104,11 +108,12 @@ func repeats(later, first *kv.Author) bool {
 		(later.Message == "" || later.Message == first.Message)
 }
 
-// indexedKeys is the maximum number of keys whose history is queried key by key. With more keys, one range query covers them all.
+// indexedKeys is the maximum number of keys whose history is queried key by key. With more keys,
+// one range query covers them all.
 const indexedKeys = 16
 
-// readOthers loads the writes to the given keys that this undo does not revert. The keys must be sorted. It returns the revision ranges
-// that are missing from the history.
+// readOthers loads the writes to the given keys that this undo does not revert. The keys must be
+// sorted. It returns the revision ranges that are missing from the history.
 func (p *Plan) readOthers(ctx context.Context, keys []*keyUndo) (gaps []kv.HistoryGap, _ error) {
 	keys = slices.DeleteFunc(slices.Clone(keys), func(k *keyUndo) bool {
 		return p.Request.Force || k.oldest().revision >= p.Request.Base || !k.needsRecords()

@@ -11,18 +11,21 @@ import (
 
 // DiffRequest selects a range of keys, and the two revisions at which these keys are compared.
 type DiffRequest struct {
-	// Key and End select the keys, see [kv.Range]. Keys below [kv.ReservedPrefix] are omitted, unless Key starts
-	// with this prefix.
+	// Key and End select the keys, see [kv.Range]. Keys below [kv.ReservedPrefix] are omitted,
+	// unless Key starts with this prefix.
 	Key, End []byte
-	// From and To are the revisions of the old and the new state. To can be 0 for the latest revision.
+	// From and To are the revisions of the old and the new state. To can be 0 for the latest
+	// revision.
 	From, To kv.Revision
-	// Limit is the maximum number of keys in the result, including keys whose state is unknown; 0 means no limit. If Limit is set, the
-	// result also ends when its size reaches [kv.HistoryPageBytes].
+	// Limit is the maximum number of keys in the result, including keys whose state is unknown; 0
+	// means no limit. If Limit is set, the result also ends when its size reaches
+	// [kv.HistoryPageBytes].
 	Limit int
-	// Start is nil for the first page of the result. To get the next page, set it to [Difference.Next] of the previous page.
+	// Start is nil for the first page of the result. To get the next page, set it to
+	// [Difference.Next] of the previous page.
 	Start []byte
-	// Reserve is called as the result grows, with its total size in bytes. It can return an error to limit the memory use. If it is
-	// nil, there is no limit.
+	// Reserve is called as the result grows, with its total size in bytes. It can return an error
+	// to limit the memory use. If it is nil, there is no limit.
 	Reserve func(bytes int64) error
 }
 
@@ -31,14 +34,17 @@ type Difference struct {
 	From, To kv.Revision
 	// Changes contains the keys whose value, lease or TTL differs, in key order.
 	Changes []Change
-	// Unknown contains the keys whose old or new state cannot be determined from the recorded history.
+	// Unknown contains the keys whose old or new state cannot be determined from the recorded
+	// history.
 	Unknown []kv.UnknownKey
-	// Gaps contains the ranges of revisions that are missing from the history and can affect the result. A key that was deleted at such a
-	// revision can be missing from the result.
+	// Gaps contains the ranges of revisions that are missing from the history and can affect the
+	// result. A key that was deleted at such a revision can be missing from the result.
 	Gaps []kv.HistoryGap
-	// Next is the key at which the next page starts if [DiffRequest.Limit] was reached. Otherwise it is nil.
+	// Next is the key at which the next page starts if [DiffRequest.Limit] was reached. Otherwise
+	// it is nil.
 	Next []byte
-	// Hidden counts the keys that were left out of the result because they start with [kv.ReservedPrefix].
+	// Hidden counts the keys that were left out of the result because they start with
+	// [kv.ReservedPrefix].
 	Hidden int
 }
 
@@ -68,8 +74,8 @@ func Diff(ctx context.Context, s Store, r DiffRequest) (Difference, error) {
 	return d, err
 }
 
-// compareStates compares the keys at the revisions r.From and r.To. It calls visit for each key that differs, or whose state is
-// unknown. It stops when visit returns false or an error.
+// compareStates compares the keys at the revisions r.From and r.To. It calls visit for each key
+// that differs, or whose state is unknown. It stops when visit returns false or an error.
 //
 // visit receives copies, so keeping one key does not keep a whole range response in memory.
 func compareStates(
@@ -115,7 +121,8 @@ func clone(k *kv.KeyValue, key []byte) *kv.KeyValue {
 	return &copied
 }
 
-// cursor reads a range at one revision in key order: from memory, or from the journal if the revision is compacted.
+// cursor reads a range at one revision in key order: from memory, or from the journal if the
+// revision is compacted.
 type cursor struct {
 	journal   kv.History
 	pages     pager.Pager
@@ -164,8 +171,8 @@ func (c *cursor) key() []byte {
 	return nil
 }
 
-// take returns the key's state, or the reason why it is unknown, and advances the cursor. Both results are zero if the key does not
-// exist.
+// take returns the key's state, or the reason why it is unknown, and advances the cursor. Both
+// results are zero if the key does not exist.
 //
 // The key must not come after the cursor's current key.
 func (c *cursor) take(key []byte) (k *kv.KeyValue, unknown kv.Omission) {

@@ -12,14 +12,16 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Position is a place between two records of the history, from which a [Follower] can continue. It is valid on all members, and for queries
-// with the same filters. The zero value is before all records.
+// Position is a place between two records of the history, from which a [Follower] can continue. It
+// is valid on all members, and for queries with the same filters. The zero value is before all
+// records.
 type Position struct {
-	// epoch is when the cluster began to record its history, or the time of its last disaster recovery. The unit is milliseconds.
+	// epoch is when the cluster began to record its history, or the time of its last disaster
+	// recovery. The unit is milliseconds.
 	epoch    int64
 	revision kv.Revision
-	// These two fields locate an administrative change, such as a new user. They are the index of its Raft log entry, and its position
-	// within that entry. Both are 0 for a change of keys.
+	// These two fields locate an administrative change, such as a new user. They are the index of
+	// its Raft log entry, and its position within that entry. Both are 0 for a change of keys.
 	index kv.Index
 	count int
 }
@@ -50,48 +52,51 @@ type Entry struct {
 
 // Batch is a result of [Follower.Next].
 type Batch struct {
-	// Gaps contains the ranges of missing history records that the [Follower] has reached in this batch. A Follower that resumes inside
-	// such a range reports the range again.
+	// Gaps contains the ranges of missing history records that the [Follower] has reached in this
+	// batch. A Follower that resumes inside such a range reports the range again.
 	Gaps []kv.HistoryGap
 	// Entries contains the records, oldest first.
 	Entries []Entry
-	// Position is the place in the history from which a [Follower] can resume after this batch. More is true if the batch ends before
-	// the latest revision.
+	// Position is the place in the history from which a [Follower] can resume after this batch.
+	// More is true if the batch ends before the latest revision.
 	Position Position
 	More     bool
 }
 
-// Follower reads the records of the change history, oldest first, and returns each record once. It is not safe for concurrent use.
+// Follower reads the records of the change history, oldest first, and returns each record once. It
+// is not safe for concurrent use.
 type Follower struct {
 	journal kv.History
 	query   kv.HistoryQuery
 	at      Position
-	// span is the number of revisions that the next batch covers. It limits memory use: records arrive newest first, so a whole batch
-	// must be loaded and then reversed.
+	// span is the number of revisions that the next batch covers. It limits memory use: records
+	// arrive newest first, so a whole batch must be loaded and then reversed.
 	span kv.Revision
-	// gaps contains the gaps in the history that the previous query has found. The Follower remembers them so that it does not report
-	// them twice.
+	// gaps contains the gaps in the history that the previous query has found. The Follower
+	// remembers them so that it does not report them twice.
 	gaps []kv.HistoryGap
 }
 
-// followItems is the maximum number of records plus key changes in one batch of a [Follower]. A single revision is never split, so it
-// can exceed this limit.
+// followItems is the maximum number of records plus key changes in one batch of a [Follower]. A
+// single revision is never split, so it can exceed this limit.
 const followItems = 20_000
 
-// NewFollower returns a Follower that reads the history records that match q, starting after the given position. It ignores q.Limit and
-// all revision fields of q.
+// NewFollower returns a Follower that reads the history records that match q, starting after the
+// given position. It ignores q.Limit and all revision fields of q.
 //
-// A history can start over, for example after a disaster recovery. The Follower then reports the missing revisions, and reads from the
-// new start.
+// A history can start over, for example after a disaster recovery. The Follower then reports the
+// missing revisions, and reads from the new start.
 //
-// If h is a network client, the Follower asks other members for records that have expired on the current member.
+// If h is a network client, the Follower asks other members for records that have expired on the
+// current member.
 func NewFollower(h kv.History, q kv.HistoryQuery, after Position) *Follower {
 	q.Revisions, q.Limit, q.Continue, q.Level = nil, kv.MaxHistoryLimit, "", kv.Strong
 	return &Follower{journal: h, query: q, at: after, span: 1000}
 }
 
-// Next returns the next history records, and does not wait for new ones. After an error, it can be called again. If the queried member
-// lacks records that it still has to copy from another member, Next returns an error with the code [kv.Unavailable].
+// Next returns the next history records, and does not wait for new ones. After an error, it can be
+// called again. If the queried member lacks records that it still has to copy from another member,
+// Next returns an error with the code [kv.Unavailable].
 func (f *Follower) Next(ctx context.Context) (Batch, error) {
 	status, err := f.journal.HistoryStatus(ctx)
 	if err != nil {
@@ -109,7 +114,8 @@ func (f *Follower) Next(ctx context.Context) (Batch, error) {
 		return Batch{}, err
 	}
 	for _, g := range slices.Backward(gaps) {
-		// A gap with g.Series == 0 affects all kinds of history records. Skip such a gap, because the function resume reports it.
+		// A gap with g.Series == 0 affects all kinds of history records. Skip such a gap, because
+		// the function resume reports it.
 		if slices.Contains(f.gaps, g) || g.Series == 0 || g.To <= from && g.Series != kv.SeriesAdmin {
 			// Do not report missing revisions that the caller already knows of, or has read past.
 			continue
@@ -128,8 +134,8 @@ func (f *Follower) Next(ctx context.Context) (Batch, error) {
 	return b, nil
 }
 
-// resume returns an empty Batch whose Position says where a [Follower] continues to read. This is p, unless the history has started
-// over or lost revisions since p was saved.
+// resume returns an empty Batch whose Position says where a [Follower] continues to read. This is
+// p, unless the history has started over or lost revisions since p was saved.
 func resume(p Position, status *kv.HistoryStatus) Batch {
 	b := Batch{Position: p}
 	started := max(status.Started.UnixMilli(), 0)
@@ -145,8 +151,8 @@ func resume(p Position, status *kv.HistoryStatus) Batch {
 	if !known || p == (Position{}) && status.Start > 1 {
 		b.Gaps = []kv.HistoryGap{{From: min(2, status.Start), To: status.Start, Until: status.Started, Reason: kv.GapDisabled}}
 	}
-	// Report the revisions that were lost in a restore or recovery. New writes may have reused their numbers, so move the read position
-	// back to the first lost revision.
+	// Report the revisions that were lost in a restore or recovery. New writes may have reused
+	// their numbers, so move the read position back to the first lost revision.
 	for _, g := range slices.Backward(status.Gaps) {
 		if g.Reason == kv.GapLost && g.Until.UnixMilli() > p.epoch {
 			b.Gaps = append(b.Gaps, g)
@@ -159,7 +165,8 @@ func resume(p Position, status *kv.HistoryStatus) Batch {
 	return b
 }
 
-// add appends to b those records that come after b.Position, and advances this position. records must be sorted newest first.
+// add appends to b those records that come after b.Position, and advances this position. records
+// must be sorted newest first.
 func (b *Batch) add(records []kv.HistoryRecord) {
 	var previous Position
 	for _, r := range slices.Backward(records) {
@@ -177,8 +184,8 @@ func (b *Batch) add(records []kv.HistoryRecord) {
 	}
 }
 
-// read returns the next batch of history records. The batch covers the revisions [from, last], and is sorted newest first. No record is
-// truncated.
+// read returns the next batch of history records. The batch covers the revisions [from, last], and
+// is sorted newest first. No record is truncated.
 func (f *Follower) read(
 	ctx context.Context, from, latest kv.Revision,
 ) (last kv.Revision, records []kv.HistoryRecord, gaps []kv.HistoryGap, _ error) {
@@ -234,14 +241,14 @@ func (f *Follower) collect(ctx context.Context, q kv.HistoryQuery) (p part, _ er
 	return p, nil
 }
 
-// journals is implemented by a network client that can send a history query to each member in turn. Each member answers from its own copy
-// of the history, its journal.
+// journals is implemented by a network client that can send a history query to each member in turn.
+// Each member answers from its own copy of the history, its journal.
 type journals interface {
 	EachJournal(context.Context) iter.Seq[context.Context]
 }
 
-// fill asks other members for the history records that have expired on the queried member, and adds them to p. Records that it cannot
-// get stay listed in p.gaps.
+// fill asks other members for the history records that have expired on the queried member, and adds
+// them to p. Records that it cannot get stay listed in p.gaps.
 func (f *Follower) fill(ctx context.Context, q kv.HistoryQuery, p *part) error {
 	others, ok := f.journal.(journals)
 	hasHolder := func(g kv.HistoryGap) bool { return g.Holder != "" }

@@ -72,8 +72,9 @@ func TestFollowSplitsBatchesButNotRecords(t *testing.T) {
 	f.equal(all, "[10000 1 10001]")
 }
 
-// smallJournal simulates a cluster whose first member has deleted its oldest records of the series main. others contains the
-// error that each further member returns, or nil if that member has all records.
+// smallJournal simulates a cluster whose first member has deleted its oldest records of the series
+// main. others contains the error that each further member returns, or nil if that member has all
+// records.
 type smallJournal struct {
 	kv.History
 	expired kv.Revision

@@ -178,7 +178,8 @@ func (f *fixture) http(request, body string, headers ...string) (status int, res
 	return resp.StatusCode, string(all)
 }
 
-// enableAuth enables authentication, and returns a function that creates a client with access to a prefix.
+// enableAuth enables authentication, and returns a function that creates a client with access to a
+// prefix.
 func (f *fixture) enableAuth() func(access kv.Access, prefix string) *fixture {
 	_, err := f.node.AddUser(f.ctx, kv.NewUser{Name: "root", NoPassword: true})
 	f.check(err)

@@ -1,5 +1,5 @@
-// Package history compares, attributes and reverts the changes of keys. It works with a client of a cluster
-// and with an embedded member; docs/reference/history.md describes the behaviour.
+// Package history compares, attributes and reverts the changes of keys. It works with a client of a
+// cluster and with an embedded member; docs/reference/history.md describes the behaviour.
 //
 //	plan, err := history.PlanUndo(ctx, c, history.UndoRequest{Revisions: []kv.Revision{17}})
 //	if err == nil {
@@ -8,7 +8,8 @@
 //
 // To record a message with a change, pass a context from [kv.WithAuthor].
 //
-// No function guesses a value. A result lists the keys and the revisions that the journal does not contain.
+// No function guesses a value. A result lists the keys and the revisions that the journal does not
+// contain.
 package history
 
 import (
@@ -21,16 +22,16 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Store is a key-value store that also provides the history of its changes. A *client.Client implements Store. For an embedded member,
-// use [Join].
+// Store is a key-value store that also provides the history of its changes. A *client.Client
+// implements Store. For an embedded member, use [Join].
 type Store interface {
 	kv.Store
 	kv.History
 }
 
-// Join combines a key-value store and the history of its changes into a [Store]. For an embedded member, call Join(node,
-// node.History()). The member records changes only if history is enabled for its cluster, for example with the option
-// concord.EnableHistory.
+// Join combines a key-value store and the history of its changes into a [Store]. For an embedded
+// member, call Join(node, node.History()). The member records changes only if history is enabled
+// for its cluster, for example with the option concord.EnableHistory.
 func Join(s kv.Store, h kv.History) Store { return joined{s, h} }
 
 type joined struct {
@@ -51,7 +52,8 @@ func Pages(ctx context.Context, h kv.History, q kv.HistoryQuery) iter.Seq2[kv.Hi
 	}
 }
 
-// Change is the difference between two states of a key. Old or New is nil if the key does not exist in that state.
+// Change is the difference between two states of a key. Old or New is nil if the key does not exist
+// in that state.
 type Change struct {
 	Key      []byte
 	Old, New *kv.KeyValue
@@ -78,11 +80,12 @@ func modRevision(k *kv.KeyValue) kv.Revision {
 	return k.ModRevision
 }
 
-// sameExpiry is the tolerance for comparing expiry times. A restored key cannot get its exact old expiry time, because a put accepts
-// only a TTL.
+// sameExpiry is the tolerance for comparing expiry times. A restored key cannot get its exact old
+// expiry time, because a put accepts only a TTL.
 const sameExpiry = 2 * time.Second
 
-// equal reports whether two states of a key have the same value, the same lease and about the same expiry time.
+// equal reports whether two states of a key have the same value, the same lease and about the same
+// expiry time.
 func equal(a, b *kv.KeyValue) bool {
 	if a == nil || b == nil {
 		return a == b
@@ -93,13 +96,14 @@ func equal(a, b *kv.KeyValue) bool {
 
 func isTemporary(k *kv.KeyValue) bool { return k != nil && (k.Lease != 0 || k.Expires != 0) }
 
-// isHidden reports whether a range read must omit the key. Keys under [kv.ReservedPrefix] are visible only if the range starts under
-// that prefix.
+// isHidden reports whether a range read must omit the key. Keys under [kv.ReservedPrefix] are
+// visible only if the range starts under that prefix.
 func isHidden(key, first []byte) bool {
 	return bytes.HasPrefix(key, []byte(kv.ReservedPrefix)) && !bytes.HasPrefix(first, []byte(kv.ReservedPrefix))
 }
 
-// addGaps appends the gaps in the second list to the first list, without duplicates, and returns the result.
+// addGaps appends the gaps in the second list to the first list, without duplicates, and returns
+// the result.
 func addGaps(all, more []kv.HistoryGap) []kv.HistoryGap {
 	for _, g := range more {
 		if !slices.ContainsFunc(all, func(known kv.HistoryGap) bool {
@@ -111,7 +115,8 @@ func addGaps(all, more []kv.HistoryGap) []kv.HistoryGap {
 	return all
 }
 
-// mainGap returns the first history gap that affects ordinary keys, which have no lease or TTL. It returns nil if there is none.
+// mainGap returns the first history gap that affects ordinary keys, which have no lease or TTL. It
+// returns nil if there is none.
 func mainGap(gaps []kv.HistoryGap) *kv.HistoryGap {
 	for i := range gaps {
 		if gaps[i].Series == 0 || gaps[i].Series == kv.SeriesMain {

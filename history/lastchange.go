@@ -11,11 +11,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// LastChangeError reports that a request to undo the caller's last change has failed, because it is not certain which change the caller
-// means. The caller must specify the revisions instead.
+// LastChangeError reports that a request to undo the caller's last change has failed, because it is
+// not certain which change the caller means. The caller must specify the revisions instead.
 type LastChangeError struct {
-	// Revisions lists, in ascending order, the revisions of the change that the error is about. There can be more than [MaxRevisions].
-	// The list is empty if the change cannot be undone.
+	// Revisions lists, in ascending order, the revisions of the change that the error is about.
+	// There can be more than [MaxRevisions]. The list is empty if the change cannot be undone.
 	Revisions []kv.Revision
 	// Err has the message and the code.
 	Err error
@@ -30,28 +30,32 @@ func inDoubt(revisions []kv.Revision, format string, args ...any) error {
 	return &LastChangeError{revisions, kv.Errorf(kv.FailedPrecondition, format+"; nothing was written", args...)}
 }
 
-// ownChange is one change that the caller has made with a single command. It can consist of several transactions.
+// ownChange is one change that the caller has made with a single command. It can consist of several
+// transactions.
 type ownChange struct {
 	last      *kv.HistoryRecord
 	revisions []kv.Revision
 	keys      []kv.KeyChange
 }
 
-// lastChange searches the history backwards for the caller's newest change that has not been undone. Each undo cancels one earlier
-// change. For example, after "A, B, C, undo, undo", the result is A.
+// lastChange searches the history backwards for the caller's newest change that has not been
+// undone. Each undo cancels one earlier change. For example, after "A, B, C, undo, undo", the
+// result is A.
 type lastChange struct {
 	empty Plan
-	// open is a stack of the undo operations for which the search has not yet found the change that they reverted.
+	// open is a stack of the undo operations for which the search has not yet found the change that
+	// they reverted.
 	open []*ownChange
-	// seen contains the first revision of each change that the search has already examined. A change, such as an import, can span
-	// several revisions.
+	// seen contains the first revision of each change that the search has already examined. A
+	// change, such as an import, can span several revisions.
 	seen map[kv.Revision]bool
-	// undone lists the key changes that the caller has made by running undo, newest first. It covers only the part of the history that
-	// has been searched so far.
+	// undone lists the key changes that the caller has made by running undo, newest first. It
+	// covers only the part of the history that has been searched so far.
 	undone []kv.KeyChange
 }
 
-// forLastChange plans an undo of the caller's most recent change. It skips changes that were already undone.
+// forLastChange plans an undo of the caller's most recent change. It skips changes that were
+// already undone.
 func (p Plan) forLastChange(ctx context.Context) (*Plan, error) {
 	l := lastChange{empty: p, seen: map[kv.Revision]bool{}}
 	var gaps []kv.HistoryGap
@@ -82,7 +86,8 @@ func (p Plan) forLastChange(ctx context.Context) (*Plan, error) {
 	return nil, &LastChangeError{Err: kv.Errorf(kv.NotFound, "%s", text)}
 }
 
-// checkGapsAfter returns an error if the history may lack a change of any kind after the revision rev.
+// checkGapsAfter returns an error if the history may lack a change of any kind after the revision
+// rev.
 func checkGapsAfter(gaps []kv.HistoryGap, rev kv.Revision) error {
 	for _, g := range gaps {
 		if max(g.From, g.To) > rev || g.Series == kv.SeriesAdmin && g.To == rev {
@@ -92,8 +97,8 @@ func checkGapsAfter(gaps []kv.HistoryGap, rev kv.Revision) error {
 	return nil
 }
 
-// examine processes one history record in the search for the caller's last change. It returns the revisions to revert, or nil if the search
-// must continue with earlier records.
+// examine processes one history record in the search for the caller's last change. It returns the
+// revisions to revert, or nil if the search must continue with earlier records.
 func (l *lastChange) examine(ctx context.Context, record *kv.HistoryRecord) ([]kv.Revision, error) {
 	if a := record.Admin; a != nil && (a.Action == "schema override" || strings.HasSuffix(a.Details, schemakey.AuditNote)) {
 		return nil, nil // skip this record: it only annotates a change of keys, which has its own record
@@ -134,8 +139,8 @@ func (l *lastChange) examine(ctx context.Context, record *kv.HistoryRecord) ([]k
 	return c.revisions, c.checkIntended()
 }
 
-// checkStillUndone returns an error if a key that the caller has reverted was changed again. It is then unclear what another undo
-// should revert.
+// checkStillUndone returns an error if a key that the caller has reverted was changed again. It is
+// then unclear what another undo should revert.
 func (l *lastChange) checkStillUndone(ctx context.Context) error {
 	var names [][]byte
 	newest := map[string]*kv.KeyChange{}
@@ -158,7 +163,8 @@ func (l *lastChange) checkStillUndone(ctx context.Context) error {
 
 func hasEffect(c kv.KeyChange) bool { return c.Omitted != 0 || !equal(c.Prev, c.New) }
 
-// checkReverts checks that c is a complete undo of the given change. It returns an error if c has reverted only some of the keys.
+// checkReverts checks that c is a complete undo of the given change. It returns an error if c has
+// reverted only some of the keys.
 func (c *ownChange) checkReverts(target *ownChange) error {
 	written := map[string]bool{}
 	for _, k := range c.keys {
@@ -172,8 +178,8 @@ func (c *ownChange) checkReverts(target *ownChange) error {
 	return nil
 }
 
-// checkIntended returns an error if c might not be the change that the user wants to undo. For example, c could be an automatic write
-// to a lock, or a write by another anonymous client.
+// checkIntended returns an error if c might not be the change that the user wants to undo. For
+// example, c could be an automatic write to a lock, or a write by another anonymous client.
 func (c *ownChange) checkIntended() error {
 	rev, plain := c.revisions[len(c.revisions)-1], false
 	for _, k := range c.keys {
@@ -196,15 +202,16 @@ func (c *ownChange) checkIntended() error {
 	return nil
 }
 
-// isAnonymous reports whether a change was made by a network client that has neither logged in nor sent its name. Only the IP address
-// identifies such a client, and many programs can share one address.
+// isAnonymous reports whether a change was made by a network client that has neither logged in nor
+// sent its name. Only the IP address identifies such a client, and many programs can share one
+// address.
 func isAnonymous(a *kv.Author) bool {
 	remote := []string{kv.InterfaceGRPC, kv.InterfaceGateway, kv.InterfaceHTTP, kv.InterfaceConsole}
 	return a.User == "" && a.Name == "" && slices.Contains(remote, a.Interface)
 }
 
-// read loads all transactions of one change that the caller has made, such as an import. The arguments identify the change's first and
-// last transactions.
+// read loads all transactions of one change that the caller has made, such as an import. The
+// arguments identify the change's first and last transactions.
 func (l *lastChange) read(ctx context.Context, first kv.Revision, last *kv.HistoryRecord) (*ownChange, error) {
 	c := &ownChange{last: last, revisions: []kv.Revision{last.Revision}}
 	if first < last.Revision {
@@ -240,8 +247,8 @@ func (l *lastChange) revertsOwnChange(ctx context.Context, record *kv.HistoryRec
 	return len(found) > 0, err
 }
 
-// ownRecords returns the history records that match q and describe the caller's own changes. The last argument must be the lowest
-// revision that q selects.
+// ownRecords returns the history records that match q and describe the caller's own changes. The
+// last argument must be the lowest revision that q selects.
 func (l *lastChange) ownRecords(ctx context.Context, q kv.HistoryQuery, first kv.Revision) (all []kv.HistoryRecord, _ error) {
 	q.Series, q.Own, q.NoChanges, q.Limit = keySeries, true, true, kv.MaxHistoryLimit
 	for page, err := range Pages(ctx, l.empty.store, q) {

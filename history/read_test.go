@@ -11,7 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A read from the journal has the same result as the read from memory before the compaction, and an undo restores it.
+// A read from the journal has the same result as the read from memory before the compaction, and an
+// undo restores it.
 func TestReaderEqualsMemory(t *testing.T) {
 	t.Parallel()
 	const seed = 1

@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Reader is a [kv.KV] that can read compacted revisions, by using the change history on disk. If that history is incomplete, results
-// can lack keys, so check [Reader.Err] after reading.
+// Reader is a [kv.KV] that can read compacted revisions, by using the change history on disk. If
+// that history is incomplete, results can lack keys, so check [Reader.Err] after reading.
 //
 // A Reader caches results, so create a new one for each task. It is safe for concurrent use.
 type Reader struct {
@@ -25,12 +25,13 @@ type Reader struct {
 	page    kv.PastRangeResult
 	unknown map[string]kv.Omission
 	gaps    []kv.HistoryGap
-	// hidden is a gap in the history that may have hidden keys from earlier reads, or nil. A read cannot find keys that were deleted
-	// during the gap.
+	// hidden is a gap in the history that may have hidden keys from earlier reads, or nil. A read
+	// cannot find keys that were deleted during the gap.
 	hidden *kv.HistoryGap
 }
 
-// NotRecordedError reports that a revision is compacted, and that the history is disabled. Err matches [kv.ErrCompacted].
+// NotRecordedError reports that a revision is compacted, and that the history is disabled. Err
+// matches [kv.ErrCompacted].
 type NotRecordedError struct{ Err error }
 
 func (e *NotRecordedError) Error() string { return e.Err.Error() }
@@ -41,8 +42,8 @@ func (e *NotRecordedError) Unwrap() error { return e.Err }
 // NewReader returns a Reader for s.
 func NewReader(s Store) *Reader { return &Reader{store: s, unknown: map[string]kv.Omission{}} }
 
-// Range implements [kv.KV]. It reads a compacted revision from the store's change history on disk. It returns [kv.ErrCompacted] only if
-// the store keeps no such history.
+// Range implements [kv.KV]. It reads a compacted revision from the store's change history on disk.
+// It returns [kv.ErrCompacted] only if the store keeps no such history.
 func (r *Reader) Range(ctx context.Context, read kv.Range) (kv.RangeResult, error) {
 	res, compacted := r.store.Range(ctx, read)
 	if !errors.Is(compacted, kv.ErrCompacted) {
@@ -58,8 +59,8 @@ func (r *Reader) Range(ctx context.Context, read kv.Range) (kv.RangeResult, erro
 	return res, err
 }
 
-// Txn implements [kv.KV]. It can read compacted revisions from the change history on disk. For that, t must contain only reads, each
-// with an explicit revision.
+// Txn implements [kv.KV]. It can read compacted revisions from the change history on disk. For
+// that, t must contain only reads, each with an explicit revision.
 func (r *Reader) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	res, err := r.store.Txn(ctx, t)
 	if !errors.Is(err, kv.ErrCompacted) || len(t.Compare) > 0 ||
@@ -81,8 +82,9 @@ func (r *Reader) Compact(ctx context.Context, rev kv.Revision) (kv.Header, error
 	return r.store.Compact(ctx, rev)
 }
 
-// Missing tells whether the earlier reads through r were incomplete. The first result lists the keys whose past state is unknown, in
-// key order. The second lists the gaps in the history that may have affected these reads.
+// Missing tells whether the earlier reads through r were incomplete. The first result lists the
+// keys whose past state is unknown, in key order. The second lists the gaps in the history that may
+// have affected these reads.
 func (r *Reader) Missing() (unknown []kv.UnknownKey, gaps []kv.HistoryGap) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -92,10 +94,11 @@ func (r *Reader) Missing() (unknown []kv.UnknownKey, gaps []kv.HistoryGap) {
 	return unknown, slices.Clone(r.gaps)
 }
 
-// Err returns an error that wraps [kv.ErrHistoryGap] if earlier reads may have missed keys because the history is incomplete.
+// Err returns an error that wraps [kv.ErrHistoryGap] if earlier reads may have missed keys because
+// the history is incomplete.
 //
-// Err does not always notice when a range read has missed keys with a lease or TTL. If these keys matter, check [Reader.Missing] for a
-// gap whose Series is [kv.SeriesBusy].
+// Err does not always notice when a range read has missed keys with a lease or TTL. If these keys
+// matter, check [Reader.Missing] for a gap whose Series is [kv.SeriesBusy].
 func (r *Reader) Err() error {
 	unknown, gaps := r.Missing()
 	r.mu.Lock()
@@ -166,8 +169,8 @@ func (r *Reader) readJournal(ctx context.Context, read kv.Range) (res kv.RangeRe
 	return res, nil
 }
 
-// load fetches one page of range results from the history, beginning at the given key, and caches it in r.page. It does nothing if
-// r.page already covers that key.
+// load fetches one page of range results from the history, beginning at the given key, and caches
+// it in r.page. It does nothing if r.page already covers that key.
 func (r *Reader) load(ctx context.Context, read *kv.Range, start []byte) error {
 	want := kv.PastRange{
 		Key: bytes.Clone(start), End: bytes.Clone(read.End), Revision: read.Revision, Limit: kv.MaxHistoryLimit, Level: read.Level,
@@ -185,8 +188,8 @@ func (r *Reader) load(ctx context.Context, read *kv.Range, start []byte) error {
 	return err
 }
 
-// noteMissing records where the history of a key range is incomplete, so that [Reader.Missing] can report it. The end of the range is
-// exclusive, and nil means no end.
+// noteMissing records where the history of a key range is incomplete, so that [Reader.Missing] can
+// report it. The end of the range is exclusive, and nil means no end.
 func (r *Reader) noteMissing(first, last []byte) {
 	for _, u := range r.page.Unknown {
 		if bytes.Compare(u.Key, first) >= 0 && (last == nil || bytes.Compare(u.Key, last) < 0) {
@@ -208,7 +211,8 @@ func inBounds(r *kv.Range, k *kv.KeyValue) bool {
 		k.CreateRevision >= r.MinCreate && (r.MaxCreate == 0 || k.CreateRevision <= r.MaxCreate)
 }
 
-// sortResult sorts res.KVs as r.Sort requests, and then truncates it to r.Limit. The input must be sorted by key.
+// sortResult sorts res.KVs as r.Sort requests, and then truncates it to r.Limit. The input must be
+// sorted by key.
 func sortResult(res *kv.RangeResult, r *kv.Range) {
 	slices.SortStableFunc(res.KVs, func(a, b kv.KeyValue) int {
 		if r.Sort.Order == kv.Descending {

@@ -58,12 +58,13 @@ func (p Plan) forRevisions(ctx context.Context, revisions ...kv.Revision) (*Plan
 	return &p, p.planRecords(ctx)
 }
 
-// A large change, such as an import, can consist of several transactions. partDistance is how many revisions [Plan.findOtherParts]
-// looks ahead to find more of them.
+// A large change, such as an import, can consist of several transactions. partDistance is how many
+// revisions [Plan.findOtherParts] looks ahead to find more of them.
 const partDistance = 200
 
-// findOtherParts checks whether the undo would revert only a part of a change. A large change, such as an import, consists of several
-// transactions. If some are not selected, p.partOf is set to the first revision of the change.
+// findOtherParts checks whether the undo would revert only a part of a change. A large change, such
+// as an import, consists of several transactions. If some are not selected, p.partOf is set to the
+// first revision of the change.
 func (p *Plan) findOtherParts(ctx context.Context) error {
 	for i := range p.Records {
 		if first := p.Records[i].Author.Continues; first != 0 && !slices.Contains(p.Request.Revisions, first) {
@@ -83,8 +84,8 @@ func (p *Plan) findOtherParts(ctx context.Context) error {
 	return err
 }
 
-// readLargeValues reads old values from the store's memory if they were too large to be recorded in the history. This is not possible for
-// compacted revisions.
+// readLargeValues reads old values from the store's memory if they were too large to be recorded in
+// the history. This is not possible for compacted revisions.
 func (p *Plan) readLargeValues(ctx context.Context, keys []*keyUndo) error {
 	events, names := map[kv.Revision][]*keyEvent{}, map[kv.Revision][][]byte{}
 	for _, k := range keys {
@@ -107,7 +108,8 @@ func (p *Plan) readLargeValues(ctx context.Context, keys []*keyUndo) error {
 	return nil
 }
 
-// readKeys is like [kv.GetKeys], but also works with a store that permits only a few operations per transaction.
+// readKeys is like [kv.GetKeys], but also works with a store that permits only a few operations per
+// transaction.
 func (p *Plan) readKeys(ctx context.Context, rev kv.Revision, keys [][]byte) (all kv.GetKeysResult, _ error) {
 	all.Revision = rev
 	for part := range slices.Chunk(keys, p.Request.Limits.Ops) {
@@ -120,7 +122,8 @@ func (p *Plan) readKeys(ctx context.Context, rev kv.Revision, keys [][]byte) (al
 	return all, nil
 }
 
-// readRecords reads the history records of the revisions to undo into p.Records. It returns the key changes in these records, newest first.
+// readRecords reads the history records of the revisions to undo into p.Records. It returns the key
+// changes in these records, newest first.
 func (p *Plan) readRecords(ctx context.Context) (changes []keyEvent, err error) {
 	r := &p.Request
 	var gaps []kv.HistoryGap
@@ -188,7 +191,8 @@ func (p *Plan) revert(ctx context.Context, k *keyUndo, conflict Reason) error {
 	case conflict == "" || p.Request.Force:
 		return p.add(ctx, Change{oldest.Key, k.current, oldest.Prev})
 	case isTemporary(k.current) && isTemporary(oldest.Prev) && keyclass.Of(k.current) != "":
-		// Skip the key without reporting a conflict. It is a temporary key, such as a lock, that a running client has written again.
+		// Skip the key without reporting a conflict. It is a temporary key, such as a lock, that a
+		// running client has written again.
 		p.skip(oldest.Key, Temporary)
 	default:
 		p.skip(oldest.Key, conflict)

@@ -13,7 +13,8 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// listed returns the changes of do that are not routine traffic. It omits the entries of jobs and the leases of locks.
+// listed returns the changes of do that are not routine traffic. It omits the entries of jobs and
+// the leases of locks.
 func (f *fixture) listed(do func()) (all []string) {
 	q := kv.HistoryQuery{Audit: true, HideRoutine: true, Author: "alice", MinRevision: f.node.Status().Revision + 1}
 	do()

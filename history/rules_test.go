@@ -15,8 +15,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
-// These tests check three rules: a result is complete or says what it omits, unknown is never reported as absent, and an undo
-// reverts exactly the change that the user means, or nothing.
+// These tests check three rules: a result is complete or says what it omits, unknown is never
+// reported as absent, and an undo reverts exactly the change that the user means, or nothing.
 
 func (f *fixture) ok(_ any, err error) {
 	f.Helper()

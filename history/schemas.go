@@ -59,8 +59,8 @@ func (p *Plan) leavesKeys(ctx context.Context, key, end []byte) (bool, error) {
 type schemaChange struct {
 	Change
 	revision kv.Revision // of the last change
-	// withKeys is true if a transaction has changed the schema together with other keys. New is then
-	// the state before the first such transaction.
+	// withKeys is true if a transaction has changed the schema together with other keys. New is
+	// then the state before the first such transaction.
 	withKeys bool
 }
 

@@ -9,12 +9,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// instanceUndo contains the planned changes for one service instance during an undo. An instance has three keys: its registration, its
-// health check and its health state. A field is nil if its key does not change.
+// instanceUndo contains the planned changes for one service instance during an undo. An instance
+// has three keys: its registration, its health check and its health state. A field is nil if its
+// key does not change.
 type instanceUndo struct{ instance, check, health *Change }
 
-// skipUnchecked removes a service instance's changes from the plan if they would leave the instance without a required health check.
-// Nothing would ever mark such an instance as down.
+// skipUnchecked removes a service instance's changes from the plan if they would leave the instance
+// without a required health check. Nothing would ever mark such an instance as down.
 func (p *Plan) skipUnchecked(ctx context.Context) error {
 	undos := map[servicekey.Ref]instanceUndo{}
 	for i := range p.Changes {
@@ -45,8 +46,9 @@ func (p *Plan) skipUnchecked(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		// A health check survives if its service instance already exists, or if both are written in one transaction. Otherwise it can
-		// be lost: when an instance is recreated, the leader deletes any older check for it.
+		// A health check survives if its service instance already exists, or if both are written in
+		// one transaction. Otherwise it can be lost: when an instance is recreated, the leader
+		// deletes any older check for it.
 		checkSurvives := instance.Old != nil || u.check != nil && atomic
 		hasCheck := check.New != nil && checkSurvives
 		unchecked[ref] = !hasCheck && needsCheck(instance, check, u.health)
@@ -61,8 +63,8 @@ func (p *Plan) skipUnchecked(ctx context.Context) error {
 	return nil
 }
 
-// needsCheck reports whether a service instance must have a health check once the given changes are applied. The last argument is nil
-// if the instance's health state does not change.
+// needsCheck reports whether a service instance must have a health check once the given changes are
+// applied. The last argument is nil if the instance's health state does not change.
 func needsCheck(instance, check Change, health *Change) bool {
 	switch {
 	case instance.New == nil:
@@ -71,15 +73,16 @@ func needsCheck(instance, check Change, health *Change) bool {
 		hadCheck := health != nil && servicekey.ParseHealth(valueOf(health.New)).Enabled().State != ""
 		return instance.Old == nil && hadCheck
 	}
-	// The service instance will never expire, so it normally needs a health check. Find out whether it already exists with neither an
-	// expiry nor a check.
+	// The service instance will never expire, so it normally needs a health check. Find out whether
+	// it already exists with neither an expiry nor a check.
 	hasNeither := instance.Old != nil && !isTemporary(instance.Old) && check.Old == nil
-	// Require a health check, unless the service instance already exists with neither a check nor an expiry.
+	// Require a health check, unless the service instance already exists with neither a check nor
+	// an expiry.
 	return !hasNeither
 }
 
-// changeOf returns the state of a key before and after the plan is applied. Pass the planned change, or nil if the plan does not touch
-// the key.
+// changeOf returns the state of a key before and after the plan is applied. Pass the planned
+// change, or nil if the plan does not touch the key.
 func (p *Plan) changeOf(ctx context.Context, planned *Change, key []byte) (Change, error) {
 	if planned != nil {
 		return *planned, nil

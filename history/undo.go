@@ -15,40 +15,45 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// UndoRequest selects the changes to revert: the revisions in Revisions, or all changes of a range of keys after
-// the revision To. The zero value selects the caller's last change.
+// UndoRequest selects the changes to revert: the revisions in Revisions, or all changes of a range
+// of keys after the revision To. The zero value selects the caller's last change.
 //
-// The caller's changes are those with the same user and stated name (see [kv.HistoryQuery.Own]). A change that the
-// caller has already reverted does not count, and neither does its undo. Repeated undos therefore go further back. All
-// transactions of an undo or import are one change. In any doubt, [PlanUndo] returns a [LastChangeError].
+// The caller's changes are those with the same user and stated name (see [kv.HistoryQuery.Own]). A
+// change that the caller has already reverted does not count, and neither does its undo. Repeated
+// undos therefore go further back. All transactions of an undo or import are one change. In any
+// doubt, [PlanUndo] returns a [LastChangeError].
 type UndoRequest struct {
 	// Revisions contains at most [MaxRevisions] revisions, in any order.
 	Revisions []kv.Revision
-	// To is a past revision; the undo restores the state that the keys had at this revision. If To is set, Key must be set too.
+	// To is a past revision; the undo restores the state that the keys had at this revision. If To
+	// is set, Key must be set too.
 	To kv.Revision
 	// Key and End select the keys to revert; see [kv.Range].
 	//
-	// With [UndoRequest.Revisions], an empty Key selects all keys that those revisions have changed. With [UndoRequest.To], keys below
-	// [kv.ReservedPrefix] are reverted only if Key starts with that prefix. However, a schema
-	// returns with its keys if they were changed together, and so do the records of 'concord apply'.
+	// With [UndoRequest.Revisions], an empty Key selects all keys that those revisions have
+	// changed. With [UndoRequest.To], keys below [kv.ReservedPrefix] are reverted only if Key
+	// starts with that prefix. However, a schema returns with its keys if they were changed
+	// together, and so do the records of 'concord apply'.
 	Key, End []byte
 
-	// Force makes the undo also revert keys that have changed again after the revisions that it undoes.
+	// Force makes the undo also revert keys that have changed again after the revisions that it
+	// undoes.
 	Force bool
-	// Partial permits an undo that reverts only some of the keys. The undo then skips the keys that have changed again, and those whose old
-	// value is unknown.
+	// Partial permits an undo that reverts only some of the keys. The undo then skips the keys that
+	// have changed again, and those whose old value is unknown.
 	Partial bool
 	// Base is the revision that the undo treats as the current state; 0 means the latest.
 	//
-	// Planning an undo fills in this field in [Plan.Request]. To commit exactly the changes of a previewed plan, submit its Request
-	// again.
+	// Planning an undo fills in this field in [Plan.Request]. To commit exactly the changes of a
+	// previewed plan, submit its Request again.
 	Base kv.Revision
 
-	// Limits are the store's limits for one transaction. By default, they are requested from the store if it has a method
-	// RequestLimits, as the network client does. Otherwise the defaults of [kv.Limits] apply.
+	// Limits are the store's limits for one transaction. By default, they are requested from the
+	// store if it has a method RequestLimits, as the network client does. Otherwise the defaults of
+	// [kv.Limits] apply.
 	Limits kv.Limits
-	// Reserve lets the caller limit the memory that planning the undo uses. It is called with the number of bytes needed so far. nil
-	// means no limit.
+	// Reserve lets the caller limit the memory that planning the undo uses. It is called with the
+	// number of bytes needed so far. nil means no limit.
 	Reserve func(bytes int64) error
 }
 
@@ -58,13 +63,14 @@ const MaxRevisions = revisionsPerQuery
 // Reason is the reason why an undo does not revert a key.
 type Reason string
 
-// Reasons why an undo skips a key: the key's old value would have expired by now, or a running client may own the key.
+// Reasons why an undo skips a key: the key's old value would have expired by now, or a running
+// client may own the key.
 const (
 	LeaseEnded Reason = "lease_ended"
 	TTLEnded   Reason = "ttl_ended"
 	Temporary  Reason = "temporary"
-	// Coordination means that the key belongs to a lock, a queue or a service. An undo skips such keys when it restores an earlier
-	// state.
+	// Coordination means that the key belongs to a lock, a queue or a service. An undo skips such
+	// keys when it restores an earlier state.
 	Coordination Reason = "coordination"
 )
 
@@ -75,10 +81,12 @@ const (
 	Purged   Reason = "purged"
 	InGap    Reason = "gap"
 	TooLarge Reason = "too_large"
-	// Unverified means that the undo cannot tell whether it would overwrite a newer write to the key, because some revisions are
-	// missing from the history. [UndoRequest.Force] overrides both Unverified and [Changed].
+	// Unverified means that the undo cannot tell whether it would overwrite a newer write to the
+	// key, because some revisions are missing from the history. [UndoRequest.Force] overrides both
+	// Unverified and [Changed].
 	Unverified Reason = "unverified"
-	// Unchecked: the undo skips the key, because reverting it would leave a service instance without its health check.
+	// Unchecked: the undo skips the key, because reverting it would leave a service instance
+	// without its health check.
 	Unchecked Reason = "unchecked"
 )
 
@@ -105,22 +113,26 @@ type Skipped struct {
 
 // Plan contains the writes of an undo. It is not safe for concurrent use.
 type Plan struct {
-	// Request is the request from which the plan was made. Planning fills in Request.Base and Request.Limits. If the caller asked to
-	// undo its own last change, planning also fills in Request.Revisions.
+	// Request is the request from which the plan was made. Planning fills in Request.Base and
+	// Request.Limits. If the caller asked to undo its own last change, planning also fills in
+	// Request.Revisions.
 	Request UndoRequest
-	// Records contains the history record of each revision to undo, with its time and author, newest first.
+	// Records contains the history record of each revision to undo, with its time and author,
+	// newest first.
 	Records []kv.HistoryRecord
-	// Changes contains the writes in key order. Old is the current state of a key, and New the state to restore.
-	// Keys that already have this state are not written.
+	// Changes contains the writes in key order. Old is the current state of a key, and New the
+	// state to restore. Keys that already have this state are not written.
 	Changes []Change
 	Skipped []Skipped
-	// Gaps lists the revision ranges that are missing from the history. A gap normally prevents the undo, because it may hide changes.
+	// Gaps lists the revision ranges that are missing from the history. A gap normally prevents the
+	// undo, because it may hide changes.
 	//
-	// A gap does not prevent the undo if it affects only frequently written keys, such as heartbeats and locks; see [kv.SeriesBusy].
-	// [Plan.Cautions] then names the deleted keys that can have existed with a lease or TTL.
+	// A gap does not prevent the undo if it affects only frequently written keys, such as
+	// heartbeats and locks; see [kv.SeriesBusy]. [Plan.Cautions] then names the deleted keys that
+	// can have existed with a lease or TTL.
 	Gaps []kv.HistoryGap
-	// Recorded reports whether the cluster records a history of changes. If it does not, the undo takes the old values from the
-	// revisions that the store still has in memory.
+	// Recorded reports whether the cluster records a history of changes. If it does not, the undo
+	// takes the old values from the revisions that the store still has in memory.
 	Recorded bool
 	// Progress, if set, is called after each transaction with the number of keys written so far.
 	Progress func(keys int)
@@ -129,8 +141,8 @@ type Plan struct {
 	exclude []string
 	memory  budget
 	leases  map[kv.LeaseID]bool // whether the lease exists
-	// These are readings of the cluster's clock and the local clock, taken at the same moment. Both are zero unless the undo involves a
-	// key with a TTL.
+	// These are readings of the cluster's clock and the local clock, taken at the same moment. Both
+	// are zero unless the undo involves a key with a TTL.
 	now       kv.Time
 	clockRead time.Time
 	// changedRecords contains the records of 'concord apply' that the selected revisions changed.
@@ -139,26 +151,26 @@ type Plan struct {
 	recordUndos []*recordUndo
 	// keptSchemas contains the schemas that have changed since Request.To, but are not restored.
 	keptSchemas []schemaChange
-	// partOf is set if the undo reverts only a part of a larger change, such as some transactions of an import. It is the first
-	// revision of that larger change.
+	// partOf is set if the undo reverts only a part of a larger change, such as some transactions
+	// of an import. It is the first revision of that larger change.
 	partOf kv.Revision
-	// exempt contains the keys that this undo may delete even though their schema marks them as required. It is nil until Violations is
-	// called.
+	// exempt contains the keys that this undo may delete even though their schema marks them as
+	// required. It is nil until Violations is called.
 	exempt schemaplan.Exempt
 }
 
 // ErrConflict is wrapped by the error of an undo that would overwrite a later change.
 var ErrConflict = &kv.Error{Code: kv.FailedPrecondition, Message: "the keys have changed in the meantime"}
 
-// PlanUndo determines the writes of an undo, and changes nothing. The caller needs the permission to read and
-// write the keys.
+// PlanUndo determines the writes of an undo, and changes nothing. The caller needs the permission
+// to read and write the keys.
 func PlanUndo(ctx context.Context, s Store, r UndoRequest) (*Plan, error) {
 	if err := r.check(); err != nil {
 		return nil, err
 	}
 	status, err := s.HistoryStatus(ctx)
-	// Older Concord servers have no history on disk, and return kv.Unsupported. An undo to a specific revision (r.To) can still work,
-	// because the server may have that revision in memory.
+	// Older Concord servers have no history on disk, and return kv.Unsupported. An undo to a
+	// specific revision (r.To) can still work, because the server may have that revision in memory.
 	if err != nil && (r.To == 0 || kv.CodeOf(err) != kv.Unsupported) {
 		return nil, err
 	}
@@ -223,7 +235,8 @@ func (r *UndoRequest) reaches(end string) bool {
 	return string(r.End) == "\x00" || end <= string(r.End)
 }
 
-// forRange returns the plan that resets a range of keys to their state at the revision [UndoRequest.To].
+// forRange returns the plan that resets a range of keys to their state at the revision
+// [UndoRequest.To].
 func (p Plan) forRange(ctx context.Context) (_ *Plan, err error) {
 	r := &p.Request
 	states := DiffRequest{Key: r.Key, End: r.End, From: r.To, To: r.Base}
@@ -270,7 +283,8 @@ func (p *Plan) uncertainDeletions() (keys []string) {
 
 func (p *Plan) skip(key []byte, why Reason) { p.Skipped = append(p.Skipped, Skipped{key, why}) }
 
-// add appends the write c to the undo plan. It skips c if the value to restore had a lease or TTL that has ended by now.
+// add appends the write c to the undo plan. It skips c if the value to restore had a lease or TTL
+// that has ended by now.
 func (p *Plan) add(ctx context.Context, c Change) error {
 	ended, err := p.ended(ctx, c.New)
 	switch {
@@ -285,8 +299,8 @@ func (p *Plan) add(ctx context.Context, c Change) error {
 	return nil
 }
 
-// ended checks whether k, an old version of a key, would have expired by now. It returns the cause (LeaseEnded or TTLEnded), or "" if k
-// would still exist.
+// ended checks whether k, an old version of a key, would have expired by now. It returns the cause
+// (LeaseEnded or TTLEnded), or "" if k would still exist.
 func (p *Plan) ended(ctx context.Context, k *kv.KeyValue) (Reason, error) {
 	if !isTemporary(k) {
 		return "", nil
@@ -302,8 +316,8 @@ func (p *Plan) ended(ctx context.Context, k *kv.KeyValue) (Reason, error) {
 		return LeaseEnded, nil
 	}
 	if k.Expires != 0 && p.clockRead.IsZero() {
-		// Get the cluster's current time by sending a write that changes nothing. A read would return the time of the last log entry,
-		// which can be hours old.
+		// Get the cluster's current time by sending a write that changes nothing. A read would
+		// return the time of the last log entry, which can be hours old.
 		res, err := p.store.Txn(ctx, kv.Txn{
 			Compare: []kv.Compare{{Key: k.Key, Target: kv.CompareMod, Relation: kv.Less}}, Success: []kv.Op{{Kind: kv.OpDelete, Key: k.Key}},
 		})
@@ -318,10 +332,12 @@ func (p *Plan) ended(ctx context.Context, k *kv.KeyValue) (Reason, error) {
 	return "", nil
 }
 
-// Check returns an error if [Plan.Commit] would refuse the undo because some keys cannot be reverted. The error tells why:
+// Check returns an error if [Plan.Commit] would refuse the undo because some keys cannot be
+// reverted. The error tells why:
 //   - It wraps [ErrConflict] if a key was changed again, or may have been.
 //   - It wraps [kv.ErrHistoryGap] if the history lacks the old state of a key.
-//   - It wraps neither if the only problem is that a service instance would lose its health check; see [Unchecked].
+//   - It wraps neither if the only problem is that a service instance would lose its health check;
+//     see [Unchecked].
 func (p *Plan) Check() error {
 	if p.Request.Partial {
 		return nil
@@ -356,7 +372,8 @@ func conflictError(format string, args ...any) error {
 	return &kv.Error{Code: kv.FailedPrecondition, Message: fmt.Sprintf(format, args...), Err: ErrConflict}
 }
 
-// coordinates reports whether keys of this class belong to a coordination feature, such as locks, queues or service discovery.
+// coordinates reports whether keys of this class belong to a coordination feature, such as locks,
+// queues or service discovery.
 func coordinates(class kv.KeyClass) bool { return class != "" && class != kv.ClassInternal }
 
 var cautions = map[kv.KeyClass]string{
@@ -365,7 +382,8 @@ var cautions = map[kv.KeyClass]string{
 	kv.ClassService: "the undo changes the instances of a service",
 }
 
-// Cautions returns warnings for the user about effects of the undo that are not visible in the list of changed keys.
+// Cautions returns warnings for the user about effects of the undo that are not visible in the list
+// of changed keys.
 func (p *Plan) Cautions() []string {
 	all := map[string]bool{}
 	if p.partOf != 0 {

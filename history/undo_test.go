@@ -501,7 +501,8 @@ func TestLimitOfOneTransaction(t *testing.T) {
 	f.equal(len(d.Changes)+len(d.Unknown), 0)
 }
 
-// BenchmarkUndo10000 restores 10,000 deleted keys through the client, as 'concord undo' does. The disk is in memory.
+// BenchmarkUndo10000 restores 10,000 deleted keys through the client, as 'concord undo' does. The
+// disk is in memory.
 func BenchmarkUndo10000(b *testing.B) {
 	f := start(b)
 	f.fill(10_000)

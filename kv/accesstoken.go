@@ -99,7 +99,8 @@ func (id TokenID) String() string { return hex.EncodeToString(id[:8]) }
 
 // Predefined roles. Each grants one [Right], and no access to keys.
 //
-// Access tokens can use these roles at once. To give one to a user, first create it with [RoleStore.AddRole].
+// Access tokens can use these roles at once. To give one to a user, first create it with
+// [RoleStore.AddRole].
 //
 // A caller with [AuthAdminRole] cannot make itself root. Only root can:
 //   - disable authentication
@@ -144,10 +145,12 @@ type AccessToken struct {
 	// request with the token, rounded down to an hour. It is zero if that member
 	// has received no such request since its start.
 	LastUsed time.Time
-	// These fields say where the token comes from. All are empty for tokens created below feature level 3.
+	// These fields say where the token comes from. All are empty for tokens created below feature
+	// level 3.
 	//   - Machine names a host if this is that host's root token. Otherwise it is empty.
 	//   - Creator is the [Caller.User] that created the token.
-	//   - Origin names the host whose root token created this token, directly or through other tokens. It is empty if there is none.
+	//   - Origin names the host whose root token created this token, directly or through other
+	//     tokens. It is empty if there is none.
 	Machine, Creator, Origin string
 	// Limits is set by [CallerAdmin.ChangeToken].
 	Limits TokenLimits
@@ -164,11 +167,14 @@ type NewAccessToken struct {
 	// the token has only the right [AnyUser].
 	Roles       []string
 	Permissions []Permission
-	// TTL is the lifetime of the token on the cluster's clock ([Time]), at most [MaxTTL]. 0 means that the token does not expire.
+	// TTL is the lifetime of the token on the cluster's clock ([Time]), at most [MaxTTL]. 0 means
+	// that the token does not expire.
 	TTL time.Duration
-	// Machine optionally names a host, and makes this token that host's root token. The token must then have the root role and no TTL.
+	// Machine optionally names a host, and makes this token that host's root token. The token must
+	// then have the root role and no TTL.
 	//
-	// If the token already exists without a Machine, the request sets only this field. Clusters below feature level 3 ignore the field.
+	// If the token already exists without a Machine, the request sets only this field. Clusters
+	// below feature level 3 ignore the field.
 	//
 	// Only the program that embeds the member may set Machine; a [Caller] gets [InvalidArgument].
 	Machine string
@@ -180,9 +186,10 @@ type NewAccessToken struct {
 //
 // Changes of access tokens do not change [AuthStatus.Revision].
 type AccessTokenStore interface {
-	// CreateToken registers an access token. The caller needs the right [ManageAuth]. Only a caller with the role root can create a
-	// token with the role root. Possible errors are [ErrTokenExists], [ErrRoleNotFound] and [ErrTooManyTokens]. A permission without a
-	// key causes [ErrInvalidAuthManagement].
+	// CreateToken registers an access token. The caller needs the right [ManageAuth]. Only a caller
+	// with the role root can create a token with the role root. Possible errors are
+	// [ErrTokenExists], [ErrRoleNotFound] and [ErrTooManyTokens]. A permission without a key causes
+	// [ErrInvalidAuthManagement].
 	CreateToken(ctx context.Context, t NewAccessToken) (AccessToken, Header, error)
 	// AccessTokens returns the access tokens: first those with a name, sorted by name, then the
 	// others, sorted by ID. The caller needs the right [ManageAuth]. Without this right, an access
@@ -193,8 +200,8 @@ type AccessTokenStore interface {
 	// [ManageAuth], and the role root to revoke a token with that role. Possible errors are
 	// [ErrTokenNotFound], and [ErrLastRoot] if no user or token with the role root would remain.
 	RevokeAccessToken(ctx context.Context, id TokenID) (Header, error)
-	// Can reports whether a user or token may access keys, and why. A query about anyone but the caller requires the [ManageAuth]
-	// right. The read is linearizable.
+	// Can reports whether a user or token may access keys, and why. A query about anyone but the
+	// caller requires the [ManageAuth] right. The read is linearizable.
 	Can(ctx context.Context, q AccessQuery) (AccessDecision, error)
 }
 
@@ -272,8 +279,9 @@ var (
 	ErrAuthSetUp = &Error{Code: FailedPrecondition, Message: "authentication has been set up already"}
 )
 
-// WithTokenID returns a context whose calls are authenticated by the login token or access token with this ID. At each call, the store
-// checks the token and returns [ErrInvalidAuthToken] if it is invalid.
+// WithTokenID returns a context whose calls are authenticated by the login token or access token
+// with this ID. At each call, the store checks the token and returns [ErrInvalidAuthToken] if it is
+// invalid.
 //
 // WithTokenID is for programs that embed a member. A server uses
 // [LoginTokenStore.TokenCaller] and [WithCaller] instead.
@@ -291,8 +299,8 @@ func TokenIDOf(ctx context.Context) *TokenID {
 	return id
 }
 
-// NoTokenMark is a placeholder in [Caller.Token] for a token that was not checked yet. It matches no valid token (see [TokenID.Mark]),
-// so the store rejects such a caller.
+// NoTokenMark is a placeholder in [Caller.Token] for a token that was not checked yet. It matches
+// no valid token (see [TokenID.Mark]), so the store rejects such a caller.
 const NoTokenMark = 1<<64 - 1
 
 // tokenUser is the prefix of [Caller.User] for access tokens.

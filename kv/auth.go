@@ -30,8 +30,9 @@ type Caller struct {
 	// set, the store ignores AuthRevision. Instead, it checks the token when it executes the
 	// request, and returns [ErrInvalidAuthToken] if the token is invalid.
 	//
-	// A running watch that was started with an [AccessToken] ends when that token expires or is revoked. A watch that was started with a
-	// [LoginToken] continues even after that token has expired or was revoked.
+	// A running watch that was started with an [AccessToken] ends when that token expires or is
+	// revoked. A watch that was started with a [LoginToken] continues even after that token has
+	// expired or was revoked.
 	Token uint64
 }
 
@@ -62,15 +63,15 @@ func WithCaller(ctx context.Context, c Caller) context.Context {
 	return &callerContext{ctx, c, nil}
 }
 
-// CallerOf returns the [Caller] stored in ctx. It returns nil if the call comes from the application that embeds Concord, not from a
-// client. The result must not be modified.
+// CallerOf returns the [Caller] stored in ctx. It returns nil if the call comes from the
+// application that embeds Concord, not from a client. The result must not be modified.
 func CallerOf(ctx context.Context) *Caller {
 	c, _ := ctx.Value(callerKey{}).(*Caller)
 	return c
 }
 
-// WithoutCaller returns a copy of ctx without a [Caller]. Calls with this context count as calls by the application that embeds
-// Concord, not by a client.
+// WithoutCaller returns a copy of ctx without a [Caller]. Calls with this context count as calls by
+// the application that embeds Concord, not by a client.
 func WithoutCaller(ctx context.Context) context.Context {
 	if CallerOf(ctx) == nil {
 		return ctx
@@ -172,7 +173,8 @@ const (
 	TakeBackup
 	// ReadTelemetry permits access to metrics and debug pages.
 	ReadTelemetry
-	// ScheduleBackups permits changes of the backup schedule. Only the role [RootName] has this right.
+	// ScheduleBackups permits changes of the backup schedule. Only the role [RootName] has this
+	// right.
 	ScheduleBackups
 )
 
@@ -214,8 +216,9 @@ type Authorizer interface {
 	// Only a few checks run at the same time; up to a thousand wait, and further ones
 	// return [ErrOverloaded]. The caller of ctx is ignored.
 	CheckPassword(ctx context.Context, user, password string) (authRevision uint64, err error)
-	// Authorize returns nil if the caller of ctx has the right r. The methods of [Store] and [Cluster] check permissions themselves. A
-	// server needs Authorize only to reject a request early, or for other actions, such as sending a snapshot.
+	// Authorize returns nil if the caller of ctx has the right r. The methods of [Store] and
+	// [Cluster] check permissions themselves. A server needs Authorize only to reject a request
+	// early, or for other actions, such as sending a snapshot.
 	Authorize(ctx context.Context, r Right) error
 }
 
@@ -279,7 +282,8 @@ type LoginToken struct {
 	ID TokenID
 	// Caller is the identity of requests with this token.
 	Caller Caller
-	// TTL is how long the token stays valid without a renewal, on the cluster's clock ([Time]). It must be positive.
+	// TTL is how long the token stays valid without a renewal, on the cluster's clock ([Time]). It
+	// must be positive.
 	TTL time.Duration
 }
 
@@ -291,9 +295,9 @@ type LoginTokenStore interface {
 	// t.Caller.AuthRevision, it returns [ErrAuthOldRevision]; authenticate the user
 	// again.
 	//
-	// Each user can have about ten thousand tokens, and all users together eight times as many. If the user has reached its limit, the
-	// token of this user that expires first is deleted. If the limit for all users is reached, a token of the user with the most tokens is
-	// deleted.
+	// Each user can have about ten thousand tokens, and all users together eight times as many. If
+	// the user has reached its limit, the token of this user that expires first is deleted. If the
+	// limit for all users is reached, a token of the user with the most tokens is deleted.
 	AddToken(ctx context.Context, t LoginToken) (Header, error)
 	// TokenCaller returns the [Caller] that a login token or access token authenticates, or
 	// [ErrInvalidAuthToken]. As a side effect, it may renew a login token.
@@ -302,8 +306,8 @@ type LoginTokenStore interface {
 	// contain the token. The store checks the token again when it executes a request of the
 	// returned caller.
 	TokenCaller(ctx context.Context, id TokenID) (Caller, error)
-	// RevokeToken deletes a token. Each member rejects the token once it has applied the deletion. A missing token is not an error. The
-	// call requires the [ManageAuth] right.
+	// RevokeToken deletes a token. Each member rejects the token once it has applied the deletion.
+	// A missing token is not an error. The call requires the [ManageAuth] right.
 	RevokeToken(ctx context.Context, id TokenID) (Header, error)
 }
 

@@ -12,8 +12,8 @@ import (
 type BackupScheduler interface {
 	// BackupSchedule returns the stored schedule. It is a linearizable read.
 	BackupSchedule(ctx context.Context) (StoredBackupSchedule, error)
-	// ChangeBackupSchedule stores a backup schedule. One member first tests the backup destination. The caller needs the right
-	// [ScheduleBackups].
+	// ChangeBackupSchedule stores a backup schedule. One member first tests the backup destination.
+	// The caller needs the right [ScheduleBackups].
 	ChangeBackupSchedule(ctx context.Context, c BackupScheduleChange) error
 	// RemoveBackupSchedule removes the schedule, but no backups. It needs [ScheduleBackups].
 	RemoveBackupSchedule(ctx context.Context) error
@@ -21,16 +21,19 @@ type BackupScheduler interface {
 
 // BackupSchedule configures scheduled backups.
 type BackupSchedule struct {
-	// Destination is an absolute path or s3://BUCKET/PREFIX. It is empty if there are no scheduled backups.
+	// Destination is an absolute path or s3://BUCKET/PREFIX. It is empty if there are no scheduled
+	// backups.
 	Destination string
-	// Recipients are the public keys for which backups are encrypted, in the format of the encryption tool age.
+	// Recipients are the public keys for which backups are encrypted, in the format of the
+	// encryption tool age.
 	Recipients []string
 	// Interval is the time between two full backups.
 	Interval time.Duration
 	// KeepAll is how far into the past the backups allow a restore to any point in time.
 	KeepAll time.Duration
-	// KeepDaily, KeepWeekly and KeepMonthly say which older backups are kept. For example, KeepDaily = 7 keeps the last full backup of
-	// each day for 7 days. The other two do the same for weeks and months.
+	// KeepDaily, KeepWeekly and KeepMonthly say which older backups are kept. For example,
+	// KeepDaily = 7 keeps the last full backup of each day for 7 days. The other two do the same
+	// for weeks and months.
 	KeepDaily, KeepWeekly, KeepMonthly int
 	// KeepForever is true if no backup is ever deleted.
 	KeepForever bool
@@ -41,9 +44,11 @@ const (
 	MinBackupInterval   = time.Second
 	MaxBackupInterval   = 366 * 24 * time.Hour
 	MaxBackupRecipients = 16
-	// MaxBackupText is the maximum length in bytes of [BackupSchedule.Destination], and of each element of [BackupSchedule.Recipients].
+	// MaxBackupText is the maximum length in bytes of [BackupSchedule.Destination], and of each
+	// element of [BackupSchedule.Recipients].
 	MaxBackupText = 2048
-	// MaxBackupsKept is the maximum of each of the fields KeepDaily, KeepWeekly and KeepMonthly of a [BackupSchedule].
+	// MaxBackupsKept is the maximum of each of the fields KeepDaily, KeepWeekly and KeepMonthly of
+	// a [BackupSchedule].
 	MaxBackupsKept = 100_000
 )
 
@@ -70,7 +75,8 @@ func (s *BackupSchedule) Check() error {
 	return nil
 }
 
-// Settings returns s in the form of [MemberReport.Settings]. It omits the settings that have no effect.
+// Settings returns s in the form of [MemberReport.Settings]. It omits the settings that have no
+// effect.
 func (s *BackupSchedule) Settings() map[string]string {
 	all := map[string]string{"backup-to": s.Destination}
 	if s.Destination == "" {
@@ -93,16 +99,17 @@ func exactDuration(d time.Duration) string {
 	return d.String()
 }
 
-// StoredBackupSchedule is the backup schedule that is stored in the replicated state. It takes precedence over each member's local
-// backup settings.
+// StoredBackupSchedule is the backup schedule that is stored in the replicated state. It takes
+// precedence over each member's local backup settings.
 type StoredBackupSchedule struct {
 	BackupSchedule
 	// Version counts how often the schedule was changed or removed.
 	Version uint64
-	// Paused is true after the cluster was restored from a backup or recovered, until an operator confirms the schedule. Meanwhile, the
-	// members do not use any backup destination.
+	// Paused is true after the cluster was restored from a backup or recovered, until an operator
+	// confirms the schedule. Meanwhile, the members do not use any backup destination.
 	Paused bool
-	// Marker names a file that must exist in the backup directory. Without this file, members do not use the directory.
+	// Marker names a file that must exist in the backup directory. Without this file, members do
+	// not use the directory.
 	//
 	// The field has two other uses:
 	//   - For an S3 destination, it can say that the provider is not AWS (since feature level 4).
@@ -110,18 +117,20 @@ type StoredBackupSchedule struct {
 	Marker string
 }
 
-// BackupScheduleChange is a change of a [BackupSchedule]. A nil field keeps the current value. If no schedule is stored yet, a nil
-// field takes its value from the members' settings, or uses the default.
+// BackupScheduleChange is a change of a [BackupSchedule]. A nil field keeps the current value. If
+// no schedule is stored yet, a nil field takes its value from the members' settings, or uses the
+// default.
 type BackupScheduleChange struct {
 	// Destination also has the effect of Confirm.
 	Destination *string
-	// Recipients replaces all public keys for which backups are encrypted. An empty list turns the encryption off.
+	// Recipients replaces all public keys for which backups are encrypted. An empty list turns the
+	// encryption off.
 	Recipients                         *[]string
 	Interval, KeepAll                  *time.Duration
 	KeepDaily, KeepWeekly, KeepMonthly *int
 	KeepForever                        *bool
-	// Confirm resumes a backup schedule that was paused by a restore or a recovery of the cluster. It also makes the members accept a
-	// backup directory that was replaced or emptied.
+	// Confirm resumes a backup schedule that was paused by a restore or a recovery of the cluster.
+	// It also makes the members accept a backup directory that was replaced or emptied.
 	Confirm bool
 }
 
@@ -145,23 +154,28 @@ func copyIfSet[T any](to, from *T) {
 
 // BackupReport describes the configuration of scheduled backups on one member.
 type BackupReport struct {
-	// Stored is this member's copy of the replicated backup schedule. It can be outdated if the member lags behind.
+	// Stored is this member's copy of the replicated backup schedule. It can be outdated if the
+	// member lags behind.
 	Stored StoredBackupSchedule
-	// Own is the backup schedule in the member's local settings. It is nil if the member does not report these settings.
+	// Own is the backup schedule in the member's local settings. It is nil if the member does not
+	// report these settings.
 	Own *BackupSchedule
-	// Test is the result of the last test whether the member can write to the backup destination. It is nil if the member has not tested
-	// the destination of the current schedule.
+	// Test is the result of the last test whether the member can write to the backup destination.
+	// It is nil if the member has not tested the destination of the current schedule.
 	Test *BackupTest
 }
 
-// BackupTest is the result of writing, reading, listing and deleting a small object in a destination.
+// BackupTest is the result of writing, reading, listing and deleting a small object in a
+// destination.
 type BackupTest struct {
-	// Version identifies the backup schedule whose destination was tested; see [StoredBackupSchedule.Version].
+	// Version identifies the backup schedule whose destination was tested; see
+	// [StoredBackupSchedule.Version].
 	Version uint64
 	// Failure is empty if the test has succeeded.
 	Failure string
-	// Markers contains the names of the marker files that the member has found at the backup destination. Such a file identifies a storage
-	// location, so two members use the same storage if they have a name in common.
+	// Markers contains the names of the marker files that the member has found at the backup
+	// destination. Such a file identifies a storage location, so two members use the same storage
+	// if they have a name in common.
 	Markers []string
 }
 

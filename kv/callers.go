@@ -15,16 +15,19 @@ const (
 
 // TokenLimits contains the limits of one access token. They apply while authentication is enabled.
 type TokenLimits struct {
-	// Rate limits the requests per second of the token, and Watches limits the number of its watches. Each member counts separately. These
-	// limits replace the member's general limits per caller. 0 means that the general limit applies.
+	// Rate limits the requests per second of the token, and Watches limits the number of its
+	// watches. Each member counts separately. These limits replace the member's general limits per
+	// caller. 0 means that the general limit applies.
 	Rate, Watches int64
-	// Leases limits how many leases that were created with this token can exist in the cluster; 0 means no limit.
+	// Leases limits how many leases that were created with this token can exist in the cluster; 0
+	// means no limit.
 	Leases int64
 	// Suspended makes all requests and watches fail with [ErrTokenSuspended].
 	Suspended bool
 }
 
-// String describes the limits, as in "suspended, rate 100/s, leases 5". It returns "" for the zero value.
+// String describes the limits, as in "suspended, rate 100/s, leases 5". It returns "" for the zero
+// value.
 func (l TokenLimits) String() string {
 	var parts []string
 	if l.Suspended {
@@ -49,10 +52,12 @@ type TokenChange struct {
 
 // CallerUsage describes the load that one caller causes.
 type CallerUsage struct {
-	// Name is the [Caller.User]. For requests without valid credentials, it is "address:" and the IP address.
+	// Name is the [Caller.User]. For requests without valid credentials, it is "address:" and the
+	// IP address.
 	Name string
-	// Requests counts the requests of the caller, including its messages on streams. Rejected counts the requests that have failed because
-	// of a limit or a suspension. A member resets both when it restarts, or when the caller has been inactive for an hour.
+	// Requests counts the requests of the caller, including its messages on streams. Rejected
+	// counts the requests that have failed because of a limit or a suspension. A member resets both
+	// when it restarts, or when the caller has been inactive for an hour.
 	Requests, Rejected int64
 	// RequestRate and RejectedRate are per second, measured during about two seconds.
 	RequestRate, RejectedRate float64
@@ -62,7 +67,8 @@ type CallerUsage struct {
 	Cost *CallerCost
 }
 
-// CallerCost describes the time and the data that the requests of one caller have cost; it is a part of a [CallerUsage].
+// CallerCost describes the time and the data that the requests of one caller have cost; it is a
+// part of a [CallerUsage].
 type CallerCost struct {
 	Seconds     float64          `json:"seconds_total" doc:"The time until the responses for keys and leases were ready."`
 	SecondsRate float64          `json:"seconds_per_s"`
@@ -73,7 +79,8 @@ type CallerCost struct {
 	Addresses   []string         `json:"addresses,omitempty" doc:"Up to 4 recent addresses per member."`
 }
 
-// CallerReport describes the load that each caller causes, summed over all members that have responded.
+// CallerReport describes the load that each caller causes, summed over all members that have
+// responded.
 type CallerReport struct {
 	// Callers starts with the busiest caller.
 	Callers []CallerUsage
@@ -85,18 +92,23 @@ type CallerReport struct {
 
 // LeaseRules contains the settings of a cluster for leases.
 type LeaseRules struct {
-	// Protect restricts who may revoke a lease that has no keys: only the creator of the lease, or a caller with the right [ManageCluster].
+	// Protect restricts who may revoke a lease that has no keys: only the creator of the lease, or
+	// a caller with the right [ManageCluster].
 	Protect bool
 }
 
-// CallerAdmin reports how much load each client causes, and sets limits for clients. Changing a limit needs feature level 3.
+// CallerAdmin reports how much load each client causes, and sets limits for clients. Changing a
+// limit needs feature level 3.
 type CallerAdmin interface {
-	// Callers reports the load that each caller causes. It requires the [ReadTelemetry] right, and works without a quorum.
+	// Callers reports the load that each caller causes. It requires the [ReadTelemetry] right, and
+	// works without a quorum.
 	Callers(ctx context.Context) (CallerReport, error)
-	// ChangeToken changes the limits of an access token. The caller needs the [ManageAuth] privilege. Only a caller with the root role
-	// can change a root token. A token cannot suspend itself. Possible errors include [ErrTokenNotFound] and [ErrLastRoot].
+	// ChangeToken changes the limits of an access token. The caller needs the [ManageAuth]
+	// privilege. Only a caller with the root role can change a root token. A token cannot suspend
+	// itself. Possible errors include [ErrTokenNotFound] and [ErrLastRoot].
 	ChangeToken(ctx context.Context, id TokenID, c TokenChange) (AccessToken, Header, error)
-	// LeaseRules returns the settings for leases. The read is linearizable, and needs the right [AnyUser].
+	// LeaseRules returns the settings for leases. The read is linearizable, and needs the right
+	// [AnyUser].
 	LeaseRules(ctx context.Context) (LeaseRules, error)
 	// SetLeaseRules needs the right [ManageCluster].
 	SetLeaseRules(ctx context.Context, r LeaseRules) error
@@ -104,7 +116,8 @@ type CallerAdmin interface {
 
 // Errors about [TokenLimits].
 var (
-	// ErrTokenSuspended has the code Unavailable, so that long-running clients retry until the token is resumed.
+	// ErrTokenSuspended has the code Unavailable, so that long-running clients retry until the
+	// token is resumed.
 	ErrTokenSuspended = &Error{Code: Unavailable, Message: "an administrator has suspended this access token"}
 	ErrTooManyLeases  = &Error{Code: ResourceExhausted, Message: "too many leases of this access token"}
 )

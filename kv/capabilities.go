@@ -8,13 +8,15 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// Capabilities contains the optional features of a member, beyond [Store] and [Cluster]. A nil field means that the member lacks that
-// feature. A server reads the capabilities once, when it starts; see [CapabilitiesOf].
+// Capabilities contains the optional features of a member, beyond [Store] and [Cluster]. A nil
+// field means that the member lacks that feature. A server reads the capabilities once, when it
+// starts; see [CapabilitiesOf].
 //
-// Do not add fields. Package internal/keys/wiring describes the one way to add a function of a member.
+// Do not add fields. Package internal/keys/wiring describes the one way to add a function of a
+// member.
 type Capabilities struct {
-	// Owner is the store or cluster that these capabilities describe. [CapabilitiesOf] uses it to tell the store itself from a wrapper
-	// that only embeds the store.
+	// Owner is the store or cluster that these capabilities describe. [CapabilitiesOf] uses it to
+	// tell the store itself from a wrapper that only embeds the store.
 	Owner any
 
 	// Auth stores users and roles, and checks the permissions of clients. If Auth is nil,
@@ -47,8 +49,8 @@ type Capabilities struct {
 	Stats StatsReporter
 	// ServerStats lets the API server pass its statistics to the member.
 	ServerStats ServerStatsSink
-	// Observe makes the member report its events to o. The second argument is a callback that runs after each API call. The returned
-	// function unregisters both.
+	// Observe makes the member report its events to o. The second argument is a callback that runs
+	// after each API call. The returned function unregisters both.
 	Observe func(o observe.Observer, count func(observe.API)) (stop func())
 	// ReportLimit passes an event about one of the server's limits to all observers of the member.
 	ReportLimit func(observe.Limit)
@@ -67,14 +69,15 @@ type Capabilities struct {
 	// Image returns a view of the complete state of this member at one moment. The
 	// caller must close the view.
 	Image func() StoreView
-	// CallerPermissions returns the roles of the caller of ctx, and the permissions of these roles and
-	// of its access token. For the role [RootName], it returns no permissions. It reads only local memory.
+	// CallerPermissions returns the roles of the caller of ctx, and the permissions of these roles
+	// and of its access token. For the role [RootName], it returns no permissions. It reads only
+	// local memory.
 	CallerPermissions func(ctx context.Context) (roles []string, permissions []Permission, err error)
 
 	// Callers reports how much load each client causes, and sets limits for clients.
 	Callers CallerAdmin
-	// TokenLimits returns the limits of an access token. The argument mark identifies the token; see [TokenID.Mark]. The call reads only
-	// local memory.
+	// TokenLimits returns the limits of an access token. The argument mark identifies the token;
+	// see [TokenID.Mark]. The call reads only local memory.
 	TokenLimits func(mark uint64) (_ TokenLimits, exists bool)
 	// ReportCallers registers a callback that tells the member how much load each client causes.
 	ReportCallers func(source func() []CallerUsage)
@@ -90,31 +93,35 @@ type Capabilities struct {
 
 	// History reads the recorded history of changes, and changes the settings for recording it.
 	History History
-	// MemberLevel returns the highest feature level that all members support, according to the local member list; see [Member.Level].
-	// Members that have never started are ignored. Unlike [Status.ClusterLevel], the result changes as soon as members are upgraded or
-	// downgraded.
+	// MemberLevel returns the highest feature level that all members support, according to the
+	// local member list; see [Member.Level]. Members that have never started are ignored. Unlike
+	// [Status.ClusterLevel], the result changes as soon as members are upgraded or downgraded.
 	MemberLevel func() uint32
 	// Level reads and raises the feature level of the cluster.
 	Level LevelAdmin
-	// DemoteMember makes a voter a learner until [Cluster.PromoteMember] is called for it. It needs feature level 3, and fails
-	// if the other voters would have no majority.
+	// DemoteMember makes a voter a learner until [Cluster.PromoteMember] is called for it. It needs
+	// feature level 3, and fails if the other voters would have no majority.
 	DemoteMember func(ctx context.Context, id MemberID) error
-	// AwaitMemberChanges waits until a majority of the voters has stored the membership changes that this member has
-	// applied. If that takes too long, it returns an error that matches [ErrUnavailable].
+	// AwaitMemberChanges waits until a majority of the voters has stored the membership changes
+	// that this member has applied. If that takes too long, it returns an error that matches
+	// [ErrUnavailable].
 	AwaitMemberChanges func(context.Context) error
-	// RotateKeys executes the next step of the replacement of the cluster's secrets; see [KeyRotation]. The caller needs the role root.
+	// RotateKeys executes the next step of the replacement of the cluster's secrets; see
+	// [KeyRotation]. The caller needs the role root.
 	RotateKeys func(context.Context, KeyRotation) (KeyRotationResult, error)
 }
 
-// CapabilitiesOf returns the capabilities of the member that a server uses through store and cluster. It calls the method
-// Capabilities of both. If a type does not have this method, it supports a capability if it implements the interface of the
-// capability, or has a method with the name of the field. This detection by methods covers only the fields of [Capabilities] up
-// to Image. A type that embeds a member inherits the capabilities of the member, but its own methods take precedence for these
-// fields.
+// CapabilitiesOf returns the capabilities of the member that a server uses through store and
+// cluster. It calls the method Capabilities of both. If a type does not have this method, it
+// supports a capability if it implements the interface of the capability, or has a method with the
+// name of the field. This detection by methods covers only the fields of [Capabilities] up to
+// Image. A type that embeds a member inherits the capabilities of the member, but its own methods
+// take precedence for these fields.
 //
-// Both arguments may be wrappers that hide the other methods of the member. Therefore, if store does not support Auth or
-// AccessTokens, those of cluster are used. CallbackWatcher and KeepAliveMany are used only if store itself supports them,
-// because those of the member behind a wrapper would bypass the wrapper.
+// Both arguments may be wrappers that hide the other methods of the member. Therefore, if store
+// does not support Auth or AccessTokens, those of cluster are used. CallbackWatcher and
+// KeepAliveMany are used only if store itself supports them, because those of the member behind a
+// wrapper would bypass the wrapper.
 func CapabilitiesOf(store Store, cluster Cluster) Capabilities {
 	own, c := capabilitiesOf(store), capabilitiesOf(cluster)
 	c.CallbackWatcher, c.KeepAliveMany = own.CallbackWatcher, own.KeepAliveMany
@@ -146,8 +153,8 @@ func capabilitiesOf(v any) Capabilities {
 	return c
 }
 
-// implementedBy finds the capabilities of v with type assertions for the optional interfaces. Do not add new capabilities to this
-// function.
+// implementedBy finds the capabilities of v with type assertions for the optional interfaces. Do
+// not add new capabilities to this function.
 func implementedBy(v any) (c Capabilities) {
 	c.Auth, _ = v.(AuthStore)
 	c.AccessTokens, _ = v.(AccessTokenStore)

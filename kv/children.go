@@ -19,21 +19,24 @@ type ChildrenRequest struct {
 	// Limit is the maximum number of [Child] items to return; 0 means no limit.
 	Limit int
 	Level ReadLevel
-	// NoCount allows the store to skip counting the keys below each child prefix, such as "a/". [Child.Count] may then be 0 for these
-	// children.
+	// NoCount allows the store to skip counting the keys below each child prefix, such as "a/".
+	// [Child.Count] may then be 0 for these children.
 	NoCount bool
 }
 
 // Child is a key, or a group of keys with a common prefix.
 type Child struct {
-	// Key is the complete key, such as "a/b". If [Child.Group] is true, Key is a prefix that ends with the delimiter, such as "a/".
+	// Key is the complete key, such as "a/b". If [Child.Group] is true, Key is a prefix that ends
+	// with the delimiter, such as "a/".
 	Key []byte
-	// Group is true if the child stands for all keys with a common prefix, like a subdirectory. For example, listing the keys "a" and
-	// "a/b" gives two children: the key "a" and the group "a/".
+	// Group is true if the child stands for all keys with a common prefix, like a subdirectory. For
+	// example, listing the keys "a" and "a/b" gives two children: the key "a" and the group "a/".
 	Group bool
-	// Count is 1 if this child is a single key. If the child is a common prefix, such as "a/", Count is the number of keys under it.
+	// Count is 1 if this child is a single key. If the child is a common prefix, such as "a/",
+	// Count is the number of keys under it.
 	Count int64
-	// KV contains the key and its metadata, but not its value. It is the zero value if [Child.Group] is true.
+	// KV contains the key and its metadata, but not its value. It is the zero value if
+	// [Child.Group] is true.
 	KV KeyValue
 }
 
@@ -57,9 +60,9 @@ const (
 // below the default limit of etcd for the operations of a transaction, which is 128.
 const readBatch = 100
 
-// Children lists the direct children of a key prefix, like a directory listing. It skips the keys inside each group (see [Child]) instead
-// of reading them. The time therefore depends on the number of children and not on the number of keys. All children are from the same
-// revision.
+// Children lists the direct children of a key prefix, like a directory listing. It skips the keys
+// inside each group (see [Child]) instead of reading them. The time therefore depends on the number
+// of children and not on the number of keys. All children are from the same revision.
 func Children(ctx context.Context, s KV, r ChildrenRequest) (ChildrenResult, error) {
 	if r.Delimiter == "" {
 		r.Delimiter = "/"
@@ -84,12 +87,13 @@ type childrenLister struct {
 	request ChildrenRequest
 	store   KV
 	result  ChildrenResult
-	// partial lists the prefixes, such as "a/", whose keys are not all counted yet. Each element is an index into result.Children.
+	// partial lists the prefixes, such as "a/", whose keys are not all counted yet. Each element is
+	// an index into result.Children.
 	partial []int
 }
 
-// list collects the direct children of the requested key prefix, with repeated range reads. It stops early when it has found more
-// children than requested.
+// list collects the direct children of the requested key prefix, with repeated range reads. It
+// stops early when it has found more children than requested.
 func (l *childrenLister) list(ctx context.Context) error {
 	r := &l.request
 	end := Prefix(r.Prefix)
@@ -141,8 +145,8 @@ func (l *childrenLister) start() []byte {
 	return l.after(l.request.After)
 }
 
-// after returns the key at which the listing continues after the given key, or nil if no key can follow. If the given key is in a group
-// such as "a/", the whole group is skipped.
+// after returns the key at which the listing continues after the given key, or nil if no key can
+// follow. If the given key is in a group such as "a/", the whole group is skipped.
 func (l *childrenLister) after(key []byte) []byte {
 	group := l.group(key)
 	if group == nil {
@@ -177,7 +181,8 @@ func (l *childrenLister) add(k *KeyValue) {
 	}
 }
 
-// count asks the store for the exact number of keys under each listed prefix whose [Child.Count] is still incomplete.
+// count asks the store for the exact number of keys under each listed prefix whose [Child.Count] is
+// still incomplete.
 func (l *childrenLister) count(ctx context.Context) error {
 	for len(l.partial) > 0 {
 		batch := l.partial[:min(readBatch, len(l.partial))]

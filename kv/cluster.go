@@ -16,9 +16,10 @@ type Member struct {
 	// has reported both, Version is empty and Level is 0, which has the same meaning as 1.
 	Version string
 	Level   uint32
-	// Zone is the failure domain of the member, such as a data center, or empty. NeverVote is true if the member was started with the
-	// option that excludes it from voting. Demoted is true if an operator has changed the member from a voter to a learner. The autopilot
-	// never promotes a member with NeverVote or Demoted. These fields need feature level 3.
+	// Zone is the failure domain of the member, such as a data center, or empty. NeverVote is true
+	// if the member was started with the option that excludes it from voting. Demoted is true if an
+	// operator has changed the member from a voter to a learner. The autopilot never promotes a
+	// member with NeverVote or Demoted. These fields need feature level 3.
 	Zone      string `json:",omitempty"`
 	NeverVote bool   `json:",omitempty"`
 	Demoted   bool   `json:",omitempty"`
@@ -72,10 +73,11 @@ type Status struct {
 	Keys, LiveBytes, HistoryBytes, MemoryBytes int64
 	// Version is the program version of the member, x.y.z.
 	Version string
-	// ClusterLevel is the feature level that the cluster uses. Programs with a lower feature level cannot be members. It is 0 if unknown.
+	// ClusterLevel is the feature level that the cluster uses. Programs with a lower feature level
+	// cannot be members. It is 0 if unknown.
 	ClusterLevel uint32
-	// Blocked is true if the member cannot accept new log entries, because it cannot write its log or lacks memory. It may still know a
-	// leader. The client package does not set this field.
+	// Blocked is true if the member cannot accept new log entries, because it cannot write its log
+	// or lacks memory. It may still know a leader. The client package does not set this field.
 	Blocked bool
 }
 
@@ -90,12 +92,14 @@ type Cluster interface {
 	AddMember(ctx context.Context, m Member) (Member, error)
 	// PromoteMember makes a learner a voter. The learner must have caught up with the leader.
 	PromoteMember(ctx context.Context, id MemberID) error
-	// RemoveMember removes a member from the cluster. The ID of the member cannot be used again. The call returns when a majority of the
-	// other voters has stored the removal. After an error that matches [ErrUnavailable], the other voters may still need the vote of this
-	// member to form a majority.
+	// RemoveMember removes a member from the cluster. The ID of the member cannot be used again.
+	// The call returns when a majority of the other voters has stored the removal. After an error
+	// that matches [ErrUnavailable], the other voters may still need the vote of this member to
+	// form a majority.
 	RemoveMember(ctx context.Context, id MemberID) error
 	// UpdateMember replaces the addresses of the member m.ID.
 	UpdateMember(ctx context.Context, m Member) error
-	// MoveLeader transfers leadership to the given member. With the ID 0, the leader chooses the member with the most up-to-date log.
+	// MoveLeader transfers leadership to the given member. With the ID 0, the leader chooses the
+	// member with the most up-to-date log.
 	MoveLeader(ctx context.Context, to MemberID) error
 }

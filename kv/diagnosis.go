@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// Finding is a problem that a member has detected, as 'concord doctor' reports it. Times are in milliseconds since 1970.
+// Finding is a problem that a member has detected, as 'concord doctor' reports it. Times are in
+// milliseconds since 1970.
 type Finding struct {
 	Kind     string `json:"kind" doc:"A constant such as disk_space."`
 	Severity string `json:"severity" doc:"critical, warning or info."`
@@ -19,8 +20,8 @@ type Finding struct {
 	Count    int    `json:"count,omitempty" doc:"How often the problem has begun."`
 	Millis   int64  `json:"duration_ms,omitempty" doc:"How long it has lasted in total; missing for events such as crashes."`
 	Symptom  bool   `json:"symptom,omitempty" doc:"Its probable cause is the last finding before it that is no symptom."`
-	// Key is the key prefix that the problem concerns, or empty. The subject and the details of the [Finding] are hidden from callers
-	// that may not read this prefix.
+	// Key is the key prefix that the problem concerns, or empty. The subject and the details of the
+	// [Finding] are hidden from callers that may not read this prefix.
 	Key string `json:"key,omitempty" doc:"The prefix of a service, queue or quota."`
 }
 
@@ -31,8 +32,9 @@ const (
 	SeverityInfo     = "info"
 )
 
-// findingKinds lists the kinds of problems that a diagnosis can report, the most severe first. The words "critical", "warning" and
-// "info" are separators: each gives the severity of the kinds before it. Within one severity, a cause is listed before its effects.
+// findingKinds lists the kinds of problems that a diagnosis can report, the most severe first. The
+// words "critical", "warning" and "info" are separators: each gives the severity of the kinds
+// before it. Within one severity, a cause is listed before its effects.
 var findingKinds = strings.Fields(`
 	lost_writes data_mismatch cluster_conflict other_secret certificate_expired address no_majority member_failed damaged disk_space
 	disk_writes memory descriptors alarm peer_port unresponsive member_fault member_down crash pause link leader critical
@@ -41,8 +43,8 @@ var findingKinds = strings.Fields(`
 	exporter elections slow_requests settings voters warning
 	empty_start stranger copy versions token_expiring service_gone dns_port info`)
 
-// rankOf returns the sort position of a [Finding.Kind]; the most severe kinds come first. A newer member can report unknown kinds,
-// which rank as warnings.
+// rankOf returns the sort position of a [Finding.Kind]; the most severe kinds come first. A newer
+// member can report unknown kinds, which rank as warnings.
 func rankOf(kind string) int {
 	if i := slices.Index(findingKinds, kind); i >= 0 {
 		return i
@@ -60,8 +62,9 @@ func NewFinding(kind, subject, problem, next string) Finding {
 // String returns the problem and the next step.
 func (f Finding) String() string { return strings.TrimSuffix(f.Problem+"; "+f.Next, "; ") }
 
-// MergeFindings combines the findings that have the same Kind and Subject into one, and sorts the result with the most severe first. Of two
-// findings of the same kind, the one that more members have reported comes first.
+// MergeFindings combines the findings that have the same Kind and Subject into one, and sorts the
+// result with the most severe first. Of two findings of the same kind, the one that more members
+// have reported comes first.
 func MergeFindings(all []Finding) (merged []Finding) {
 	index, reports := map[[2]string]int{}, map[[2]string]int{}
 	id := func(f Finding) [2]string { return [2]string{f.Kind, f.Subject} }
@@ -78,8 +81,8 @@ func MergeFindings(all []Finding) (merged []Finding) {
 		}
 		m.Began = began
 	}
-	// Sort likely causes directly before their effects. For example, a member's crash is listed just before the finding that this
-	// member is down.
+	// Sort likely causes directly before their effects. For example, a member's crash is listed
+	// just before the finding that this member is down.
 	rank := func(f Finding) int {
 		for _, effect := range []string{"unresponsive", "member_fault", "member_down"} {
 			if (f.Kind == "crash" || f.Kind == "pause" || f.Kind == "slow_link") && reports[[2]string{effect, f.Subject}] > 0 {
@@ -97,11 +100,12 @@ func MergeFindings(all []Finding) (merged []Finding) {
 
 // DiagnosisRequest selects the parts of a [Diagnosis].
 type DiagnosisRequest struct {
-	// Since says how far the diagnosis looks into the past. The diagnosis includes the events and the slow requests of this period, and the
-	// problems that have ended during it.
+	// Since says how far the diagnosis looks into the past. The diagnosis includes the events and
+	// the slow requests of this period, and the problems that have ended during it.
 	Since time.Duration
-	// If Keys is true, the diagnosis lists the most used keys. The members sample their requests for three seconds to find them. If
-	// Files is true, the diagnosis includes the files for a bug report. Collecting them also takes three seconds.
+	// If Keys is true, the diagnosis lists the most used keys. The members sample their requests
+	// for three seconds to find them. If Files is true, the diagnosis includes the files for a bug
+	// report. Collecting them also takes three seconds.
 	Keys, Files bool
 }
 
@@ -135,7 +139,8 @@ type SlowRequest struct {
 	Bytes   int64  `json:"bytes" doc:"The size of the response."`
 }
 
-// KeyUse counts the sampled requests of one client for one key, or for the key ranges that start at this key.
+// KeyUse counts the sampled requests of one client for one key, or for the key ranges that start at
+// this key.
 type KeyUse struct {
 	Key       string `json:"key" doc:"In quotes, with the escapes of Go; empty if the caller may not read it."`
 	Operation string `json:"operation" doc:"get, list, put or delete."`

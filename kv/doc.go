@@ -51,6 +51,7 @@
 // A program that uses a store can ignore these names:
 //   - The functions of a member: [Capabilities], [CapabilitiesOf], [StoreView].
 //   - Callers: [WithCaller], [WithoutCaller], [CallerOf], [Authorizer], [LoginTokenStore].
-//   - Watches without goroutines: [CallbackWatcher], [CallbackWatch], [WatchHandler], [SharedWatchHandler].
+//   - Watches without goroutines: [CallbackWatcher], [CallbackWatch], [WatchHandler],
+//     [SharedWatchHandler].
 //   - Statistics: [ServerStats], [ServerStatsSink], [MemoryReporter], [DurationRecorder].
 package kv

@@ -10,12 +10,14 @@ import (
 type change struct {
 	key []byte
 	end []byte // the first key after a deleted range; nil for a put
-	// op is the index of the operation in Txn.Success or Txn.Failure. All changes of a nested transaction have the same index.
+	// op is the index of the operation in Txn.Success or Txn.Failure. All changes of a nested
+	// transaction have the same index.
 	op     int
 	nested bool
 }
 
-// checkDuplicates returns ErrDuplicateKey if a branch of t changes a key twice. Like etcd, it allows two exceptions:
+// checkDuplicates returns ErrDuplicateKey if a branch of t changes a key twice. Like etcd, it
+// allows two exceptions:
 //   - A nested transaction puts a key, and a later nested transaction deletes it.
 //   - A put falls into a deleted range that has no upper bound.
 //
@@ -88,8 +90,9 @@ func conflict(changes []change) bool {
 		for len(deletes) > 0 && bytes.Compare(deletes[0].end, c.key) <= 0 {
 			heap.Pop(&deletes)
 		}
-		// Check this put against the deletes whose range contains its key. A delete conflicts if its order() < before. As in etcd, a
-		// put in a nested transaction does not conflict with a delete in a later nested transaction.
+		// Check this put against the deletes whose range contains its key. A delete conflicts if
+		// its order() < before. As in etcd, a put in a nested transaction does not conflict with a
+		// delete in a later nested transaction.
 		before := math.MaxInt
 		if c.nested {
 			before = c.op
@@ -102,18 +105,19 @@ func conflict(changes []change) bool {
 	return false
 }
 
-// order returns the sort key of a delete operation in a deleteHeap. Top-level deletes sort first, followed by the deletes of nested
-// transactions in execution order.
+// order returns the sort key of a delete operation in a deleteHeap. Top-level deletes sort first,
+// followed by the deletes of nested transactions in execution order.
 func (c *change) order() int {
 	if c.nested {
-		// Sort a nested delete by the position of its transaction, because it does not conflict with the puts of earlier nested
-		// transactions; see checkDuplicates.
+		// Sort a nested delete by the position of its transaction, because it does not conflict
+		// with the puts of earlier nested transactions; see checkDuplicates.
 		return c.op
 	}
 	return -1
 }
 
-// deleteHeap holds the delete operations that [conflict] must still compare with puts. It is a min-heap, ordered by [change.order].
+// deleteHeap holds the delete operations that [conflict] must still compare with puts. It is a
+// min-heap, ordered by [change.order].
 type deleteHeap []*change
 
 func (h deleteHeap) Len() int           { return len(h) }

@@ -93,8 +93,8 @@ func CodeOf(err error) Code {
 	return Internal
 }
 
-// Errors that say that the store could not complete a request. After an error that matches [ErrUnavailable], a write may still have
-// been applied. After any other error, it was not applied.
+// Errors that say that the store could not complete a request. After an error that matches
+// [ErrUnavailable], a write may still have been applied. After any other error, it was not applied.
 var (
 	// ErrUnavailable means that the outcome of a write is unknown: the change may or
 	// may not have been made. All errors with this meaning match ErrUnavailable.
@@ -122,8 +122,9 @@ var (
 		Code:    ResourceExhausted,
 		Message: "no space left for writes; delete keys, compact or raise the limit; nothing was done",
 	}
-	// ErrNoMemory means that at least half of the voters have reached their memory limit. The cluster rejects writes that add data
-	// until memory is free again. Reads, deletes, compactions and the expiry of leases continue.
+	// ErrNoMemory means that at least half of the voters have reached their memory limit. The
+	// cluster rejects writes that add data until memory is free again. Reads, deletes, compactions
+	// and the expiry of leases continue.
 	ErrNoMemory = &Error{
 		Code: ResourceExhausted, Err: ErrNoSpace,
 		Message: "memory limit reached: writes that add data are rejected; delete keys or raise the memory limit",

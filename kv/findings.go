@@ -10,8 +10,8 @@ import (
 
 const linkAdvice = "check the firewall and the MTU between the peer addresses of these members"
 
-// maxClockOffset is how far the clocks of two members may differ before a problem is reported. Clocks that use NTP differ far less.
-// Certificate checks fail only at a far larger difference.
+// maxClockOffset is how far the clocks of two members may differ before a problem is reported.
+// Clocks that use NTP differ far less. Certificate checks fail only at a far larger difference.
 const maxClockOffset = 5 * time.Second
 
 type findings []Finding
@@ -28,13 +28,14 @@ func (all *findings) find(kind string) *Finding {
 	return nil
 }
 
-// Findings returns the problems in o, the worst first. [Overview.Health] describes the same problems.
+// Findings returns the problems in o, the worst first. [Overview.Health] describes the same
+// problems.
 func (o *Overview) Findings() []Finding {
 	all, h := o.details(), o.Health()
 	switch asked := o.label(o.Asked); {
 	case h.Unknown && o.Commits && o.Asked != o.Leader:
-		// The queried member did not get the leader's status, so the state of the other members is unknown. Report a connection
-		// problem, and not a lost majority.
+		// The queried member did not get the leader's status, so the state of the other members is
+		// unknown. Report a connection problem, and not a lost majority.
 		all.add("link", asked, "ask another member; if it gets a report, check the link of "+asked+
 			", and otherwise the open files and the load of the leader",
 			"%s gets no report from the leader %s, although it hears it", asked, o.label(o.Leader))
@@ -79,7 +80,8 @@ func (o *Overview) Findings() []Finding {
 	return MergeFindings(all)
 }
 
-// details returns the problems of the cluster that the summary of [Overview.Health] does not mention.
+// details returns the problems of the cluster that the summary of [Overview.Health] does not
+// mention.
 func (o *Overview) details() findings {
 	all := slices.Concat(o.dataFindings(), o.keyFindings(), o.clockFindings())
 	if links := o.brokenLinks(true); len(links) > 0 {
@@ -102,7 +104,8 @@ func (o *Overview) details() findings {
 	if len(versions) > 1 {
 		all.add("versions", "", "upgrade the older ones", "the members run versions %s", join(versions, "and"))
 	}
-	// Drop the findings that call a member unreachable if that member is connected now. They are outdated.
+	// Drop the findings that call a member unreachable if that member is connected now. They are
+	// outdated.
 	return MergeFindings(slices.DeleteFunc(all, func(f Finding) bool {
 		hasReturned := func(m MemberOverview) bool { return m.Name == f.Subject && m.Connected }
 		return (f.Kind == "peer_port" || f.Kind == "unresponsive") && slices.ContainsFunc(o.Members, hasReturned)
@@ -131,8 +134,8 @@ func (m *MemberOverview) Findings() []Finding {
 	if r == nil {
 		return all
 	}
-	// Report a full disk, unless the member has sent its own "disk_space" condition. That condition is more precise, because DiskFull
-	// is also set if there are too many open files.
+	// Report a full disk, unless the member has sent its own "disk_space" condition. That condition
+	// is more precise, because DiskFull is also set if there are too many open files.
 	if r.DiskFull && !m.hasCondition("disk_space") {
 		all.add("disk_space", name, "free disk space", "the disk of %s is full, so it rejects puts", name)
 	}
@@ -173,7 +176,8 @@ func (m *MemberOverview) Findings() []Finding {
 
 func (o *Overview) dataFindings() (all findings) {
 	const rejoin = "start it with 'concord serve --rejoin', or with 'rejoin: true' in its settings file"
-	// Lost writes also cause a data mismatch between members. Do not report that mismatch as a second problem.
+	// Lost writes also cause a data mismatch between members. Do not report that mismatch as a
+	// second problem.
 	lostWrites := slices.ContainsFunc(o.Members, func(m MemberOverview) bool { return m.hasCondition("lost_writes") })
 	for _, a := range o.Alarms {
 		subject := "the cluster"
@@ -204,7 +208,8 @@ func (o *Overview) dataFindings() (all findings) {
 	return all
 }
 
-// clockFindings reports the members whose clock differs too much from the median of the members' clocks.
+// clockFindings reports the members whose clock differs too much from the median of the members'
+// clocks.
 func (o *Overview) clockFindings() (all findings) {
 	known := slices.DeleteFunc(slices.Clone(o.Members), func(m MemberOverview) bool { return m.Clock == nil })
 	slices.SortStableFunc(known, func(a, b MemberOverview) int { return cmp.Compare(*a.Clock, *b.Clock) })

@@ -21,14 +21,16 @@ type Health struct {
 	// Survives is the number of voters that can still fail without an interruption of the
 	// service. It is -1 if there is no leader or no majority.
 	Survives int
-	// Unknown is true if no working leader has reported the health of the voters. [Health.Survives] is then at most 0.
+	// Unknown is true if no working leader has reported the health of the voters. [Health.Survives]
+	// is then at most 0.
 	Unknown bool
 }
 
 // Serving reports whether the cluster serves writes and linearizable reads.
 func (h *Health) Serving() bool { return h.Survives >= 0 }
 
-// A member is reported as slow if it lags by more than slowAge or by more than slowEntries log entries.
+// A member is reported as slow if it lags by more than slowAge or by more than slowEntries log
+// entries.
 const (
 	slowAge     = 5 * time.Second
 	slowEntries = 10_000
@@ -66,8 +68,9 @@ func (o *Overview) Health() Health {
 		h.Summary = fmt.Sprintf("no majority: %d of %d voters %s and %d %s needed: %s",
 			h.Up, h.Voters, verb(h.Up, "responds", "respond"), need, verb(need, "is", "are"), absence(silent))
 		h.Next = majorityAdvice(silent, h.Voters)
-		// If a member reports a conflict between the original cluster and a recovered copy, do not advise starting the missing voters.
-		// That could revive the original cluster, and the recovered one would then reject writes.
+		// If a member reports a conflict between the original cluster and a recovered copy, do not
+		// advise starting the missing voters. That could revive the original cluster, and the
+		// recovered one would then reject writes.
 		if slices.ContainsFunc(o.Members, stoppedByConflict) {
 			h.Next = "select the data to keep before you start further members"
 		}
@@ -124,8 +127,8 @@ func (o *Overview) describeTolerance(h *Health, failed []*MemberOverview) {
 	}
 }
 
-// brokenLinks returns a text such as "n1 cannot reach n2" for each broken connection. Pass false for the connections between voters,
-// and true for those of learners.
+// brokenLinks returns a text such as "n1 cannot reach n2" for each broken connection. Pass false
+// for the connections between voters, and true for those of learners.
 func (o *Overview) brokenLinks(learners bool) (links []string) {
 	for i := range o.Members {
 		for k := range o.Members {
@@ -137,8 +140,8 @@ func (o *Overview) brokenLinks(learners bool) (links []string) {
 	return links
 }
 
-// majorityAdvice returns the advice for a cluster that has lost its majority. It never advises to start a voter that has lost
-// its data, because such a voter cannot restore the majority.
+// majorityAdvice returns the advice for a cluster that has lost its majority. It never advises to
+// start a voter that has lost its data, because such a voter cannot restore the majority.
 func majorityAdvice(silent []*MemberOverview, voters int) string {
 	const recovery = "run 'concord cluster recover' for a member that has its data, or restore a backup"
 	mayReturn := slices.DeleteFunc(slices.Clone(silent), func(m *MemberOverview) bool { return m.LostData })

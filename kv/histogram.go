@@ -11,7 +11,8 @@ import (
 //   - One is a round value, such as 1 ms, 2 ms or 4 ms.
 const (
 	boundsPerOctave = 9
-	// The bucket bounds are between 2^firstOctave seconds, about 1 µs, and 2^lastOctave seconds, 64 s.
+	// The bucket bounds are between 2^firstOctave seconds, about 1 µs, and 2^lastOctave seconds, 64
+	// s.
 	firstOctave, lastOctave = -20, 6
 
 	// DurationBuckets is the number of buckets of a [DurationHistogram].
@@ -59,8 +60,8 @@ func DurationBucket(d time.Duration) int {
 	if fraction == 1 {
 		return bucket - 1
 	}
-	// Search the histogram's bucket bounds for the duration. A table, indexed by the top four bits of the mantissa, gives a starting
-	// point that leaves at most two comparisons.
+	// Search the histogram's bucket bounds for the duration. A table, indexed by the top four bits
+	// of the mantissa, gives a starting point that leaves at most two comparisons.
 	at := firstBounds[bits>>48&15]
 	for fraction > octaveBounds[at] {
 		at++
@@ -68,8 +69,8 @@ func DurationBucket(d time.Duration) int {
 	return bucket + int(at)
 }
 
-// firstBounds is a lookup table that speeds up the search in octaveBounds. firstBounds[i] is the lowest index j with octaveBounds[j] >=
-// 1 + i/16.
+// firstBounds is a lookup table that speeds up the search in octaveBounds. firstBounds[i] is the
+// lowest index j with octaveBounds[j] >= 1 + i/16.
 var firstBounds = [16]uint8{0, 1, 2, 2, 3, 4, 4, 5, 5, 6, 6, 7, 7, 7, 8, 8}
 
 // DurationBucketBound returns the upper bound of bucket i in seconds. For the last
@@ -92,7 +93,8 @@ func (d *DurationHistogram) Count() (n uint64) {
 	return n
 }
 
-// Since subtracts an earlier copy of d from d. The result contains only the durations that were recorded after that copy was made.
+// Since subtracts an earlier copy of d from d. The result contains only the durations that were
+// recorded after that copy was made.
 func (d *DurationHistogram) Since(before *DurationHistogram) DurationHistogram {
 	out := DurationHistogram{Sum: d.Sum - before.Sum}
 	for i := range d.Counts {

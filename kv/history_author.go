@@ -8,29 +8,35 @@ import (
 
 // Author describes who made a change. All members record the same author.
 //
-// Name and Message are free text that the client supplies. They can contain control characters, so escape them for display.
+// Name and Message are free text that the client supplies. They can contain control characters, so
+// escape them for display.
 type Author struct {
-	// User is the authenticated user or access token, see [Caller.User]. It is empty if the caller was not
-	// authenticated. The store takes it from the caller of the request: [WithAuthor] ignores it.
+	// User is the authenticated user or access token, see [Caller.User]. It is empty if the caller
+	// was not authenticated. The store takes it from the caller of the request: [WithAuthor]
+	// ignores it.
 	User string
-	// Interface names the API through which the request arrived, for example [InterfaceHTTP]. It is empty if unknown.
+	// Interface names the API through which the request arrived, for example [InterfaceHTTP]. It is
+	// empty if unknown.
 	Interface string
-	// Address is the client's IP address without an IPv6 zone, or zero if the client has no IP address. History queries return it only
-	// to callers with the [ManageAuth] privilege.
+	// Address is the client's IP address without an IPv6 zone, or zero if the client has no IP
+	// address. History queries return it only to callers with the [ManageAuth] privilege.
 	Address netip.Addr
 	// Name is a name that the client states, such as "alice@laptop". It is not verified.
 	Name string
 	// Message is the reason for the change, as the client states it.
 	Message string
-	// Reverts and Restores describe an undo. Reverts is the revision that was undone. Restores is the earlier revision to which a range
-	// of keys was reset. Each is 0 if it does not apply. The client supplies both values.
+	// Reverts and Restores describe an undo. Reverts is the revision that was undone. Restores is
+	// the earlier revision to which a range of keys was reset. Each is 0 if it does not apply. The
+	// client supplies both values.
 	Reverts, Restores Revision
-	// Continues links the transactions of an undo or import that needs several. The client leaves it 0 in the first transaction. In the
-	// others, it sets it to the revision of the first.
+	// Continues links the transactions of an undo or import that needs several. The client leaves
+	// it 0 in the first transaction. In the others, it sets it to the revision of the first.
 	Continues Revision
-	// OverrideSchema lets the write succeed even if it violates a schema. The caller needs the [ManageCluster] right.
+	// OverrideSchema lets the write succeed even if it violates a schema. The caller needs the
+	// [ManageCluster] right.
 	//
-	// In the results of history queries, the field is always false. The history shows the override as a separate [AdminChange] instead.
+	// In the results of history queries, the field is always false. The history shows the override
+	// as a separate [AdminChange] instead.
 	OverrideSchema bool
 }
 
@@ -57,8 +63,9 @@ const (
 	MaxAuthorMessage   = 1024
 )
 
-// Check returns an [InvalidArgument] error if a text in the Author is too long or not UTF-8, or if a revision in it is negative. A
-// store is more lenient: it shortens the texts, and never rejects a write because of the Author.
+// Check returns an [InvalidArgument] error if a text in the Author is too long or not UTF-8, or if
+// a revision in it is negative. A store is more lenient: it shortens the texts, and never rejects a
+// write because of the Author.
 func (a Author) Check() error {
 	for _, f := range [...]struct {
 		name, text string
@@ -79,8 +86,8 @@ func (a Author) Check() error {
 
 type authorKey struct{}
 
-// authorContext is a context that says who is making a change; see [WithAuthor]. It stores the [Author] by value, so that a request
-// needs only one allocation.
+// authorContext is a context that says who is making a change; see [WithAuthor]. It stores the
+// [Author] by value, so that a request needs only one allocation.
 type authorContext struct {
 	context.Context
 	author Author
@@ -93,17 +100,19 @@ func (c *authorContext) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-// WithAuthor returns a context that tells the store who is making a change. The store records this [Author] with changes of keys,
-// users, members and settings. It replaces any Author already in ctx.
+// WithAuthor returns a context that tells the store who is making a change. The store records this
+// [Author] with changes of keys, users, members and settings. It replaces any Author already in
+// ctx.
 //
-// Network clients cannot choose [Author.Interface] or [Author.Address]; the server sets both. A change without an Author or a [Caller]
-// is recorded as coming from [InterfaceEmbedded].
+// Network clients cannot choose [Author.Interface] or [Author.Address]; the server sets both. A
+// change without an Author or a [Caller] is recorded as coming from [InterfaceEmbedded].
 func WithAuthor(ctx context.Context, a Author) context.Context {
 	a.User = ""
 	return &authorContext{ctx, a}
 }
 
-// AuthorOf returns who is making a change, as set by [WithAuthor], or nil. The result must not be modified.
+// AuthorOf returns who is making a change, as set by [WithAuthor], or nil. The result must not be
+// modified.
 func AuthorOf(ctx context.Context) *Author {
 	a, _ := ctx.Value(authorKey{}).(*Author)
 	return a

@@ -5,18 +5,21 @@ import (
 	"strings"
 )
 
-// KeyRotation requests the next step of a key rotation. A rotation replaces the cluster secret, the certificate authority, and the root
-// token of each machine.
+// KeyRotation requests the next step of a key rotation. A rotation replaces the cluster secret, the
+// certificate authority, and the root token of each machine.
 type KeyRotation struct {
 	// Start begins a new key rotation, unless one is already in progress.
 	Start bool
-	// Now rotates the keys without a transition period. Clients then get no time to start trusting the new certificate authority.
+	// Now rotates the keys without a transition period. Clients then get no time to start trusting
+	// the new certificate authority.
 	//
-	// Setting both Start and Now abandons a normal rotation in progress, discards its new secrets, and starts over.
+	// Setting both Start and Now abandons a normal rotation in progress, discards its new secrets,
+	// and starts over.
 	Now bool
 	// Finish ends the transition period.
 	Finish bool
-	// Skip contains the names or IDs of members to which the new secrets and certificates are not sent.
+	// Skip contains the names or IDs of members to which the new secrets and certificates are not
+	// sent.
 	Skip []string
 }
 
@@ -25,22 +28,28 @@ type KeyRotationStep string
 
 // The steps of a replacement, in their order.
 const (
-	// KeysAwaited means that nothing was done, because members are absent or have not completed the previous step of the key rotation.
+	// KeysAwaited means that nothing was done, because members are absent or have not completed the
+	// previous step of the key rotation.
 	KeysAwaited KeyRotationStep = "wait"
-	// KeysDistributed means that the members accept the new cryptographic keys in addition to the old ones.
+	// KeysDistributed means that the members accept the new cryptographic keys in addition to the
+	// old ones.
 	KeysDistributed KeyRotationStep = "distribute"
-	// KeysUsed means that the members use the new cluster secret, and that their machines have new root tokens.
+	// KeysUsed means that the members use the new cluster secret, and that their machines have new
+	// root tokens.
 	KeysUsed KeyRotationStep = "use"
 	// KeysSecretRetired means that the members reject the old cluster secret.
 	KeysSecretRetired KeyRotationStep = "retire_secret"
-	// KeysInTransition means that the request did nothing, because the key rotation is in its transition period. A request with
-	// [KeyRotation.Finish] ends this period.
+	// KeysInTransition means that the request did nothing, because the key rotation is in its
+	// transition period. A request with [KeyRotation.Finish] ends this period.
 	KeysInTransition KeyRotationStep = "transition"
-	// KeysTokensRevoked means that the old root tokens of the machines and all join tokens are revoked.
+	// KeysTokensRevoked means that the old root tokens of the machines and all join tokens are
+	// revoked.
 	KeysTokensRevoked KeyRotationStep = "revoke_tokens"
-	// KeysAuthorityRetired means that the members sign their certificates with the new certificate authority.
+	// KeysAuthorityRetired means that the members sign their certificates with the new certificate
+	// authority.
 	KeysAuthorityRetired KeyRotationStep = "retire_authority"
-	// KeysChecked means that the key rotation is complete, and that no member accepts an old cryptographic key.
+	// KeysChecked means that the key rotation is complete, and that no member accepts an old
+	// cryptographic key.
 	KeysChecked KeyRotationStep = "check"
 )
 
@@ -53,18 +62,20 @@ type KeyRotationResult struct {
 	Reasons []string
 	// Revoked contains the names of the revoked tokens.
 	Revoked []string
-	// Authorities contains the certificates that clients must trust, as PEM. Dir is the directory with the current cryptographic keys. Both
-	// describe the member that has answered the request.
+	// Authorities contains the certificates that clients must trust, as PEM. Dir is the directory
+	// with the current cryptographic keys. Both describe the member that has answered the request.
 	Authorities, Dir string
 }
 
-// KeyReport describes the cryptographic keys that a member uses. It contains only IDs, which do not reveal the keys.
+// KeyReport describes the cryptographic keys that a member uses. It contains only IDs, which do not
+// reveal the keys.
 type KeyReport struct {
-	// Secrets and Authorities contain the IDs of the accepted cluster secrets and of the certificate
-	// authorities. The first of each is in use.
+	// Secrets and Authorities contain the IDs of the accepted cluster secrets and of the
+	// certificate authorities. The first of each is in use.
 	Secrets, Authorities []string
-	// Pending is true while a [KeyRotation] is incomplete on the member. Transition is true while the rotation gives clients time to
-	// trust the new certificate authority; see [KeysInTransition].
+	// Pending is true while a [KeyRotation] is incomplete on the member. Transition is true while
+	// the rotation gives clients time to trust the new certificate authority; see
+	// [KeysInTransition].
 	Pending, Transition bool
 	// Problem explains why the member would fail to restart with its current files.
 	Problem string
@@ -78,7 +89,8 @@ func (r *KeyReport) describe() string {
 	return text
 }
 
-// keyFindings reports members whose cryptographic keys differ, members that could not restart, and an incomplete [KeyRotation].
+// keyFindings reports members whose cryptographic keys differ, members that could not restart, and
+// an incomplete [KeyRotation].
 func (o *Overview) keyFindings() (all findings) {
 	var kinds []string
 	holders := map[string][]string{}

@@ -20,8 +20,8 @@ type Limits struct {
 	KeyBytes int
 	// RequestBytes is the maximum size of all keys and values of a request; default 64 MiB.
 	RequestBytes int64
-	// Ops is the maximum length of each list in a transaction: Compare, Success and Failure. The default is 10,000. The limit applies
-	// to each nested transaction separately.
+	// Ops is the maximum length of each list in a transaction: Compare, Success and Failure. The
+	// default is 10,000. The limit applies to each nested transaction separately.
 	Ops int
 	// Depth is the maximum nesting depth of transactions; default 16.
 	Depth int

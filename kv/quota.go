@@ -13,17 +13,21 @@ const (
 
 // Errors of quotas.
 var (
-	// ErrQuotaExceeded: a transaction would take a prefix above its [Quota], and has changed nothing.
+	// ErrQuotaExceeded: a transaction would take a prefix above its [Quota], and has changed
+	// nothing.
 	ErrQuotaExceeded = &Error{Code: ResourceExhausted, Message: "quota exceeded", Err: ErrNoSpace}
 	ErrQuotaNotFound = &Error{Code: NotFound, Message: "this prefix has no quota"}
 )
 
-// Quota limits the number and the total size of the keys under a prefix. Old revisions do not count.
+// Quota limits the number and the total size of the keys under a prefix. Old revisions do not
+// count.
 type Quota struct {
 	Prefix string
-	// MaxBytes limits the total length of the keys and values, and MaxKeys their number. 0 means no limit.
+	// MaxBytes limits the total length of the keys and values, and MaxKeys their number. 0 means no
+	// limit.
 	MaxBytes, MaxKeys int64
-	// Bytes and Keys are the current size and number of the keys. They can exceed the limits, for example after a limit was lowered.
+	// Bytes and Keys are the current size and number of the keys. They can exceed the limits, for
+	// example after a limit was lowered.
 	Bytes, Keys int64
 }
 
@@ -38,20 +42,23 @@ func (q Quota) Used() (fraction float64) {
 	return fraction
 }
 
-// QuotaChange creates or changes a [Quota]. Nil fields keep their values. At least one limit must remain.
+// QuotaChange creates or changes a [Quota]. Nil fields keep their values. At least one limit must
+// remain.
 type QuotaChange struct {
 	Prefix            string
 	MaxBytes, MaxKeys *int64
 }
 
-// QuotaAdmin manages quotas. Changes need feature level 3, and the caller must have the [ManageCluster] right.
+// QuotaAdmin manages quotas. Changes need feature level 3, and the caller must have the
+// [ManageCluster] right.
 type QuotaAdmin interface {
-	// Quotas returns the quotas, sorted by prefix. A caller without the right [ManageCluster] sees only the quotas of prefixes in which it
-	// has a permission. The read is linearizable.
+	// Quotas returns the quotas, sorted by prefix. A caller without the right [ManageCluster] sees
+	// only the quotas of prefixes in which it has a permission. The read is linearizable.
 	Quotas(ctx context.Context) ([]Quota, error)
-	// SetQuota creates or changes a quota. Quotas cannot be nested: SetQuota fails if the prefix lies inside the prefix of another quota,
-	// or the reverse.
+	// SetQuota creates or changes a quota. Quotas cannot be nested: SetQuota fails if the prefix
+	// lies inside the prefix of another quota, or the reverse.
 	SetQuota(ctx context.Context, c QuotaChange) (Quota, error)
-	// RemoveQuota removes the quota of a prefix. It returns [ErrQuotaNotFound] unless exactly this prefix has a quota.
+	// RemoveQuota removes the quota of a prefix. It returns [ErrQuotaNotFound] unless exactly this
+	// prefix has a quota.
 	RemoveQuota(ctx context.Context, prefix string) error
 }

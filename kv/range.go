@@ -65,8 +65,8 @@ type RangeResult struct {
 	KVs []KeyValue
 	// More is true if the range contains more keys than Limit.
 	More bool
-	// Count is the number of all keys in the range. The request's limit and its minimum and maximum revisions do not reduce it. It can
-	// be 0 if [Range.NoCount] was set.
+	// Count is the number of all keys in the range. The request's limit and its minimum and maximum
+	// revisions do not reduce it. It can be 0 if [Range.NoCount] was set.
 	Count int64
 }
 

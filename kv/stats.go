@@ -43,13 +43,13 @@ type Stats struct {
 	Journal   JournalStats
 	// Quotas contains all quotas. They are equal on all members, so a [MemberReport] omits them.
 	Quotas []Quota
-	// SchemaRejections and SchemaWarnings count the transactions that this member received and that violated a schema: the rejected ones,
-	// and those that were accepted with a warning.
+	// SchemaRejections and SchemaWarnings count the transactions that this member received and that
+	// violated a schema: the rejected ones, and those that were accepted with a warning.
 	SchemaRejections, SchemaWarnings uint64
 	// Peers describes the other members, sorted by ID.
 	Peers []PeerStats
-	// Findings counts the current problems of this member by [Finding.Kind]. On the leader, it also counts the problems of the whole
-	// cluster.
+	// Findings counts the current problems of this member by [Finding.Kind]. On the leader, it also
+	// counts the problems of the whole cluster.
 	Findings map[string]int
 	// Alarms contains the raised alarms of all members.
 	Alarms []Alarm
@@ -145,7 +145,8 @@ type AuthStats struct {
 	// Users and Roles are the numbers of existing users and roles. Checking is the
 	// number of passwords that wait to be checked.
 	Users, Roles, Checking int64
-	// ExpiringTokens is the number of access tokens that expire soon: within 14 days, and within a tenth of their lifetime.
+	// ExpiringTokens is the number of access tokens that expire soon: within 14 days, and within a
+	// tenth of their lifetime.
 	ExpiringTokens int64
 }
 
@@ -154,12 +155,14 @@ type MembershipStats struct {
 	// Voters and Learners are the numbers of members with and without a vote. Reached is
 	// the number of voters to which this member is connected, including itself.
 	Voters, Learners, Reached int64
-	// Zones counts the zones that have a voter, or a learner that may be promoted. It is 0 if no member has a zone.
+	// Zones counts the zones that have a voter, or a learner that may be promoted. It is 0 if no
+	// member has a zone.
 	//
-	// CriticalZones counts the zones whose loss would leave the connected voters without a majority.
+	// CriticalZones counts the zones whose loss would leave the connected voters without a
+	// majority.
 	Zones, CriticalZones int64
-	// Tolerance is the number of voters that can still fail before the cluster loses its majority. It is -1 unless this member is a leader
-	// with a majority.
+	// Tolerance is the number of voters that can still fail before the cluster loses its majority.
+	// It is -1 unless this member is a leader with a majority.
 	Tolerance int64
 	// Known is the number of Concord processes that peer discovery has found for this cluster.
 	// Strangers is the number of discovered processes that belong to other clusters. Problems is
@@ -190,8 +193,8 @@ type PeerStats struct {
 	Lag int64
 }
 
-// ServerStatsSink is an optional interface of a [Cluster]. A member's API server uses it to share its statistics with the other
-// members.
+// ServerStatsSink is an optional interface of a [Cluster]. A member's API server uses it to share
+// its statistics with the other members.
 type ServerStatsSink interface {
 	// TellServed sets the function that returns the statistics of the server. The
 	// function must be safe for concurrent use.

@@ -30,9 +30,9 @@ type KV interface {
 	// Txn evaluates the comparisons of t and executes one of its branches. If an
 	// operation fails, no change is made. Otherwise all changes have the same revision.
 	Txn(ctx context.Context, t Txn) (TxnResult, error)
-	// Compact deletes the revisions before rev. Reads at earlier revisions then return [ErrCompacted];
-	// rev itself stays readable. Compact returns [ErrCompacted] if rev has already been compacted, and
-	// [ErrFutureRevision] if it is higher than the current revision.
+	// Compact deletes the revisions before rev. Reads at earlier revisions then return
+	// [ErrCompacted]; rev itself stays readable. Compact returns [ErrCompacted] if rev has already
+	// been compacted, and [ErrFutureRevision] if it is higher than the current revision.
 	Compact(ctx context.Context, rev Revision) (Header, error)
 }
 
@@ -42,9 +42,10 @@ type Watcher interface {
 	// revision completely and once. It ends when ctx ends, when the loop over it
 	// ends, or after it has yielded an error.
 	//
-	// The first batch is empty. The watch yields all changes after the revision of this first batch, which is the lower of w.Start-1 and
-	// the current revision. Later empty batches are progress notifications. Their revision is never higher than the current revision, even
-	// if w.Start is.
+	// The first batch is empty. The watch yields all changes after the revision of this first
+	// batch, which is the lower of w.Start-1 and the current revision. Later empty batches are
+	// progress notifications. Their revision is never higher than the current revision, even if
+	// w.Start is.
 	Watch(ctx context.Context, w WatchRequest) iter.Seq2[WatchBatch, error]
 }
 
@@ -60,8 +61,9 @@ type CallbackWatcher interface {
 
 // WatchHandler receives the batches of a [CallbackWatch].
 type WatchHandler interface {
-	// Take receives the next batch. If it returns false, the watch ends and Take is not called again. If the watch ends for any other
-	// reason, including a canceled context, Take is called once more with the error.
+	// Take receives the next batch. If it returns false, the watch ends and Take is not called
+	// again. If the watch ends for any other reason, including a canceled context, Take is called
+	// once more with the error.
 	//
 	// The store calls Take from its own goroutines, one call at a time.
 	Take(b WatchBatch, err error) (more bool)
@@ -75,8 +77,9 @@ func (f WatchHandlerFunc) Take(b WatchBatch, err error) (more bool) { return f(b
 // CallbackWatch is a watch of a [CallbackWatcher]. Its methods are safe for concurrent
 // use, do not block, and have no effect after the watch has ended.
 type CallbackWatch interface {
-	// Wake makes the watch check for new changes, and whether its context has ended. The first call starts the watch. The store calls
-	// Wake after each change. You must call it yourself after the context is canceled.
+	// Wake makes the watch check for new changes, and whether its context has ended. The first call
+	// starts the watch. The store calls Wake after each change. You must call it yourself after the
+	// context is canceled.
 	Wake()
 	// AskProgress requests a progress notification. The notification follows when the
 	// handler has received all changes up to the current revision. AskProgress returns
@@ -94,8 +97,8 @@ type Leaser interface {
 	// Revoke deletes a lease and the keys that are attached to it, at one revision. It
 	// returns [ErrLeaseNotFound] if the lease does not exist.
 	Revoke(ctx context.Context, id LeaseID) (Header, error)
-	// TimeToLive returns the remaining time of a lease, or [ErrLeaseNotFound]. Pass true to also get the keys that are attached to it.
-	// The read is linearizable.
+	// TimeToLive returns the remaining time of a lease, or [ErrLeaseNotFound]. Pass true to also
+	// get the keys that are attached to it. The read is linearizable.
 	TimeToLive(ctx context.Context, id LeaseID, keys bool) (LeaseResult, error)
 	// Leases returns the leases that have not expired, sorted by ID. The read is linearizable.
 	Leases(ctx context.Context) (LeasesResult, error)
@@ -119,8 +122,8 @@ type LeaseResult struct {
 	Left time.Duration
 	// Keys contains the keys attached to the lease, in key order, if they were requested.
 	Keys [][]byte
-	// Creator is the [Caller.User] that created the lease. It is recorded from feature level 3 on. Only [Leaser.TimeToLive] on an
-	// embedded member returns it.
+	// Creator is the [Caller.User] that created the lease. It is recorded from feature level 3 on.
+	// Only [Leaser.TimeToLive] on an embedded member returns it.
 	Creator string
 }
 
@@ -134,27 +137,29 @@ type LeasesResult struct {
 type WatchRequest struct {
 	// Key and End select the keys, see [Range].
 	Key, End []byte
-	// Start is the first revision of the watch; 0 means the revision after the current one. Start can
-	// be in the future. The watch ends with a [CompactedError] if Start has been compacted, or if a
-	// compaction deletes changes that the watch has not yielded yet.
+	// Start is the first revision of the watch; 0 means the revision after the current one. Start
+	// can be in the future. The watch ends with a [CompactedError] if Start has been compacted, or
+	// if a compaction deletes changes that the watch has not yielded yet.
 	Start Revision
 	// PrevKV sets [Event.Prev] to the state of the key before each change.
 	PrevKV bool
 	// NoPut and NoDelete exclude events of that type.
 	NoPut, NoDelete bool
-	// RequireLeader ends the watch with [ErrNoLeader] if the member cannot receive changes for several election
-	// timeouts, because it has no leader or cannot write its Raft log.
-	// A watch of package client does not end: the client continues it on another member.
+	// RequireLeader ends the watch with [ErrNoLeader] if the member cannot receive changes for
+	// several election timeouts, because it has no leader or cannot write its Raft log. A watch of
+	// package client does not end: the client continues it on another member.
 	RequireLeader bool
-	// Progress makes the watch yield a progress notification after it has yielded nothing for this long. 0 means never.
+	// Progress makes the watch yield a progress notification after it has yielded nothing for this
+	// long. 0 means never.
 	Progress time.Duration
 	// ProgressRequests is an optional channel. Each value requests a progress notification.
 	// The watch yields the notification after all changes up to the current revision.
 	ProgressRequests <-chan struct{}
 	// Reserve limits the memory for events; nil means no limit. A network client ignores it.
 	//
-	// A member calls Reserve before it copies more than 16 KiB of events, and calls the returned function after it has delivered them.
-	// Reserve receives the context of the watch, and may wait for memory. An error ends the watch.
+	// A member calls Reserve before it copies more than 16 KiB of events, and calls the returned
+	// function after it has delivered them. Reserve receives the context of the watch, and may wait
+	// for memory. An error ends the watch.
 	Reserve func(ctx context.Context, bytes int64) (release func(), err error)
 }
 
@@ -189,8 +194,8 @@ func (t EventType) String() string {
 	return "PUT"
 }
 
-// Match is used by watches with a filter. It says whether the key of an event has started to match the filter, still matches, or no
-// longer matches.
+// Match is used by watches with a filter. It says whether the key of an event has started to match
+// the filter, still matches, or no longer matches.
 type Match uint8
 
 const (
@@ -214,8 +219,8 @@ func (m Match) String() string {
 // Event is a change of a key.
 type Event struct {
 	Type EventType
-	// Match says whether the key has started or stopped to match the filter of the watch, or still matches. It is 0 for a watch without a
-	// filter.
+	// Match says whether the key has started or stopped to match the filter of the watch, or still
+	// matches. It is 0 for a watch without a filter.
 	Match Match
 	// KV is the key after the change. For a delete, only Key and ModRevision are set.
 	KV KeyValue

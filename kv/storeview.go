@@ -2,8 +2,8 @@ package kv
 
 import "iter"
 
-// StoreView is an immutable view of a store with its old revisions. Creating it takes constant time and
-// does not block the store. Call Close once; the view must not be used afterwards.
+// StoreView is an immutable view of a store with its old revisions. Creating it takes constant time
+// and does not block the store. Call Close once; the view must not be used afterwards.
 type StoreView struct {
 	Header
 	Cluster ClusterID
@@ -32,8 +32,8 @@ type StoreView struct {
 	Versions func(to Revision, yield func(sub int64, ev Event) bool) error
 	// Range reads keys at the revision of this view or at an older readable revision.
 	Range func(r *Range) (RangeResult, error)
-	// Scratch is the directory for any large temporary files that the caller needs while it reads this view of the store. Empty means
-	// the temporary directory of the operating system.
+	// Scratch is the directory for any large temporary files that the caller needs while it reads
+	// this view of the store. Empty means the temporary directory of the operating system.
 	Scratch string
 	// Close releases the view.
 	Close func()

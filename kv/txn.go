@@ -19,18 +19,19 @@ type Txn struct {
 	Compare []Compare
 	Success []Op
 	Failure []Op
-	// ID makes retries safe: the store executes a transaction only once per ID. For a retry it returns
-	// the first result again, including the results of reads. The zero ID disables this.
+	// ID makes retries safe: the store executes a transaction only once per ID. For a retry it
+	// returns the first result again, including the results of reads. The zero ID disables this.
 	ID RequestID
-	// Reserve limits the memory for the results of reads, like [Range.Reserve]. For a transaction that
-	// writes, the store calls Reserve before the transaction is executed.
+	// Reserve limits the memory for the results of reads, like [Range.Reserve]. For a transaction
+	// that writes, the store calls Reserve before the transaction is executed.
 	Reserve func(bytes int64) error
 }
 
 // RequestID identifies a request, so that a client can retry it safely.
 //
-// The store remembers the results of each client's last 64 sequence numbers, and rejects lower numbers with [ErrRequestTooOld]. It
-// keeps the results for five minutes on the cluster's clock ([Time]).
+// The store remembers the results of each client's last 64 sequence numbers, and rejects lower
+// numbers with [ErrRequestTooOld]. It keeps the results for five minutes on the cluster's clock
+// ([Time]).
 type RequestID struct {
 	// Client is a random number that each client process chooses once.
 	Client [16]byte
@@ -94,8 +95,8 @@ type Op struct {
 	Kind OpKind
 	// Key is the key of a put. Key and End are the range of a delete, see [Range].
 	Key, End []byte
-	// A put stores the fields Value, Lease and TTL with its key. The maximum TTL is [MaxTTL]. A TTL of 0 removes any TTL that an
-	// earlier put has set.
+	// A put stores the fields Value, Lease and TTL with its key. The maximum TTL is [MaxTTL]. A TTL
+	// of 0 removes any TTL that an earlier put has set.
 	Value []byte
 	Lease LeaseID
 	TTL   time.Duration
@@ -126,8 +127,9 @@ type OpResult struct {
 	Deleted int64
 	// Prev contains the replaced or deleted keys, if [Op.PrevKV] was set.
 	Prev []KeyValue
-	// Range is the result of an OpRange. Its header has the revision that the read saw. For example, if the store is at revision 5,
-	// that is 5 before the transaction's first change, and 6 after it.
+	// Range is the result of an OpRange. Its header has the revision that the read saw. For
+	// example, if the store is at revision 5, that is 5 before the transaction's first change, and
+	// 6 after it.
 	//
 	// Txn is the result of an OpTxn. Its header is that of the outermost transaction.
 	Range *RangeResult

@@ -8,7 +8,8 @@ import (
 
 type (
 	// Revision is a position in the sequence of all changes. A new store has revision 1. Each
-	// transaction that changes a key increments it by one. In a request, 0 means the latest revision.
+	// transaction that changes a key increments it by one. In a request, 0 means the latest
+	// revision.
 	Revision int64
 
 	// Index is a position in the replicated log. Every entry has an index,
@@ -28,9 +29,9 @@ type (
 	// LeaseID identifies a lease; 0 means no lease.
 	LeaseID int64
 
-	// Time is cluster time, the replicated clock, in milliseconds. It starts near 0 when the cluster
-	// is created, never decreases, and stops while there is no leader. It is unrelated to the time of
-	// day. The expiry of leases and keys depends on this clock.
+	// Time is cluster time, the replicated clock, in milliseconds. It starts near 0 when the
+	// cluster is created, never decreases, and stops while there is no leader. It is unrelated to
+	// the time of day. The expiry of leases and keys depends on this clock.
 	Time int64
 )
 
@@ -52,7 +53,8 @@ func (id ClusterID) LogValue() slog.Value { return slog.StringValue(id.String())
 // LogValue makes logs in text and JSON contain the ID in hexadecimal.
 func (id LeaseID) LogValue() slog.Value { return slog.StringValue(id.String()) }
 
-// Add returns t+d. It rounds d up to whole milliseconds, so that a deadline is never reached before the full duration d has passed.
+// Add returns t+d. It rounds d up to whole milliseconds, so that a deadline is never reached before
+// the full duration d has passed.
 func (t Time) Add(d time.Duration) Time {
 	return t + Time((d+time.Millisecond-1)/time.Millisecond)
 }
@@ -74,8 +76,8 @@ type KeyValue struct {
 	Version int64
 	// Lease is the lease to which the key is attached, or 0.
 	Lease LeaseID
-	// Expires is when the key expires, or 0 if the last put had no TTL. It is not a wall-clock time: compare it with [Header.Time] or
-	// [Status.Time].
+	// Expires is when the key expires, or 0 if the last put had no TTL. It is not a wall-clock
+	// time: compare it with [Header.Time] or [Status.Time].
 	Expires Time
 }
 
@@ -84,8 +86,8 @@ type Header struct {
 	// Revision is the revision of the store when it processed the request. It is
 	// the current revision even if the request read an older one.
 	Revision Revision
-	// Time is the reading of the cluster's replicated clock when the store processed the request. It is not the time of day; see
-	// [Time].
+	// Time is the reading of the cluster's replicated clock when the store processed the request.
+	// It is not the time of day; see [Time].
 	Time Time
 }
 

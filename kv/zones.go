@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// MaxZoneBytes is the maximum length of the name of a zone. It equals the limit for a label of Kubernetes.
+// MaxZoneBytes is the maximum length of the name of a zone. It equals the limit for a label of
+// Kubernetes.
 const MaxZoneBytes = 63
 
 // CheckZone returns an error with the code [InvalidArgument] unless name is a valid zone or empty.
@@ -24,15 +25,16 @@ func CheckZone(name string) error {
 type Zone struct {
 	// Name is empty for the members without a zone. They count as one zone.
 	Name string
-	// Voters is the number of voters in the zone, and Up the number of these that are up. Spares is the number
-	// of learners that the autopilot may promote.
+	// Voters is the number of voters in the zone, and Up the number of these that are up. Spares is
+	// the number of learners that the autopilot may promote.
 	Voters, Up, Spares int
 	// Critical is true if the cluster has a majority now, but would lose it without this zone.
 	Critical bool
 }
 
-// ZonesOf returns the zones of the members, sorted by name, or nil if no member has a zone. The callback must report whether the member
-// at an index is healthy enough to count towards the majority.
+// ZonesOf returns the zones of the members, sorted by name, or nil if no member has a zone. The
+// callback must report whether the member at an index is healthy enough to count towards the
+// majority.
 func ZonesOf(members []Member, up func(index int) bool) (zones []Zone) {
 	if !slices.ContainsFunc(members, func(m Member) bool { return m.Zone != "" }) {
 		return nil
@@ -59,7 +61,8 @@ func ZonesOf(members []Member, up func(index int) bool) (zones []Zone) {
 	return zones
 }
 
-// CurrentZone returns the zone of a member: the zone that it reports, or else the zone in the member list.
+// CurrentZone returns the zone of a member: the zone that it reports, or else the zone in the
+// member list.
 func (m *MemberOverview) CurrentZone() string {
 	if m.Report != nil {
 		return m.Report.Zone
@@ -67,11 +70,11 @@ func (m *MemberOverview) CurrentZone() string {
 	return m.Zone
 }
 
-// Zones returns the zones of the members. The summary tells the operator whether the cluster survives the loss of a zone. Both results
-// are empty if no member has a zone.
+// Zones returns the zones of the members. The summary tells the operator whether the cluster
+// survives the loss of a zone. Both results are empty if no member has a zone.
 //
-// The summary is also empty in three cases: the cluster serves no requests, its fault tolerance is unknown, or voters cannot reach each
-// other.
+// The summary is also empty in three cases: the cluster serves no requests, its fault tolerance is
+// unknown, or voters cannot reach each other.
 func (o *Overview) Zones() (zones []Zone, summary string) {
 	members, level := make([]Member, len(o.Members)), uint32(0)
 	for i := range o.Members {

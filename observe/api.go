@@ -68,7 +68,8 @@ type API struct {
 	// watch, until the watch was established.
 	Start    time.Time
 	Duration time.Duration
-	// Phases says when each step of a write ended. It is set only if this member has applied the write.
+	// Phases says when each step of a write ended. It is set only if this member has applied the
+	// write.
 	Phases Phases
 	// Keys is the number of operations of a write, or the number of keys that a read returned.
 	Keys int
@@ -85,11 +86,13 @@ type API struct {
 
 func (e API) Name() string { return nameOf(apiNames[:], e.Op) }
 
-// Phases holds the time from the start of a write to the end of each of its phases, in order. 0 means unknown.
+// Phases holds the time from the start of a write to the end of each of its phases, in order. 0
+// means unknown.
 //
 // Writes in the same log entry share all times except Answered.
 type Phases struct {
-	// Queued is the time until the write left this member's queue, to be appended to the log or sent to the leader.
+	// Queued is the time until the write left this member's queue, to be appended to the log or
+	// sent to the leader.
 	Queued time.Duration
 	// Logged: the entry is durable on this member.
 	Logged time.Duration

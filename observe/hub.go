@@ -27,8 +27,9 @@ type Hub struct {
 // OnPanic before the first observer is added.
 func (h *Hub) OnPanic(f func(name string, panicked any)) { h.report = f }
 
-// OnChange sets a callback that runs once immediately, and then whenever an observer is added or removed. The callback receives one
-// [Observer] that forwards events to all current observers. Calls do not overlap.
+// OnChange sets a callback that runs once immediately, and then whenever an observer is added or
+// removed. The callback receives one [Observer] that forwards events to all current observers.
+// Calls do not overlap.
 func (h *Hub) OnChange(f func(*Observer)) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -38,8 +39,8 @@ func (h *Hub) OnChange(f func(*Observer)) {
 
 var none = [1]Observer{}
 
-// Load returns one Observer that forwards events to all registered observers. The result is never nil. Its callback for a type of event
-// is nil if no observer handles that type.
+// Load returns one Observer that forwards events to all registered observers. The result is never
+// nil. Its callback for a type of event is nil if no observer handles that type.
 func (h *Hub) Load() *Observer {
 	if o := h.combined.Load(); o != nil {
 		return o
@@ -47,7 +48,8 @@ func (h *Hub) Load() *Observer {
 	return &none[0]
 }
 
-// Add adds an observer, and returns a function that removes it. The removal does not wait for running calls of the observer.
+// Add adds an observer, and returns a function that removes it. The removal does not wait for
+// running calls of the observer.
 func (h *Hub) Add(o Observer) (remove func()) {
 	added := &o
 	h.mu.Lock()
@@ -96,7 +98,8 @@ func (h *Hub) combine() {
 	}
 }
 
-// callAll combines the observers' callbacks for events of type E into one function. It returns nil if no observer has such a callback.
+// callAll combines the observers' callbacks for events of type E into one function. It returns nil
+// if no observer has such a callback.
 func callAll[E Event](h *Hub, pick func(*Observer) func(E)) func(E) {
 	var all []func(E)
 	for _, o := range h.all {

@@ -36,7 +36,8 @@ func (e Apply) Name() string { return nameOf(applyNames[:], e.Kind) }
 
 const proposalName = "operation.replicated"
 
-// Proposal is an event with the timing of a traced write; see [Trace]. Each member reports it after applying the write.
+// Proposal is an event with the timing of a traced write; see [Trace]. Each member reports it after
+// applying the write.
 type Proposal struct {
 	Trace Trace
 	// Member is the ID of the member that reports the event. Role is its Raft role, as in [State].

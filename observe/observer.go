@@ -28,7 +28,8 @@ type Observer struct {
 	Transport func(Transport)
 	// Membership is called after a change of the members was applied.
 	Membership func(Membership)
-	// Watch is called when something happens to a watch that this member serves; [WatchKind] lists the cases.
+	// Watch is called when something happens to a watch that this member serves; [WatchKind] lists
+	// the cases.
 	Watch func(Watch)
 	// Lease is called after a lease was granted, renewed, revoked or expired. Each member
 	// reports all leases.
@@ -45,8 +46,8 @@ type Observer struct {
 	Backup func(Backup)
 }
 
-// Traces contains the callbacks for distributed tracing. Setting any of them enables tracing. The member then reads the [Trace] from
-// each call's context, and replicates it with each write.
+// Traces contains the callbacks for distributed tracing. Setting any of them enables tracing. The
+// member then reads the [Trace] from each call's context, and replicates it with each write.
 type Traces struct {
 	// Traced is like [Observer.API], but is called only for calls with a trace.
 	Traced func(API)

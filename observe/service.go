@@ -65,8 +65,8 @@ const expiryName = "ttl.cleanup"
 
 // Expiry is the deletion of keys whose TTL has expired.
 type Expiry struct {
-	// Keys is the number of keys that were found to be expired. A key counts even if it survived because a client wrote it again just
-	// before the deletion.
+	// Keys is the number of keys that were found to be expired. A key counts even if it survived
+	// because a client wrote it again just before the deletion.
 	Keys     int
 	Revision int64
 	// Duration is the time to apply the log entry.
@@ -77,8 +77,8 @@ func (e Expiry) Name() string { return expiryName }
 
 const compactionName = "compaction.applied"
 
-// Compaction is the event that old revisions were deleted, either because a client requested it or because
-// they were too old. The member frees the memory later, in the background.
+// Compaction is the event that old revisions were deleted, either because a client requested it or
+// because they were too old. The member frees the memory later, in the background.
 type Compaction struct {
 	// Revision is the oldest readable revision.
 	Revision int64
@@ -125,7 +125,8 @@ const (
 	// LimitHit: a request was rejected because of a limit, or a limit such as the memory limit
 	// was reached.
 	LimitHit LimitKind = iota + 1
-	// LimitCleared: the member is below a limit again, such as the memory limit, and no longer rejects requests because of it.
+	// LimitCleared: the member is below a limit again, such as the memory limit, and no longer
+	// rejects requests because of it.
 	LimitCleared
 )
 
@@ -139,8 +140,8 @@ type Limit struct {
 	// Who is the user, token or address whose request was rejected. It is empty if the limit
 	// applies to all callers.
 	Who string
-	// Value is the measured amount that reached the limit, and Max is the limit. Both are 0 for a limit that cannot be expressed as one
-	// number.
+	// Value is the measured amount that reached the limit, and Max is the limit. Both are 0 for a
+	// limit that cannot be expressed as one number.
 	Value, Max int64
 }
 

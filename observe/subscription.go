@@ -59,8 +59,9 @@ func (s *Subscription) observer() Observer {
 	}
 }
 
-// enqueue returns a callback that adds events of type E to the subscription's buffer. The arguments must list every name that such an
-// event can have. If s subscribes to none of these names, enqueue returns nil.
+// enqueue returns a callback that adds events of type E to the subscription's buffer. The arguments
+// must list every name that such an event can have. If s subscribes to none of these names, enqueue
+// returns nil.
 func enqueue[E Event](s *Subscription, names ...string) func(E) {
 	if s.names != nil && !slices.ContainsFunc(names, func(name string) bool { return s.names[name] }) {
 		return nil

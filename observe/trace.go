@@ -2,7 +2,8 @@ package observe
 
 import "context"
 
-// MaxTrace is how many bytes of tracing context a [Trace] can hold. A W3C trace ID, span ID and flags need 25 bytes together.
+// MaxTrace is how many bytes of tracing context a [Trace] can hold. A W3C trace ID, span ID and
+// flags need 25 bytes together.
 const MaxTrace = 32
 
 // Trace identifies a call in a tracing system, such as OpenTelemetry. Concord does not

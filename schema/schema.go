@@ -1,5 +1,5 @@
-// Package schema checks keys against JSON Schemas. A program that embeds a member needs it to write keys that
-// have an enforced schema:
+// Package schema checks keys against JSON Schemas. A program that embeds a member needs it to write
+// keys that have an enforced schema:
 //
 //	db, err := concord.Open(ctx, "data", concord.Schemas(schema.Compile))
 package schema
@@ -42,7 +42,8 @@ func Compile(s kv.Schema) (check func(*kv.Op) *kv.Violation, err error) {
 	}, nil
 }
 
-// checkAll checks all configuration keys of a prefix together against the schema, and returns the first violation.
+// checkAll checks all configuration keys of a prefix together against the schema, and returns the
+// first violation.
 func checkAll(compiled *keyschema.Schema, prefix string, puts []kv.Op) *kv.Violation {
 	d := keyschema.Document{Keys: map[string]keyschema.Key{}}
 	for i := range puts {

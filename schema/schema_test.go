@@ -52,7 +52,8 @@ func TestOnlyExecutedWritesFail(t *testing.T) {
 	}
 }
 
-// A follower learns of a commit after the leader has responded, so it often checks with the old schemas.
+// A follower learns of a commit after the leader has responded, so it often checks with the old
+// schemas.
 func TestWriteThroughLaggingMember(t *testing.T) {
 	cluster := concordtest.Start(t, 3, concord.Schemas(schema.Compile))
 	for i := range 60 {
@@ -85,7 +86,8 @@ func TestMemberWithoutValidator(t *testing.T) {
 	expect(t, err, nil)
 }
 
-// BenchmarkWritesOutside alternates between a member without rules and one with 1,000 quotas and 1,000 schemas.
+// BenchmarkWritesOutside alternates between a member without rules and one with 1,000 quotas and
+// 1,000 schemas.
 func BenchmarkWritesOutside(b *testing.B) {
 	var nodes [2]*concord.Node
 	for i := range nodes {

@@ -16,8 +16,8 @@ import (
 	"context"
 )
 
-// BenchmarkHTTPCPU compares the CPU time of a server for the same operation over HTTP and over gRPC,
-// with an instantStore. It reports the ratio of HTTP to gRPC as http/grpc.
+// BenchmarkHTTPCPU compares the CPU time of a server for the same operation over HTTP and over
+// gRPC, with an instantStore. It reports the ratio of HTTP to gRPC as http/grpc.
 func BenchmarkHTTPCPU(b *testing.B) {
 	value := make([]byte, 256)
 	for _, clients := range []int{1, 100} {

@@ -13,7 +13,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
-// costlyTexts returns inputs of at most size bytes that are expensive for a careless parser. name is a valid JSON name.
+// costlyTexts returns inputs of at most size bytes that are expensive for a careless parser. name
+// is a valid JSON name.
 func costlyTexts(name string, size int) map[string]string {
 	fill := func(start, part, end string) string {
 		return start + strings.Repeat(part, (size-len(start)-len(end))/len(part)) + end
@@ -33,8 +34,8 @@ func costlyTexts(name string, size int) map[string]string {
 	}
 }
 
-// TestParserBudgets sends costly inputs to the body, the wildcard and each parameter of every route. The memory that a
-// request allocates also bounds the work of its parser.
+// TestParserBudgets sends costly inputs to the body, the wildcard and each parameter of every
+// route. The memory that a request allocates also bounds the work of its parser.
 func TestParserBudgets(t *testing.T) {
 	need.Long(t)
 	const bodySize, paramSize, budget = 60 << 10, 4 << 10, 24 << 20

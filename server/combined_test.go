@@ -79,7 +79,8 @@ func receiveBatch(stream grpc.ClientStream) (extension.Batch, error) {
 	return extension.Batch(m.ProtoReflect().GetUnknown()), err
 }
 
-// receiveResults returns the next n results in the order of their completion, with their parts joined.
+// receiveResults returns the next n results in the order of their completion, with their parts
+// joined.
 func receiveResults(t *testing.T, stream grpc.ClientStream, n int) (results []extension.Item) {
 	t.Helper()
 	parts := map[uint64][]byte{}

@@ -36,11 +36,12 @@ type Config struct {
 	Addrs []string
 	// Listeners are used in addition to Addrs. The Server closes them.
 	Listeners []net.Listener
-	// TLS is the TLS configuration of the server; nil means no TLS. Listeners that were wrapped with [Listen] use their own
-	// configuration instead. The Server sets NextProtos.
+	// TLS is the TLS configuration of the server; nil means no TLS. Listeners that were wrapped
+	// with [Listen] use their own configuration instead. The Server sets NextProtos.
 	TLS *tls.Config
-	// Logger receives the server's log messages; default: no log output. Messages are written in the background, so a slow Logger
-	// cannot block the server. If thousands of messages are waiting, further ones are dropped, and a warning reports how many.
+	// Logger receives the server's log messages; default: no log output. Messages are written in
+	// the background, so a slow Logger cannot block the server. If thousands of messages are
+	// waiting, further ones are dropped, and a warning reports how many.
 	Logger *slog.Logger
 	// LogLevel is the log level of Logger. If LogLevel is not nil, clients can access it. To read
 	// the level, a client needs the right to read telemetry. To change the level, it needs the
@@ -57,7 +58,8 @@ type Config struct {
 	// Handshake is the timeout for the TLS handshake and the first bytes of a
 	// connection, and for the header of each request; default 5 s.
 	Handshake time.Duration
-	// Drain is the maximum time for which calls may continue after the server begins to stop; default 5 s.
+	// Drain is the maximum time for which calls may continue after the server begins to stop;
+	// default 5 s.
 	Drain time.Duration
 
 	// Etcd contains settings that etcd also has.
@@ -68,8 +70,8 @@ type Config struct {
 	Clients ClientLimits
 	// Auth configures authentication.
 	Auth AuthConfig
-	// JoinKeys returns the current secrets and certificates that the server sends to a machine with a valid join token. If JoinKeys is nil,
-	// no machine can join with a token.
+	// JoinKeys returns the current secrets and certificates that the server sends to a machine with
+	// a valid join token. If JoinKeys is nil, no machine can join with a token.
 	JoinKeys func() (JoinKeys, error)
 	// HTTP configures the HTTP pages and the JSON gateway.
 	HTTP HTTPConfig
@@ -91,7 +93,8 @@ type EtcdConfig struct {
 
 // Tracing records traces of calls.
 type Tracing interface {
-	// Registrar wraps s. Each gRPC service that is registered through the wrapper has its calls traced.
+	// Registrar wraps s. Each gRPC service that is registered through the wrapper has its calls
+	// traced.
 	Registrar(s grpc.ServiceRegistrar) grpc.ServiceRegistrar
 	// Handler returns a handler that traces the requests to next.
 	Handler(next http.Handler) http.Handler
@@ -149,12 +152,14 @@ type AuthConfig struct {
 	Token string
 	// TTL is how long a simple token is valid after its last use; default 5 min, as in etcd.
 	TTL time.Duration
-	// Required makes authentication mandatory. Until it is enabled, the server answers only health and version requests. The server
-	// also refuses to disable it. The member must support user accounts.
+	// Required makes authentication mandatory. Until it is enabled, the server answers only health
+	// and version requests. The server also refuses to disable it. The member must support user
+	// accounts.
 	Required bool
-	// IssuerSecretsDir is a directory with one optional file per OpenID Connect issuer, named after the issuer. For an issuer with
-	// browser logins, the file contains the OAuth client secret. For other issuers, it contains a bearer token for downloading their
-	// signing keys. The server reads the file at each use.
+	// IssuerSecretsDir is a directory with one optional file per OpenID Connect issuer, named after
+	// the issuer. For an issuer with browser logins, the file contains the OAuth client secret. For
+	// other issuers, it contains a bearer token for downloading their signing keys. The server
+	// reads the file at each use.
 	IssuerSecretsDir string
 }
 
@@ -174,10 +179,10 @@ type HTTPConfig struct {
 	// websockets that a browser sends for pages of other sites are rejected.
 	Origins []string
 	// Hosts lists the host names that requests without TLS may use (etcd: --host-whitelist). IP
-	// addresses, localhost, the name of this machine and the host names in Names are always allowed.
-	// "*" allows all, which is etcd's default, and "*.example.com" all names below example.com. The
-	// list protects against DNS rebinding. If it is empty, all names are allowed while authentication
-	// is on, because a malicious page has no credentials.
+	// addresses, localhost, the name of this machine and the host names in Names are always
+	// allowed. "*" allows all, which is etcd's default, and "*.example.com" all names below
+	// example.com. The list protects against DNS rebinding. If it is empty, all names are allowed
+	// while authentication is on, because a malicious page has no credentials.
 	Hosts []string
 	// Names lists the host names in the addresses of this server.
 	Names []string
@@ -190,7 +195,8 @@ type HTTPConfig struct {
 	Profiles bool
 	// Console enables the web console at /ui/, and redirects browsers from / to it.
 	Console bool
-	// ConsoleName is the name of the cluster in the console. The login page shows it to every visitor.
+	// ConsoleName is the name of the cluster in the console. The login page shows it to every
+	// visitor.
 	ConsoleName string
 }
 
@@ -202,13 +208,14 @@ type ClientLimits struct {
 	// InFlightBytes limits the memory of the large requests in progress, for all callers together;
 	// default 512 MiB. Requests below 64 KiB do not count. A request above 256 KiB counts with
 	// twice its size, and waits until this much memory is available. If a request needs more than
-	// InFlightBytes, it waits until no other large request is in progress. Requests of 64 to 256 KiB
-	// have a separate limit of the same size, above which the server rejects them.
+	// InFlightBytes, it waits until no other large request is in progress. Requests of 64 to 256
+	// KiB have a separate limit of the same size, above which the server rejects them.
 	//
 	// Compressed gRPC requests above 16 KiB have a third limit of this size, and wait for it.
 	InFlightBytes int64
-	// ArrivingBytes limits the memory of partly received messages, for all clients together; default InFlightBytes. Above the limit,
-	// the server closes connections. Those with large, slow messages go first, ranked by buffered bytes times age.
+	// ArrivingBytes limits the memory of partly received messages, for all clients together;
+	// default InFlightBytes. Above the limit, the server closes connections. Those with large, slow
+	// messages go first, ranked by buffered bytes times age.
 	ArrivingBytes int64
 	// Rate is the number of requests per second that one caller may make on average; default
 	// unlimited. Burst is the number of requests that it may make at once; default Rate. Above the

@@ -111,14 +111,16 @@ func TestConsoleWhileStarting(t *testing.T) {
 
 const withCookie = "Concord-Cookie: true"
 
-// cheapHashes contains password hashes with the lowest cost, by password. Hashes with the default cost would slow down many tests.
+// cheapHashes contains password hashes with the lowest cost, by password. Hashes with the default
+// cost would slow down many tests.
 var cheapHashes = map[string]string{
 	"pw-root":  "$argon2id$v=19$m=8,t=1,p=1$c2FsdHNhbHQ$p9ImE4+hVcjqdRE+I26Q/w",
 	"pw-alice": "$argon2id$v=19$m=8,t=1,p=1$c2FsdHNhbHQ$8ci8rSwf2rThIBM2yGyL6g",
 	"secret":   "$argon2id$v=19$m=8,t=1,p=1$c2FsdHNhbHQ$+RsCrdHrAKGEJIDLM0Esow",
 }
 
-// startWithUsers starts a member that allows all origins. alice may read and write app/, and the returned token may read app/a.
+// startWithUsers starts a member that allows all origins. alice may read and write app/, and the
+// returned token may read app/a.
 func startWithUsers(t *testing.T) (node *concord.Node, b *browser, token string) {
 	t.Helper()
 	ctx := t.Context()

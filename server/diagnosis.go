@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// attach registers the functions through which the member reads this server's request statistics, its recent callers, and its problems for
-// 'concord doctor'.
+// attach registers the functions through which the member reads this server's request statistics,
+// its recent callers, and its problems for 'concord doctor'.
 func (s *Server) attach() {
 	m := &s.member
 	if m.Caps.ServerStats != nil {

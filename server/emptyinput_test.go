@@ -20,7 +20,8 @@ import (
 	"github.com/concord-kv/concord/internal/api/wire"
 )
 
-// Only these parameters and fields accept an empty value or 0, because it has a meaning. Entries are NAME or PATH?NAME.
+// Only these parameters and fields accept an empty value or 0, because it has a meaning. Entries
+// are NAME or PATH?NAME.
 var (
 	emptyParams = strings.Fields("prefix start start-after continue reason value keys-only sizes hide-internal changed initial prev")
 	zeroParams  = strings.Fields("min-rev data-bytes")
@@ -36,7 +37,8 @@ func isListed(list []string, route *httpapi.Route, name string) bool {
 	return slices.Contains(list, name) || slices.Contains(list, route.Path+"?"+name)
 }
 
-// TestEmptyInput checks that no route treats an empty value or 0 as if it were absent, or ignores a body.
+// TestEmptyInput checks that no route treats an empty value or 0 as if it were absent, or ignores a
+// body.
 func TestEmptyInput(t *testing.T) {
 	t.Parallel()
 	node, err := concord.Open(t.Context(), t.TempDir())
@@ -111,7 +113,8 @@ func emptyValues(route *httpapi.Route) iter.Seq2[string, string] {
 	}
 }
 
-// targetWith returns a path with the required parameters of a route, and with one more unless name is empty.
+// targetWith returns a path with the required parameters of a route, and with one more unless name
+// is empty.
 func targetWith(route *httpapi.Route, name, value string) string {
 	target, _, wildcard := strings.Cut(route.Path, "{")
 	query := url.Values{}
@@ -141,7 +144,8 @@ func targetWith(route *httpapi.Route, name, value string) string {
 	return target + "?" + query.Encode()
 }
 
-// eachOptionalField calls visit with a body for each optional text or number in t, in which this field is empty or 0.
+// eachOptionalField calls visit with a body for each optional text or number in t, in which this
+// field is empty or 0.
 func eachOptionalField(t reflect.Type, body string, visit func(name, body string)) {
 	for _, f := range reflect.VisibleFields(t) {
 		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")

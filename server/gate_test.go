@@ -122,8 +122,8 @@ func TestPermissionIsCheckedBeforeTheFilter(t *testing.T) {
 	})
 }
 
-// The gateway decodes a small request before it checks the caller, because etcd reports an invalid request
-// first. It must not read a large one.
+// The gateway decodes a small request before it checks the caller, because etcd reports an invalid
+// request first. It must not read a large one.
 func TestGatewayChecksCallerOfLargeBody(t *testing.T) {
 	virtual.Run(t, testGatewayChecksCallerOfLargeBody)
 }
@@ -136,7 +136,8 @@ func testGatewayChecksCallerOfLargeBody(t *testing.T) {
 			t.Errorf("with the token %q: %d %s, want %q", token, code, text, want)
 		}
 	}
-	// Without a length, only the size shows whether the request is decoded. This body is not valid JSON.
+	// Without a length, only the size shows whether the request is decoded. This body is not valid
+	// JSON.
 	for size, rejected := range map[int]bool{100: false, 100 << 10: true} {
 		resp, err := p.web.Post(p.base+"/v3/kv/put", "application/json", io.MultiReader(strings.NewReader(strings.Repeat("x", size))))
 		must(t, err)

@@ -28,7 +28,8 @@ func TestNoProfilesOnTheDefaultMux(t *testing.T) {
 	}
 }
 
-// runAsGuest serves a new member, and returns the first address and a function that stops the server.
+// runAsGuest serves a new member, and returns the first address and a function that stops the
+// server.
 func runAsGuest(t *testing.T, cfg server.Config) (addr string, stop func()) {
 	c := concordtest.Start(t, 1)
 	c.WaitReady()

@@ -112,7 +112,8 @@ func TestReadyzAlarms(t *testing.T) {
 	}
 }
 
-// The member rejects reads during these alarms, also after a restart. A supervisor must not restart it for that.
+// The member rejects reads during these alarms, also after a restart. A supervisor must not restart
+// it for that.
 func TestLivezWithDifferentData(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []kv.AlarmType{kv.AlarmCorrupt, kv.AlarmDataMismatch} {

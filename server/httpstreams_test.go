@@ -18,7 +18,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
-// events opens a stream. The result reads up to the next line that contains a text, and returns this line.
+// events opens a stream. The result reads up to the next line that contains a text, and returns
+// this line.
 func (b *browser) events(target, token string) (await func(part string) string) {
 	b.t.Helper()
 	ctx, cancel := context.WithTimeout(b.t.Context(), time.Minute)

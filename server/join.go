@@ -9,10 +9,11 @@ import (
 type JoinKeys struct {
 	// Cluster is the name of the cluster.
 	Cluster string
-	// Secrets contains the cluster secrets, one per line. Authorities contains the cluster's CA certificates, and AuthorityKey the
-	// private key of one CA, both as PEM.
+	// Secrets contains the cluster secrets, one per line. Authorities contains the cluster's CA
+	// certificates, and AuthorityKey the private key of one CA, both as PEM.
 	//
-	// Secrets and AuthorityKey are confidential. Every authenticated client can read the fields Cluster and Authorities.
+	// Secrets and AuthorityKey are confidential. Every authenticated client can read the fields
+	// Cluster and Authorities.
 	Secrets, Authorities, AuthorityKey string
 	// Settings contains settings of 'concord serve' that must be equal on all members, by name.
 	Settings map[string]string

@@ -14,8 +14,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
-// announceLargeMessage starts a call, and sends only the length of its first message. It returns the message of the
-// status. The call can end only if the server does not wait for the rest.
+// announceLargeMessage starts a call, and sends only the length of its first message. It returns
+// the message of the status. The call can end only if the server does not wait for the rest.
 func announceLargeMessage(t *testing.T, addr, method, token string) string {
 	c, err := virtual.Dial(t.Context(), addr)
 	must(t, err)

@@ -25,7 +25,8 @@ type blockingStore struct {
 	kv.Store
 	started chan struct{}
 	next    chan struct{}
-	// ended is closed at the end of the test, so that a failed test does not block the shutdown of the server.
+	// ended is closed at the end of the test, so that a failed test does not block the shutdown of
+	// the server.
 	ended <-chan struct{}
 }
 
@@ -43,12 +44,13 @@ func (s blockingStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) 
 	return s.Store.Txn(ctx, t)
 }
 
-// startBlocking starts a server whose large requests can use 2 MiB of memory. stall is the field stallGrace of this
-// memory.
+// startBlocking starts a server whose large requests can use 2 MiB of memory. stall is the field
+// stallGrace of this memory.
 func startBlocking(t *testing.T, stall time.Duration) (s *Server, store blockingStore, put func(ctx context.Context, key string, size int) error) {
 	t.Helper()
 	store = blockingStore{kvtest.NewModel(kv.Limits{}), make(chan struct{}), make(chan struct{}), t.Context().Done()}
-	// The first part of each waiting request counts for ArrivingBytes. Five such parts can be more than 2 MiB.
+	// The first part of each waiting request counts for ArrivingBytes. Five such parts can be more
+	// than 2 MiB.
 	clients := ClientLimits{InFlightBytes: 2 << 20, ArrivingBytes: 16 << 20}
 	s, err := New(store, leaderCluster{}, Config{Addrs: []string{"127.0.0.1:0"}, Clients: clients})
 	must(t, err)
@@ -69,8 +71,8 @@ func startBlocking(t *testing.T, stall time.Duration) (s *Server, store blocking
 	}
 }
 
-// TestLargeRequestsWait checks that large requests wait for memory before the server receives them, and that small
-// requests on the same connection do not wait.
+// TestLargeRequestsWait checks that large requests wait for memory before the server receives them,
+// and that small requests on the same connection do not wait.
 func TestLargeRequestsWait(t *testing.T) {
 	t.Parallel()
 	s, store, put := startBlocking(t, time.Minute)
@@ -104,8 +106,8 @@ func TestLargeRequestsWait(t *testing.T) {
 	poll.Until(t, "release the memory", func() bool { return s.limits.Requests.Used() == 0 })
 }
 
-// TestCanceledLargeRequest checks that a request that is canceled while it waits for memory, or while the server
-// executes it, releases its memory.
+// TestCanceledLargeRequest checks that a request that is canceled while it waits for memory, or
+// while the server executes it, releases its memory.
 func TestCanceledLargeRequest(t *testing.T) {
 	t.Parallel()
 	s, store, put := startBlocking(t, time.Minute)
@@ -130,8 +132,8 @@ func TestCanceledLargeRequest(t *testing.T) {
 	poll.Until(t, "release the memory", func() bool { return s.limits.Requests.Used() == 0 })
 }
 
-// TestStalledLargeRequest checks that a client that starts a large request and sends no more data does not prevent the
-// large requests of other clients, also if the member has no memory limit.
+// TestStalledLargeRequest checks that a client that starts a large request and sends no more data
+// does not prevent the large requests of other clients, also if the member has no memory limit.
 func TestStalledLargeRequest(t *testing.T) {
 	t.Parallel()
 	s, _, put := startBlocking(t, time.Millisecond)

@@ -104,8 +104,8 @@ func serveWithResults(t *testing.T, store kv.Store, cluster kv.Cluster, size int
 	return s, conn
 }
 
-// TestEventsWaitForMemory checks that each kind of watch waits for the memory of a large event, and releases this
-// memory while the watch remains open.
+// TestEventsWaitForMemory checks that each kind of watch waits for the memory of a large event, and
+// releases this memory while the watch remains open.
 func TestEventsWaitForMemory(t *testing.T) {
 	t.Parallel()
 	node, err := concord.Open(t.Context(), t.TempDir())
@@ -156,7 +156,8 @@ func TestEventsWaitForMemory(t *testing.T) {
 	}
 }
 
-// TestListsReserveMemory checks that the routes which decode many keys count the decoded keys, and only those.
+// TestListsReserveMemory checks that the routes which decode many keys count the decoded keys, and
+// only those.
 func TestListsReserveMemory(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

@@ -22,8 +22,9 @@ const (
 	OnlyHealth = conn.OnlyHealth
 )
 
-// Listen wraps l for use in Config.Listeners, with settings that apply only to this port. cfg replaces Config.TLS; nil means no TLS.
-// The last argument selects what the port serves, for example only metrics.
+// Listen wraps l for use in Config.Listeners, with settings that apply only to this port. cfg
+// replaces Config.TLS; nil means no TLS. The last argument selects what the port serves, for
+// example only metrics.
 func Listen(l net.Listener, cfg *tls.Config, what Serving) net.Listener {
 	return conn.NewListener(l, cfg, what, false)
 }

@@ -52,7 +52,8 @@ func (l *longRequests) must(_ any, err error) {
 	}
 }
 
-// A user with a certificate who waits for a lock must receive it, although another role was added meanwhile.
+// A user with a certificate who waits for a lock must receive it, although another role was added
+// meanwhile.
 func TestLockWaitSurvivesRoleChange(t *testing.T) {
 	t.Parallel()
 	l, ctx := newLongRequests(t), t.Context()
@@ -81,7 +82,8 @@ func TestLockWaitSurvivesRoleChange(t *testing.T) {
 	}
 }
 
-// The event stream of a service must continue after an unrelated change of roles, and end when its user loses the permission.
+// The event stream of a service must continue after an unrelated change of roles, and end when its
+// user loses the permission.
 func TestServiceEventsSurviveRoleChange(t *testing.T) {
 	t.Parallel()
 	l, ctx := newLongRequests(t), t.Context()

@@ -26,7 +26,8 @@ func (l acceptedConns) Accept() (net.Conn, error) {
 	return c, err
 }
 
-// The kernel must close the gRPC connection of a lost client after 80 s, with or without unacknowledged data.
+// The kernel must close the gRPC connection of a lost client after 80 s, with or without
+// unacknowledged data.
 func TestLostClientTimeout(t *testing.T) {
 	t.Parallel()
 	l, err := (&net.ListenConfig{KeepAlive: -1}).Listen(t.Context(), "tcp", "127.0.0.1:0")

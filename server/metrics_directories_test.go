@@ -17,7 +17,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
-// brokenDirectories runs a member whose directories for the journal and the backups are files at first.
+// brokenDirectories runs a member whose directories for the journal and the backups are files at
+// first.
 func brokenDirectories(l *metricsWatcher) {
 	dir, backupDir, quiet := l.TempDir(), filepath.Join(l.TempDir(), "backups"), slog.New(slog.DiscardHandler)
 	n := must(concord.Open(l.Context(), dir, concord.EnableHistory()))(l.T)

@@ -141,7 +141,8 @@ func (f *tenantMember) responseTo(v httpRequest) string {
 	return fmt.Sprint(resp.Header, string(data))
 }
 
-// mayReveal lists the exceptions that the manual states: the audit names all changed keys, but has no values.
+// mayReveal lists the exceptions that the manual states: the audit names all changed keys, but has
+// no values.
 var mayReveal = map[string][]string{kv.AuthAdminRole: {plantedKey + " /v1/audit", plantedService + " /v1/audit"}}
 
 // TestNoRouteRevealsPlantedTexts searches the responses of every route, as each restricted role.

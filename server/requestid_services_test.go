@@ -27,7 +27,8 @@ func (s *beforeDeletion) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error
 	return s.Store.Txn(ctx, t)
 }
 
-// The instance changes during the first request. Its copy must still not delete a later registration.
+// The instance changes during the first request. Its copy must still not delete a later
+// registration.
 func TestRepeatedDeregistration(t *testing.T) {
 	t.Parallel()
 	ctx, n := t.Context(), concordtest.Start(t, 1).Node(0)

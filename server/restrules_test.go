@@ -17,14 +17,16 @@ import (
 	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
-// ruleCase is a request that a route must reject, with the expected status and a part of the response.
+// ruleCase is a request that a route must reject, with the expected status and a part of the
+// response.
 type ruleCase struct {
 	header, value, body string
 	status              int
 	want                string
 }
 
-// jsonName returns a name that the JSON body of a route accepts, or "" if the route has no JSON body.
+// jsonName returns a name that the JSON body of a route accepts, or "" if the route has no JSON
+// body.
 func jsonName(t *testing.T, route *httpapi.Route) string {
 	if d := route.Declaration; d != nil {
 		if !d.HasBody() {
@@ -71,7 +73,8 @@ func ruleCases(t *testing.T, route *httpapi.Route) []ruleCase {
 	return cases
 }
 
-// TestRESTRules checks that no route ignores a header or a part of a JSON body that changes the meaning of a request.
+// TestRESTRules checks that no route ignores a header or a part of a JSON body that changes the
+// meaning of a request.
 func TestRESTRules(t *testing.T) {
 	t.Parallel()
 	node, err := concord.Open(t.Context(), t.TempDir())
@@ -118,7 +121,8 @@ func TestRESTRules(t *testing.T) {
 	}
 }
 
-// restText sends a request with a token to the first member, and returns the status and the body as one text.
+// restText sends a request with a token to the first member, and returns the status and the body as
+// one text.
 func restText(f *rightsCluster, token, method, target, body string) string {
 	r, err := http.NewRequestWithContext(f.t.Context(), method, f.members[0].base+target, strings.NewReader(body))
 	if err != nil {
@@ -134,7 +138,8 @@ func restText(f *rightsCluster, token, method, target, body string) string {
 	return fmt.Sprintf("%d %s", resp.StatusCode, text)
 }
 
-// A token for the keys of a lock can list the lock. A waiting client whose token is revoked leaves the queue.
+// A token for the keys of a lock can list the lock. A waiting client whose token is revoked leaves
+// the queue.
 func TestRESTLockWithToken(t *testing.T) { virtual.Run(t, testRESTLockWithToken) }
 
 func testRESTLockWithToken(t *testing.T) {

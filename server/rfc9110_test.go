@@ -47,7 +47,8 @@ func (p *memberServer) send(t *testing.T, method, target, body string, header ..
 	return httpResult{resp, string(text)}
 }
 
-// wantJSONError checks the status of a response, and its body against the schema Error of the OpenAPI file.
+// wantJSONError checks the status of a response, and its body against the schema Error of the
+// OpenAPI file.
 func wantJSONError(t *testing.T, what string, got httpResult, status int) (e wire.Error) {
 	t.Helper()
 	err := json.Unmarshal([]byte(got.body), &e)
@@ -57,7 +58,8 @@ func wantJSONError(t *testing.T, what string, got httpResult, status int) (e wir
 	return e
 }
 
-// checkMethods checks a resource against RFC 9110: HEAD (9.3.2), 405 and Allow (15.5.6), Content-Type (8.3).
+// checkMethods checks a resource against RFC 9110: HEAD (9.3.2), 405 and Allow (15.5.6),
+// Content-Type (8.3).
 func checkMethods(t *testing.T, m *memberServer, target string, methods []string) {
 	if slices.Contains(methods, http.MethodGet) {
 		methods = append(methods, http.MethodHead)
@@ -99,7 +101,8 @@ func checkRejections(t *testing.T, m *memberServer, route *httpapi.Route, target
 	}
 }
 
-// TestRFC9110 checks every route and page. TestRESTRules checks conditions and the headers that describe a body.
+// TestRFC9110 checks every route and page. TestRESTRules checks conditions and the headers that
+// describe a body.
 func TestRFC9110(t *testing.T) {
 	t.Parallel()
 	node, err := concord.Open(t.Context(), t.TempDir())

@@ -156,7 +156,8 @@ func (f *rightsCluster) must(_ any, err error) {
 	}
 }
 
-// sesameHash is a hash of the password "sesame" with the lowest cost. The default cost would slow down many tests.
+// sesameHash is a hash of the password "sesame" with the lowest cost. The default cost would slow
+// down many tests.
 const sesameHash = "$argon2id$v=19$m=8,t=1,p=1$c2FsdHNhbHQ$J1HoB7wFpXnp9PYlLewzsQ"
 
 // setUp creates the data that the rows use, and enables authentication.

@@ -2,7 +2,8 @@
 // etcd's JSON gateway, Concord's HTTP API, and pages for health and metrics.
 // The server detects the protocol by the first bytes of a connection.
 //
-// Create a [Server] with [New] and call [Server.Run] once. Here, node is the result of concord.Open:
+// Create a [Server] with [New] and call [Server.Run] once. Here, node is the result of
+// concord.Open:
 //
 //	s, err := server.New(node, node, server.Config{Addrs: []string{"127.0.0.1:2379"}})
 //	if err != nil {
@@ -12,11 +13,14 @@
 //
 // # The default HTTP mux
 //
-// Serve the pages of your program with your own [http.ServeMux]. This package adds no route to [http.DefaultServeMux], but two of its
-// dependencies do when they are imported, and these routes need no token:
+// Serve the pages of your program with your own [http.ServeMux]. This package adds no route to
+// [http.DefaultServeMux], but two of its dependencies do when they are imported, and these routes
+// need no token:
 //
-//   - Prometheus' client imports package expvar. Its page /debug/vars shows the command line and memory statistics to every caller.
-//   - gRPC adds /debug/requests and /debug/events, which respond to callers on the same machine. The build tag grpcnotrace removes them.
+//   - Prometheus' client imports package expvar. Its page /debug/vars shows the command line and
+//     memory statistics to every caller.
+//   - gRPC adds /debug/requests and /debug/events, which respond to callers on the same machine.
+//     The build tag grpcnotrace removes them.
 package server
 
 import (
@@ -76,23 +80,27 @@ type Server struct {
 // New returns a Server that listens on all addresses in cfg. To close a Server without serving,
 // call Run with a canceled context.
 //
-// Usually, the arguments store and cluster are the same [github.com/concord-kv/concord.Node]. Call New after
-// the method Ready of the Node has returned, and stop the Server before you close the Node.
+// Usually, the arguments store and cluster are the same [github.com/concord-kv/concord.Node]. Call
+// New after the method Ready of the Node has returned, and stop the Server before you close the
+// Node.
 //
-// You can also pass a wrapper of a Node, for example to count calls. The wrapper needs only the methods of
-// [kv.Store] and [kv.Cluster], see [kv.CapabilitiesOf]. Users, permissions and the limits of tokens always
-// apply. Some wrappers make functions unavailable. New logs these functions, and the server refuses them:
+// You can also pass a wrapper of a Node, for example to count calls. The wrapper needs only the
+// methods of [kv.Store] and [kv.Cluster], see [kv.CapabilitiesOf]. Users, permissions and the
+// limits of tokens always apply. Some wrappers make functions unavailable. New logs these
+// functions, and the server refuses them:
 //
 //   - A wrapper that embeds the Node, or that is passed only as store, keeps all functions.
-//   - If the wrapper changes keys or values, for example with a prefix, the server refuses history, audit,
-//     undo, quotas and schemas, because they would bypass the wrapper.
-//   - If cluster has only some methods of the Node, the server refuses the functions of the other methods.
+//   - If the wrapper changes keys or values, for example with a prefix, the server refuses history,
+//     audit, undo, quotas and schemas, because they would bypass the wrapper.
+//   - If cluster has only some methods of the Node, the server refuses the functions of the other
+//     methods.
 //
-// To detect changed keys and values, New reads one random key through a wrapped store, so the wrapper must pass
-// the context on. This read cannot detect a wrapper that changes or hides only certain keys. Pass such a wrapper
-// for both arguments, and give it a method Capabilities that sets Owner to the wrapper, and History, Quotas,
-// Schemas and CallbackWatcher to nil. Permissions, backups, DNS and health checks always use the keys as
-// they are stored, including a prefix that the wrapper has added.
+// To detect changed keys and values, New reads one random key through a wrapped store, so the
+// wrapper must pass the context on. This read cannot detect a wrapper that changes or hides only
+// certain keys. Pass such a wrapper for both arguments, and give it a method Capabilities that sets
+// Owner to the wrapper, and History, Quotas, Schemas and CallbackWatcher to nil. Permissions,
+// backups, DNS and health checks always use the keys as they are stored, including a prefix that
+// the wrapper has added.
 func New(store kv.Store, cluster kv.Cluster, cfg Config) (_ *Server, err error) {
 	cfg = cfg.withDefaults()
 	defer logqueue.Flush(cfg.Logger) // the program may exit after an error
@@ -169,8 +177,9 @@ func findMember(store kv.Store, cluster kv.Cluster, log *slog.Logger) pages.Memb
 	return pages.Member{Store: store, Cluster: cluster, Caps: found.Capabilities, Wiring: found}
 }
 
-// newOIDC returns the service for logins with OpenID Connect. It returns nil if m does not provide the management of users and tokens, for
-// example because the embedding program has wrapped the member in its own type.
+// newOIDC returns the service for logins with OpenID Connect. It returns nil if m does not provide
+// the management of users and tokens, for example because the embedding program has wrapped the
+// member in its own type.
 func newOIDC(m pages.Member, cfg Config) *oidc.Service {
 	if m.Wiring.Access == nil || m.Caps.Auth == nil || m.Caps.AccessTokens == nil {
 		return nil

@@ -120,7 +120,8 @@ func dial(t *testing.T, target string, creds credentials.TransportCredentials, o
 	return conn
 }
 
-// send sends m on a stream that the server may have ended already. The next receive returns the reason.
+// send sends m on a stream that the server may have ended already. The next receive returns the
+// reason.
 func send(stream grpc.ClientStream, m any) error {
 	if err := stream.SendMsg(m); !errors.Is(err, io.EOF) {
 		return err

@@ -82,7 +82,8 @@ func testServicePermissions(t *testing.T) {
 		{web, "DELETE /web/b", "", 200, `"deregistered":true`},
 		{web, "DELETE /web/b", "", 404, "not registered"},
 		{web, "DELETE /web", "", 400, "no instance ID"},
-		// A check that the caller may not delete remains only while the instance has the same address and port.
+		// A check that the caller may not delete remains only while the instance has the same
+		// address and port.
 		{all, "PUT /web/m", checked, 200, ""},
 		{web, "PUT /web/m?ttl=1h", `{"address":"::1","port":1}`, 200, ""},
 		{web, "GET /web/m", "", 200, `"instances":[]`}, // unknown until its first test, and then down

@@ -12,7 +12,8 @@ import (
 	"github.com/concord-kv/concord"
 )
 
-// lateListener stops the server while the server admits a connection. The admission and Close are slow.
+// lateListener stops the server while the server admits a connection. The admission and Close are
+// slow.
 type lateListener struct {
 	*bufconn.Listener
 	stop   func()

@@ -9,17 +9,18 @@ import (
 	"github.com/concord-kv/concord/internal/sys/logqueue"
 )
 
-// Starting is a temporary server that answers clients while a member starts. The start can take long if the member waits for other
-// members.
+// Starting is a temporary server that answers clients while a member starts. The start can take
+// long if the member waits for other members.
 //
-// Only /livez and the web console, if enabled, work. All other requests fail with HTTP status 503 or the gRPC code Unavailable. The
-// error says why the member is not ready.
+// Only /livez and the web console, if enabled, work. All other requests fail with HTTP status 503
+// or the gRPC code Unavailable. The error says why the member is not ready.
 type Starting struct {
 	server *pages.Starting
 	log    *slog.Logger
 }
 
-// NewStarting serves the listeners in cfg.Listeners. Call its method Stop before you pass cfg to New.
+// NewStarting serves the listeners in cfg.Listeners. Call its method Stop before you pass cfg to
+// New.
 func NewStarting(cfg Config) *Starting {
 	cfg = cfg.withDefaults()
 	return &Starting{log: cfg.Logger, server: pages.NewStarting(pages.StartingConfig{
@@ -37,8 +38,8 @@ func (s *Starting) Live(context.Context) error { return nil }
 // Ready always returns an error, which explains why the member does not serve requests yet.
 func (s *Starting) Ready(context.Context) error { return errors.New(s.server.Reason()) }
 
-// Stop closes all client connections, but not the listeners. Before it closes a connection, it responds to the requests in progress,
-// which takes at most two seconds.
+// Stop closes all client connections, but not the listeners. Before it closes a connection, it
+// responds to the requests in progress, which takes at most two seconds.
 func (s *Starting) Stop() {
 	s.server.Stop()
 	logqueue.Flush(s.log)

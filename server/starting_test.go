@@ -25,8 +25,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
-// TestStarting checks the responses before a member is open, and that the server then serves the same
-// listener, with and without TLS.
+// TestStarting checks the responses before a member is open, and that the server then serves the
+// same listener, with and without TLS.
 func TestStarting(t *testing.T) {
 	t.Parallel()
 	for name, secure := range map[string]bool{"plain": false, "TLS": true} {
@@ -78,8 +78,8 @@ func TestStarting(t *testing.T) {
 	}
 }
 
-// A client cannot repeat every write after a lost connection. So each request must get a response while the listener
-// passes to the final server.
+// A client cannot repeat every write after a lost connection. So each request must get a response
+// while the listener passes to the final server.
 func TestStartingStopAnswersEveryRequest(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -117,7 +117,8 @@ func TestStartingStopAnswersEveryRequest(t *testing.T) {
 	}
 }
 
-// finishStarting replaces a temporary server by the final one, while it repeats requests until they succeed.
+// finishStarting replaces a temporary server by the final one, while it repeats requests until they
+// succeed.
 func finishStarting(t *testing.T, cfg server.Config, requests ...func() error) {
 	starting := server.NewStarting(cfg)
 	var answered, finished sync.WaitGroup

@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/certstest"
 )
 
-// A client without a certificate receives the reason, also if it first sends its request. In TLS 1.3, the handshake of
-// the client ends before the server has checked the certificate.
+// A client without a certificate receives the reason, also if it first sends its request. In TLS
+// 1.3, the handshake of the client ends before the server has checked the certificate.
 func TestClientReceivesTLSAlert(t *testing.T) {
 	t.Parallel()
 	cert, pool := certstest.New(t, "test")

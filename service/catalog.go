@@ -9,33 +9,35 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Service contains the instances of a service at one revision. Do not modify the tags and the metadata of
-// the instances, because several Service values can share these slices and maps.
+// Service contains the instances of a service at one revision. Do not modify the tags and the
+// metadata of the instances, because several Service values can share these slices and maps.
 type Service struct {
 	Name string `json:"name"`
 	// Instances contains the instances in all states, sorted by ID.
 	Instances []Instance `json:"instances"`
-	// MassFailure is true if more than half of the instances have failed within seconds. [Service.Healthy]
-	// then also returns the failed instances, for at most five minutes.
+	// MassFailure is true if more than half of the instances have failed within seconds.
+	// [Service.Healthy] then also returns the failed instances, for at most five minutes.
 	MassFailure bool `json:"mass_failure"`
-	// Invalid lists this service's store keys whose values are not valid instance descriptions. It is sorted by key.
+	// Invalid lists this service's store keys whose values are not valid instance descriptions. It
+	// is sorted by key.
 	Invalid []InvalidKey `json:"invalid,omitempty"`
 	// Stopped contains the disabled instances that are not registered at present, sorted by ID.
 	Stopped []StoppedInstance `json:"stopped,omitempty"`
-	// Crashed lists the instances that crashed within the last hour, sorted by ID. A crash means that the lease expired without a
-	// deregistration, or that [ReportCrash] was called. These instances have the state Down. They leave the list when they register
-	// again.
+	// Crashed lists the instances that crashed within the last hour, sorted by ID. A crash means
+	// that the lease expired without a deregistration, or that [ReportCrash] was called. These
+	// instances have the state Down. They leave the list when they register again.
 	Crashed []Instance `json:"crashed,omitempty"`
 }
 
-// StoppedInstance is a service instance that was disabled, and is currently not registered. If it registers again, it stays disabled.
+// StoppedInstance is a service instance that was disabled, and is currently not registered. If it
+// registers again, it stays disabled.
 type StoppedInstance struct {
 	ID     string `json:"id"`
 	Reason string `json:"reason"`
 }
 
-// InvalidKey is a key below [Prefix] whose name or value is invalid. Concord ignores such a key. Only a client
-// that writes keys directly can create an invalid key.
+// InvalidKey is a key below [Prefix] whose name or value is invalid. Concord ignores such a key.
+// Only a client that writes keys directly can create an invalid key.
 type InvalidKey struct {
 	Key    string `json:"key"`
 	Reason string `json:"reason"`
@@ -43,11 +45,12 @@ type InvalidKey struct {
 
 // Healthy returns the instances that clients should use:
 //   - Normally, these are the instances that are up.
-//   - During a [Service.MassFailure], failed instances with [Instance.Retained] are included. A failed instance is left out if an
-//     instance that is up has the same address and port.
+//   - During a [Service.MassFailure], failed instances with [Instance.Retained] are included. A
+//     failed instance is left out if an instance that is up has the same address and port.
 //   - If no instance is up or retained, those in the state [Unknown] are used.
 //
-// The result is then narrowed to the instances that have all given tags. It never contains a disabled instance.
+// The result is then narrowed to the instances that have all given tags. It never contains a
+// disabled instance.
 func (s Service) Healthy(tags ...string) []Instance {
 	healthy := s.filter(func(in *Instance) bool { return in.State == Up || in.Retained })
 	if len(healthy) == 0 {
@@ -85,21 +88,24 @@ func (s Service) filter(keep func(*Instance) bool) []Instance {
 	return kept
 }
 
-// Catalog converts the keys below [Prefix] to services. Most programs need only [Lookup] and [Watch]. Use a
-// Catalog to follow all services with one watch. The zero value is empty. A Catalog is not safe for
-// concurrent use.
+// Catalog converts the keys below [Prefix] to services. Most programs need only [Lookup] and
+// [Watch]. Use a Catalog to follow all services with one watch. The zero value is empty. A Catalog
+// is not safe for concurrent use.
 type Catalog struct {
 	services map[string]map[string]*entry // by name and ID
 }
 
-// entry contains all stored data of one service instance. The data comes from several keys, any of which can be missing.
+// entry contains all stored data of one service instance. The data comes from several keys, any of
+// which can be missing.
 type entry struct {
 	instance *Instance
 	invalid  *InvalidKey // not nil if the instance key is invalid; instance is then nil
 	created  kv.Revision
-	// retained is a saved copy of the service instance, or nil. It keeps the instance listed when many instances fail at once.
+	// retained is a saved copy of the service instance, or nil. It keeps the instance listed when
+	// many instances fail at once.
 	retained *Instance
-	// crashed is the description of the service instance that was saved when the instance crashed, or nil.
+	// crashed is the description of the service instance that was saved when the instance crashed,
+	// or nil.
 	crashed *Instance
 	// checked is the modification revision of the key that stores the health state of the
 	// instance, or 0 if this key does not exist.
@@ -141,8 +147,8 @@ func (c *Catalog) set(key string, k *kv.KeyValue) {
 	c.services[r.Service][r.ID] = e
 }
 
-// set updates the service instance e from a changed key. An instance has several keys, and the parameter "kind" says which one has
-// changed. k is nil if the key was deleted.
+// set updates the service instance e from a changed key. An instance has several keys, and the
+// parameter "kind" says which one has changed. k is nil if the key was deleted.
 func (e *entry) set(kind servicekey.Kind, r servicekey.Ref, k *kv.KeyValue) {
 	parse := func() (*Instance, error) {
 		in, err := parseInstance(r, k.Value)

@@ -19,36 +19,40 @@ import (
 type Check struct {
 	// URL contains the type and the target of the check:
 	//   - tcp://HOST:PORT succeeds if the port accepts a connection.
-	//   - http://HOST:PORT/PATH and https://… succeed if the request returns a status of 200 to 299.
+	//   - http://HOST:PORT/PATH and https://… succeed if the request returns a status of 200
+	//     to 299.
 	//   - grpc://HOST:PORT/SERVICE and grpcs://… succeed if gRPC's health service returns SERVING.
 	//     SERVICE is optional.
 	//
-	// A registration also accepts the short forms "tcp", "grpc" and "/PATH" (HTTP). These forms use the address
-	// and the port of the instance.
+	// A registration also accepts the short forms "tcp", "grpc" and "/PATH" (HTTP). These forms use
+	// the address and the port of the instance.
 	URL string `json:"url"`
-	// Interval is the time between two runs of the health check by the same member, at least 100 ms; default 5 s.
+	// Interval is the time between two runs of the health check by the same member, at least 100
+	// ms; default 5 s.
 	Interval time.Duration `json:"interval,omitempty"`
 	// Timeout is the time limit of one execution of the check, at most 30 s; default 2 s.
 	Timeout time.Duration `json:"timeout,omitempty"`
 	// UpAfter is the number of consecutive successes that mark the instance as up; default 2.
 	UpAfter int `json:"up_after,omitempty"`
-	// DownAfter is the number of consecutive failures that mark the instance as down; default 3. For a new instance
-	// that has not been up, one failure suffices.
+	// DownAfter is the number of consecutive failures that mark the instance as down; default 3.
+	// For a new instance that has not been up, one failure suffices.
 	DownAfter int `json:"down_after,omitempty"`
-	// RemoveAfter is the time after which the members deregister an instance that is down; 0 means never.
+	// RemoveAfter is the time after which the members deregister an instance that is down; 0 means
+	// never.
 	RemoveAfter time.Duration `json:"remove_after,omitempty" input:"zero"`
 	// If SkipVerify is true, the check accepts any TLS certificate of the target.
 	SkipVerify bool `json:"skip_verify,omitempty"`
 	// Method is the method of an HTTP check, GET or HEAD; default GET.
 	Method string `json:"method,omitempty"`
-	// Headers contains the headers of an HTTP check, one per line, as in "Host: example.com\nAuthorization: Bearer 123".
-	// In JSON, it is an object. Only callers that may read the keys below [CheckPrefix] can read the headers.
+	// Headers contains the headers of an HTTP check, one per line, as in "Host:
+	// example.com\nAuthorization: Bearer 123". In JSON, it is an object. Only callers that may read
+	// the keys below [CheckPrefix] can read the headers.
 	Headers string `json:"headers,omitempty"`
-	// CACert contains the certificates, in the PEM format, of the authorities that a check with TLS trusts. By default,
-	// the check trusts the authorities of the member's machine.
+	// CACert contains the certificates, in the PEM format, of the authorities that a check with TLS
+	// trusts. By default, the check trusts the authorities of the member's machine.
 	CACert string `json:"ca_cert,omitempty"`
-	// ServerName is the TLS server name (SNI) of the health check. The server's certificate must contain this name. The default is the
-	// host of the URL.
+	// ServerName is the TLS server name (SNI) of the health check. The server's certificate must
+	// contain this name. The default is the host of the URL.
 	ServerName string `json:"server_name,omitempty"`
 }
 
@@ -59,7 +63,8 @@ const (
 	defaultUpAfter, defaultDownAfter = 2, 3
 )
 
-// ParseCheck decodes the value of a key below [CheckPrefix]. It sets the missing fields to their defaults.
+// ParseCheck decodes the value of a key below [CheckPrefix]. It sets the missing fields to their
+// defaults.
 func ParseCheck(value []byte) (Check, error) {
 	var c Check
 	if err := decode(value, &c); err != nil {
@@ -68,9 +73,11 @@ func ParseCheck(value []byte) (Check, error) {
 	return c.complete("")
 }
 
-// complete validates the health check and fills in its defaults. hostPort is the address of the service instance, or "" if unknown.
+// complete validates the health check and fills in its defaults. hostPort is the address of the
+// service instance, or "" if unknown.
 func (c Check) complete(hostPort string) (Check, error) {
-	// Expand a short URL, such as "tcp" or "/health", with hostPort. If hostPort is empty, a short URL is rejected below.
+	// Expand a short URL, such as "tcp" or "/health", with hostPort. If hostPort is empty, a short
+	// URL is rejected below.
 	switch {
 	case hostPort == "":
 	case c.URL == "tcp", c.URL == "grpc", c.URL == "grpcs", c.URL == "http", c.URL == "https":
@@ -99,11 +106,12 @@ func (c Check) complete(hostPort string) (Check, error) {
 	return c, err
 }
 
-// defaultPorts maps each URL scheme of a check to its default port. The port is 0 if the URL must contain a port.
+// defaultPorts maps each URL scheme of a check to its default port. The port is 0 if the URL must
+// contain a port.
 var defaultPorts = map[string]uint64{"tcp": 0, "grpc": 0, "grpcs": 0, "http": 80, "https": 443}
 
-// Target returns the host and the port to which the check connects. It returns an error if the URL is
-// invalid, or if the URL contains an address to which health checks must not connect.
+// Target returns the host and the port to which the check connects. It returns an error if the URL
+// is invalid, or if the URL contains an address to which health checks must not connect.
 func (c Check) Target() (host string, port uint16, err error) {
 	u, err := url.Parse(c.URL)
 	if err != nil {
@@ -170,7 +178,8 @@ func (c Check) MarshalJSON() ([]byte, error) {
 	})
 }
 
-// UnmarshalJSON rejects unknown fields, because a misspelled field would change the result of the check.
+// UnmarshalJSON rejects unknown fields, because a misspelled field would change the result of the
+// check.
 func (c *Check) UnmarshalJSON(text []byte) error {
 	var j jsonCheck
 	d := json.NewDecoder(bytes.NewReader(text))

@@ -11,8 +11,8 @@ import (
 	"unicode/utf8"
 )
 
-// completeHTTP validates the HTTP and TLS options of the health check, and converts them to their canonical form. The caller must have
-// validated c.URL.
+// completeHTTP validates the HTTP and TLS options of the health check, and converts them to their
+// canonical form. The caller must have validated c.URL.
 func (c *Check) completeHTTP() (err error) {
 	scheme, _, _ := strings.Cut(strings.ToLower(c.URL), ":")
 	switch {
@@ -59,7 +59,8 @@ func checkTooLarge(size int) error {
 // connectionHeaders describe the connection or the body of a request. The HTTP client sets them.
 var connectionHeaders = []string{"Connection", "Content-Length", "Keep-Alive", "Te", "Trailer", "Transfer-Encoding", "Upgrade"}
 
-// parseHeaders parses [Check.Headers]. Its errors never contain a value, because values can be secret.
+// parseHeaders parses [Check.Headers]. Its errors never contain a value, because values can be
+// secret.
 func parseHeaders(text string) (map[string]string, error) {
 	headers := map[string]string{}
 	for line := range strings.Lines(text) {
@@ -106,7 +107,8 @@ func formatHeaders(headers map[string]string) string {
 	return strings.Join(lines, "\n")
 }
 
-// certificates returns only the certificates of a PEM text, so that a private key in the same file is never stored.
+// certificates returns only the certificates of a PEM text, so that a private key in the same file
+// is never stored.
 func certificates(text string) (string, error) {
 	var out []byte
 	for block, rest := pem.Decode([]byte(strings.TrimPrefix(text, "\ufeff"))); block != nil; block, rest = pem.Decode(rest) {

@@ -22,7 +22,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// onCluster runs a test with a new cluster of n members in virtual time. The members open no connections.
+// onCluster runs a test with a new cluster of n members in virtual time. The members open no
+// connections.
 func onCluster(t *testing.T, n int, test func(t *testing.T, c *concordtest.Cluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) { test(t, concordtest.Start(t, n, concord.NoHealthChecks())) })
@@ -158,7 +159,8 @@ func TestRemoveAfterLostResponse(t *testing.T) {
 	})
 }
 
-// TestSameID checks that an old process does not deregister the instance of a new process with the same ID.
+// TestSameID checks that an old process does not deregister the instance of a new process with the
+// same ID.
 func TestSameID(t *testing.T) {
 	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
 		s := c.Node(0)
@@ -192,7 +194,8 @@ func TestPutRenews(t *testing.T) {
 	})
 }
 
-// TestPutRemovesCheck checks that a registration without a health check replaces a registration with a check.
+// TestPutRemovesCheck checks that a registration without a health check replaces a registration
+// with a check.
 func TestPutRemovesCheck(t *testing.T) {
 	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
 		s, checked := c.Node(0), web(1)
@@ -205,7 +208,8 @@ func TestPutRemovesCheck(t *testing.T) {
 	})
 }
 
-// TestLongKey checks that an instance whose health key would exceed the size limit does not block other instances.
+// TestLongKey checks that an instance whose health key would exceed the size limit does not block
+// other instances.
 func TestLongKey(t *testing.T) {
 	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
 		s, txn := c.Node(0), kv.Txn{}
@@ -225,7 +229,8 @@ func TestLongKey(t *testing.T) {
 	})
 }
 
-// TestOutages checks that an instance remains during outages of the cluster, and returns after a partition.
+// TestOutages checks that an instance remains during outages of the cluster, and returns after a
+// partition.
 func TestOutages(t *testing.T) {
 	onCluster(t, 3, func(t *testing.T, c *concordtest.Cluster) {
 		own := (c.Leader() + 1) % 3
@@ -264,7 +269,8 @@ func TestMassFailure(t *testing.T) {
 		survivor := register(t, s, web(4))
 		states := record(t, s, "web")
 		after(ttl)
-		// The time of the failure is stored in a second write, which the watch can report separately.
+		// The time of the failure is stored in a second write, which the watch can report
+		// separately.
 		const retained = "[0! 1! 2! 3 4]"
 		if got, want := states(), "[0 1 2 3 4]"+retained; got != want && got != want+retained {
 			t.Errorf("got the states %s, want %s", got, want)
@@ -349,7 +355,8 @@ func TestNoMassFailure(t *testing.T) {
 	}
 }
 
-// TestLargeService checks a service that needs several reads, and several transactions to retain its instances.
+// TestLargeService checks a service that needs several reads, and several transactions to retain
+// its instances.
 func TestLargeService(t *testing.T) {
 	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
 		const size = 3000

@@ -11,11 +11,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// ReportCrash lists an instance in [Service.Crashed]. It is for a supervisor whose program has exited without being asked to. Deregister
-// the instance first: ReportCrash does nothing while the ID is registered or disabled. An instance whose lease expires needs no call.
+// ReportCrash lists an instance in [Service.Crashed]. It is for a supervisor whose program has
+// exited without being asked to. Deregister the instance first: ReportCrash does nothing while the
+// ID is registered or disabled. An instance whose lease expires needs no call.
 //
-// reason is one line such as "exit code 3", of which 200 bytes are stored. output is what the program has printed last, of
-// which the last 1,000 bytes are stored. Every reader of the service can read both.
+// reason is one line such as "exit code 3", of which 200 bytes are stored. output is what the
+// program has printed last, of which the last 1,000 bytes are stored. Every reader of the service
+// can read both.
 func ReportCrash(ctx context.Context, s kv.KV, in Instance, reason, output string) error {
 	in, err := in.Validate()
 	if err != nil {
@@ -26,8 +28,8 @@ func ReportCrash(ctx context.Context, s kv.KV, in Instance, reason, output strin
 	return err
 }
 
-// parseCrash decodes the stored record of a crashed service instance, and returns the instance in the state Down. It returns nil if the
-// record is invalid.
+// parseCrash decodes the stored record of a crashed service instance, and returns the instance in
+// the state Down. It returns nil if the record is invalid.
 func parseCrash(r servicekey.Ref, value []byte) *Instance {
 	crash := servicekey.ParseCrash(value)
 	in, err := parseInstance(r, crash.Instance)
@@ -38,7 +40,8 @@ func parseCrash(r servicekey.Ref, value []byte) *Instance {
 	return &in
 }
 
-// timeOf converts Unix milliseconds to a time in UTC. The input 0 means unknown, and gives the zero Time.
+// timeOf converts Unix milliseconds to a time in UTC. The input 0 means unknown, and gives the zero
+// Time.
 func timeOf(millis int64) time.Time {
 	if millis == 0 {
 		return time.Time{}
@@ -46,9 +49,11 @@ func timeOf(millis int64) time.Time {
 	return time.UnixMilli(millis).UTC()
 }
 
-// Forget discards the failed instances of a service, and returns their sorted IDs. Registered instances remain.
+// Forget discards the failed instances of a service, and returns their sorted IDs. Registered
+// instances remain.
 //
-// It clears [Service.Crashed]. It also ends a [Service.MassFailure], so that clients no longer receive the failed instances.
+// It clears [Service.Crashed]. It also ends a [Service.MassFailure], so that clients no longer
+// receive the failed instances.
 func Forget(ctx context.Context, s kv.KV, name string) (ids []string, err error) {
 	name, err = ParseName(name)
 	if err != nil {
@@ -66,8 +71,9 @@ func Forget(ctx context.Context, s kv.KV, name string) (ids []string, err error)
 			if kind != servicekey.Retained && kind != servicekey.Crash {
 				continue
 			}
-			// The key records a failure of a service instance. Delete it only if it is unchanged, so that a delayed duplicate of this
-			// request cannot erase the record of a newer failure.
+			// The key records a failure of a service instance. Delete it only if it is unchanged,
+			// so that a delayed duplicate of this request cannot erase the record of a newer
+			// failure.
 			deletion := kv.Txn{Compare: []kv.Compare{unchangedSince(k.Key, k.ModRevision)}, Success: []kv.Op{{Kind: kv.OpDelete, Key: k.Key}}}
 			deletions = append(deletions, kv.Op{Kind: kv.OpTxn, Txn: &deletion})
 		}
@@ -78,8 +84,8 @@ func Forget(ctx context.Context, s kv.KV, name string) (ids []string, err error)
 		}
 	}
 	found := before.Service(name)
-	// Collect the IDs of the failed instances from the service's earlier state. Do not derive them from the keys deleted above, because
-	// some of those keys can belong to healthy instances.
+	// Collect the IDs of the failed instances from the service's earlier state. Do not derive them
+	// from the keys deleted above, because some of those keys can belong to healthy instances.
 	retained := found.filter(func(in *Instance) bool { return in.Retained })
 	for _, in := range slices.Concat(retained, found.Crashed) {
 		ids = append(ids, in.ID)

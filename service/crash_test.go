@@ -12,7 +12,8 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// expectCrashed compares the IDs, states and reasons of the crashed instances, and returns the instances.
+// expectCrashed compares the IDs, states and reasons of the crashed instances, and returns the
+// instances.
 func expectCrashed(t *testing.T, s kv.Store, when string, want ...string) []service.Instance {
 	t.Helper()
 	after(100 * time.Millisecond)

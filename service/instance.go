@@ -18,8 +18,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Prefix is the key prefix of all instances. CheckPrefix is the key prefix of all health checks. The rest of
-// a key is SERVICE/ID.
+// Prefix is the key prefix of all instances. CheckPrefix is the key prefix of all health checks.
+// The rest of a key is SERVICE/ID.
 const (
 	Prefix      = servicekey.Services
 	CheckPrefix = servicekey.Checks
@@ -27,7 +27,8 @@ const (
 
 // Limits of an instance.
 const (
-	// MaxValue is the maximum size of a JSON-encoded [Instance], in bytes. The same limit applies to a [Check].
+	// MaxValue is the maximum size of a JSON-encoded [Instance], in bytes. The same limit applies
+	// to a [Check].
 	MaxValue = 8 << 10
 	maxName  = 63 // a DNS label
 	maxID    = 260
@@ -41,18 +42,19 @@ type State string
 const (
 	Up   State = "up"
 	Down State = "down"
-	// Unknown means that the health of a new or recovering service instance is not decided yet. The instance becomes Up after
-	// [Check.UpAfter] successful health checks. For when it becomes Down, see [Check.DownAfter].
+	// Unknown means that the health of a new or recovering service instance is not decided yet. The
+	// instance becomes Up after [Check.UpAfter] successful health checks. For when it becomes Down,
+	// see [Check.DownAfter].
 	Unknown State = "unknown"
 )
 
 // Instance is one address of a service. The fields Service, Address and Port are required.
 type Instance struct {
-	// Service is the name of the service: up to 63 letters, digits, hyphens and underscores. The name is
-	// case-insensitive.
+	// Service is the name of the service: up to 63 letters, digits, hyphens and underscores. The
+	// name is case-insensitive.
 	Service string `json:"service,omitempty"`
-	// ID distinguishes the instances of a service; default ADDRESS:PORT. It consists of letters, digits and the characters
-	// -_.:@[]/.
+	// ID distinguishes the instances of a service; default ADDRESS:PORT. It consists of letters,
+	// digits and the characters -_.:@[]/.
 	ID string `json:"id,omitempty"`
 	// Address is an IP address or a host name.
 	Address string `json:"address"`
@@ -61,7 +63,8 @@ type Instance struct {
 	Tags []string `json:"tags,omitempty"`
 	// Meta contains any further information for clients.
 	Meta map[string]string `json:"meta,omitempty"`
-	// Weight is the relative share of requests that the instance should receive, 1 to 65,535; default 1.
+	// Weight is the relative share of requests that the instance should receive, 1 to 65,535;
+	// default 1.
 	Weight int `json:"weight,omitempty"`
 	// Check is an optional health check. [Lookup] and [Watch] do not return the check.
 	Check *Check `json:"check,omitempty"`
@@ -71,15 +74,16 @@ type Instance struct {
 	State State `json:"state,omitempty" input:"zero"`
 	// Reason explains a state other than Up.
 	Reason string `json:"reason,omitempty" input:"zero"`
-	// Since is the time at which the instance crashed, or at which its health check marked it as down. It is the zero value
-	// if the instance is up or disabled, or if the time is unknown.
+	// Since is the time at which the instance crashed, or at which its health check marked it as
+	// down. It is the zero value if the instance is up or disabled, or if the time is unknown.
 	Since time.Time `json:"since,omitzero"`
 	// Output is the last output of a crashed program; see [ReportCrash].
 	Output string `json:"output,omitempty" input:"zero"`
-	// Retained is true if the instance has failed, but is still returned to clients. This happens if most instances of a service fail
-	// within seconds; see [Service.MassFailure].
+	// Retained is true if the instance has failed, but is still returned to clients. This happens
+	// if most instances of a service fail within seconds; see [Service.MassFailure].
 	Retained bool `json:"retained,omitempty"`
-	// Disabled is true between [Disable] and [Enable]. The state is then Down, and Reason starts with "disabled".
+	// Disabled is true between [Disable] and [Enable]. The state is then Down, and Reason starts
+	// with "disabled".
 	Disabled bool `json:"disabled,omitempty"`
 }
 
@@ -99,8 +103,8 @@ type storedInstance struct {
 	Tags    []string          `json:"tags,omitempty"`
 	Meta    map[string]string `json:"meta,omitempty"`
 	Weight  int               `json:"weight,omitempty"`
-	// AllTags is used instead of Tags if any tag contains a space or a comma. If such a tag were in Tags, clients of Concord's first
-	// release would ignore the whole service instance.
+	// AllTags is used instead of Tags if any tag contains a space or a comma. If such a tag were in
+	// Tags, clients of Concord's first release would ignore the whole service instance.
 	AllTags []string `json:"all_tags,omitempty"`
 }
 
@@ -117,8 +121,8 @@ func (in Instance) Value() []byte {
 	return value
 }
 
-// Validate returns a copy of the instance with all defaults, or an error that names the invalid field.
-// [Register] and [Put] call Validate.
+// Validate returns a copy of the instance with all defaults, or an error that names the invalid
+// field. [Register] and [Put] call Validate.
 func (in Instance) Validate() (_ Instance, err error) {
 	if in.Service, err = ParseName(in.Service); err != nil {
 		return in, err
@@ -185,8 +189,8 @@ func isLabel(text string) bool {
 	return len(text) <= maxName && consistsOf(text, "-_") && consistsOf(text[:1], "")
 }
 
-// consistsOf reports whether text is not empty and contains only ASCII letters, digits and the characters of the
-// argument other.
+// consistsOf reports whether text is not empty and contains only ASCII letters, digits and the
+// characters of the argument other.
 func consistsOf(text, other string) bool {
 	return text != "" && !strings.ContainsFunc(text, func(r rune) bool {
 		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && !strings.ContainsRune(other, r)
@@ -253,7 +257,8 @@ func parseInstance(r servicekey.Ref, value []byte) (Instance, error) {
 	return in, err
 }
 
-// decode decodes the value of a key. Users write such values from files, so decode accepts a byte-order mark.
+// decode decodes the value of a key. Users write such values from files, so decode accepts a
+// byte-order mark.
 func decode(value []byte, into any) error {
 	switch {
 	case len(value) > MaxValue:

@@ -15,8 +15,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Lookup returns the instances of a service. An unknown service has no instances, and is not an error.
-// By default, the read is linearizable. With the read level [kv.Eventual], Lookup also works without a quorum.
+// Lookup returns the instances of a service. An unknown service has no instances, and is not an
+// error. By default, the read is linearizable. With the read level [kv.Eventual], Lookup also works
+// without a quorum.
 func Lookup(ctx context.Context, s kv.KV, name string, level ...kv.ReadLevel) (Service, error) {
 	name, err := ParseName(name)
 	if err != nil {
@@ -26,8 +27,8 @@ func Lookup(ctx context.Context, s kv.KV, name string, level ...kv.ReadLevel) (S
 	return c.Service(name), err
 }
 
-// List is like [Lookup], but returns all services, sorted by name. The caller needs the permission to
-// read all keys below [Prefix].
+// List is like [Lookup], but returns all services, sorted by name. The caller needs the permission
+// to read all keys below [Prefix].
 func List(ctx context.Context, s kv.KV, level ...kv.ReadLevel) ([]Service, error) {
 	c, err := read(ctx, s, Prefix, level)
 	if err != nil {
@@ -42,11 +43,12 @@ func List(ctx context.Context, s kv.KV, level ...kv.ReadLevel) ([]Service, error
 	return all, nil
 }
 
-// firstPage is the maximum number of keys in the first range read of a service lookup. The values are small, so the limit can be high.
-// Most lookups then need only one read.
+// firstPage is the maximum number of keys in the first range read of a service lookup. The values
+// are small, so the limit can be high. Most lookups then need only one read.
 const firstPage = 5000
 
-// levelOf returns the read level that was passed as an optional argument. The default is [kv.Strong].
+// levelOf returns the read level that was passed as an optional argument. The default is
+// [kv.Strong].
 func levelOf(level []kv.ReadLevel) kv.ReadLevel {
 	if len(level) > 0 {
 		return level[0]
@@ -71,22 +73,24 @@ func read(ctx context.Context, s kv.KV, prefix string, level []kv.ReadLevel) (*C
 }
 
 const (
-	// pausePerInstance slows down [Watch] for large services: with n instances, it pauses for n*pausePerInstance between two results.
-	// Each result lists all instances. Without the pause, changing all n instances would produce n results and take O(n²) time.
+	// pausePerInstance slows down [Watch] for large services: with n instances, it pauses for
+	// n*pausePerInstance between two results. Each result lists all instances. Without the pause,
+	// changing all n instances would produce n results and take O(n²) time.
 	pausePerInstance = 20 * time.Microsecond
-	// massFailureDelay is how long Watch waits before it reports that most instances have disappeared. The leader may restore them in
-	// this time; see [Service.MassFailure].
+	// massFailureDelay is how long Watch waits before it reports that most instances have
+	// disappeared. The leader may restore them in this time; see [Service.MassFailure].
 	massFailureDelay = 50 * time.Millisecond
 )
 
-// Watch yields the current instances of a service, and then the instances after each change. If several
-// changes follow quickly, Watch yields only the newest state. A change of another service has no effect
-// on the watch.
+// Watch yields the current instances of a service, and then the instances after each change. If
+// several changes follow quickly, Watch yields only the newest state. A change of another service
+// has no effect on the watch.
 //
 // While the store is unavailable, Watch waits. Watch yields any other error, such as
 // [kv.ErrPermissionDenied], and then ends. Watch ends without an error when ctx ends.
 //
-// With the read level [kv.Eventual], Watch also works without a quorum, but can yield outdated instances.
+// With the read level [kv.Eventual], Watch also works without a quorum, but can yield outdated
+// instances.
 func Watch(ctx context.Context, s kv.Store, name string, level ...kv.ReadLevel) iter.Seq2[Service, error] {
 	return func(yield func(Service, error) bool) {
 		name, err := ParseName(name)
@@ -126,13 +130,14 @@ func (s Service) clone() Service {
 	return s
 }
 
-// halved reports whether a service has just lost over half of its healthy instances. This is an early sign of a [Service.MassFailure].
+// halved reports whether a service has just lost over half of its healthy instances. This is an
+// early sign of a [Service.MassFailure].
 func halved(before, after Service) bool {
 	return len(before.Instances) >= 5 && !after.MassFailure && 2*len(after.Healthy()) < len(before.Healthy())
 }
 
-// watcher keeps a local copy of one service up to date for Watch. It runs in the background, so it receives changes even while the
-// caller of Watch processes an earlier result.
+// watcher keeps a local copy of one service up to date for Watch. It runs in the background, so it
+// receives changes even while the caller of Watch processes an earlier result.
 type watcher struct {
 	name    string
 	changed chan struct{} // closed when follow has returned

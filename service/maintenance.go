@@ -12,8 +12,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Disable takes an instance out of DNS and of [Service.Healthy] until [Enable] is called. Deregistering it and registering it again
-// does not enable it. The reason is optional: one line of at most 500 bytes.
+// Disable takes an instance out of DNS and of [Service.Healthy] until [Enable] is called.
+// Deregistering it and registering it again does not enable it. The reason is optional: one line of
+// at most 500 bytes.
 //
 // The errors include:
 //   - [ErrNotRegistered], if the instance is neither registered nor disabled
@@ -40,8 +41,9 @@ func Disable(ctx context.Context, s kv.KV, name, id, reason string) error {
 	})
 }
 
-// Enable reverses [Disable] for a service instance. Health checks keep running while an instance is disabled, so its health is known
-// immediately. Enable returns [ErrNotRegistered] if the instance is neither registered nor disabled.
+// Enable reverses [Disable] for a service instance. Health checks keep running while an instance is
+// disabled, so its health is known immediately. Enable returns [ErrNotRegistered] if the instance
+// is neither registered nor disabled.
 func Enable(ctx context.Context, s kv.KV, name, id string) error {
 	ref, err := parseRef(name, id)
 	if err != nil {
@@ -59,8 +61,8 @@ func Enable(ctx context.Context, s kv.KV, name, id string) error {
 	})
 }
 
-// changeMaintenance disables or enables a service instance, by executing the operations that the callback returns. After a concurrent
-// change, it calls the callback again.
+// changeMaintenance disables or enables a service instance, by executing the operations that the
+// callback returns. After a concurrent change, it calls the callback again.
 func changeMaintenance(ctx context.Context, s kv.KV, ref servicekey.Ref, plan func(*kv.KeyValue, servicekey.HealthValue) []kv.Op) error {
 	keys := [][]byte{ref.InstanceKey(), ref.HealthKey(), ref.RetainedKey(), ref.MaintenanceKey()}
 	for {

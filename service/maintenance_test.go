@@ -11,7 +11,8 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// withoutMaintenanceKeys returns the healthy instances as a client of the first release computes them.
+// withoutMaintenanceKeys returns the healthy instances as a client of the first release computes
+// them.
 func withoutMaintenanceKeys(t *testing.T, s kv.Store, rev kv.Revision) string {
 	t.Helper()
 	res, err := s.Range(t.Context(), kv.Range{Key: []byte(service.Prefix), End: kv.Prefix([]byte(service.Prefix)), Revision: rev})

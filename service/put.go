@@ -17,8 +17,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The TTL is the time after which the instance of a crashed process disappears. DefaultTTL applies if the caller
-// sets no TTL. MinTTL is the shortest valid TTL.
+// The TTL is the time after which the instance of a crashed process disappears. DefaultTTL applies
+// if the caller sets no TTL. MinTTL is the shortest valid TTL.
 const (
 	DefaultTTL = 10 * time.Second
 	MinTTL     = time.Second
@@ -27,13 +27,13 @@ const (
 // ErrNotRegistered means that the service has no instance with the given ID.
 var ErrNotRegistered = &kv.Error{Code: kv.NotFound, Message: "the instance is not registered"}
 
-// Put registers an instance without automatic renewal, and returns the instance with all defaults. Put
-// replaces an instance with the same ID; the health state remains if the address, the port and the check
-// are the same. Programs that can renew a lease should call [Register] instead.
+// Put registers an instance without automatic renewal, and returns the instance with all defaults.
+// Put replaces an instance with the same ID; the health state remains if the address, the port and
+// the check are the same. Programs that can renew a lease should call [Register] instead.
 //
-// If ttl is not 0, the instance disappears after this time, unless Put is called again. If the instance has
-// not changed, the next call only renews the lease, and watches receive no event. If ttl is 0, the instance
-// must have a [Check], and exists until [Deregister] is called.
+// If ttl is not 0, the instance disappears after this time, unless Put is called again. If the
+// instance has not changed, the next call only renews the lease, and watches receive no event. If
+// ttl is 0, the instance must have a [Check], and exists until [Deregister] is called.
 func Put(ctx context.Context, s kv.Store, in Instance, ttl time.Duration) (Instance, error) {
 	in, err := validate(ctx, s, in)
 	switch {
@@ -59,8 +59,8 @@ func Put(ctx context.Context, s kv.Store, in Instance, ttl time.Duration) (Insta
 	return in, err
 }
 
-// PutWithLease is like [Put] with a lease that the caller grants and renews. If the instance is already registered with this
-// lease and has not changed, PutWithLease writes nothing.
+// PutWithLease is like [Put] with a lease that the caller grants and renews. If the instance is
+// already registered with this lease and has not changed, PutWithLease writes nothing.
 func PutWithLease(ctx context.Context, s kv.Store, in Instance, lease kv.LeaseID) (Instance, error) {
 	in, err := validate(ctx, s, in)
 	if err != nil || lease == 0 {
@@ -92,16 +92,16 @@ func validate(ctx context.Context, s kv.Store, in Instance) (Instance, error) {
 		return in, err
 	}
 	host, port, _ := in.Check.Target() // valid after Validate
-	// Reject a service health check that points at a port of a Concord member. The members would refuse to run it anyway, but this
-	// gives an earlier error.
+	// Reject a service health check that points at a port of a Concord member. The members would
+	// refuse to run it anyway, but this gives an earlier error.
 	if err := target.CheckPort(target.HostsOf(members), host, port); err != nil {
 		return in, invalidf("invalid check: %w", err)
 	}
 	return in, nil
 }
 
-// renewUnchanged checks whether the service instance is already registered with identical settings and TTL. If so, it only renews the
-// lease and returns true.
+// renewUnchanged checks whether the service instance is already registered with identical settings
+// and TTL. If so, it only renews the lease and returns true.
 func renewUnchanged(ctx context.Context, s kv.Store, in Instance, ttl time.Duration) (done bool, err error) {
 	stored, err := findUnchanged(ctx, s, in)
 	if stored == nil {
@@ -114,8 +114,8 @@ func renewUnchanged(ctx context.Context, s kv.Store, in Instance, ttl time.Durat
 	return err == nil && renewed.TTL == ttl.Truncate(time.Millisecond), ignore(err, kv.ErrLeaseNotFound, kv.ErrPermissionDenied)
 }
 
-// findUnchanged checks whether the service instance is already registered with identical settings. If so, it returns the key-value pair
-// that stores the registration. Otherwise it returns nil.
+// findUnchanged checks whether the service instance is already registered with identical settings.
+// If so, it returns the key-value pair that stores the registration. Otherwise it returns nil.
 func findUnchanged(ctx context.Context, s kv.KV, in Instance) (*kv.KeyValue, error) {
 	stored, err := kv.Get(ctx, s, in.ref().InstanceKey(), kv.Strong)
 	if err != nil || !bytes.Equal(stored.Value, in.Value()) || stored.Expires != 0 {
@@ -136,8 +136,8 @@ func findUnchanged(ctx context.Context, s kv.KV, in Instance) (*kv.KeyValue, err
 
 // hasCheck reports whether a stored service instance has a health check.
 func hasCheck(health, instance kv.KeyValue) bool {
-	// Look at the value of a disabled instance's health key. The key's presence proves nothing, because it exists even without a health
-	// check.
+	// Look at the value of a disabled instance's health key. The key's presence proves nothing,
+	// because it exists even without a health check.
 	if h := servicekey.ParseHealth(health.Value); h.Disabled {
 		return h.CheckState != ""
 	}
@@ -166,8 +166,9 @@ func DryRun(ctx context.Context, s kv.Store, in Instance) error {
 	if err != nil {
 		return err
 	}
-	// Check the permissions without writing anything, by placing the writes in the Failure branch. The store checks the permissions of
-	// both branches, but a transaction without comparisons never takes this one.
+	// Check the permissions without writing anything, by placing the writes in the Failure branch.
+	// The store checks the permissions of both branches, but a transaction without comparisons
+	// never takes this one.
 	_, err = s.Txn(ctx, kv.Txn{Failure: putOps(in, 0, servicekey.HealthValue{State: string(Unknown)})})
 	return explainPermission(in, err)
 }
@@ -188,15 +189,17 @@ func putOps(in Instance, lease kv.LeaseID, health servicekey.HealthValue) []kv.O
 	r := in.ref()
 	ops := []kv.Op{{Kind: kv.OpPut, Key: r.InstanceKey(), Value: in.Value(), Lease: lease}}
 	if in.Check != nil {
-		// Store the health check and an initial health state. Without a state, the instance would appear as "up" before its first
-		// check. A caller relies on the health state being the last operation.
+		// Store the health check and an initial health state. Without a state, the instance would
+		// appear as "up" before its first check. A caller relies on the health state being the last
+		// operation.
 		ops = append(ops, kv.Op{Kind: kv.OpPut, Key: r.CheckKey(), Value: in.Check.value(), Lease: lease},
 			kv.Op{Kind: kv.OpPut, Key: r.HealthKey(), Value: health.Value(), Lease: lease})
 	}
 	return ops
 }
 
-// write stores a service instance, which must be valid, and returns the revision of the write. The lease ID 0 means no lease.
+// write stores a service instance, which must be valid, and returns the revision of the write. The
+// lease ID 0 means no lease.
 func write(ctx context.Context, s kv.KV, in Instance, lease kv.LeaseID) (kv.Revision, error) {
 	t := kv.Txn{Success: putOps(in, lease, servicekey.HealthValue{State: string(Unknown)})}
 	if in.Check != nil {
@@ -217,8 +220,8 @@ func write(ctx context.Context, s kv.KV, in Instance, lease kv.LeaseID) (kv.Revi
 		return res.Revision, explainPermission(in, err)
 	}
 	r := in.ref()
-	// The new registration has no health check, so delete any check left by an earlier registration with this ID. Ignore a lack of
-	// permission.
+	// The new registration has no health check, so delete any check left by an earlier registration
+	// with this ID. Ignore a lack of permission.
 	if _, err = kv.Get(ctx, s, r.HealthKey(), kv.Strong); err == nil {
 		_, err = s.Txn(ctx, kv.Txn{
 			Compare: []kv.Compare{unchangedSince(r.InstanceKey(), res.Revision)},
@@ -228,8 +231,8 @@ func write(ctx context.Context, s kv.KV, in Instance, lease kv.LeaseID) (kv.Revi
 	return res.Revision, ignore(err, kv.ErrKeyNotFound, kv.ErrPermissionDenied)
 }
 
-// detachCheck keeps a leftover health check from testing the old address of a service instance. Call it before writing an instance that
-// has no check.
+// detachCheck keeps a leftover health check from testing the old address of a service instance.
+// Call it before writing an instance that has no check.
 func detachCheck(ctx context.Context, s kv.KV, in Instance) error {
 	r := in.ref()
 	res, err := kv.GetKeys(ctx, s, 0, r.InstanceKey(), r.HealthKey())
@@ -240,11 +243,12 @@ func detachCheck(ctx context.Context, s kv.KV, in Instance) error {
 	if stored, err := parseInstance(r, instance.Value); err == nil && stored.HostPort() == in.HostPort() {
 		return nil
 	}
-	// Test whether the caller may delete the health check. A transaction without conditions never executes
-	// its Failure branch, but the store checks the permissions of both branches.
+	// Test whether the caller may delete the health check. A transaction without conditions never
+	// executes its Failure branch, but the store checks the permissions of both branches.
 	_, err = s.Txn(ctx, kv.Txn{Failure: []kv.Op{{Kind: kv.OpDelete, Key: r.CheckKey()}}})
-	// If the caller may not delete the health check, delete the service instance, which is about to be written again. The leader then
-	// removes the check, as it does any check that is older than its instance.
+	// If the caller may not delete the health check, delete the service instance, which is about to
+	// be written again. The leader then removes the check, as it does any check that is older than
+	// its instance.
 	if errors.Is(err, kv.ErrPermissionDenied) {
 		_, err = s.Txn(ctx, kv.Txn{
 			Compare: []kv.Compare{{Key: instance.Key, Target: kv.CompareMod, Number: int64(instance.ModRevision)}},
@@ -254,11 +258,11 @@ func detachCheck(ctx context.Context, s kv.KV, in Instance) error {
 	return explainPermission(in, err)
 }
 
-// sameCheck decides whether an updated service instance can keep its health state. That requires the same address, port and health
-// check as before.
+// sameCheck decides whether an updated service instance can keep its health state. That requires
+// the same address, port and health check as before.
 //
-// It returns transaction conditions that protect the update against concurrent changes. The result is nil if the health state cannot be
-// kept, or if read permission is missing.
+// It returns transaction conditions that protect the update against concurrent changes. The result
+// is nil if the health state cannot be kept, or if read permission is missing.
 func sameCheck(ctx context.Context, s kv.KV, in Instance) ([]kv.Compare, error) {
 	r := in.ref()
 	res, err := kv.GetKeys(ctx, s, 0, r.InstanceKey(), r.CheckKey(), r.HealthKey())
@@ -278,8 +282,8 @@ func sameCheck(ctx context.Context, s kv.KV, in Instance) ([]kv.Compare, error) 
 	}, nil
 }
 
-// Deregister removes a service instance, even a failed one that is still listed. It returns [ErrNotRegistered] if the instance does not
-// exist.
+// Deregister removes a service instance, even a failed one that is still listed. It returns
+// [ErrNotRegistered] if the instance does not exist.
 //
 // The leader deletes the instance's health check afterwards. Deregister does not undo [Disable].
 func Deregister(ctx context.Context, s kv.KV, name, id string) error {
@@ -288,16 +292,16 @@ func Deregister(ctx context.Context, s kv.KV, name, id string) error {
 		return err
 	}
 	res, err := retry.DeleteCurrent(keyclass.Intervention(ctx, "service deregister"), s, ref.InstanceKey(), deleteOps(ref))
-	// If the instance has registered again during this call, res.Succeeded is false. Report success, as if the deregistration had come
-	// first.
+	// If the instance has registered again during this call, res.Succeeded is false. Report
+	// success, as if the deregistration had come first.
 	if err == nil && res.Succeeded && res.Ops[0].Deleted+res.Ops[1].Deleted+res.Ops[2].Deleted == 0 {
 		return fmt.Errorf("%s: %w", ref, ErrNotRegistered)
 	}
 	return err
 }
 
-// DeregisterWithLease is like [Deregister], but does nothing if the instance is registered without this lease, for example by
-// a later process. It reports whether it has removed the instance.
+// DeregisterWithLease is like [Deregister], but does nothing if the instance is registered without
+// this lease, for example by a later process. It reports whether it has removed the instance.
 func DeregisterWithLease(ctx context.Context, s kv.KV, name, id string, lease kv.LeaseID) (removed bool, err error) {
 	ref, err := parseRef(name, id)
 	if err != nil {
@@ -313,11 +317,12 @@ func deleteOwn(ctx context.Context, s kv.KV, ref servicekey.Ref, lease kv.LeaseI
 	if err != nil {
 		return false, err
 	}
-	// Require an unchanged key, so that a delayed duplicate of this request cannot delete a later registration with the same lease.
+	// Require an unchanged key, so that a delayed duplicate of this request cannot delete a later
+	// registration with the same lease.
 	own := []kv.Compare{{Key: key, Target: kv.CompareLease, Number: int64(lease)}, unchangedSince(key, found.Revision)}
 	res, err := s.Txn(ctx, kv.Txn{Compare: own, Success: deleteOps(ref)})
-	// If the transaction deleted nothing, the service instance's lease may have expired already. An expiry leaves behind a crash record
-	// and a copy of the instance, so delete those.
+	// If the transaction deleted nothing, the service instance's lease may have expired already. An
+	// expiry leaves behind a crash record and a copy of the instance, so delete those.
 	if err == nil && !res.Succeeded {
 		expired := []kv.Compare{
 			{Key: key, Target: kv.CompareCreate}, unchangedSince(ref.RetainedKey(), res.Revision), unchangedSince(ref.CrashKey(), res.Revision),

@@ -23,15 +23,16 @@ import (
 // Option is an option of [Register].
 type Option func(*Registration)
 
-// TTL sets the time after which the instances disappear if the process crashes; default [DefaultTTL].
+// TTL sets the time after which the instances disappear if the process crashes; default
+// [DefaultTTL].
 func TTL(d time.Duration) Option { return func(r *Registration) { r.ttl = cmp.Or(d, DefaultTTL) } }
 
-// Logger sets the logger that reports failed renewals of the registration; default [slog.Default]. Renewals stay on time even if the
-// logger blocks.
+// Logger sets the logger that reports failed renewals of the registration; default [slog.Default].
+// Renewals stay on time even if the logger blocks.
 func Logger(l *slog.Logger) Option { return func(r *Registration) { r.log = l } }
 
-// Registration contains the service instances that this process has registered. All instances share one lease, so that one renewal is
-// sufficient. The methods are safe for concurrent use.
+// Registration contains the service instances that this process has registered. All instances share
+// one lease, so that one renewal is sufficient. The methods are safe for concurrent use.
 type Registration struct {
 	// Set by Register, then read only.
 	store kv.Store
@@ -55,12 +56,13 @@ type Registration struct {
 
 var errClosed = &kv.Error{Code: kv.FailedPrecondition, Message: "the registration is closed"}
 
-// Register keeps a service instance registered until [Registration.Close] is called; ctx limits only this call. The instance's lease is
-// renewed three times per TTL.
+// Register keeps a service instance registered until [Registration.Close] is called; ctx limits
+// only this call. The instance's lease is renewed three times per TTL.
 //
-// The instance is registered again automatically if its lease expires, if [Check.RemoveAfter] removes it, or if another process with
-// the same instance ID removes it. After [Deregister], it stays removed, unless the lease
-// expires before the next renewal. The renewals end when the member or the client is closed.
+// The instance is registered again automatically if its lease expires, if [Check.RemoveAfter]
+// removes it, or if another process with the same instance ID removes it. After [Deregister], it
+// stays removed, unless the lease expires before the next renewal. The renewals end when the member
+// or the client is closed.
 func Register(ctx context.Context, s kv.Store, in Instance, opts ...Option) (*Registration, error) {
 	r := &Registration{store: s, ttl: DefaultTTL, log: slog.Default(), instances: map[servicekey.Ref]*registered{}}
 	r.missing, r.uncertain = map[servicekey.Ref]bool{}, map[servicekey.Ref]bool{}
@@ -105,8 +107,8 @@ func (r *Registration) grant(ctx context.Context) error {
 }
 
 // Add registers a further instance with the same lease. It replaces an instance with the same ID.
-// After a timeout or a lost connection, the instance can be registered although Add returns an error. In this
-// case, call Add again or call [Registration.Remove].
+// After a timeout or a lost connection, the instance can be registered although Add returns an
+// error. In this case, call Add again or call [Registration.Remove].
 func (r *Registration) Add(ctx context.Context, in Instance) error {
 	in, err := validate(ctx, r.store, in)
 	if err != nil {
@@ -137,7 +139,8 @@ func (r *Registration) add(ctx context.Context, in Instance) error {
 	return err
 }
 
-// Remove deregisters one instance of this registration. It returns [ErrNotRegistered] for other instances.
+// Remove deregisters one instance of this registration. It returns [ErrNotRegistered] for other
+// instances.
 func (r *Registration) Remove(ctx context.Context, name, id string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -162,12 +165,13 @@ func (r *Registration) delete(ctx context.Context, ref servicekey.Ref) error {
 
 const closeTimeout = 5 * time.Second
 
-// revokeRetries is how many times Close retries the revocation of the lease. Three attempts in total reach a working member even if two
-// of five have failed.
+// revokeRetries is how many times Close retries the revocation of the lease. Three attempts in
+// total reach a working member even if two of five have failed.
 const revokeRetries = 2
 
-// Close deregisters all instances of the registration. If ctx has already ended, Close has its own time limit
-// of five seconds. If Close returns an error, the instances disappear when the TTL has passed.
+// Close deregisters all instances of the registration. If ctx has already ended, Close has its own
+// time limit of five seconds. If Close returns an error, the instances disappear when the TTL has
+// passed.
 func (r *Registration) Close(ctx context.Context) error {
 	defer logqueue.Flush(r.log)
 	r.stop()
@@ -206,7 +210,8 @@ const retryPause = 200 * time.Millisecond
 
 // keepAlive renews the lease until ctx ends or the store is closed.
 func (r *Registration) keepAlive(ctx context.Context) {
-	// The interval has jitter, so that processes that started at the same time renew at different times.
+	// The interval has jitter, so that processes that started at the same time renew at different
+	// times.
 	interval := func() time.Duration { return r.ttl/3 - rand.N(r.ttl/30) }
 	timer := time.NewTimer(interval())
 	defer timer.Stop()
@@ -221,7 +226,8 @@ func (r *Registration) keepAlive(ctx context.Context) {
 			return
 		case <-timer.C:
 			timer.Reset(interval())
-			// Renew in the background, so that a request without a response does not delay the next one.
+			// Renew in the background, so that a request without a response does not delay the next
+			// one.
 			r.running.Go(func() {
 				select {
 				case results <- r.renew(ctx):
@@ -247,7 +253,8 @@ func (r *Registration) keepAlive(ctx context.Context) {
 
 // renew renews the lease. If the lease has expired, renew writes all instances with a new lease.
 func (r *Registration) renew(ctx context.Context) error {
-	// A member may fail to respond. With this deadline, the client tries another member before the lease expires.
+	// A member may fail to respond. With this deadline, the client tries another member before the
+	// lease expires.
 	renewal, cancel := context.WithTimeout(ctx, r.ttl)
 	defer cancel()
 	lease := r.leaseID()

@@ -13,13 +13,15 @@ import (
 // registered is an instance of a [Registration].
 type registered struct {
 	Instance
-	// present is the last revision at which the service instance's key was known to exist with our lease.
+	// present is the last revision at which the service instance's key was known to exist with our
+	// lease.
 	present kv.Revision
 	// deregistered is true after another client has deregistered the instance.
 	deregistered bool
 }
 
-// repair recreates the missing keys of service instances, unless a client has deregistered them. The caller holds r.mu.
+// repair recreates the missing keys of service instances, unless a client has deregistered them.
+// The caller holds r.mu.
 func (r *Registration) repair(ctx context.Context) error {
 	all := slices.DeleteFunc(slices.Collect(maps.Values(r.instances)), func(in *registered) bool { return in.deregistered })
 	for batch := range slices.Chunk(all, repairBatch) {
@@ -35,8 +37,9 @@ func (r *Registration) repair(ctx context.Context) error {
 			switch found := res.Ops[i].Range.KVs; {
 			case res.Revision < in.present: // the member lags
 			case len(found) == 0:
-				// Recreate the service instance's key, which is gone although our lease is valid. The leader may have removed it after
-				// failed health checks, or another process with the same instance ID may have removed it on exit.
+				// Recreate the service instance's key, which is gone although our lease is valid.
+				// The leader may have removed it after failed health checks, or another process
+				// with the same instance ID may have removed it on exit.
 				if err := r.restore(ctx, in); err != nil {
 					return err
 				}
@@ -48,10 +51,12 @@ func (r *Registration) repair(ctx context.Context) error {
 	return nil
 }
 
-// repairBatch is the number of instance keys that repair reads in one transaction. Every server accepts a transaction of this size.
+// repairBatch is the number of instance keys that repair reads in one transaction. Every server
+// accepts a transaction of this size.
 const repairBatch = 100
 
-// restore registers an instance again after its key has disappeared, unless a client has deregistered the instance.
+// restore registers an instance again after its key has disappeared, unless a client has
+// deregistered the instance.
 func (r *Registration) restore(ctx context.Context, in *registered) error {
 	deregistered, err := r.wasDeregistered(ctx, in)
 	if err != nil {
@@ -67,8 +72,8 @@ func (r *Registration) restore(ctx context.Context, in *registered) error {
 		return nil
 	}
 	health := servicekey.HealthValue{State: string(Unknown)}
-	// If failed health checks may have caused the instance's removal, register it again as Down. Clients then do not use it until it
-	// passes a check.
+	// If failed health checks may have caused the instance's removal, register it again as Down.
+	// Clients then do not use it until it passes a check.
 	if in.Check != nil && in.Check.RemoveAfter > 0 {
 		health = servicekey.HealthValue{State: string(Down), Reason: "the instance was removed, and has not passed its check since"}
 	}
@@ -83,8 +88,9 @@ func (r *Registration) restore(ctx context.Context, in *registered) error {
 	return err
 }
 
-// wasDeregistered reports whether a client has explicitly deregistered a service instance of r. To find out, it replays the watch
-// events of the instance's store key. It returns false if these events are compacted.
+// wasDeregistered reports whether a client has explicitly deregistered a service instance of r. To
+// find out, it replays the watch events of the instance's store key. It returns false if these
+// events are compacted.
 func (r *Registration) wasDeregistered(ctx context.Context, in *registered) (bool, error) {
 	for b, err := range r.store.Watch(ctx, kv.WatchRequest{Key: in.ref().InstanceKey(), Start: in.present + 1}) {
 		switch {
@@ -98,8 +104,9 @@ func (r *Registration) wasDeregistered(ctx context.Context, in *registered) (boo
 			}
 			return false, nil
 		}
-		// Find out whether a client or the leader has removed the service instance. A client's Deregister also deletes the key with the
-		// instance's health state. The leader's removal leaves that key in place.
+		// Find out whether a client or the leader has removed the service instance. A client's
+		// Deregister also deletes the key with the instance's health state. The leader's removal
+		// leaves that key in place.
 		health, err := r.store.Range(ctx, kv.Range{Key: in.ref().HealthKey(), Revision: b.Revision, KeysOnly: true})
 		removable := in.Check != nil && in.Check.RemoveAfter > 0
 		return err == nil && !(removable && len(health.KVs) > 0), ignore(err, kv.ErrCompacted)

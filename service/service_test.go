@@ -115,7 +115,8 @@ func TestHealthy(t *testing.T) {
 	}
 }
 
-// FuzzValues checks that each accepted instance and check is equal after it was stored and read again.
+// FuzzValues checks that each accepted instance and check is equal after it was stored and read
+// again.
 func FuzzValues(f *testing.F) {
 	f.Add("web/a", []byte(`{"address":"db.example.","port":80,"tags":["a"],"meta":{"a":"b"},"weight":2}`))
 	f.Add("web/a/health", []byte(`{"url":"grpc://[::1]:80/name","interval":1.5,"timeout":"1s","up_after":1}`))
@@ -135,8 +136,8 @@ func FuzzValues(f *testing.F) {
 	})
 }
 
-// TestCheckErrorHidesPassword checks the error that becomes the reason of an instance. The readers of a service may
-// have no permission to read its checks.
+// TestCheckErrorHidesPassword checks the error that becomes the reason of an instance. The readers
+// of a service may have no permission to read its checks.
 func TestCheckErrorHidesPassword(t *testing.T) {
 	for _, url := range []string{"htp://user:secret@web/", "http://user:secret@web:x/", "http://user:secret@web:0/"} {
 		if _, err := ParseCheck([]byte(`{"url":"` + url + `"}`)); err == nil || strings.Contains(err.Error(), "secret") {

@@ -8,12 +8,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// extendedLevel is the feature level that members need for the newer service features. Examples are disabled instances and tags with
-// spaces; [Instance.extension] lists more.
+// extendedLevel is the feature level that members need for the newer service features. Examples are
+// disabled instances and tags with spaces; [Instance.extension] lists more.
 const extendedLevel = 2
 
-// extension checks whether the service instance uses a feature that Concord's first release lacks. It returns the name of that feature,
-// or "". The instance must be valid.
+// extension checks whether the service instance uses a feature that Concord's first release lacks.
+// It returns the name of that feature, or "". The instance must be valid.
 func (in Instance) extension() string {
 	switch c := in.Check; {
 	case strings.Contains(in.ID, "/"):
@@ -28,8 +28,9 @@ func (in Instance) extension() string {
 
 func isExtendedTag(tag string) bool { return strings.ContainsAny(tag, " ,") }
 
-// requireSupport returns an error if any member runs a version of Concord that is too old for the newer service features; see
-// extendedLevel. The argument feature appears only in the error message.
+// requireSupport returns an error if any member runs a version of Concord that is too old for the
+// newer service features; see extendedLevel. The argument feature appears only in the error
+// message.
 func requireSupport(ctx context.Context, s kv.KV, feature string) error {
 	supported, err := isSupported(ctx, s)
 	if supported || err != nil {
@@ -39,8 +40,8 @@ func requireSupport(ctx context.Context, s kv.KV, feature string) error {
 	return kv.WithNextStep(err, "upgrade all members")
 }
 
-// isSupported reports whether all members support the newer service discovery features; see extendedLevel. It also returns true if s
-// provides no information about members.
+// isSupported reports whether all members support the newer service discovery features; see
+// extendedLevel. It also returns true if s provides no information about members.
 func isSupported(ctx context.Context, s kv.KV) (bool, error) {
 	switch cluster := s.(type) {
 	case interface {

@@ -21,7 +21,8 @@ const (
 	dbSchema  = `{"properties": {"db": {"required": ["host"]}}}`
 )
 
-// applyCommand returns a command 'concord apply --prune' that is not started yet. text is the content of its YAML file.
+// applyCommand returns a command 'concord apply --prune' that is not started yet. text is the
+// content of its YAML file.
 func (s *signalServer) applyCommand(t *testing.T, prefix, name, text string) *invocation {
 	t.Helper()
 	c := s.command(t, fmt.Sprintf("apply -f in.yaml --prune --prefix %s --name %[1]s%s", prefix, name))
@@ -29,7 +30,8 @@ func (s *signalServer) applyCommand(t *testing.T, prefix, name, text string) *in
 	return c
 }
 
-// While one 'concord apply' waits at its prompt, a second one changes the keys. Each is valid alone, but not always both.
+// While one 'concord apply' waits at its prompt, a second one changes the keys. Each is valid
+// alone, but not always both.
 func TestApplyChecksTheSchemaAtItsCommit(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -67,7 +69,8 @@ func TestApplyChecksTheSchemaAtItsCommit(t *testing.T) {
 	}
 }
 
-// confirmAfter runs the command on a terminal, calls change at its prompt, confirms, and checks the result.
+// confirmAfter runs the command on a terminal, calls change at its prompt, confirms, and checks the
+// result.
 func (c *invocation) confirmAfter(change func(), code int, output string) {
 	c.t.Helper()
 	c.useTerminal()

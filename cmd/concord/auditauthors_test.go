@@ -15,7 +15,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
-// auditedRoutes has a command for each administrative route, in an order that works. Rows without a route use gRPC.
+// auditedRoutes has a command for each administrative route, in an order that works. Rows without a
+// route use gRPC.
 var auditedRoutes = []struct{ route, command, action string }{
 	{"put /v1/cluster/autopilot", "cluster autopilot --dead-after 7m", "settings change"},
 	{"put /v1/cluster/reads", "cluster reads --leader-reads", "settings change"},

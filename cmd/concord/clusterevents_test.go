@@ -26,7 +26,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
-// The values that clients must show: at the start, after an event, and at the end. A service needs an address.
+// The values that clients must show: at the start, after an event, and at the end. A service needs
+// an address.
 const firstValue, nextValue, lastValue = "10.0.0.1", "10.0.0.2", "10.0.0.3"
 
 type sharedBuffer struct {
@@ -85,7 +86,8 @@ func (w *eventWorld) listen(nodes ...*concord.Node) {
 		if i == len(w.addrs) {
 			w.addrs = append(w.addrs, loopback.For(w.t))
 		}
-		// A child process of a parallel test has a copy of the previous listener until it executes its program.
+		// A child process of a parallel test has a copy of the previous listener until it executes
+		// its program.
 		poll.Until(w.t, "a listener at "+w.addrs[i], func() bool {
 			l, err := net.Listen("tcp", w.addrs[i])
 			if err == nil {
@@ -160,7 +162,8 @@ func (w *eventWorld) addRevisions(n int) {
 // clusterEvent is an event in the life of a cluster. happen also writes nextValue.
 type clusterEvent struct {
 	three bool
-	// harmless is true if no command and no Go function may end. Otherwise, they may end with an error.
+	// harmless is true if no command and no Go function may end. Otherwise, they may end with an
+	// error.
 	harmless bool
 	// shutOut is true if the clients can neither read nor write afterwards.
 	shutOut bool
@@ -306,14 +309,15 @@ func (r *runningClient) ended() bool {
 	}
 }
 
-// startWasLost reports whether a registration has failed at its start, which it does not repeat. On a busy machine, a
-// client closes a connection without responses.
+// startWasLost reports whether a registration has failed at its start, which it does not repeat. On
+// a busy machine, a client closes a connection without responses.
 func (r *runningClient) startWasLost() bool {
 	registers := r.name == "service register" || r.name == "service.Register"
 	return registers && r.err != nil && strings.Contains(r.err.Error(), "connection lost")
 }
 
-// await waits until each client has ended, or works with the current data. value is the last one that was written.
+// await waits until each client has ended, or works with the current data. value is the last one
+// that was written.
 func (w *eventWorld) await(clients []*runningClient, value string) {
 	var waits sync.WaitGroup
 	for _, r := range clients {
@@ -338,8 +342,8 @@ func (w *eventWorld) await(clients []*runningClient, value string) {
 	waits.Wait()
 }
 
-// TestClusterEvents runs all long-running clients through each event. Afterwards, each client must either work with the
-// current data or have reported an error.
+// TestClusterEvents runs all long-running clients through each event. Afterwards, each client must
+// either work with the current data or have reported an error.
 func TestClusterEvents(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

@@ -21,8 +21,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
-// ownershipCase runs a command next to data that do not belong to it. changed lists all existing keys and
-// files (./PATH) that the command deletes or replaces.
+// ownershipCase runs a command next to data that do not belong to it. changed lists all existing
+// keys and files (./PATH) that the command deletes or replaces.
 type ownershipCase struct{ setup, command, changed string }
 
 // bystanders exist in each case. Their names are similar to those in the commands.
@@ -114,7 +114,8 @@ var ownershipCases = map[string][]ownershipCase{
 	"tls server":      {{"concord tls ca --dir ca", "tls server ca --dir ca --host 127.0.0.1 --renew", ""}},
 }
 
-// keepData contains the other commands, and groups of commands. They delete or replace no keys and no files of the user.
+// keepData contains the other commands, and groups of commands. They delete or replace no keys and
+// no files of the user.
 var keepData = strings.Split("alarm,auth,quota,schema,backup dump,backup ls,backup schedule,backup verify,"+
 	"can,check,cluster add,cluster autopilot,cluster discover,cluster leave,"+
 	"cluster members,cluster move-leader,cluster promote,cluster reads,cluster remove,cluster status,compact,completion,defrag,dns,du,find,"+
@@ -195,7 +196,8 @@ func (s *shell) data() map[string]string {
 	return all
 }
 
-// TestCommandsChangeOnlyTheirData checks that a command deletes or replaces only data that belong to it.
+// TestCommandsChangeOnlyTheirData checks that a command deletes or replaces only data that belong
+// to it.
 func TestCommandsChangeOnlyTheirData(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -223,8 +225,9 @@ func TestCommandsChangeOnlyTheirData(t *testing.T) {
 	}
 }
 
-// fileFormats contains, for each format of 'concord dump', the command that reads the file f. The format "" is a directory.
-// The parsers have their own table, with values in each position of a file: TestValuesInAllPositions.
+// fileFormats contains, for each format of 'concord dump', the command that reads the file f. The
+// format "" is a directory. The parsers have their own table, with values in each position of a
+// file: TestValuesInAllPositions.
 var fileFormats = map[string]struct {
 	read   string
 	binary bool // the format can store bytes that are not text

@@ -16,7 +16,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// startConsul returns the address of a server that responds like Consul with the given list of keys.
+// startConsul returns the address of a server that responds like Consul with the given list of
+// keys.
 func startConsul(t *testing.T, keys string) string {
 	consul := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("X-Consul-Index", "1")

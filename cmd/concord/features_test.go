@@ -66,7 +66,8 @@ func (m *siteMachine) serve(store kv.Store, cluster kv.Cluster) []string {
 	return m.endpoint()
 }
 
-// features run in this order. The section "Functions by way of starting" of docs/reference/embedding.md has the refusals.
+// features run in this order. The section "Functions by way of starting" of
+// docs/reference/embedding.md has the refusals.
 var features = []struct {
 	command, output   string
 	code              int
@@ -145,7 +146,8 @@ func newFeatureSite(t *testing.T) *site {
 	return s
 }
 
-// checkTokenLimits uses the limit of watches. As for the rate, the server enforces it, and not the state machine.
+// checkTokenLimits uses the limit of watches. As for the rate, the server enforces it, and not the
+// state machine.
 func checkTokenLimits(m *siteMachine, way string, at []string) {
 	args := func(command string) []string { return append(strings.Fields(command), at...) }
 	token := m.run(0, "", "", args("token create --name web --prefix k --allow read")...)

@@ -17,7 +17,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
-// testHost is a machine with its own network, a directory for data, and a host name that can change.
+// testHost is a machine with its own network, a directory for data, and a host name that can
+// change.
 type testHost struct {
 	*testing.T
 	cluster.Namespace
@@ -125,8 +126,8 @@ func TestTwoClustersOnOneHost(t *testing.T) {
 	}
 }
 
-// TestSimultaneousRestart starts three members with the same command line at the same time. Each uses
-// its data and its ports again.
+// TestSimultaneousRestart starts three members with the same command line at the same time. Each
+// uses its data and its ports again.
 func TestSimultaneousRestart(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -151,8 +152,8 @@ func TestSimultaneousRestart(t *testing.T) {
 	h.stop(members...)
 }
 
-// TestNewHostName starts a member on the same disk after the host name has changed, as when a container
-// is created again.
+// TestNewHostName starts a member on the same disk after the host name has changed, as when a
+// container is created again.
 func TestNewHostName(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -173,8 +174,8 @@ func TestNewHostName(t *testing.T) {
 	}
 }
 
-// TestAdvertisedAddrs checks the client addresses in the member list of a member that listens on all
-// addresses.
+// TestAdvertisedAddrs checks the client addresses in the member list of a member that listens on
+// all addresses.
 func TestAdvertisedAddrs(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

@@ -13,7 +13,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
-// If the source or the target is created again, the target no longer has a copy of the source. A restart changes nothing.
+// If the source or the target is created again, the target no longer has a copy of the source. A
+// restart changes nothing.
 func TestImportWatchReportsReplacedCluster(t *testing.T) {
 	t.Parallel()
 	for _, replaced := range []string{"source", "target"} {

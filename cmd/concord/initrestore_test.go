@@ -22,7 +22,8 @@ func TestSetupKeepsKeysInSimilarDirectory(t *testing.T) {
 	m.run(4, "use the keys in keys.old; nothing was changed", "", m.initArgs("--restore", "missing")...)
 }
 
-// A new machine restores a time of one of two clusters from an encrypted bucket that only its settings describe.
+// A new machine restores a time of one of two clusters from an encrypted bucket that only its
+// settings describe.
 func TestInitRestoresChosenState(t *testing.T) {
 	need.Long(t)
 	const bucket = "s3://" + fakes3.Bucket + "/prod"

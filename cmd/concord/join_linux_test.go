@@ -58,8 +58,8 @@ func TestMemberOfDirectoryContinuesAfterHangup(t *testing.T) {
 	s.check(n2.process.Terminate())
 }
 
-// TestJoinWithSeveralNetworks uses machines whose default route leads to a network that they do not share, and
-// which have the same address on a container bridge.
+// TestJoinWithSeveralNetworks uses machines whose default route leads to a network that they do not
+// share, and which have the same address on a container bridge.
 func TestJoinWithSeveralNetworks(t *testing.T) {
 	need.Long(t)
 	s := newSite(t)
@@ -123,7 +123,8 @@ func TestRunningMemberHidesJoinToken(t *testing.T) {
 	}
 }
 
-// A build with cgo executes itself again to set its timer slack. That must not repeat the setup inside the member's directory.
+// A build with cgo executes itself again to set its timer slack. That must not repeat the setup
+// inside the member's directory.
 func TestSetupRunsOnce(t *testing.T) {
 	m := newSite(t).machine("n1")
 	m.start(m.flags("init", "--start", "n1")).await("Started n1")

@@ -84,7 +84,8 @@ func TestJoinedCluster(t *testing.T) {
 	checkNoSecrets(t, s, n2, code, token, second)
 }
 
-// checkRestore restores n1 with its old keys, so that the waiting members join the restored cluster.
+// checkRestore restores n1 with its old keys, so that the waiting members join the restored
+// cluster.
 func checkRestore(t *testing.T, s *site, n1 *siteMachine, oldToken string) {
 	n1.process.Kill()
 	n1.start(n1.initArgs("--restore", "monday.backup")).await("Started n1")
@@ -174,7 +175,8 @@ func TestSetupKeepsOtherClusters(t *testing.T) {
 	}
 }
 
-// checkFailedRepetitions checks that a repeated join that fails changes no file. It stops the member.
+// checkFailedRepetitions checks that a repeated join that fails changes no file. It stops the
+// member.
 func checkFailedRepetitions(m *siteMachine, token string) {
 	before, free := m.files(), loopback.For(m.T)
 	fails := func(code int, pattern string, flags ...string) {
@@ -261,7 +263,8 @@ func TestProfileSelection(t *testing.T) {
 	s.run(0, "logged in as other.*no longer valid", other, "login")
 }
 
-// checkChildCredentials checks that a child process has the credentials of its parent, and not the root token of the profile.
+// checkChildCredentials checks that a child process has the credentials of its parent, and not the
+// root token of the profile.
 func checkChildCredentials(s *site, n1 *siteMachine) {
 	token := n1.root(0, "", "token", "create", "--name", "reader", "--prefix", "app/", "--allow", "read")
 	s.check(os.WriteFile(filepath.Join(s.dir, "reader.token"), []byte(token), 0o600))

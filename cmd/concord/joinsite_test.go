@@ -57,7 +57,8 @@ func (s *site) machine(name string) *siteMachine {
 	return &siteMachine{site: s, name: name, home: filepath.Join(s.dir, name), clients: loopback.For(s.T), peers: loopback.For(s.T)}
 }
 
-// command returns the command concord with the profiles of the laptop. Leading words NAME=VALUE are variables.
+// command returns the command concord with the profiles of the laptop. Leading words NAME=VALUE are
+// variables.
 func (s *site) command(ctx context.Context, args ...string) *exec.Cmd {
 	env := []string{
 		"PATH=" + os.Getenv("PATH"), raceOptions + "=" + os.Getenv(raceOptions), envvar.ProfileDir + "=" + filepath.Join(s.dir, "profiles"),
@@ -75,7 +76,8 @@ func (s *site) command(ctx context.Context, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// run runs a command, checks its exit code and that its outputs match a pattern, and returns its standard output.
+// run runs a command, checks its exit code and that its outputs match a pattern, and returns its
+// standard output.
 func (s *site) run(code int, pattern, stdin string, args ...string) string {
 	s.Helper()
 	ctx, cancel := context.WithTimeout(s.Context(), 2*time.Minute)

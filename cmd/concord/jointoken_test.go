@@ -48,7 +48,8 @@ func newTokenSite(t *testing.T) *tokenSite {
 	return s
 }
 
-// token returns a token whose entries have a role. change can modify the token before they are created.
+// token returns a token whose entries have a role. change can modify the token before they are
+// created.
 func (s *tokenSite) token(uses int, role string, change func(*invitation.Token)) *invitation.Token {
 	token := invitation.NewToken(s.template.Target, s.template.PeerAddrs, s.template.Expires, uses)
 	if change != nil {
@@ -81,8 +82,8 @@ func (s *tokenSite) rejects(what string, err error, pattern string) {
 	}
 }
 
-// mock starts a server with a certificate of the authority in dir, followed by the member's authority. It
-// returns its address and the number of its requests.
+// mock starts a server with a certificate of the authority in dir, followed by the member's
+// authority. It returns its address and the number of its requests.
 func (s *tokenSite) mock(dir string, handle http.HandlerFunc) (string, *atomic.Int32) {
 	source, err := certs.Open(certs.Files{Authority: dir, Hosts: func() []string { return nil }}, nil)
 	s.check(err)

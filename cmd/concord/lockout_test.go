@@ -12,7 +12,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
-// startAlone starts a cluster of one member. The function do runs a command with the profile of that member.
+// startAlone starts a cluster of one member. The function do runs a command with the profile of
+// that member.
 func (s *site) startAlone() (n1 *siteMachine, do func(code int, pattern, command string) string) {
 	n1 = s.machine("n1")
 	n1.start(n1.initArgs()).await("Started n1")

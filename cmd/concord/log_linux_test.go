@@ -16,8 +16,9 @@ import (
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
-// TestCrashWithoutLogReader crashes a member with SIGQUIT, after which the Go runtime prints as after a panic. The
-// process must end although its log reader does not read. If the reader has continued, it must receive the report.
+// TestCrashWithoutLogReader crashes a member with SIGQUIT, after which the Go runtime prints as
+// after a panic. The process must end although its log reader does not read. If the reader has
+// continued, it must receive the report.
 func TestCrashWithoutLogReader(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

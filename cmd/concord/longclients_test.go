@@ -34,7 +34,8 @@ import (
 type clientKind int
 
 const (
-	// showsState prints the current value of the key app/k, of the election leader, or of the service web.
+	// showsState prints the current value of the key app/k, of the election leader, or of the
+	// service web.
 	showsState clientKind = iota
 	// showsChanges prints each change of these.
 	showsChanges
@@ -46,8 +47,8 @@ const (
 	showsStatus
 )
 
-// longClient is a command, a Go function or an HTTP stream that runs until it is stopped. In args, NAME is a name that
-// only this client uses.
+// longClient is a command, a Go function or an HTTP stream that runs until it is stopped. In args,
+// NAME is a name that only this client uses.
 type longClient struct {
 	name string // the command, the Go names separated by spaces, or the route
 	kind clientKind
@@ -179,8 +180,8 @@ var longClients = []longClient{
 	}},
 }
 
-// These commands and Go functions end after a limited number of requests. A name that ends with a space or a dot
-// stands for all names with this start.
+// These commands and Go functions end after a limited number of requests. A name that ends with a
+// space or a dot stands for all names with this start.
 var (
 	shortCommands = strings.Split("alarm ,quota ,schema ,apply,auth ,backup ,can,cluster ,compact,del,du,dump,edit,find,get,import ,issuer ,lease grant,"+
 		"lease ls,lease revoke,lease ttl,load,lock break,lock ls,log-level,ls,put,role ,service deregister,service disable,service enable,"+
@@ -239,7 +240,8 @@ func (l *longClient) serve(ctx context.Context, w *eventWorld, name string, out 
 	return nil
 }
 
-// contextFunctions returns the exported functions and methods of a package whose first parameter is a context.
+// contextFunctions returns the exported functions and methods of a package whose first parameter is
+// a context.
 func contextFunctions(t *testing.T, pkg string) (names []string) {
 	paths, _ := filepath.Glob(filepath.Join("..", "..", pkg, "*.go"))
 	for _, path := range slices.DeleteFunc(paths, func(p string) bool { return strings.HasSuffix(p, "_test.go") }) {

@@ -12,7 +12,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
-// removedMachine returns a cluster of one member, and a machine that was removed from it while it was stopped.
+// removedMachine returns a cluster of one member, and a machine that was removed from it while it
+// was stopped.
 func removedMachine(t *testing.T) (n1, n2 *siteMachine, token string) {
 	s := newSite(t)
 	n1, n2 = s.machine("n1"), s.machine("n2")

@@ -145,7 +145,8 @@ func TestRotateKeysAfterKills(t *testing.T) {
 		return c.RotateKeys(t.Context(), kv.KeyRotation{Start: start, Now: true})
 	}
 	oldToken := all[0].token()
-	// The steps have these effects on the member that is killed. It also is the member that makes the step.
+	// The steps have these effects on the member that is killed. It also is the member that makes
+	// the step.
 	for i, effect := range []string{`"phase":1`, `"phase":2`, `"phase":3`, "revoked", `"phase":4`} {
 		victim, next := all[i%3], all[(i+1)%3]
 		ctx, stop := context.WithCancel(t.Context())

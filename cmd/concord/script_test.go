@@ -51,8 +51,8 @@ func TestMain(m *testing.M) {
 		if err := os.Setenv("VISUAL", "date +%s.%N >"); err != nil {
 			panic(err)
 		}
-		// nohup makes this process and its child processes ignore SIGHUP. If this process handles the signal,
-		// its child processes have the default behavior again.
+		// nohup makes this process and its child processes ignore SIGHUP. If this process handles
+		// the signal, its child processes have the default behavior again.
 		if signal.Ignored(syscall.SIGHUP) {
 			signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
 		}
@@ -200,9 +200,9 @@ func cmdAwaitLog(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// cmdTerminate ends a process and writes its output to NAME.log: terminate NAME [hangup|kill|wait] [CODE]
-// It sends SIGTERM, with hangup SIGHUP, or with kill SIGKILL. With wait it sends no signal. CODE is the
-// expected exit code.
+// cmdTerminate ends a process and writes its output to NAME.log: terminate NAME [hangup|kill|wait]
+// [CODE] It sends SIGTERM, with hangup SIGHUP, or with kill SIGKILL. With wait it sends no signal.
+// CODE is the expected exit code.
 func cmdTerminate(ts *testscript.TestScript, neg bool, args []string) {
 	p := processes(ts)[args[0]]
 	if neg || p == nil {

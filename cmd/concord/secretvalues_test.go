@@ -24,7 +24,8 @@ const planted = "Planted0Secret0"
 // valueReaders are the commands whose job is to print values. They may print the planted password.
 var valueReaders = []string{"get", "dump", "watch", "find", "wait", "txn", "template", "backup create", "edit"}
 
-// startWithPassword returns a function that runs a command. The key in/key is secret, and has had several planted values.
+// startWithPassword returns a function that runs a command. The key in/key is secret, and has had
+// several planted values.
 func startWithPassword(t *testing.T) func(command, stdin string) string {
 	t.Parallel()
 	n := concordtest.Start(t, 1, concord.EnableHistory(), concord.Schemas(schema.Compile), concord.ClientAddrs("member.invalid:2379")).Node(0)

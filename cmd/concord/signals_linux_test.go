@@ -32,8 +32,8 @@ type programCommand struct {
 	args    string
 	locks   bool // the command holds a lock for the program
 	reloads bool // the command continues if the program survives SIGHUP
-	// endCode, if not nil, is the exit code after a signal has ended the program. Otherwise, the command
-	// returns the exit code of the program.
+	// endCode, if not nil, is the exit code after a signal has ended the program. Otherwise, the
+	// command returns the exit code of the program.
 	endCode *int
 }
 
@@ -48,8 +48,8 @@ var programCommands = map[string]programCommand{
 	"edit":        {source: "config/edit.go", args: "edit NAME/key", endCode: new(1)},
 }
 
-// inputCommands maps the commands that read input to the file that reads it. Their standard input is the
-// named pipe in.env.
+// inputCommands maps the commands that read input to the file that reads it. Their standard input
+// is the named pipe in.env.
 var inputCommands = map[string]string{
 	"put key -":                           "keys/put.go",
 	"queue add q":                         "coordination/queue.go",
@@ -75,7 +75,8 @@ var inputCommands = map[string]string{
 	"backup restore in.env --data-dir d":  "backup/backup.go",
 }
 
-// terminalCommands are the commands that read only from a terminal. prompt is their last output before that.
+// terminalCommands are the commands that read only from a terminal. prompt is their last output
+// before that.
 var terminalCommands = []struct{ source, args, prompt string }{
 	{"cmdutil/credentials.go", "user add ann", "Password of ann: "},
 	{"cmdutil/credentials.go", "get key --user ann", "Password of ann: "},
@@ -86,8 +87,8 @@ var terminalCommands = []struct{ source, args, prompt string }{
 
 var endSignals = []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT}
 
-// TestSignalTablesAreComplete fails if a file of the command line starts a program or uses the standard
-// input, but none of the tables above names it.
+// TestSignalTablesAreComplete fails if a file of the command line starts a program or uses the
+// standard input, but none of the tables above names it.
 func TestSignalTablesAreComplete(t *testing.T) {
 	t.Parallel()
 	// These files only pass the input on.
@@ -122,8 +123,8 @@ func TestSignalTablesAreComplete(t *testing.T) {
 	}
 }
 
-// jobScript starts three workers: in its own process group, in another group, and as a daemon. It handles
-// the signals in TRAPS. SLOW is the first command of the first worker.
+// jobScript starts three workers: in its own process group, in another group, and as a daemon. It
+// handles the signals in TRAPS. SLOW is the first command of the first worker.
 const jobScript = `ulimit -c 0
 worker='echo "worker $$."; exec sleep 1000'
 sh -c "$SLOW $worker" &
@@ -379,7 +380,8 @@ func testSuspension(c *invocation, p programCommand) {
 	c.wantEnd(p.codeAfter(syscall.SIGTERM))
 }
 
-// testHandledSignals checks that signals which a program handles end neither the command nor the workers.
+// testHandledSignals checks that signals which a program handles end neither the command nor the
+// workers.
 func testHandledSignals(c *invocation, p programCommand) {
 	signals := []syscall.Signal{syscall.SIGPIPE, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM, syscall.SIGWINCH}
 	if p.reloads {
@@ -427,8 +429,8 @@ func TestProgramSignals(t *testing.T) {
 	}
 }
 
-// TestKeyboardEndsWorker checks the case in which only the program of a job receives the signal, because it
-// has read from the terminal.
+// TestKeyboardEndsWorker checks the case in which only the program of a job receives the signal,
+// because it has read from the terminal.
 func TestKeyboardEndsWorker(t *testing.T) {
 	t.Parallel()
 	server := startSignalServer(t)
@@ -467,7 +469,8 @@ func TestKeyboardEndsWorker(t *testing.T) {
 	}
 }
 
-// TestLostPlaceOfWaiter checks that a client which never held the lock waits again, and does not report its loss.
+// TestLostPlaceOfWaiter checks that a client which never held the lock waits again, and does not
+// report its loss.
 func TestLostPlaceOfWaiter(t *testing.T) {
 	t.Parallel()
 	c := startSignalServer(t).command(t, "lock NAME -- true")
@@ -494,8 +497,8 @@ func TestLostPlaceOfWaiter(t *testing.T) {
 	}
 }
 
-// TestReloadSignal checks that only the program receives the signal of 'concord run --signal', and that
-// the signal does not count as a request to stop.
+// TestReloadSignal checks that only the program receives the signal of 'concord run --signal', and
+// that the signal does not count as a request to stop.
 func TestReloadSignal(t *testing.T) {
 	t.Parallel()
 	server := startSignalServer(t)
@@ -542,8 +545,8 @@ func unread(pipe *os.File) int {
 	return n
 }
 
-// TestPromptSignals checks that one signal ends each command that waits for a key, and that the terminal
-// has its old settings afterwards.
+// TestPromptSignals checks that one signal ends each command that waits for a key, and that the
+// terminal has its old settings afterwards.
 func TestPromptSignals(t *testing.T) {
 	t.Parallel()
 	server := startSignalServer(t)

@@ -2,7 +2,8 @@ package main
 
 import "syscall"
 
-// testSlowShutdown checks that the command waits for a process that is still shutting down after the end of its script.
+// testSlowShutdown checks that the command waits for a process that is still shutting down after
+// the end of its script.
 func testSlowShutdown(c *invocation, p programCommand) {
 	c.cmd.Env = append(c.cmd.Env, "SLOW=trap '' TERM;")
 	c.startJob()

@@ -42,7 +42,8 @@ func (s notifySocket) await(want ...string) {
 	}
 }
 
-// startPair returns a function that starts one of two members of a cluster, and their client addresses.
+// startPair returns a function that starts one of two members of a cluster, and their client
+// addresses.
 func startPair(t *testing.T, program string) (start func(i int, env ...string) *cluster.Process, clients []string) {
 	t.Helper()
 	var addrs []string
@@ -68,8 +69,8 @@ func startPair(t *testing.T, program string) (start func(i int, env ...string) *
 	}, addrs[:2]
 }
 
-// TestWaitingMember starts a member that needs another one. Until the other member runs, clients and
-// systemd receive the reason.
+// TestWaitingMember starts a member that needs another one. Until the other member runs, clients
+// and systemd receive the reason.
 func TestWaitingMember(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

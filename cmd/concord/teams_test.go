@@ -23,7 +23,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
-// teams is a member with little memory and a small journal. The team greedy has the prefix b/, a quota and limits.
+// teams is a member with little memory and a small journal. The team greedy has the prefix b/, a
+// quota and limits.
 type teams struct {
 	*testing.T
 	root, quiet, greedy *client.Client

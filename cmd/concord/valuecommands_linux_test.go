@@ -18,8 +18,9 @@ import (
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
-// valueCommands contains a script for each command that transfers values. The file v contains a value, and so does the
-// key k since revision $REV. The key old had this value before revision $CHANGE. Each script prints the value.
+// valueCommands contains a script for each command that transfers values. The file v contains a
+// value, and so does the key k since revision $REV. The key old had this value before revision
+// $CHANGE. Each script prints the value.
 var valueCommands = map[string]string{
 	"put":           "concord put p - < v; concord get p -o raw",
 	"get":           "concord get k -o json",
@@ -43,12 +44,14 @@ var valueCommands = map[string]string{
 	"import etcd":   "concord put etcd - --endpoints $OTHER < v; concord import etcd --endpoint $OTHER > summary; concord get etcd -o raw",
 }
 
-// transferNoValues contains the other client commands, and groups of them. TestValuesSurviveFiles tests apply, dump and
-// load. A backup contains the state of a member, whose hash the restore verifies.
+// transferNoValues contains the other client commands, and groups of them. TestValuesSurviveFiles
+// tests apply, dump and load. A backup contains the state of a member, whose hash the restore
+// verifies.
 var transferNoValues = strings.Split("alarm,audit,auth,bench,blame,can,cluster,compact,du,elect,issuer,lease,lock,log-level,login,ls,purge,"+
 	"quota,schema,role,service,token,top,user,apply,dump,load,backup,readers,doctor", ",")
 
-// containsValue reports whether out is the value, or is JSON that contains it as a string or in base64.
+// containsValue reports whether out is the value, or is JSON that contains it as a string or in
+// base64.
 func containsValue(out []byte, value string) bool {
 	for tokens := json.NewDecoder(bytes.NewReader(out)); ; {
 		token, err := tokens.Token()
@@ -90,7 +93,8 @@ func TestValuesSurviveCommands(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, name := range slices.Sorted(maps.Keys(valueCommands)) {
-			// JSON has separate fields for text, and an editor accepts only text. The other commands treat both alike.
+			// JSON has separate fields for text, and an editor accepts only text. The other
+			// commands treat both alike.
 			if isText := value == text; isText != (name == "edit") && !strings.Contains(valueCommands[name], "-o json") {
 				continue
 			}

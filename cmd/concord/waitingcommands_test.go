@@ -36,8 +36,9 @@ func startSilentServer(t *testing.T, connected func()) (addr string) {
 	return l.Addr().String()
 }
 
-// TestInterruptEndsWaitingCommands cancels the context of each client command, as a signal does, while the command
-// waits for a response. The command must end. It must not report success, unless a signal is its normal end.
+// TestInterruptEndsWaitingCommands cancels the context of each client command, as a signal does,
+// while the command waits for a response. The command must end. It must not report success, unless
+// a signal is its normal end.
 func TestInterruptEndsWaitingCommands(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

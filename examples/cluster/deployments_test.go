@@ -105,7 +105,8 @@ func (s *site) add(count int) {
 	s.running.Store(&all)
 }
 
-// stop ends count copies at the same time, and deletes their data. first is the position of the oldest of them.
+// stop ends count copies at the same time, and deletes their data. first is the position of the
+// oldest of them.
 func (s *site) stop(first, count int) {
 	all := *s.running.Load()
 	var stops sync.WaitGroup
@@ -142,7 +143,8 @@ func (s *site) startLoad() {
 	})
 }
 
-// check waits until the cluster has its shape and has acknowledged a new write. It then looks for all acknowledged writes.
+// check waits until the cluster has its shape and has acknowledged a new write. It then looks for
+// all acknowledged writes.
 func (s *site) check(survives, maxMembers int) {
 	s.t.Helper()
 	c := (*s.running.Load())[0].client
@@ -159,7 +161,8 @@ func (s *site) check(survives, maxMembers int) {
 	})
 }
 
-// TestDeployments runs rolling and blue/green deployments under load, without a command of an operator.
+// TestDeployments runs rolling and blue/green deployments under load, without a command of an
+// operator.
 func TestDeployments(t *testing.T) {
 	need.Long(t)
 	for _, leave := range []bool{false, true} {
@@ -183,7 +186,8 @@ func TestDeployments(t *testing.T) {
 	}
 }
 
-// TestScaling scales from one copy to five and back. The oldest or the newest copies stop, together or one by one.
+// TestScaling scales from one copy to five and back. The oldest or the newest copies stop, together
+// or one by one.
 func TestScaling(t *testing.T) {
 	need.Long(t)
 	s := newSite(t, "CONCORD_LEAVE_ON_STOP=true")

@@ -1,4 +1,5 @@
-// Command cluster is a complete program whose copies form a cluster. See docs/guides/embedded-cluster.md.
+// Command cluster is a complete program whose copies form a cluster. See
+// docs/guides/embedded-cluster.md.
 package main
 
 import (

@@ -14,11 +14,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Access contains the data of a [State] that decides who can use the cluster, such as its users, roles and tokens. It remains valid
-// after [State.Close].
+// Access contains the data of a [State] that decides who can use the cluster, such as its users,
+// roles and tokens. It remains valid after [State.Close].
 type Access struct {
-	// Restored is true if this data comes from a cluster that was created by a restore. A user or token that is missing there was not
-	// necessarily revoked: the restore may have lost it.
+	// Restored is true if this data comes from a cluster that was created by a restore. A user or
+	// token that is missing there was not necessarily revoked: the restore may have lost it.
 	Restored bool
 
 	tables  *auth.Tables
@@ -27,14 +27,15 @@ type Access struct {
 	backups kv.BackupSchedule
 	revoked []string // the keys of package revokedkey
 
-	// These fields describe the [State] that the data comes from: the time of its replicated clock, its feature level and its revision.
+	// These fields describe the [State] that the data comes from: the time of its replicated clock,
+	// its feature level and its revision.
 	time     kv.Time
 	level    uint32
 	revision kv.Revision
 }
 
-// Access returns the access control data in s, such as users, roles and tokens. The result also has fingerprints of the cryptographic
-// keys that key rotations have retired.
+// Access returns the access control data in s, such as users, roles and tokens. The result also has
+// fingerprints of the cryptographic keys that key rotations have retired.
 func (s *State) Access() (Access, error) {
 	a := Access{tables: s.machine.DatedAuthTables(), retired: s.machine.RetiredKeys(), secrets: s.machine.SecretKeys()}
 	a.backups = s.machine.BackupSchedule().BackupSchedule
@@ -52,23 +53,25 @@ func (s *State) Access() (Access, error) {
 	return a, err
 }
 
-// OnlyKeys returns a copy that keeps only the fingerprints of retired cryptographic keys. It drops everything else, such as users and
-// tokens.
+// OnlyKeys returns a copy that keeps only the fingerprints of retired cryptographic keys. It drops
+// everything else, such as users and tokens.
 func (a Access) OnlyKeys() Access { return Access{retired: a.retired} }
 
-// WithoutCredentials returns a copy of a without the users, roles, tokens, JWT issuers and login rules. A restore that uses the copy
-// treats them as unknown, not as revoked.
+// WithoutCredentials returns a copy of a without the users, roles, tokens, JWT issuers and login
+// rules. A restore that uses the copy treats them as unknown, not as revoked.
 func (a Access) WithoutCredentials() Access {
 	a.tables = nil
 	return a
 }
 
-// WithUnseen adds credentials to a, which is the access of a restored cluster. It returns the names of the added credentials.
+// WithUnseen adds credentials to a, which is the access of a restored cluster. It returns the names
+// of the added credentials.
 //
-// former is the access of the cluster before that one. A credential of former is added if the restored cluster has probably
-// never had it, and so cannot have ended it. A credential is not added if it is in first, the oldest backup of the restored
-// cluster. It is also not added if it is in selected, the state that is being restored now: the cluster may have ended it
-// before its first backup.
+// former is the access of the cluster before that one. A credential of former is added if the
+// restored cluster has probably never had it, and so cannot have ended it. A credential is not
+// added if it is in first, the oldest backup of the restored cluster. It is also not added if it is
+// in selected, the state that is being restored now: the cluster may have ended it before its first
+// backup.
 func (a Access) WithUnseen(former, selected, first Access) (_ Access, added []string) {
 	wasRevoked := func(id kv.TokenID) bool { return slices.Contains(a.revoked, revokedkey.Of(id)) }
 	a.tables, added = a.tables.WithUnseen(former.tables.Shifted(a.time-former.time), wasRevoked, selected.tables, first.tables)
@@ -76,18 +79,19 @@ func (a Access) WithUnseen(former, selected, first Access) (_ Access, added []st
 	return a, added
 }
 
-// Continues reports whether a seems to come from a cluster that was restored from a backup of earlier's cluster. This is a guess,
-// because backups do not record where a cluster came from.
+// Continues reports whether a seems to come from a cluster that was restored from a backup of
+// earlier's cluster. This is a guess, because backups do not record where a cluster came from.
 func (a Access) Continues(earlier Access) bool {
 	hasRevoked := func(token kv.AccessToken) bool { return slices.Contains(a.revoked, revokedkey.Of(token.ID)) }
 	knowsCredential := a.tables.SharesCredential(earlier.tables) || slices.ContainsFunc(earlier.tables.AccessTokens(), hasRevoked)
-	// A restored cluster has a revision above minClock, because a restore derives the first revision from the clock; see [Plan].Now.
-	// knowsCredential alone would not prove a restore, because an unrelated cluster can reuse a root token.
+	// A restored cluster has a revision above minClock, because a restore derives the first
+	// revision from the clock; see [Plan].Now. knowsCredential alone would not prove a restore,
+	// because an unrelated cluster can reuse a root token.
 	return a.revision > minClock && knowsCredential
 }
 
-// TakeAccess replaces the users, roles, tokens, JWT issuers and login rules in s with the given ones. Do not call [State.Apply]
-// afterwards.
+// TakeAccess replaces the users, roles, tokens, JWT issuers and login rules in s with the given
+// ones. Do not call [State.Apply] afterwards.
 func (s *State) TakeAccess(newest Access) error {
 	if level := s.machine.ClusterLevel(); newest.level > level { // the snapshot would omit limits and suspensions
 		return kv.Errorf(kv.FailedPrecondition, "the newest access needs feature level %d, but the restored state has level %d",
@@ -97,8 +101,9 @@ func (s *State) TakeAccess(newest Access) error {
 	return nil
 }
 
-// Lacks lists the credentials and permissions that newest has but s lacks, with one line of text per credential or role. It omits
-// expired tokens, and the tokens of the machines on which the members run.
+// Lacks lists the credentials and permissions that newest has but s lacks, with one line of text
+// per credential or role. It omits expired tokens, and the tokens of the machines on which the
+// members run.
 func (s *State) Lacks(newest Access, now time.Time) []string {
 	if !s.machine.AuthTables().Enabled() {
 		return nil
@@ -116,22 +121,25 @@ func (s *State) HasToken(secret string) bool {
 type Ending struct {
 	// Tokens that have expired by this time are always removed.
 	Now time.Time
-	// Later contains the users, roles and tokens from newer states of the same cluster. Anything that was revoked there is also removed
-	// from the restored state.
+	// Later contains the users, roles and tokens from newer states of the same cluster. Anything
+	// that was revoked there is also removed from the restored state.
 	Later []Access
-	// KeepCredentials keeps the restored credentials valid, even if they were deleted or revoked after the backup. Cryptographic keys
-	// that a key rotation has replaced stay invalid.
+	// KeepCredentials keeps the restored credentials valid, even if they were deleted or revoked
+	// after the backup. Cryptographic keys that a key rotation has replaced stay invalid.
 	KeepCredentials bool
-	// If Machines is true, the restore removes all join tokens, and the root tokens of the old cluster's machines.
+	// If Machines is true, the restore removes all join tokens, and the root tokens of the old
+	// cluster's machines.
 	Machines bool
-	// Encrypted is true if the backup location that is being restored from contains encrypted backups.
+	// Encrypted is true if the backup location that is being restored from contains encrypted
+	// backups.
 	Encrypted bool
-	// Recipients is a fingerprint of the public keys that encrypted the newest stored backup, or 0 if they are unknown.
+	// Recipients is a fingerprint of the public keys that encrypted the newest stored backup, or 0
+	// if they are unknown.
 	Recipients uint32
 }
 
-// EndAccess removes credentials and permissions from the restored state, such as expired or revoked ones. The argument selects what to
-// remove. Do not call [State.Apply] afterwards.
+// EndAccess removes credentials and permissions from the restored state, such as expired or revoked
+// ones. The argument selects what to remove. Do not call [State.Apply] afterwards.
 func (s *State) EndAccess(e Ending) (auth.Ended, error) {
 	ended := s.machine.EndAccess(auth.Ending{Now: e.Now.UnixMilli(), Machines: e.Machines}, nil)
 	own, _ := archive.ParseRecipients(s.machine.BackupSchedule().Recipients) // invalid ones count as none
@@ -147,8 +155,9 @@ func (s *State) EndAccess(e Ending) (auth.Ended, error) {
 		if e.KeepCredentials && later.tables != nil {
 			step.Later = nil
 			later.revoked = nil
-			// If the cluster's secrets were rotated after the backup, revoke the old root tokens of the members' machines, even with
-			// KeepCredentials. Anyone with one of these tokens could otherwise fetch the new secrets.
+			// If the cluster's secrets were rotated after the backup, revoke the old root tokens of
+			// the members' machines, even with KeepCredentials. Anyone with one of these tokens
+			// could otherwise fetch the new secrets.
 			step.Machines = len(later.retired) > ownRetired
 			step.Except = later.tables
 		}
@@ -172,8 +181,9 @@ func (s *State) EndAccess(e Ending) (auth.Ended, error) {
 	return ended, s.recordRevoked(revoked)
 }
 
-// recordRevoked creates the given store keys if they are missing. Each key records that one token was revoked. Without this record, a
-// start with --root-token-file would make the token valid again.
+// recordRevoked creates the given store keys if they are missing. Each key records that one token
+// was revoked. Without this record, a start with --root-token-file would make the token valid
+// again.
 func (s *State) recordRevoked(keys []string) error {
 	slices.Sort(keys)
 	var puts []kv.Op
@@ -188,13 +198,15 @@ func (s *State) recordRevoked(keys []string) error {
 	return s.machine.ApplyOffline(machine.EncodeTxn(nil, &kv.Txn{Success: puts}))
 }
 
-// AddRootToken adds an access token with the role root. After this call, [State.Apply] must not be used.
+// AddRootToken adds an access token with the role root. After this call, [State.Apply] must not be
+// used.
 func (s *State) AddRootToken(id kv.TokenID) error {
 	token := kv.NewAccessToken{ID: id, Name: "restore-" + id.String(), Roles: []string{kv.RootName}}
 	return s.machine.ApplyOffline(machine.EncodeCreateAccessToken(nil, &token))
 }
 
-// Retired reports whether any of the fingerprints belongs to a cryptographic key that a rotation has replaced.
+// Retired reports whether any of the fingerprints belongs to a cryptographic key that a rotation
+// has replaced.
 func (s *State) Retired(keys []machine.Fingerprint) bool {
 	return slices.ContainsFunc(s.machine.RetiredKeys(), func(key machine.Fingerprint) bool { return slices.Contains(keys, key) })
 }
@@ -212,7 +224,8 @@ func (c Credentials) Lines() (lines []string) {
 	return lines
 }
 
-// Credentials lists the access tokens, users, JWT issuers and login rules in s. The result is empty if authentication is disabled.
+// Credentials lists the access tokens, users, JWT issuers and login rules in s. The result is empty
+// if authentication is disabled.
 func (s *State) Credentials() (c Credentials) {
 	t := s.machine.AuthTables()
 	if !t.Enabled() {

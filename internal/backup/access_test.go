@@ -18,14 +18,16 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// accessModel knows which credentials have ended. A token, a password and a granted role each have a unique name.
+// accessModel knows which credentials have ended. A token, a password and a granted role each have
+// a unique name.
 type accessModel struct {
 	*testing.T
 	rng   *rand.Rand
 	n     *member
 	dir   string
 	saved []savedAccess
-	// works tests a credential. owner is the token or user that a restore must list if it revives the credential.
+	// works tests a credential. owner is the token or user that a restore must list if it revives
+	// the credential.
 	works     map[string]func(*auth.Tables) bool
 	owner     map[string]string
 	end       map[string][]byte // the command that ends it

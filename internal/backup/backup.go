@@ -45,8 +45,8 @@ func VerifyFile(path string) (snapshot.Meta, error) {
 	return m, errors.Join(setCorruptFile(err, path), f.Close())
 }
 
-// Damage returns a copy of the [snapshot.CorruptError] in err, or nil if err contains none. If that error names no file, the copy gets
-// the given file name.
+// Damage returns a copy of the [snapshot.CorruptError] in err, or nil if err contains none. If that
+// error names no file, the copy gets the given file name.
 func Damage(err error, file string) error {
 	var c *snapshot.CorruptError
 	if !errors.As(err, &c) {
@@ -59,8 +59,8 @@ func Damage(err error, file string) error {
 	return &d
 }
 
-// Reason returns the position and the kind of the corruption that err reports, without a file name. It returns
-// other errors unchanged.
+// Reason returns the position and the kind of the corruption that err reports, without a file name.
+// It returns other errors unchanged.
 func Reason(err error) error {
 	if c, ok := errors.AsType[*snapshot.CorruptError](err); ok {
 		return fmt.Errorf("at byte %d of the content, %s", c.Offset, c.Reason)
@@ -84,9 +84,9 @@ func fileReader(f vfs.File) (io.Reader, error) {
 	return io.NewSectionReader(f, 0, size), nil
 }
 
-// Save creates a backup file with mode 0600 at path, which must not exist. The first callback writes the content. The second must read
-// and check the whole file; pass [Verify] for an uncompressed backup. The file appears at path only when it is complete, verified and
-// durable.
+// Save creates a backup file with mode 0600 at path, which must not exist. The first callback
+// writes the content. The second must read and check the whole file; pass [Verify] for an
+// uncompressed backup. The file appears at path only when it is complete, verified and durable.
 func Save(path string, write func(io.Writer) error, verify func(io.Reader) (Meta, error)) (m Meta, err error) {
 	// Use Lstat to check whether the path exists. Open would block on a named pipe. Stat would not
 	// find a dangling symlink, which must not be replaced either.

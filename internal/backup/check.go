@@ -30,7 +30,8 @@ type Report struct {
 	Status kv.Status
 	// Damage contains all damage, in the order in which Check found it.
 	Damage []error
-	// Journal is the result of checking the journal (the record of changes on disk). A member can start even if these files are damaged.
+	// Journal is the result of checking the journal (the record of changes on disk). A member can
+	// start even if these files are damaged.
 	Journal journal.Report
 }
 
@@ -64,8 +65,8 @@ const (
 var errContradicted = errors.New("contradicts the log; the member removes it when it starts")
 
 // Check verifies all files in the data directory of a stopped member and replays the log from the
-// snapshot that a start would load. It changes nothing. The returned error is the first damage found, and the
-// report contains all damage. Check needs as much memory as the member.
+// snapshot that a start would load. It changes nothing. The returned error is the first damage
+// found, and the report contains all damage. Check needs as much memory as the member.
 func Check(dir string) (r Report, err error) {
 	fsys := vfs.OS()
 	unlock, err := lock(fsys, dir, false)
@@ -97,13 +98,15 @@ func Check(dir string) (r Report, err error) {
 	return r, nil
 }
 
-// lock locks a data directory, and returns a function that unlocks it. It fails if a member is running there.
+// lock locks a data directory, and returns a function that unlocks it. It fails if a member is
+// running there.
 func lock(fsys vfs.FS, dir string, create bool) (func() error, error) {
 	names, err := fsys.ReadDir(dir)
 	if err != nil {
 		return nil, err
 	}
-	// Skip the locking if there is no lock file and none should be created. No member can be using such a directory.
+	// Skip the locking if there is no lock file and none should be created. No member can be using
+	// such a directory.
 	if !create && !slices.Contains(names, "LOCK") {
 		return func() error { return nil }, nil
 	}
@@ -117,7 +120,8 @@ func lock(fsys vfs.FS, dir string, create bool) (func() error, error) {
 	return l.Close, nil
 }
 
-// checker checks one data directory. It writes only to an [overlay] in memory, so the directory does not change.
+// checker checks one data directory. It writes only to an [overlay] in memory, so the directory
+// does not change.
 type checker struct {
 	fs     *overlay
 	dir    string
@@ -201,7 +205,8 @@ func (c *checker) log(snaps *snapshot.Store) (err error) {
 	return log.Close()
 }
 
-// replay loads a snapshot into m and applies the committed log entries, as the member would when it starts.
+// replay loads a snapshot into m and applies the committed log entries, as the member would when it
+// starts.
 func (c *checker) replay(snaps *snapshot.Store, log *wal.Log, m *machine.Machine) {
 	r := c.report
 	data := stored{fs: c.fs, dir: c.dir, member: r.Member, snapshots: snaps, log: log}

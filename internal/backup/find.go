@@ -20,8 +20,8 @@ type FoundMember struct {
 	Removed   bool // the member has left its cluster, or an operator has removed it
 }
 
-// FindMembers searches the directory parent for the data directories of the named cluster's members. The result is sorted by directory
-// name.
+// FindMembers searches the directory parent for the data directories of the named cluster's
+// members. The result is sorted by directory name.
 func FindMembers(parent, cluster string) (found []FoundMember, err error) {
 	fsys := vfs.OS()
 	names, err := fsys.ReadDir(parent)

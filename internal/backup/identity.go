@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// inspectIdentity reads member.json and classifies the data directory. It reports damaged or missing files to the callback. If
-// member.json is invalid, the first result is zero.
+// inspectIdentity reads member.json and classifies the data directory. It reports damaged or
+// missing files to the callback. If member.json is invalid, the first result is zero.
 //
 // The caller must check the log and the snapshots itself, including whether the log exists.
 func inspectIdentity(fsys vfs.FS, dir string, damage func(error)) (member memberfile.File, state start.State, err error) {
@@ -39,7 +39,8 @@ func inspectIdentity(fsys vfs.FS, dir string, damage func(error)) (member member
 	_, branchesErr := memberfile.LoadBranches(fsys, dir)
 	for _, err := range []error{identityErr, branchesErr} {
 		if corrupt, ok := errors.AsType[*memberfile.CorruptError](err); ok {
-			// Do not use corrupt.Error(), because that text ends with advice for the operator, and the caller adds its own advice.
+			// Do not use corrupt.Error(), because that text ends with advice for the operator, and
+			// the caller adds its own advice.
 			damage(fmt.Errorf("%s is damaged: %s", corrupt.File, corrupt.Reason))
 		}
 	}

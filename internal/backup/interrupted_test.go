@@ -27,7 +27,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
-// memDir must not exist on the real machine, because a member asks the operating system for its free space.
+// memDir must not exist on the real machine, because a member asks the operating system for its
+// free space.
 const memDir = "/simulated-disk/data"
 
 // writeTree writes a result of [relative] to memDir.
@@ -40,7 +41,8 @@ func writeTree(t *testing.T, disk *crashpoint.Disk, files map[string]string) {
 	}
 }
 
-// startAndRead starts a complete member, and returns its keys and values, or the error of the start.
+// startAndRead starts a complete member, and returns its keys and values, or the error of the
+// start.
 func startAndRead(t *testing.T, disk vfs.FS, dir string) (map[string]string, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -64,8 +66,8 @@ func startAndRead(t *testing.T, disk vfs.FS, dir string) (map[string]string, err
 	return values, nil
 }
 
-// checkStart requires the values after a start, and again after a power loss: the first start can have relied on changes
-// that are only in the page cache.
+// checkStart requires the values after a start, and again after a power loss: the first start can
+// have relied on changes that are only in the page cache.
 func checkStart(t *testing.T, disk *crashpoint.Disk, want map[string]string) {
 	t.Helper()
 	for round := range 2 {
@@ -150,7 +152,8 @@ func relative(all map[string]string, dir string) map[string]string {
 	return out
 }
 
-// No member can start with a part of the data, or without data after the restore has begun to write it.
+// No member can start with a part of the data, or without data after the restore has begun to write
+// it.
 func TestInterruptedRestore(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -228,8 +231,8 @@ func TestRecoveryIsAtomic(t *testing.T) {
 	}
 }
 
-// checkOldOrNew checks the directory of newDirOfRemovedMember after an attempt to recover it. The preview, Check and the start
-// must all find the old state, or all the new one.
+// checkOldOrNew checks the directory of newDirOfRemovedMember after an attempt to recover it. The
+// preview, Check and the start must all find the old state, or all the new one.
 func checkOldOrNew(t *testing.T, disk vfs.FS, dir string) (recovered bool) {
 	t.Helper()
 	preview := salvage{fs: disk, dir: dir}
@@ -269,8 +272,8 @@ func checkOldOrNew(t *testing.T, disk vfs.FS, dir string) (recovered bool) {
 	return recovered
 }
 
-// TestStagesAreDurable checks that the name of the subdirectory with the new data is durable before files
-// are moved.
+// TestStagesAreDurable checks that the name of the subdirectory with the new data is durable before
+// files are moved.
 func TestStagesAreDurable(t *testing.T) {
 	fsys := &stageFS{FS: vfs.OS()}
 	if _, err := restoreState(fsys, filepath.Join(t.TempDir(), "d"), loader(emptyBackup(t)), Plan{}); err != nil {

@@ -155,8 +155,8 @@ func TestLinkedAndMountedDirs(t *testing.T) {
 	}
 }
 
-// TestFilesOfOtherUser restores and recovers the data of another user as root. The files must belong to
-// that user, also after an error.
+// TestFilesOfOtherUser restores and recovers the data of another user as root. The files must
+// belong to that user, also after an error.
 func TestFilesOfOtherUser(t *testing.T) {
 	need.Root(t)
 	const user, group = 65534, 65533

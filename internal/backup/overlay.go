@@ -14,7 +14,8 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
-// overlay wraps a file system and keeps all changes in memory. It lets [Check] open the Raft log without repairing it on disk.
+// overlay wraps a file system and keeps all changes in memory. It lets [Check] open the Raft log
+// without repairing it on disk.
 //
 // Locks still go to the real file system. Directories cannot be renamed.
 type overlay struct {
@@ -162,7 +163,8 @@ func (o *overlay) SyncDir(string) error { return nil }
 
 func (o *overlay) Lock(name string) (io.Closer, error) { return o.base.Lock(name) }
 
-// pageBytes is the block size in which the overlay file system keeps changed file contents in memory.
+// pageBytes is the block size in which the overlay file system keeps changed file contents in
+// memory.
 const pageBytes = 4096
 
 // overlayFile is a file in an overlay. Its changed pages are in memory.

@@ -20,7 +20,8 @@ func putKeys(t *testing.T, dir string, count int) {
 	n.stop()
 }
 
-// checkSalvage checks that the preview reports damage, and that the recovery gives a valid directory with all keys.
+// checkSalvage checks that the preview reports damage, and that the recovery gives a valid
+// directory with all keys.
 func checkSalvage(t *testing.T, dir string, keys int) {
 	t.Helper()
 	found, err := Inspect(dir)
@@ -69,7 +70,8 @@ func TestSalvageWithDamageBetweenTerms(t *testing.T) {
 	checkSalvage(t, dir, 11)
 }
 
-// The log was reset to a snapshot that is damaged now. Its files still contain the entries after the older snapshot.
+// The log was reset to a snapshot that is damaged now. Its files still contain the entries after
+// the older snapshot.
 func TestSalvageKeepsEntriesAfterOlderSnapshot(t *testing.T) {
 	dir, _ := restoreNew(t, emptyBackup(t))
 	putKeys(t, dir, 10)

@@ -28,8 +28,8 @@ type Recovered struct {
 	// Uncommitted is the number of log entries that were not known to be committed before the
 	// recovery. The recovery commits them.
 	Uncommitted uint64
-	// Credentials lists the credentials that the recovered cluster accepts. A revoked credential is valid again if the log entry that
-	// revoked it was lost.
+	// Credentials lists the credentials that the recovered cluster accepts. A revoked credential is
+	// valid again if the log entry that revoked it was lost.
 	Credentials
 	// Status is the state of the new cluster.
 	Status kv.Status
@@ -39,17 +39,20 @@ type Recovered struct {
 // clusters that have permanently lost their majority.
 //   - The member retains what [Inspect] reports. This includes entries that it does not know to be
 //     committed, because they may have been acknowledged to clients.
-//   - Keys, leases, settings, the cluster ID and the member ID do not change. The backup schedule is paused.
-//   - If members are removed or the log has lost entries, and now is not zero, the revision increases as with [Plan].Now,
-//     because higher revisions may have been used. Otherwise, the revision and the old revisions do not change.
+//   - Keys, leases, settings, the cluster ID and the member ID do not change. The backup schedule
+//     is paused.
+//   - If members are removed or the log has lost entries, and now is not zero, the revision
+//     increases as with [Plan].Now, because higher revisions may have been used. Otherwise, the
+//     revision and the old revisions do not change.
 //   - If members are removed or the log has lost entries, all logins end.
 //   - All other members are removed and can join only as new members. Data that only the
 //     lost members had is lost.
 //
-// The removed members can still form a majority of the old cluster. The recovery is therefore recorded in
-// [memberfile.Branches], with which both sides detect each other. Recover may be repeated, also after a crash.
-// It takes effect with a single durable write. Before this write, the member is unchanged. After it,
-// [datadir.FinishRecovery] does the remaining steps, also at the start of the member.
+// The removed members can still form a majority of the old cluster. The recovery is therefore
+// recorded in [memberfile.Branches], with which both sides detect each other. Recover may be
+// repeated, also after a crash. It takes effect with a single durable write. Before this write, the
+// member is unchanged. After it, [datadir.FinishRecovery] does the remaining steps, also at the
+// start of the member.
 func Recover(dir string, now time.Time) (Recovered, error) {
 	done, err := recoverFrom(vfs.OS(), dir, now)
 	return done, copyDirOwner(dir, err, "")
@@ -94,8 +97,8 @@ func recoverFrom(fsys vfs.FS, dir string, now time.Time) (done Recovered, err er
 	if done.Member.ClusterID == 0 {
 		return done, errors.New("the member does not belong to a cluster yet; start it without recovery")
 	}
-	// Check for a missing log before calling wal.Open, which would silently create an empty one. A lost log would then look like the
-	// empty log of a member that has just joined.
+	// Check for a missing log before calling wal.Open, which would silently create an empty one. A
+	// lost log would then look like the empty log of a member that has just joined.
 	hasLog, err := wal.Exists(fsys, filepath.Join(dir, "wal"))
 	if err != nil {
 		return done, err
@@ -125,17 +128,18 @@ type recovery struct {
 	log  *wal.Log
 	now  time.Time
 	done *Recovered
-	// history is the member's on-disk history of changes. If a crash has left it incomplete, the replay of the Raft log adds the
-	// missing records.
+	// history is the member's on-disk history of changes. If a crash has left it incomplete, the
+	// replay of the Raft log adds the missing records.
 	history *journal.Journal
 }
 
 // run prepares the recovered state and makes it take effect. The order of its writes matters:
 //
-//  1. It records the recovery in branches.json. Otherwise, a crash could leave a recovered member that does not detect the
-//     members of the old cluster. [memberfile.Branches.Completed] ignores the record if step 3 does not follow.
-//  2. It writes the snapshot to [datadir.RecoveryDir]. In the normal directory, a start could load the snapshot although
-//     the recovery has failed.
+//  1. It records the recovery in branches.json. Otherwise, a crash could leave a recovered member
+//     that does not detect the members of the old cluster. [memberfile.Branches.Completed] ignores
+//     the record if step 3 does not follow.
+//  2. It writes the snapshot to [datadir.RecoveryDir]. In the normal directory, a start could load
+//     the snapshot although the recovery has failed.
 //  3. It resets the log to this snapshot. The recovery takes effect with this write.
 func (r *recovery) run() (err error) {
 	m := machine.New(machine.Options{})
@@ -158,8 +162,8 @@ func (r *recovery) run() (err error) {
 		return err
 	}
 	now := int64(m.Status().Time)
-	// Choose the position of the log entry that removes the other members: the next index, and a higher term than this member has ever
-	// seen.
+	// Choose the position of the log entry that removes the other members: the next index, and a
+	// higher term than this member has ever seen.
 	at := wal.Position{Index: choice.Last + 1, Term: max(lastTerm, r.log.State().Term, choice.Snapshot.Term) + 1}
 	if err := r.saveBranch(m); err != nil {
 		return err
@@ -188,16 +192,16 @@ func (r *recovery) run() (err error) {
 	if _, err := store.Create(meta, write); err != nil {
 		return err
 	}
-	// Make the snapshot's directory durable first. The log reset below discards all entries, so the data then exists only in the
-	// snapshot.
+	// Make the snapshot's directory durable first. The log reset below discards all entries, so the
+	// data then exists only in the snapshot.
 	if err := r.fs.SyncDir(r.dir); err != nil {
 		return err
 	}
 	return r.log.Append(replica.ResetBatch(r.log.State(), at))
 }
 
-// saveBranch records this disaster recovery in branches.json. If a removed member comes back, both sides can then detect that their
-// logs have diverged.
+// saveBranch records this disaster recovery in branches.json. If a removed member comes back, both
+// sides can then detect that their logs have diverged.
 func (r *recovery) saveBranch(m *machine.Machine) error {
 	next := memberfile.Recovery{ID: randomID(), Member: r.done.Member.ID}
 	for _, other := range m.Members() {
@@ -216,8 +220,8 @@ func (r *recovery) saveBranch(m *machine.Machine) error {
 	return memberfile.SaveBranches(r.fs, r.dir, b)
 }
 
-// branchesAfter returns the list of disaster recoveries from branches.json, with next appended. The member ID self and the state
-// machine m must be from before that recovery.
+// branchesAfter returns the list of disaster recoveries from branches.json, with next appended. The
+// member ID self and the state machine m must be from before that recovery.
 func branchesAfter(fsys vfs.FS, dir string, self uint64, m *machine.Machine, next memberfile.Recovery) (memberfile.Branches, error) {
 	b, err := memberfile.LoadBranches(fsys, dir)
 	// Treat a damaged file as empty.
@@ -249,8 +253,8 @@ func (r *recovery) replay(m *machine.Machine) (replica.Choice, error) {
 		return choice, fmt.Errorf("cannot update the history; to recover without it, delete the directory %s: %w", journal.DirName, err)
 	}
 	r.history.Sync()
-	// Apply the remaining entries, but do not write them to the on-disk history yet. They may be uncommitted, so a leader could still
-	// overwrite them if this recovery fails.
+	// Apply the remaining entries, but do not write them to the on-disk history yet. They may be
+	// uncommitted, so a leader could still overwrite them if this recovery fails.
 	return choice, state.replay(r.log, choice.Last, func() {})
 }
 
@@ -259,15 +263,16 @@ func promotionOf(member kv.Member) (changes []machine.MemberChange) {
 	if !member.Learner {
 		return nil
 	}
-	// Clear NeverVote, because a member with this flag cannot be promoted. It does no harm that the member sets the flag again at
-	// startup: it keeps its vote until another member can replace it.
+	// Clear NeverVote, because a member with this flag cannot be promoted. It does no harm that the
+	// member sets the flag again at startup: it keeps its vote until another member can replace it.
 	if member.NeverVote {
 		changes = append(changes, machine.MemberChange{Op: machine.PlaceMember, Member: kv.Member{ID: member.ID, Zone: member.Zone}})
 	}
 	return append(changes, machine.MemberChange{Op: machine.PromoteMember, Member: kv.Member{ID: member.ID, Demoted: member.Demoted}})
 }
 
-// removeOtherMembers makes this member a voter and removes all others. It applies this change as one log entry at the given position.
+// removeOtherMembers makes this member a voter and removes all others. It applies this change as
+// one log entry at the given position.
 func (r *recovery) removeOtherMembers(m *machine.Machine, at machine.Position) error {
 	self := kv.MemberID(r.done.Member.ID)
 	var promotion, removals []machine.MemberChange
@@ -289,7 +294,8 @@ func (r *recovery) removeOtherMembers(m *machine.Machine, at machine.Position) e
 	next := old
 	mayLackRevisions := len(r.done.Removed) > 0 || r.done.Member.LogLost
 	if mayLackRevisions {
-		// The old cluster may have reached a higher revision. Jump ahead, so that no revision number is used twice.
+		// The old cluster may have reached a higher revision. Jump ahead, so that no revision
+		// number is used twice.
 		next = Plan{Now: r.now}.firstRevision(old)
 		m.RecordLoss(next, cmp.Or(r.now, time.Now()))
 		m.EndLogins() // the lost entries can have ended logins, which must not become valid again

@@ -170,7 +170,8 @@ func copyOf(t testing.TB, dir string) string {
 	return to
 }
 
-// receiveSnapshot leaves in the directory to what Replica.ReceiveStream leaves before the log is reset.
+// receiveSnapshot leaves in the directory to what Replica.ReceiveStream leaves before the log is
+// reset.
 func receiveSnapshot(t testing.TB, from *member, to string) snapshot.Meta {
 	t.Helper()
 	meta, err := from.Snapshot(t.Context())
@@ -184,7 +185,8 @@ func receiveSnapshot(t testing.TB, from *member, to string) snapshot.Meta {
 	return meta
 }
 
-// newDirWithReceivedSnapshot returns a member whose log has one key, and whose received snapshot has 21.
+// newDirWithReceivedSnapshot returns a member whose log has one key, and whose received snapshot
+// has 21.
 func newDirWithReceivedSnapshot(t testing.TB) string {
 	t.Helper()
 	leader := filepath.Join(t.TempDir(), "data")
@@ -244,7 +246,8 @@ func TestRecoveredMemberKeepsItsWritesAtARestart(t *testing.T) {
 	}
 }
 
-// A former leader has entries that were never committed, and has received a snapshot of a newer term.
+// A former leader has entries that were never committed, and has received a snapshot of a newer
+// term.
 func TestRecoveryIgnoresEntriesThatASnapshotHasReplaced(t *testing.T) {
 	leader := filepath.Join(t.TempDir(), "data")
 	createMemberDir(t, leader, 7, []kv.Member{{ID: 7, Name: "a"}, {ID: 8, Name: "b", Learner: true}})
@@ -293,7 +296,8 @@ func TestRecoveryIgnoresEntriesThatASnapshotHasReplaced(t *testing.T) {
 	}
 }
 
-// noSpaceIn fails the writes to one directory, like a disk that has room for one more snapshot, but not for two.
+// noSpaceIn fails the writes to one directory, like a disk that has room for one more snapshot, but
+// not for two.
 type noSpaceIn struct {
 	vfs.FS
 	dir string
@@ -371,7 +375,8 @@ func TestRecoverWithSnapshotsOnAnotherDisk(t *testing.T) {
 	}
 }
 
-// An empty log would look like that of a member that has just joined, and the member would start with its old ID.
+// An empty log would look like that of a member that has just joined, and the member would start
+// with its old ID.
 func TestRecoverCreatesNoLog(t *testing.T) {
 	dir := newDirOfRemovedMember(t)
 	must(t, os.RemoveAll(filepath.Join(dir, "wal")))

@@ -34,8 +34,8 @@ type stored struct {
 	log       *wal.Log
 }
 
-// choose loads the snapshot that the member would use at startup, and fails if the member could not start. The State is nil if no
-// snapshot was loaded.
+// choose loads the snapshot that the member would use at startup, and fails if the member could not
+// start. The State is nil if no snapshot was loaded.
 func (s stored) choose(m *machine.Machine, failed func(error)) (*State, replica.Choice, error) {
 	var state *State
 	data := replica.Stored{ID: s.member.ID, Cluster: s.member.ClusterID, Log: s.log, Snapshots: s.snapshots.List()}
@@ -86,7 +86,8 @@ func (s *State) replay(log *wal.Log, last uint64, applied func()) error {
 	return nil
 }
 
-// State is a state machine that was loaded from a backup into memory. Later log entries can be applied to it.
+// State is a state machine that was loaded from a backup into memory. Later log entries can be
+// applied to it.
 type State struct {
 	// From is the metadata of the backup.
 	From snapshot.Meta
@@ -96,8 +97,8 @@ type State struct {
 	conf    *raftpb.ConfState
 }
 
-// Load reads a whole backup into memory, and verifies the state against the hash stored in the backup. The caller must close the
-// result.
+// Load reads a whole backup into memory, and verifies the state against the hash stored in the
+// backup. The caller must close the result.
 func Load(backup io.Reader) (*State, error) {
 	m := machine.New(machine.Options{})
 	meta, err := snapshot.Read(backup, m.Restore)

@@ -40,23 +40,27 @@ type Plan struct {
 	// clients start again. If Bump is 0, the cluster continues at the revision of the backup and
 	// retains the history. Use 0 only if nothing was written after the backup.
 	Bump kv.Revision
-	// Now, if not zero, sets the new cluster's first revision to Now.UnixMicro(), and overrides Bump. All members need the same value.
+	// Now, if not zero, sets the new cluster's first revision to Now.UnixMicro(), and overrides
+	// Bump. All members need the same value.
 	//
-	// Each restore thus starts above the revisions of earlier restored clusters. This assumes fewer than a million revisions per second
-	// on average. The revision fits exactly into a JSON number (below 2^53) until the year 2255.
+	// Each restore thus starts above the revisions of earlier restored clusters. This assumes fewer
+	// than a million revisions per second on average. The revision fits exactly into a JSON number
+	// (below 2^53) until the year 2255.
 	Now time.Time
 }
 
 const (
-	// fallbackBump is how far a restore raises the revision if it cannot derive one from the clock. The etcd documentation recommends
-	// this value, which covers eleven days at 1,000 writes per second.
+	// fallbackBump is how far a restore raises the revision if it cannot derive one from the clock.
+	// The etcd documentation recommends this value, which covers eleven days at 1,000 writes per
+	// second.
 	fallbackBump kv.Revision = 1_000_000_000
-	// minClock and maxClock bound the plausible values of [Plan].Now, in microseconds since 1970. They are in the years 2005 and 2255.
+	// minClock and maxClock bound the plausible values of [Plan].Now, in microseconds since 1970.
+	// They are in the years 2005 and 2255.
 	minClock, maxClock kv.Revision = 1 << 50, 1 << 53
 )
 
-// firstRevision returns the revision at which the restored cluster starts. The argument is the revision of the data that is being
-// restored.
+// firstRevision returns the revision at which the restored cluster starts. The argument is the
+// revision of the data that is being restored.
 func (p Plan) firstRevision(old kv.Revision) kv.Revision {
 	if p.Now.IsZero() {
 		return old + p.Bump
@@ -82,21 +86,22 @@ type Restored struct {
 // are those of the backup. Later changes are lost. See [Plan] for the revisions. Cluster time
 // continues from the backup, so leases and TTLs retain their remaining time.
 //
-// dir must be empty or must not exist. It may be a mount point or a symbolic link. After an error or a
-// crash, dir contains either all data or none. If the restore has left incomplete files, a member that is started there returns an error.
+// dir must be empty or must not exist. It may be a mount point or a symbolic link. After an error
+// or a crash, dir contains either all data or none. If the restore has left incomplete files, a
+// member that is started there returns an error.
 func Restore(dir string, backup io.Reader, p Plan) (Restored, error) {
 	return RestoreState(dir, func() (*State, error) { return Load(backup) }, p)
 }
 
-// RestoreState is like [Restore], but gets the state from a callback. The callback runs only after dir has been checked. RestoreState
-// closes the state.
+// RestoreState is like [Restore], but gets the state from a callback. The callback runs only after
+// dir has been checked. RestoreState closes the state.
 func RestoreState(dir string, load func() (*State, error), p Plan) (Restored, error) {
 	done, err := restoreState(vfs.OS(), dir, load, p)
 	return done, copyDirOwner(dir, err, "")
 }
 
-// copyDirOwner changes the owner of all files in dir to the owner of dir. This lets the member use files that root has created. The
-// argument "aside" can name a second directory to change.
+// copyDirOwner changes the owner of all files in dir to the owner of dir. This lets the member use
+// files that root has created. The argument "aside" can name a second directory to change.
 //
 // Pass the caller's own error, if any. It takes precedence over any new error.
 func copyDirOwner(dir string, err error, aside string) error {
@@ -185,8 +190,8 @@ func randomID() uint64 {
 	return max(binary.LittleEndian.Uint64(b[:]), 1)
 }
 
-// checkEmpty returns an error if dir contains data. A missing directory counts as empty, and so does one with only files that
-// [datadir.Contents] ignores, such as the lock file.
+// checkEmpty returns an error if dir contains data. A missing directory counts as empty, and so
+// does one with only files that [datadir.Contents] ignores, such as the lock file.
 func checkEmpty(fsys vfs.FS, dir string) error {
 	names, err := fsys.ReadDir(dir)
 	switch {

@@ -50,7 +50,8 @@ func TestMembersAgreeOnRevision(t *testing.T) {
 	}
 }
 
-// A second restore finishes after the first one has found the directory empty, and before it takes the lock.
+// A second restore finishes after the first one has found the directory empty, and before it takes
+// the lock.
 func TestConcurrentRestores(t *testing.T) {
 	data, dir := emptyBackup(t), filepath.Join(t.TempDir(), "data")
 	var want map[string]string

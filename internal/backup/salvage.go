@@ -21,8 +21,8 @@ type Salvaged struct {
 	Member memberfile.File
 	// Others are the other members of the damaged member's cluster.
 	Others []kv.Member
-	// Credentials describes the credentials in the recovered state. If the log entry that revoked a credential was lost, that
-	// credential is valid again.
+	// Credentials describes the credentials in the recovered state. If the log entry that revoked a
+	// credential was lost, that credential is valid again.
 	Credentials
 	// Damage contains all damage, in the order in which it was found.
 	Damage []error
@@ -44,8 +44,8 @@ type Salvaged struct {
 	Plan Plan
 }
 
-// Inspect is a dry run of [Recover], or of [Salvage] if dir is damaged. The only change that it can make is to finish moving the files
-// of an interrupted Salvage.
+// Inspect is a dry run of [Recover], or of [Salvage] if dir is damaged. The only change that it can
+// make is to finish moving the files of an interrupted Salvage.
 func Inspect(dir string) (Salvaged, error) {
 	s := salvage{fs: vfs.OS(), dir: filepath.Clean(dir)}
 	return s.run(false)
@@ -53,20 +53,22 @@ func Inspect(dir string) (Salvaged, error) {
 
 // Salvage creates a new member from the readable data in dir. It is for a stopped member whose
 // directory is damaged, if this member cannot copy the data from other members. It recovers the
-// newest valid snapshot and the entries after it, up to the first one that is missing. Later entries are lost,
-// even if they were acknowledged to clients. As after [Restore], the result is a new cluster with one member,
-// and its revision comes from the clock. The damaged directory is renamed, not deleted. As after
-// [Recover], the new cluster and the old one detect each other as two histories.
+// newest valid snapshot and the entries after it, up to the first one that is missing. Later
+// entries are lost, even if they were acknowledged to clients. As after [Restore], the result is a
+// new cluster with one member, and its revision comes from the clock. The damaged directory is
+// renamed, not deleted. As after [Recover], the new cluster and the old one detect each other as
+// two histories.
 //
-// Salvage may be repeated after an interruption or a crash. [datadir.FinishReplace] completes an interrupted
-// Salvage when the member starts.
+// Salvage may be repeated after an interruption or a crash. [datadir.FinishReplace] completes an
+// interrupted Salvage when the member starts.
 func Salvage(dir string) (Salvaged, error) {
 	s := salvage{fs: vfs.OS(), dir: filepath.Clean(dir)}
 	done, err := s.run(true)
 	return done, copyDirOwner(dir, err, done.RenamedTo)
 }
 
-// LoadDirectory returns the state that [Salvage] would recover, without changing dir. The caller must close it.
+// LoadDirectory returns the state that [Salvage] would recover, without changing dir. The caller
+// must close it.
 func LoadDirectory(dir string) (*State, Salvaged, error) {
 	s := salvage{fs: vfs.OS(), dir: filepath.Clean(dir), m: machine.New(machine.Options{})}
 	if err := s.read(); err != nil {
@@ -84,8 +86,9 @@ type salvage struct {
 	done Salvaged
 }
 
-// run recovers the state from the readable files of the data directory. If replace is true, it also creates a new cluster from that
-// state. The new cluster's data replaces the content of the directory.
+// run recovers the state from the readable files of the data directory. If replace is true, it also
+// creates a new cluster from that state. The new cluster's data replaces the content of the
+// directory.
 func (s *salvage) run(replace bool) (_ Salvaged, err error) {
 	defer func() {
 		if err != nil {
@@ -176,8 +179,8 @@ func (s *salvage) load(o *overlay, snaps *snapshot.Store) (err error) {
 	if logDamage == nil && !hasGap {
 		return state.replay(log, choice.Last, func() {})
 	}
-	// The opened log omits the entries before its first index and after any damage. Some may still be intact, so read the files
-	// directly.
+	// The opened log omits the entries before its first index and after any damage. Some may still
+	// be intact, so read the files directly.
 	entries, err := wal.EntriesAfter(s.fs, dir, wal.Position{Index: choice.Snapshot.Index, Term: choice.Snapshot.Term})
 	if err != nil {
 		return err
@@ -185,7 +188,8 @@ func (s *salvage) load(o *overlay, snaps *snapshot.Store) (err error) {
 	return state.Apply(entries...)
 }
 
-// replace builds the data files of a new cluster from the recovered state machine s.m, and puts them in the place of the damaged files.
+// replace builds the data files of a new cluster from the recovered state machine s.m, and puts
+// them in the place of the damaged files.
 func (s *salvage) replace() (err error) {
 	name := s.done.Member.Name
 	if name == "" {
@@ -195,8 +199,8 @@ func (s *salvage) replace() (err error) {
 	if err != nil {
 		return err
 	}
-	// Always record that a disaster recovery has happened, even if this member seems to have no peers. Peers may still exist, because
-	// the log entries that added them may be lost.
+	// Always record that a disaster recovery has happened, even if this member seems to have no
+	// peers. Peers may still exist, because the log entries that added them may be lost.
 	next := memberfile.Recovery{ID: randomID(), Member: uint64(s.done.Plan.Members[0].ID), OldCluster: uint64(s.m.Cluster())}
 	for _, other := range s.done.Others {
 		next.Addrs = append(next.Addrs, other.PeerAddrs...)

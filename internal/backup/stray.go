@@ -8,7 +8,8 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
-// FindStray looks for data directories that the user probably meant instead of the configured one (the last argument):
+// FindStray looks for data directories that the user probably meant instead of the configured one
+// (the last argument):
 //   - a parent of the configured directory
 //   - a restored backup that no member has used yet
 //

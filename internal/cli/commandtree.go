@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/internal/cli/output"
 )
 
-// commandInfo describes a CLI command and its subcommands. The tool in tools/packages generates the man pages from it, so that the
-// concord binary needs no library for that.
+// commandInfo describes a CLI command and its subcommands. The tool in tools/packages generates the
+// man pages from it, so that the concord binary needs no library for that.
 type commandInfo struct {
 	Use      string        `json:"use"`
 	Aliases  []string      `json:"aliases,omitempty"`

@@ -15,7 +15,8 @@ import (
 	"time"
 )
 
-// constants evaluates the constants of this module from their source, because most limits are not exported.
+// constants evaluates the constants of this module from their source, because most limits are not
+// exported.
 type constants struct {
 	byDir map[string]map[string]constant.Value
 }
@@ -57,7 +58,8 @@ func (c *constants) value(name string) (int64, error) {
 	return n, nil
 }
 
-// evaluate returns the values of the package's constants, and of its variables that start with a constant value.
+// evaluate returns the values of the package's constants, and of its variables that start with a
+// constant value.
 func (c *constants) evaluate(dir string) (map[string]constant.Value, error) {
 	paths, err := filepath.Glob(filepath.Join(repository, dir, "*.go"))
 	if err != nil {
@@ -93,7 +95,8 @@ func (c *constants) evaluate(dir string) (map[string]constant.Value, error) {
 	return values, nil
 }
 
-// formatted returns a template function that applies format to a number, or to the constant that a string names.
+// formatted returns a template function that applies format to a number, or to the constant that a
+// string names.
 func (c *constants) formatted(format func(int64) string) func(any) (string, error) {
 	return func(arg any) (string, error) {
 		if name, ok := arg.(string); ok {

@@ -15,7 +15,8 @@ import (
 // All other flags reject an empty value and 0, or warn of them. Entries are FLAG or COMMAND --FLAG.
 var (
 	emptyHasMeaning = strings.Split("message,reason,elect --value,create --prefix,apply --name,leader-zone", ",")
-	// The command uses 0 as written, or rejects it with its own range. So do the flags whose help has the words "0 means".
+	// The command uses 0 as written, or rejects it with its own range. So do the flags whose help
+	// has the words "0 means".
 	zeroIsLiteral = strings.Split("ttl,timeout,if-rev,port,weight,nodes,machines,slots,wait,max-wait,once-per,grace,drain,random-delay,settle,"+
 		"remember,retry-delay,max-retry-delay,interval,bump-revision,history,history-bytes,retention --time,retention --size,max-bytes,undo --rev,init --bootstrap-expect,"+
 		"clients,connections,duration,keys,rounds,value-size,watches,backup-keep-daily,backup-keep-weekly,backup-keep-monthly,dns-ttl,"+

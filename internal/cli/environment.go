@@ -35,8 +35,8 @@ func checkClientEnv(environ []string) error {
 	return nil
 }
 
-// warnOfEmptyTarget prints a warning if CONCORD_ENDPOINTS or CONCORD_PROFILE is set but empty, and no other
-// flag or variable selects the cluster.
+// warnOfEmptyTarget prints a warning if CONCORD_ENDPOINTS or CONCORD_PROFILE is set but empty, and
+// no other flag or variable selects the cluster.
 func warnOfEmptyTarget(w io.Writer, flags *pflag.FlagSet) {
 	names := []string{envvar.Endpoints, envvar.Profile}
 	if flags.Changed("endpoints") || flags.Changed("profile") || os.Getenv(names[0])+os.Getenv(names[1]) != "" {

@@ -1,8 +1,8 @@
 // Package cli is the command line of Concord: the root command and the life cycle of the process.
 //
 // The commands are in the packages below, by topic. Each command has a function NewXCommand, which
-// defines its help and its flags. Results are written to standard output; errors, hints and log lines
-// to standard error.
+// defines its help and its flags. Results are written to standard output; errors, hints and log
+// lines to standard error.
 package cli
 
 import (
@@ -59,18 +59,19 @@ func Main() int {
 	return code
 }
 
-// signalContext returns a context that is canceled when the process receives a signal such as SIGINT or SIGTERM.
+// signalContext returns a context that is canceled when the process receives a signal such as
+// SIGINT or SIGTERM.
 func signalContext(cmd *cobra.Command) (ctx context.Context, stop func()) {
 	if !cmdutil.Has(cmd, cmdutil.RunsMembers) {
 		return childprocess.NotifyContext(context.Background())
 	}
 	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
-	// Closing the terminal sends SIGHUP. Catch it, so that 'concord dev' can delete its data before it exits. Under nohup, leave the
-	// signal ignored.
+	// Closing the terminal sends SIGHUP. Catch it, so that 'concord dev' can delete its data before
+	// it exits. Under nohup, leave the signal ignored.
 	if cmdutil.Has(cmd, cmdutil.Temporary) && !signal.Ignored(syscall.SIGHUP) {
 		signals = append(signals, syscall.SIGHUP)
-		// The shell and the kernel can each send SIGHUP. Keep catching it, so that the second signal does not kill the
-		// process while it deletes its data.
+		// The shell and the kernel can each send SIGHUP. Keep catching it, so that the second
+		// signal does not kill the process while it deletes its data.
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
 	}
 	ctx, stop = signal.NotifyContext(context.Background(), signals...)

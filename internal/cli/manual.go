@@ -62,7 +62,8 @@ func (p manualPage) title() string {
 	return strings.TrimPrefix(firstLine, "# ")
 }
 
-// isListed reports whether p appears in the manual's list of pages. A user can still print an unlisted page.
+// isListed reports whether p appears in the manual's list of pages. A user can still print an
+// unlisted page.
 func (p manualPage) isListed() bool {
 	if p.title() == "This page has moved" || path.Base(p.name) == "README" {
 		return false
@@ -82,8 +83,8 @@ func readPages(files fs.FS) (pages []manualPage, err error) {
 	return pages, err
 }
 
-// listPages prints the names and titles of the manual pages. The introductory pages come first, then the guides, and then the
-// reference.
+// listPages prints the names and titles of the manual pages. The introductory pages come first,
+// then the guides, and then the reference.
 func listPages(out io.Writer, pages []manualPage) error {
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	for _, part := range []string{"start", "guides", "reference"} {
@@ -96,7 +97,8 @@ func listPages(out io.Writer, pages []manualPage) error {
 	return table.Flush()
 }
 
-// findPage returns the page for a name such as guides/restore, restore or ../guides/restore.md#verify.
+// findPage returns the page for a name such as guides/restore, restore or
+// ../guides/restore.md#verify.
 func findPage(pages []manualPage, typed string) (manualPage, error) {
 	name, _, _ := strings.Cut(typed, "#")
 	name = strings.TrimSuffix(name, ".md")

@@ -24,8 +24,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
-// shownCommand is the text after the word concord. If complete is true, it is an example that must run as written.
-// Otherwise it can lack arguments and values.
+// shownCommand is the text after the word concord. If complete is true, it is an example that must
+// run as written. Otherwise it can lack arguments and values.
 type shownCommand struct {
 	where, text string
 	complete    bool
@@ -207,7 +207,8 @@ func (c shownCommand) check(root *cobra.Command) error {
 	return nil
 }
 
-// TestShownCommandsParse checks the commands in the manual, in the help, in messages and in deployment files.
+// TestShownCommandsParse checks the commands in the manual, in the help, in messages and in
+// deployment files.
 func TestShownCommandsParse(t *testing.T) {
 	need.Long(t)
 	root := NewRootCommand(cmdutil.Streams{})
@@ -230,7 +231,8 @@ func TestShownCommandsParse(t *testing.T) {
 	}
 }
 
-// isEtcdFlag reports whether cmd is 'concord etcd', which parses its flags itself, and has the flag.
+// isEtcdFlag reports whether cmd is 'concord etcd', which parses its flags itself, and has the
+// flag.
 func isEtcdFlag(cmd *cobra.Command, name string) bool {
 	var help strings.Builder
 	if cmd.CommandPath() == "concord etcd" {

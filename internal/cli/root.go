@@ -41,7 +41,8 @@ configuration and service discovery. It supports the etcd v3 API.
 // NewRootCommand returns the command concord with all its subcommands.
 func NewRootCommand(std cmdutil.Streams) *cobra.Command { return newRootFor(nil, std) }
 
-// newRootFor builds the root command 'concord' for running with args. It may leave out subcommands that args does not need.
+// newRootFor builds the root command 'concord' for running with args. It may leave out subcommands
+// that args does not need.
 func newRootFor(args []string, std cmdutil.Streams) *cobra.Command {
 	root := cmdutil.NewGroup("concord", "A strongly consistent key-value store", rootHelp)
 	root.SilenceErrors, root.SilenceUsage, root.Version = true, true, concord.Version
@@ -68,8 +69,9 @@ func newRootFor(args []string, std cmdutil.Streams) *cobra.Command {
 	return root
 }
 
-// addCommands adds the top-level commands to root, grouped for the help text. It stops as soon as it has added the command named
-// args[0]. Building all commands would take a quarter of the startup time.
+// addCommands adds the top-level commands to root, grouped for the help text. It stops as soon as
+// it has added the command named args[0]. Building all commands would take a quarter of the startup
+// time.
 func addCommands(root *cobra.Command, args []string, std cmdutil.Streams) {
 	type constructors = []func(cmdutil.Streams) *cobra.Command
 	for _, group := range []struct {

@@ -15,8 +15,9 @@ import (
 // build describes the source of this program.
 type build struct {
 	Version string `json:"version"`
-	// Module is the version that the go command derived from the tags or from the commit, for example
-	// v0.1.0 or v0.0.0-20260102150405-0123456789ab. It is empty if the go command did not find any.
+	// Module is the version that the go command derived from the tags or from the commit, for
+	// example v0.1.0 or v0.0.0-20260102150405-0123456789ab. It is empty if the go command did not
+	// find any.
 	Module   string `json:"module_version,omitempty"`
 	Commit   string `json:"commit"`
 	Go       string `json:"go"`
@@ -35,7 +36,8 @@ func newVersionCommand(std cmdutil.Streams) *cobra.Command {
 	return cmd
 }
 
-// buildOf returns the version details of this binary. It takes the module version and the commit from info, which can be nil.
+// buildOf returns the version details of this binary. It takes the module version and the commit
+// from info, which can be nil.
 func buildOf(info *debug.BuildInfo) build {
 	b := build{Version: concord.Version, Commit: "unknown", Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
 	if info == nil {
@@ -44,8 +46,8 @@ func buildOf(info *debug.BuildInfo) build {
 	if info.Main.Version != "(devel)" {
 		b.Module = info.Main.Version
 	}
-	// A binary from 'go install ...@version' has no vcs.revision. Take the commit from the module version instead: a pseudo-version
-	// ends with the commit hash.
+	// A binary from 'go install ...@version' has no vcs.revision. Take the commit from the module
+	// version instead: a pseudo-version ends with the commit hash.
 	if name, _, _ := strings.Cut(b.Module, "+"); strings.Count(name, "-") >= 2 {
 		b.Commit = name[strings.LastIndex(name, "-")+1:]
 	} else if b.Module != "" {

@@ -99,7 +99,8 @@ func BenchmarkFullJournal(b *testing.B) {
 	})
 }
 
-// BenchmarkDeletedKeys reads the record of a revision that has deleted 10,000 keys, as an undo does.
+// BenchmarkDeletedKeys reads the record of a revision that has deleted 10,000 keys, as an undo
+// does.
 func BenchmarkDeletedKeys(b *testing.B) {
 	l := newLoad(b)
 	for range 10 {

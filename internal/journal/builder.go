@@ -19,13 +19,14 @@ var errRecordTooLarge = errors.New("a revision is larger than its share of the j
 type builder struct {
 	j    *Journal
 	file vfs.File
-	// The field "written" describes the blocks that are already in the file. Its [extent] can be outdated; call [builder.snapshot] for
-	// a current description.
+	// The field "written" describes the blocks that are already in the file. Its [extent] can be
+	// outdated; call [builder.snapshot] for a current description.
 	written segment
-	// maxSize is the maximum size of the file in bytes. A record that would exceed it fails with errRecordTooLarge.
+	// maxSize is the maximum size of the file in bytes. A record that would exceed it fails with
+	// errRecordTooLarge.
 	maxSize int64
-	// skipCompression turns compression off to speed up writing. It is set while the journal (the change history on disk) lags far
-	// behind the state machine.
+	// skipCompression turns compression off to speed up writing. It is set while the journal (the
+	// change history on disk) lags far behind the state machine.
 	skipCompression bool
 	err             error
 	// firstTime is the time of the first record, according to the cluster's replicated clock.
@@ -47,8 +48,8 @@ type builder struct {
 	headWritten bool // the open block contains the head of the record
 }
 
-// newBuilder creates a new segment file, and returns its builder. prev identifies the record that precedes the first record of the
-// segment.
+// newBuilder creates a new segment file, and returns its builder. prev identifies the record that
+// precedes the first record of the segment.
 func (j *Journal) newBuilder(id uint64, series machine.Series, prev machine.Mark) (*builder, error) {
 	if err := j.makeDir(); err != nil {
 		return nil, err
@@ -74,10 +75,12 @@ func (b *builder) startBlock(prev machine.Mark) {
 	b.headWritten = false
 }
 
-// last returns the sequence number, the revision and the timestamps of the last complete journal record in the segment.
+// last returns the sequence number, the revision and the timestamps of the last complete journal
+// record in the segment.
 func (b *builder) last() machine.Mark { return b.header.last }
 
-// full reports whether the current segment file can take no more records. size is the size limit of a segment in bytes.
+// full reports whether the current segment file can take no more records. size is the size limit of
+// a segment in bytes.
 func (b *builder) full(size int64) bool {
 	w := &b.written
 	indexFull := w.index == nil || w.index.entries >= maxEntries
@@ -87,7 +90,8 @@ func (b *builder) full(size int64) bool {
 // has reports whether b contains the whole record with the sequence number seq.
 func (b *builder) has(seq uint64) bool { return b.prev().Seq < seq && seq <= b.last().Seq }
 
-// blockFull reports whether the block that is being built in memory is large enough to be written to the file.
+// blockFull reports whether the block that is being built in memory is large enough to be written
+// to the file.
 func (b *builder) blockFull() bool { return len(b.records)+len(b.values) >= blockBytes }
 
 // addAdmin appends a record of the series Admin.
@@ -98,8 +102,8 @@ func (b *builder) addAdmin(e *machine.Event) {
 	b.endRecord(nil)
 }
 
-// begin starts a record for the event e, which has total changes of keys. The caller must then call addChange once for each change,
-// and must not modify e before the last of these calls.
+// begin starts a record for the event e, which has total changes of keys. The caller must then call
+// addChange once for each change, and must not modify e before the last of these calls.
 func (b *builder) begin(e *machine.Event, total int) {
 	if len(b.written.headers) == 0 && len(b.records) == 0 {
 		b.firstTime = e.Mark.Time
@@ -110,8 +114,8 @@ func (b *builder) begin(e *machine.Event, total int) {
 	b.headWritten = false
 }
 
-// writeHead appends the head of the current record to the block that is being built. The head says who made the change, when, and at
-// which revision.
+// writeHead appends the head of the current record to the block that is being built. The head says
+// who made the change, when, and at which revision.
 func (b *builder) writeHead() {
 	e, h := b.event, &b.header
 	if len(b.records) == 0 {
@@ -130,8 +134,9 @@ func (b *builder) writeHead() {
 	b.headWritten = true
 }
 
-// addChange adds one key change to the history record that is being built. To leave out the old and the new value, pass the reason as a
-// nonzero [kv.Omission]. That reason is then stored in place of the values.
+// addChange adds one key change to the history record that is being built. To leave out the old and
+// the new value, pass the reason as a nonzero [kv.Omission]. That reason is then stored in place of
+// the values.
 func (b *builder) addChange(key []byte, prev, now *kv.KeyValue, omitted kv.Omission) {
 	if b.err != nil {
 		return
@@ -169,8 +174,8 @@ func (b *builder) addChange(key []byte, prev, now *kv.KeyValue, omitted kv.Omiss
 	}
 }
 
-// dropRecord abandons the current record because it is too large. It writes the current block, and sets b.err so that the builder
-// accepts no further records.
+// dropRecord abandons the current record because it is too large. It writes the current block, and
+// sets b.err so that the builder accepts no further records.
 func (b *builder) dropRecord() {
 	b.closeRecord()
 	b.writeBlock(nil)
@@ -179,7 +184,8 @@ func (b *builder) dropRecord() {
 	}
 }
 
-// closeRecord abandons a partly written journal record by writing its end marker early. Readers ignore such a record.
+// closeRecord abandons a partly written journal record by writing its end marker early. Readers
+// ignore such a record.
 func (b *builder) closeRecord() {
 	if b.headWritten && b.changes < b.total {
 		b.records = append(b.records, endOfChanges)
@@ -187,7 +193,8 @@ func (b *builder) closeRecord() {
 	}
 }
 
-// indexKey extends the key range in the header of the current block to include key, and adds key to the index of the segment.
+// indexKey extends the key range in the header of the current block to include key, and adds key to
+// the index of the segment.
 func (b *builder) indexKey(key []byte) {
 	h := &b.header
 	bound := boundOf(key)
@@ -200,7 +207,8 @@ func (b *builder) indexKey(key []byte) {
 	b.addToIndex(key, len(b.written.headers))
 }
 
-// addToIndex records that a block contains the key. If the index is full, the segment continues without an index.
+// addToIndex records that a block contains the key. If the index is full, the segment continues
+// without an index.
 func (b *builder) addToIndex(key []byte, block int) {
 	if b.written.index == nil {
 		return
@@ -218,8 +226,8 @@ func (b *builder) endRecord(large [][]byte) {
 	}
 }
 
-// writeBlock writes the current block to the file, unless the block is empty. The values in "large" were too big to copy into the
-// block's buffer, and are written after the buffered values.
+// writeBlock writes the current block to the file, unless the block is empty. The values in "large"
+// were too big to copy into the block's buffer, and are written after the buffered values.
 func (b *builder) writeBlock(large [][]byte) {
 	if b.err != nil || len(b.records) == 0 {
 		return
@@ -256,8 +264,9 @@ func (b *builder) sync() {
 	}
 }
 
-// snapshot returns an immutable description of the segment, or nil if the segment has no block. If withTail is true, the description
-// includes a copy of the block that is still being built in memory.
+// snapshot returns an immutable description of the segment, or nil if the segment has no block. If
+// withTail is true, the description includes a copy of the block that is still being built in
+// memory.
 func (b *builder) snapshot(withTail bool) *segment {
 	s := b.written
 	if s.index != nil {
@@ -276,12 +285,14 @@ func (b *builder) snapshot(withTail bool) *segment {
 	return &s
 }
 
-// finish writes the footer of the segment file, closes the file, and returns the segment. If the file has no complete record, finish
-// removes it and returns a nil segment. After an error, the returned segment can lack its newest records and its footer.
+// finish writes the footer of the segment file, closes the file, and returns the segment. If the
+// file has no complete record, finish removes it and returns a nil segment. After an error, the
+// returned segment can lack its newest records and its footer.
 func (b *builder) finish() (*segment, error) {
 	b.writeBlock(nil)
 	w := &b.written
-	// Remove the last blocks of the file if no record ends in them. They contain only the start of a record that was never completed.
+	// Remove the last blocks of the file if no record ends in them. They contain only the start of
+	// a record that was never completed.
 	for n := len(w.headers); n > 0 && w.headers[n-1].prev == w.headers[n-1].last; n-- {
 		w.size = w.headers[n-1].offset
 		w.headers = w.headers[:n-1]
@@ -290,8 +301,8 @@ func (b *builder) finish() (*segment, error) {
 	if s == nil {
 		return nil, errors.Join(b.err, b.file.Close(), b.j.fs.Remove(b.j.path(w.name)))
 	}
-	// Sync the blocks before the footer is written. When the member starts, it trusts a segment with a footer without verifying its
-	// blocks.
+	// Sync the blocks before the footer is written. When the member starts, it trusts a segment
+	// with a footer without verifying its blocks.
 	err := errors.Join(b.file.Truncate(w.size), b.file.Sync(), b.j.fs.SyncDir(b.j.dir))
 	if err == nil {
 		err = b.writeFooter(s)
@@ -299,8 +310,8 @@ func (b *builder) finish() (*segment, error) {
 	return s, errors.Join(b.err, err, b.file.Close())
 }
 
-// writeFooter appends the footer, and changes s to describe a sealed segment. The footer needs no sync: if a power failure
-// loses it, loadSegment finds the blocks by their headers.
+// writeFooter appends the footer, and changes s to describe a sealed segment. The footer needs no
+// sync: if a power failure loses it, loadSegment finds the blocks by their headers.
 func (b *builder) writeFooter(s *segment) error {
 	footer := make([]byte, 0, len(s.headers)*headerSize)
 	for i := range s.headers {

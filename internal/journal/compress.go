@@ -10,28 +10,32 @@ import (
 )
 
 const (
-	// minCompressed is the minimum size in bytes at which the records or the values of a block are compressed. Smaller data would
-	// shrink too little.
+	// minCompressed is the minimum size in bytes at which the records or the values of a block are
+	// compressed. Smaller data would shrink too little.
 	minCompressed = 128
-	// maxCompressed is the maximum size in bytes at which the records or the values of a block are compressed. Larger data stays
-	// uncompressed, so that it can be written directly from the memory of the key-value store, without a buffer.
+	// maxCompressed is the maximum size in bytes at which the records or the values of a block are
+	// compressed. Larger data stays uncompressed, so that it can be written directly from the
+	// memory of the key-value store, without a buffer.
 	maxCompressed = 4 << 20
-	// After the data of one block has compressed poorly, a compressor does not try to compress the next skippedParts blocks.
+	// After the data of one block has compressed poorly, a compressor does not try to compress the
+	// next skippedParts blocks.
 	skippedParts = 16
 )
 
-// deflaters and inflaters are pools of flate writers and readers. They are reused because each needs up to 1 MiB of memory.
+// deflaters and inflaters are pools of flate writers and readers. They are reused because each
+// needs up to 1 MiB of memory.
 var deflaters, inflaters sync.Pool
 
-// compressor compresses journal blocks. Each block has two parts: the records, and the values of their keys. A [builder] uses a
-// separate compressor for each part.
+// compressor compresses journal blocks. Each block has two parts: the records, and the values of
+// their keys. A [builder] uses a separate compressor for each part.
 type compressor struct {
 	out  bytes.Buffer
 	skip int // number of the next parts that stay uncompressed
 }
 
-// pack compresses the records or the values of a journal block, if that is worthwhile. It returns the data to write, and its
-// description for the block header. The data is valid until the next call.
+// pack compresses the records or the values of a journal block, if that is worthwhile. It returns
+// the data to write, and its description for the block header. The data is valid until the next
+// call.
 func (c *compressor) pack(pieces [][]byte, skipCompression bool) ([][]byte, part) {
 	size := 0
 	for _, piece := range pieces {
@@ -78,8 +82,8 @@ func (c *compressor) deflate(pieces [][]byte) {
 	deflaters.Put(w)
 }
 
-// inflate decompresses the data in the argument stored. size is the expected length of the result in bytes. The result reuses the
-// memory of buf.
+// inflate decompresses the data in the argument stored. size is the expected length of the result
+// in bytes. The result reuses the memory of buf.
 func inflate(buf, stored []byte, size int) ([]byte, error) {
 	r, ok := inflaters.Get().(io.Reader)
 	if ok {

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// disablesName is the file that logs each time the change history was turned off, oldest first. Members do not share this file, so
-	// it lists only commands that this member has applied.
+	// disablesName is the file that logs each time the change history was turned off, oldest first.
+	// Members do not share this file, so it lists only commands that this member has applied.
 	disablesName = "disabled.json"
 	maxDisables  = 1000
 )
@@ -30,8 +30,9 @@ func (j *Journal) loadDisables() {
 	}
 }
 
-// addDisable records who has disabled the history, and thereby deleted it. It logs a warning, and saves d in a file (disablesName). It
-// does nothing if d is already saved, which can happen during a replay of the Raft log.
+// addDisable records who has disabled the history, and thereby deleted it. It logs a warning, and
+// saves d in a file (disablesName). It does nothing if d is already saved, which can happen during
+// a replay of the Raft log.
 func (j *Journal) addDisable(d machine.Disable) {
 	if slices.Contains(j.disables, d) {
 		return
@@ -48,11 +49,12 @@ func (j *Journal) addDisable(d machine.Disable) {
 	}
 }
 
-// addDisables adds a record to the result of an audit query for each command that has disabled an earlier history. These records come
-// last, because they are older than all other records. It returns the cursor of the next page, or the zero value if there is none.
+// addDisables adds a record to the result of an audit query for each command that has disabled an
+// earlier history. These records come last, because they are older than all other records. It
+// returns the cursor of the next page, or the zero value if there is none.
 //
-// The cursor of such a page has the start revision of the history. The journal has no change of keys with that revision, so
-// the field position is free to count the deletions.
+// The cursor of such a page has the start revision of the history. The journal has no change of
+// keys with that revision, so the field position is free to count the deletions.
 func (q *query) addDisables(start cursor) (end cursor) {
 	if !q.Audit || q.series&kv.SeriesAdmin == 0 {
 		return cursor{}

@@ -14,19 +14,23 @@ import (
 
 // Peer is the journal of another member. [Journal] implements it.
 type Peer interface {
-	// List returns the peer's journal files (segments) that contain any of the records requested by r.
+	// List returns the peer's journal files (segments) that contain any of the records requested by
+	// r.
 	List(ctx context.Context, r ListRequest) (Listing, error)
-	// ReadFile reads up to [ChunkBytes], starting at offset, from a journal segment file that List has returned.
+	// ReadFile reads up to [ChunkBytes], starting at offset, from a journal segment file that List
+	// has returned.
 	ReadFile(ctx context.Context, name string, offset int64) ([]byte, error)
 }
 
-// ChunkBytes is the size of the pieces in which a segment file of the change history is copied from another member.
+// ChunkBytes is the size of the pieces in which a segment file of the change history is copied from
+// another member.
 const ChunkBytes = 512 << 10
 
 // maxListed is the maximum number of files in a [Listing].
 const maxListed = 256
 
-// ListRequest asks another member about the journal records with the sequence numbers After+1 to Last. It is sent as JSON.
+// ListRequest asks another member about the journal records with the sequence numbers After+1 to
+// Last. It is sent as JSON.
 type ListRequest struct {
 	ID     uint64         `json:"id,string"`
 	Series machine.Series `json:"series"`
@@ -38,9 +42,11 @@ type ListRequest struct {
 type Listing struct {
 	// Files is sorted, newest first.
 	Files []File `json:"files"`
-	// Purged is the number of purge commands that the member has completed, by removing the purged values from its files.
+	// Purged is the number of purge commands that the member has completed, by removing the purged
+	// values from its files.
 	Purged uint64 `json:"purged"`
-	// Expired is the sequence number of the newest record that the member has deleted because of the limits for age and size.
+	// Expired is the sequence number of the newest record that the member has deleted because of
+	// the limits for age and size.
 	Expired uint64 `json:"expired"`
 }
 
@@ -52,7 +58,8 @@ type File struct {
 	Last  uint64 `json:"last"`
 }
 
-// List returns the files of this journal that contain requested records, newest first. It implements [Peer].
+// List returns the files of this journal that contain requested records, newest first. It
+// implements [Peer].
 func (j *Journal) List(_ context.Context, r ListRequest) (Listing, error) {
 	j.Flush()
 	j.mu.Lock()
@@ -70,7 +77,8 @@ func (j *Journal) List(_ context.Context, r ListRequest) (Listing, error) {
 	return l, nil
 }
 
-// ReadFile returns a part of a file that [Journal.List] has named, from offset on. It implements [Peer].
+// ReadFile returns a part of a file that [Journal.List] has named, from offset on. It implements
+// [Peer].
 func (j *Journal) ReadFile(_ context.Context, name string, offset int64) ([]byte, error) {
 	if _, _, _, ok := parseSegmentName(name); !ok || offset < 0 {
 		return nil, kv.Errorf(kv.InvalidArgument, "invalid position %d in the journal file %q", offset, name)
@@ -88,8 +96,9 @@ func (j *Journal) ReadFile(_ context.Context, name string, offset int64) ([]byte
 	return data[:n], err
 }
 
-// Fill copies missing records from peers, newest first, and reports whether it has copied any. It copies only a few files per call, so
-// that the caller can enforce the limits for age and size between calls. It must not be called during a replay of the Raft log.
+// Fill copies missing records from peers, newest first, and reports whether it has copied any. It
+// copies only a few files per call, so that the caller can enforce the limits for age and size
+// between calls. It must not be called during a replay of the Raft log.
 func (j *Journal) Fill(ctx context.Context, peers []Peer) (copied bool) {
 	s, err := j.snapshot()
 	if err != nil {
@@ -109,8 +118,8 @@ func (j *Journal) Fill(ctx context.Context, peers []Peer) (copied bool) {
 	return copied
 }
 
-// Missing returns the ranges of records that this journal lacks. [Journal.Fill] can copy them from other members. id must be the
-// journal's current [machine.History.ID].
+// Missing returns the ranges of records that this journal lacks. [Journal.Fill] can copy them from
+// other members. id must be the journal's current [machine.History.ID].
 func (j *Journal) Missing(id uint64) (missing []ListRequest, err error) {
 	s, err := j.snapshot()
 	if err != nil {
@@ -120,7 +129,8 @@ func (j *Journal) Missing(id uint64) (missing []ListRequest, err error) {
 		return nil, kv.Errorf(kv.FailedPrecondition, "this member does not have the history %x", id)
 	}
 	for _, g := range s.gaps {
-		// Skip expired records, and those in SeriesBusy, which holds frequent writes such as heartbeats.
+		// Skip expired records, and those in SeriesBusy, which holds frequent writes such as
+		// heartbeats.
 		if !g.expired && g.series.Public() != kv.SeriesBusy {
 			missing = append(missing, ListRequest{ID: id, Series: g.series, After: g.prev.Seq, Last: g.last.Seq})
 		}
@@ -148,8 +158,8 @@ func (j *Journal) fillGap(ctx context.Context, h *machine.History, g gap, peers 
 	mayExist := false // a peer has some of the records, or its answer is unusable
 	for _, p := range peers {
 		l, err := p.List(ctx, ListRequest{ID: h.ID, Series: g.series, After: g.prev.Seq, Last: g.last.Seq})
-		// Check that this member still knows all purges (requests to erase old values) that the peer has yet to apply. It must apply
-		// them itself to the files that it copies.
+		// Check that this member still knows all purges (requests to erase old values) that the
+		// peer has yet to apply. It must apply them itself to the files that it copies.
 		_, purgesKnown := h.PurgesAfter(l.Purged)
 		if err != nil || !purgesKnown {
 			mayExist = true
@@ -188,11 +198,13 @@ func (j *Journal) hasRoomFor(size int64) bool {
 	return j.space.Budget-j.stats.Load().Bytes > 2*size // for the download and the segment
 }
 
-// markExpired marks the missing records g as expired, so that this member stops asking its peers for them.
+// markExpired marks the missing records g as expired, so that this member stops asking its peers
+// for them.
 func (j *Journal) markExpired(id uint64, g gap) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	// Do nothing unless all records before the gap g have expired, because records must expire in order.
+	// Do nothing unless all records before the gap g have expired, because records must expire in
+	// order.
 	if j.closed || id != j.progress.ID || j.progress.Expired[g.series].Seq != g.prev.Seq {
 		return
 	}
@@ -219,7 +231,8 @@ func (j *Journal) copyFile(ctx context.Context, p Peer, f File, purged uint64, g
 	j.mu.Lock()
 	h := j.position.History
 	j.mu.Unlock()
-	// Get the purges (requests to erase old values) that the peer has not applied yet. They must be applied to the downloaded file.
+	// Get the purges (requests to erase old values) that the peer has not applied yet. They must be
+	// applied to the downloaded file.
 	purges, complete := h.PurgesAfter(purged)
 	s, err := j.loadSegment(name, id, series)
 	if err != nil || s.empty() {

@@ -8,11 +8,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// filter selects records by revision, time and key. The block headers contain the ranges of these properties, so a scan can skip whole
-// blocks. The bounds for revisions and times are inclusive.
+// filter selects records by revision, time and key. The block headers contain the ranges of these
+// properties, so a scan can skip whole blocks. The bounds for revisions and times are inclusive.
 type filter struct {
 	minRevision, maxRevision kv.Revision
-	// revisions lists the revisions whose records the filter accepts, in sorted order. nil accepts any revision.
+	// revisions lists the revisions whose records the filter accepts, in sorted order. nil accepts
+	// any revision.
 	revisions        []kv.Revision
 	minWall, maxWall int64
 	// key and end are a range as in kv.Range. key is nil if all keys are selected.
@@ -48,8 +49,8 @@ func (f *filter) hasRecord(m *machine.Mark) bool {
 	return f.hasRevision(m.Revision, m.Revision) && f.minWall <= m.Wall && m.Wall <= f.maxWall
 }
 
-// overlaps reports whether a part of the journal may contain a record that matches f. e gives the ranges of revisions, times and keys
-// in that part.
+// overlaps reports whether a part of the journal may contain a record that matches f. e gives the
+// ranges of revisions, times and keys in that part.
 func (f *filter) overlaps(e *extent) bool {
 	if !f.hasRevision(e.prev.Revision, e.top) || e.maxWall < f.minWall || e.minWall > f.maxWall {
 		return false

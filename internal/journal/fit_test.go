@@ -60,7 +60,8 @@ func TestRecordsOfLostEntriesAreReplaced(t *testing.T) {
 	}
 }
 
-// A copy of the cluster has the same history ID. The snapshot is newer than the first different record.
+// A copy of the cluster has the same history ID. The snapshot is newer than the first different
+// record.
 func TestJournalOfACopyIsDropped(t *testing.T) {
 	c, copied := newCluster(t, 1), newCluster(t, 1)
 	copied.skew = 5

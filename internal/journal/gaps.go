@@ -18,15 +18,16 @@ type gap struct {
 
 func (g *gap) records() int64 { return int64(g.last.Seq - g.prev.Seq) }
 
-// gaps returns the ranges of records that are missing from one series of the journal, oldest first. A series is a class of records,
-// such as the administrative changes.
+// gaps returns the ranges of records that are missing from one series of the journal, oldest first.
+// A series is a class of records, such as the administrative changes.
 func (j *Journal) gaps(series machine.Series) (gaps []gap) {
 	s := &j.series[series]
 	expired := j.progress.Expired[series]
 	end := j.position.Last[series]
 	covered := machine.Mark{Revision: j.position.History.Start} // the records up to this one are stored, or in a listed gap
 
-	// visit adds to gaps any records that are missing before a segment. The arguments are the bounds of that segment.
+	// visit adds to gaps any records that are missing before a segment. The arguments are the
+	// bounds of that segment.
 	visit := func(prev, last machine.Mark) {
 		if prev.Seq > end.Seq { // during a replay, the journal can be ahead of the state machine
 			prev = end
@@ -84,20 +85,21 @@ func (g *gap) public() kv.HistoryGap {
 	return p
 }
 
-// snapshot describes the segments and gaps of the journal at one moment. It does not keep the segment files open, so they can be
-// deleted or replaced while the snapshot is in use.
+// snapshot describes the segments and gaps of the journal at one moment. It does not keep the
+// segment files open, so they can be deleted or replaced while the snapshot is in use.
 type snapshot struct {
 	j *Journal
 	machine.FeedPosition
 	segments [machine.SeriesCount][]*segment
 	gaps     []gap
-	// purges lists requests to erase old values from the journal. These values may still be in the journal's files, so queries must
-	// hide them.
+	// purges lists requests to erase old values from the journal. These values may still be in the
+	// journal's files, so queries must hide them.
 	purges   []machine.Purge
 	disables []machine.Disable
 }
 
-// snapshot writes the records that are queued in j.feed, and then returns the current segments and gaps of the journal.
+// snapshot writes the records that are queued in j.feed, and then returns the current segments and
+// gaps of the journal.
 func (j *Journal) snapshot() (*snapshot, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -121,8 +123,8 @@ func (j *Journal) snapshot() (*snapshot, error) {
 	return s, nil
 }
 
-// all returns the segments of the series, including the one that is still being written. If withTail is true, that segment includes the
-// block that is still in memory.
+// all returns the segments of the series, including the one that is still being written. If
+// withTail is true, that segment includes the block that is still in memory.
 func (s *series) all(withTail bool) []*segment {
 	if s.active != nil {
 		if seg := s.active.snapshot(withTail); seg != nil {
@@ -132,26 +134,30 @@ func (s *series) all(withTail bool) []*segment {
 	return s.segments
 }
 
-// Scope reports whether a query can read at least one key with the given prefix. A nil Scope means that the query can read all keys.
+// Scope reports whether a query can read at least one key with the given prefix. A nil Scope means
+// that the query can read all keys.
 type Scope func(prefix string) bool
 
 func rangeScope(key, end []byte) Scope {
 	return func(prefix string) bool { return kv.OverlapsPrefix(key, end, prefix) }
 }
 
-// affects reports whether g, a gap in the history, may hide changes of the keys in scope. It ignores keys under [kv.ReservedPrefix].
+// affects reports whether g, a gap in the history, may hide changes of the keys in scope. It
+// ignores keys under [kv.ReservedPrefix].
 func (s *snapshot) affects(g *gap, scope Scope) bool {
 	if scope == nil || !g.series.OfQuotas() {
 		return true
 	}
-	// This gap affects only keys that had a storage quota. Check whether the scope includes a prefix that had a quota during the gap.
+	// This gap affects only keys that had a storage quota. Check whether the scope includes a
+	// prefix that had a quota during the gap.
 	return slices.ContainsFunc(s.History.Quotas, func(p machine.QuotaPeriod) bool {
 		duringGap := p.After < g.last.Revision && g.prev.Revision < p.Last
 		return duringGap && scope(p.Prefix)
 	})
 }
 
-// publicGaps lists the missing parts of the history that affect the given keys, newest first. The callback can filter the list further.
+// publicGaps lists the missing parts of the history that affect the given keys, newest first. The
+// callback can filter the list further.
 func (s *snapshot) publicGaps(scope Scope, keep func(*kv.HistoryGap) bool) (gaps []kv.HistoryGap) {
 	for i := range s.gaps {
 		g := s.gaps[i].public()
@@ -177,8 +183,8 @@ func (s *snapshot) publicGaps(scope Scope, keep func(*kv.HistoryGap) bool) (gaps
 	return gaps
 }
 
-// omission returns why the history cannot show the old and new value of a changed key, for example because they were purged. It returns
-// 0 if the values are available.
+// omission returns why the history cannot show the old and new value of a changed key, for example
+// because they were purged. It returns 0 if the values are available.
 func omission(purges []machine.Purge, rev kv.Revision, c *change) kv.Omission {
 	if c.omitted == kv.ValueExcluded {
 		return c.omitted

@@ -233,8 +233,8 @@ func wantEqual[T any](t testing.TB, what string, got, want T) {
 	}
 }
 
-// check compares the journal of m with the model. Each revision must be correct or in a reported gap. It
-// returns the gaps.
+// check compares the journal of m with the model. Each revision must be correct or in a reported
+// gap. It returns the gaps.
 func (c *cluster) check(m *member, r *rand.Rand) []kv.HistoryGap {
 	t := c.t
 	t.Helper()

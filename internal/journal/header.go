@@ -9,20 +9,22 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A block consists of a header, its records and its values. A query that only examines keys and authors
-// does not read the values. Integers are little-endian.
+// A block consists of a header, its records and its values. A query that only examines keys and
+// authors does not read the values. Integers are little-endian.
 //
 //	header = "CJB1" | before u32 | prev mark | last mark | top u64 | minWall u64 | maxWall u64 |
 //	         records part | values part | lowest key (32 bytes) | highest key (32 bytes) | checksum u32
 //	mark   = seq u64 | revision u64 | wall u64 | cluster time u64
 //	part   = stored size u32 | size u32 | checksum u32
 //
-// A part is compressed with DEFLATE if its stored size is less than its size. Checksums are CRC32C. The start value
-// of the header's checksum depends on the ID of the history, so that the blocks of another history are invalid.
+// A part is compressed with DEFLATE if its stored size is less than its size. Checksums are CRC32C.
+// The start value of the header's checksum depends on the ID of the history, so that the blocks of
+// another history are invalid.
 const (
 	blockMagic = "CJB1"
 	headerSize = 4 + 4 + 2*32 + 3*8 + 2*12 + 2*keyBoundSize + 4
-	// blockBytes is the uncompressed size at which a builder ends the current block and writes it to the file.
+	// blockBytes is the uncompressed size at which a builder ends the current block and writes it
+	// to the file.
 	blockBytes   = 64 << 10
 	keyBoundSize = 32
 )
@@ -33,8 +35,8 @@ func checksum(id uint64, data []byte) uint32 {
 	return crc32.Update(uint32(id^id>>32), castagnoli, data)
 }
 
-// keyBound contains the first keyBoundSize bytes of a key, padded with zeros. Bounds sort in the same order as their keys, but
-// different keys can have the same bound.
+// keyBound contains the first keyBoundSize bytes of a key, padded with zeros. Bounds sort in the
+// same order as their keys, but different keys can have the same bound.
 type keyBound [keyBoundSize]byte
 
 func boundOf(key []byte) (b keyBound) {
@@ -44,12 +46,15 @@ func boundOf(key []byte) (b keyBound) {
 
 func (b *keyBound) less(other *keyBound) bool { return bytes.Compare(b[:], other[:]) < 0 }
 
-// extent describes which revisions, times and keys a history file (segment), or one block in it, covers.
+// extent describes which revisions, times and keys a history file (segment), or one block in it,
+// covers.
 type extent struct {
-	// The field "prev" identifies the newest record that ends before this block or segment. The field "last" identifies the newest
-	// record that ends inside it, or equals prev if there is none.
+	// The field "prev" identifies the newest record that ends before this block or segment. The
+	// field "last" identifies the newest record that ends inside it, or equals prev if there is
+	// none.
 	prev, last machine.Mark
-	// top is the highest revision of any record in this block or segment, including a record that continues in the next block.
+	// top is the highest revision of any record in this block or segment, including a record that
+	// continues in the next block.
 	top              kv.Revision
 	minWall, maxWall int64    // range of the wall-clock times, in milliseconds
 	low, high        keyBound // range of the keys
@@ -75,8 +80,8 @@ const (
 	valuesPart  = 1
 )
 
-// part describes one data section of a block in a history file. Each block has two such sections: one with the change records, and one
-// with the values.
+// part describes one data section of a block in a history file. Each block has two such sections:
+// one with the change records, and one with the values.
 type part struct {
 	stored uint32 // size in the file, in bytes
 	size   uint32 // size after decompression
@@ -86,8 +91,9 @@ type part struct {
 // header describes a block.
 type header struct {
 	extent
-	// The field "before" is used when a record spans several blocks. It counts the key changes of this block's first record that are
-	// stored in earlier blocks, and is 0 if the record starts here.
+	// The field "before" is used when a record spans several blocks. It counts the key changes of
+	// this block's first record that are stored in earlier blocks, and is 0 if the record starts
+	// here.
 	before          uint32
 	records, values part
 	// offset is the position of the header in its file. It is not stored.
@@ -99,10 +105,12 @@ func (h *header) end() int64 {
 	return h.offset + headerSize + int64(h.records.stored) + int64(h.values.stored)
 }
 
-// open reports whether the last record of this block is incomplete, and continues in the next block of the file.
+// open reports whether the last record of this block is incomplete, and continues in the next block
+// of the file.
 func (h *header) open() bool { return h.top > h.last.Revision }
 
-// contains reports whether the block contains all or part of the record with the sequence number seq.
+// contains reports whether the block contains all or part of the record with the sequence number
+// seq.
 func (h *header) contains(seq uint64) bool {
 	continuesAfterBlock := seq == h.last.Seq+1 && h.open()
 	return h.endsRecord(seq) || continuesAfterBlock
@@ -170,5 +178,6 @@ func (p part) valid() bool {
 	return p.stored == p.size
 }
 
-// endsRecord reports whether this block or segment contains the last part of the record with the sequence number seq.
+// endsRecord reports whether this block or segment contains the last part of the record with the
+// sequence number seq.
 func (e *extent) endsRecord(seq uint64) bool { return e.prev.Seq < seq && seq <= e.last.Seq }

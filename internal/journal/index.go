@@ -5,22 +5,23 @@ import (
 	"hash/crc32"
 )
 
-// The index of a segment finds the blocks that can contain a key. The lowest 6 bits of the key's CRC32C select a
-// bucket. An entry in that bucket consists of the highest 20 bits of the CRC32C, and 12 bits for the number of the block.
+// The index of a segment finds the blocks that can contain a key. The lowest 6 bits of the key's
+// CRC32C select a bucket. An entry in that bucket consists of the highest 20 bits of the CRC32C,
+// and 12 bits for the number of the block.
 const (
 	indexBuckets = 64
 	blockBits    = 12
-	// A segment file is full once it has maxBlocks blocks or maxEntries index entries. These limits leave room in the index for
-	// finishing a large record.
+	// A segment file is full once it has maxBlocks blocks or maxEntries index entries. These limits
+	// leave room in the index for finishing a large record.
 	maxBlocks  = 3500
 	maxEntries = 200_000
-	// directorySize is the size in bytes of the bucket table in a segment's hash index. For each bucket, the table contains its end
-	// offset and its checksum.
+	// directorySize is the size in bytes of the bucket table in a segment's hash index. For each
+	// bucket, the table contains its end offset and its checksum.
 	directorySize = 8 * indexBuckets
 )
 
-// index is a hash table that finds the blocks of a segment file that may contain a given key. Its buckets are append-only, so a shallow
-// copy of the struct is a consistent snapshot.
+// index is a hash table that finds the blocks of a segment file that may contain a given key. Its
+// buckets are append-only, so a shallow copy of the struct is a consistent snapshot.
 type index struct {
 	buckets [indexBuckets][]byte
 	entries int
@@ -45,8 +46,8 @@ func (x *index) add(key []byte, block int) bool {
 	return true
 }
 
-// append appends the encoded index to dst: first the buckets, and then a directory with the end offset and the checksum of each
-// bucket.
+// append appends the encoded index to dst: first the buckets, and then a directory with the end
+// offset and the checksum of each bucket.
 func (x *index) append(dst []byte) []byte {
 	directory, end := make([]byte, 0, directorySize), 0
 	for _, bucket := range x.buckets {
@@ -58,8 +59,8 @@ func (x *index) append(dst []byte) []byte {
 	return append(dst, directory...)
 }
 
-// findBlocks searches one bucket of the hash index, and returns the numbers of the blocks that may contain a key. The key is identified
-// by the highest 20 bits of its hash (high); see hashKey.
+// findBlocks searches one bucket of the hash index, and returns the numbers of the blocks that may
+// contain a key. The key is identified by the highest 20 bits of its hash (high); see hashKey.
 func findBlocks(bucket []byte, high uint32) map[int]bool {
 	blocks := map[int]bool{}
 	for ; len(bucket) >= 4; bucket = bucket[4:] {

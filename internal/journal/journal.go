@@ -18,7 +18,8 @@ import (
 // DirName is the name of the journal's directory in a data directory.
 const DirName = "history"
 
-// Journal stores the history of changes on the disk of one member. Its methods are safe for concurrent use.
+// Journal stores the history of changes on the disk of one member. Its methods are safe for
+// concurrent use.
 type Journal struct {
 	// Set by New, then read only.
 	fs   vfs.FS
@@ -28,7 +29,8 @@ type Journal struct {
 
 	// This mutex is held while a segment is rewritten or copied. Lock it before mu.
 	rewriting sync.Mutex
-	// lastVerified is the name of the segment that Verify examined last. It is guarded by Journal.rewriting.
+	// lastVerified is the name of the segment that Verify examined last. It is guarded by
+	// Journal.rewriting.
 	lastVerified string
 
 	// mu is held while records are written.
@@ -38,14 +40,17 @@ type Journal struct {
 	progress progress
 	series   [machine.SeriesCount]series
 	space    Space
-	// failed is set after a write error. While it is true, the journal drops new records. The next Flush or Sync resets it.
+	// failed is set after a write error. While it is true, the journal drops new records. The next
+	// Flush or Sync resets it.
 	failed bool
-	// unusedRemoved is true if removeUnused has deleted the leftover files since the journal last loaded its segments from the disk.
+	// unusedRemoved is true if removeUnused has deleted the leftover files since the journal last
+	// loaded its segments from the disk.
 	unusedRemoved bool
-	// disables records when and by whom the history was disabled. It is the content of the file disabled.json. Its elements are
-	// immutable.
+	// disables records when and by whom the history was disabled. It is the content of the file
+	// disabled.json. Its elements are immutable.
 	disables []machine.Disable
-	// reportReset is when [Journal.Expire] last cleared the field lastReport. Clearing it allows the same warning to be logged again.
+	// reportReset is when [Journal.Expire] last cleared the field lastReport. Clearing it allows
+	// the same warning to be logged again.
 	reportReset kv.Time
 
 	lastNumber     atomic.Uint64 // highest number in the name of a segment file
@@ -56,17 +61,19 @@ type Journal struct {
 
 // series contains the records of one series.
 type series struct {
-	// segments is sorted and has no overlaps. Queries share the slice, so it is replaced instead of modified.
+	// segments is sorted and has no overlaps. Queries share the slice, so it is replaced instead of
+	// modified.
 	segments []*segment
-	// active builds the segment file that is being written, or is nil. While the Raft log is replayed, finished segments may contain
-	// newer records than this one.
+	// active builds the segment file that is being written, or is nil. While the Raft log is
+	// replayed, finished segments may contain newer records than this one.
 	active *builder
-	// marks caches the sequence number, revision and times of each record in the file block that [Journal.storedMark] read last.
+	// marks caches the sequence number, revision and times of each record in the file block that
+	// [Journal.storedMark] read last.
 	marks []machine.Mark
 }
 
-// New returns the journal in dir. Its files are loaded later, when the first change or query arrives. The caller must restore the state
-// machine from its snapshot before then.
+// New returns the journal in dir. Its files are loaded later, when the first change or query
+// arrives. The caller must restore the state machine from its snapshot before then.
 func New(fsys vfs.FS, dir string, feed *machine.Feed, log *slog.Logger) *Journal {
 	j := &Journal{fs: fsys, dir: dir, feed: feed, log: log, space: Unlimited}
 	j.stats.Store(new(kv.JournalStats))
@@ -79,7 +86,8 @@ func (j *Journal) report(message string, err error) {
 	j.warn(message, "dir", j.dir, "error", err)
 }
 
-// repeatWarning is the time after which the same warning is logged again. [Journal.Expire] checks whether this time has passed.
+// repeatWarning is the time after which the same warning is logged again. [Journal.Expire] checks
+// whether this time has passed.
 const repeatWarning = time.Minute
 
 // warn logs a message, unless it repeats the previous one within [repeatWarning].
@@ -129,8 +137,8 @@ func (s *series) bytes() (n int64) {
 	return n
 }
 
-// Close writes and syncs the records that the state machine has queued for the journal, and closes the files. The state machine must
-// still be open.
+// Close writes and syncs the records that the state machine has queued for the journal, and closes
+// the files. The state machine must still be open.
 func (j *Journal) Close() {
 	j.Sync()
 	j.mu.Lock()

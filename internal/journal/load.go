@@ -41,8 +41,8 @@ func parseSegmentName(name string) (series machine.Series, id, number uint64, ok
 	return 0, 0, 0, false
 }
 
-// load rebuilds the journal's list of segments from the files on disk. It uses only files with the given history ID; see
-// [machine.History.ID].
+// load rebuilds the journal's list of segments from the files on disk. It uses only files with the
+// given history ID; see [machine.History.ID].
 func (j *Journal) load(id uint64) {
 	for s := range j.series {
 		j.seal(machine.Series(s))
@@ -76,8 +76,8 @@ func (j *Journal) load(id uint64) {
 	}
 }
 
-// adopt adds segment files that were found on disk to the given series. A series is a separately stored part of the journal, such as
-// the administrative changes.
+// adopt adds segment files that were found on disk to the given series. A series is a separately
+// stored part of the journal, such as the administrative changes.
 func (j *Journal) adopt(series machine.Series, list []*segment) {
 	slices.SortFunc(list, func(a, b *segment) int {
 		return cmp.Or(cmp.Compare(a.prev.Seq, b.prev.Seq), cmp.Compare(b.last.Seq, a.last.Seq), cmp.Compare(a.name, b.name))
@@ -85,8 +85,8 @@ func (j *Journal) adopt(series machine.Series, list []*segment) {
 	s := &j.series[series]
 	end := uint64(0) // the last record of the adopted segments
 	for _, seg := range list {
-		// Delete a segment whose records overlap those of the previous segment. It is a copy, left by a crash while the original file
-		// was being rewritten.
+		// Delete a segment whose records overlap those of the previous segment. It is a copy, left
+		// by a crash while the original file was being rewritten.
 		if seg.prev.Seq < end {
 			j.remove(seg.name)
 			continue
@@ -102,8 +102,9 @@ func (j *Journal) adopt(series machine.Series, list []*segment) {
 		if err == nil {
 			continue
 		}
-		// Appending to this segment file is not possible, for example because a power failure has left holes in it. Copy its readable
-		// records to new files. Replaying the Raft log recreates the lost records.
+		// Appending to this segment file is not possible, for example because a power failure has
+		// left holes in it. Copy its readable records to new files. Replaying the Raft log
+		// recreates the lost records.
 		parts, err := j.rewrite(seg, 0, math.MaxUint64, nil)
 		if err != nil {
 			j.report("cannot repair a file of the journal", err)
@@ -141,8 +142,8 @@ func (j *Journal) loadSegment(name string, id uint64, series machine.Series) (*s
 	return s, nil
 }
 
-// readFooter reads the metadata at the end of a finished segment file: first the fixed-size trailer, then the block headers that it
-// points to.
+// readFooter reads the metadata at the end of a finished segment file: first the fixed-size
+// trailer, then the block headers that it points to.
 func (r *reader) readFooter() error {
 	t, err := r.read(nil, r.size-trailerSize, trailerSize)
 	if err != nil {
@@ -173,8 +174,8 @@ func (r *reader) scanHeaders() (headers []header, err error) {
 		}
 		h, ok := parseHeader(data, r.id, offset)
 		complete := ok && h.end() <= r.size
-		// Check that this block has newer records than the previous one. This keeps the scan from mistaking the file's footer, which
-		// repeats all block headers, for further blocks.
+		// Check that this block has newer records than the previous one. This keeps the scan from
+		// mistaking the file's footer, which repeats all block headers, for further blocks.
 		inOrder := headers == nil || h.after(&headers[len(headers)-1])
 		if complete && inOrder {
 			headers = append(headers, h)
@@ -194,15 +195,15 @@ func (r *reader) scanHeaders() (headers []header, err error) {
 	return headers, nil
 }
 
-// after reports whether the records of the block with the header h come after those of the block with the header p. The two blocks
-// need not be adjacent.
+// after reports whether the records of the block with the header h come after those of the block
+// with the header p. The two blocks need not be adjacent.
 func (h *header) after(p *header) bool {
 	startsLater := h.prev.Seq > p.prev.Seq || h.before > p.before
 	return h.prev.Seq >= p.last.Seq && startsLater
 }
 
-// fitsNeighbours reports whether block i of a journal file continues exactly where block i-1 ends. It also checks that the file neither
-// starts nor ends in the middle of a record.
+// fitsNeighbours reports whether block i of a journal file continues exactly where block i-1 ends.
+// It also checks that the file neither starts nor ends in the middle of a record.
 func fitsNeighbours(headers []header, i int) bool {
 	h := &headers[i]
 	if i == len(headers)-1 && h.open() {
@@ -214,7 +215,8 @@ func fitsNeighbours(headers []header, i int) bool {
 	return h.follows(&headers[i-1])
 }
 
-// resume verifies a segment that has no footer, and returns a builder that appends further records to its file.
+// resume verifies a segment that has no footer, and returns a builder that appends further records
+// to its file.
 func (j *Journal) resume(s *segment) (*builder, error) {
 	f, err := j.fs.OpenFile(j.path(s.name), os.O_RDWR)
 	if err != nil {

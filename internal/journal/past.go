@@ -10,18 +10,20 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// pastKey describes the state of one key at the past revision that a [kv.PastRange] asks for, as far as that state is known.
+// pastKey describes the state of one key at the past revision that a [kv.PastRange] asks for, as
+// far as that state is known.
 type pastKey struct {
 	// state describes the key as it was at the requested revision, as far as that is known.
 	state version
-	// changed is the revision of the key's first known change after the requested revision, or 0 if there is none.
+	// changed is the revision of the key's first known change after the requested revision, or 0 if
+	// there is none.
 	changed kv.Revision
 	omitted kv.Omission
-	// mayBeBusy is true if the key seems to change often, like a heartbeat or a lock. The journal stores frequent changes in separate
-	// files; see [machine.Busy].
+	// mayBeBusy is true if the key seems to change often, like a heartbeat or a lock. The journal
+	// stores frequent changes in separate files; see [machine.Busy].
 	mayBeBusy bool
-	// segment and block say where the journal stores the value that the key had at the requested revision. They are set only if the
-	// journal has a change of the key after that revision.
+	// segment and block say where the journal stores the value that the key had at the requested
+	// revision. They are set only if the journal has a change of the key after that revision.
 	segment *segment
 	block   int
 }
@@ -34,15 +36,17 @@ type pastRange struct {
 	// base is the revision that is read from memory.
 	base kv.Revision
 	keys map[string]*pastKey
-	// next is the key at which the next page of the result starts, or nil if there is no further page.
+	// next is the key at which the next page of the result starts, or nil if there is no further
+	// page.
 	next []byte
 
 	result kv.PastRangeResult
 	memory reservation
 }
 
-// RangeAt implements [kv.History.RangeAt]. If the requested revision is compacted, RangeAt reads the oldest revision that view still
-// has. It then uses the journal to undo the changes that were made after the requested revision.
+// RangeAt implements [kv.History.RangeAt]. If the requested revision is compacted, RangeAt reads
+// the oldest revision that view still has. It then uses the journal to undo the changes that were
+// made after the requested revision.
 func (j *Journal) RangeAt(ctx context.Context, view machine.View, r *kv.PastRange) (kv.PastRangeResult, error) {
 	if err := view.AuthorizeRange(r.Key, r.End); err != nil {
 		return kv.PastRangeResult{}, err
@@ -89,18 +93,19 @@ func (p *pastRange) collect(ctx context.Context) error {
 	return p.fillPage(p.prune(limit))
 }
 
-// mayHideChanges reports whether the missing history records in g could make this read of a past revision incorrect.
+// mayHideChanges reports whether the missing history records in g could make this read of a past
+// revision incorrect.
 func (p *pastRange) mayHideChanges(g *kv.HistoryGap) bool {
 	if g.Reason == kv.GapLost && g.From > p.Revision { // the cluster has continued with the keys from before the gap
 		return false
 	}
-	// Check whether the missing records overlap the changes that the read must undo. The read starts with the keys in memory, at
-	// revision p.base, and works back to p.Revision.
+	// Check whether the missing records overlap the changes that the read must undo. The read
+	// starts with the keys in memory, at revision p.base, and works back to p.Revision.
 	return g.Series != kv.SeriesAdmin && g.To > p.Revision && g.From <= p.base
 }
 
-// prune deletes all but the smallest keys from p.keys; the parameter limit is the number of keys to retain. It returns the retained
-// keys, sorted.
+// prune deletes all but the smallest keys from p.keys; the parameter limit is the number of keys to
+// retain. It returns the retained keys, sorted.
 func (p *pastRange) prune(limit int) []string {
 	keys := slices.Sorted(maps.Keys(p.keys))
 	if len(keys) <= limit {
@@ -113,7 +118,8 @@ func (p *pastRange) prune(limit int) []string {
 	return keys[:limit]
 }
 
-// findChanges finds, for each key in the requested range, the first change after the requested revision p.Revision.
+// findChanges finds, for each key in the requested range, the first change after the requested
+// revision p.Revision.
 func (p *pastRange) findChanges(ctx context.Context, series machine.Series, limit int) error {
 	f := newFilter(p.Key, p.End)
 	f.minRevision = p.Revision + 1
@@ -162,12 +168,13 @@ func (p *pastRange) findChanges(ctx context.Context, series machine.Series, limi
 	}
 }
 
-// unknown returns why the journal cannot tell the state of the key k at the requested revision. It returns 0 if the state is known.
+// unknown returns why the journal cannot tell the state of the key k at the requested revision. It
+// returns 0 if the state is known.
 func (p *pastRange) unknown(k *pastKey) kv.Omission {
 	switch {
 	case k.state.Version == 0:
-		// The key was created after the requested revision, but it may also have existed earlier. Check whether its deletion could be
-		// among the records that the journal lacks.
+		// The key was created after the requested revision, but it may also have existed earlier.
+		// Check whether its deletion could be among the records that the journal lacks.
 		for _, g := range p.result.Gaps {
 			mayContainKey := g.Series != kv.SeriesBusy || k.mayBeBusy
 			if g.From < k.changed && mayContainKey {
@@ -185,8 +192,9 @@ func (p *pastRange) unknown(k *pastKey) kv.Omission {
 	return k.omitted
 }
 
-// maybeSkipped reports whether the requested revision may never have existed. A recovery, a restore or an import can skip revision
-// numbers. The result is also true for revisions from before the history began.
+// maybeSkipped reports whether the requested revision may never have existed. A recovery, a restore
+// or an import can skip revision numbers. The result is also true for revisions from before the
+// history began.
 func (p *pastRange) maybeSkipped() bool {
 	return slices.ContainsFunc(p.result.Gaps, func(g kv.HistoryGap) bool { return g.Series == 0 && g.From <= p.Revision })
 }

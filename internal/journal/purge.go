@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Purged returns how many purges (requests to erase values from the history) this member has completed on disk. It returns 0 if id is
-// not the journal's current [machine.History.ID].
+// Purged returns how many purges (requests to erase values from the history) this member has
+// completed on disk. It returns 0 if id is not the journal's current [machine.History.ID].
 func (j *Journal) Purged(id uint64) uint64 {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -22,8 +22,8 @@ func (j *Journal) Purged(id uint64) uint64 {
 	return j.progress.Purged
 }
 
-// Purge executes all unfinished purge commands: it removes the purged values from the segment files. It must not be called during a
-// replay of the Raft log.
+// Purge executes all unfinished purge commands: it removes the purged values from the segment
+// files. It must not be called during a replay of the Raft log.
 func (j *Journal) Purge(ctx context.Context) {
 	j.rewriting.Lock()
 	defer j.rewriting.Unlock()
@@ -62,8 +62,8 @@ func (j *Journal) finishPurge(h *machine.History) error {
 	if err := j.removeUnused(); err != nil {
 		return err
 	}
-	// Sync the directory to make the file deletions durable. A deleted file could otherwise reappear after a power failure, with values
-	// that were meant to be erased.
+	// Sync the directory to make the file deletions durable. A deleted file could otherwise
+	// reappear after a power failure, with values that were meant to be erased.
 	if err := j.fs.SyncDir(j.dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -71,8 +71,8 @@ func (j *Journal) finishPurge(h *machine.History) error {
 	return j.saveProgress()
 }
 
-// purge rewrites the segment files to erase the values that users have asked to remove from the history. The argument done is the
-// number of such requests that are already complete.
+// purge rewrites the segment files to erase the values that users have asked to remove from the
+// history. The argument done is the number of such requests that are already complete.
 func (s *snapshot) purge(ctx context.Context, done uint64) error {
 	j := s.j
 	purges, complete := s.History.PurgesAfter(done)
@@ -80,8 +80,9 @@ func (s *snapshot) purge(ctx context.Context, done uint64) error {
 		if seg.series == machine.Admin {
 			continue
 		}
-		// The state machine remembers only the latest requests to erase values. If an unfinished request was forgotten, its keys are
-		// unknown, so discard every segment that is old enough to contain their values.
+		// The state machine remembers only the latest requests to erase values. If an unfinished
+		// request was forgotten, its keys are unknown, so discard every segment that is old enough
+		// to contain their values.
 		discard := !complete && seg.prev.Revision < s.History.Forgotten
 		found, err := s.hasValues(ctx, seg, purges)
 		if err != nil {
@@ -110,7 +111,8 @@ func (s *snapshot) purge(ctx context.Context, done uint64) error {
 	return nil
 }
 
-// hasValues reports whether the segment seg still contains a value that one of the given purge commands must erase.
+// hasValues reports whether the segment seg still contains a value that one of the given purge
+// commands must erase.
 func (s *snapshot) hasValues(ctx context.Context, seg *segment, purges []machine.Purge) (found bool, err error) {
 	for i := 0; i < len(purges) && !found && err == nil; i++ {
 		f := newFilter(purges[i].Key, purges[i].End)
@@ -128,8 +130,8 @@ func (s *snapshot) hasValues(ctx context.Context, seg *segment, purges []machine
 			}
 		}
 		scan.close()
-		// The scan above skips an incomplete record at the end of the segment. If there is one, assume that it contains a value that
-		// must be erased.
+		// The scan above skips an incomplete record at the end of the segment. If there is one,
+		// assume that it contains a value that must be erased.
 		found = found || seg.top > seg.last.Revision
 	}
 	return found, err

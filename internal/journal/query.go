@@ -13,19 +13,19 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// pageBlocks limits the number of blocks that a query reads for one page of results. Reading this many blocks takes about half a
-// second.
+// pageBlocks limits the number of blocks that a query reads for one page of results. Reading this
+// many blocks takes about half a second.
 const pageBlocks = 2048
 
-// cursor is the position in the history at which a page of query results starts. A cursor from one member is also valid on all other
-// members.
+// cursor is the position in the history at which a page of query results starts. A cursor from one
+// member is also valid on all other members.
 type cursor struct {
 	revision kv.Revision
-	// admin is the sequence number of the administrative record at the cursor, such as the creation of a user. It is 0 if the cursor
-	// points to a change of keys.
+	// admin is the sequence number of the administrative record at the cursor, such as the creation
+	// of a user. It is 0 if the cursor points to a change of keys.
 	admin uint64
-	// position is the index of the first key change to return from the history record. One record can have more changes than fit into
-	// one page of results.
+	// position is the index of the first key change to return from the history record. One record
+	// can have more changes than fit into one page of results.
 	position int
 }
 
@@ -50,8 +50,8 @@ func cursorOf(r *record) cursor {
 	return cursor{revision: r.Mark.Revision}
 }
 
-// compare orders cursors from old to new. Within one revision, the record with the key changes comes before the administrative
-// records.
+// compare orders cursors from old to new. Within one revision, the record with the key changes
+// comes before the administrative records.
 func (c cursor) compare(other cursor) int {
 	return cmp.Or(cmp.Compare(c.revision, other.revision), cmp.Compare(c.admin, other.admin))
 }
@@ -63,8 +63,8 @@ type query struct {
 	viewer *Viewer
 	filter *filter
 	series kv.Series
-	// The caller's name may have belonged to another user or token before. nameFreed is the journal position at which the name became
-	// free. Only later records can be the caller's own.
+	// The caller's name may have belonged to another user or token before. nameFreed is the journal
+	// position at which the name became free. Only later records can be the caller's own.
 	nameFreed machine.Mark
 
 	page    kv.HistoryPage
@@ -79,7 +79,8 @@ type query struct {
 	authorMatches bool
 }
 
-// Records returns a page of records. The caller must have checked the permissions for q.Key and q.Audit.
+// Records returns a page of records. The caller must have checked the permissions for q.Key and
+// q.Audit.
 func (j *Journal) Records(ctx context.Context, q *kv.HistoryQuery, v *Viewer) (kv.HistoryPage, error) {
 	start, err := parseCursor(q.Continue)
 	if err != nil {
@@ -113,8 +114,8 @@ func (j *Journal) Records(ctx context.Context, q *kv.HistoryQuery, v *Viewer) (k
 	})
 }
 
-// filterFor returns the filter that selects the journal records for the query q. The cursor says where the requested page of results
-// begins.
+// filterFor returns the filter that selects the journal records for the query q. The cursor says
+// where the requested page of results begins.
 func filterFor(q *kv.HistoryQuery, start cursor) *filter {
 	f := newFilter(q.Key, q.End)
 	f.minRevision = q.MinRevision
@@ -135,8 +136,8 @@ func filterFor(q *kv.HistoryQuery, start cursor) *filter {
 func seriesFor(q *kv.HistoryQuery) kv.Series {
 	series := cmp.Or(q.Series, kv.SeriesMain|kv.SeriesBusy|kv.SeriesAdmin)
 	requestsOwnAdmin := q.Own && q.Series&kv.SeriesAdmin != 0
-	// An audit query may read all administrative records, such as the creation of a user. Any other query may read only those of the
-	// caller's own actions.
+	// An audit query may read all administrative records, such as the creation of a user. Any other
+	// query may read only those of the caller's own actions.
 	mayReadAdmin := q.Audit || requestsOwnAdmin
 	selectsOnlyKeys := len(q.Key) > 0 || q.OnlyDeletions
 	if !mayReadAdmin || selectsOnlyKeys {
@@ -145,8 +146,8 @@ func seriesFor(q *kv.HistoryQuery) kv.Series {
 	return series
 }
 
-// reached reports whether the current page of query results may be incomplete because of g, a gap in the recorded history. end is the
-// revision at which the page ends.
+// reached reports whether the current page of query results may be incomplete because of g, a gap
+// in the recorded history. end is the revision at which the page ends.
 func (q *query) reached(g *kv.HistoryGap, end kv.Revision) bool {
 	f := q.filter
 	from := max(g.From, end)
@@ -168,8 +169,8 @@ func (q *query) reached(g *kv.HistoryGap, end kv.Revision) bool {
 	if f.revisions == nil || g.Series == kv.SeriesAdmin {
 		return true
 	}
-	// Collect the revisions that the query has found. A gap in the history cannot affect them, because each revision is stored in a
-	// single record.
+	// Collect the revisions that the query has found. A gap in the history cannot affect them,
+	// because each revision is stored in a single record.
 	found := map[kv.Revision]bool{}
 	for i := range q.page.Records {
 		if r := &q.page.Records[i]; r.Admin == nil {
@@ -179,8 +180,8 @@ func (q *query) reached(g *kv.HistoryGap, end kv.Revision) bool {
 	return slices.ContainsFunc(f.revisions, func(r kv.Revision) bool { return from <= r && r <= g.To && !found[r] })
 }
 
-// collect adds records to the page of results, beginning at the cursor start. It returns the cursor at which the next page begins, or
-// the zero value if there is no further page.
+// collect adds records to the page of results, beginning at the cursor start. It returns the cursor
+// at which the next page begins, or the zero value if there is no further page.
 func (q *query) collect(ctx context.Context, start cursor) (end cursor, err error) {
 	var scanners []*scanner
 	for series := range machine.SeriesCount {
@@ -202,8 +203,9 @@ func (q *query) collect(ctx context.Context, start cursor) (end cursor, err erro
 		at := cursorOf(s.record)
 		order := at.compare(start)
 		if order <= 0 && q.filter.hasRecord(&s.record.Mark) {
-			// End the page after pageBlocks blocks, but only if the scan has moved past its starting point. Otherwise the next page
-			// would start at the same place, and the query would never advance.
+			// End the page after pageBlocks blocks, but only if the scan has moved past its
+			// starting point. Otherwise the next page would start at the same place, and the query
+			// would never advance.
 			readTooMuch := blocks > pageBlocks && order < 0
 			if len(q.page.Records) >= pageLimit(q.Limit) || q.pageFull() || readTooMuch {
 				return at, nil
@@ -222,8 +224,8 @@ func (q *query) collect(ctx context.Context, start cursor) (end cursor, err erro
 	}
 }
 
-// newest returns the scanner whose current record is the newest, or nil if all scanners have ended. blocks is the total number of
-// blocks that the scanners have read.
+// newest returns the scanner whose current record is the newest, or nil if all scanners have ended.
+// blocks is the total number of blocks that the scanners have read.
 func newest(scanners []*scanner) (best *scanner, blocks int) {
 	for _, s := range scanners {
 		blocks += s.blocksRead
@@ -243,8 +245,9 @@ func (q *query) pageFull() bool {
 	return q.changes >= kv.MaxHistoryLimit || q.memory.payload >= kv.HistoryPageBytes
 }
 
-// add appends the scanner's current record to the result page, if it matches the query. A record can contain many key changes. If not
-// all of them fit, add returns the index of the first omitted change.
+// add appends the scanner's current record to the result page, if it matches the query. A record
+// can contain many key changes. If not all of them fit, add returns the index of the first omitted
+// change.
 func (q *query) add(s *scanner, from int) (next int, err error) {
 	r := s.record
 	filtersAuthors := q.Author != "" || q.Own
@@ -307,8 +310,8 @@ func (q *query) add(s *scanner, from int) (next int, err error) {
 	return next, q.memory.add(len(r.Author) + len(r.Admin))
 }
 
-// copyChange converts the stored change c to a [kv.KeyChange] for the query result. The returned value shares no memory with the block
-// b.
+// copyChange converts the stored change c to a [kv.KeyChange] for the query result. The returned
+// value shares no memory with the block b.
 func (q *query) copyChange(r *reader, b *block, at *machine.Mark, c *change) (kv.KeyChange, error) {
 	q.changes++
 	out := kv.KeyChange{Key: bytes.Clone(c.key), Omitted: omission(q.purges, at.Revision, c)}
@@ -353,7 +356,8 @@ func (q *query) copyChange(r *reader, b *block, at *machine.Mark, c *change) (kv
 	return out, nil
 }
 
-// decodeAuthor decodes the author of a history record into q.author. It reports whether this author matches the query.
+// decodeAuthor decodes the author of a history record into q.author. It reports whether this author
+// matches the query.
 func (q *query) decodeAuthor(raw []byte) bool {
 	if q.rawAuthor == nil || !bytes.Equal(raw, q.rawAuthor) {
 		q.rawAuthor = append(q.rawAuthor[:0], raw...)
@@ -363,7 +367,8 @@ func (q *query) decodeAuthor(raw []byte) bool {
 	return q.authorMatches
 }
 
-// selects reports whether a, the author of a recorded change, passes the query's filters Author and Own.
+// selects reports whether a, the author of a recorded change, passes the query's filters Author and
+// Own.
 func (q *query) selects(a *kv.Author) bool {
 	if q.Author != "" && !q.viewer.names(q.Author, a) {
 		return false
@@ -379,8 +384,8 @@ type reservation struct {
 	reserved int64                   // argument of the last call of reserve
 }
 
-// add accounts for the memory of one item in a query result. The argument is the item's data size in bytes. Memory is reserved in steps
-// of at least 16 KiB, not for each item.
+// add accounts for the memory of one item in a query result. The argument is the item's data size
+// in bytes. Memory is reserved in steps of at least 16 KiB, not for each item.
 func (r *reservation) add(payload int) error {
 	const perItem, step = 256, 16 << 10
 	r.payload += int64(payload)

@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The format of the records of a block. Numbers are varints, and strings have a length and bytes. A record
-// that spans several blocks repeats its head in each.
+// The format of the records of a block. Numbers are varints, and strings have a length and bytes. A
+// record that spans several blocks repeats its head in each.
 //
 //	record  = head (admin | total change… 0)
 //	head    = revision wall time author       differences from the previous record; an empty author repeats the last one
@@ -29,7 +29,8 @@ const (
 
 var storedOmissions = [...]kv.Omission{0, kv.ValueExcluded, kv.ValuePurged, kv.ValueTooLarge}
 
-// record is a decoded journal record. If the record spans several blocks, the struct contains only the changes in one block.
+// record is a decoded journal record. If the record spans several blocks, the struct contains only
+// the changes in one block.
 type record struct {
 	machine.Event
 	total   int // number of changes in all blocks
@@ -37,16 +38,16 @@ type record struct {
 	changes []change
 }
 
-// change holds the state of one key before (prev) and after (now) a write. prev.Version is 0 if the write created the key, and
-// now.Version is 0 if it deleted the key.
+// change holds the state of one key before (prev) and after (now) a write. prev.Version is 0 if the
+// write created the key, and now.Version is 0 if it deleted the key.
 type change struct {
 	key       []byte
 	prev, now version
 	omitted   kv.Omission
 }
 
-// version is the state of a key before or after a change. Decoding leaves Value empty, because a block stores all values in a separate
-// section.
+// version is the state of a key before or after a change. Decoding leaves Value empty, because a
+// block stores all values in a separate section.
 type version struct {
 	kv.KeyValue
 	// These are the offset and the length of the key's value within the block's section of values.
@@ -97,7 +98,8 @@ func appendChange(dst []byte, rev kv.Revision, key []byte, prev, now *kv.KeyValu
 type decoder struct {
 	data   []byte
 	failed bool
-	// These are the read offset in the block's section of values, and the size of that section in bytes.
+	// These are the read offset in the block's section of values, and the size of that section in
+	// bytes.
 	values, limit int
 }
 
@@ -162,7 +164,8 @@ func (d *decoder) version(v *version, key []byte, rev kv.Revision) {
 	d.values += v.size
 }
 
-// decode parses data into b.records. b.header must already be set. The records point into data; they are not copies.
+// decode parses data into b.records. b.header must already be set. The records point into data;
+// they are not copies.
 func (b *block) decode(series machine.Series, data []byte) (ok bool) {
 	h := b.header
 	d := decoder{data: data, limit: int(h.values.size)}
@@ -193,8 +196,8 @@ func (b *block) decode(series machine.Series, data []byte) (ok bool) {
 	if d.failed || len(b.records) == 0 {
 		return false
 	}
-	// Check that h.last identifies the last record that ends in this block. If the block is open, its final record continues in the
-	// next block and does not count.
+	// Check that h.last identifies the last record that ends in this block. If the block is open,
+	// its final record continues in the next block and does not count.
 	if h.open() {
 		return e.Prev == h.last
 	}

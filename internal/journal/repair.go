@@ -33,8 +33,8 @@ func (j *Journal) repairLocked(damage *damageError) error {
 	return nil
 }
 
-// Verify checks one segment file against its checksums, and repairs the file if it is damaged. Successive calls cycle through all
-// segments.
+// Verify checks one segment file against its checksums, and repairs the file if it is damaged.
+// Successive calls cycle through all segments.
 func (j *Journal) Verify() {
 	j.rewriting.Lock()
 	defer j.rewriting.Unlock()

@@ -9,12 +9,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// ageSteps limits the time span of a segment file to 1/16 of the retention period. Only whole files expire, so a record can be kept
-// that much longer.
+// ageSteps limits the time span of a segment file to 1/16 of the retention period. Only whole files
+// expire, so a record can be kept that much longer.
 const ageSteps = 16
 
-// Expire deletes leftover files, and the records that exceed the journal's age or size limit. It reports whether it needs to be called
-// again later.
+// Expire deletes leftover files, and the records that exceed the journal's age or size limit. It
+// reports whether it needs to be called again later.
 //
 // Do not call it while the Raft log is replayed, because the limits may be outdated.
 func (j *Journal) Expire(now kv.Time) (again bool) {
@@ -50,7 +50,8 @@ func (j *Journal) Expire(now kv.Time) (again bool) {
 	return true
 }
 
-// expireSeries enforces the age and size limits for one class of journal records. It removes the oldest segments first.
+// expireSeries enforces the age and size limits for one class of journal records. It removes the
+// oldest segments first.
 func (j *Journal) expireSeries(series machine.Series, now kv.Time) {
 	s := &j.series[series]
 	maxAge := j.position.History.MaxAge
@@ -77,8 +78,8 @@ func (j *Journal) expireSeries(series machine.Series, now kv.Time) {
 			*expired = oldest.last
 		}
 	}
-	// Also expire the gaps (ranges of missing records) that are older than maxAge, so that [Journal.Fill] stops asking other members
-	// for them.
+	// Also expire the gaps (ranges of missing records) that are older than maxAge, so that
+	// [Journal.Fill] stops asking other members for them.
 	for _, g := range j.gaps(series) {
 		if now.Sub(g.last.Time) > maxAge && g.last.Seq > expired.Seq {
 			*expired = g.last
@@ -86,8 +87,9 @@ func (j *Journal) expireSeries(series machine.Series, now kv.Time) {
 	}
 }
 
-// removeUnused deletes leftover temporary files, and the segment files of a discarded history. Such segments do not have the journal's
-// current ID in their name. The caller must hold j.rewriting and j.mu.
+// removeUnused deletes leftover temporary files, and the segment files of a discarded history. Such
+// segments do not have the journal's current ID in their name. The caller must hold j.rewriting and
+// j.mu.
 func (j *Journal) removeUnused() error {
 	names, err := j.fs.ReadDir(j.dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -106,10 +108,11 @@ func (j *Journal) removeUnused() error {
 	return nil
 }
 
-// Shrink deletes old files until the journal has at most size bytes, and reports success. [Journal.Fill] can later copy the records
-// back from other members.
+// Shrink deletes old files until the journal has at most size bytes, and reports success.
+// [Journal.Fill] can later copy the records back from other members.
 //
-// The last argument says which kinds of records may be deleted. Records of keys with a quota may always be deleted.
+// The last argument says which kinds of records may be deleted. Records of keys with a quota may
+// always be deleted.
 func (j *Journal) Shrink(size int64, which kv.Series) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -139,9 +142,11 @@ func (j *Journal) Shrink(size int64, which kv.Series) bool {
 	}
 }
 
-// nextToShrink returns the group of journal files from which [Journal.Shrink] should delete next, or nil.
+// nextToShrink returns the group of journal files from which [Journal.Shrink] should delete next,
+// or nil.
 func (j *Journal) nextToShrink(which kv.Series) (oldest *series) {
-	// Delete the history of keys under a quota first, so that it cannot take disk space away from the history of other keys.
+	// Delete the history of keys under a quota first, so that it cannot take disk space away from
+	// the history of other keys.
 	for _, series := range []machine.Series{machine.QuotaBusy, machine.QuotaMain} {
 		if s := &j.series[series]; s.bytes() > 0 {
 			return s
@@ -159,7 +164,8 @@ func (j *Journal) nextToShrink(which kv.Series) (oldest *series) {
 	return oldest
 }
 
-// oldestTime returns the timestamp of the last record in the oldest segment file. s must not be empty.
+// oldestTime returns the timestamp of the last record in the oldest segment file. s must not be
+// empty.
 func (s *series) oldestTime() kv.Time {
 	if len(s.segments) > 0 {
 		return s.segments[0].last.Time
@@ -167,8 +173,9 @@ func (s *series) oldestTime() kv.Time {
 	return s.active.last().Time
 }
 
-// DropUnapplied removes the journal records of changes that the state machine has not applied. A recovery calls it after replaying a
-// Raft log that may have lost entries. The records of lost entries must go, because new records will reuse their sequence numbers.
+// DropUnapplied removes the journal records of changes that the state machine has not applied. A
+// recovery calls it after replaying a Raft log that may have lost entries. The records of lost
+// entries must go, because new records will reuse their sequence numbers.
 func (j *Journal) DropUnapplied() error {
 	j.rewriting.Lock()
 	defer j.rewriting.Unlock()

@@ -7,8 +7,8 @@ import (
 	"github.com/concord-kv/concord/internal/state/machine"
 )
 
-// rewrite copies a range of records to new segment files, leaving out purged values. The range's first sequence number is exclusive,
-// and its last is inclusive.
+// rewrite copies a range of records to new segment files, leaving out purged values. The range's
+// first sequence number is exclusive, and its last is inclusive.
 func (j *Journal) rewrite(s *segment, after, last uint64, purges []machine.Purge) ([]*segment, error) {
 	r, err := j.openReader(s)
 	if err != nil {
@@ -16,7 +16,8 @@ func (j *Journal) rewrite(s *segment, after, last uint64, purges []machine.Purge
 	}
 	defer r.close()
 	c := &copier{j: j, id: s.id, purges: purges}
-	// Damaged blocks are skipped. The copy then continues in a new file, because the records of a file must be consecutive.
+	// Damaged blocks are skipped. The copy then continues in a new file, because the records of a
+	// file must be consecutive.
 	err = c.copyRange(r, after, last)
 	err = errors.Join(err, c.endRun())
 	if err != nil {
@@ -73,14 +74,15 @@ func (c *copier) copyRange(r *reader, after, last uint64) error {
 	return nil
 }
 
-// continuesWith reports whether the record r directly follows the data that was already copied to the output segment c.out. The
-// result is false if a damaged block was skipped between them.
+// continuesWith reports whether the record r directly follows the data that was already copied to
+// the output segment c.out. The result is false if a damaged block was skipped between them.
 func (c *copier) continuesWith(r *record) bool {
 	changesOfOpenRecord := c.out.changes % max(c.out.total, 1) // 0 if the last record is complete
 	return c.out.last() == r.Prev && changesOfOpenRecord == r.before
 }
 
-// add copies the journal record r to the output file. If r spans several blocks, add copies only the part in the block b.
+// add copies the journal record r to the output file. If r spans several blocks, add copies only
+// the part in the block b.
 func (c *copier) add(b *block, r *record) (err error) {
 	if c.out != nil && !c.continuesWith(r) {
 		if err := c.endRun(); err != nil {
@@ -127,8 +129,8 @@ func (c *copier) endRun() error {
 	return err
 }
 
-// find returns the segment with the given name, or nil. If the segment is still being written, find first seals it against further
-// writes. The caller must hold j.mu.
+// find returns the segment with the given name, or nil. If the segment is still being written, find
+// first seals it against further writes. The caller must hold j.mu.
 func (j *Journal) find(name string) *segment {
 	for series := range machine.SeriesCount {
 		s := &j.series[series]
@@ -142,8 +144,8 @@ func (j *Journal) find(name string) *segment {
 	return nil
 }
 
-// replace swaps an old segment, which may be nil, for new ones, and reports success. On failure, it deletes the new files that it could
-// not add.
+// replace swaps an old segment, which may be nil, for new ones, and reports success. On failure, it
+// deletes the new files that it could not add.
 func (j *Journal) replace(old *segment, parts []*segment) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()

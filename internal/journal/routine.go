@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// hide reports whether to leave a change out of the query result because it is routine, such as taking a lock; see
-// [kv.HistoryQuery.HideRoutine]. It also counts the hidden changes.
+// hide reports whether to leave a change out of the query result because it is routine, such as
+// taking a lock; see [kv.HistoryQuery.HideRoutine]. It also counts the hidden changes.
 func (q *query) hide(s *scanner, b *block, i, position int, c *change) (routine bool, err error) {
 	if !q.HideRoutine || q.author.Message != "" {
 		return false, nil
@@ -36,8 +36,8 @@ func (q *query) hide(s *scanner, b *block, i, position int, c *change) (routine 
 	return routine, err
 }
 
-// sameValue reports whether the key has the same value before and after the change c. It returns false if the values are not
-// available.
+// sameValue reports whether the key has the same value before and after the change c. It returns
+// false if the values are not available.
 func (q *query) sameValue(s *scanner, b *block, c *change) (bool, error) {
 	if c.prev.size != c.now.size || omission(q.purges, s.record.Mark.Revision, c) != 0 {
 		return false, nil
@@ -46,8 +46,8 @@ func (q *query) sameValue(s *scanner, b *block, c *change) (bool, error) {
 	return err == nil && bytes.Equal(b.value(&c.prev), b.value(&c.now)), err
 }
 
-// renews reports whether a change only keeps a temporary key alive, by writing the same value, lease and TTL again. If in doubt, it
-// returns false.
+// renews reports whether a change only keeps a temporary key alive, by writing the same value,
+// lease and TTL again. If in doubt, it returns false.
 func (q *query) renews(s *scanner, b *block, c *change) (bool, error) {
 	prev, now := &c.prev, &c.now
 	at := &s.record.Mark
@@ -68,10 +68,11 @@ func (q *query) renews(s *scanner, b *block, c *change) (bool, error) {
 }
 
 const (
-	// timesAhead is how many older revisions' timestamps a query prefetches with each lookup. Queries run from new to old, so they
-	// probably need these next.
+	// timesAhead is how many older revisions' timestamps a query prefetches with each lookup.
+	// Queries run from new to old, so they probably need these next.
 	timesAhead = 1000
-	// maxTimes limits a query's cache of revision timestamps. timeOf empties the cache when it has more entries than this.
+	// maxTimes limits a query's cache of revision timestamps. timeOf empties the cache when it has
+	// more entries than this.
 	maxTimes = 32_000
 )
 

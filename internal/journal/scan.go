@@ -9,9 +9,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// scanner reads the history records of one category ([machine.Series]), newest first and each only once.
+// scanner reads the history records of one category ([machine.Series]), newest first and each only
+// once.
 //
-// Callers must still test each record, because the scanner's filter only skips whole blocks of a file.
+// Callers must still test each record, because the scanner's filter only skips whole blocks of a
+// file.
 type scanner struct {
 	ctx    context.Context
 	j      *Journal
@@ -22,8 +24,8 @@ type scanner struct {
 	below uint64
 
 	reader *reader
-	// indexed is the set of blocks in the current file that may contain the wanted key. It is nil if the file has no index, or if the
-	// query is not for a single key.
+	// indexed is the set of blocks in the current file that may contain the wanted key. It is nil
+	// if the file has no index, or if the query is not for a single key.
 	indexed map[int]bool
 	block   block
 	// at is the number of the current block in its segment.
@@ -128,8 +130,9 @@ func (s *scanner) nextSegment() (err error) {
 // errStop ends [scanner.changes] without an error.
 var errStop = errors.New("stop")
 
-// changes calls yield for each key change in the current record that matches the filter, in order, starting at position "from". A
-// record can span several blocks of the file, so yield also receives the change's block and its number.
+// changes calls yield for each key change in the current record that matches the filter, in order,
+// starting at position "from". A record can span several blocks of the file, so yield also receives
+// the change's block and its number.
 func (s *scanner) changes(from int, yield func(b *block, i, position int, c *change) error) error {
 	table := s.reader.table
 	seq := s.record.Mark.Seq
@@ -167,8 +170,8 @@ func (s *scanner) changes(from int, yield func(b *block, i, position int, c *cha
 	return nil
 }
 
-// keyAt returns the changed key at the given position in the current record, or nil. Pass a block of this record and the block's
-// number. Only that block and its two neighbors are searched.
+// keyAt returns the changed key at the given position in the current record, or nil. Pass a block
+// of this record and the block's number. Only that block and its two neighbors are searched.
 func (s *scanner) keyAt(b *block, i, position int) ([]byte, error) {
 	table, seq := s.reader.table, s.record.Mark.Seq
 	r := &b.records[seq-table[i].prev.Seq-1]
@@ -196,8 +199,8 @@ func (s *scanner) keyAt(b *block, i, position int) ([]byte, error) {
 // maxRepairs limits how often a query starts again because a file was damaged or replaced.
 const maxRepairs = 256
 
-// read calls f with a snapshot of the journal. If f fails because a file is damaged, read repairs the file and calls f again with a
-// new snapshot.
+// read calls f with a snapshot of the journal. If f fails because a file is damaged, read repairs
+// the file and calls f again with a new snapshot.
 func read[T any](j *Journal, f func(*snapshot) (T, error)) (result T, err error) {
 	for range maxRepairs {
 		var s *snapshot

@@ -26,8 +26,8 @@ const (
 	trailerSize  = 24
 )
 
-// segment describes one journal file. The file holds the records with the sequence numbers prev.Seq+1 through last.Seq. A segment is
-// immutable.
+// segment describes one journal file. The file holds the records with the sequence numbers
+// prev.Seq+1 through last.Seq. A segment is immutable.
 type segment struct {
 	extent
 	id     uint64 // of the history
@@ -35,7 +35,8 @@ type segment struct {
 	name   string
 	size   int64
 
-	// When a segment is sealed (closed for writing), its block headers and its index are stored in a footer at the end of the file.
+	// When a segment is sealed (closed for writing), its block headers and its index are stored in
+	// a footer at the end of the file.
 	footer    int64 // position of the footer; 0 if the segment is not sealed
 	indexSize int64 // in bytes; 0 if there is no index
 	blocks    int
@@ -52,7 +53,8 @@ func (s *segment) sealed() bool { return s.footer > 0 }
 // empty reports whether the file has no valid block.
 func (s *segment) empty() bool { return s.top == 0 }
 
-// summarize computes the ranges of revisions, times and keys in the segment s from the headers of its blocks.
+// summarize computes the ranges of revisions, times and keys in the segment s from the headers of
+// its blocks.
 func (s *segment) summarize(headers []header) {
 	s.extent = headers[0].extent
 	for i := range headers {
@@ -80,13 +82,14 @@ type reader struct {
 	table []header
 }
 
-// block is a decoded block of a segment file. Readers reuse the struct and its buffers for the next block that they read.
+// block is a decoded block of a segment file. Readers reuse the struct and its buffers for the next
+// block that they read.
 type block struct {
 	header  *header
 	records []record
 	changes []change
-	// buffers contains four reusable buffers, in this order: the records as stored in the file, the decompressed records, the values
-	// as stored, and the decompressed values.
+	// buffers contains four reusable buffers, in this order: the records as stored in the file, the
+	// decompressed records, the values as stored, and the decompressed values.
 	buffers [4][]byte
 	values  []byte
 }
@@ -134,7 +137,8 @@ func (r *reader) read(buf []byte, offset, size int64) ([]byte, error) {
 	return nil, err
 }
 
-// loadHeaders reads the block headers from the footer of the segment file into r.table, unless they are already loaded.
+// loadHeaders reads the block headers from the footer of the segment file into r.table, unless they
+// are already loaded.
 func (r *reader) loadHeaders() error {
 	if r.table != nil {
 		return nil
@@ -157,7 +161,8 @@ func (r *reader) loadHeaders() error {
 	return nil
 }
 
-// blocksWith returns the numbers of the blocks that can contain key. It returns nil if the segment has no index.
+// blocksWith returns the numbers of the blocks that can contain key. It returns nil if the segment
+// has no index.
 func (r *reader) blocksWith(key []byte) (map[int]bool, error) {
 	i, high := hashKey(key)
 	if r.index != nil {
@@ -187,7 +192,8 @@ func (r *reader) readBucket(i int) ([]byte, error) {
 	return bucket, err
 }
 
-// readPart returns the decompressed records or values of a block. which is recordsPart or valuesPart.
+// readPart returns the decompressed records or values of a block. which is recordsPart or
+// valuesPart.
 func (r *reader) readPart(b *block, which int) (data []byte, err error) {
 	h := b.header
 	if r.tail != nil && h == &r.table[len(r.table)-1] {
@@ -238,8 +244,9 @@ func (r *reader) loadValues(b *block) (err error) {
 
 func (b *block) value(v *version) []byte { return b.values[v.at : v.at+v.size] }
 
-// verifyPart verifies the checksum of the records or the values of a block, which start at offset. It reads them in small pieces into
-// buf, and returns the buffer so that the next call can reuse it.
+// verifyPart verifies the checksum of the records or the values of a block, which start at offset.
+// It reads them in small pieces into buf, and returns the buffer so that the next call can reuse
+// it.
 func (r *reader) verifyPart(buf []byte, offset int64, p part) (_ []byte, err error) {
 	sum := uint32(0)
 	for end := offset + int64(p.stored); offset < end; offset += int64(len(buf)) {

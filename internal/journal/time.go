@@ -9,7 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// RevisionAtTime implements [kv.History.RevisionAtTime] for a caller that can read only the keys in the scope.
+// RevisionAtTime implements [kv.History.RevisionAtTime] for a caller that can read only the keys in
+// the scope.
 func (j *Journal) RevisionAtTime(ctx context.Context, t time.Time, scope Scope) (kv.Revision, error) {
 	return read(j, func(s *snapshot) (kv.Revision, error) {
 		found := kv.Revision(0) // the newest revision that is known not to be after t
@@ -50,10 +51,12 @@ func (j *Journal) RevisionAtTime(ctx context.Context, t time.Time, scope Scope) 
 	})
 }
 
-// GapError reports that the requested time falls into a period whose records are missing in the journal. It wraps [kv.ErrHistoryGap].
+// GapError reports that the requested time falls into a period whose records are missing in the
+// journal. It wraps [kv.ErrHistoryGap].
 type GapError struct {
 	Gap kv.HistoryGap
-	// Before is the newest revision that is known to have been written at or before the requested time.
+	// Before is the newest revision that is known to have been written at or before the requested
+	// time.
 	Before kv.Revision
 }
 
@@ -62,8 +65,8 @@ func (e *GapError) Error() string { return fmt.Sprintf("%v: %v", kv.ErrHistoryGa
 // Unwrap returns [kv.ErrHistoryGap].
 func (e *GapError) Unwrap() error { return kv.ErrHistoryGap }
 
-// checkNext returns a [GapError] if the next revision, rev+1, may be missing from the journal. The time of rev+1 is needed to tell when
-// rev stopped being the current revision.
+// checkNext returns a [GapError] if the next revision, rev+1, may be missing from the journal. The
+// time of rev+1 is needed to tell when rev stopped being the current revision.
 func (s *snapshot) checkNext(ctx context.Context, rev kv.Revision, scope Scope) error {
 	for _, g := range s.gaps {
 		if g.series == machine.Admin || g.records() == 1 { // the time of the last record in a gap is known
@@ -82,8 +85,9 @@ func (s *snapshot) checkNext(ctx context.Context, rev kv.Revision, scope Scope) 
 				return err
 			}
 			inOtherSeries := next != 0
-			// Ignore the gap g in the journal if revision rev+1 was found outside it. Also ignore g if its revisions are compacted,
-			// because a read then reports the affected keys as unknown.
+			// Ignore the gap g in the journal if revision rev+1 was found outside it. Also ignore g
+			// if its revisions are compacted, because a read then reports the affected keys as
+			// unknown.
 			if inOtherSeries || g.last.Revision <= s.j.feed.CompactRevision() {
 				continue
 			}
@@ -93,8 +97,8 @@ func (s *snapshot) checkNext(ctx context.Context, rev kv.Revision, scope Scope) 
 	return nil
 }
 
-// newestRevision returns the revision of the newest key change that f selects, or 0 if there is none. As a side effect, it raises
-// f.minRevision to that revision.
+// newestRevision returns the revision of the newest key change that f selects, or 0 if there is
+// none. As a side effect, it raises f.minRevision to that revision.
 func (s *snapshot) newestRevision(ctx context.Context, f *filter) (found kv.Revision, _ error) {
 	for _, series := range machine.KeySeries() {
 		m, err := s.newest(ctx, series, f)
@@ -109,7 +113,8 @@ func (s *snapshot) newestRevision(ctx context.Context, f *filter) (found kv.Revi
 
 func timeText(wall int64) string { return wallTime(wall).Format("2006-01-02 15:04:05 MST") }
 
-// newest returns the [machine.Mark] (sequence number, revision and times) of the newest record that f selects, or the zero value.
+// newest returns the [machine.Mark] (sequence number, revision and times) of the newest record that
+// f selects, or the zero value.
 func (s *snapshot) newest(ctx context.Context, series machine.Series, f *filter) (machine.Mark, error) {
 	scan := s.scan(ctx, series, f)
 	defer scan.close()
@@ -123,8 +128,8 @@ func (s *snapshot) newest(ctx context.Context, series machine.Series, f *filter)
 	}
 }
 
-// Status describes the journal of this member: the time of its oldest record, its gaps and its size. The caller adds
-// the replicated settings.
+// Status describes the journal of this member: the time of its oldest record, its gaps and its
+// size. The caller adds the replicated settings.
 func (j *Journal) Status() (kv.HistoryStatus, error) {
 	return read(j, func(s *snapshot) (status kv.HistoryStatus, err error) {
 		for _, list := range [...][]*segment{s.segments[machine.Main], s.segments[machine.QuotaMain]} {

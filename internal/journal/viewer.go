@@ -12,23 +12,27 @@ import (
 
 // Viewer describes the caller of a query.
 type Viewer struct {
-	// Author identifies who sent the query. It is needed to select only that caller's changes; see [kv.HistoryQuery.Own].
+	// Author identifies who sent the query. It is needed to select only that caller's changes; see
+	// [kv.HistoryQuery.Own].
 	Author kv.Author
-	// Created is when the caller's access token was created, or 0. Changes before this time are not attributed to the caller.
+	// Created is when the caller's access token was created, or 0. Changes before this time are not
+	// attributed to the caller.
 	//
 	// The query cannot look this time up, because the recorded history may not reach back that far.
 	Created kv.Time
-	// MayRead reports whether the caller may read a key. It is nil if the caller may read all selected keys.
+	// MayRead reports whether the caller may read a key. It is nil if the caller may read all
+	// selected keys.
 	MayRead func(key []byte) bool
-	// Scope says which key prefixes the caller can read, so that a query need not warn about missing history of other keys. A query
-	// with a key range uses that range instead.
+	// Scope says which key prefixes the caller can read, so that a query need not warn about
+	// missing history of other keys. A query with a key range uses that range instead.
 	Scope Scope
-	// Addresses is true if the caller may see the network addresses of the clients that made the changes.
+	// Addresses is true if the caller may see the network addresses of the clients that made the
+	// changes.
 	Addresses bool
 }
 
-// names reports whether a change was made by the user, token or address that a history query searches for; see
-// [kv.HistoryQuery.Author].
+// names reports whether a change was made by the user, token or address that a history query
+// searches for; see [kv.HistoryQuery.Author].
 func (v *Viewer) names(name string, a *kv.Author) bool {
 	addr, err := netip.ParseAddr(name)
 	isPermittedAddress := err == nil && v.Addresses
@@ -47,7 +51,8 @@ func (v *Viewer) names(name string, a *kv.Author) bool {
 	return false
 }
 
-// is reports whether a change was made by the client that runs the history query; see [kv.HistoryQuery.Own].
+// is reports whether a change was made by the client that runs the history query; see
+// [kv.HistoryQuery.Own].
 func (v *Viewer) is(a *kv.Author) bool {
 	own := &v.Author
 	sameIdentity := a.User == own.User && a.Name == own.Name
@@ -61,8 +66,9 @@ func (v *Viewer) is(a *kv.Author) bool {
 	return true
 }
 
-// predecessor finds where in the journal a user with the caller's name was deleted, or a token with that name was created. Earlier
-// changes under this name may be someone else's. It returns zero if there is no such record.
+// predecessor finds where in the journal a user with the caller's name was deleted, or a token with
+// that name was created. Earlier changes under this name may be someone else's. It returns zero if
+// there is no such record.
 func (s *snapshot) predecessor(ctx context.Context, v *Viewer) (machine.Mark, error) {
 	scan := s.scan(ctx, machine.Admin, newFilter(nil, nil))
 	defer scan.close()
@@ -79,7 +85,8 @@ func (s *snapshot) predecessor(ctx context.Context, v *Viewer) (machine.Mark, er
 	}
 }
 
-// beforeCaller reports whether the record r was written before the user or access token that runs the query was created.
+// beforeCaller reports whether the record r was written before the user or access token that runs
+// the query was created.
 func (q *query) beforeCaller(r *record) bool {
 	return r.Mark.Time < q.viewer.Created || cursorOf(r).compare(cursor{revision: q.nameFreed.Revision, admin: q.nameFreed.Seq}) <= 0
 }

@@ -19,8 +19,9 @@ func (j *Journal) drain() {
 	if j.closed {
 		return
 	}
-	// Process only the batches that are queued now, so that the loop ends even under constant writes. Run at least one iteration,
-	// because even an empty feed reports how far the state machine has advanced.
+	// Process only the batches that are queued now, so that the loop ends even under constant
+	// writes. Run at least one iteration, because even an empty feed reports how far the state
+	// machine has advanced.
 	for left, _ := j.feed.Waiting(); ; left-- {
 		batch, position := j.feed.Take()
 		if batch != nil {
@@ -40,8 +41,9 @@ func (j *Journal) drain() {
 	j.publishStats()
 }
 
-// moveTo records that the journal has processed all changes up to the position p. The position also identifies the newest records. If
-// the stored records differ from those, moveTo deletes the stored ones.
+// moveTo records that the journal has processed all changes up to the position p. The position also
+// identifies the newest records. If the stored records differ from those, moveTo deletes the stored
+// ones.
 func (j *Journal) moveTo(p machine.FeedPosition) {
 	if j.position.History == nil {
 		j.loadDisables()
@@ -52,11 +54,12 @@ func (j *Journal) moveTo(p machine.FeedPosition) {
 	before := j.position
 	j.position = p
 	for series := range machine.SeriesCount {
-		// Check whether the state machine's newest history record contradicts the stored record with the same sequence number. The
-		// check is needed because the state machine can jump ahead, for example by loading a snapshot.
+		// Check whether the state machine's newest history record contradicts the stored record
+		// with the same sequence number. The check is needed because the state machine can jump
+		// ahead, for example by loading a snapshot.
 		if p.Last[series] != before.Last[series] && j.contradicts(series, p.Last[series]) {
-			// One stored history record contradicts the state machine. Older records may be wrong too, so drop the whole series of
-			// records to which it belongs.
+			// One stored history record contradicts the state machine. Older records may be wrong
+			// too, so drop the whole series of records to which it belongs.
 			j.dropContradicted(series, 0)
 		}
 	}
@@ -73,8 +76,9 @@ func (j *Journal) write(batch *machine.Batch, e *machine.Event, skipCompression 
 	if cannotStore || expired || s.has(e.Mark.Seq) {
 		return
 	}
-	// Check whether this event is older than a purge (a deletion of values from the history) that has already run. Replaying the event
-	// can bring the deleted values back, so that purge must run again.
+	// Check whether this event is older than a purge (a deletion of values from the history) that
+	// has already run. Replaying the event can bring the deleted values back, so that purge must
+	// run again.
 	if h.PurgeCount < j.progress.Purged {
 		j.progress.Purged = h.PurgeCount
 		if err := j.saveProgress(); err != nil {
@@ -83,15 +87,16 @@ func (j *Journal) write(batch *machine.Batch, e *machine.Event, skipCompression 
 		}
 	}
 	tooLarge := j.appendRecord(batch, e, skipCompression, 0)
-	// If the record is too large under the cluster-wide size limit (h.MaxBytes), store it without its values. A member with a lower
-	// limit of its own skips the record instead, because other members may store it in full.
+	// If the record is too large under the cluster-wide size limit (h.MaxBytes), store it without
+	// its values. A member with a lower limit of its own skips the record instead, because other
+	// members may store it in full.
 	if tooLarge && !j.failed && j.limit() == h.MaxBytes {
 		j.appendRecord(batch, e, skipCompression, kv.ValueTooLarge)
 	}
 }
 
-// appendRecord appends an event to the current history file. If the parameter omit is not 0, the keys are written without their values,
-// and omit is stored as the reason.
+// appendRecord appends an event to the current history file. If the parameter omit is not 0, the
+// keys are written without their values, and omit is stored as the reason.
 func (j *Journal) appendRecord(batch *machine.Batch, e *machine.Event, skipCompression bool, omit kv.Omission) (tooLarge bool) {
 	s := &j.series[e.Series]
 	h := j.position.History
@@ -149,8 +154,8 @@ func (j *Journal) fail(err error) {
 	j.report(gapMessage, err)
 }
 
-// seal writes the footer of the current segment file of a series, and closes the file. A series is one class of history records, such
-// as ordinary key changes.
+// seal writes the footer of the current segment file of a series, and closes the file. A series is
+// one class of history records, such as ordinary key changes.
 func (j *Journal) seal(series machine.Series) {
 	s := &j.series[series]
 	if s.active == nil {
@@ -166,8 +171,8 @@ func (j *Journal) seal(series machine.Series) {
 	}
 }
 
-// Flush writes the queued and buffered records to the files, without a sync. They then survive a crash of the process, but not a power
-// failure.
+// Flush writes the queued and buffered records to the files, without a sync. They then survive a
+// crash of the process, but not a power failure.
 func (j *Journal) Flush() { j.flush(func(b *builder) { b.writeBlock(nil) }) }
 
 // Sync makes the waiting records durable.

@@ -54,8 +54,8 @@ func put(t *testing.T, s kv.KV, value string, keys ...string) {
 	}
 }
 
-// withViews calls test in virtual time. The store contains a=1, and the first view has been read. expect checks how many
-// keys the next view has changed, and the value of a.
+// withViews calls test in virtual time. The store contains a=1, and the first view has been read.
+// expect checks how many keys the next view has changed, and the value of a.
 func withViews(t *testing.T, level kv.ReadLevel, test func(t *testing.T, s *faulty, expect func(changed int, a string))) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

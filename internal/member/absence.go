@@ -13,34 +13,36 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// ErrRemovedWhileAbsent means that the autopilot, not an operator, removed this member while it was unreachable. It wraps [ErrRemoved].
-// The next call of Open joins the cluster with a new member ID.
+// ErrRemovedWhileAbsent means that the autopilot, not an operator, removed this member while it was
+// unreachable. It wraps [ErrRemoved]. The next call of Open joins the cluster with a new member ID.
 var ErrRemovedWhileAbsent = &kv.Error{
 	Code: kv.FailedPrecondition, Err: ErrRemoved,
 	Message: "the cluster removed this member while it was absent; when it is opened again, it joins with a new member ID",
 }
 
-// absence measures how long this member has been without a leader. A removed member uses this to judge whether it was removed for being
-// offline, and so should rejoin.
+// absence measures how long this member has been without a leader. A removed member uses this to
+// judge whether it was removed for being offline, and so should rejoin.
 type absence struct {
 	node *Node
 
 	lastContact time.Time // zero until the first contact after the start
-	// gap is the length of the longest recent period without contact with a leader, and gapEnd is the time at which that period ended.
-	// The period is forgotten some time after its end; see [gapMemory].
+	// gap is the length of the longest recent period without contact with a leader, and gapEnd is
+	// the time at which that period ended. The period is forgotten some time after its end; see
+	// [gapMemory].
 	gap    time.Duration
 	gapEnd time.Time
 }
 
-// gapMemory is how long a member remembers that it was cut off from the leader, in election timeouts. The outage may explain a removal
-// from the cluster that the member learns of only after reconnecting.
+// gapMemory is how long a member remembers that it was cut off from the leader, in election
+// timeouts. The outage may explain a removal from the cluster that the member learns of only after
+// reconnecting.
 const gapMemory = 10
 
 // inContact reports whether messages pass in both directions between this member and a leader.
 func (a *absence) inContact() bool {
 	s := a.node.replica.Status()
-	// A failing member counts as having no contact with the leader, as it does for the autopilot. Skip this check before the first
-	// contact, because s.Failing is always true at startup.
+	// A failing member counts as having no contact with the leader, as it does for the autopilot.
+	// Skip this check before the first contact, because s.Failing is always true at startup.
 	if s.Failing && !a.lastContact.IsZero() {
 		return false
 	}
@@ -66,18 +68,19 @@ func (a *absence) observe(now time.Time, inContact bool) {
 	a.lastContact = now
 }
 
-// length returns how long this member has been without a leader. Shortly after the contact is restored, it still returns the length of
-// the interruption.
+// length returns how long this member has been without a leader. Shortly after the contact is
+// restored, it still returns the length of the interruption.
 func (a *absence) length(now time.Time) time.Duration {
 	if a.lastContact.IsZero() {
 		return math.MaxInt64 // the member was stopped for an unknown time
 	}
-	// Also measure with the wall clock, because the monotonic clock stops while the machine is suspended.
+	// Also measure with the wall clock, because the monotonic clock stops while the machine is
+	// suspended.
 	return max(a.gap, now.Sub(a.lastContact), now.Round(0).Sub(a.lastContact.Round(0)))
 }
 
-// end waits until the removal of this member from the cluster is complete, and records the removal on disk. It returns the error with
-// which the member must stop, or nil if ctx ends first.
+// end waits until the removal of this member from the cluster is complete, and records the removal
+// on disk. It returns the error with which the member must stop, or nil if ctx ends first.
 func (a *absence) end(ctx context.Context) error {
 	n := a.node
 	length := a.length(time.Now()) // before the wait, which is not a part of the absence
@@ -89,10 +92,11 @@ func (a *absence) end(ctx context.Context) error {
 			"to add the member again, start it with an empty data directory", ErrRemoved)
 	}
 	r := n.closing.removal.Load()
-	// Guess whether this member was absent so long that the autopilot considered it dead. Use only half of DeadAfter, because this
-	// member notices a lost contact later than the leader does.
+	// Guess whether this member was absent so long that the autopilot considered it dead. Use only
+	// half of DeadAfter, because this member notices a lost contact later than the leader does.
 	wasDead := length >= max(r.DeadAfter/2, 3*n.cfg.ElectionTimeout)
-	// Guess the cause of the removal if the cluster has not stored it, as is the case below feature level 3.
+	// Guess the cause of the removal if the cluster has not stored it, as is the case below feature
+	// level 3.
 	probablyByAutopilot := r.Cause == machine.RemovedForUnknownCause && wasDead
 	byAutopilot := r.Cause == machine.RemovedWhileAbsent || probablyByAutopilot
 	var addrs []string // where the next start joins again
@@ -125,8 +129,8 @@ func (n *Node) rejections() (all []*transport.RejectedError) {
 	return all
 }
 
-// otherAddrs returns the peer addresses of the other members. Addresses that have rejected a connection from this member come first,
-// because they are known to respond.
+// otherAddrs returns the peer addresses of the other members. Addresses that have rejected a
+// connection from this member come first, because they are known to respond.
 func (n *Node) otherAddrs() (addrs []string) {
 	for _, rejected := range n.rejections() {
 		addrs = append(addrs, rejected.Addr)

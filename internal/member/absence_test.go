@@ -12,7 +12,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
-// waitEntry waits until the first member has an entry for the ID that satisfies ok. A missing entry is the zero value.
+// waitEntry waits until the first member has an entry for the ID that satisfies ok. A missing entry
+// is the zero value.
 func (c *testCluster) waitEntry(id kv.MemberID, ok func(kv.Member) bool) {
 	c.t.Helper()
 	c.waitFor(func() error {
@@ -27,7 +28,8 @@ func (c *testCluster) waitEntry(id kv.MemberID, ok func(kv.Member) bool) {
 	})
 }
 
-// A member that the autopilot has removed joins again without the option Rejoin, at each feature level.
+// A member that the autopilot has removed joins again without the option Rejoin, at each feature
+// level.
 func TestAbsentMemberJoinsAgain(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
@@ -58,7 +60,8 @@ func TestAbsentMemberJoinsAgain(t *testing.T) {
 	})
 }
 
-// An absent learner with an older program does not prevent a higher level. Below level 3, NeverVote is refused.
+// An absent learner with an older program does not prevent a higher level. Below level 3, NeverVote
+// is refused.
 func TestRaiseLevelWithAbsentLearner(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		c := newTestCluster(t, 1, fastElections(), func(c *Config) { c.InitialLevel = 1 })

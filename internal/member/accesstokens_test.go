@@ -43,8 +43,8 @@ func createToken(t testing.TB, n *Node, want kv.NewAccessToken) (secret string, 
 	return secret, id
 }
 
-// TestAccessTokensOnAllMembers checks that an access token is valid on all members with exactly its permissions. After
-// the token was revoked, each member rejects it immediately.
+// TestAccessTokensOnAllMembers checks that an access token is valid on all members with exactly its
+// permissions. After the token was revoked, each member rejects it immediately.
 func TestAccessTokensOnAllMembers(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		nodes := openCluster(t, 3)
@@ -108,8 +108,9 @@ func tokenCalls(ctx context.Context, n *Node) map[string]error {
 	return map[string]error{"put x": putX, "put b": putB, "range b": rangeB, "get x": getX, "compact": compact}
 }
 
-// TestTokenCallerWithoutAuth checks that a member identifies the caller by the access token also if authentication is
-// off. The member may not have applied yet that authentication was turned on, and the leader then checks the caller.
+// TestTokenCallerWithoutAuth checks that a member identifies the caller by the access token also if
+// authentication is off. The member may not have applied yet that authentication was turned on, and
+// the leader then checks the caller.
 func TestTokenCallerWithoutAuth(t *testing.T) {
 	t.Parallel()
 	n := open(t, t.TempDir())
@@ -126,8 +127,8 @@ func TestTokenCallerWithoutAuth(t *testing.T) {
 	checkErr(t, "put with an unknown token while authentication is off", err, nil)
 }
 
-// TestWatchEndsWithToken checks on all members that a watch ends when its access token expires, is revoked or loses its
-// role, also if no key changes. Changes of other tokens do not end it.
+// TestWatchEndsWithToken checks on all members that a watch ends when its access token expires, is
+// revoked or loses its role, also if no key changes. Changes of other tokens do not end it.
 func TestWatchEndsWithToken(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -191,8 +192,9 @@ func TestWatchEndsWithToken(t *testing.T) {
 	}
 }
 
-// TestBootstrapAuth checks that exactly one member succeeds if all members set up authentication at the same time. Only
-// the root token of that member is valid then, and it cannot be revoked until there is another root token.
+// TestBootstrapAuth checks that exactly one member succeeds if all members set up authentication at
+// the same time. Only the root token of that member is valid then, and it cannot be revoked until
+// there is another root token.
 func TestBootstrapAuth(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		nodes := openCluster(t, 3)
@@ -268,8 +270,8 @@ func newSecretToken(t *testing.T) (string, kv.TokenID) {
 	return secret, id
 }
 
-// TestAccessQueriesAfterRestart checks that access tokens have their permissions after a restart, and that the answer
-// of Can agrees with the result of a read.
+// TestAccessQueriesAfterRestart checks that access tokens have their permissions after a restart,
+// and that the answer of Can agrees with the result of a read.
 func TestAccessQueriesAfterRestart(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -338,8 +340,8 @@ func TestAccessTokens(t *testing.T) {
 	t.Run("three members", func(t *testing.T) { kvtest.RunAccessTokens(t, openRealCluster(t, 3)[2], kvtest.Options{}) })
 }
 
-// BenchmarkTokenCheck measures the work of a server for each request with an access token: it finds the token and checks
-// the permission for a key.
+// BenchmarkTokenCheck measures the work of a server for each request with an access token: it finds
+// the token and checks the permission for a key.
 func BenchmarkTokenCheck(b *testing.B) {
 	n, err := openWith(b.Context(), b.TempDir())
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// serveJoin handles the request of a new member to join the cluster. The response also lists the disaster recoveries that this
-// cluster has gone through.
+// serveJoin handles the request of a new member to join the cluster. The response also lists the
+// disaster recoveries that this cluster has gone through.
 func (n *Node) serveJoin(ctx context.Context, r joinRequest) (joinResponse, error) {
 	members, err := n.admitMember(ctx, r)
 	return joinResponse{membersResponse: members, Recoveries: n.histories.Recoveries()}, err
@@ -21,13 +21,15 @@ func (n *Node) serveJoin(ctx context.Context, r joinRequest) (joinResponse, erro
 // admitMember adds a new member as a learner. If an existing member has the same address:
 //   - It is replaced if it was added but never started.
 //   - It is replaced if it is a learner with the same name, because it cannot be running any more.
-//   - It is removed if it is an absent learner or a dead voter, because it would block its replacement.
+//   - It is removed if it is an absent learner or a dead voter, because it would block its
+//     replacement.
 //   - If it is a voter with the same name, it remains until the autopilot promotes the new member.
 func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse, error) {
 	m := r.Member
 	n.endConflict(m)
-	// Check whether the joining member is a voter that has lost its data, and record this as a possible cause of a lost quorum. This
-	// must precede the linearizable read below, which fails without a quorum.
+	// Check whether the joining member is a voter that has lost its data, and record this as a
+	// possible cause of a lost quorum. This must precede the linearizable read below, which fails
+	// without a quorum.
 	for _, other := range n.machine.Members() {
 		takesItsPlace := other.ID != m.ID && other.Name == m.Name && membership.SharesAddr(other, m)
 		if takesItsPlace && !other.Learner {
@@ -55,7 +57,8 @@ func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse,
 	return membersResponse{Cluster: n.machine.Cluster(), Members: n.machine.Members()}, nil
 }
 
-// admissionChanges returns the changes of the member list that admit m, by the rules of admitMember.
+// admissionChanges returns the changes of the member list that admit m, by the rules of
+// admitMember.
 func (n *Node) admissionChanges(m kv.Member) []machine.MemberChange {
 	changes := []machine.MemberChange{{Op: machine.AddMember, Member: m}}
 	settings := n.machine.Settings()
@@ -81,12 +84,13 @@ func (n *Node) admissionChanges(m kv.Member) []machine.MemberChange {
 	return changes
 }
 
-// confirmClaim handles the request of a new process for the ID of a member that an operator has added. This takes two
-// requests. The first response contains the member ID, but no cluster ID. The process saves the member ID and sends the second
-// request. confirmClaim then writes the name of the process into the member list, so that no other process can claim the ID.
+// confirmClaim handles the request of a new process for the ID of a member that an operator has
+// added. This takes two requests. The first response contains the member ID, but no cluster ID. The
+// process saves the member ID and sends the second request. confirmClaim then writes the name of
+// the process into the member list, so that no other process can claim the ID.
 //
-// If a majority needs the new process, for example after a cluster of one member has added a second voter,
-// the name cannot change yet. The process then sets its name after its start.
+// If a majority needs the new process, for example after a cluster of one member has added a second
+// voter, the name cannot change yet. The process then sets its name after its start.
 func (n *Node) confirmClaim(ctx context.Context, r claimRequest) (membersResponse, error) {
 	m := r.Member
 	hasID := func(other kv.Member) bool { return other.ID == m.ID }

@@ -12,8 +12,9 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/discovery"
 )
 
-// wildcards replaces listen addresses such as 0.0.0.0:2379 with this machine's real addresses, to which other processes can connect. It
-// remembers the results, to detect when the machine's addresses change. It is used only while a member starts.
+// wildcards replaces listen addresses such as 0.0.0.0:2379 with this machine's real addresses, to
+// which other processes can connect. It remembers the results, to detect when the machine's
+// addresses change. It is used only while a member starts.
 type wildcards struct {
 	advertise func(addr string) ([]string, error)
 	replaced  map[string][]string // by wildcard address
@@ -46,8 +47,8 @@ func (w wildcards) replace(addrs ...string) (all []string, _ error) {
 	return all, nil
 }
 
-// provisional returns the loopback addresses that this member advertises in place of a wildcard such as 0.0.0.0. They are only a
-// provisional choice, made because the host had no network.
+// provisional returns the loopback addresses that this member advertises in place of a wildcard
+// such as 0.0.0.0. They are only a provisional choice, made because the host had no network.
 func (w wildcards) provisional() (addrs []netip.AddrPort) {
 	for _, replacements := range w.replaced {
 		for _, text := range replacements {
@@ -60,7 +61,8 @@ func (w wildcards) provisional() (addrs []netip.AddrPort) {
 	return addrs
 }
 
-// outdated reports whether the machine's addresses have changed since they were substituted for a wildcard address such as 0.0.0.0.
+// outdated reports whether the machine's addresses have changed since they were substituted for a
+// wildcard address such as 0.0.0.0.
 func (w wildcards) outdated() bool {
 	for addr, old := range w.replaced {
 		current, err := w.advertise(addr)
@@ -77,7 +79,8 @@ func (w wildcards) outdated() bool {
 // errNewAddrs makes Open start again.
 var errNewAddrs = errors.New("the addresses of this machine have changed")
 
-// whileCurrent runs f. If this host's network addresses change meanwhile, it cancels f and replaces its error with errNewAddrs.
+// whileCurrent runs f. If this host's network addresses change meanwhile, it cancels f and replaces
+// its error with errNewAddrs.
 func (w wildcards) whileCurrent(ctx context.Context, interval time.Duration, f func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var checking sync.WaitGroup

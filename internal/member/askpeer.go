@@ -21,14 +21,16 @@ type PeerState uint8
 const (
 	// PeerAbsent: no member of the cluster runs at the address.
 	PeerAbsent PeerState = iota
-	// PeerUnknown: a process accepts connections, but does not respond. It may need a secret or a certificate.
+	// PeerUnknown: a process accepts connections, but does not respond. It may need a secret or a
+	// certificate.
 	PeerUnknown
 	PeerWithoutLeader
 	PeerWithLeader
 )
 
-// AskPeer asks the member at the peer address addr for its state. A member of a different cluster counts as absent. The calling process
-// does not join the cluster. Of cfg, only the cluster name and the secret are used.
+// AskPeer asks the member at the peer address addr for its state. A member of a different cluster
+// counts as absent. The calling process does not join the cluster. Of cfg, only the cluster name
+// and the secret are used.
 func AskPeer(ctx context.Context, cfg ClusterConfig, cluster kv.ClusterID, addr string) (PeerState, error) {
 	n := newNode(Config{Cluster: cfg, Logger: slog.New(slog.DiscardHandler)})
 	var connected atomic.Bool

@@ -24,8 +24,8 @@ func withUser(t testing.TB, n *Node, user string) context.Context {
 	return kv.WithCaller(t.Context(), kv.Caller{User: user, AuthRevision: n.Auth().Revision})
 }
 
-// enableAuth adds three users and turns authentication on: root, who has no password, alice, who may read and
-// write the keys a to c, and bob, who may read the key b.
+// enableAuth adds three users and turns authentication on: root, who has no password, alice, who
+// may read and write the keys a to c, and bob, who may read the key b.
 func enableAuth(t testing.TB, n *Node) {
 	t.Helper()
 	enableAuthWith(t, n, kv.NewUser{Name: "root", NoPassword: true}) // Hashing a password takes longer than most tests.
@@ -62,8 +62,8 @@ func checkErr(t testing.TB, call string, err, want error) {
 	}
 }
 
-// TestAllCallsCheckPermissions checks on all members that each call is rejected if the caller is not authenticated or
-// lacks the permission.
+// TestAllCallsCheckPermissions checks on all members that each call is rejected if the caller is
+// not authenticated or lacks the permission.
 func TestAllCallsCheckPermissions(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
@@ -152,8 +152,8 @@ func storeCalls(n *Node) map[string]func(context.Context) error {
 	}
 }
 
-// adminCalls returns calls that only root may make. Their arguments are invalid, or they would break the test, so the
-// test makes them only as users without the permission.
+// adminCalls returns calls that only root may make. Their arguments are invalid, or they would
+// break the test, so the test makes them only as users without the permission.
 func adminCalls(n *Node) map[string]func(context.Context) error {
 	header := func(_ kv.Header, err error) error { return err }
 	return map[string]func(context.Context) error{
@@ -203,8 +203,8 @@ func adminCalls(n *Node) map[string]func(context.Context) error {
 	}
 }
 
-// TestOldAuthRevision checks that a caller must log in again after any change of users or roles, and that permissions
-// apply after a restart.
+// TestOldAuthRevision checks that a caller must log in again after any change of users or roles,
+// and that permissions apply after a restart.
 func TestOldAuthRevision(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -240,8 +240,8 @@ func TestOldAuthRevision(t *testing.T) {
 	checkErr(t, "put without a user while authentication is off", err, nil)
 }
 
-// TestWatchEndsWithPermission checks that a watch ends when its user loses the permission, also if no key in its range
-// changes. Changes of other permissions do not end it.
+// TestWatchEndsWithPermission checks that a watch ends when its user loses the permission, also if
+// no key in its range changes. Changes of other permissions do not end it.
 func TestWatchEndsWithPermission(t *testing.T) {
 	t.Parallel()
 	n := open(t, t.TempDir())
@@ -329,8 +329,8 @@ func TestPasswords(t *testing.T) {
 	}
 }
 
-// TestLoginTokensOnAllMembers checks that a login token is valid on all members until it is revoked, its user changes
-// or authentication is turned off.
+// TestLoginTokensOnAllMembers checks that a login token is valid on all members until it is
+// revoked, its user changes or authentication is turned off.
 func TestLoginTokensOnAllMembers(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		nodes := openCluster(t, 3)
@@ -378,8 +378,9 @@ func TestLoginTokensOnAllMembers(t *testing.T) {
 	})
 }
 
-// TestOutdatedMemberCannotGrantAccess uses callers that a member has authenticated before users or tokens were changed.
-// The cluster must check the current permissions. Changes for other users do not require a new login.
+// TestOutdatedMemberCannotGrantAccess uses callers that a member has authenticated before users or
+// tokens were changed. The cluster must check the current permissions. Changes for other users do
+// not require a new login.
 func TestOutdatedMemberCannotGrantAccess(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
@@ -500,8 +501,8 @@ func TestStoreWithUser(t *testing.T) {
 	}, kvtest.Options{})
 }
 
-// TestMemberChangePermissions checks that the leader checks the permissions of the original caller when another member
-// forwards a change of the member list.
+// TestMemberChangePermissions checks that the leader checks the permissions of the original caller
+// when another member forwards a change of the member list.
 func TestMemberChangePermissions(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
@@ -517,7 +518,8 @@ func TestMemberChangePermissions(t *testing.T) {
 				t.Fatal(err)
 			}
 			change := []machine.MemberChange{{Op: machine.RemoveMember, Member: kv.Member{ID: m.ID}}}
-			// ServeChange is called directly, because RemoveMember checks the permission before it forwards the call.
+			// ServeChange is called directly, because RemoveMember checks the permission before it
+			// forwards the call.
 			if _, err := n.ServeChange(withUser(t, n, "alice"), membership.ChangeRequest{Changes: change}); !errors.Is(err, kv.ErrNotLeader) {
 				checkErr(t, "remove a member as alice", err, kv.ErrPermissionDenied)
 			}
@@ -531,8 +533,8 @@ func TestMemberChangePermissions(t *testing.T) {
 	})
 }
 
-// TestMembersAfterEnableAuth checks that members reject callers without a user immediately after authentication was
-// turned on, although they may not have applied that change yet.
+// TestMembersAfterEnableAuth checks that members reject callers without a user immediately after
+// authentication was turned on, although they may not have applied that change yet.
 func TestMembersAfterEnableAuth(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {

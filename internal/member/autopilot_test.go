@@ -17,8 +17,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
-// waitVoters waits until these members are the voters, all running members have applied that, and the member
-// list contains no old member IDs.
+// waitVoters waits until these members are the voters, all running members have applied that, and
+// the member list contains no old member IDs.
 func (c *testCluster) waitVoters(want ...int) {
 	c.t.Helper()
 	var ids []uint64
@@ -77,8 +77,8 @@ func (c *testCluster) changeSettings(i int, change func(*Settings)) {
 // fastElections sets short timeouts, for tests that wait for elections.
 func fastElections() Option { return Timing(20*time.Millisecond, 400*time.Millisecond) }
 
-// TestLostDisk checks that each member, one after the other, can lose its disk. It then joins again with a new
-// member ID and becomes a voter without a command of an operator.
+// TestLostDisk checks that each member, one after the other, can lose its disk. It then joins again
+// with a new member ID and becomes a voter without a command of an operator.
 func TestLostDisk(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
@@ -104,8 +104,8 @@ func TestLostDisk(t *testing.T) {
 	})
 }
 
-// TestGrow checks that a cluster of one member gets two more voters at the same time, and two more when the
-// setting for the number of voters is 5.
+// TestGrow checks that a cluster of one member gets two more voters at the same time, and two more
+// when the setting for the number of voters is 5.
 func TestGrow(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
@@ -138,8 +138,8 @@ func TestGrow(t *testing.T) {
 	})
 }
 
-// TestDeadMemberIsReplaced checks that a learner gets the vote of a member that does not respond for the time
-// DeadAfter.
+// TestDeadMemberIsReplaced checks that a learner gets the vote of a member that does not respond
+// for the time DeadAfter.
 func TestDeadMemberIsReplaced(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		c := newTestCluster(t, 3, fastElections())
@@ -183,8 +183,8 @@ func joinAtOldAddress(t *testing.T, learner bool) {
 	})
 }
 
-// TestAutopilotOff checks that the autopilot reports its next action but changes no votes while it is off. An
-// operator can then promote the member.
+// TestAutopilotOff checks that the autopilot reports its next action but changes no votes while it
+// is off. An operator can then promote the member.
 func TestAutopilotOff(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
@@ -241,8 +241,8 @@ func TestAutopilotSettings(t *testing.T) {
 	}
 }
 
-// TestRollingUpgrade upgrades three members, one after the other. The cluster level rises when history is
-// enabled, and an older program can then neither start nor join.
+// TestRollingUpgrade upgrades three members, one after the other. The cluster level rises when
+// history is enabled, and an older program can then neither start nor join.
 func TestRollingUpgrade(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
@@ -296,8 +296,8 @@ func (c *testCluster) waitLevel(want uint32) {
 	})
 }
 
-// checkOldProgram opens the closed member i with a program that supports only level 1, first with its data and
-// then without. The cluster has level 2.
+// checkOldProgram opens the closed member i with a program that supports only level 1, first with
+// its data and then without. The cluster has level 2.
 func checkOldProgram(c *testCluster, i int) {
 	t := c.t
 	t.Helper()

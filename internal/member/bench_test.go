@@ -34,8 +34,8 @@ func benchNode(b *testing.B, n int) *Node {
 	return node
 }
 
-// BenchmarkPut measures puts of existing keys by 512 callers per CPU. The data is synced to the disk of the temporary
-// directory.
+// BenchmarkPut measures puts of existing keys by 512 callers per CPU. The data is synced to the
+// disk of the temporary directory.
 func BenchmarkPut(b *testing.B) {
 	n := benchNode(b, 100_000)
 	var next atomic.Int64
@@ -116,8 +116,8 @@ func BenchmarkGetHot(b *testing.B) {
 	}
 }
 
-// BenchmarkReopen measures the start of a member with one million keys. In the first part all keys are in the snapshot.
-// In the second part the log also contains new values for half of the keys.
+// BenchmarkReopen measures the start of a member with one million keys. In the first part all keys
+// are in the snapshot. In the second part the log also contains new values for half of the keys.
 func BenchmarkReopen(b *testing.B) {
 	dir := b.TempDir()
 	fill := func(n *Node, count int) { // by callers that put one key each

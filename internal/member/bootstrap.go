@@ -17,8 +17,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// bootstrapCluster forms a new cluster together with other processes, or joins the cluster if it exists
-// already. It can be interrupted at any point and repeated.
+// bootstrapCluster forms a new cluster together with other processes, or joins the cluster if it
+// exists already. It can be interrupted at any point and repeated.
 func (n *Node) bootstrapCluster(ctx context.Context, id memberfile.File, h *peerHandler) (memberfile.File, error) {
 	if n.joinsDirectly(id) {
 		return n.join(ctx, id)
@@ -57,11 +57,12 @@ func (n *Node) bootstrapCluster(ctx context.Context, id memberfile.File, h *peer
 	return id, nil
 }
 
-// joinsDirectly reports whether this member joins an existing cluster without running the bootstrap protocol. Whether it may form a new
-// cluster is decided separately, in newBootstrapper.
+// joinsDirectly reports whether this member joins an existing cluster without running the bootstrap
+// protocol. Whether it may form a new cluster is decided separately, in newBootstrapper.
 func (n *Node) joinsDirectly(id memberfile.File) bool {
-	// A former member of a named cluster must run the bootstrap protocol, to tell new processes that the cluster exists. If nobody told
-	// them during an outage, they could form an empty cluster with the same name.
+	// A former member of a named cluster must run the bootstrap protocol, to tell new processes
+	// that the cluster exists. If nobody told them during an outage, they could form an empty
+	// cluster with the same name.
 	wasInNamedCluster := id.JoinOnly && n.cfg.Cluster.Name != ""
 	if wasInNamedCluster {
 		return false
@@ -72,8 +73,8 @@ func (n *Node) joinsDirectly(id memberfile.File) bool {
 	return rejoins || joinsListedPeers
 }
 
-// answerBootstraps makes this member answer "the cluster already exists" to processes that try to form it. The returned loop searches
-// for other clusters with the same name.
+// answerBootstraps makes this member answer "the cluster already exists" to processes that try to
+// form it. The returned loop searches for other clusters with the same name.
 func (n *Node) answerBootstraps(id memberfile.File, h *peerHandler) (loop func(context.Context) error, err error) {
 	b, err := n.newBootstrapper(&bootstrapStore{node: n, file: id}, func(r bootstrap.Record) bootstrap.Record {
 		if r.Phase != bootstrap.Formed {
@@ -87,8 +88,8 @@ func (n *Node) answerBootstraps(id memberfile.File, h *peerHandler) (loop func(c
 	return b.WatchDuplicates, nil
 }
 
-// newBootstrapper creates a Bootstrapper from the bootstrap state on disk, and lets it answer other processes. The callback can modify
-// this state before it is used.
+// newBootstrapper creates a Bootstrapper from the bootstrap state on disk, and lets it answer other
+// processes. The callback can modify this state before it is used.
 func (n *Node) newBootstrapper(
 	store *bootstrapStore, adapt func(bootstrap.Record) bootstrap.Record, h *peerHandler,
 ) (*bootstrap.Bootstrapper, error) {
@@ -132,9 +133,9 @@ func (n *Node) newBootstrapper(
 	return b, nil
 }
 
-// writeInitialState writes the first snapshot and the first log entries of a new cluster. All members write
-// the same data. After a crash, the member can write the initial state again, as long as member.json does not
-// contain the cluster ID.
+// writeInitialState writes the first snapshot and the first log entries of a new cluster. All
+// members write the same data. After a crash, the member can write the initial state again, as long
+// as member.json does not contain the cluster ID.
 func (n *Node) writeInitialState(p *bootstrap.Proposal) error {
 	members := make([]kv.Member, len(p.Members))
 	voters := make([]uint64, len(p.Members))

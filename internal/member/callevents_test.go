@@ -168,7 +168,8 @@ func TestCallEvents(t *testing.T) {
 	}
 }
 
-// checkPhases checks that the event of a successful write has phases in the right order, and that other events have none.
+// checkPhases checks that the event of a successful write has phases in the right order, and that
+// other events have none.
 func checkPhases(t *testing.T, e *observe.API) {
 	t.Helper()
 	p := e.Phases
@@ -187,7 +188,8 @@ func checkPhases(t *testing.T, e *observe.API) {
 	}
 }
 
-// TestSubscribe checks that an unknown event name is rejected, and that a subscription ends with its context.
+// TestSubscribe checks that an unknown event name is rejected, and that a subscription ends with
+// its context.
 func TestSubscribe(t *testing.T) {
 	t.Parallel()
 	n := open(t, t.TempDir())
@@ -205,7 +207,8 @@ func TestSubscribe(t *testing.T) {
 	poll.Until(t, "the subscription has ended", func() bool { return !n.events.Measures() })
 }
 
-// TestObserverPanic checks that panics of an observer do not affect the member, and that only the first one is logged.
+// TestObserverPanic checks that panics of an observer do not affect the member, and that only the
+// first one is logged.
 func TestObserverPanic(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
@@ -234,7 +237,8 @@ func TestObserverPanic(t *testing.T) {
 	}
 }
 
-// TestSlowRequestsAreLogged checks the log lines of slow requests. They contain durations but no keys and no values.
+// TestSlowRequestsAreLogged checks the log lines of slow requests. They contain durations but no
+// keys and no values.
 func TestSlowRequestsAreLogged(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
@@ -275,8 +279,8 @@ func TestSlowRequestsAreLogged(t *testing.T) {
 	}
 }
 
-// TestTraceEvents checks that the trace of a call is part of the event of the call and of the event of its proposal. A
-// call without a trace causes no event for the Traces observers.
+// TestTraceEvents checks that the trace of a call is part of the event of the call and of the event
+// of its proposal. A call without a trace causes no event for the Traces observers.
 func TestTraceEvents(t *testing.T) {
 	t.Parallel()
 	var calls, traced []observe.API

@@ -6,7 +6,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Capabilities returns the interfaces that a member supports in addition to [kv.Store] and [kv.Cluster].
+// Capabilities returns the interfaces that a member supports in addition to [kv.Store] and
+// [kv.Cluster].
 func (n *Node) Capabilities() kv.Capabilities {
 	return kv.Capabilities{
 		Owner: n,
@@ -50,7 +51,8 @@ func (n *Node) Capabilities() kv.Capabilities {
 	}
 }
 
-// Wiring returns the interfaces through which a server uses this member. Package [wiring] describes how to add one.
+// Wiring returns the interfaces through which a server uses this member. Package [wiring] describes
+// how to add one.
 func (n *Node) Wiring() wiring.Member {
 	reports := &readers.Host{Store: n, Machine: n.machine, Caller: n.Caller}
 	return wiring.Member{Capabilities: n.Capabilities(), Access: n.Access, Readers: reports, Doctor: n.doctor}

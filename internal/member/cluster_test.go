@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// testCluster is a cluster with static membership. Its members run in the process of the test and can be closed
-// and opened again.
+// testCluster is a cluster with static membership. Its members run in the process of the test and
+// can be closed and opened again.
 type testCluster struct {
 	t     *testing.T
 	net   testNetwork
@@ -23,7 +23,8 @@ type testCluster struct {
 	nodes []*Node
 }
 
-// newTestCluster returns a cluster for a test in virtual time. Its data directories are real, so that the test can damage them.
+// newTestCluster returns a cluster for a test in virtual time. Its data directories are real, so
+// that the test can damage them.
 func newTestCluster(t *testing.T, size int, opts ...Option) *testCluster {
 	t.Helper()
 	return newTestClusterOn(t, newVirtualNetwork(0), size, opts...)
@@ -144,7 +145,8 @@ func (c *testCluster) damageLog(i int) {
 	}
 }
 
-// waitFor repeats check until it returns nil. The pauses grow during a long wait, because some checks call all members.
+// waitFor repeats check until it returns nil. The pauses grow during a long wait, because some
+// checks call all members.
 func (c *testCluster) waitFor(check func() error) {
 	c.t.Helper()
 	start := time.Now()

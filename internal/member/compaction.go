@@ -11,15 +11,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Compaction defines how much history this member retains while it is the leader. The zero value retains
-// all history. Package concord documents the fields.
+// Compaction defines how much history this member retains while it is the leader. The zero value
+// retains all history. Package concord documents the fields.
 type Compaction struct {
 	Age       time.Duration
 	Revisions int64
 }
 
-// compactor returns the scheduler that deletes old history in the background, or nil if all history is
-// retained.
+// compactor returns the scheduler that deletes old history in the background, or nil if all history
+// is retained.
 func (n *Node) compactor(l leader) *compaction.Scheduler {
 	cfg := compaction.Config{
 		Leader:        l,

@@ -9,7 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// comparedCluster implements [consistency.Cluster], through which the leader compares the data of the members.
+// comparedCluster implements [consistency.Cluster], through which the leader compares the data of
+// the members.
 type comparedCluster struct{ *Node }
 
 func (c comparedCluster) IsLeader() bool { return c.replica.Leadership().Term != 0 }
@@ -81,8 +82,8 @@ func (n *Node) serveHashes(_ context.Context, r hashesRequest) (hashesResponse, 
 	return hashesResponse{Hashes: n.stateHashes(r.Indexes)}, nil
 }
 
-// stateHashes returns the hashes of this member's state at the log indexes in at. It omits indexes whose
-// hash is no longer known.
+// stateHashes returns the hashes of this member's state at the log indexes in at. It omits indexes
+// whose hash is no longer known.
 func (n *Node) stateHashes(at []kv.Index) *consistency.Hashes {
 	last, _ := n.machine.Hash()
 	h := &consistency.Hashes{Member: n.id, LastApplied: kv.Index(last), At: map[kv.Index]uint64{}}

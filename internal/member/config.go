@@ -74,15 +74,15 @@ type Config struct {
 	release      release                                              // see WithRelease
 }
 
-// TLSConfig configures TLS between members. The zero value means that the cluster secret is used, or no
-// TLS if there is none.
+// TLSConfig configures TLS between members. The zero value means that the cluster secret is used,
+// or no TLS if there is none.
 type TLSConfig struct {
 	Server *tls.Config
 	Client func() *tls.Config
 }
 
-// ClusterConfig configures how a member discovers the other members of its cluster. If Name is empty,
-// the member does not search for them.
+// ClusterConfig configures how a member discovers the other members of its cluster. If Name is
+// empty, the member does not search for them.
 type ClusterConfig struct {
 	Name       string // see [Config.SetClusterName]
 	Size       int
@@ -103,9 +103,11 @@ type ClusterConfig struct {
 // Hooks replace parts of a member in tests.
 type Hooks struct {
 	testhooks.Environment
-	// Advertise, if not nil, is called instead of [discovery.Advertise] to choose the addresses that the member announces.
+	// Advertise, if not nil, is called instead of [discovery.Advertise] to choose the addresses
+	// that the member announces.
 	Advertise func(addr string) ([]string, error)
-	// Heap returns how many bytes of memory the process uses for anything other than the replicated state.
+	// Heap returns how many bytes of memory the process uses for anything other than the replicated
+	// state.
 	Heap func() int64
 	// Level, if not 0, replaces [machine.ProgramLevel], the highest feature level of this program.
 	Level uint32
@@ -180,7 +182,8 @@ func (c *Config) validate() error {
 	return c.validatePeers()
 }
 
-// resolvePaths makes all paths absolute, because the program can change its working directory while the member runs.
+// resolvePaths makes all paths absolute, because the program can change its working directory while
+// the member runs.
 func (c *Config) resolvePaths() {
 	if c.Hooks.Files == vfs.OS() { // a simulated disk has no working directory
 		c.Dir = posix.AbsPath(c.Dir)
@@ -189,8 +192,9 @@ func (c *Config) resolvePaths() {
 	c.Cluster.SeedFile = posix.AbsPath(c.Cluster.SeedFile)
 }
 
-// checkSingleStore returns an error if the member would run alone although an option asks for a cluster. Each copy of a program would
-// otherwise get a store of its own, and all copies could hold the same lock.
+// checkSingleStore returns an error if the member would run alone although an option asks for a
+// cluster. Each copy of a program would otherwise get a store of its own, and all copies could hold
+// the same lock.
 func (c *Config) checkSingleStore() error {
 	var option string
 	switch {

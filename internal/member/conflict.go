@@ -25,8 +25,8 @@ var ErrClusterConflict = kv.Errorf(kv.FailedPrecondition, "another cluster has t
 const resolveConflict = "stop all members whose data is not needed, and then start them with --rejoin (option Rejoin); " +
 	"if the remaining member still rejects writes, start it again with --keep-data (option KeepData)"
 
-// resolveManagedConflict tells the operator how to resolve a conflict between two clusters. This text is for setups in which members
-// must be added explicitly, such as 'concord etcd'.
+// resolveManagedConflict tells the operator how to resolve a conflict between two clusters. This
+// text is for setups in which members must be added explicitly, such as 'concord etcd'.
 const resolveManagedConflict = "stop all members whose data is not needed, delete their data directories, and add them to the " +
 	"remaining cluster; if its only voter still rejects writes, start that member once with --force-new-cluster (option KeepData)"
 
@@ -34,12 +34,13 @@ const resolveManagedConflict = "stop all members whose data is not needed, delet
 // recovery. It names no step that discards data, because both clusters show it.
 const resolveRecovery = "stop the members of one side, which loses no data, and follow 'Choose between two clusters' in guides/repair.md"
 
-// rejoinIgnored tells the operator why --rejoin has not discarded the data of this member; see [Node.saveMismatch].
+// rejoinIgnored tells the operator why --rejoin has not discarded the data of this member; see
+// [Node.saveMismatch].
 const rejoinIgnored = "this member keeps its data despite --rejoin, because that was set before the member found the conflict: " +
 	"first restart it without --rejoin, and wait until it reports the conflict again; then, "
 
-// keepIgnored tells the operator why --keep-data was ignored. That flag chooses which cluster keeps its data after a disaster recovery
-// has split a cluster in two.
+// keepIgnored tells the operator why --keep-data was ignored. That flag chooses which cluster keeps
+// its data after a disaster recovery has split a cluster in two.
 const keepIgnored = "--keep-data has no effect, because it was set before this member last found the other side: " +
 	"first restart it without --keep-data; then, "
 
@@ -61,8 +62,8 @@ func (n *Node) conflictAdvice() string {
 	return advice
 }
 
-// conflictSearch is how long Open searches for a conflicting cluster before a member that is the only voter
-// accepts writes. Processes on a local network respond within milliseconds.
+// conflictSearch is how long Open searches for a conflicting cluster before a member that is the
+// only voter accepts writes. Processes on a local network respond within milliseconds.
 const conflictSearch = 300 * time.Millisecond
 
 // conflictExpiry is how long a member still reports a conflicting cluster after that cluster has
@@ -70,12 +71,13 @@ const conflictSearch = 300 * time.Millisecond
 // conflict.
 const conflictExpiry = 10 * time.Minute
 
-// copyExpiry is how long this member keeps reporting a clone that no longer responds, in election timeouts. A clone is a process that
-// runs on a copy of this member's data directory. A short time is enough, because the member polls clones regularly.
+// copyExpiry is how long this member keeps reporting a clone that no longer responds, in election
+// timeouts. A clone is a process that runs on a copy of this member's data directory. A short time
+// is enough, because the member polls clones regularly.
 const copyExpiry = 8
 
-// resolveCopy tells the operator what to do if a process runs on a copy of a member's data directory, but the cluster still
-// works.
+// resolveCopy tells the operator what to do if a process runs on a copy of a member's data
+// directory, but the cluster still works.
 const resolveCopy = "stop the copy; to make its machine a new member, delete its data directory, and give it another name"
 
 // maxConflicts is the maximum number of conflicting clusters that a member records.
@@ -111,8 +113,8 @@ func (c *conflicts) change(f func()) {
 	}
 }
 
-// forgetExpired forgets the conflicting clusters that were not seen recently. An outdated entry could needlessly block writes later. mu
-// must be held.
+// forgetExpired forgets the conflicting clusters that were not seen recently. An outdated entry
+// could needlessly block writes later. mu must be held.
 func (c *conflicts) forgetExpired(electionTimeout time.Duration) {
 	maps.DeleteFunc(c.others, func(id uint64, d foreignCluster) bool {
 		if id == d.Cluster {
@@ -123,8 +125,8 @@ func (c *conflicts) forgetExpired(electionTimeout time.Duration) {
 	c.exist.Store(c.recorded || len(c.others) > 0)
 }
 
-// copyAddrs returns the addresses of a process that runs on a copy of this member's data directory, if that process has
-// responded within maxAge.
+// copyAddrs returns the addresses of a process that runs on a copy of this member's data directory,
+// if that process has responded within maxAge.
 func (c *conflicts) copyAddrs(cluster uint64, maxAge time.Duration) []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -134,7 +136,8 @@ func (c *conflicts) copyAddrs(cluster uint64, maxAge time.Duration) []string {
 	return nil
 }
 
-// addConflict records a conflict with another cluster. The two clusters have the same ID if one runs on a copy of the other's data.
+// addConflict records a conflict with another cluster. The two clusters have the same ID if one
+// runs on a copy of the other's data.
 func (n *Node) addConflict(d *bootstrap.DuplicateCluster) {
 	n.conflicts.change(func() {
 		others := n.conflicts.others
@@ -145,8 +148,8 @@ func (n *Node) addConflict(d *bootstrap.DuplicateCluster) {
 	})
 }
 
-// endConflict forgets the conflicting cluster that was seen at the peer addresses of m. It is called when m has discarded that
-// cluster's data to join this cluster.
+// endConflict forgets the conflicting cluster that was seen at the peer addresses of m. It is
+// called when m has discarded that cluster's data to join this cluster.
 func (n *Node) endConflict(m kv.Member) {
 	n.histories.Rejoins(m.PeerAddrs)
 	c := &n.conflicts
@@ -161,7 +164,8 @@ func (n *Node) endConflict(m kv.Member) {
 	})
 }
 
-// conflict describes the clusters that conflict with this one, or returns "". It also reports whether this member must reject writes.
+// conflict describes the clusters that conflict with this one, or returns "". It also reports
+// whether this member must reject writes.
 func (n *Node) conflict() (reason string, reject bool) {
 	// Check for a second cluster with the same name and secret.
 	reason, reject, _ = n.duplicates()
@@ -176,7 +180,8 @@ func (n *Node) conflict() (reason string, reject bool) {
 	}
 }
 
-// duplicates looks for other known clusters with this cluster's name and secret, and for running copies of this member. It returns:
+// duplicates looks for other known clusters with this cluster's name and secret, and for running
+// copies of this member. It returns:
 //   - a description of what it has found
 //   - whether this member must reject writes
 //   - whether it has found nothing but a copy of this member
@@ -185,12 +190,14 @@ func (n *Node) duplicates() (reason string, reject, onlyCopy bool) {
 	if !c.exist.Load() {
 		return "", false, false
 	}
-	// If a duplicate of this cluster exists, only a single-voter cluster rejects writes. A larger cluster just reports the duplicate.
+	// If a duplicate of this cluster exists, only a single-voter cluster rejects writes. A larger
+	// cluster just reports the duplicate.
 	onlyVoter := n.isOnlyVoter()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// Forget the conflicting clusters that have stopped responding. If this member is the only voter, wait until an operator sets
-	// KeepData, because those clusters may still hold different data.
+	// Forget the conflicting clusters that have stopped responding. If this member is the only
+	// voter, wait until an operator sets KeepData, because those clusters may still hold different
+	// data.
 	if !onlyVoter || n.cfg.KeepData {
 		c.forgetExpired(n.cfg.ElectionTimeout)
 	}
@@ -225,8 +232,9 @@ func (n *Node) isOnlyVoter() bool {
 	return len(voters) == 1 && voters[0].ID == n.id
 }
 
-// conflictError returns [ErrClusterConflict] if this member must reject writes because of a second cluster. That cluster either has the
-// same name and secret, or was split from this one by a disaster recovery.
+// conflictError returns [ErrClusterConflict] if this member must reject writes because of a second
+// cluster. That cluster either has the same name and secret, or was split from this one by a
+// disaster recovery.
 func (n *Node) conflictError() error {
 	reason, reject := n.conflict()
 	if !reject {
@@ -274,8 +282,8 @@ func (n *Node) lastWrites() string {
 	return "; last write here: " + format(n.machine.LastWrite()) + ", there: " + format(n.histories.LastWriteOfOthers())
 }
 
-// watchConflicts logs when a conflict with another cluster of the same name begins or ends. It also keeps the record of the conflict in
-// member.json up to date.
+// watchConflicts logs when a conflict with another cluster of the same name begins or ends. It also
+// keeps the record of the conflict in member.json up to date.
 func (n *Node) watchConflicts(ctx context.Context) error {
 	logged := ""
 	for {
@@ -305,8 +313,8 @@ func (n *Node) watchConflicts(ctx context.Context) error {
 	}
 }
 
-// nextExpiryCheck returns a timer channel for the next check whether a conflict with another cluster has expired; see conflictExpiry.
-// It returns nil if there is no conflict.
+// nextExpiryCheck returns a timer channel for the next check whether a conflict with another
+// cluster has expired; see conflictExpiry. It returns nil if there is no conflict.
 func (c *conflicts) nextExpiryCheck() <-chan time.Time {
 	if !c.exist.Load() {
 		return nil
@@ -314,16 +322,16 @@ func (c *conflicts) nextExpiryCheck() <-chan time.Time {
 	return time.After(conflictExpiry / 10)
 }
 
-// saveMismatch records in member.json whether this member is quarantined or conflicts with another cluster. If it has recorded either,
-// a restart with Config.Rejoin discards the member's data.
+// saveMismatch records in member.json whether this member is quarantined or conflicts with another
+// cluster. If it has recorded either, a restart with Config.Rejoin discards the member's data.
 func (n *Node) saveMismatch() error {
 	n.conflicts.saving.Lock()
 	defer n.conflicts.saving.Unlock()
 	reason, reject, _ := n.duplicates()
 	undecided := reason != "" && !n.cfg.KeepData
 	hasConflict := reject || undecided
-	// Record the conflict only if Rejoin is not set yet. A member that starts with both Rejoin and a recorded conflict discards its
-	// data, and an ordinary restart must not cause that.
+	// Record the conflict only if Rejoin is not set yet. A member that starts with both Rejoin and
+	// a recorded conflict discards its data, and an ordinary restart must not cause that.
 	recordsConflict := hasConflict && !n.cfg.Rejoin
 	lostIndex := n.replica.Status().LostIndex
 	mismatch := recordsConflict || n.differs()
@@ -337,8 +345,8 @@ func (n *Node) saveMismatch() error {
 	})
 }
 
-// searchConflict returns an error if this member is the only voter and finds another cluster with the same name
-// and secret.
+// searchConflict returns an error if this member is the only voter and finds another cluster with
+// the same name and secret.
 func (n *Node) searchConflict(ctx context.Context) error {
 	if !n.isOnlyVoter() || n.cfg.OperatorManaged || n.cfg.KeepData {
 		return nil
@@ -357,13 +365,13 @@ func (n *Node) searchConflict(ctx context.Context) error {
 	}
 }
 
-// checkCopy records a conflict if another process runs on a copy of this member's data. Call it when discovery finds an announcement
-// with this member's own ID.
+// checkCopy records a conflict if another process runs on a copy of this member's data. Call it
+// when discovery finds an announcement with this member's own ID.
 func (n *Node) checkCopy(a discovery.Announcement) {
 	ctx, cancel := context.WithTimeout(context.Background(), peercall.Timeout(n.cfg.ElectionTimeout))
 	defer cancel()
-	// Contact the announced addresses to check that a second process with this member's ID really runs. The discovery announcement
-	// could be outdated.
+	// Contact the announced addresses to check that a second process with this member's ID really
+	// runs. The discovery announcement could be outdated.
 	for _, addr := range a.PeerAddrs {
 		b, err := n.identify(ctx, addr)
 		self := n.discovery.Self()
@@ -375,12 +383,14 @@ func (n *Node) checkCopy(a discovery.Announcement) {
 	}
 }
 
-// loadConflicts restores two conditions that must survive a restart: a quarantine of this member, and a conflict with another cluster.
+// loadConflicts restores two conditions that must survive a restart: a quarantine of this member,
+// and a conflict with another cluster.
 func (n *Node) loadConflicts(id memberfile.File) {
 	n.loadDifference(id.DataMismatch)
 	isMismatch := func(a kv.Alarm) bool { return a.Type == kv.AlarmDataMismatch }
-	// The saved flag DataMismatch has two possible causes: this member was quarantined, or it has found a duplicate of its cluster. A
-	// quarantine also raises an alarm. So if there is no alarm, assume a duplicate cluster.
+	// The saved flag DataMismatch has two possible causes: this member was quarantined, or it has
+	// found a duplicate of its cluster. A quarantine also raises an alarm. So if there is no alarm,
+	// assume a duplicate cluster.
 	if id.DataMismatch && n.transport != nil && !slices.ContainsFunc(n.machine.Alarms(), isMismatch) {
 		n.conflicts.change(func() { n.conflicts.recorded = true })
 	}

@@ -19,8 +19,8 @@ import (
 func keepData(c *Config)      { c.KeepData = true }
 func serveConflict(c *Config) { c.ServeConflict = true }
 
-// newSeparateStores returns stopped members with the same name and secret, each of which has formed a cluster
-// alone. Each cluster contains a key with the name of its member.
+// newSeparateStores returns stopped members with the same name and secret, each of which has formed
+// a cluster alone. Each cluster contains a key with the name of its member.
 func newSeparateStores(t *testing.T, n int) *discoveryCluster {
 	f := newDiscoveryCluster(t, n, 1)
 	addrs := f.addrs
@@ -71,7 +71,8 @@ func (f *discoveryCluster) conflictCondition(i int) kv.Condition {
 	return kv.Condition{}
 }
 
-// Three single-member clusters with one name and secret reject writes until two of them are started with Rejoin.
+// Three single-member clusters with one name and secret reject writes until two of them are started
+// with Rejoin.
 func TestConflictEndsWithRejoin(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
@@ -152,7 +153,8 @@ func TestConflictEndsWithKeepData(t *testing.T) {
 	})
 }
 
-// newConflictWithThreeVoters returns a cluster of the members 0 to 2, whose first member has found the single member 3.
+// newConflictWithThreeVoters returns a cluster of the members 0 to 2, whose first member has found
+// the single member 3.
 func newConflictWithThreeVoters(t *testing.T) *discoveryCluster {
 	f := newSeparateStores(t, 4)
 	for i := range 3 {
@@ -272,8 +274,8 @@ func TestConflictWithSeveralVoters(t *testing.T) {
 	})
 }
 
-// A store that was recovered from one member of a cluster accepts writes, although another member without a
-// majority still runs.
+// A store that was recovered from one member of a cluster accepts writes, although another member
+// without a majority still runs.
 func TestNoConflictWithMinority(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {

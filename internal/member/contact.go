@@ -15,16 +15,17 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// contactMessage carries a member's status ([contacts.Card]) to another member. Requests and responses both have this type.
+// contactMessage carries a member's status ([contacts.Card]) to another member. Requests and
+// responses both have this type.
 type contactMessage struct {
 	Card *contacts.Card `json:"contact"`
-	// Introduction contains the sender's peer addresses. A member that runs with the option OperatorManaged sends this field instead of
-	// the field Card.
+	// Introduction contains the sender's peer addresses. A member that runs with the option
+	// OperatorManaged sends this field instead of the field Card.
 	Introduction *introduction `json:"introduction,omitempty"`
 }
 
-// introduction tells another member the peer addresses of the sender. The receiver needs them if its member list is so
-// outdated that it lacks them.
+// introduction tells another member the peer addresses of the sender. The receiver needs them if
+// its member list is so outdated that it lacks them.
 type introduction struct {
 	Cluster   kv.ClusterID  `json:"cluster,string"`
 	Member    kv.MemberID   `json:"member,string"`
@@ -34,8 +35,8 @@ type introduction struct {
 
 var errOtherHistory = kv.Errorf(kv.FailedPrecondition, "the member belongs to a recovered copy of this cluster")
 
-// openContacts creates n.addresses, which tracks member addresses, and n.histories, which detects whether a disaster recovery has split
-// the cluster. The state machine must already be restored.
+// openContacts creates n.addresses, which tracks member addresses, and n.histories, which detects
+// whether a disaster recovery has split the cluster. The state machine must already be restored.
 func (n *Node) openContacts(id memberfile.File) error {
 	saved, err := memberfile.LoadBranches(n.cfg.Hooks.Files, n.cfg.Dir)
 	if err != nil {
@@ -91,7 +92,8 @@ func (n *Node) serveContact(_ context.Context, r contactMessage) (contactMessage
 	return contactMessage{Card: n.contacts.Serve(r.Card)}, nil
 }
 
-// contactLoop returns the background loop that sends this member's addresses to other members, outside of Raft.
+// contactLoop returns the background loop that sends this member's addresses to other members,
+// outside of Raft.
 func (n *Node) contactLoop() func(context.Context) error {
 	return func(ctx context.Context) error {
 		if n.contacts != nil {
@@ -103,8 +105,8 @@ func (n *Node) contactLoop() func(context.Context) error {
 	}
 }
 
-// introduceRegularly sends this member's address to peers that do not seem to know it. They cannot learn it through Raft, because they
-// need it to answer Raft messages.
+// introduceRegularly sends this member's address to peers that do not seem to know it. They cannot
+// learn it through Raft, because they need it to answer Raft messages.
 func (n *Node) introduceRegularly(ctx context.Context) {
 	for {
 		select {
@@ -113,7 +115,8 @@ func (n *Node) introduceRegularly(ctx context.Context) {
 		case <-wakeup.After(n.cfg.ElectionTimeout):
 		}
 		for _, p := range n.transport.Peers() {
-			// Send our own address to a peer that we can reach, but that does not connect back. It may not know where to find us.
+			// Send our own address to a peer that we can reach, but that does not connect back. It
+			// may not know where to find us.
 			if p.Connected && !p.Inbound {
 				own := &introduction{Cluster: n.machine.Cluster(), Member: n.id, PeerAddrs: n.listedAddrs(n.id), Removed: n.machine.RemovedIDs()}
 				_ = n.callPeer(ctx, p.Addr, contactMessage{Card: new(contacts.Card), Introduction: own}, new(contactMessage)) // the next round retries
@@ -122,14 +125,15 @@ func (n *Node) introduceRegularly(ctx context.Context) {
 	}
 }
 
-// acceptIntroduction handles a message in which a peer introduces itself, by passing the peer's addresses to the transport.
+// acceptIntroduction handles a message in which a peer introduces itself, by passing the peer's
+// addresses to the transport.
 func (n *Node) acceptIntroduction(from *introduction) {
 	isUnknown := func(id kv.MemberID) bool { return !slices.Contains(from.Removed, id) }
 	if from.Cluster != n.machine.Cluster() {
 		return
 	}
-	// Ignore the sender if its list of removed members lacks one of ours. It may belong to the cluster from before a disaster recovery,
-	// and its snapshot could overwrite the recovered data.
+	// Ignore the sender if its list of removed members lacks one of ours. It may belong to the
+	// cluster from before a disaster recovery, and its snapshot could overwrite the recovered data.
 	lacksRemoval := slices.ContainsFunc(n.machine.RemovedIDs(), isUnknown)
 	if lacksRemoval || n.machine.Removed(from.Member) {
 		return
@@ -167,12 +171,13 @@ func (n *Node) addressCondition() *kv.Condition {
 	}
 }
 
-// firstContactTimeout limits how long a member waits at its start, after a disaster recovery, for responses from the members
-// of the original cluster.
+// firstContactTimeout limits how long a member waits at its start, after a disaster recovery, for
+// responses from the members of the original cluster.
 const firstContactTimeout = 2 * time.Second
 
-// searchHistories checks, after a disaster recovery, whether the original cluster is still running with its own history of writes. It
-// is called during startup, before the recovered member accepts writes.
+// searchHistories checks, after a disaster recovery, whether the original cluster is still running
+// with its own history of writes. It is called during startup, before the recovered member accepts
+// writes.
 func (n *Node) searchHistories(ctx context.Context) {
 	if n.contacts != nil && len(n.histories.Recoveries()) > 0 && n.isOnlyVoter() {
 		ctx, cancel := context.WithTimeout(ctx, firstContactTimeout)
@@ -181,14 +186,15 @@ func (n *Node) searchHistories(ctx context.Context) {
 	}
 }
 
-// seekOtherHistory is for a cluster that a disaster recovery has split into two clusters with different histories. It configures this
-// member to join the other one. Call it when the member discards its own data.
+// seekOtherHistory is for a cluster that a disaster recovery has split into two clusters with
+// different histories. It configures this member to join the other one. Call it when the member
+// discards its own data.
 func (c *Config) seekOtherHistory() {
 	saved, _ := memberfile.LoadBranches(c.Hooks.Files, c.Dir) // a damaged file is discarded too
 	for _, o := range saved.Others {
 		if c.Cluster.Name != "" {
-			// Add the other cluster's addresses to those that this member contacts to find a cluster. The configured addresses may not
-			// lead to that cluster.
+			// Add the other cluster's addresses to those that this member contacts to find a
+			// cluster. The configured addresses may not lead to that cluster.
 			c.Cluster.SeedAddrs = slices.Concat(c.Cluster.SeedAddrs, o.Addrs)
 			c.Cluster.JoinOnly = true
 		}

@@ -108,7 +108,8 @@ func TestHistoriesConflictUntilOperatorDecides(t *testing.T) {
 	})
 }
 
-// A voter that reaches only the recovered member cannot know whether its own cluster still has a majority.
+// A voter that reaches only the recovered member cannot know whether its own cluster still has a
+// majority.
 func TestLoneVoterKeepsDataUntilOperatorDecides(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -228,7 +229,8 @@ func TestNewAddressesWithoutSeeds(t *testing.T) {
 	}
 }
 
-// With seeds, the members are connected again before they have announced their addresses to each other.
+// With seeds, the members are connected again before they have announced their addresses to each
+// other.
 func TestAddressesMoveInARing(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {

@@ -23,15 +23,18 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A process on a copy of a member's data directory would vote a second time with the same ID. A starting member therefore
-// searches for its original. The search finds nothing while the original restarts, and the copy would then run like a
-// member that has moved. A copy that has found its original once therefore records this in its directory.
+// A process on a copy of a member's data directory would vote a second time with the same ID. A
+// starting member therefore searches for its original. The search finds nothing while the original
+// restarts, and the copy would then run like a member that has moved. A copy that has found its
+// original once therefore records this in its directory.
 //
-// The original may have received a new ID since the copy was made. The copy then looks like a removed member, and would join
-// the original's cluster. A member therefore also searches for its name before it joins again without an operator.
+// The original may have received a new ID since the copy was made. The copy then looks like a
+// removed member, and would join the original's cluster. A member therefore also searches for its
+// name before it joins again without an operator.
 
-// originalRuns detects that this data directory was copied from a member that is still running. It reports whether another process with
-// the same member ID responds at the address in the stored member list.
+// originalRuns detects that this data directory was copied from a member that is still running. It
+// reports whether another process with the same member ID responds at the address in the stored
+// member list.
 func (n *Node) originalRuns(ctx context.Context) bool {
 	if n.transport == nil {
 		return false
@@ -44,12 +47,13 @@ func (n *Node) originalRuns(ctx context.Context) bool {
 	})
 }
 
-// isOriginal reports whether the process at addr is the member from which this data directory was copied. The two must agree on the
-// member ID, the cluster ID and the last disaster recovery.
+// isOriginal reports whether the process at addr is the member from which this data directory was
+// copied. The two must agree on the member ID, the cluster ID and the last disaster recovery.
 func (n *Node) isOriginal(ctx context.Context, addr string) bool {
 	if n.cfg.OperatorManaged {
-		// Never treat the only member of a cluster as an accidental copy, because a disaster recovery also leaves a single member. With
-		// OperatorManaged, peers do not report recoveries, so the two cases look the same.
+		// Never treat the only member of a cluster as an accidental copy, because a disaster
+		// recovery also leaves a single member. With OperatorManaged, peers do not report
+		// recoveries, so the two cases look the same.
 		if len(n.machine.Members()) <= 1 {
 			return false
 		}
@@ -72,8 +76,8 @@ func (n *Node) isOriginal(ctx context.Context, addr string) bool {
 func (n *Node) snapshotNewAddrs(ctx context.Context) {
 	listed := n.listedAddrs(n.id)
 	hasMoved := len(n.snapshotAddrs) > 0 && !slices.Equal(listed, n.snapshotAddrs)
-	// Save the member's new addresses in a snapshot. If someone copies this data directory and starts the copy, it contacts these
-	// addresses to detect that the original is still running.
+	// Save the member's new addresses in a snapshot. If someone copies this data directory and
+	// starts the copy, it contacts these addresses to detect that the original is still running.
 	if hasMoved {
 		if _, err := n.replica.Snapshot(ctx); err != nil {
 			n.log.Info("cannot take a snapshot with the new addresses of this member", "error", err)
@@ -92,8 +96,9 @@ func (n *Node) cardAt(ctx context.Context, addr string) *contacts.Card {
 	return r.Card
 }
 
-// successorRuns reports whether a successor of this member is running: a process that has rejoined the cluster with the same name and a
-// new ID. If so, this data directory is only a copy. The argument "next" is the identity with which this process would rejoin.
+// successorRuns reports whether a successor of this member is running: a process that has rejoined
+// the cluster with the same name and a new ID. If so, this data directory is only a copy. The
+// argument "next" is the identity with which this process would rejoin.
 func (s *startup) successorRuns(ctx context.Context, next memberfile.File) bool {
 	n := s.node
 	name := cmp.Or(n.cfg.Name, next.Name)
@@ -131,7 +136,8 @@ func (s *startup) successorRuns(ctx context.Context, next memberfile.File) bool 
 	return found.Load()
 }
 
-// storedAddrs returns the peer addresses of a member from the newest readable snapshot that lists it, or nil.
+// storedAddrs returns the peer addresses of a member from the newest readable snapshot that lists
+// it, or nil.
 func (n *Node) storedAddrs(id kv.MemberID) []string {
 	snapshots, err := snapshot.Open(n.cfg.Hooks.Files, filepath.Join(n.cfg.Dir, "snap"), snapshot.Options{})
 	if err != nil {
@@ -158,8 +164,8 @@ func (n *Node) storedAddrs(id kv.MemberID) []string {
 // copyMark returns the path of a file that marks this data directory as a copy of another one.
 func (n *Node) copyMark(id memberfile.File) string {
 	branches, _ := memberfile.LoadBranches(n.cfg.Hooks.Files, n.cfg.Dir) // the start reports a damaged file
-	// Name the marker file after the member ID and the last disaster recovery. Replacing or recovering the data then changes the name,
-	// so an old marker is ignored.
+	// Name the marker file after the member ID and the last disaster recovery. Replacing or
+	// recovering the data then changes the name, so an old marker is ignored.
 	return filepath.Join(n.cfg.Dir, fmt.Sprintf("copy-of-%x-%x", id.ID, lastRecovery(branches.Recoveries)))
 }
 
@@ -169,7 +175,8 @@ func (n *Node) recordCopy(id memberfile.File) error {
 	return errors.Join(copyError(mark), vfs.ReplaceFile(n.cfg.Hooks.Files, mark, nil))
 }
 
-// checkNoCopy returns errCopy if an earlier run has marked this data directory as a copy of a running member's directory.
+// checkNoCopy returns errCopy if an earlier run has marked this data directory as a copy of a
+// running member's directory.
 func (n *Node) checkNoCopy(id memberfile.File) error {
 	mark := n.copyMark(id)
 	f, err := n.cfg.Hooks.Files.OpenFile(mark, os.O_RDONLY)

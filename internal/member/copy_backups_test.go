@@ -9,7 +9,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
-// bucketScheduler has the setting backup-to, and accepts each change of the schedule as a confirmation.
+// bucketScheduler has the setting backup-to, and accepts each change of the schedule as a
+// confirmation.
 type bucketScheduler struct{}
 
 func (bucketScheduler) Report() (kv.BackupSchedule, *kv.BackupTest) {
@@ -32,7 +33,8 @@ func checkPaused(t *testing.T, what string, n *Node, want bool) {
 	}
 }
 
-// startScheduler registers a scheduler, and waits until the member list has the current addresses of the member.
+// startScheduler registers a scheduler, and waits until the member list has the current addresses
+// of the member.
 func startScheduler(t *testing.T, n *Node) {
 	t.Helper()
 	n.Backups.SetScheduler(bucketScheduler{})

@@ -68,7 +68,8 @@ func TestRefusedCopyStaysDownWhileTheOriginalRestarts(t *testing.T) {
 	}
 }
 
-// A copy that ran would store backups in the destination of the original, and would make the original reject writes.
+// A copy that ran would store backups in the destination of the original, and would make the
+// original reject writes.
 func TestCopyOfSingleMemberDoesNotStart(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		original := newTestCluster(t, 1, serveConflict)
@@ -107,7 +108,8 @@ func TestCopyOfSingleMemberDoesNotStart(t *testing.T) {
 	})
 }
 
-// The original has received a new ID since the copy was made, so the copy would join as a further member.
+// The original has received a new ID since the copy was made, so the copy would join as a further
+// member.
 func TestOldCopyDoesNotJoin(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		f := newDiscoveryCluster(t, 4, 3)

@@ -25,7 +25,8 @@ import (
 )
 
 const (
-	// memDir must not exist on the real machine, because a member asks the operating system for its free space.
+	// memDir must not exist on the real machine, because a member asks the operating system for its
+	// free space.
 	memDir = "/simulated-disk/data"
 	// victim is the member whose disk has the faults.
 	victim = 0
@@ -151,7 +152,8 @@ func (c *memCluster) lead(i int) {
 	c.must(c.await(func() bool { return c.nodes[i].MoveLeader(c.t.Context(), c.nodes[i].id) == nil }))
 }
 
-// await waits for a condition. After the fault, the condition may never hold, so the time limit is then short.
+// await waits for a condition. After the fault, the condition may never hold, so the time limit is
+// then short.
 func (c *memCluster) await(condition func() bool) error {
 	const step = 50 * time.Millisecond
 	for left := time.Minute; !condition(); left -= step {
@@ -192,8 +194,9 @@ func (c *memCluster) openVictim() error {
 
 func (c *memCluster) closeVictim() error { return c.nodes[victim].Close() }
 
-// checkStart starts the victim, which must have all acknowledged writes and accept another one. It repeats this after a
-// power loss, because the first start can have relied on changes that the fault has left only in the page cache.
+// checkStart starts the victim, which must have all acknowledged writes and accept another one. It
+// repeats this after a power loss, because the first start can have relied on changes that the
+// fault has left only in the page cache.
 func (c *memCluster) checkStart() {
 	c.t.Helper()
 	for round := range 2 {
@@ -209,7 +212,8 @@ func (c *memCluster) checkStart() {
 				c.t.Fatalf("start %d: the key %q has %d bytes, want %d: %v", round+1, key, len(got.Value), len(want), err)
 			}
 		}
-		// After failed transfers of a snapshot, the leader pauses before it sends to this member again.
+		// After failed transfers of a snapshot, the leader pauses before it sends to this member
+		// again.
 		c.must(c.putWithin(time.Minute, victim, fmt.Sprint("after start ", round), 1))
 	}
 }
@@ -225,7 +229,8 @@ func (c *memCluster) shortenLog(i int) error {
 	return n.replica.FreeDiskSpace(ctx)
 }
 
-// firstFile returns the path of the first file of the victim with an extension, in the directory of the same name.
+// firstFile returns the path of the first file of the victim with an extension, in the directory of
+// the same name.
 func (c *memCluster) firstFile(extension string) string {
 	dir := path.Join(memDir, extension)
 	names, err := c.disk.ReadDir(dir)
@@ -336,7 +341,8 @@ func TestCrashPointsOfReplacedEntries(t *testing.T) {
 	})
 }
 
-// The member discards its data because of damage, joins again, and deletes the copy from an earlier discard.
+// The member discards its data because of damage, joins again, and deletes the copy from an earlier
+// discard.
 func TestCrashPointsOfDiscard(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

@@ -77,7 +77,8 @@ func TestHeirRestartsAfterHandover(t *testing.T) {
 	})
 }
 
-// The follower asks the leader while that one transfers the leadership. Virtual time leaves no room for this order.
+// The follower asks the leader while that one transfers the leadership. Virtual time leaves no room
+// for this order.
 func TestLeaderAndFollowerStopTogether(t *testing.T) {
 	t.Parallel()
 	for round := range 3 {

@@ -25,13 +25,15 @@ func (n *Node) newDoctor() *doctor.Doctor {
 	}, n.record)
 }
 
-// gossipAddrs retains the last gossip address of each member, because discovery forgets a process whose port is closed.
+// gossipAddrs retains the last gossip address of each member, because discovery forgets a process
+// whose port is closed.
 type gossipAddrs struct{ byMember sync.Map }
 
 // of returns the gossip address of the member, or "".
 func (g *gossipAddrs) of(m kv.Member, discovered []discovery.Process) string {
 	for _, p := range discovered {
-		// Compare the addresses too, because a process that runs on a copy of the member's data has the same ID.
+		// Compare the addresses too, because a process that runs on a copy of the member's data has
+		// the same ID.
 		if kv.MemberID(p.ID) == m.ID && membership.SharesAddr(m, kv.Member{PeerAddrs: p.PeerAddrs}) {
 			g.byMember.Store(m.ID, p.GossipAddr)
 		}

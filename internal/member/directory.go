@@ -14,8 +14,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// lockDir creates and locks the data directory. If a crash has interrupted a replacement of the data, such as a restore, lockDir
-// completes it. The member thus never starts with a mixture of old and new files.
+// lockDir creates and locks the data directory. If a crash has interrupted a replacement of the
+// data, such as a restore, lockDir completes it. The member thus never starts with a mixture of old
+// and new files.
 func (n *Node) lockDir() error {
 	if err := datadir.CheckInterrupted(n.cfg.Hooks.Files, n.cfg.Dir); err != nil {
 		return err
@@ -59,8 +60,8 @@ func dirError(action string, err error) error {
 	return fmt.Errorf("%s: %w%s", action, err, next)
 }
 
-// corruptionError turns an error about a damaged file into a [kv.DataLoss] error with advice for the operator. It returns other errors
-// unchanged.
+// corruptionError turns an error about a damaged file into a [kv.DataLoss] error with advice for
+// the operator. It returns other errors unchanged.
 func (n *Node) corruptionError(err error) error {
 	if !replica.IsDamage(err) {
 		return err
@@ -70,8 +71,8 @@ func (n *Node) corruptionError(err error) error {
 
 // dataLossError gives err the code [kv.DataLoss], and adds advice for the operator.
 func (n *Node) dataLossError(err error) error {
-	// If this member has peers, wrap err in a damageError. That type tells the caller that a fresh copy of the data from the peers may
-	// repair this member.
+	// If this member has peers, wrap err in a damageError. That type tells the caller that a fresh
+	// copy of the data from the peers may repair this member.
 	if n.cfg.OperatorManaged && len(n.cfg.Peers) > 1 {
 		return kv.Errorf(kv.DataLoss, "%w; remove this member from its cluster, add it again, and start it with an empty data directory",
 			&damageError{error: err})

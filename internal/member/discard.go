@@ -10,7 +10,8 @@ import (
 	"github.com/concord-kv/concord/internal/storage/start"
 )
 
-// discardError tells Open to close all files of the member, discard its data, and start the member again.
+// discardError tells Open to close all files of the member, discard its data, and start the member
+// again.
 type discardError struct {
 	error // the cause
 
@@ -22,17 +23,18 @@ type discardError struct {
 
 func (e *discardError) Unwrap() error { return e.error }
 
-// discard returns an error that tells Open to rename the data directory and start with an empty one; see [start.Discard].
+// discard returns an error that tells Open to rename the data directory and start with an empty
+// one; see [start.Discard].
 func (s *startup) discard(d start.Decision) *discardError {
 	old := s.facts.File
 	e := &discardError{
 		error: s.cause(d.State), message: "the data directory cannot be used; renaming it",
-		// Give the member a new ID, because its Raft vote and log are discarded with its data. JoinOnly keeps it from forming a second
-		// cluster while its peers are unreachable.
+		// Give the member a new ID, because its Raft vote and log are discarded with its data.
+		// JoinOnly keeps it from forming a second cluster while its peers are unreachable.
 		cluster: old.ClusterID, automatic: d.Automatic, next: memberfile.File{ID: membership.RandomID(), JoinOnly: true},
 	}
-	// If the member rejoins by itself, after a removal or damage to its data, keep its name. Also save the other members' addresses,
-	// because those in its configuration may be outdated.
+	// If the member rejoins by itself, after a removal or damage to its data, keep its name. Also
+	// save the other members' addresses, because those in its configuration may be outdated.
 	switch {
 	case d.State == start.RemovedWhileAbsent:
 		e.message = "the cluster removed this member while it was absent; joining with a new member ID"
@@ -50,8 +52,8 @@ func (s *startup) discard(d start.Decision) *discardError {
 	return e
 }
 
-// discardData moves the member's data to another directory, so that the member starts again without data. It logs e as the reason.
-// All code that discards a member's data goes through this function.
+// discardData moves the member's data to another directory, so that the member starts again without
+// data. It logs e as the reason. All code that discards a member's data goes through this function.
 func (c *Config) discardData(e *discardError) error {
 	if len(e.next.RejoinAt) == 0 {
 		c.seekOtherHistory()
@@ -70,8 +72,8 @@ func (c *Config) discardData(e *discardError) error {
 	return nil
 }
 
-// removeOlderCopies deletes the old data directories that earlier automatic rejoins have left behind. It first waits until
-// this member has caught up with the leader.
+// removeOlderCopies deletes the old data directories that earlier automatic rejoins have left
+// behind. It first waits until this member has caught up with the leader.
 func (n *Node) removeOlderCopies(ctx context.Context) error {
 	files := n.cfg.Hooks.Files
 	older := func() []string {

@@ -22,7 +22,8 @@ type peerDiscovery struct {
 	*discovery.Discovery
 	log  *slog.Logger
 	self atomic.Pointer[discovery.Announcement]
-	// found is called with the addresses of each new process and of each process whose addresses have changed.
+	// found is called with the addresses of each new process and of each process whose addresses
+	// have changed.
 	found func(addrs ...string)
 	// copied is a callback that runs if another process announces this member's ID. This happens if
 	// the data directory of this member was copied.
@@ -35,7 +36,8 @@ type peerDiscovery struct {
 var _ discovery.Handler = (*peerDiscovery)(nil)
 
 // SetClusterName makes the member discover the other members of the cluster with this name. Only
-// this method refers to the gossip code, so the linker omits that code if a program does not call it.
+// this method refers to the gossip code, so the linker omits that code if a program does not call
+// it.
 func (c *Config) SetClusterName(name string) {
 	c.Cluster.Name = name
 	c.newDiscovery = discovery.New
@@ -157,8 +159,8 @@ func (d *peerDiscovery) setAddrs(peer, client []string) {
 	d.Announce()
 }
 
-// unlistedAddrs returns the addresses of the discovered processes that already belong to some cluster, but are not in the given member
-// list.
+// unlistedAddrs returns the addresses of the discovered processes that already belong to some
+// cluster, but are not in the given member list.
 func (d *peerDiscovery) unlistedAddrs(members []kv.Member) (addrs []string) {
 	if d == nil {
 		return nil
@@ -203,8 +205,8 @@ func addrsOf(p discovery.Process) []string {
 	return append(slices.Clip(p.PeerAddrs), p.From)
 }
 
-// nextFound returns a channel that is closed when discovery finds the next process. It is nil without
-// discovery.
+// nextFound returns a channel that is closed when discovery finds the next process. It is nil
+// without discovery.
 func (d *peerDiscovery) nextFound() <-chan struct{} {
 	if d == nil {
 		return nil

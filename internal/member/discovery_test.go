@@ -163,8 +163,9 @@ func (f *discoveryCluster) checkKeys(i int, keys ...string) {
 	}
 }
 
-// TestFormAndJoin checks that three processes with the same cluster name and secret form a cluster, that two more
-// processes join it, and that a member without its data directory joins again with a new member ID.
+// TestFormAndJoin checks that three processes with the same cluster name and secret form a cluster,
+// that two more processes join it, and that a member without its data directory joins again with a
+// new member ID.
 func TestFormAndJoin(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		f := newDiscoveryCluster(t, 5, 3)
@@ -205,7 +206,8 @@ func TestFormAndJoin(t *testing.T) {
 	})
 }
 
-// TestNewAddresses checks that members find each other after all of them were started at new addresses.
+// TestNewAddresses checks that members find each other after all of them were started at new
+// addresses.
 func TestNewAddresses(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
@@ -233,7 +235,8 @@ func TestNewAddresses(t *testing.T) {
 	})
 }
 
-// TestGrowFromOneMember checks that a cluster of one member has three voters after two more members have joined.
+// TestGrowFromOneMember checks that a cluster of one member has three voters after two more members
+// have joined.
 func TestGrowFromOneMember(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
@@ -272,8 +275,9 @@ func TestSlowSeedCausesNoSecondCluster(t *testing.T) {
 	})
 }
 
-// TestRemovedMemberJoinsAgain checks that a member that was removed while it was closed stops at its next start.
-// The start after that renames the data directory, and the member joins with a new member ID.
+// TestRemovedMemberJoinsAgain checks that a member that was removed while it was closed stops at
+// its next start. The start after that renames the data directory, and the member joins with a new
+// member ID.
 func TestRemovedMemberJoinsAgain(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
@@ -308,8 +312,9 @@ func TestRemovedMemberJoinsAgain(t *testing.T) {
 	})
 }
 
-// TestListenerIsReopened checks that a member that renames its data directory and tries again listens on the
-// address of the listener that it was configured with. The first attempt has closed that listener.
+// TestListenerIsReopened checks that a member that renames its data directory and tries again
+// listens on the address of the listener that it was configured with. The first attempt has closed
+// that listener.
 func TestListenerIsReopened(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -354,8 +359,8 @@ func TestListenerIsReopened(t *testing.T) {
 	}
 }
 
-// TestForeignProcesses checks that a process with another secret cannot join, and that a data directory cannot be
-// opened with another cluster name.
+// TestForeignProcesses checks that a process with another secret cannot join, and that a data
+// directory cannot be opened with another cluster name.
 func TestForeignProcesses(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
@@ -384,7 +389,8 @@ func TestForeignProcesses(t *testing.T) {
 	})
 }
 
-// TestListenerIsClosedAfterError checks that the configured listener is closed if the member cannot be opened.
+// TestListenerIsClosedAfterError checks that the configured listener is closed if the member cannot
+// be opened.
 func TestListenerIsClosedAfterError(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "data")
@@ -480,7 +486,8 @@ func TestOpenNamesMissingMembers(t *testing.T) {
 	})
 }
 
-// Members with different secrets report the cause on both sides, at the default log level and only once.
+// Members with different secrets report the cause on both sides, at the default log level and only
+// once.
 func TestDifferentSecretsAreReported(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		f := newDiscoveryCluster(t, 2, 1)

@@ -72,10 +72,10 @@ func (n *Node) diskUse() int64 {
 	return used
 }
 
-// limitDiskUse removes old files if the disk is nearly full, or if they use too much space: first the
-// heartbeats in the journal, then old snapshots and log entries, and then the rest of the journal.
-// A removal of snapshots is expensive, because it may have to write a new snapshot first. If it
-// frees no space, limitDiskUse therefore waits ten times as long as the removal took before
+// limitDiskUse removes old files if the disk is nearly full, or if they use too much space: first
+// the heartbeats in the journal, then old snapshots and log entries, and then the rest of the
+// journal. A removal of snapshots is expensive, because it may have to write a new snapshot first.
+// If it frees no space, limitDiskUse therefore waits ten times as long as the removal took before
 // it tries again, unless half of the data has been deleted.
 func (n *Node) limitDiskUse(ctx context.Context) error {
 	var notBefore time.Time

@@ -17,8 +17,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
-// TestFullDisk checks that a member with a full disk rejects puts but serves reads and deletes, and that it accepts
-// puts again when the disk has space. No acknowledged key is lost.
+// TestFullDisk checks that a member with a full disk rejects puts but serves reads and deletes, and
+// that it accepts puts again when the disk has space. No acknowledged key is lost.
 func TestFullDisk(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		files := new(vfs.Mem)
@@ -64,8 +64,8 @@ func TestFullDisk(t *testing.T) {
 	})
 }
 
-// TestFollowerWithFullDisk checks that the other members accept puts while the disk of a follower is full, and
-// that the follower continues when there is space.
+// TestFollowerWithFullDisk checks that the other members accept puts while the disk of a follower
+// is full, and that the follower continues when there is space.
 func TestFollowerWithFullDisk(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
@@ -145,8 +145,8 @@ func (d *slowDisk) sync(op vfs.Op) error {
 	return nil
 }
 
-// TestLeaderWithSlowDisk checks that another member becomes the leader if the disk of the leader blocks, or is much
-// slower than the other disks. Clients write to all members during the test.
+// TestLeaderWithSlowDisk checks that another member becomes the leader if the disk of the leader
+// blocks, or is much slower than the other disks. Clients write to all members during the test.
 func TestLeaderWithSlowDisk(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

@@ -9,8 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// replicaErrors maps errors of package replica to errors of package kv. If several entries match an error, the
-// first one is used.
+// replicaErrors maps errors of package replica to errors of package kv. If several entries match an
+// error, the first one is used.
 var replicaErrors = []struct {
 	from error
 	to   *kv.Error
@@ -37,21 +37,23 @@ func isOwnError(err error) bool {
 
 // mapReadError is like mapError, but for reads.
 func mapReadError(err error) error {
-	// Return an error of package kv unchanged, even after a timeout. Unlike a write, a read has no unknown outcome to report.
+	// Return an error of package kv unchanged, even after a timeout. Unlike a write, a read has no
+	// unknown outcome to report.
 	if isOwnError(err) {
 		return err
 	}
 	return mapError(err)
 }
 
-// mapError converts err, an error of package replica, to an error of package kv. [errors.Is] still finds
-// context errors.
+// mapError converts err, an error of package replica, to an error of package kv. [errors.Is] still
+// finds context errors.
 func mapError(err error) error {
 	if err == nil {
 		return nil
 	}
-	// Errors of package kv need no conversion. But always convert a timeout, even if it wraps a kv error. The wrapped error only says
-	// why the context ended, and not whether the write was applied.
+	// Errors of package kv need no conversion. But always convert a timeout, even if it wraps a kv
+	// error. The wrapped error only says why the context ended, and not whether the write was
+	// applied.
 	if isOwnError(err) && !errors.Is(err, replica.ErrTimeout) {
 		return err
 	}

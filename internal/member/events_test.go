@@ -87,8 +87,8 @@ func waitEvent[E observe.Event](t *testing.T, l *eventRecorder, match func(E) bo
 	return found
 }
 
-// openRecorded opens a member whose events are recorded. It is used in a synctest bubble, so the member uses the virtual
-// time of the bubble.
+// openRecorded opens a member whose events are recorded. It is used in a synctest bubble, so the
+// member uses the virtual time of the bubble.
 func openRecorded(t *testing.T, files vfs.FS) (*Node, *eventRecorder) {
 	t.Helper()
 	l := new(eventRecorder)
@@ -130,8 +130,8 @@ func checkFields(t *testing.T, event observe.Event, got, want map[string]any) {
 	}
 }
 
-// TestStateEvents checks the events of leases, keys with a TTL, compactions, watches, log entries and the periodic
-// status.
+// TestStateEvents checks the events of leases, keys with a TTL, compactions, watches, log entries
+// and the periodic status.
 func TestStateEvents(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		n, l := openRecorded(t, new(vfs.Mem))
@@ -199,7 +199,8 @@ func checkStatusEvents(t *testing.T, n *Node, l *eventRecorder) {
 	}
 }
 
-// checkApplyEvents checks the order of the applied entries, and that all kinds of commands were reported.
+// checkApplyEvents checks the order of the applied entries, and that all kinds of commands were
+// reported.
 func checkApplyEvents(t *testing.T, l *eventRecorder) {
 	t.Helper()
 	index := uint64(0)
@@ -224,8 +225,8 @@ func checkApplyEvents(t *testing.T, l *eventRecorder) {
 	}
 }
 
-// TestStartEvents checks the events when a member forms a cluster, when it starts again, and when it stops because of an
-// unknown command.
+// TestStartEvents checks the events when a member forms a cluster, when it starts again, and when
+// it stops because of an unknown command.
 func TestStartEvents(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		files := new(vfs.Mem)
@@ -274,7 +275,8 @@ func TestStartEvents(t *testing.T) {
 	})
 }
 
-// TestDiskEvents checks the events of a disk that blocks, of a full disk, of snapshots and of backups.
+// TestDiskEvents checks the events of a disk that blocks, of a full disk, of snapshots and of
+// backups.
 func TestDiskEvents(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		files := &slowDisk{unblock: make(chan struct{})}
@@ -336,7 +338,8 @@ func TestDiskEvents(t *testing.T) {
 	})
 }
 
-// TestRejectionEvents checks the events of logins, of calls without permission and of calls that exceed a limit.
+// TestRejectionEvents checks the events of logins, of calls without permission and of calls that
+// exceed a limit.
 func TestRejectionEvents(t *testing.T) {
 	t.Parallel()
 	l := new(eventRecorder)
@@ -376,8 +379,8 @@ func TestRejectionEvents(t *testing.T) {
 	}
 }
 
-// TestMembershipEvents checks the events of applied changes of the member list. Repeated and rejected changes cause no
-// event.
+// TestMembershipEvents checks the events of applied changes of the member list. Repeated and
+// rejected changes cause no event.
 func TestMembershipEvents(t *testing.T) {
 	t.Parallel()
 	n := &Node{id: 1, machine: machine.New(machine.Options{}), events: events.New(slog.New(slog.DiscardHandler), nil, 0)}
@@ -405,8 +408,8 @@ func TestMembershipEvents(t *testing.T) {
 	checkFields(t, updated, map[string]any{"member": updated.Member, "index": updated.Index}, map[string]any{"member": uint64(1), "index": uint64(50)})
 }
 
-// TestTransportEvents checks the events of connections and elections, and of messages that are dropped while a member is
-// closed.
+// TestTransportEvents checks the events of connections and elections, and of messages that are
+// dropped while a member is closed.
 func TestTransportEvents(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		c := newTestClusterOn(t, newVirtualNetwork(100*time.Microsecond), 3, fastElections(), SnapshotEvery(64<<10))
@@ -443,8 +446,8 @@ func TestTransportEvents(t *testing.T) {
 	})
 }
 
-// TestLaggingWatchEvent checks the event of a watch that starts in the past and has more events to read than fit into
-// one read.
+// TestLaggingWatchEvent checks the event of a watch that starts in the past and has more events to
+// read than fit into one read.
 func TestLaggingWatchEvent(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		n, l := openRecorded(t, new(vfs.Mem))

@@ -19,11 +19,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A member that fails sends the cause to another member, so that the status of the cluster shows the cause. If the data of the
-// failed member is damaged, it also asks whether the cluster has all of that data. If so, the member can heal: it discards the
-// damaged data, and joins again with a new ID.
+// A member that fails sends the cause to another member, so that the status of the cluster shows
+// the cause. If the data of the failed member is damaged, it also asks whether the cluster has all
+// of that data. If so, the member can heal: it discards the damaged data, and joins again with a
+// new ID.
 
-// ErrLostEntries is the error with which a member stops if its Raft log lacks entries that it has acknowledged.
+// ErrLostEntries is the error with which a member stops if its Raft log lacks entries that it has
+// acknowledged.
 var ErrLostEntries = replica.ErrLostEntries
 
 var errCopy = kv.Errorf(kv.FailedPrecondition, "the data directory is a copy of that of a running member, as on a cloned machine: "+
@@ -34,18 +36,20 @@ var errOtherData = kv.Errorf(kv.FailedPrecondition, "the other members belong to
 var errNoAnswer = errors.New("no other member with a leader responds, so this data may be needed")
 
 const (
-	// healPause is the minimum time between two automatic replacements of this member's damaged data by a copy from the cluster. If
-	// the data is damaged again sooner, the disk is probably broken.
+	// healPause is the minimum time between two automatic replacements of this member's damaged
+	// data by a copy from the cluster. If the data is damaged again sooner, the disk is probably
+	// broken.
 	healPause = 24 * time.Hour
-	// healWait limits how long a member with damaged data searches for its cluster, in election timeouts.
-	healWait = 12
-	// A member that cannot start reports the cause to another member. announceWait is the time limit for this report, in election
+	// healWait limits how long a member with damaged data searches for its cluster, in election
 	// timeouts.
+	healWait = 12
+	// A member that cannot start reports the cause to another member. announceWait is the time
+	// limit for this report, in election timeouts.
 	announceWait = 5
 )
 
-// damageError is the error of a start that has failed because of damaged data. A new copy of the data from the other members
-// would repair the member.
+// damageError is the error of a start that has failed because of damaged data. A new copy of the
+// data from the other members would repair the member.
 type damageError struct{ error }
 
 func (e *damageError) Unwrap() error { return e.error }
@@ -55,10 +59,11 @@ type (
 		Cause   string       `json:"failure"`
 		Cluster kv.ClusterID `json:"cluster,string"`
 		Member  kv.MemberID  `json:"member,string"`
-		// Committed is set only if the sender wants the cluster to replace its damaged data. It is the position of the last committed
-		// entry that is still readable in the sender's log.
+		// Committed is set only if the sender wants the cluster to replace its damaged data. It is
+		// the position of the last committed entry that is still readable in the sender's log.
 		Committed *wal.Position `json:"committed,omitempty"`
-		// Recovery is the ID of the last disaster recovery of the member's cluster, or 0 if there was none.
+		// Recovery is the ID of the last disaster recovery of the member's cluster, or 0 if there
+		// was none.
 		Recovery uint64 `json:"recovery,string"`
 		// Addrs identifies the sender by its peer addresses. It is set only if the sender cannot
 		// start. Both IDs in the request are then 0.
@@ -72,8 +77,8 @@ type (
 	}
 )
 
-// lastRecovery returns the ID of the last disaster recovery, or 0 if there is none. The ID distinguishes a recovered cluster
-// from the original cluster.
+// lastRecovery returns the ID of the last disaster recovery, or 0 if there is none. The ID
+// distinguishes a recovered cluster from the original cluster.
 func lastRecovery(all []memberfile.Recovery) uint64 {
 	if len(all) == 0 {
 		return 0
@@ -88,8 +93,8 @@ func newFailureRequest(id memberfile.File, cause error) failureRequest {
 	return failureRequest{Cause: cause.Error(), Cluster: kv.ClusterID(id.ClusterID), Member: kv.MemberID(id.ID)}
 }
 
-// announceFailure tells one other member why this member is stopping. isCopy is true if the response says that another process runs
-// with this member's ID.
+// announceFailure tells one other member why this member is stopping. isCopy is true if the
+// response says that another process runs with this member's ID.
 func (n *Node) announceFailure(ctx context.Context, cause error) (isCopy bool) {
 	if n.transport == nil {
 		return false
@@ -128,8 +133,8 @@ func (n *Node) announceFailedStart(ctx context.Context, cause error, peers *peer
 	_, _ = n.sendFailure(ctx, request, peers) // the start fails with its own error
 }
 
-// askOthers asks the other members whether they can replace this member's damaged data with an intact copy. It stores the answer in
-// s.facts.Answer.
+// askOthers asks the other members whether they can replace this member's damaged data with an
+// intact copy. It stores the answer in s.facts.Answer.
 func (s *startup) askOthers(ctx context.Context, cause error) error {
 	n, id := s.node, s.facts.File
 	branches, err := memberfile.LoadBranches(n.cfg.Hooks.Files, n.cfg.Dir)
@@ -163,8 +168,8 @@ func (s *startup) askOthers(ctx context.Context, cause error) error {
 
 func healedRecently(at int64) bool { return time.Since(time.Unix(at, 0)) < healPause }
 
-// lastReadableCommit returns the index and term of the last entry that a member with damaged data knows to be committed. It consults
-// the newest snapshot, and the log up to the damage.
+// lastReadableCommit returns the index and term of the last entry that a member with damaged data
+// knows to be committed. It consults the newest snapshot, and the log up to the damage.
 func (n *Node) lastReadableCommit() *wal.Position {
 	log, _ := wal.Verify(n.cfg.Hooks.Files, filepath.Join(n.cfg.Dir, "wal")) // covers the part before the damage
 	last := wal.Position{Index: log.State.Commit, Term: log.CommitTerm}
@@ -178,12 +183,14 @@ func (n *Node) lastReadableCommit() *wal.Position {
 	return &last
 }
 
-// sendFailure tells one peer that this member has failed. It returns errNoAnswer if no peer accepts or refuses the request in time.
+// sendFailure tells one peer that this member has failed. It returns errNoAnswer if no peer accepts
+// or refuses the request in time.
 func (n *Node) sendFailure(ctx context.Context, request failureRequest, peers *peerHandler) (response failureResponse, err error) {
 	ctx, cancel := context.WithTimeout(ctx, healWait*n.cfg.ElectionTimeout+2*time.Second)
 	defer cancel()
 	for {
-		// Start with the peer that last contacted this member, because the local member list may be damaged.
+		// Start with the peer that last contacted this member, because the local member list may be
+		// damaged.
 		callerAddrs := *cmp.Or(peers.callerAddrs.Load(), new([]string))
 		for _, addr := range slices.Concat(callerAddrs, n.configuredAddrs()) {
 			err = n.callPeer(ctx, addr, request, &response)
@@ -201,8 +208,9 @@ func (n *Node) sendFailure(ctx context.Context, request failureRequest, peers *p
 	}
 }
 
-// serveFailure records why another member has failed. That member can also ask for permission to discard its damaged data and get a new
-// copy. serveFailure permits this only if the cluster loses no data.
+// serveFailure records why another member has failed. That member can also ask for permission to
+// discard its damaged data and get a new copy. serveFailure permits this only if the cluster loses
+// no data.
 func (n *Node) serveFailure(ctx context.Context, r failureRequest) (response failureResponse, err error) {
 	if r.Cluster == 0 { // the sender cannot read its identity, so only its address identifies it
 		for _, m := range n.machine.Members() {
@@ -237,11 +245,12 @@ func (n *Node) serveFailure(ctx context.Context, r failureRequest) (response fai
 	return response, n.checkReplaceable(ctx, *r.Committed, mayJoinAgain)
 }
 
-// checkReplaceable returns nil if a damaged member may discard its data and get a new copy from the cluster. Pass the last committed
-// log entry that the member can still read.
+// checkReplaceable returns nil if a damaged member may discard its data and get a new copy from the
+// cluster. Pass the last committed log entry that the member can still read.
 func (n *Node) checkReplaceable(ctx context.Context, committed wal.Position, mayJoinAgain bool) error {
-	// The damaged member may discard its data only if the others have a quorum without it. A linearizable read proves this, because
-	// damaged members do not run Raft. If most voters are damaged, the read fails, and they all keep their data.
+	// The damaged member may discard its data only if the others have a quorum without it. A
+	// linearizable read proves this, because damaged members do not run Raft. If most voters are
+	// damaged, the read fails, and they all keep their data.
 	if err := cmp.Or(n.conflictError(), n.barrier(ctx, kv.Strong), n.machine.RequireLevel(machine.Level4, "healing")); err != nil {
 		return err
 	}

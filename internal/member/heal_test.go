@@ -231,7 +231,8 @@ func loseWrites(t *testing.T) *testCluster {
 	image := filepath.Join(t.TempDir(), "image")
 	checkErr(t, "copy", os.CopyFS(image, os.DirFS(c.dirs[2])), nil)
 	c.open(2)
-	// The second member must know the term of the lost entries. Only the hash distinguishes two histories with equal terms.
+	// The second member must know the term of the lost entries. Only the hash distinguishes two
+	// histories with equal terms.
 	c.waitFor(func() error { return c.nodes[0].MoveLeader(t.Context(), c.nodes[0].id) })
 	c.put(1, "common")
 	c.close(1)

@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
-// failingConditions maps the name of each failing condition of a member to its reason. It ignores the disk latency,
-// which depends on the other load of the disk.
+// failingConditions maps the name of each failing condition of a member to its reason. It ignores
+// the disk latency, which depends on the other load of the disk.
 func failingConditions(n *Node) map[string]string {
 	out := map[string]string{}
 	for _, c := range n.Conditions() {
@@ -22,7 +22,8 @@ func failingConditions(n *Node) map[string]string {
 	return out
 }
 
-// TestConditions checks the conditions of a member with a leader, without a leader, and with a leader again.
+// TestConditions checks the conditions of a member with a leader, without a leader, and with a
+// leader again.
 func TestConditions(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {

@@ -81,7 +81,8 @@ func TestResultsDescribeTheCluster(t *testing.T) {
 	})
 }
 
-// modelValue is a value, or "" for a missing key, with the revision of the edit that has chosen it. An undo restores both.
+// modelValue is a value, or "" for a missing key, with the revision of the edit that has chosen it.
+// An undo restores both.
 type modelValue struct {
 	text string
 	edit kv.Revision
@@ -141,7 +142,8 @@ func (m *historyModel) revert(rev kv.Revision) (writes map[string]modelValue, co
 	return writes, conflict
 }
 
-// lastChange returns the newest revision of an author that is neither an undo of an own change nor reverted by one.
+// lastChange returns the newest revision of an author that is neither an undo of an own change nor
+// reverted by one.
 func (m *historyModel) lastChange(author string) (rev kv.Revision, isNewest bool) {
 	reverted := map[kv.Revision]bool{}
 	for rev = m.latest(); rev > 1; rev-- {
@@ -155,7 +157,8 @@ func (m *historyModel) lastChange(author string) (rev kv.Revision, isNewest bool
 	return rev, len(reverted) == 0
 }
 
-// undo reverts rev, or the last change for 0. A member with a complete journal may refuse only for a reason.
+// undo reverts rev, or the last change for 0. A member with a complete journal may refuse only for
+// a reason.
 func (m *historyModel) undo(n *Node, complete bool, author string, rev kv.Revision) {
 	ctx, request, clear := kv.WithAuthor(m.Context(), kv.Author{Name: author}), undo.UndoRequest{Revisions: []kv.Revision{rev}}, true
 	if rev == 0 {

@@ -39,7 +39,8 @@ func historyOf(ctx context.Context, t *testing.T, n *Node, q kv.HistoryQuery) kv
 	return succeeds[kv.HistoryPage](t)(n.History().Records(ctx, q))
 }
 
-// waitPublished waits until a new member has written its version and its level, which adds a record to the audit.
+// waitPublished waits until a new member has written its version and its level, which adds a record
+// to the audit.
 func waitPublished(t *testing.T, n *Node) {
 	t.Helper()
 	poll.Until(t, "the member list has the version", func() bool { return n.Ready(t.Context()) == nil && n.isPublished(n.memberEntry()) })

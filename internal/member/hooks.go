@@ -14,8 +14,8 @@ func (n *Node) heapBytes() int64 {
 		return n.cfg.Hooks.Heap()
 	}
 	temporary := func() int64 { return n.ServerStats().ReservedBytes + n.machine.UploadBytes() }
-	// Clamp the result to 0. The heap size dates from the last garbage collection. It may not yet include the request buffers and the
-	// GC ballast that are subtracted here.
+	// Clamp the result to 0. The heap size dates from the last garbage collection. It may not yet
+	// include the request buffers and the GC ballast that are subtracted here.
 	return max(0, n.heap.Needed(time.Now(), temporary)-n.cfg.Ballast)
 }
 
@@ -49,8 +49,8 @@ func (h hooks) CutLog(ctx context.Context) error {
 // advancePoll is how often AdvanceTo checks whether the overdue leases and keys have been deleted.
 const advancePoll = time.Millisecond
 
-// AdvanceTo moves the cluster's clock forward; see [testhooks.MemberHooks]. It writes the new time to the Raft log, so that a later
-// leader continues from there.
+// AdvanceTo moves the cluster's clock forward; see [testhooks.MemberHooks]. It writes the new time
+// to the Raft log, so that a later leader continues from there.
 func (h hooks) AdvanceTo(ctx context.Context, ms int64) error {
 	for {
 		lead := h.replica.Leadership()

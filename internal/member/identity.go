@@ -13,7 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// saveStart increments the number of starts in the member's identity, saves the identity in member.json, and returns it.
+// saveStart increments the number of starts in the member's identity, saves the identity in
+// member.json, and returns it.
 func (n *Node) saveStart(facts start.Facts) (memberfile.File, error) {
 	f := facts.File
 	if facts.Identity != start.Valid {
@@ -37,8 +38,9 @@ func (n *Node) saveStart(facts start.Facts) (memberfile.File, error) {
 
 // saveJoined writes member.json after the member has joined a cluster.
 func (n *Node) saveJoined(id memberfile.File) error {
-	// Create the Raft log first, so that a missing log always means data loss. A voter that overlooked a lost log could vote twice in a
-	// term, or elect a leader that lacks an acknowledged write.
+	// Create the Raft log first, so that a missing log always means data loss. A voter that
+	// overlooked a lost log could vote twice in a term, or elect a leader that lacks an
+	// acknowledged write.
 	log, err := n.openLog()
 	if err == nil {
 		err = log.Close()
@@ -85,8 +87,8 @@ func (n *Node) checkMemberName(f memberfile.File) error {
 		"for a new member, use an empty one", n.cfg.Dir, f.Name, n.cfg.Name)
 }
 
-// memberFileError adds a [kv] error code to an error of package memberfile. An unknown file format does not count as damage, so the
-// member never discards its data because of it.
+// memberFileError adds a [kv] error code to an error of package memberfile. An unknown file format
+// does not count as damage, so the member never discards its data because of it.
 func memberFileError(err error) error {
 	var format *memberfile.FormatError
 	var corrupt *memberfile.CorruptError

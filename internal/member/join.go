@@ -12,8 +12,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// join adds this new member as a learner to an existing cluster. It sends the request to the configured
-// processes and to those at addrs. After an error, join can be called again.
+// join adds this new member as a learner to an existing cluster. It sends the request to the
+// configured processes and to those at addrs. After an error, join can be called again.
 func (n *Node) join(ctx context.Context, id memberfile.File, addrs ...string) (memberfile.File, error) {
 	self := n.memberEntry()
 	self.ID = kv.MemberID(id.ID)
@@ -54,8 +54,9 @@ func (n *Node) join(ctx context.Context, id memberfile.File, addrs ...string) (m
 // errNewID makes Open start again.
 var errNewID = errors.New("the member has a new ID")
 
-// replaceUnusedID gives this member a new ID, because the cluster has removed the old one before the join was complete.
-// This is safe: the member has never run Raft with the old ID, so it has no vote and no entries.
+// replaceUnusedID gives this member a new ID, because the cluster has removed the old one before
+// the join was complete. This is safe: the member has never run Raft with the old ID, so it has no
+// vote and no entries.
 func (n *Node) replaceUnusedID(id memberfile.File, cause error) error {
 	n.log.Warn("the cluster has removed this member before its join was complete; joining with a new member ID", "error", cause)
 	id.ID = membership.RandomID()
@@ -67,8 +68,8 @@ func (n *Node) replaceUnusedID(id memberfile.File, cause error) error {
 	return errNewID
 }
 
-// callAny sends a request to the configured peer addresses and to addrs, one after the other. It retries until a request succeeds,
-// fails with one of the given error codes, or ctx ends.
+// callAny sends a request to the configured peer addresses and to addrs, one after the other. It
+// retries until a request succeeds, fails with one of the given error codes, or ctx ends.
 func (n *Node) callAny(ctx context.Context, request, response any, addrs []string, final ...kv.Code) error {
 	logged := map[string]string{} // the last error of each address
 	for {
@@ -94,10 +95,11 @@ func (n *Node) callAny(ctx context.Context, request, response any, addrs []strin
 	}
 }
 
-// claimMembership asks the cluster for this process's member ID and the member list. An operator must have added the peer address
-// first.
+// claimMembership asks the cluster for this process's member ID and the member list. An operator
+// must have added the peer address first.
 //
-// The cluster gives out each ID only once, so that a member that has lost its disk cannot vote twice.
+// The cluster gives out each ID only once, so that a member that has lost its disk cannot vote
+// twice.
 func (n *Node) claimMembership(ctx context.Context, id memberfile.File) (memberfile.File, []kv.Member, error) {
 	for {
 		n.transport = n.newTransport(id, nil, nil) // for calls only
@@ -118,8 +120,8 @@ func (n *Node) claimMembership(ctx context.Context, id memberfile.File) (memberf
 				"run the same version on all members", len(response.Members), self.PeerAddrs[0])
 		}
 		id.ID = uint64(response.Members[0].ID)
-		// Save the member ID before claiming it. The cluster gives out each ID only once, so an interrupted join needs the saved ID to
-		// continue.
+		// Save the member ID before claiming it. The cluster gives out each ID only once, so an
+		// interrupted join needs the saved ID to continue.
 		if err := memberfile.Save(n.cfg.Hooks.Files, n.cfg.Dir, id); err != nil {
 			return id, nil, err
 		}

@@ -15,8 +15,9 @@ import (
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
-// TestJoinExisting checks that a process gets the member ID that an operator has added for its address, also if
-// it was interrupted and has to join again. A process without the old data directory cannot get that ID again.
+// TestJoinExisting checks that a process gets the member ID that an operator has added for its
+// address, also if it was interrupted and has to join again. A process without the old data
+// directory cannot get that ID again.
 func TestJoinExisting(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -91,7 +92,8 @@ func (c *testCluster) tryOpen(i int, more ...Option) error {
 	return err
 }
 
-// TestOperatorManaged checks that a member without its data directory does not join again by itself.
+// TestOperatorManaged checks that a member without its data directory does not join again by
+// itself.
 func TestOperatorManaged(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		c := newTestCluster(t, 3, OperatorManaged(), ClusterToken("red"))
@@ -113,8 +115,9 @@ func (l reopenableListener) Again() (net.Listener, error) {
 	return net.Listen("tcp", l.Addr().String())
 }
 
-// TestJoinAfterBootstrap checks that members of the initial list can start after a majority has formed the
-// cluster. They must listen on the address of the configured listener, which the first attempt has closed.
+// TestJoinAfterBootstrap checks that members of the initial list can start after a majority has
+// formed the cluster. They must listen on the address of the configured listener, which the first
+// attempt has closed.
 func TestJoinAfterBootstrap(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -140,8 +143,8 @@ func TestJoinAfterBootstrap(t *testing.T) {
 	}
 }
 
-// TestJoinAfterRemovalOfInterruptedJoin starts a member that has crashed before it saved its admission, and that the cluster
-// has removed since then.
+// TestJoinAfterRemovalOfInterruptedJoin starts a member that has crashed before it saved its
+// admission, and that the cluster has removed since then.
 func TestJoinAfterRemovalOfInterruptedJoin(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		c := newTestCluster(t, 1)
@@ -171,7 +174,8 @@ func TestJoinAfterRemovalOfInterruptedJoin(t *testing.T) {
 	})
 }
 
-// TestJoinExistingWithoutPeers checks that a member cannot join a cluster if its list contains no other member.
+// TestJoinExistingWithoutPeers checks that a member cannot join a cluster if its list contains no
+// other member.
 func TestJoinExistingWithoutPeers(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")

@@ -10,19 +10,21 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// clusterAuthor marks a change in the history as made by the cluster itself, rather than by a client.
+// clusterAuthor marks a change in the history as made by the cluster itself, rather than by a
+// client.
 var clusterAuthor = kv.Author{Interface: kv.InterfaceCluster}
 
 func asCluster(ctx context.Context) context.Context { return kv.WithAuthor(ctx, clusterAuthor) }
 
-// isCluster reports whether ctx belongs to a write that the cluster itself has initiated, rather than a client.
+// isCluster reports whether ctx belongs to a write that the cluster itself has initiated, rather
+// than a client.
 func isCluster(ctx context.Context) bool {
 	author := kv.AuthorOf(ctx)
 	return author != nil && author.Interface == kv.InterfaceCluster
 }
 
-// leader gives background loops, such as compaction, access to the replica. These loops act only while
-// this member is the leader.
+// leader gives background loops, such as compaction, access to the replica. These loops act only
+// while this member is the leader.
 type leader struct{ *Node }
 
 // Leading returns the current term and how long this member has been the leader. The boolean result
@@ -35,7 +37,8 @@ func (l leader) Leading() (term kv.Term, since time.Duration, leads bool) {
 // ClusterTime returns the current cluster time.
 func (l leader) ClusterTime() kv.Time { return kv.Time(l.replica.Leadership().Time) }
 
-// ProposeAsLeader proposes a command if this member is the leader in the given Raft term, and returns the result of the command.
+// ProposeAsLeader proposes a command if this member is the leader in the given Raft term, and
+// returns the result of the command.
 func (l leader) ProposeAsLeader(ctx context.Context, term kv.Term, command []byte) (any, error) {
 	if err := l.machine.CheckProposable(command); err != nil {
 		return nil, err
@@ -50,8 +53,8 @@ func (l leader) ProposeAsLeader(ctx context.Context, term kv.Term, command []byt
 	return result, nil
 }
 
-// leaderTasks returns the background loops that act only while this member is the leader. They change
-// the state by commands in the log, as clients do.
+// leaderTasks returns the background loops that act only while this member is the leader. They
+// change the state by commands in the log, as clients do.
 func (n *Node) leaderTasks() []func(context.Context) error {
 	l := leader{Node: n}
 	expire := expiry.New(expiry.Config{
@@ -70,8 +73,9 @@ func (n *Node) leaderTasks() []func(context.Context) error {
 	return loops
 }
 
-// wallClock returns the wall-clock time that the leader writes into new log entries, in milliseconds since 1970. It returns 0
-// if the feature level is below [machine.HistoryLevel], because a member may then be unable to decode entries with that time.
+// wallClock returns the wall-clock time that the leader writes into new log entries, in
+// milliseconds since 1970. It returns 0 if the feature level is below [machine.HistoryLevel],
+// because a member may then be unable to decode entries with that time.
 func (n *Node) wallClock() int64 {
 	if n.machine.ClusterLevel() < machine.HistoryLevel {
 		return 0

@@ -16,13 +16,13 @@ import (
 const leaseBytes = 256
 
 func (n *Node) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
-	// At the memory limit, still try to grant a lease whose ID the client has chosen. Such a client is probably a job queue worker,
-	// which frees memory by finishing jobs.
+	// At the memory limit, still try to grant a lease whose ID the client has chosen. Such a client
+	// is probably a job queue worker, which frees memory by finishing jobs.
 	return n.grant(ctx, g, func(size int64) bool { return g.ID != 0 && n.memory.Borrow(size) })
 }
 
-// grant grants a lease. If the member is at its memory limit, acceptsWhenFull decides whether to grant it anyway. That callback
-// receives the lease's memory use in bytes.
+// grant grants a lease. If the member is at its memory limit, acceptsWhenFull decides whether to
+// grant it anyway. That callback receives the lease's memory use in bytes.
 func (n *Node) grant(ctx context.Context, g kv.Grant, acceptsWhenFull func(size int64) bool) (kv.LeaseResult, error) {
 	if err := n.cfg.Limits.CheckGrant(&g); err != nil {
 		return kv.LeaseResult{}, err
@@ -53,8 +53,9 @@ func (n *Node) grant(ctx context.Context, g kv.Grant, acceptsWhenFull func(size 
 	}
 }
 
-// To save CPU time, a lease renewal can wait up to renewalDelay, so that it shares a log entry with other commands. It waits only if
-// the caller allows this, and the lease's remaining TTL is at least minLeftForDelay.
+// To save CPU time, a lease renewal can wait up to renewalDelay, so that it shares a log entry with
+// other commands. It waits only if the caller allows this, and the lease's remaining TTL is at
+// least minLeftForDelay.
 const (
 	renewalDelay    = 250 * time.Millisecond
 	minLeftForDelay = 5 * time.Second
@@ -72,8 +73,8 @@ func (n *Node) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, er
 // observers as a separate API call.
 func (n *Node) keepAliveMany(ctx context.Context, ids []kv.LeaseID) ([]kv.LeaseResult, error) {
 	if len(ids) == 1 {
-		// Add the dummy lease ID 0, which renews nothing. The state machine returns a list of results only if the command has at least
-		// two IDs.
+		// Add the dummy lease ID 0, which renews nothing. The state machine returns a list of
+		// results only if the command has at least two IDs.
 		results, err := n.keepAliveMany(ctx, []kv.LeaseID{ids[0], 0})
 		return results[:min(len(results), 1)], err
 	}

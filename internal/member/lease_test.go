@@ -12,7 +12,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// TestRenewalDelay checks that a renewal waits only if the caller allows it and the lease has enough time left.
+// TestRenewalDelay checks that a renewal waits only if the caller allows it and the lease has
+// enough time left.
 func TestRenewalDelay(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		n, _ := openRecorded(t, new(vfs.Mem))
@@ -37,7 +38,8 @@ func TestRenewalDelay(t *testing.T) {
 	})
 }
 
-// The keys that are due together exceed the size of a command. The limits are the defaults of "concord etcd".
+// The keys that are due together exceed the size of a command. The limits are the defaults of
+// "concord etcd".
 func TestLeasesExpireAfterManyLongKeysWithTTL(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		n := open(t, t.TempDir(), Limits(kv.Limits{KeyBytes: 64 << 10, RequestBytes: 1536 << 10, Ops: 128}))

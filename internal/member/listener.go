@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// Default ports for connections from other members: 2380, 2480 and so on until 3280, then any free port.
+// Default ports for connections from other members: 2380, 2480 and so on until 3280, then any free
+// port.
 const (
 	defaultPeerPort = 2380
 	peerPortStep    = 100
@@ -45,7 +46,8 @@ func listenPeers(addr string) (net.Listener, error) {
 	return net.Listen("tcp", ":0")
 }
 
-// reopenListener prepares c for another attempt to start the member. The failed attempt has closed c.PeerListener.
+// reopenListener prepares c for another attempt to start the member. The failed attempt has closed
+// c.PeerListener.
 func (c *Config) reopenListener() (err error) {
 	switch l := c.PeerListener.(type) {
 	case nil:
@@ -54,7 +56,8 @@ func (c *Config) reopenListener() (err error) {
 			return fmt.Errorf("reopen the listener for other members: %w", err)
 		}
 	default:
-		// Drop the closed listener. The next attempt to start the member opens a new one at the same address.
+		// Drop the closed listener. The next attempt to start the member opens a new one at the
+		// same address.
 		c.PeerListener = nil
 		if c.Cluster.Name != "" {
 			c.Cluster.Listen = l.Addr().String()
@@ -65,8 +68,9 @@ func (c *Config) reopenListener() (err error) {
 	return nil
 }
 
-// defaultName returns the host name, with the port if it is not the default port. Several members on one
-// host therefore have different names, and a member has the same name again after its disk was lost.
+// defaultName returns the host name, with the port if it is not the default port. Several members
+// on one host therefore have different names, and a member has the same name again after its disk
+// was lost.
 func defaultName(listen net.Addr) string {
 	host, err := os.Hostname()
 	if err != nil || host == "" {

@@ -8,8 +8,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// registerTxn replicates a transaction that registers service instances. If one of them is disabled, the same transaction
-// marks it as down. This cannot be left to the client: etcd clients and older programs do not know that the instance is disabled.
+// registerTxn replicates a transaction that registers service instances. If one of them is
+// disabled, the same transaction marks it as down. This cannot be left to the client: etcd clients
+// and older programs do not know that the instance is disabled.
 func (n *Node) registerTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64) (kv.TxnResult, error) {
 	if err := n.barrier(ctx, kv.Strong); err != nil {
 		return kv.TxnResult{}, err
@@ -27,8 +28,8 @@ func (n *Node) registerTxn(ctx context.Context, c *events.Call, t *kv.Txn, size 
 	extended.Failure = servicekey.KeepDisabled(t.Failure, get)
 	view.Close()
 	if _, err := n.cfg.Limits.CheckTxn(&extended); err != nil {
-		// The extended transaction exceeds the limits, so fall back to the original, which does not mark disabled service instances as
-		// down. The leader will mark them a moment later.
+		// The extended transaction exceeds the limits, so fall back to the original, which does not
+		// mark disabled service instances as down. The leader will mark them a moment later.
 		extended = *t
 	}
 	res, err := n.writeTxn(ctx, c, &extended, size)

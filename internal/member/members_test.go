@@ -9,8 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// TestAdvertisedPeerAddr checks that the member list contains the address in Peers, not the listen address. The
-// two differ behind a port forwarder, or if the member listens on all interfaces.
+// TestAdvertisedPeerAddr checks that the member list contains the address in Peers, not the listen
+// address. The two differ behind a port forwarder, or if the member listens on all interfaces.
 func TestAdvertisedPeerAddr(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -31,8 +31,8 @@ func TestAdvertisedPeerAddr(t *testing.T) {
 	})
 }
 
-// TestConcurrentMemberChanges checks that changes of the member list are all made if they are requested at the
-// same time, also while a new leader is elected.
+// TestConcurrentMemberChanges checks that changes of the member list are all made if they are
+// requested at the same time, also while a new leader is elected.
 func TestConcurrentMemberChanges(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		nodes := openCluster(t, 3)

@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// watchMemory regularly measures the memory use. It also tells the other members to reject puts while a voter that the quorum needs is
-// out of memory.
+// watchMemory regularly measures the memory use. It also tells the other members to reject puts
+// while a voter that the quorum needs is out of memory.
 func (n *Node) watchMemory(ctx context.Context) error {
 	var last memoryReport
 	for {
@@ -35,8 +35,8 @@ func (n *Node) watchMemory(ctx context.Context) error {
 		if last.Full && next.Member != last.Member {
 			n.reportMemory(ctx, memoryReport{Member: last.Member})
 		}
-		// Repeat the "memory full" report. A peer may have ignored the last one, because it still believed that a majority had free
-		// memory.
+		// Repeat the "memory full" report. A peer may have ignored the last one, because it still
+		// believed that a majority had free memory.
 		if next.Full {
 			n.reportMemory(ctx, next)
 		}
@@ -49,12 +49,14 @@ func (n *Node) watchMemory(ctx context.Context) error {
 	}
 }
 
-// reclaimableBytes returns how much memory becomes free after a compaction for lack of memory, once the open views have closed.
+// reclaimableBytes returns how much memory becomes free after a compaction for lack of memory, once
+// the open views have closed.
 func (n *Node) reclaimableBytes() int64 {
 	return max(0, n.machine.Status().HistoryBytes-n.memory.MinHistory()) + n.machine.StateStats().Pinned
 }
 
-// neededFullVoter returns a voter that is out of memory but needed for a majority, or the zero value.
+// neededFullVoter returns a voter that is out of memory but needed for a majority, or the zero
+// value.
 func (n *Node) neededFullVoter(full bool) memoryReport {
 	s := n.replica.Status()
 	isFullAndNeeded := full && !s.Paused && !s.OthersHaveRoom
@@ -62,14 +64,16 @@ func (n *Node) neededFullVoter(full bool) memoryReport {
 	case isFullAndNeeded && n.Status().Role != kv.LearnerRole: // older programs would also reject puts for a full learner
 		return memoryReport{Member: n.id, Full: true, Limit: n.cfg.MemoryLimit, CanPause: true}
 	case s.NeededPaused != 0:
-		// As the leader, report that the quorum needs a voter that is out of memory. That voter cannot tell this itself: it has stopped
-		// applying entries, so its member list may be outdated.
+		// As the leader, report that the quorum needs a voter that is out of memory. That voter
+		// cannot tell this itself: it has stopped applying entries, so its member list may be
+		// outdated.
 		return memoryReport{Member: kv.MemberID(s.NeededPaused), Full: true}
 	}
 	return memoryReport{}
 }
 
-// memoryChanged logs, and reports to observers, that the memory limit is reached or no longer reached.
+// memoryChanged logs, and reports to observers, that the memory limit is reached or no longer
+// reached.
 func (n *Node) memoryChanged(full bool) {
 	limit, used, _ := n.memory.Usage()
 	ev := observe.Limit{Kind: observe.LimitCleared, Limit: "memory", Value: used, Max: n.memory.Usable()}
@@ -100,7 +104,8 @@ func (n *Node) reportMemory(ctx context.Context, r memoryReport) {
 		isReceiver := m.ID != n.id && m.ID != r.Member
 		if isReceiver && addr != "" {
 			group.Go(func() {
-				// A lost message needs no retry. A "memory full" report is repeated regularly, and expires after a few seconds.
+				// A lost message needs no retry. A "memory full" report is repeated regularly, and
+				// expires after a few seconds.
 				_ = n.callPeer(ctx, addr, memoryRequest{Memory: r}, new(emptyResponse))
 			})
 		}
@@ -108,10 +113,11 @@ func (n *Node) reportMemory(ctx context.Context, r memoryReport) {
 	group.Wait()
 }
 
-// setPeerMemory records whether another member has reached its memory limit, which makes this member reject writes. The report comes
-// from that member or from the leader. Two kinds of members do not cause rejections. One is a learner, because it must not stop the
-// writes of the cluster. The other is a voter that can pause itself for lack of memory, if a majority of the voters has free memory.
-// Such a voter has just started, and will pause when it learns of that majority.
+// setPeerMemory records whether another member has reached its memory limit, which makes this
+// member reject writes. The report comes from that member or from the leader. Two kinds of members
+// do not cause rejections. One is a learner, because it must not stop the writes of the cluster.
+// The other is a voter that can pause itself for lack of memory, if a majority of the voters has
+// free memory. Such a voter has just started, and will pause when it learns of that majority.
 func (n *Node) setPeerMemory(_ context.Context, r memoryRequest) (emptyResponse, error) {
 	willPause := r.Memory.CanPause && n.replica.HasRoomWithout(uint64(r.Memory.Member))
 	for _, m := range n.machine.Members() {

@@ -25,7 +25,8 @@ type memoryCluster struct {
 }
 
 const (
-	// smallHeap leaves a member 24 MiB for its state. smallState is an upper bound of that state, with the writes in flight.
+	// smallHeap leaves a member 24 MiB for its state. smallState is an upper bound of that state,
+	// with the writes in flight.
 	smallHeap, smallState = 32 << 20, 28 << 20
 	fillValue             = 256 << 10
 )
@@ -60,7 +61,8 @@ func (c *memoryCluster) environment(i int) []Option {
 	}
 }
 
-// fill writes through a member, more slowly than the members measure their memory. It repeats only what a client would.
+// fill writes through a member, more slowly than the members measure their memory. It repeats only
+// what a client would.
 func (c *memoryCluster) fill(through, mebibytes int) {
 	c.t.Helper()
 	value := make([]byte, fillValue)
@@ -188,7 +190,8 @@ func TestSpareReplacesFullVoter(t *testing.T) {
 	})
 }
 
-// A paused voter stores the log when the majority needs it, but applies nothing until the data fits.
+// A paused voter stores the log when the majority needs it, but applies nothing until the data
+// fits.
 func TestDeletesCommitWithPausedVoter(t *testing.T) {
 	t.Parallel()
 	for name, fail := range map[string]func(*memoryCluster){
@@ -233,10 +236,12 @@ func TestPausedVoterReturnsAfterItWasNeeded(t *testing.T) {
 	})
 }
 
-// outgrowStoppedVoter stops member 2, and leaves the leader with a snapshot that exceeds the limit of that member.
+// outgrowStoppedVoter stops member 2, and leaves the leader with a snapshot that exceeds the limit
+// of that member.
 func (c *memoryCluster) outgrowStoppedVoter() { c.outgrowWith(func() { c.fill(0, 66) }) }
 
-// fillSmall writes keys that need more than the smallest memory limit, although their snapshot is much smaller.
+// fillSmall writes keys that need more than the smallest memory limit, although their snapshot is
+// much smaller.
 func (c *memoryCluster) fillSmall() {
 	n := c.nodes[0]
 	for key := 0; n.machine.MemoryBytes() < memlimit.Min+memlimit.Min/2; {
@@ -290,7 +295,8 @@ func TestVoterReturnsAfterDataShrank(t *testing.T) {
 	}
 }
 
-// The leader takes its last snapshot before it has freed the compacted data, and nobody writes afterwards.
+// The leader takes its last snapshot before it has freed the compacted data, and nobody writes
+// afterwards.
 func TestVoterReturnsToIdleCluster(t *testing.T) {
 	inMemoryCluster(t, 3, func(t *testing.T, c *memoryCluster) {
 		c.outgrowStoppedVoter()

@@ -18,7 +18,8 @@ import (
 // withHeap replaces the measurement of the memory that the process uses in addition to the state.
 func withHeap(f func() int64) Option { return func(c *Config) { c.Hooks.Heap = f } }
 
-// fill puts keys until the member rejects a put because of its memory limit. It returns the number of keys.
+// fill puts keys until the member rejects a put because of its memory limit. It returns the number
+// of keys.
 func fill(t *testing.T, n *Node, size int) (keys int) {
 	t.Helper()
 	value := make([]byte, size)
@@ -38,8 +39,8 @@ func fill(t *testing.T, n *Node, size int) (keys int) {
 	}
 }
 
-// TestMemoryLimit checks that a member at its memory limit rejects only requests that enlarge the state. Deletes free
-// memory, including the memory of old revisions.
+// TestMemoryLimit checks that a member at its memory limit rejects only requests that enlarge the
+// state. Deletes free memory, including the memory of old revisions.
 func TestMemoryLimit(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		n := open(t, "data", withFS(new(vfs.Mem)), MemoryLimit(memlimit.Min), withHeap(func() int64 { return 0 }))
@@ -101,8 +102,8 @@ func TestMemoryLimit(t *testing.T) {
 	})
 }
 
-// TestDeleteDuringMeasurement checks that deletes do not wait while the member collects garbage and measures its
-// memory use.
+// TestDeleteDuringMeasurement checks that deletes do not wait while the member collects garbage and
+// measures its memory use.
 func TestDeleteDuringMeasurement(t *testing.T) {
 	t.Parallel()
 	var full atomic.Bool
@@ -164,8 +165,8 @@ func TestBallast(t *testing.T) {
 	}
 }
 
-// TestMemoryLimitEvents checks the events when the memory limit is reached, when a write is rejected, and when memory
-// is available again.
+// TestMemoryLimitEvents checks the events when the memory limit is reached, when a write is
+// rejected, and when memory is available again.
 func TestMemoryLimitEvents(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		var heap atomic.Int64

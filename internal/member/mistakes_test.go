@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// TestOpenTwice checks that the error does not refer to another process if this process has opened the directory.
+// TestOpenTwice checks that the error does not refer to another process if this process has opened
+// the directory.
 func TestOpenTwice(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -18,7 +19,8 @@ func TestOpenTwice(t *testing.T) {
 	}
 }
 
-// TestWaitingMemberLogsOnce checks that a member does not repeat the reason while it waits for other members.
+// TestWaitingMemberLogsOnce checks that a member does not repeat the reason while it waits for
+// other members.
 func TestWaitingMemberLogsOnce(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		var log logBuffer

@@ -15,8 +15,9 @@ import (
 	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
-// virtualTime runs a test in parallel with others, and with virtual time. The time stands still while a goroutine computes
-// or accesses a file, so a busy machine causes no timeout. A loop that waits for a timer of a member must sleep.
+// virtualTime runs a test in parallel with others, and with virtual time. The time stands still
+// while a goroutine computes or accesses a file, so a busy machine causes no timeout. A loop that
+// waits for a timer of a member must sleep.
 func virtualTime(t *testing.T, f func(t *testing.T)) {
 	t.Helper()
 	t.Parallel()

@@ -35,11 +35,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Node is one member. It implements [kv.Store] and [kv.Cluster]. All methods are safe for concurrent use.
-// After Close, or after the member has failed, methods return [kv.ErrClosed].
+// Node is one member. It implements [kv.Store] and [kv.Cluster]. All methods are safe for
+// concurrent use. After Close, or after the member has failed, methods return [kv.ErrClosed].
 type Node struct {
-	// These embedded components provide public methods of Node. None of them has a reference to the Node; the constructors in
-	// parts.go pass each one only the dependencies that it needs.
+	// These embedded components provide public methods of Node. None of them has a reference to the
+	// Node; the constructors in parts.go pass each one only the dependencies that it needs.
 	*access.Access
 	*membership.Membership
 	*reports.Reporter
@@ -89,8 +89,8 @@ type Node struct {
 	healed     atomic.Pointer[kv.Condition] // see reportHealing
 	service    service
 
-	// snapshotAddrs are this member's own peer addresses, as its newest snapshot records them. Once the member has started, only
-	// publishMember uses this field.
+	// snapshotAddrs are this member's own peer addresses, as its newest snapshot records them. Once
+	// the member has started, only publishMember uses this field.
 	snapshotAddrs []string
 
 	closers       []closer           // run by Close in reverse order
@@ -158,7 +158,8 @@ func (n *Node) background(name string, f func(context.Context)) {
 	})
 }
 
-// runLoops runs each background loop of the member on its own goroutine. If one loop fails, all loops end and the member fails.
+// runLoops runs each background loop of the member on its own goroutine. If one loop fails, all
+// loops end and the member fails.
 func (n *Node) runLoops(loops ...func(context.Context) error) {
 	ctx, cancel := context.WithCancel(attempts.NewContext(asCluster(context.Background()), n.attempts))
 	n.stopLoops = cancel
@@ -180,7 +181,8 @@ func (n *Node) runLoops(loops ...func(context.Context) error) {
 	}
 	go func() {
 		group.Wait()
-		// The others believe a failure only after Raft has stopped. runReplica reports lost entries.
+		// The others believe a failure only after Raft has stopped. runReplica reports lost
+		// entries.
 		if err := n.closing.failed; kv.CodeOf(err) == kv.DataLoss && !errors.Is(err, ErrLostEntries) {
 			n.announceFailure(context.WithoutCancel(ctx), err)
 		}
@@ -192,7 +194,8 @@ func (n *Node) runLoops(loops ...func(context.Context) error) {
 	}()
 }
 
-// isFailure reports whether the error that a background loop has returned must stop the member as failed.
+// isFailure reports whether the error that a background loop has returned must stop the member as
+// failed.
 func (n *Node) isFailure(err error) bool {
 	if err == nil || errors.Is(err, context.Canceled) {
 		return false
@@ -214,8 +217,8 @@ func (n *Node) Err() error {
 	}
 }
 
-// Ready waits until the member can serve linearizable reads. It returns [kv.ErrQuarantined] if the member
-// is quarantined.
+// Ready waits until the member can serve linearizable reads. It returns [kv.ErrQuarantined] if the
+// member is quarantined.
 func (n *Node) Ready(ctx context.Context) error {
 	for {
 		err := n.barrier(ctx, kv.Strong)

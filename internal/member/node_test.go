@@ -17,11 +17,11 @@ import (
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
-// TestMain reports goroutines that still run after the tests. Probes of memberlist are ignored, because they end
-// up to one second after the shutdown of memberlist.
+// TestMain reports goroutines that still run after the tests. Probes of memberlist are ignored,
+// because they end up to one second after the shutdown of memberlist.
 func TestMain(m *testing.M) {
-	// The tests often wait for the disk, so more tests than CPUs can run at the same time. With the race detector they
-	// need so much CPU time that they would delay the tests in real time.
+	// The tests often wait for the disk, so more tests than CPUs can run at the same time. With the
+	// race detector they need so much CPU time that they would delay the tests in real time.
 	if !raceEnabled {
 		_ = flag.Set("test.parallel", "6")
 	}
@@ -53,8 +53,8 @@ func openCluster(t *testing.T, size int, opts ...Option) []*Node {
 	return c.nodes
 }
 
-// openRealCluster is like openCluster, but for tests in real time. Package kvtest needs it, because a test in virtual time
-// cannot have subtests.
+// openRealCluster is like openCluster, but for tests in real time. Package kvtest needs it, because
+// a test in virtual time cannot have subtests.
 func openRealCluster(t *testing.T, size int) []*Node {
 	t.Helper()
 	c := newTestClusterOn(t, realNetwork{t}, size, slowElections())
@@ -117,8 +117,9 @@ func TestEveryMemberIsAStore(t *testing.T) {
 	}, kvtest.Options{})
 }
 
-// TestRejoinReplacesDamagedData checks that a member does not start if its log is damaged or if a part of its
-// data directory is missing. With Rejoin it copies the data from the other members and becomes a voter again.
+// TestRejoinReplacesDamagedData checks that a member does not start if its log is damaged or if a
+// part of its data directory is missing. With Rejoin it copies the data from the other members and
+// becomes a voter again.
 func TestRejoinReplacesDamagedData(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -165,9 +166,9 @@ func testRejoin(t *testing.T, part string, damage func(*testCluster, int)) {
 	checkValue(t, c.nodes[2], "a", "1")
 }
 
-// TestMemberStopsAfterLostEntries checks that a member stops if its disk has lost entries that were synced. It
-// must not vote, and it copies the data from the other members when it is opened with Rejoin. The test simulates
-// the loss with an old copy of the data directory.
+// TestMemberStopsAfterLostEntries checks that a member stops if its disk has lost entries that were
+// synced. It must not vote, and it copies the data from the other members when it is opened with
+// Rejoin. The test simulates the loss with an old copy of the data directory.
 func TestMemberStopsAfterLostEntries(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		c := newTestCluster(t, 3)
@@ -208,8 +209,8 @@ func TestMemberStopsAfterLostEntries(t *testing.T) {
 	})
 }
 
-// TestLeaderReadsSetting checks that exactly one member has a read lease while the cluster setting for leader
-// reads is on, also after a restart of all members.
+// TestLeaderReadsSetting checks that exactly one member has a read lease while the cluster setting
+// for leader reads is on, also after a restart of all members.
 func TestLeaderReadsSetting(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {

@@ -17,8 +17,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Open opens the member that cfg describes. The data directory is locked until the member is closed. If the cluster does not exist yet,
-// Open waits for the other members until ctx ends.
+// Open opens the member that cfg describes. The data directory is locked until the member is
+// closed. If the cluster does not exist yet, Open waits for the other members until ctx ends.
 func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if env := testhooks.FromContext(ctx); env != nil {
 		files := cfg.Hooks.Files
@@ -42,8 +42,8 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		case err == nil:
 			return n, nil
 		case mustDiscard && !discarded:
-			// Discard the data at most once per call of Open. A broken disk can also damage the new data, so this loop could otherwise
-			// run forever.
+			// Discard the data at most once per call of Open. A broken disk can also damage the new
+			// data, so this loop could otherwise run forever.
 			discarded = true
 			if err := cfg.discardData(discard); err != nil {
 				return nil, err
@@ -64,7 +64,8 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	}
 }
 
-// openMember is one attempt to start the member. After an error, all its files and ports are closed.
+// openMember is one attempt to start the member. After an error, all its files and ports are
+// closed.
 func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	n := newNode(cfg)
 	n.service.resume()
@@ -89,7 +90,8 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	}
 	peers := newPeerHandler(cfg.ElectionTimeout)
 
-	// 1. Lock the data directory and inspect it. This step reads neither the Raft log nor the snapshots.
+	// 1. Lock the data directory and inspect it. This step reads neither the Raft log nor the
+	//    snapshots.
 	s, err := n.inspect(peers)
 	if errors.Is(err, fs.ErrPermission) {
 		n.announceFailedStart(ctx, err, peers)
@@ -101,7 +103,8 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 		return nil, err
 	}
 
-	// 2. Decide whether the member may use the data directory. Depending on the error, Open either fails, or discards the data and
+	// 2. Decide whether the member may use the data directory. Depending on the error, Open either
+	//    fails, or discards the data and
 	// tries again.
 	if err := s.decideAndAct(ctx); err != nil {
 		return nil, err
@@ -126,7 +129,8 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 		return nil, err
 	}
 
-	// 5. Start Raft and the other loops. The member has not voted or acknowledged an entry in the earlier steps.
+	// 5. Start Raft and the other loops. The member has not voted or acknowledged an entry in the
+	//    earlier steps.
 	if err := n.startServing(ctx, id, members, peers); err != nil {
 		return nil, err
 	}
@@ -137,8 +141,8 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	return n, nil
 }
 
-// enterCluster starts the transport, and forms or joins a cluster if the member has none yet. The returned member list is nil unless
-// the member has just joined with the option JoinExisting.
+// enterCluster starts the transport, and forms or joins a cluster if the member has none yet. The
+// returned member list is nil unless the member has just joined with the option JoinExisting.
 func (n *Node) enterCluster(ctx context.Context, id memberfile.File, peers *peerHandler) (
 	_ memberfile.File, members []kv.Member, err error,
 ) {
@@ -164,8 +168,8 @@ func (n *Node) enterCluster(ctx context.Context, id memberfile.File, peers *peer
 		return err
 	})
 	if err == nil && n.cfg.Heal {
-		// Save member.json a second time, so that its backup copy also has the cluster ID. If the file is damaged later, the member
-		// needs the ID from that copy to repair itself.
+		// Save member.json a second time, so that its backup copy also has the cluster ID. If the
+		// file is damaged later, the member needs the ID from that copy to repair itself.
 		err = memberfile.Save(n.cfg.Hooks.Files, n.cfg.Dir, id)
 	}
 	return id, nil, err
@@ -174,8 +178,9 @@ func (n *Node) enterCluster(ctx context.Context, id memberfile.File, peers *peer
 // startServing starts the member's background goroutines, after its data was loaded.
 func (n *Node) startServing(ctx context.Context, id memberfile.File, members []kv.Member, peers *peerHandler) error {
 	n.snapshotAddrs = n.listedAddrs(n.id) // the log is not applied yet
-	// This data directory may have been copied from a member that is still running. Check this before connecting to the peers, because
-	// the new connections could displace those of the original member.
+	// This data directory may have been copied from a member that is still running. Check this
+	// before connecting to the peers, because the new connections could displace those of the
+	// original member.
 	if n.originalRuns(ctx) {
 		return n.recordCopy(id)
 	}
@@ -204,23 +209,25 @@ func (n *Node) startServing(ctx context.Context, id memberfile.File, members []k
 	return nil
 }
 
-// awaitReplay waits until a restarted member has applied the committed entries in its own log, so that [kv.Eventual] reads see the old
-// keys. It needs no other member.
+// awaitReplay waits until a restarted member has applied the committed entries in its own log, so
+// that [kv.Eventual] reads see the old keys. It needs no other member.
 func (n *Node) awaitReplay(ctx context.Context) {
-	// Wait until the committed entries of the local log are applied. It is safe to go on if the wait fails, because checkHasData
-	// rejects reads until they are.
+	// Wait until the committed entries of the local log are applied. It is safe to go on if the
+	// wait fails, because checkHasData rejects reads until they are.
 	if n.replica.WaitApplied(ctx, n.replayTo) != nil || !n.isOnlyVoter() {
 		return
 	}
-	// Limit the wait for this sole voter to elect itself, because a full disk prevents the election.
+	// Limit the wait for this sole voter to elect itself, because a full disk prevents the
+	// election.
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.ElectionTimeout)
 	defer cancel()
-	// Wait until the whole log is applied. After a crash, the commit index on disk may not cover all acknowledged writes.
+	// Wait until the whole log is applied. After a crash, the commit index on disk may not cover
+	// all acknowledged writes.
 	_ = n.replica.WaitApplied(ctx, n.wal.LastIndex())
 }
 
-// commonLoops returns the background loops that every member runs, whether it is standalone or has peers. It also sets
-// n.closing.repair, which repairs damaged files at shutdown.
+// commonLoops returns the background loops that every member runs, whether it is standalone or has
+// peers. It also sets n.closing.repair, which repairs damaged files at shutdown.
 func (n *Node) commonLoops() []func(context.Context) error {
 	loops := append(n.leaderTasks(), n.runReplica, n.SampleStats, n.watchDiskSpace, n.limitDiskUse, n.watchMemory,
 		n.publishMember, n.PublishPlacement, n.followSettings, n.journal.Write, n.journal.Maintain,
@@ -236,8 +243,8 @@ func (n *Node) commonLoops() []func(context.Context) error {
 	return append(loops, checks...)
 }
 
-// logStart logs what the member does next, such as searching for its cluster, and which other members it
-// needs for that.
+// logStart logs what the member does next, such as searching for its cluster, and which other
+// members it needs for that.
 func (n *Node) logStart(id memberfile.File) {
 	var others []string
 	for name := range n.cfg.Peers {
@@ -288,8 +295,9 @@ func (n *Node) maxCommandBytes() int {
 func (n *Node) runReplica(ctx context.Context) error {
 	err := n.replica.Run(ctx)
 	if errors.Is(err, replica.ErrLostEntries) {
-		// Record in member.json that log entries were lost, because only the current leader can detect this. Without the record, this
-		// member could restart and help to elect a leader that lacks an acknowledged write.
+		// Record in member.json that log entries were lost, because only the current leader can
+		// detect this. Without the record, this member could restart and help to elect a leader
+		// that lacks an acknowledged write.
 		saveErr := n.updateMemberFile(func(f *memberfile.File) { f.LogLost = true })
 		err = n.dataLossError(fmt.Errorf("%w: the disk has lost data that it had reported as synced, or the data directory is an old copy", err))
 		isCopy := n.announceFailure(ctx, err)

@@ -20,8 +20,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// snapshotStore gives the replica access to the snapshot files. It refuses to send a snapshot to another member while this member's
-// data may be wrong.
+// snapshotStore gives the replica access to the snapshot files. It refuses to send a snapshot to
+// another member while this member's data may be wrong.
 type snapshotStore struct {
 	*snapshot.Store
 	node *Node
@@ -43,8 +43,8 @@ func (l observedLog) Append(batches ...wal.Batch) error {
 	return l.node.events.AppendLog(l.Log, batches)
 }
 
-// openState opens the snapshots and the Raft log, restores the state machine, and creates the components of the Node, such as the
-// replica and the journal. It starts no background loop.
+// openState opens the snapshots and the Raft log, restores the state machine, and creates the
+// components of the Node, such as the replica and the journal. It starts no background loop.
 func (n *Node) openState(id memberfile.File) (err error) {
 	files, dir := n.cfg.Hooks.Files, n.cfg.Dir
 	n.id = kv.MemberID(id.ID)
@@ -96,7 +96,8 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	}
 	n.replayTo = n.replica.Status().Commit
 	n.machine.LimitRestore() // all further snapshots come from a leader
-	// Check for lost log entries before registering journal.Close. Closing the journal could change the files that prove the loss.
+	// Check for lost log entries before registering journal.Close. Closing the journal could change
+	// the files that prove the loss.
 	if err := n.checkJournal(); err != nil {
 		return err
 	}
@@ -136,24 +137,26 @@ func (n *Node) replicaObserver() replica.Observer {
 	return o
 }
 
-// startsWithLeaderSnapshot reports whether the newest snapshot may have come from a leader. If so, it may be too large for this member,
-// and loading it must respect the memory limit.
+// startsWithLeaderSnapshot reports whether the newest snapshot may have come from a leader. If so,
+// it may be too large for this member, and loading it must respect the memory limit.
 func (n *Node) startsWithLeaderSnapshot() bool {
 	all := n.snapshots.List()
 	if n.transport == nil || len(all) == 0 {
 		return false
 	}
 	newest := all[0].Index
-	// Find out whether the newest snapshot came from a leader. Such a snapshot replaces the whole log, so the log starts directly after
-	// it. After a local snapshot, the log still contains older entries.
+	// Find out whether the newest snapshot came from a leader. Such a snapshot replaces the whole
+	// log, so the log starts directly after it. After a local snapshot, the log still contains
+	// older entries.
 	replacedLog := newest+1 == n.wal.FirstIndex()
 	term, err := n.wal.Term(newest)
 	isInLog := err == nil && term == all[0].Term
 	return replacedLog || !isInLog
 }
 
-// checkJournal returns an error if the change history on disk is ahead of the Raft log. This proves that the log has lost entries. Call
-// it after loading the snapshot, and before applying any log entry.
+// checkJournal returns an error if the change history on disk is ahead of the Raft log. This proves
+// that the log has lost entries. Call it after loading the snapshot, and before applying any log
+// entry.
 func (n *Node) checkJournal() error {
 	state := n.machine.Status()
 	end, err := replica.LastTime(n.wal, replica.SnapshotMeta{Index: uint64(state.Applied), Time: int64(state.Time)}, n.wal.LastIndex())
@@ -167,8 +170,8 @@ func (n *Node) checkJournal() error {
 	return nil
 }
 
-// awaitViews waits up to 20 seconds until closed reports that all read-only views of the old store are closed. A running snapshot or
-// backup holds such a view.
+// awaitViews waits up to 20 seconds until closed reports that all read-only views of the old store
+// are closed. A running snapshot or backup holds such a view.
 func awaitViews(closed func() bool) {
 	for end := time.Now().Add(20 * time.Second); !closed() && time.Now().Before(end); {
 		<-time.After(10 * time.Millisecond)
@@ -181,8 +184,8 @@ func (n *Node) restoreError(id memberfile.File, err error) error {
 		return n.dataLossError(err)
 	}
 	if errors.Is(err, replica.ErrOtherCluster) {
-		// The files belong to another cluster. Do not return a damageError, because the member could then discard these files
-		// automatically to get a new copy of the data.
+		// The files belong to another cluster. Do not return a damageError, because the member
+		// could then discard these files automatically to get a new copy of the data.
 		return kv.Errorf(kv.DataLoss, "%w, but member.json belongs to cluster %x: one of them was copied from another directory",
 			err, id.ClusterID)
 	}

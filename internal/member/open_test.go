@@ -52,8 +52,9 @@ func measureResources(t *testing.T) resources {
 	return u
 }
 
-// waitReleased measures the resources until there are no more goroutines and descriptors than before, for at most one
-// minute. A goroutine can still be running shortly after it has reported its end.
+// waitReleased measures the resources until there are no more goroutines and descriptors than
+// before, for at most one minute. A goroutine can still be running shortly after it has reported
+// its end.
 func waitReleased(t *testing.T, before resources) resources {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); ; {
@@ -65,8 +66,9 @@ func waitReleased(t *testing.T, before resources) resources {
 	}
 }
 
-// TestReopenInMemory opens a member, writes a key and closes the member, 1000 times. The resources of the process must
-// not grow. The data directory is in memory; TestReopenOnDisk checks the use of files.
+// TestReopenInMemory opens a member, writes a key and closes the member, 1000 times. The resources
+// of the process must not grow. The data directory is in memory; TestReopenOnDisk checks the use of
+// files.
 func TestReopenInMemory(t *testing.T) {
 	need.Long(t)
 	cycles, warm := 1000, 100
@@ -121,7 +123,8 @@ func checkReleased(t *testing.T, before, after resources) {
 	}
 }
 
-// TestReopenOnDisk checks that closed members leave no files open, and that the log does not grow with each start.
+// TestReopenOnDisk checks that closed members leave no files open, and that the log does not grow
+// with each start.
 func TestReopenOnDisk(t *testing.T) {
 	const cycles, warm = 30, 5
 	dir := t.TempDir()
@@ -142,8 +145,9 @@ func TestReopenOnDisk(t *testing.T) {
 	}
 }
 
-// TestFirstPutLatency measures the time from the start of a member with an empty directory to its first put. The goal
-// is 100 ms. The test accepts one second in one of 50 tries, because test machines are busy.
+// TestFirstPutLatency measures the time from the start of a member with an empty directory to its
+// first put. The goal is 100 ms. The test accepts one second in one of 50 tries, because test
+// machines are busy.
 func TestFirstPutLatency(t *testing.T) {
 	t.Parallel()
 	best := time.Hour
@@ -168,8 +172,8 @@ func TestFirstPutLatency(t *testing.T) {
 	}
 }
 
-// TestSyncError checks that a failed sync stops the member but not the program. Requests then return an error, and no
-// acknowledged write is lost. The subtests let different syncs fail.
+// TestSyncError checks that a failed sync stops the member but not the program. Requests then
+// return an error, and no acknowledged write is lost. The subtests let different syncs fail.
 func TestSyncError(t *testing.T) {
 	t.Parallel()
 	for after := range 12 {

@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// Option and ClusterOption set fields of a Config. The functions that return them have the names of the
-// options in package concord, which this package cannot import.
+// Option and ClusterOption set fields of a Config. The functions that return them have the names of
+// the options in package concord, which this package cannot import.
 type (
 	Option        func(*Config)
 	ClusterOption func(*ClusterConfig)
@@ -108,7 +108,8 @@ func Logger(l *slog.Logger) Option { return func(c *Config) { c.Logger = l } }
 // withFS replaces the file system of a member.
 func withFS(fs vfs.FS) Option { return func(c *Config) { c.Hooks.Files = fs } }
 
-// withSmallLogFiles makes a start faster. By default, a member fills megabytes of its log with zeros, and reads them again.
+// withSmallLogFiles makes a start faster. By default, a member fills megabytes of its log with
+// zeros, and reads them again.
 func withSmallLogFiles(c *Config) { c.Hooks.SegmentSize = 256 << 10 }
 
 // withDefaultLogFiles reverts withSmallLogFiles.

@@ -25,8 +25,8 @@ func overviewOf(t *testing.T, n *Node) kv.Overview {
 	return o
 }
 
-// TestOverview checks the overview of a cluster of three members, and after one and two members were closed.
-// It needs real time, because the overview must contain the duration of a disk write.
+// TestOverview checks the overview of a cluster of three members, and after one and two members
+// were closed. It needs real time, because the overview must contain the duration of a disk write.
 func TestOverview(t *testing.T) {
 	t.Parallel()
 	c := newTestClusterOn(t, realNetwork{t}, 3, slowElections())
@@ -72,7 +72,8 @@ func TestOverview(t *testing.T) {
 	checkErr(t, "overview of a closed member", err, kv.ErrClosed)
 }
 
-// checkOverview returns an error if the overview of member n does not contain complete reports of three members.
+// checkOverview returns an error if the overview of member n does not contain complete reports of
+// three members.
 func checkOverview(c *testCluster, n *Node) error {
 	o := overviewOf(c.t, n)
 	if len(o.Members) != 3 || o.Asked != n.id || o.Cluster != n.machine.Cluster() {
@@ -172,7 +173,8 @@ func TestLeave(t *testing.T) {
 	})
 }
 
-// TestFollow checks that Follow reports changes of the leader and of the member list, and reports no state twice.
+// TestFollow checks that Follow reports changes of the leader and of the member list, and reports
+// no state twice.
 func TestFollow(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		c := newTestCluster(t, 3)
@@ -246,8 +248,8 @@ func TestFollowEndsWithItsContext(t *testing.T) {
 	}
 }
 
-// TestAutopilot changes the autopilot settings of a cluster of two members. All members return them together with the
-// next action that the leader plans.
+// TestAutopilot changes the autopilot settings of a cluster of two members. All members return them
+// together with the next action that the leader plans.
 func TestAutopilot(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {

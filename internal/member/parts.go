@@ -143,7 +143,8 @@ func (n *Node) newBackupHost() *backups.Host {
 	}
 }
 
-// journalHost returns the values and callbacks that the journal needs from n. It can be called before n.replica and n.timeline are set.
+// journalHost returns the values and callbacks that the journal needs from n. It can be called
+// before n.replica and n.timeline are set.
 func (n *Node) journalHost() journaling.Host {
 	return journaling.Host{
 		ID: n.id, Dir: n.cfg.Dir, Files: n.cfg.Hooks.Files, Limits: n.cfg.Limits, Log: n.log, WAL: n.wal, Done: n.done,

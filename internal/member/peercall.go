@@ -27,21 +27,23 @@ const (
 	callIdentify  = 'w' // no content; the response is a discovery.Announcement
 )
 
-// A request to another member is a JSON object. The name of its first field identifies the request type. The field "sender" is a
-// [contacts.Sender]. Older Concord versions omit it, as do processes that have no cluster yet. The response contains either the fields
-// of the response type or an error.
+// A request to another member is a JSON object. The name of its first field identifies the request
+// type. The field "sender" is a [contacts.Sender]. Older Concord versions omit it, as do processes
+// that have no cluster yet. The response contains either the fields of the response type or an
+// error.
 type (
 	// joinRequest requests that the receiver adds a new member as a learner.
 	joinRequest struct {
 		Member kv.Member `json:"join"`
 	}
-	// neverVoteRequest replaces a joinRequest for a member that must never vote. It is a separate request type so that an older version
-	// of Concord rejects it. Such a version would silently ignore the field NeverVote of a joinRequest.
+	// neverVoteRequest replaces a joinRequest for a member that must never vote. It is a separate
+	// request type so that an older version of Concord rejects it. Such a version would silently
+	// ignore the field NeverVote of a joinRequest.
 	neverVoteRequest struct {
 		Member kv.Member `json:"join-never-vote"`
 	}
-	// claimRequest is sent by a new member to learn the member ID that it got when an operator added it. The receiver identifies the
-	// new member by its peer address.
+	// claimRequest is sent by a new member to learn the member ID that it got when an operator
+	// added it. The receiver identifies the new member by its peer address.
 	claimRequest struct {
 		Member kv.Member `json:"claim"`
 	}
@@ -50,8 +52,8 @@ type (
 	}
 	// membersResponse is the response to a joinRequest, claimRequest or membersRequest.
 	//
-	// A new member sends a claimRequest to learn its member ID. A response with Cluster == 0 means: "look up your ID in Members, save
-	// it, and send the request again".
+	// A new member sends a claimRequest to learn its member ID. A response with Cluster == 0 means:
+	// "look up your ID in Members, save it, and send the request again".
 	membersResponse struct {
 		Cluster kv.ClusterID `json:"cluster,string,omitempty"`
 		Members []kv.Member  `json:"members,omitempty"`
@@ -70,8 +72,8 @@ type (
 		DeadAfter time.Duration   `json:"dead_after"`
 	}
 
-	// memoryRequest announces that a voter has reached its memory limit, or has free memory again. It is sent only if the quorum
-	// depends on this voter.
+	// memoryRequest announces that a voter has reached its memory limit, or has free memory again.
+	// It is sent only if the quorum depends on this voter.
 	memoryRequest struct {
 		Memory memoryReport `json:"memory"`
 	}
@@ -79,15 +81,16 @@ type (
 		Member kv.MemberID `json:"member,string"`
 		Full   bool        `json:"full"`
 		Limit  int64       `json:"limit,omitempty"` // in bytes; older programs omit it
-		// CanPause is true if the member can stop applying entries while it is out of memory, so that a majority with free memory can
-		// keep writing. Older Concord versions cannot do this.
+		// CanPause is true if the member can stop applying entries while it is out of memory, so
+		// that a majority with free memory can keep writing. Older Concord versions cannot do this.
 		CanPause bool `json:"can_pause,omitempty"`
 	}
 
 	hashesRequest struct {
 		Indexes []kv.Index `json:"hashes"`
-		// The leader sets Differing to the receiver's member ID to tell it that its data differs from the majority's. Indexes[0] is
-		// then the log index of the mismatch. Older versions of Concord ignore this field.
+		// The leader sets Differing to the receiver's member ID to tell it that its data differs
+		// from the majority's. Indexes[0] is then the log index of the mismatch. Older versions of
+		// Concord ignore this field.
 		Differing kv.MemberID `json:"differing,string,omitempty"`
 	}
 	hashesResponse struct {
@@ -103,8 +106,8 @@ type errorResponse struct {
 	Unknown bool    `json:"unknown,omitempty"` // the request may have been executed
 }
 
-// peerMethods contains the function that handles each type of request. The name of the first field of the
-// request identifies the type.
+// peerMethods contains the function that handles each type of request. The name of the first field
+// of the request identifies the type.
 var peerMethods = []struct {
 	name   string
 	handle func(ctx context.Context, n *Node, request []byte) (any, error)
@@ -170,9 +173,9 @@ func (n *Node) servePeerCall(data []byte) ([]byte, error) {
 	return encodeError(kv.Errorf(kv.Unsupported, "unknown request: run the same version on all members"))
 }
 
-// isFromOtherHistory reports whether a disaster recovery has separated the request's sender from this cluster. Such a sender has
-// different data, so its status, state hashes and journal must not be trusted. Checking its member ID is not enough, because a
-// recovered member keeps its ID.
+// isFromOtherHistory reports whether a disaster recovery has separated the request's sender from
+// this cluster. Such a sender has different data, so its status, state hashes and journal must not
+// be trusted. Checking its member ID is not enough, because a recovered member keeps its ID.
 func (n *Node) isFromOtherHistory(request map[string]json.RawMessage) bool {
 	if request["contact"] != nil { // two histories find each other by these requests
 		return false
@@ -229,8 +232,9 @@ func (n *Node) peerClient() peercall.Client {
 	return c
 }
 
-// callLimit returns the timeout for a quick request to another member, one that needs no disk access. The timeout includes several
-// round trips, because the request opens its own connection. If the member is currently disconnected, the timeout is one second.
+// callLimit returns the timeout for a quick request to another member, one that needs no disk
+// access. The timeout includes several round trips, because the request opens its own connection.
+// If the member is currently disconnected, the timeout is one second.
 func (n *Node) callLimit(id kv.MemberID) time.Duration {
 	const roundTrips = 6
 	for _, p := range n.transport.Peers() {

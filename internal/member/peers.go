@@ -26,8 +26,8 @@ type peerHandler struct {
 	node         atomic.Pointer[Node]
 	serving      chan struct{} // closed by serve
 	timeout      time.Duration
-	// callerAddrs contains the addresses of the last peer that called while this member was still starting. If the start fails,
-	// sendFailure reports the failure to that peer first.
+	// callerAddrs contains the addresses of the last peer that called while this member was still
+	// starting. If the start fails, sendFailure reports the failure to that peer first.
 	callerAddrs atomic.Pointer[[]string]
 }
 
@@ -104,7 +104,8 @@ func (h *peerHandler) PeerDown(id uint64) {
 	}
 }
 
-// inOtherHistory reports whether one of the addresses belongs to a member that a disaster recovery has split off from this cluster.
+// inOtherHistory reports whether one of the addresses belongs to a member that a disaster recovery
+// has split off from this cluster.
 func (h *peerHandler) inOtherHistory(addrs []string) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), h.timeout)
 	defer cancel()
@@ -143,9 +144,9 @@ func (n *Node) updatePeers(ctx context.Context) error {
 	}
 }
 
-// rejectRemovedPeers makes the transport reject all removed members, which thereby learn of their removal. A removed voter is rejected
-// only after the joint configuration has ended. Until then, it may be needed for a majority of the old configuration if another voter
-// fails.
+// rejectRemovedPeers makes the transport reject all removed members, which thereby learn of their
+// removal. A removed voter is rejected only after the joint configuration has ended. Until then, it
+// may be needed for a majority of the old configuration if another voter fails.
 func (n *Node) rejectRemovedPeers() {
 	removed := n.machine.RemovedIDs()
 	status := n.replica.Status()
@@ -158,9 +159,9 @@ func (n *Node) rejectRemovedPeers() {
 	}
 }
 
-// addOutgoingVoter lets the transport connect to a removed voter that Raft still needs during joint consensus. After a restart, that
-// voter's address may be unknown, so the transport tries all configured addresses. A wrong address is harmless, because the handshake
-// verifies the member ID.
+// addOutgoingVoter lets the transport connect to a removed voter that Raft still needs during joint
+// consensus. After a restart, that voter's address may be unknown, so the transport tries all
+// configured addresses. A wrong address is harmless, because the handshake verifies the member ID.
 func (n *Node) addOutgoingVoter(id kv.MemberID) {
 	addrs := n.peerAddrs(kv.Member{ID: id})
 	isPeer := slices.ContainsFunc(n.transport.Peers(), func(p transport.PeerStatus) bool { return p.ID == uint64(id) })
@@ -172,8 +173,8 @@ func (n *Node) addOutgoingVoter(id kv.MemberID) {
 	}
 }
 
-// knownMembers returns the local member list, plus the members that appear only in a newer list that another member has sent. The
-// current leader may be such an additional member.
+// knownMembers returns the local member list, plus the members that appear only in a newer list
+// that another member has sent. The current leader may be such an additional member.
 func (n *Node) knownMembers() []kv.Member {
 	applied, _ := n.machine.Hash()
 	members := n.machine.Members()
@@ -193,8 +194,8 @@ func (n *Node) addPeers(members []kv.Member) {
 	}
 }
 
-// peerAddrs returns all known peer addresses of m. The addresses in the local member list come last, because that list gets no updates
-// while this member has no leader.
+// peerAddrs returns all known peer addresses of m. The addresses in the local member list come
+// last, because that list gets no updates while this member has no leader.
 func (n *Node) peerAddrs(m kv.Member) []string {
 	if n.cfg.OperatorManaged {
 		return m.PeerAddrs
@@ -213,7 +214,8 @@ func (n *Node) peerAddrs(m kv.Member) []string {
 	return addrs
 }
 
-// peerAddr returns the address at which this member is connected to m, or else the first address of m.
+// peerAddr returns the address at which this member is connected to m, or else the first address of
+// m.
 func (n *Node) peerAddr(m kv.Member) string {
 	for _, p := range n.transport.Peers() {
 		if kv.MemberID(p.ID) == m.ID && p.Addr != "" {
@@ -226,8 +228,8 @@ func (n *Node) peerAddr(m kv.Member) string {
 	return ""
 }
 
-// configuredAddrs returns the addresses of all other processes of the cluster, from discovery and from the
-// option Peers.
+// configuredAddrs returns the addresses of all other processes of the cluster, from discovery and
+// from the option Peers.
 func (n *Node) configuredAddrs() []string {
 	addrs := n.discovery.addrs()
 	for name, addr := range n.cfg.Peers {
@@ -238,8 +240,8 @@ func (n *Node) configuredAddrs() []string {
 	return addrs
 }
 
-// warnWithoutPeers runs on a member that was started without peer networking. It logs an error if the member has no leader, and its
-// data belongs to a cluster with several members.
+// warnWithoutPeers runs on a member that was started without peer networking. It logs an error if
+// the member has no leader, and its data belongs to a cluster with several members.
 func (n *Node) warnWithoutPeers(ctx context.Context) error {
 	for {
 		changed := n.machine.ConfigChanged()

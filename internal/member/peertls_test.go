@@ -21,7 +21,8 @@ func dialWith(c TLSConfig) func(context.Context, string) (net.Conn, error) {
 	return n.dialPeer
 }
 
-// peerCertificate returns the TLS configurations of a cluster whose members share one self-signed certificate.
+// peerCertificate returns the TLS configurations of a cluster whose members share one self-signed
+// certificate.
 func peerCertificate(t testing.TB) (server *tls.Config, client func() *tls.Config) {
 	t.Helper()
 	cert, pool := certstest.New(t, "member")
@@ -32,8 +33,8 @@ func peerCertificate(t testing.TB) (server *tls.Config, client func() *tls.Confi
 	return cfg, func() *tls.Config { return cfg }
 }
 
-// TestPeerTLS checks that a cluster can be formed, joined and used with TLS between the members, and that a member
-// immediately notices a closed connection.
+// TestPeerTLS checks that a cluster can be formed, joined and used with TLS between the members,
+// and that a member immediately notices a closed connection.
 func TestPeerTLS(t *testing.T) {
 	t.Parallel()
 	server, client := peerCertificate(t)
@@ -65,7 +66,8 @@ func TestPeerTLS(t *testing.T) {
 	}
 }
 
-// TestPeerTLSRejects checks that a member accepts no connection without TLS or without a valid certificate.
+// TestPeerTLSRejects checks that a member accepts no connection without TLS or without a valid
+// certificate.
 func TestPeerTLSRejects(t *testing.T) {
 	t.Parallel()
 	server, client := peerCertificate(t)

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// TestRejectedPeerName checks the error of a member whose certificate has the right authority, but is rejected.
+// TestRejectedPeerName checks the error of a member whose certificate has the right authority, but
+// is rejected.
 func TestRejectedPeerName(t *testing.T) {
 	t.Parallel()
 	server, client := peerCertificate(t)

@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// publishMember updates the name, the addresses and the version of this member in the member list once
-// there is a leader, and after each change of an address.
+// publishMember updates the name, the addresses and the version of this member in the member list
+// once there is a leader, and after each change of an address.
 func (n *Node) publishMember(ctx context.Context) error {
 	var logged sync.Once
 	lastError := "" // so that a repeated error is logged once
@@ -53,22 +53,23 @@ func (n *Node) publishMember(ctx context.Context) error {
 	return nil
 }
 
-// publishEntry updates this member's entry in the member list. In a newly cloned cluster, it first pauses the scheduled backups, which
-// would otherwise modify the backups of the original cluster.
+// publishEntry updates this member's entry in the member list. In a newly cloned cluster, it first
+// pauses the scheduled backups, which would otherwise modify the backups of the original cluster.
 func (n *Node) publishEntry(ctx context.Context) error {
 	entry := n.memberEntry()
 	entry.PeerAddrs, entry.ClientAddrs = n.addresses.Own()
 	pauseErr := n.Backups.PauseCopy(ctx)
 	if pauseErr != nil {
-		// Keep the peer addresses that this cloned cluster has inherited from the original. They identify the cluster as a new clone,
-		// so the next call tries again to pause its backups.
+		// Keep the peer addresses that this cloned cluster has inherited from the original. They
+		// identify the cluster as a new clone, so the next call tries again to pause its backups.
 		entry.PeerAddrs = n.listedAddrs(n.id)
 	}
 	return cmp.Or(n.updateEntry(ctx, entry), pauseErr)
 }
 
-// updateEntry stores entry in the member list. If this member has swapped its address with another member, updateEntry updates
-// both entries in one command, because two entries must never have the same address.
+// updateEntry stores entry in the member list. If this member has swapped its address with another
+// member, updateEntry updates both entries in one command, because two entries must never have the
+// same address.
 func (n *Node) updateEntry(ctx context.Context, entry kv.Member) error {
 	if n.isPublished(entry) {
 		return nil
@@ -92,8 +93,8 @@ func (n *Node) updateEntry(ctx context.Context, entry kv.Member) error {
 	return err
 }
 
-// memberEntry returns the entry of this member for the member list. Its peer address is the one that the
-// other members use, which can differ from the listen address.
+// memberEntry returns the entry of this member for the member list. Its peer address is the one
+// that the other members use, which can differ from the listen address.
 func (n *Node) memberEntry() kv.Member {
 	m := kv.Member{ID: n.id, Name: n.cfg.Name, ClientAddrs: n.cfg.ClientAddrs, Version: Version, Level: n.cfg.level()}
 	if addr := cmp.Or(n.cfg.Peers[n.cfg.Name], n.cfg.PeerAddr); addr != "" {

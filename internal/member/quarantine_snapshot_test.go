@@ -13,7 +13,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
-// The member with the wrong data leads, and another one needs a snapshot. With a copy, the two would be a majority.
+// The member with the wrong data leads, and another one needs a snapshot. With a copy, the two
+// would be a majority.
 func TestWrongDataIsNotCopied(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -49,7 +50,8 @@ func TestWrongDataIsNotCopied(t *testing.T) {
 	}
 }
 
-// The leader knows of the dispute before its alarm is committed, and after an operator has cleared that.
+// The leader knows of the dispute before its alarm is committed, and after an operator has cleared
+// that.
 func TestDisputedDataIsNotCopiedWithoutAlarm(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
@@ -66,7 +68,8 @@ func TestDisputedDataIsNotCopiedWithoutAlarm(t *testing.T) {
 	})
 }
 
-// The other voter stops before the alarm is committed. The former leader must still know the dispute when it leads again.
+// The other voter stops before the alarm is committed. The former leader must still know the
+// dispute when it leads again.
 func TestDisputeOutlastsLeadership(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
@@ -86,7 +89,8 @@ func TestDisputeOutlastsLeadership(t *testing.T) {
 	})
 }
 
-// A majority has already decided against the faulty member, so the data of the leader is not in dispute.
+// A majority has already decided against the faulty member, so the data of the leader is not in
+// dispute.
 func TestCorrectDataIsCopiedDuringQuarantine(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
@@ -106,7 +110,8 @@ func TestCorrectDataIsCopiedDuringQuarantine(t *testing.T) {
 	})
 }
 
-// truncateLog writes through the member writer until the log of member i has lost all its current entries.
+// truncateLog writes through the member writer until the log of member i has lost all its current
+// entries.
 func (c *testCluster) truncateLog(i, writer int) {
 	c.t.Helper()
 	n := c.nodes[i]

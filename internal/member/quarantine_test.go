@@ -57,8 +57,8 @@ func ignoreCommands(word string) Option {
 	return withMachine(func(m replica.Machine) replica.Machine { return faultyMachine{m, word} })
 }
 
-// openFaulty opens a cluster. words maps the index of each faulty member to the word that its state machine
-// ignores.
+// openFaulty opens a cluster. words maps the index of each faulty member to the word that its state
+// machine ignores.
 func openFaulty(t *testing.T, size int, words map[int]string) *testCluster {
 	t.Helper()
 	c := newTestCluster(t, size, Timing(20*time.Millisecond, 200*time.Millisecond))
@@ -106,8 +106,8 @@ func checkQuarantined(n *Node) error {
 	return nil
 }
 
-// startWatch watches a key. It returns after the watch has started. The channel receives the error that ends the
-// watch.
+// startWatch watches a key. It returns after the watch has started. The channel receives the error
+// that ends the watch.
 func startWatch(t *testing.T, n *Node, key string) <-chan error {
 	ended, started := make(chan error, 1), make(chan struct{})
 	go func() {
@@ -153,8 +153,8 @@ func checkRejectsAll(t *testing.T, n *Node) {
 	}
 }
 
-// TestFollowerWithDifferentData checks that a follower is quarantined if its state differs, and that an alarm names
-// it. It returns to the cluster only with Rejoin.
+// TestFollowerWithDifferentData checks that a follower is quarantined if its state differs, and
+// that an alarm names it. It returns to the cluster only with Rejoin.
 func TestFollowerWithDifferentData(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
@@ -203,8 +203,8 @@ func TestFollowerWithDifferentData(t *testing.T) {
 	})
 }
 
-// TestLeaderWithDifferentData checks that a leader is quarantined if its state differs, and that another member
-// becomes the leader.
+// TestLeaderWithDifferentData checks that a leader is quarantined if its state differs, and that
+// another member becomes the leader.
 func TestLeaderWithDifferentData(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		c := openFaulty(t, 3, map[int]string{1: "lost"})
@@ -225,7 +225,8 @@ func TestLeaderWithDifferentData(t *testing.T) {
 	})
 }
 
-// TestNoMajorityWithEqualData checks that a cluster rejects requests for data if no majority of its members has the same state.
+// TestNoMajorityWithEqualData checks that a cluster rejects requests for data if no majority of its
+// members has the same state.
 func TestNoMajorityWithEqualData(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
@@ -285,7 +286,8 @@ func checkAlways(t *testing.T, n *Node, check func() error) {
 	}
 }
 
-// checkStaysSilent checks that n keeps its alarm, as the member healthy sees it, and serves no read.
+// checkStaysSilent checks that n keeps its alarm, as the member healthy sees it, and serves no
+// read.
 func checkStaysSilent(t *testing.T, n, healthy *Node) {
 	t.Helper()
 	hasAlarm := func() bool {
@@ -300,7 +302,8 @@ func checkStaysSilent(t *testing.T, n, healthy *Node) {
 	})
 }
 
-// TestQuarantineLastsWhileDataDiffers uses a log that has a retained hash from before the difference.
+// TestQuarantineLastsWhileDataDiffers uses a log that has a retained hash from before the
+// difference.
 func TestQuarantineLastsWhileDataDiffers(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
@@ -333,7 +336,8 @@ func TestWritesStayRejectedWithoutEqualMajority(t *testing.T) {
 	})
 }
 
-// TestMemberThatIsBehindDoesNotHideDifferentData has five voters. n5 has a full disk, and n3 has different data.
+// TestMemberThatIsBehindDoesNotHideDifferentData has five voters. n5 has a full disk, and n3 has
+// different data.
 func TestMemberThatIsBehindDoesNotHideDifferentData(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
@@ -376,7 +380,8 @@ func (m slowMachine) Apply(at replica.Position, commands [][]byte, results []any
 	m.Machine.Apply(at, commands, results)
 }
 
-// TestReturningMemberDoesNotEndQuarantineOfAnother quarantines n3 while n5 is down. n5 then returns, and stays behind.
+// TestReturningMemberDoesNotEndQuarantineOfAnother quarantines n3 while n5 is down. n5 then
+// returns, and stays behind.
 func TestReturningMemberDoesNotEndQuarantineOfAnother(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
@@ -429,7 +434,8 @@ func TestQuarantineBeginsBeforeTheAlarmIsApplied(t *testing.T) {
 	})
 }
 
-// TestQuarantineSurvivesRestart also checks that a member serves again if the restart has corrected its state.
+// TestQuarantineSurvivesRestart also checks that a member serves again if the restart has corrected
+// its state.
 func TestQuarantineSurvivesRestart(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
@@ -464,7 +470,8 @@ func TestQuarantineSurvivesRestart(t *testing.T) {
 	})
 }
 
-// TestMemberWithLostWritesStaysSilent stops the third voter, so that the leader cannot commit an alarm.
+// TestMemberWithLostWritesStaysSilent stops the third voter, so that the leader cannot commit an
+// alarm.
 func TestMemberWithLostWritesStaysSilent(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
@@ -511,7 +518,8 @@ func TestQuarantinedMemberKeepsItsFiles(t *testing.T) {
 	})
 }
 
-// flakyReads is a file system on which one read of a file with the given suffix returns a wrong bit, as with faulty memory.
+// flakyReads is a file system on which one read of a file with the given suffix returns a wrong
+// bit, as with faulty memory.
 type flakyReads struct {
 	vfs.FS
 	suffix string
@@ -536,7 +544,8 @@ func (f flippedFile) ReadAt(p []byte, off int64) (int, error) {
 	return n, err
 }
 
-// TestFaultyReadIsNoDamage checks that a member does not replace intact files, which can be the only good copy.
+// TestFaultyReadIsNoDamage checks that a member does not replace intact files, which can be the
+// only good copy.
 func TestFaultyReadIsNoDamage(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []string{"snap", "wal"} {

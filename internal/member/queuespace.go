@@ -7,19 +7,20 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Workers must be able to empty a queue even if the member is at its memory limit. So the member still accepts transactions that claim
-// or move a job. These constants limit what such a transaction may contain besides the job itself.
+// Workers must be able to empty a queue even if the member is at its memory limit. So the member
+// still accepts transactions that claim or move a job. These constants limit what such a
+// transaction may contain besides the job itself.
 const (
-	// jobOverhead is the number of bytes that a transaction may add to a queue job, to store the worker's name and why the job has
-	// failed.
+	// jobOverhead is the number of bytes that a transaction may add to a queue job, to store the
+	// worker's name and why the job has failed.
 	jobOverhead = 4 << 10
-	// jobKeyCopies allows for the keys in a queue worker's transaction: their total size is estimated as this many copies of the key
-	// that locks the job.
+	// jobKeyCopies allows for the keys in a queue worker's transaction: their total size is
+	// estimated as this many copies of the key that locks the job.
 	jobKeyCopies = 16
 )
 
-// jobMemory reports whether the transaction claims, delays or moves an existing job of a coord.Queue. If so, it also returns how many
-// bytes of memory the transaction needs.
+// jobMemory reports whether the transaction claims, delays or moves an existing job of a
+// coord.Queue. If so, it also returns how many bytes of memory the transaction needs.
 func (n *Node) jobMemory(t *kv.Txn, size int64) (_ int64, ok bool) {
 	comparesClaim := len(t.Compare) > 0 && bytes.Contains(t.Compare[0].Key, []byte(queuekey.Claims))
 	if !comparesClaim || hasPut(&kv.Txn{Success: t.Failure}) {
@@ -52,7 +53,8 @@ func (n *Node) jobMemory(t *kv.Txn, size int64) (_ int64, ok bool) {
 	return 0, false
 }
 
-// replacesClaim reports whether t only overwrites an existing claim. A claim is the key with which a worker locks a queue job.
+// replacesClaim reports whether t only overwrites an existing claim. A claim is the key with which
+// a worker locks a queue job.
 func replacesClaim(t *kv.Txn) bool {
 	held := &t.Compare[0]
 	exists := held.Target == kv.CompareCreate && held.Relation == kv.Equal && held.Number > 0

@@ -10,7 +10,8 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// barrier waits until the state of this member is recent enough for a read with the given consistency level.
+// barrier waits until the state of this member is recent enough for a read with the given
+// consistency level.
 func (n *Node) barrier(ctx context.Context, level kv.ReadLevel) error {
 	if err := n.checkServing(); err != nil {
 		return err
@@ -28,13 +29,13 @@ func (n *Node) barrier(ctx context.Context, level kv.ReadLevel) error {
 	if err == nil && !n.timeline.caughtUp.Load() {
 		n.timeline.caughtUp.Store(true)
 	}
-	// Check again that this member may serve requests. During the wait, its data may have been found to differ from that of the
-	// majority.
+	// Check again that this member may serve requests. During the wait, its data may have been
+	// found to differ from that of the majority.
 	return cmp.Or(mapReadError(err), n.checkServing())
 }
 
-// dataBarrier waits like [Node.barrier], and then fails if the voters have different data and it is unknown whose is correct.
-// Requests that return keys, leases, history or a backup call it.
+// dataBarrier waits like [Node.barrier], and then fails if the voters have different data and it is
+// unknown whose is correct. Requests that return keys, leases, history or a backup call it.
 func (n *Node) dataBarrier(ctx context.Context, level kv.ReadLevel) error {
 	if err := n.barrier(ctx, level); err != nil {
 		return err
@@ -42,7 +43,8 @@ func (n *Node) dataBarrier(ctx context.Context, level kv.ReadLevel) error {
 	return n.checkUndisputed()
 }
 
-// ReadyForReads is like [Node.Ready], but also fails if the voters' data has diverged so far that no version has a majority.
+// ReadyForReads is like [Node.Ready], but also fails if the voters' data has diverged so far that
+// no version has a majority.
 func (n *Node) ReadyForReads(ctx context.Context) error {
 	if err := n.Ready(ctx); err != nil {
 		return err
@@ -116,8 +118,8 @@ func (n *Node) readTxn(ctx context.Context, t *kv.Txn) (kv.TxnResult, error) {
 	return view.Txn(t)
 }
 
-// txnLevel returns the consistency level of a transaction. As in etcd, it is [kv.Eventual] only if all of its reads ask for that.
-// Comparisons do not count, and an empty transaction is [kv.Strong].
+// txnLevel returns the consistency level of a transaction. As in etcd, it is [kv.Eventual] only if
+// all of its reads ask for that. Comparisons do not count, and an empty transaction is [kv.Strong].
 func txnLevel(t *kv.Txn) kv.ReadLevel {
 	for _, ops := range [...][]kv.Op{t.Success, t.Failure} {
 		for i := range ops {
@@ -135,8 +137,8 @@ func txnLevel(t *kv.Txn) kv.ReadLevel {
 	return kv.Eventual
 }
 
-// linearizableView returns a view of the state that contains all acknowledged writes. The caller must
-// close the view.
+// linearizableView returns a view of the state that contains all acknowledged writes. The caller
+// must close the view.
 func (n *Node) linearizableView(ctx context.Context) (machine.View, error) {
 	if err := n.dataBarrier(ctx, kv.Strong); err != nil {
 		return machine.View{}, err
@@ -144,11 +146,13 @@ func (n *Node) linearizableView(ctx context.Context) (machine.View, error) {
 	return n.machine.ViewAs(n.Caller(ctx)), nil
 }
 
-// errReplaying means that the member is still applying its log after a restart. It matches [kv.ErrNoLeader] for two reasons: clients
-// then try another member, and the liveness probe /livez does not trigger a restart.
+// errReplaying means that the member is still applying its log after a restart. It matches
+// [kv.ErrNoLeader] for two reasons: clients then try another member, and the liveness probe /livez
+// does not trigger a restart.
 var errReplaying = withCause(kv.ErrNoLeader, kv.Errorf(kv.Unavailable, "this member has not yet applied its log after a restart"))
 
-// checkHasData returns an error until n has the data of its cluster. An incomplete state would report existing keys as missing.
+// checkHasData returns an error until n has the data of its cluster. An incomplete state would
+// report existing keys as missing.
 func (n *Node) checkHasData() error {
 	if n.replica.Applied() < n.replayTo {
 		return errReplaying

@@ -22,7 +22,8 @@ func (h RegistryHost) Attempts() *attempts.Tracker { return h.attempts }
 // Serves reports whether the member accepts requests.
 func (h RegistryHost) Serves() bool { return h.checkServing() == nil }
 
-// HasLeader reports whether the member knows a leader, and is able to append the leader's entries to its Raft log.
+// HasLeader reports whether the member knows a leader, and is able to append the leader's entries
+// to its Raft log.
 func (h RegistryHost) HasLeader() bool {
 	return h.replica.Status().Leader != 0 && h.checkBlocked() == nil
 }
@@ -44,12 +45,14 @@ func (h RegistryHost) ListenAddrs() (addrs []string) {
 	return append(addrs, h.cfg.PeerAddr)
 }
 
-// HasRegistryKeys reports whether the service registry has, or has had, any keys under [Config.RegistryPrefix].
+// HasRegistryKeys reports whether the service registry has, or has had, any keys under
+// [Config.RegistryPrefix].
 //
-// Call it again when either channel is closed. The first channel signals the first write of a registry key, and the second an installed
-// snapshot.
+// Call it again when either channel is closed. The first channel signals the first write of a
+// registry key, and the second an installed snapshot.
 func (h RegistryHost) HasRegistryKeys() (exists bool, written, replaced <-chan struct{}) {
-	// Get the notification channels before reading the keys, so that a write just after the read is not missed.
+	// Get the notification channels before reading the keys, so that a write just after the read is
+	// not missed.
 	written = h.machine.PrefixWritten()
 	replaced = h.machine.StateReplaced()
 	select {
@@ -70,15 +73,18 @@ func (h RegistryHost) IsExpiry(rev kv.Revision) bool { return h.machine.IsExpiry
 // RevisionAt returns the latest revision that is known to have existed at the cluster time t.
 func (h RegistryHost) RevisionAt(t kv.Time) kv.Revision { return h.machine.RevisionAt(t) }
 
-// MemberLevel returns the highest feature level that all members support. Members that have never started do not count.
+// MemberLevel returns the highest feature level that all members support. Members that have never
+// started do not count.
 func (h RegistryHost) MemberLevel() uint32 { return h.machine.LowestMemberLevel() }
 
-// Txn runs a transaction for the service registry. The change history attributes it to the cluster itself, not to a client.
+// Txn runs a transaction for the service registry. The change history attributes it to the cluster
+// itself, not to a client.
 func (h RegistryHost) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return h.Node.Txn(asCluster(ctx), t)
 }
 
-// Grant creates the lease that this member needs to run health checks. It works even if the member has reached its memory limit.
+// Grant creates the lease that this member needs to run health checks. It works even if the member
+// has reached its memory limit.
 func (h RegistryHost) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
 	return h.grant(ctx, g, h.memory.FitsState)
 }

@@ -29,7 +29,8 @@ func TestOwnAddr(t *testing.T) {
 	}
 }
 
-// pods returns the options of the members of a test cluster in a namespace. dns maps the addresses of pods to listeners.
+// pods returns the options of the members of a test cluster in a namespace. dns maps the addresses
+// of pods to listeners.
 func pods(c *testCluster, namespace string, dns map[string]string) Option {
 	listeners, addrs := c.peers, map[string]string{}
 	for i := range c.nodes {

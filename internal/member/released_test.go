@@ -27,12 +27,12 @@ import (
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
-// released is the commit whose program wrote the files in testdata. They contain the same data, but the
-// backup is older: it lacks the last three writes.
+// released is the commit whose program wrote the files in testdata. They contain the same data, but
+// the backup is older: it lacks the last three writes.
 const released = "97e1580"
 
-// TestOpenReleasedDirectory opens a data directory of the released version, with data in its snapshot and in
-// its log.
+// TestOpenReleasedDirectory opens a data directory of the released version, with data in its
+// snapshot and in its log.
 func TestOpenReleasedDirectory(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -57,7 +57,8 @@ func TestRestoreReleasedBackup(t *testing.T) {
 	checkReleasedData(t, dir, 200, "8080")
 }
 
-// TestOpenDirectoryWithHistory opens a data directory of feature level 2. Its journal has sealed and open segments.
+// TestOpenDirectoryWithHistory opens a data directory of feature level 2. Its journal has sealed
+// and open segments.
 func TestOpenDirectoryWithHistory(t *testing.T) {
 	t.Parallel()
 	for _, withFiles := range []bool{true, false} { // without the files, the member replays its log
@@ -97,7 +98,8 @@ func TestOpenDirectoryWithHistory(t *testing.T) {
 	}
 }
 
-// TestOpenRecoveredDirectory opens a data directory of feature level 2 with an import and a recovery in its history.
+// TestOpenRecoveredDirectory opens a data directory of feature level 2 with an import and a
+// recovery in its history.
 func TestOpenRecoveredDirectory(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -146,7 +148,8 @@ func TestOpenDirectoryOfLevel3(t *testing.T) {
 	}
 }
 
-// TestOpenDirectoryWithQuotas opens a data directory with the optional sections of the state format 7.
+// TestOpenDirectoryWithQuotas opens a data directory with the optional sections of the state
+// format 7.
 func TestOpenDirectoryWithQuotas(t *testing.T) {
 	t.Parallel()
 	for _, replay := range []bool{false, true} {
@@ -175,8 +178,9 @@ func TestOpenDirectoryWithQuotas(t *testing.T) {
 	}
 }
 
-// TestOpenDataAfterRotation opens directories and backups of the state formats 7 and 8. Their clusters have a token with a
-// TTL, and have replaced their keys. The key b is newer than the backup.
+// TestOpenDataAfterRotation opens directories and backups of the state formats 7 and 8. Their
+// clusters have a token with a TTL, and have replaced their keys. The key b is newer than the
+// backup.
 func TestOpenDataAfterRotation(t *testing.T) {
 	t.Parallel()
 	for name, level := range map[string]uint32{"44bcdec4": 3, "level4": 4} {
@@ -271,8 +275,8 @@ func TestReleasedEndRecord(t *testing.T) {
 	checkErr(t, "verify without the end record", err, nil)
 }
 
-// checkAllSections checks the newest snapshot in dir without a member, in which credentials would expire. For a
-// rollback, this version must also write the same bytes.
+// checkAllSections checks the newest snapshot in dir without a member, in which credentials would
+// expire. For a rollback, this version must also write the same bytes.
 func checkAllSections(t *testing.T, dir string) {
 	t.Helper()
 	store, err := snapshot.Open(vfs.OS(), dir, snapshot.Options{})
@@ -316,8 +320,8 @@ func checkAllSections(t *testing.T, dir string) {
 	}
 }
 
-// checkReleasedData opens the member in dir and compares its data with what was written. many is the number of
-// keys with the prefix many/, and more contains keys that only some directories have.
+// checkReleasedData opens the member in dir and compares its data with what was written. many is
+// the number of keys with the prefix many/, and more contains keys that only some directories have.
 func checkReleasedData(t *testing.T, dir string, many int, port string, more ...string) {
 	t.Helper()
 	n := open(t, dir)

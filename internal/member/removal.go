@@ -21,16 +21,16 @@ import (
 // ErrRemoved is the error of a member that has left the cluster or was removed from it.
 var ErrRemoved = kv.Errorf(kv.FailedPrecondition, "this member was permanently removed from the cluster")
 
-// errIncompleteRemoval means that the removal of this member is not confirmed yet. The member must keep running, because the others may
-// still need its vote.
+// errIncompleteRemoval means that the removal of this member is not confirmed yet. The member must
+// keep running, because the others may still need its vote.
 var errIncompleteRemoval = &kv.Error{
 	Code: kv.Unavailable, Err: kv.ErrUnavailable,
 	Message: "the outcome is unknown: no remaining member has confirmed that a majority has stored the removal; " +
 		"keep this member running until it ends by itself, because the others may still need its vote",
 }
 
-// endWhenRemoved waits until this member has been removed from the cluster, and then returns the error that stops the member. It
-// returns nil if ctx ends first.
+// endWhenRemoved waits until this member has been removed from the cluster, and then returns the
+// error that stops the member. It returns nil if ctx ends first.
 func (n *Node) endWhenRemoved(ctx context.Context) error {
 	away := absence{node: n}
 	for {
@@ -48,14 +48,15 @@ func (n *Node) endWhenRemoved(ctx context.Context) error {
 	}
 }
 
-// isRemoved reports whether the removal of this member is committed. The member may never receive that log entry. It
-// then detects the removal when other members reject its connections.
+// isRemoved reports whether the removal of this member is committed. The member may never receive
+// that log entry. It then detects the removal when other members reject its connections.
 func (n *Node) isRemoved() bool {
 	return n.machine.Removed(n.id) || n.closing.removal.Load() != nil || len(n.rejections()) > 0
 }
 
-// awaitRemoval waits until another member confirms that this member's removal is complete. Until then, this member must not stop
-// permanently. Other voters could still restart with the old configuration, and need its vote for a majority.
+// awaitRemoval waits until another member confirms that this member's removal is complete. Until
+// then, this member must not stop permanently. Other voters could still restart with the old
+// configuration, and need its vote for a majority.
 func (n *Node) awaitRemoval(ctx context.Context) error {
 	var pause time.Duration
 	for !n.confirmRemoval(ctx) {
@@ -73,8 +74,9 @@ func (n *Node) awaitRemoval(ctx context.Context) error {
 	return nil
 }
 
-// confirmRemoval reports whether another member has confirmed the removal of this one. It asks all other members unless it
-// already has a confirmation, and stores the confirmation in closing.removal.
+// confirmRemoval reports whether another member has confirmed the removal of this one. It asks all
+// other members unless it already has a confirmation, and stores the confirmation in
+// closing.removal.
 func (n *Node) confirmRemoval(ctx context.Context) bool {
 	if n.closing.removal.Load() != nil {
 		return true
@@ -94,15 +96,15 @@ func (n *Node) confirmRemoval(ctx context.Context) bool {
 	return n.closing.removal.Load() != nil
 }
 
-// askRemoval asks the member at addr whether this member was removed from the cluster. The result has the cause [machine.NotRemoved]
-// unless that member confirms the removal.
+// askRemoval asks the member at addr whether this member was removed from the cluster. The result
+// has the cause [machine.NotRemoved] unless that member confirms the removal.
 func (n *Node) askRemoval(ctx context.Context, addr string) (r removalResponse) {
 	err := n.callPeer(ctx, addr, removalRequest{Member: n.id}, &r)
 	if err == nil {
 		return r
 	}
-	// A peer with an older version of Concord does not support removalRequest. If such a peer has rejected this member's connections,
-	// take that as confirmation that this member was removed.
+	// A peer with an older version of Concord does not support removalRequest. If such a peer has
+	// rejected this member's connections, take that as confirmation that this member was removed.
 	hasRejected := slices.ContainsFunc(n.rejections(), func(e *transport.RejectedError) bool { return e.Addr == addr })
 	if kv.CodeOf(err) == kv.Unsupported && hasRejected {
 		return removalResponse{Cause: machine.RemovedForUnknownCause, DeadAfter: n.machine.Settings().DeadAfter}
@@ -116,7 +118,8 @@ func (n *Node) serveRemoval(ctx context.Context, r removalRequest) (removalRespo
 	commit := n.replica.Status().Commit // includes the removal; the applied index of the replica may not include it yet
 	ctx, cancel := context.WithTimeout(ctx, peercall.Unit(n.cfg.ElectionTimeout))
 	defer cancel()
-	// Answer "not removed" until a majority of the remaining voters has saved on disk that the removal is committed.
+	// Answer "not removed" until a majority of the remaining voters has saved on disk that the
+	// removal is committed.
 	if cause == machine.NotRemoved || n.replica.WaitComplete(ctx, commit) != nil {
 		return removalResponse{}, nil
 	}
@@ -152,8 +155,8 @@ func (n *Node) Leave(ctx context.Context) error {
 	return nil
 }
 
-// retire lets a learner replace this member as a voter, and then removes this member from the cluster. It retries, because an
-// attempt can fail while other members leave.
+// retire lets a learner replace this member as a voter, and then removes this member from the
+// cluster. It retries, because an attempt can fail while other members leave.
 func (n *Node) retire(ctx context.Context) error {
 	_, hasDeadline := ctx.Deadline()
 	if !hasDeadline {
@@ -161,8 +164,9 @@ func (n *Node) retire(ctx context.Context) error {
 		ctx, cancel = context.WithTimeout(ctx, 6*peercall.Timeout(n.cfg.ElectionTimeout))
 		defer cancel()
 	}
-	// unknownOutcome is the error of a removal request that may have succeeded anyway. If the retries fail too, return this error,
-	// because theirs would wrongly say that the member was not removed.
+	// unknownOutcome is the error of a removal request that may have succeeded anyway. If the
+	// retries fail too, return this error, because theirs would wrongly say that the member was not
+	// removed.
 	var unknownOutcome error
 	var firstRefusal time.Time
 	for {
@@ -198,11 +202,11 @@ func (n *Node) retire(ctx context.Context) error {
 	}
 }
 
-// refusalTimeouts is how long [Node.Leave] retries if the cluster refuses the removal and the caller has set no deadline. The unit is
-// election timeouts.
+// refusalTimeouts is how long [Node.Leave] retries if the cluster refuses the removal and the
+// caller has set no deadline. The unit is election timeouts.
 //
-// Retries help because a healthy voter can briefly look failed while other members leave. The time is short, so that the operator soon
-// sees a permanent error.
+// Retries help because a healthy voter can briefly look failed while other members leave. The time
+// is short, so that the operator soon sees a permanent error.
 const refusalTimeouts = 3
 
 // othersSeemToWork reports whether this member is connected to a majority of the other voters.

@@ -19,7 +19,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
-// TestRemovedMemberStops checks that a removed member stops, either immediately or at its next start.
+// TestRemovedMemberStops checks that a removed member stops, either immediately or at its next
+// start.
 func TestRemovedMemberStops(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
@@ -121,7 +122,8 @@ func TestFormerMemberFormsNoCluster(t *testing.T) {
 	})
 }
 
-// One of two voters leaves or is removed, and the other ends at once. It must start as the only voter.
+// One of two voters leaves or is removed, and the other ends at once. It must start as the only
+// voter.
 func TestRestartAfterLeave(t *testing.T) {
 	t.Parallel()
 	leave := func(ctx context.Context, leaver, _ *Node) error { return leaver.Leave(ctx) }
@@ -197,7 +199,8 @@ func TestIncompleteRemoval(t *testing.T) {
 	})
 }
 
-// A voter fails while another one is being replaced. The joint configuration then needs the voter that it removes.
+// A voter fails while another one is being replaced. The joint configuration then needs the voter
+// that it removes.
 func TestRemovedVoterEndsJointConfiguration(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -262,7 +265,8 @@ func testJointRemoval(t *testing.T, restart bool) {
 	})
 }
 
-// stallingDisk blocks the writes of the log from the first change of the members after it was armed, until resume is closed.
+// stallingDisk blocks the writes of the log from the first change of the members after it was
+// armed, until resume is closed.
 type stallingDisk struct {
 	vfs.FS
 	armed, stalled atomic.Bool

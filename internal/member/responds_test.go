@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// TestResponds: the Raft loop of a member responds without a majority, but not after the member was closed.
+// TestResponds: the Raft loop of a member responds without a majority, but not after the member was
+// closed.
 func TestResponds(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		c := newTestCluster(t, 3)

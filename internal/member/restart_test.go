@@ -7,8 +7,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
-// A follower stores both entries of a joint change, and crashes before it stores their commit index. It must not be
-// elected by a majority of the old voters.
+// A follower stores both entries of a joint change, and crashes before it stores their commit
+// index. It must not be elected by a majority of the old voters.
 func TestVoterCampaignsTwoConfigurationsBehind(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// checkRules checks the transaction t against the schemas and quotas. The caller must include the result in the Raft proposal for t.
-// size is the size of t in bytes.
+// checkRules checks the transaction t against the schemas and quotas. The caller must include the
+// result in the Raft proposal for t. size is the size of t in bytes.
 //
 // checkRules can block, because it limits the write rate of each prefix that has a quota.
 func (n *Node) checkRules(ctx context.Context, t *kv.Txn, size int64) (rules.Check, error) {
@@ -32,8 +32,9 @@ func (n *Node) checkRules(ctx context.Context, t *kv.Txn, size int64) (rules.Che
 		}
 	}
 	if n.authorizeTxn(ctx, t) != nil {
-		// The caller lacks a permission, so the state machine will reject t. Skip the rate limit, because such a caller could
-		// otherwise use up the write rate of the prefix and delay permitted writers.
+		// The caller lacks a permission, so the state machine will reject t. Skip the rate limit,
+		// because such a caller could otherwise use up the write rate of the prefix and delay
+		// permitted writers.
 		return check, nil
 	}
 	machine.EachWrite(t, func(op *kv.Op) {
@@ -45,18 +46,19 @@ func (n *Node) checkRules(ctx context.Context, t *kv.Txn, size int64) (rules.Che
 	return check, n.memory.Pace(ctx, prefix, size, func() bool { return shrinks(n.machine, t) })
 }
 
-// storesReason reports whether op stores the reason why a queue job has failed. Such a write is not essential, so a full queue allows
-// it less extra space than the writes that finish a job.
+// storesReason reports whether op stores the reason why a queue job has failed. Such a write is not
+// essential, so a full queue allows it less extra space than the writes that finish a job.
 func storesReason(op kv.Op) bool {
-	// Check whether op writes a value to a job's lock key (its claim). Even a worker's name counts as a failure reason here, because
-	// the worker can later overwrite the name with such a reason.
+	// Check whether op writes a value to a job's lock key (its claim). Even a worker's name counts
+	// as a failure reason here, because the worker can later overwrite the name with such a reason.
 	inClaim := len(op.Value) > 0 && bytes.HasSuffix(op.Key[:bytes.LastIndexByte(op.Key, '/')+1], []byte(queuekey.Claims))
 	withTTL := len(op.Value) > 0 && op.TTL > 0
 	hasText := inClaim || withTTL || bytes.HasSuffix(op.Key, []byte(queuekey.Reason))
 	return op.Kind == kv.OpPut && hasText
 }
 
-// shrinks reports whether the values that the transaction t writes are, in total, smaller than the values that they replace.
+// shrinks reports whether the values that the transaction t writes are, in total, smaller than the
+// values that they replace.
 func shrinks(m *machine.Machine, t *kv.Txn) bool {
 	growth := 0
 	machine.EachWrite(t, func(op *kv.Op) {

@@ -18,8 +18,9 @@ import (
 const (
 	// secretPoll is how often the secret file is read.
 	secretPoll = time.Second
-	// secretGrace applies when a cluster secret is removed from the secret file. Connections that use this secret stay open for this
-	// long, so that the other members have time to apply the change and reconnect.
+	// secretGrace applies when a cluster secret is removed from the secret file. Connections that
+	// use this secret stay open for this long, so that the other members have time to apply the
+	// change and reconnect.
 	secretGrace = 10 * time.Second
 	// maxSecretFile limits how much of the secret file is read, in bytes.
 	maxSecretFile = 64 << 10
@@ -85,8 +86,8 @@ func readSecretFile(path string) (string, error) {
 	return string(data), nil
 }
 
-// watchSecretFile regularly reloads the file with the cluster secrets. If a secret was removed, it closes the connections that use that
-// secret, after a delay of secretGrace.
+// watchSecretFile regularly reloads the file with the cluster secrets. If a secret was removed, it
+// closes the connections that use that secret, after a delay of secretGrace.
 func (n *Node) watchSecretFile(ctx context.Context) {
 	tick := time.NewTicker(cmp.Or(n.cfg.Hooks.SecretPoll, secretPoll))
 	defer tick.Stop()
@@ -122,7 +123,8 @@ func (n *Node) watchSecretFile(ctx context.Context) {
 	}
 }
 
-// reloadSecret reads the secret file. If the secrets have changed, the member reconnects to the other members.
+// reloadSecret reads the secret file. If the secrets have changed, the member reconnects to the
+// other members.
 func (n *Node) reloadSecret() (changed bool, err error) {
 	text, err := readSecretFile(*cmp.Or(n.secretFile.Load(), &n.cfg.Cluster.SecretFile))
 	if err == nil {
@@ -143,8 +145,9 @@ func (n *Node) reloadSecret() (changed bool, err error) {
 var errRetiredSecret = kv.Errorf(kv.FailedPrecondition, "the cluster has replaced the secret of this member, and a removed machine may "+
 	"know it; give this member the current keys, for example with a new join token")
 
-// checkSecret returns an error if a key rotation has retired the cluster secret that this member uses, which is the first in its list.
-// The other secrets are not checked: during a rotation, the member must still accept the old secret.
+// checkSecret returns an error if a key rotation has retired the cluster secret that this member
+// uses, which is the first in its list. The other secrets are not checked: during a rotation, the
+// member must still accept the old secret.
 func (n *Node) checkSecret() error {
 	if n.keys != nil && slices.Contains(n.machine.RetiredKeys(), n.keys.Fingerprint()) {
 		return errRetiredSecret
@@ -152,8 +155,9 @@ func (n *Node) checkSecret() error {
 	return nil
 }
 
-// endWhenSecretIsRetired stops the running member if the cluster has retired the member's secret. It calls checkSecret after each
-// configuration change. The check at startup is not sufficient, because it sees only the snapshot and not the later log entries.
+// endWhenSecretIsRetired stops the running member if the cluster has retired the member's secret.
+// It calls checkSecret after each configuration change. The check at startup is not sufficient,
+// because it sees only the snapshot and not the later log entries.
 func (n *Node) endWhenSecretIsRetired(ctx context.Context) error {
 	for {
 		changed := n.machine.ConfigChanged()

@@ -69,8 +69,8 @@ func (r *secretFileCluster) write(i int, text string) {
 	}
 }
 
-// usesSecrets reports whether the connections of a member in both directions to both other members were all
-// authenticated with the secrets in ring.
+// usesSecrets reports whether the connections of a member in both directions to both other members
+// were all authenticated with the secrets in ring.
 func usesSecrets(n *Node, ring *secret.Ring) bool {
 	const minConns = 12
 	conns, accepted := 0, 0
@@ -84,8 +84,8 @@ func usesSecrets(n *Node, ring *secret.Ring) bool {
 	return conns >= minConns && accepted == conns
 }
 
-// TestChangeSecret changes the cluster secret while clients write to all members. No write may fail, and the leader
-// may not change. At the end, all connections use the new secret.
+// TestChangeSecret changes the cluster secret while clients write to all members. No write may
+// fail, and the leader may not change. At the end, all connections use the new secret.
 func TestChangeSecret(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -153,8 +153,8 @@ func newRing(t *testing.T, text string) *secret.Ring {
 	return ring
 }
 
-// TestRemovedSecretClosesConnections checks that a member closes the connections that were authenticated with a
-// secret that is no longer in the secret file.
+// TestRemovedSecretClosesConnections checks that a member closes the connections that were
+// authenticated with a secret that is no longer in the secret file.
 func TestRemovedSecretClosesConnections(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -192,7 +192,8 @@ func newListener(t *testing.T) net.Listener {
 	return l
 }
 
-// TestInvalidSecretFile checks that a running member retains its secrets if the secret file is invalid or missing.
+// TestInvalidSecretFile checks that a running member retains its secrets if the secret file is
+// invalid or missing.
 func TestInvalidSecretFile(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

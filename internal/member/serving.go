@@ -10,7 +10,8 @@ import (
 // service records whether the member serves requests. A stopped or quarantined member rejects them.
 type service struct {
 	quarantined atomic.Bool
-	// stopped is closed when the member stops serving. A new channel replaces it when the member resumes.
+	// stopped is closed when the member stops serving. A new channel replaces it when the member
+	// resumes.
 	stopped atomic.Pointer[chan struct{}]
 	mu      sync.Mutex
 
@@ -35,8 +36,8 @@ func (s *service) stop(quarantine bool) {
 	}
 }
 
-// stopServing ends all reads and watches. If quarantine is true, the member stops because its data may be wrong, and can resume later.
-// Otherwise the stop is permanent.
+// stopServing ends all reads and watches. If quarantine is true, the member stops because its data
+// may be wrong, and can resume later. Otherwise the stop is permanent.
 func (n *Node) stopServing(quarantine bool) {
 	n.service.stop(quarantine)
 	if n.watches != nil {

@@ -43,7 +43,8 @@ func (n *Node) SetSettings(ctx context.Context, s Settings) error {
 	return n.changeSettings(ctx, c)
 }
 
-// ChangeSettings lets the callback edit a copy of the cluster settings, and stores those that it has changed.
+// ChangeSettings lets the callback edit a copy of the cluster settings, and stores those that it
+// has changed.
 func (n *Node) ChangeSettings(ctx context.Context, edit func(*Settings)) error {
 	if err := n.barrier(ctx, kv.Strong); err != nil {
 		return err
@@ -79,7 +80,8 @@ func (n *Node) settingsChange(s Settings) (change machine.SettingsChange, err er
 	return change, err
 }
 
-// changeSettings changes only the settings in c, so that concurrent changes of other settings are not lost.
+// changeSettings changes only the settings in c, so that concurrent changes of other settings are
+// not lost.
 func (n *Node) changeSettings(ctx context.Context, c machine.SettingsChange) error {
 	_, err := n.proposeHeader(ctx, nil, func(dst []byte) []byte { return machine.EncodeSettings(dst, c) })
 	return err
@@ -137,8 +139,9 @@ func (n *Node) followSettings(ctx context.Context) error {
 	for {
 		changed := n.machine.ConfigChanged()
 		if enable := n.machine.Settings().LeaderReads; enable != leaseEnabled {
-			// Stop granting read leases, and let the last one expire before clearing ReadLease in member.json. A read lease is a
-			// promise not to vote for some time, and a restarted member keeps it only if that flag is set.
+			// Stop granting read leases, and let the last one expire before clearing ReadLease in
+			// member.json. A read lease is a promise not to vote for some time, and a restarted
+			// member keeps it only if that flag is set.
 			if !enable {
 				n.replica.SetReadLease(false)
 				select { // an earlier promise is valid for an election timeout
@@ -150,7 +153,8 @@ func (n *Node) followSettings(ctx context.Context) error {
 			if err := n.updateMemberFile(func(f *memberfile.File) { f.ReadLease = enable }); err != nil {
 				return fmt.Errorf("save the state of the read lease: %w", err)
 			}
-			// Grant read leases only after ReadLease is saved in member.json, so that the member honors them after a restart.
+			// Grant read leases only after ReadLease is saved in member.json, so that the member
+			// honors them after a restart.
 			if enable {
 				n.replica.SetReadLease(true)
 			}

@@ -9,7 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// TestChangeReadRules checks that a change affects only the rules that it contains, and no other settings.
+// TestChangeReadRules checks that a change affects only the rules that it contains, and no other
+// settings.
 func TestChangeReadRules(t *testing.T) {
 	t.Parallel()
 	n := open(t, t.TempDir())
@@ -28,8 +29,8 @@ func TestChangeReadRules(t *testing.T) {
 	}
 }
 
-// TestReadRulesWithAutoCompaction checks that the history cannot be changed if the configuration of the member
-// defines it.
+// TestReadRulesWithAutoCompaction checks that the history cannot be changed if the configuration of
+// the member defines it.
 func TestReadRulesWithAutoCompaction(t *testing.T) {
 	t.Parallel()
 	n := open(t, t.TempDir(), AutoCompaction(Compaction{}))

@@ -12,11 +12,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// keyOverhead is an upper bound for the memory of a version of a key, without its name and its value.
+// keyOverhead is an upper bound for the memory of a version of a key, without its name and its
+// value.
 const keyOverhead = 512
 
-// errNoDescriptors rejects a write because the process has run out of file descriptors. It deliberately does not match [kv.ErrNoSpace],
-// or users would be advised to delete keys.
+// errNoDescriptors rejects a write because the process has run out of file descriptors. It
+// deliberately does not match [kv.ErrNoSpace], or users would be advised to delete keys.
 var errNoDescriptors = kv.WithNextStep(
 	kv.Errorf(kv.ResourceExhausted, "the process of this member has too many open files, so nothing was written"),
 	"close some files of the process, or raise its limit of open files (ulimit -n, LimitNOFILE)")
@@ -35,8 +36,8 @@ func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
 			"free some disk space: %w", kv.ErrNoSpace)
 	}
 	return n.admit(size, func() error {
-		// Skip the memory check if the transaction has large values. They are uploaded separately, and [Node.beginUpload] checks the
-		// memory for them.
+		// Skip the memory check if the transaction has large values. They are uploaded separately,
+		// and [Node.beginUpload] checks the memory for them.
 		if size > machine.DirectBytes && len(machine.UploadedValues(t, minStagedValue)) > 0 {
 			return nil
 		}
@@ -48,16 +49,17 @@ func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
 	})
 }
 
-// acceptsWhenFull reports whether to accept a transaction although the member has reached its memory limit.
+// acceptsWhenFull reports whether to accept a transaction although the member has reached its
+// memory limit.
 func (n *Node) acceptsWhenFull(ctx context.Context, t *kv.Txn, size int64) bool {
-	// Check whether the transaction processes an existing job of a work queue. Workers need such writes to empty their queues, even
-	// when the memory is full.
+	// Check whether the transaction processes an existing job of a work queue. Workers need such
+	// writes to empty their queues, even when the memory is full.
 	needed, isJob := n.jobMemory(t, size)
 	if isJob && n.memory.Borrow(needed) {
 		return true
 	}
-	// Look for health check results and maintenance updates. These puts protect clients from dead service instances, so they may be
-	// accepted even when the memory is full.
+	// Look for health check results and maintenance updates. These puts protect clients from dead
+	// service instances, so they may be accepted even when the memory is full.
 	puts := servicekey.ProtectivePuts(t)
 	if len(puts) == 0 {
 		return false
@@ -73,12 +75,13 @@ func (n *Node) acceptsWhenFull(ctx context.Context, t *kv.Txn, size int64) bool 
 	return !unbounded && n.memory.FitsState(needed)
 }
 
-// maxMaintenanceBytes limits the size of a write that disables a service instance while the memory is full. It leaves room for the
-// user's explanation and a health check error.
+// maxMaintenanceBytes limits the size of a write that disables a service instance while the memory
+// is full. It leaves room for the user's explanation and a health check error.
 const maxMaintenanceBytes = 2 << 10
 
-// isBoundedByInstances reports whether the put writes a small key of which there are only a few per service instance or member. Such
-// keys cannot exhaust the memory, because no new instances can register at the memory limit.
+// isBoundedByInstances reports whether the put writes a small key of which there are only a few per
+// service instance or member. Such keys cannot exhaust the memory, because no new instances can
+// register at the memory limit.
 func (n *Node) isBoundedByInstances(ctx context.Context, put *kv.Op) bool {
 	kind, ref := servicekey.Parse(string(put.Key))
 	if isCluster(ctx) {
@@ -94,8 +97,9 @@ func (n *Node) isBoundedByInstances(ctx context.Context, put *kv.Op) bool {
 	return isRegistered || isRetained
 }
 
-// admit reserves memory for a write of the given size by calling reserve(). If memory is short, it returns one of two errors. After
-// errLacksMemory, the client can try another member. After [kv.ErrNoMemory], it should not retry.
+// admit reserves memory for a write of the given size by calling reserve(). If memory is short, it
+// returns one of two errors. After errLacksMemory, the client can try another member. After
+// [kv.ErrNoMemory], it should not retry.
 func (n *Node) admit(size int64, reserve func() error) error {
 	if n.replica.Paused() {
 		return errLacksMemory
@@ -118,8 +122,9 @@ var errLacksMemory = &kv.Error{
 	Message: "this member has reached its memory limit, so it cannot follow the leader; nothing was done, use another member",
 }
 
-// checkBlocked returns an error if this member cannot follow the leader because its disk or memory is full. The error wraps
-// [kv.ErrNoLeader], so clients try another member instead of waiting for a timeout.
+// checkBlocked returns an error if this member cannot follow the leader because its disk or memory
+// is full. The error wraps [kv.ErrNoLeader], so clients try another member instead of waiting for a
+// timeout.
 func (n *Node) checkBlocked() error {
 	if n.replica.Paused() {
 		return errLacksMemory
@@ -133,7 +138,8 @@ func (n *Node) checkBlocked() error {
 	return nil
 }
 
-// checkDirectory returns an error if this member has lost its data directory. Without this check, a write would hang instead of failing.
+// checkDirectory returns an error if this member has lost its data directory. Without this check, a
+// write would hang instead of failing.
 func (n *Node) checkDirectory() error {
 	if n.replica.Fault() == replica.FaultNoDirectory {
 		return &kv.Error{Code: kv.Unavailable, Err: kv.ErrNoLeader, Message: "this member has lost its data directory; nothing was done"}

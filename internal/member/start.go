@@ -10,38 +10,46 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The function start.Decide selects one action for a data directory. Its package lists the kinds of directories, and the
-// action for each. This file executes the actions:
+// The function start.Decide selects one action for a data directory. Its package lists the kinds of
+// directories, and the action for each. This file executes the actions:
 //
-//   - Run: the start continues. A member with a cluster loads its data. A new member forms or joins a cluster.
-//   - Wait, for a member that has discarded its data: the start continues, but the member only joins; see bootstrapCluster.
-//   - Wait, for a damaged member: it asks the other members whether they can replace its data, and decides again; see heal.go.
+//   - Run: the start continues. A member with a cluster loads its data. A new member forms or joins
+//     a cluster.
+//   - Wait, for a member that has discarded its data: the start continues, but the member only
+//     joins; see bootstrapCluster.
+//   - Wait, for a damaged member: it asks the other members whether they can replace its data, and
+//     decides again; see heal.go.
 //   - Discard: Open moves the data aside, and starts again with a new member ID; see discard.go.
 //   - Refuse: the start fails with the cause and the next step. The data remains.
 //
 // Some directories are refused without this decision:
 //
-//   - The directory is locked by another member, cannot be read, or has a newer format; see inspect.
-//   - The directory has no data, because a command such as a restore was interrupted; see datadir.CheckInterrupted and
-//     datadir.FinishReplace.
-//   - The directory is new, and another program uses a name in it that the member needs; see lockDir.
+//   - The directory is locked by another member, cannot be read, or has a newer format; see
+//     inspect.
+//   - The directory has no data, because a command such as a restore was interrupted; see
+//     datadir.CheckInterrupted and datadir.FinishReplace.
+//   - The directory is new, and another program uses a name in it that the member needs; see
+//     lockDir.
 //   - The directory is a copy of that of a running member; see copy.go.
 //   - The state shows that the cluster has retired the secret of the member; see checkSecret.
-//   - The member is the only voter, and finds another cluster with its name, unless ServeConflict is set; see searchConflict.
+//   - The member is the only voter, and finds another cluster with its name, unless ServeConflict
+//     is set; see searchConflict.
 //
-// A member that was quarantined before the start runs, but serves no requests until its data matches; see loadDifference.
+// A member that was quarantined before the start runs, but serves no requests until its data
+// matches; see loadDifference.
 
-// startup collects the facts for [start.Decide] during one attempt to open a member, and executes the decision.
+// startup collects the facts for [start.Decide] during one attempt to open a member, and executes
+// the decision.
 type startup struct {
 	node  *Node
 	peers *peerHandler
 	facts start.Facts
 
-	// These errors explain the problems that are recorded in [start.Facts]. For example, damageErr explains Facts.Damage, and ownerErr
-	// explains Facts.OtherOwner.
+	// These errors explain the problems that are recorded in [start.Facts]. For example, damageErr
+	// explains Facts.Damage, and ownerErr explains Facts.OtherOwner.
 	identityErr, ownerErr, damageErr, answerErr error
-	// answerAddrs contains the peer addresses of the other members. They come from the cluster's answer when this member asks for
-	// permission to discard its damaged data.
+	// answerAddrs contains the peer addresses of the other members. They come from the cluster's
+	// answer when this member asks for permission to discard its damaged data.
 	answerAddrs []string
 }
 
@@ -68,8 +76,8 @@ func (s *startup) decide() start.Decision {
 	})
 }
 
-// decideAndAct returns nil if the member may open its data, or join its cluster. It returns a *discardError if the data must
-// be discarded, and another error if the start is refused.
+// decideAndAct returns nil if the member may open its data, or join its cluster. It returns a
+// *discardError if the data must be discarded, and another error if the start is refused.
 func (s *startup) decideAndAct(ctx context.Context) error {
 	d := s.decide()
 	needsAnswer := d.Action == start.Wait && d.State != start.Joining
@@ -97,17 +105,19 @@ func (s *startup) decideAndAct(ctx context.Context) error {
 	return nil
 }
 
-// decideAfterDamage handles a Raft log or snapshots that are unusable because of err. The member either discards its data or refuses to
-// start. Both end the current attempt to start, so the result is always an error.
+// decideAfterDamage handles a Raft log or snapshots that are unusable because of err. The member
+// either discards its data or refuses to start. Both end the current attempt to start, so the
+// result is always an error.
 func (s *startup) decideAfterDamage(ctx context.Context, id memberfile.File, err error) error {
-	// Refresh s.facts, which was collected earlier in the startup. In the meantime, the member has written member.json, and may have
-	// formed or joined a cluster.
+	// Refresh s.facts, which was collected earlier in the startup. In the meantime, the member has
+	// written member.json, and may have formed or joined a cluster.
 	s.facts.Identity = start.Valid
 	s.facts.File = id
 	s.facts.HasLog = true
 
 	s.damageErr = err
-	// Despite its name, start.MixedFiles covers any unusable data that cannot be replaced with a copy from the peers.
+	// Despite its name, start.MixedFiles covers any unusable data that cannot be replaced with a
+	// copy from the peers.
 	s.facts.Damage = start.MixedFiles
 	if _, damaged := errors.AsType[*damageError](err); damaged {
 		s.facts.Damage = start.DamagedFiles
@@ -118,8 +128,8 @@ func (s *startup) decideAfterDamage(ctx context.Context, id memberfile.File, err
 	return err
 }
 
-// cause returns the error that explains why the member cannot run with a data directory in the given state. The error contains
-// advice for the operator.
+// cause returns the error that explains why the member cannot run with a data directory in the
+// given state. The error contains advice for the operator.
 func (s *startup) cause(state start.State) error {
 	n := s.node
 	switch state {
@@ -129,7 +139,8 @@ func (s *startup) cause(state start.State) error {
 	case start.Removed:
 		return n.removedError()
 	case start.RemovedWhileAbsent:
-		// Wrap ErrRemoved, not ErrRemovedWhileAbsent. The latter makes the caller start the member again, which cannot succeed here.
+		// Wrap ErrRemoved, not ErrRemovedWhileAbsent. The latter makes the caller start the member
+		// again, which cannot succeed here.
 		return kv.Errorf(kv.FailedPrecondition, "%w while it was absent; with the cluster name or the list of peers, it joins again", ErrRemoved)
 	case start.OtherOwner:
 		return s.ownerErr
@@ -144,15 +155,16 @@ func (s *startup) cause(state start.State) error {
 	case start.LostLog:
 		return n.dataLossError(errors.New("the data directory belongs to a cluster, but its wal directory with the log is missing or empty"))
 	case start.LostEntries:
-		// Do not wrap ErrLostEntries with %w here, because that would tell the application to restart the member. [startup.refusal]
-		// decides later whether a restart can help.
+		// Do not wrap ErrLostEntries with %w here, because that would tell the application to
+		// restart the member. [startup.refusal] decides later whether a restart can help.
 		return n.dataLossError(fmt.Errorf("an earlier start has found that the %v, so this member must not vote again", ErrLostEntries))
 	}
 	return s.damageErr
 }
 
-// refusal returns the error that explains why the member refuses to start. A member can often replace damaged data with a copy from the
-// cluster. If that repair was considered and rejected, the error includes the reason.
+// refusal returns the error that explains why the member refuses to start. A member can often
+// replace damaged data with a copy from the cluster. If that repair was considered and rejected,
+// the error includes the reason.
 func (s *startup) refusal(state start.State) error {
 	cause := s.cause(state)
 	switch s.facts.Answer {

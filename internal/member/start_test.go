@@ -33,7 +33,8 @@ func (c *testCluster) staysDown(i int, more ...Option) {
 	}
 }
 
-// A member that has detected the loss of acknowledged entries must not vote again, also without that leader.
+// A member that has detected the loss of acknowledged entries must not vote again, also without
+// that leader.
 func TestKnownLossIsRemembered(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {

@@ -18,15 +18,16 @@ import (
 var ErrMajorityLost = kv.Errorf(kv.FailedPrecondition,
 	"this member has stopped, and the remaining members seem to have no majority without it; keep its data directory")
 
-// Stop is like Close, but returns more errors: an earlier failure of the member, a failed attempt to leave the cluster, and
-// [ErrMajorityLost].
+// Stop is like Close, but returns more errors: an earlier failure of the member, a failed attempt
+// to leave the cluster, and [ErrMajorityLost].
 func (n *Node) Stop() error {
 	err := n.Close()
 	return errors.Join(err, n.Err(), n.closing.leaveErr, n.closing.majorityErr)
 }
 
-// Close stops the member and releases its resources. It first tries to let a learner replace this member as a voter, and to transfer the
-// leadership. Further calls return the result of the first call.
+// Close stops the member and releases its resources. It first tries to let a learner replace this
+// member as a voter, and to transfer the leadership. Further calls return the result of the first
+// call.
 func (n *Node) Close() error {
 	n.closing.once.Do(func() {
 		if n.stopLoops != nil {
@@ -48,9 +49,9 @@ func (n *Node) Close() error {
 	return n.closing.err
 }
 
-// prepareStop prepares a clean stop while the member's background loops still run. It lets a learner replace this member as a voter,
-// transfers the leadership, and finally rewrites damaged files from the state in memory. The member stops even if one of these steps
-// fails.
+// prepareStop prepares a clean stop while the member's background loops still run. It lets a
+// learner replace this member as a voter, transfers the leadership, and finally rewrites damaged
+// files from the state in memory. The member stops even if one of these steps fails.
 func (n *Node) prepareStop() {
 	if n.closing.killed.Load() {
 		return
@@ -73,7 +74,8 @@ func (n *Node) prepareStop() {
 	}
 }
 
-// stopCostsMajority reports whether stopping this voter now would leave the other running members without a majority.
+// stopCostsMajority reports whether stopping this voter now would leave the other running members
+// without a majority.
 func (n *Node) stopCostsMajority(handover membership.Handover) bool {
 	if n.hasEnded() || !n.hasConnectedPeer() {
 		return false
@@ -100,7 +102,8 @@ func (n *Node) hasEnded() bool {
 	}
 }
 
-// leaveOnClose removes this member from the cluster, if it has the option LeaveOnClose. The last voter stays, because it keeps the data.
+// leaveOnClose removes this member from the cluster, if it has the option LeaveOnClose. The last
+// voter stays, because it keeps the data.
 func (n *Node) leaveOnClose() error {
 	if !n.cfg.LeaveOnClose || n.closing.killed.Load() || n.hasEnded() {
 		return nil
@@ -112,8 +115,8 @@ func (n *Node) leaveOnClose() error {
 		return nil
 	}
 	if c := n.CountVoters(); c.HasVote && c.All == 1 {
-		// This member is the last voter, so wait a moment before stopping. Other members may be leaving right now, and need it to
-		// commit and confirm their removal.
+		// This member is the last voter, so wait a moment before stopping. Other members may be
+		// leaving right now, and need it to commit and confirm their removal.
 		time.Sleep(peercall.Unit(n.cfg.ElectionTimeout))
 		n.log.Info("this member is the last voter, so it stays in the cluster; its data directory has the data", "dir", n.cfg.Dir)
 		return nil
@@ -122,8 +125,9 @@ func (n *Node) leaveOnClose() error {
 	return fmt.Errorf("leave the cluster: %w", err)
 }
 
-// storeCommitIndex saves the commit index as the last write of a clean shutdown. After a restart, the member can then apply all
-// committed membership changes without a leader. A failed write is harmless: the member starts as it would after a crash.
+// storeCommitIndex saves the commit index as the last write of a clean shutdown. After a restart,
+// the member can then apply all committed membership changes without a leader. A failed write is
+// harmless: the member starts as it would after a crash.
 func (n *Node) storeCommitIndex() {
 	if n.closing.killed.Load() || n.closing.failed != nil {
 		return

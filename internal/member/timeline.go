@@ -11,11 +11,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// maxTimelineTerms is how many Raft terms a [timeline] remembers for mapping past times to revisions.
+// maxTimelineTerms is how many Raft terms a [timeline] remembers for mapping past times to
+// revisions.
 const maxTimelineTerms = 64
 
-// timeline wraps the state machine to answer questions such as "which revision was current five minutes ago?". The clock that stamps
-// log entries stands still between Raft terms, so timeline measures those pauses with the local clock.
+// timeline wraps the state machine to answer questions such as "which revision was current five
+// minutes ago?". The clock that stamps log entries stands still between Raft terms, so timeline
+// measures those pauses with the local clock.
 type timeline struct {
 	replica.Machine
 
@@ -24,23 +26,27 @@ type timeline struct {
 	currentTerm func() uint64
 	opened      time.Time
 
-	// caughtUp becomes true at the first linearizable read. Until then, the member may be applying log entries with old timestamps.
+	// caughtUp becomes true at the first linearizable read. Until then, the member may be applying
+	// log entries with old timestamps.
 	caughtUp atomic.Bool
 
-	// last is the position of the last applied log entry. Only the goroutine that applies entries uses it.
+	// last is the position of the last applied log entry. Only the goroutine that applies entries
+	// uses it.
 	last replica.Position
 
 	mu    sync.Mutex
 	terms []termClock // oldest first; never empty
 }
 
-// termClock relates the timestamps of the log entries of one Raft term to this member's local clock.
+// termClock relates the timestamps of the log entries of one Raft term to this member's local
+// clock.
 type termClock struct {
-	// These fields hold the store's timestamp and revision from just before the first applied entry of this term.
+	// These fields hold the store's timestamp and revision from just before the first applied entry
+	// of this term.
 	start    kv.Time
 	revision kv.Revision
-	// offset estimates how far the local clock is ahead of the timestamps in log entries. A delayed entry makes the difference look too
-	// large, so offset is the smallest difference seen.
+	// offset estimates how far the local clock is ahead of the timestamps in log entries. A delayed
+	// entry makes the difference look too large, so offset is the smallest difference seen.
 	offset   kv.Time
 	measured bool // offset is valid
 }
@@ -59,8 +65,8 @@ func (l *timeline) ApplyMembers(at replica.Position, change []byte) any {
 	return l.Machine.ApplyMembers(at, change)
 }
 
-// Restore restores the state machine from a snapshot. It forgets the recorded start times of all Raft terms, because a snapshot does
-// not show when its terms have started.
+// Restore restores the state machine from a snapshot. It forgets the recorded start times of all
+// Raft terms, because a snapshot does not show when its terms have started.
 func (l *timeline) Restore(r io.Reader) error {
 	if err := l.Machine.Restore(r); err != nil {
 		return err
@@ -84,8 +90,9 @@ func (l *timeline) record(at replica.Position) {
 	} else if at.Now == last.Now {
 		return
 	}
-	// Skip log entries that may be old, such as those applied while catching up. The code below measures the offset between the entry's
-	// timestamp and the local clock, which needs a fresh entry.
+	// Skip log entries that may be old, such as those applied while catching up. The code below
+	// measures the offset between the entry's timestamp and the local clock, which needs a fresh
+	// entry.
 	if at.Now == 0 || !l.caughtUp.Load() || at.Term != l.currentTerm() {
 		return
 	}
@@ -98,8 +105,8 @@ func (l *timeline) record(at replica.Position) {
 	}
 }
 
-// revisionAt returns the revision that was current at a past time, or 0 if it is unknown or compacted. To look back five minutes,
-// subtract five minutes from the current [kv.Time].
+// revisionAt returns the revision that was current at a past time, or 0 if it is unknown or
+// compacted. To look back five minutes, subtract five minutes from the current [kv.Time].
 func (l *timeline) revisionAt(t kv.Time) kv.Revision {
 	term, t, known := l.find(t)
 	rev := l.state.RevisionAt(t)
@@ -117,10 +124,11 @@ func (l *timeline) revisionAt(t kv.Time) kv.Revision {
 	return rev
 }
 
-// find returns the Raft term and the log timestamp that correspond to the past time t; see [timeline.revisionAt].
+// find returns the Raft term and the log timestamp that correspond to the past time t; see
+// [timeline.revisionAt].
 //
-// Log timestamps stand still between two terms, so find must know how long each such pause has lasted. If it does not, known is false
-// and the timestamp is only a lower bound.
+// Log timestamps stand still between two terms, so find must know how long each such pause has
+// lasted. If it does not, known is false and the timestamp is only a lower bound.
 func (l *timeline) find(t kv.Time) (_ termClock, _ kv.Time, known bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -132,8 +140,9 @@ func (l *timeline) find(t kv.Time) (_ termClock, _ kv.Time, known bool) {
 		if i == 0 || !term.measured || !l.terms[i-1].measured {
 			return term, t, false
 		}
-		// The clock for log timestamps stood still between the previous Raft term and this one. Correct t by the length of that pause,
-		// which is the difference between the two terms' clock offsets.
+		// The clock for log timestamps stood still between the previous Raft term and this one.
+		// Correct t by the length of that pause, which is the difference between the two terms'
+		// clock offsets.
 		t += max(0, term.offset-l.terms[i-1].offset)
 		if t >= term.start {
 			// The requested time falls between two Raft terms. Use the start of the later term.

@@ -12,8 +12,8 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// newTransport creates the transport for this member's connections to its peers. [transport.Transport.Call] works even before the
-// transport's Run method has started.
+// newTransport creates the transport for this member's connections to its peers.
+// [transport.Transport.Call] works even before the transport's Run method has started.
 func (n *Node) newTransport(id memberfile.File, l net.Listener, h *peerHandler) *transport.Transport {
 	const overhead = 8 << 20
 	unit := peercall.Unit(n.cfg.ElectionTimeout)

@@ -31,8 +31,9 @@ func (n *Node) Watch(ctx context.Context, r kv.WatchRequest) iter.Seq2[kv.WatchB
 	}
 }
 
-// cancelWithoutLeader calls cancel if this member cannot receive changes for several election timeouts. The cause can be a missing
-// leader, a log that cannot be written, or a lack of memory. The function returns when ctx ends.
+// cancelWithoutLeader calls cancel if this member cannot receive changes for several election
+// timeouts. The cause can be a missing leader, a log that cannot be written, or a lack of memory.
+// The function returns when ctx ends.
 func (n *Node) cancelWithoutLeader(ctx context.Context, cancel context.CancelCauseFunc) {
 	const blockedTimeouts = 3
 	blocked := 0 // consecutive checks at which the member was blocked
@@ -81,7 +82,8 @@ func (n *Node) admitWatch(ctx context.Context, r *kv.WatchRequest) (*kv.Caller, 
 		return nil, err
 	}
 	if r.Start == 0 || n.checkHasData() != nil {
-		// The watch must start after all acknowledged changes. Wait until this member has applied them.
+		// The watch must start after all acknowledged changes. Wait until this member has applied
+		// them.
 		if err := n.barrier(ctx, kv.Strong); err != nil {
 			return nil, err
 		}

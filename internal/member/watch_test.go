@@ -61,8 +61,8 @@ func TestCallbackWatches(t *testing.T) {
 	kvtest.Run(t, func(t *testing.T) kv.Store { return callbackStore{open(t, "data", withFS(new(vfs.Mem)))} }, kvtest.Options{Seeds: 2})
 }
 
-// startWatchAs starts a callback watch, and waits until it has started. The first channel receives the batches, the
-// second one the error that ends the watch.
+// startWatchAs starts a callback watch, and waits until it has started. The first channel receives
+// the batches, the second one the error that ends the watch.
 func startWatchAs(ctx context.Context, n *Node, key string) (kv.CallbackWatch, <-chan kv.WatchBatch, <-chan error) {
 	batches, end := make(chan kv.WatchBatch, 10), make(chan error, 1)
 	watch := n.Feed(ctx, kv.WatchRequest{Key: []byte(key)}, kv.WatchHandlerFunc(func(b kv.WatchBatch, err error) bool {
@@ -82,7 +82,8 @@ func startWatchAs(ctx context.Context, n *Node, key string) (kv.CallbackWatch, <
 	return watch, batches, end
 }
 
-// waitParked waits until this number of watches is open and all of them are parked: they use no goroutine.
+// waitParked waits until this number of watches is open and all of them are parked: they use no
+// goroutine.
 func waitParked(t *testing.T, n *Node, open int) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); ; runtime.Gosched() {
@@ -96,8 +97,9 @@ func waitParked(t *testing.T, n *Node, open int) {
 	}
 }
 
-// TestParkedWatchEnds checks each event that ends a parked watch, and that the other watches continue.
-// It must not call t.Parallel, because runtime.NumGoroutine would also count the goroutines of other tests.
+// TestParkedWatchEnds checks each event that ends a parked watch, and that the other watches
+// continue. It must not call t.Parallel, because runtime.NumGoroutine would also count the
+// goroutines of other tests.
 func TestParkedWatchEnds(t *testing.T) { synctest.Test(t, testParkedWatchEnds) }
 
 func testParkedWatchEnds(t *testing.T) {

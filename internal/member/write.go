@@ -27,8 +27,8 @@ func (n *Node) propose(ctx context.Context, c *events.Call, encode func([]byte) 
 	return n.proposeDelayed(ctx, c, 0, encode)
 }
 
-// proposeDelayed is like [Node.propose], but the command may wait for other commands in order to share a log entry with them. The
-// parameter delay is the longest such wait.
+// proposeDelayed is like [Node.propose], but the command may wait for other commands in order to
+// share a log entry with them. The parameter delay is the longest such wait.
 func (n *Node) proposeDelayed(ctx context.Context, c *events.Call, delay time.Duration, encode func([]byte) []byte) (any, error) {
 	buf := commandBuffers.Get().(*[]byte)
 	cmd := n.appendTrailers(ctx, c, encode((*buf)[:0]))
@@ -46,8 +46,8 @@ func (n *Node) proposeDelayed(ctx context.Context, c *events.Call, delay time.Du
 	return result, nil
 }
 
-// appendTrailers appends metadata to a command: the caller's identity, the details of who made the change and why ([kv.Author]), and
-// the trace context.
+// appendTrailers appends metadata to a command: the caller's identity, the details of who made the
+// change and why ([kv.Author]), and the trace context.
 func (n *Node) appendTrailers(ctx context.Context, c *events.Call, cmd []byte) []byte {
 	cmd = machine.AppendCaller(cmd, 0, n.Caller(ctx))
 	if n.machine.ClusterLevel() >= machine.HistoryLevel {
@@ -56,8 +56,8 @@ func (n *Node) appendTrailers(ctx context.Context, c *events.Call, cmd []byte) [
 	return c.AppendTrace(cmd)
 }
 
-// submit proposes a command and returns its result. It fails without proposing if the cluster's feature level is too low for the
-// command.
+// submit proposes a command and returns its result. It fails without proposing if the cluster's
+// feature level is too low for the command.
 func (n *Node) submit(ctx context.Context, c *events.Call, cmd []byte, delay time.Duration) (any, error) {
 	if n.service.quarantined.Load() {
 		return nil, n.stopReason()
@@ -70,8 +70,8 @@ func (n *Node) submit(ctx context.Context, c *events.Call, cmd []byte, delay tim
 		c.Timing = timing
 	}
 	if err == nil && n.service.difference.index.Load() != 0 {
-		// While the proposal was pending, this member's data was found to differ from the majority's. Its result may be wrong, so
-		// report an unknown outcome.
+		// While the proposal was pending, this member's data was found to differ from the
+		// majority's. Its result may be wrong, so report an unknown outcome.
 		return nil, kv.ErrUnavailable
 	}
 	return result, err
@@ -140,8 +140,9 @@ func (n *Node) runTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64
 	}
 	measuresResult := t.Reserve != nil && returnsKeys(t)
 	registers := servicekey.Registers(t.Success) || servicekey.Registers(t.Failure)
-	// Check the caller's permissions now if keys will be read before the proposal, either to measure the result's size or to register a
-	// service instance. Those reads check no permissions, and could reveal forbidden keys.
+	// Check the caller's permissions now if keys will be read before the proposal, either to
+	// measure the result's size or to register a service instance. Those reads check no
+	// permissions, and could reveal forbidden keys.
 	if measuresResult || registers {
 		if err := n.authorizeEarly(ctx, t); err != nil {
 			return kv.TxnResult{}, err
@@ -225,8 +226,8 @@ func txnResult(result any) (kv.TxnResult, error) {
 	return kv.TxnResult{}, unexpectedResult(result)
 }
 
-// authorizeTxn returns an error if the caller lacks a permission for t in the current state of this member.
-// The state machine checks this again when it executes t.
+// authorizeTxn returns an error if the caller lacks a permission for t in the current state of this
+// member. The state machine checks this again when it executes t.
 func (n *Node) authorizeTxn(ctx context.Context, t *kv.Txn) error {
 	view := n.machine.ViewAs(n.Caller(ctx))
 	defer view.Close()

@@ -12,8 +12,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// minStagedValue is a size in bytes. In a large transaction, values of at least this size are uploaded in advance, in separate log
-// entries.
+// minStagedValue is a size in bytes. In a large transaction, values of at least this size are
+// uploaded in advance, in separate log entries.
 const minStagedValue = 32 << 10
 
 // largeTxn runs a transaction with large values. It first uploads these values in pieces, one log
@@ -72,8 +72,8 @@ func (n *Node) sendValues(ctx context.Context, id machine.UploadID, values [][]b
 	return nil
 }
 
-// discardTimeout is the timeout for the cleanup after a large write has failed. The cleanup deletes the pieces of the values that were
-// already stored.
+// discardTimeout is the timeout for the cleanup after a large write has failed. The cleanup deletes
+// the pieces of the values that were already stored.
 const discardTimeout = time.Second / 2
 
 // discardUpload removes the stored pieces of a failed large write, even if ctx has ended. If the
@@ -90,8 +90,9 @@ const (
 	compactPoll    = 10 * time.Millisecond
 )
 
-// beginUpload reserves memory for writing large values. The argument is their total size in bytes. It returns an error if too little
-// memory is free. After success, the caller must release the memory with EndUpload.
+// beginUpload reserves memory for writing large values. The argument is their total size in bytes.
+// It returns an error if too little memory is free. After success, the caller must release the
+// memory with EndUpload.
 func (n *Node) beginUpload(ctx context.Context, size int64) error {
 	needed := 2 * size // see memlimit.Monitor.BeginUpload
 	return n.admit(needed, func() error { return n.reserveUpload(ctx, size) })
@@ -100,8 +101,9 @@ func (n *Node) beginUpload(ctx context.Context, size int64) error {
 // reserveUpload reserves memory for large values. If the history of old revisions leaves too little
 // free memory, reserveUpload first compacts the history.
 func (n *Node) reserveUpload(ctx context.Context, size int64) error {
-	// Compute how much memory a compaction could free. Do so before BeginUpload: if that call fails and a compaction runs right after
-	// it, there would seem to be nothing to free, and the upload would be rejected needlessly.
+	// Compute how much memory a compaction could free. Do so before BeginUpload: if that call fails
+	// and a compaction runs right after it, there would seem to be nothing to free, and the upload
+	// would be rejected needlessly.
 	retain := n.memory.MinHistory()
 	reclaimable := n.reclaimableBytes()
 	err := n.memory.BeginUpload(ctx, size)

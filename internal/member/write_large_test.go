@@ -12,7 +12,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
-// TestLargeValuesReplaceHistory writes a large value many times. The old revisions must not prevent a write.
+// TestLargeValuesReplaceHistory writes a large value many times. The old revisions must not prevent
+// a write.
 func TestLargeValuesReplaceHistory(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {

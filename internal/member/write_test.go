@@ -16,9 +16,9 @@ import (
 
 var largeMiB = flag.Int("large", 48, "size of the large value of TestLargeValue, in MiB")
 
-// TestLargeValue checks that a large value does not cause an election, and that small writes are not blocked. It
-// repeats the write, because a busy machine can cause an election, too. It runs alone and in real time, because a long
-// computation cannot delay a heartbeat in virtual time.
+// TestLargeValue checks that a large value does not cause an election, and that small writes are
+// not blocked. It repeats the write, because a busy machine can cause an election, too. It runs
+// alone and in real time, because a long computation cannot delay a heartbeat in virtual time.
 func TestLargeValue(t *testing.T) {
 	need.Long(t)
 	size := *largeMiB << 20
@@ -39,8 +39,8 @@ func TestLargeValue(t *testing.T) {
 	t.Error(err)
 }
 
-// putLarge writes value while another client makes small writes. It returns an error if the leader changed, or if
-// too few small writes finished in that time.
+// putLarge writes value while another client makes small writes. It returns an error if the leader
+// changed, or if too few small writes finished in that time.
 func putLarge(t *testing.T, c *testCluster, value []byte) error {
 	ctx := t.Context()
 	term := c.nodes[0].Status().Term

@@ -24,29 +24,30 @@ import (
 const (
 	// checkerTTL is the time after which other members take over the checks of a failed member.
 	checkerTTL = 10 * time.Second
-	// A new instance is checked more often: the interval of its health check is at most startInterval. This ends when the instance is up,
-	// or after startPeriod.
+	// A new instance is checked more often: the interval of its health check is at most
+	// startInterval. This ends when the instance is up, or after startPeriod.
 	startPeriod, startInterval = time.Minute, time.Second
 )
 
-// These constants determine how many health checks a member runs concurrently: one for every descriptorsPerProbe file descriptors that it
-// may open; see maxProbes.
+// These constants determine how many health checks a member runs concurrently: one for every
+// descriptorsPerProbe file descriptors that it may open; see maxProbes.
 const (
 	descriptorsPerProbe = 64
 	fewestProbes        = 64
 	mostProbes          = 1024
 )
 
-// maxProbes returns how many health checks may run at once. The limit applies separately to healthy and to failing service instances,
-// so that checks that time out cannot delay the others.
+// maxProbes returns how many health checks may run at once. The limit applies separately to healthy
+// and to failing service instances, so that checks that time out cannot delay the others.
 func maxProbes() int {
-	// Scale with the limit on file descriptors, because each running health check needs one. The lower bound is safe: the server always
-	// reserves descriptors for fewestProbes checks.
+	// Scale with the limit on file descriptors, because each running health check needs one. The
+	// lower bound is safe: the server always reserves descriptors for fewestProbes checks.
 	return min(max(resources.DescriptorLimit()/descriptorsPerProbe, fewestProbes), mostProbes)
 }
 
-// checker runs the health checks that are assigned to this member. It announces itself to the other members by writing a
-// [servicekey.Checker] key. The check results use the same lease as that key, so they expire with it.
+// checker runs the health checks that are assigned to this member. It announces itself to the other
+// members by writing a [servicekey.Checker] key. The check results use the same lease as that key,
+// so they expire with it.
 type checker struct {
 	member           Member
 	mirror           *mirror
@@ -91,8 +92,8 @@ func (c *checker) run(ctx context.Context) {
 	}
 }
 
-// runWithLease runs this member's health checks, and stores their results under a new lease. It returns when no health check exists,
-// the lease is lost, or ctx ends.
+// runWithLease runs this member's health checks, and stores their results under a new lease. It
+// returns when no health check exists, the lease is lost, or ctx ends.
 func (c *checker) runWithLease(ctx context.Context) error {
 	lease, err := c.member.Grant(ctx, kv.Grant{TTL: checkerTTL})
 	if err != nil {
@@ -202,8 +203,8 @@ func (c *checker) update(running map[servicekey.Ref]runningCheck) (start map[ser
 	return start, m.checkCount, listed
 }
 
-// runCheck repeats the health check of one service instance until ctx ends. Whenever the result changes, it stores the new result in
-// this member's [servicekey.Vote] key.
+// runCheck repeats the health check of one service instance until ctx ends. Whenever the result
+// changes, it stores the new result in this member's [servicekey.Vote] key.
 func (c *checker) runCheck(ctx context.Context, ref servicekey.Ref, k kv.KeyValue, lease kv.LeaseID) {
 	check, invalid := service.ParseCheck(k.Value)
 	if invalid != nil {
@@ -235,7 +236,8 @@ func (c *checker) runCheck(ctx context.Context, ref servicekey.Ref, k kv.KeyValu
 	}
 }
 
-// isNew reports whether a service instance still lacks a health check result, so that it is neither up nor down.
+// isNew reports whether a service instance still lacks a health check result, so that it is neither
+// up nor down.
 func (c *checker) isNew(ref servicekey.Ref) bool {
 	c.mirror.mu.RLock()
 	defer c.mirror.mu.RUnlock()
@@ -333,10 +335,11 @@ type thresholds struct {
 	isNew               bool          // the instance has not been up yet, so one failure marks it as down
 }
 
-// setDisabled records whether the service instance is in maintenance. Call it after each health check.
+// setDisabled records whether the service instance is in maintenance. Call it after each health
+// check.
 func (t *thresholds) setDisabled(disabled bool) {
-	// Do not count the time in which a service instance is disabled for maintenance as downtime. Otherwise the instance would be
-	// removed after [service.Check.RemoveAfter].
+	// Do not count the time in which a service instance is disabled for maintenance as downtime.
+	// Otherwise the instance would be removed after [service.Check.RemoveAfter].
 	if disabled || t.disabled {
 		t.downSince = time.Now()
 	}
@@ -360,8 +363,9 @@ func (t *thresholds) record(err error) {
 	switch {
 	case t.state != service.Down && failed:
 		t.state, t.reason, t.downSince = service.Down, reason, time.Now()
-		// A new service instance is marked as down after one failed check instead of DownAfter checks. Start counting its downtime
-		// later, so that it is not removed sooner than other instances.
+		// A new service instance is marked as down after one failed check instead of DownAfter
+		// checks. Start counting its downtime later, so that it is not removed sooner than other
+		// instances.
 		if t.isNew {
 			t.downSince = t.downSince.Add(time.Duration(t.check.DownAfter-1) * t.check.Interval)
 		}
@@ -371,8 +375,8 @@ func (t *thresholds) record(err error) {
 	t.lastReason = reason
 }
 
-// localAddress matches the local end of a connection in an error of package net. The port of this address differs in each run of a health
-// check.
+// localAddress matches the local end of a connection in an error of package net. The port of this
+// address differs in each run of a health check.
 var localAddress = regexp.MustCompile(`\S+:\d+->`)
 
 // vote returns this member's health check result. Its State is empty if there is no result yet.

@@ -30,20 +30,24 @@ type dnsAnswer struct {
 }
 
 const (
-	// reusePerInstance limits how often the DNS answer of a changing service is rebuilt. An answer with n instances is reused for at
-	// least n*reusePerInstance. Otherwise, a large service with frequent changes would need a new answer for every query.
+	// reusePerInstance limits how often the DNS answer of a changing service is rebuilt. An answer
+	// with n instances is reused for at least n*reusePerInstance. Otherwise, a large service with
+	// frequent changes would need a new answer for every query.
 	reusePerInstance = 2 * time.Microsecond
-	// retainDelay is how long DNS answers keep the last healthy instances of a service after most of them have failed at once. It
-	// covers the time that the leader needs to record the mass failure.
+	// retainDelay is how long DNS answers keep the last healthy instances of a service after most
+	// of them have failed at once. It covers the time that the leader needs to record the mass
+	// failure.
 	retainDelay = time.Second
 )
 
-// Initialized reports whether this member has the data to answer DNS queries. It must have applied the log entry that added it to the
-// cluster. If services are registered, it must also have loaded them into memory.
+// Initialized reports whether this member has the data to answer DNS queries. It must have applied
+// the log entry that added it to the cluster. If services are registered, it must also have loaded
+// them into memory.
 func (d dnsSource) Initialized() bool {
 	status := d.member.Status()
-	// Log entry 1 does not prove that this member has joined the cluster, because each initial member creates it locally. So require a
-	// later entry, or a store that already has keys (for example, from a backup).
+	// Log entry 1 does not prove that this member has joined the cluster, because each initial
+	// member creates it locally. So require a later entry, or a store that already has keys (for
+	// example, from a backup).
 	if status.Applied <= 1 && status.Revision <= 1 {
 		return false
 	}
@@ -109,8 +113,8 @@ func (d dnsSource) ServicesAt(addr netip.Addr) []string {
 	return slices.Sorted(maps.Keys(d.byAddress[addr.Unmap()]))
 }
 
-// Members returns the client addresses of each member. For a member without client addresses, it returns the
-// peer addresses.
+// Members returns the client addresses of each member. For a member without client addresses, it
+// returns the peer addresses.
 func (d dnsSource) Members() (all []dnsapi.Member) {
 	for _, m := range d.member.LocalMembers() {
 		one, addrs := dnsapi.Member{Name: m.Name}, m.ClientAddrs

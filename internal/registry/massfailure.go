@@ -9,14 +9,16 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// A mass failure means that more than half of a service's healthy instances fail within failureWindow. The usual cause is a network
-// problem, so the instances probably still work. The leader therefore "retains" them: it keeps them listed for clients.
+// A mass failure means that more than half of a service's healthy instances fail within
+// failureWindow. The usual cause is a network problem, so the instances probably still work. The
+// leader therefore "retains" them: it keeps them listed for clients.
 const (
-	// minInstances is how many healthy instances a service must have had for a failure to count as a mass failure.
+	// minInstances is how many healthy instances a service must have had for a failure to count as
+	// a mass failure.
 	minInstances  = 5
 	failureWindow = 10 * time.Second
-	// retainTTL is how long a service's instances stay listed after most of them have failed at once. The promised maximum is five
-	// minutes; the ten seconds allow for keys that expire late.
+	// retainTTL is how long a service's instances stay listed after most of them have failed at
+	// once. The promised maximum is five minutes; the ten seconds allow for keys that expire late.
 	retainTTL = 5*time.Minute - 10*time.Second
 )
 
@@ -33,8 +35,8 @@ type failures struct {
 	byID  map[string]*failure // the entries of queue whose instances have not recovered
 
 	retained map[string]bool // the IDs of the keys of the kind servicekey.Retained
-	// deregistered contains the service instances that clients have removed on purpose. Unlike failed instances, they must never stay
-	// listed.
+	// deregistered contains the service instances that clients have removed on purpose. Unlike
+	// failed instances, they must never stay listed.
 	deregistered map[string]bool
 }
 
@@ -83,49 +85,54 @@ func (f *failures) setDeregistered(id string) {
 	delete(f.byID, id)
 }
 
-// isMassFailure reports whether more than half of the service's healthy instances have failed recently (see failureWindow). The result is
-// false if the service had fewer than minInstances healthy instances.
+// isMassFailure reports whether more than half of the service's healthy instances have failed
+// recently (see failureWindow). The result is false if the service had fewer than minInstances
+// healthy instances.
 func (s *serviceState) isMassFailure() bool {
 	failed := len(s.failures.byID)
 	if failed == 0 {
 		return false
 	}
-	// If more instances were up at the time of the last failure, use that number. Otherwise, deregistering healthy instances could make
-	// it look as if most instances had failed.
+	// If more instances were up at the time of the last failure, use that number. Otherwise,
+	// deregistering healthy instances could make it look as if most instances had failed.
 	up := max(s.up, s.failures.queue[len(s.failures.queue)-1].up)
 	return failed+up >= minInstances && failed > up
 }
 
-// isRetained reports whether a failed service instance should stay listed for clients. This happens when most instances of a service
-// fail at once. [service.Check.RemoveAfter] does not remove such an instance. The caller holds m.mu.
+// isRetained reports whether a failed service instance should stay listed for clients. This happens
+// when most instances of a service fail at once. [service.Check.RemoveAfter] does not remove such
+// an instance. The caller holds m.mu.
 func (m *mirror) isRetained(ref servicekey.Ref) bool {
 	s := m.services[ref.Service]
 	return s != nil && (s.failures.retained[ref.ID] || s.failures.byID[ref.ID] != nil && s.isMassFailure())
 }
 
-// forgetOld removes the failures of a service that are older than failureWindow. The caller holds m.mu.
+// forgetOld removes the failures of a service that are older than failureWindow. The caller holds
+// m.mu.
 func (m *mirror) forgetOld(s *serviceState) {
 	now := time.Now()
 	s.failures.forget(func(f *failure) bool { return now.Sub(f.at) > failureWindow })
 	if !s.isMassFailure() {
 		return
 	}
-	// Forget the failures that are old according to the log's timestamps. The local clock is not enough: failures that a restarted
-	// member replays from its log would look new.
+	// Forget the failures that are old according to the log's timestamps. The local clock is not
+	// enough: failures that a restarted member replays from its log would look new.
 	oldest := m.member.RevisionAt(m.member.Status().Time - kv.Time(failureWindow.Milliseconds()))
 	s.failures.forget(func(f *failure) bool { return f.revision <= oldest })
 }
 
-// retention contains the writes that save or delete copies of failed service instances. The copies keep the instances listed when most
-// instances of a service fail at once; see [service.Service.MassFailure].
+// retention contains the writes that save or delete copies of failed service instances. The copies
+// keep the instances listed when most instances of a service fail at once; see
+// [service.Service.MassFailure].
 type retention struct {
 	ops           []kv.Op
 	starts, ends  bool // whether the operations start or end a mass failure
 	failed, total int  // the numbers of instances when the mass failure starts
 }
 
-// planRetention returns the writes that keep a service's instances listed when most of them fail at once. After the service has
-// recovered, it returns the deletes that clean up. The caller holds m.mu.
+// planRetention returns the writes that keep a service's instances listed when most of them fail at
+// once. After the service has recovered, it returns the deletes that clean up. The caller holds
+// m.mu.
 func (m *mirror) planRetention(name string) (r retention) {
 	s := m.services[name]
 	if s == nil {
@@ -171,8 +178,8 @@ func (m *mirror) lastHealthy(name string) (all []service.Instance) {
 	return all
 }
 
-// forgetFailures deletes the records of old failures of service instances. It also deletes a service from m.services if no instances
-// and no failure records remain. m.mu must be held.
+// forgetFailures deletes the records of old failures of service instances. It also deletes a
+// service from m.services if no instances and no failure records remain. m.mu must be held.
 func (m *mirror) forgetFailures() {
 	for name, s := range m.services { // the order has no effect
 		m.forgetOld(s)

@@ -15,8 +15,8 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// mirror is an in-memory copy of the keys of the service registry. It also records which changed health checks and services the
-// [checker] and the [supervisor] still have to process.
+// mirror is an in-memory copy of the keys of the service registry. It also records which changed
+// health checks and services the [checker] and the [supervisor] still have to process.
 type mirror struct {
 	// Set by newMirror, then read only.
 	member         Member
@@ -34,13 +34,16 @@ type mirror struct {
 	checkCount int
 	crashes    crashes
 	forgotten  time.Time
-	// byAddress contains the number of instances per IP address and service. It is nil without a DNS server.
+	// byAddress contains the number of instances per IP address and service. It is nil without a
+	// DNS server.
 	byAddress map[netip.Addr]map[string]int
 
-	// forChecker and forSupervisor list the changed service instances that the [checker] and the [supervisor] have yet to process.
-	// forChecker is nil while the checker is not running, and forSupervisor is nil unless this member is the leader.
+	// forChecker and forSupervisor list the changed service instances that the [checker] and the
+	// [supervisor] have yet to process. forChecker is nil while the checker is not running, and
+	// forSupervisor is nil unless this member is the leader.
 	forChecker, forSupervisor map[servicekey.Ref]bool
-	// changedServices lists the changed services that the leader has yet to process. It is nil on other members.
+	// changedServices lists the changed services that the leader has yet to process. It is nil on
+	// other members.
 	changedServices map[string]bool
 }
 
@@ -53,7 +56,8 @@ type serviceState struct {
 	failures failures
 }
 
-// checkState contains the keys that determine the health state of one service instance. The ModRevision of a missing key is 0.
+// checkState contains the keys that determine the health state of one service instance. The
+// ModRevision of a missing key is 0.
 type checkState struct {
 	check, health, maintenance kv.KeyValue
 	votes                      map[string]kv.KeyValue // by member ID
@@ -77,8 +81,8 @@ func (m *mirror) reset() {
 	clear(m.byAddress)
 }
 
-// apply copies the changed keys of the service registry from the view into m. The first view of a watch contains all keys, and replaces
-// everything in m.
+// apply copies the changed keys of the service registry from the view into m. The first view of a
+// watch contains all keys, and replaces everything in m.
 func (m *mirror) apply(view *keymirror.View, first bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -64,7 +64,8 @@ func TestDeregistrationsAreForgotten(t *testing.T) {
 	})
 }
 
-// TestRemovalComparesInstance checks that a delayed removal cannot delete a later instance with the same ID.
+// TestRemovalComparesInstance checks that a delayed removal cannot delete a later instance with the
+// same ID.
 func TestRemovalComparesInstance(t *testing.T) {
 	h, ref := newHistory(), servicekey.Ref{Service: "web", ID: "a"}
 	h.set(ref.InstanceKey(), instanceValue)
@@ -79,7 +80,8 @@ func TestRemovalComparesInstance(t *testing.T) {
 	}
 }
 
-// TestReplayedFailures checks that DNS reports no mass failure if a member applies old failures at once.
+// TestReplayedFailures checks that DNS reports no mass failure if a member applies old failures at
+// once.
 func TestReplayedFailures(t *testing.T) {
 	for old, want := range map[kv.Revision]int{0: 6, 100: 1} {
 		synctest.Test(t, func(t *testing.T) {
@@ -99,7 +101,8 @@ func TestReplayedFailures(t *testing.T) {
 	}
 }
 
-// TestMemberWithoutChecks checks that a member with Config.NoChecks receives no checks, and that its ports are known.
+// TestMemberWithoutChecks checks that a member with Config.NoChecks receives no checks, and that
+// its ports are known.
 func TestMemberWithoutChecks(t *testing.T) {
 	h := newHistory()
 	h.set([]byte(servicekey.Checkers+"1"), `{}`)
@@ -109,7 +112,8 @@ func TestMemberWithoutChecks(t *testing.T) {
 	}
 }
 
-// TestRemovalWaitsForMassFailure checks that Check.RemoveAfter removes no instance that clients still receive.
+// TestRemovalWaitsForMassFailure checks that Check.RemoveAfter removes no instance that clients
+// still receive.
 func TestRemovalWaitsForMassFailure(t *testing.T) {
 	h, ref := newHistory(), servicekey.Ref{Service: "web", ID: "0"}
 	h.set([]byte(servicekey.Checkers+"1"), `{}`)
@@ -138,7 +142,8 @@ func TestRemovalWaitsForMassFailure(t *testing.T) {
 	}
 }
 
-// TestNextLeaderRecordsExpiry checks that a follower remembers a recent expiry, but none from the replay of its log.
+// TestNextLeaderRecordsExpiry checks that a follower remembers a recent expiry, but none from the
+// replay of its log.
 func TestNextLeaderRecordsExpiry(t *testing.T) {
 	for old, want := range map[kv.Revision]int{0: 1, 100: 0} {
 		h, ref := newHistory(), servicekey.Ref{Service: "web", ID: "a"}

@@ -30,18 +30,21 @@ var errLocalFailure = errors.New("this machine has no free file descriptor")
 // maxReason limits the bytes of a health check error, which can contain text from the instance.
 const maxReason = 200
 
-// currentTime matches the timestamp in the error for an expired certificate, so that it can be removed. The error text must be stable:
-// a member stores a new failure reason only if two consecutive health checks return the same text.
+// currentTime matches the timestamp in the error for an expired certificate, so that it can be
+// removed. The error text must be stable: a member stores a new failure reason only if two
+// consecutive health checks return the same text.
 var currentTime = regexp.MustCompile(`current time \S+ is`)
 
-// runProbe executes the health check c once; c must be valid. It returns nil if the checked service is healthy. The last argument lists
-// the addresses and ports of the cluster's own members. runProbe refuses to connect to these ports.
+// runProbe executes the health check c once; c must be valid. It returns nil if the checked service
+// is healthy. The last argument lists the addresses and ports of the cluster's own members.
+// runProbe refuses to connect to these ports.
 func runProbe(ctx context.Context, c service.Check, members []target.Host) error {
 	var d net.Dialer
 	return prober{members, net.DefaultResolver.LookupNetIP, d.DialContext}.run(ctx, c)
 }
 
-// prober contains the functions that access the network, so that unit tests can replace these functions.
+// prober contains the functions that access the network, so that unit tests can replace these
+// functions.
 type prober struct {
 	members []target.Host
 	lookup  func(ctx context.Context, network, host string) ([]netip.Addr, error)
@@ -96,7 +99,8 @@ func (p prober) test(ctx context.Context, c service.Check) error {
 	return nil
 }
 
-// connect resolves the host once, validates all its addresses, and connects to one of these addresses.
+// connect resolves the host once, validates all its addresses, and connects to one of these
+// addresses.
 func (p prober) connect(ctx context.Context, host string, port uint16) (conn net.Conn, err error) {
 	addrs, err := p.resolve(ctx, host)
 	if err != nil {
@@ -136,8 +140,8 @@ func (p prober) resolve(ctx context.Context, host string) ([]netip.Addr, error) 
 	return addrs, err
 }
 
-// resolveMembers returns the addresses of the cluster members that listen on the given port. If a member is listed with a host name,
-// the result includes the IP addresses of that name.
+// resolveMembers returns the addresses of the cluster members that listen on the given port. If a
+// member is listed with a host name, the result includes the IP addresses of that name.
 func (p prober) resolveMembers(ctx context.Context, port uint16) []target.Host {
 	resolved := target.Host{Ports: []uint16{port}}
 	for _, m := range p.members {
@@ -158,8 +162,8 @@ func (p prober) resolveMembers(ctx context.Context, port uint16) []target.Host {
 	return []target.Host{resolved}
 }
 
-// newProbeClient returns an HTTP client for one request on an open connection. The client cannot open another
-// connection, uses no proxy, and follows no redirect.
+// newProbeClient returns an HTTP client for one request on an open connection. The client cannot
+// open another connection, uses no proxy, and follows no redirect.
 func newProbeClient(conn net.Conn, c service.Check, http2 bool) *http.Client {
 	unused := make(chan net.Conn, 1)
 	unused <- conn
@@ -222,7 +226,8 @@ func testHTTP(ctx context.Context, client *http.Client, c service.Check, u *url.
 	return fmt.Errorf("HTTP status %d: %s", response.StatusCode, text)
 }
 
-// maxBody is how many bytes of a response body a health check reads at most. They must arrive within the timeout of the check.
+// maxBody is how many bytes of a response body a health check reads at most. They must arrive
+// within the timeout of the check.
 const maxBody = 4 << 10
 
 func mayContainSecret(r *http.Request) bool {

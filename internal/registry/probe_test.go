@@ -68,7 +68,8 @@ func TestStalledTarget(t *testing.T) {
 	}
 }
 
-// The reason of an instance changes only after two equal errors, so an error must not contain the current time.
+// The reason of an instance changes only after two equal errors, so an error must not contain the
+// current time.
 func TestCertificateOutsideItsValidity(t *testing.T) {
 	public, private, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {

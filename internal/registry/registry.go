@@ -1,11 +1,13 @@
-// Package registry implements service discovery on a member. All state of the registry is in keys, see package servicekey. The registry of
-// each member has three parts:
+// Package registry implements service discovery on a member. All state of the registry is in keys,
+// see package servicekey. The registry of each member has three parts:
 //   - The mirror is a copy of these keys in memory. The DNS server reads the mirror.
 //   - The checker runs health checks, and writes a key (a vote) when the result of a check changes.
-//   - The supervisor acts only on the leader. It counts the votes. If most instances of a service fail at
-//     once (a mass failure), the supervisor writes copies of the instances, which clients continue to receive.
+//   - The supervisor acts only on the leader. It counts the votes. If most instances of a service
+//     fail at once (a mass failure), the supervisor writes copies of the instances, which clients
+//     continue to receive.
 //
-// The parts start when the first key of the registry is written. Until then, the registry uses no CPU time.
+// The parts start when the first key of the registry is written. Until then, the registry uses no
+// CPU time.
 package registry
 
 import (
@@ -25,7 +27,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Member is what the service registry needs from the member that runs it. Its methods are safe for concurrent use.
+// Member is what the service registry needs from the member that runs it. Its methods are safe for
+// concurrent use.
 type Member interface {
 	kv.Store
 	Status() kv.Status
@@ -33,10 +36,11 @@ type Member interface {
 	Follow(ctx context.Context) iter.Seq[kv.MembershipView]
 	// Done returns a channel that is closed when the member has ended.
 	Done() <-chan struct{}
-	// Serves reports whether the member serves requests. It is false after the member has stopped, and while it is quarantined because its
-	// data differs from that of a majority.
+	// Serves reports whether the member serves requests. It is false after the member has stopped,
+	// and while it is quarantined because its data differs from that of a majority.
 	Serves() bool
-	// HasLeader reports whether the member knows a leader, and can store the log entries that the leader sends.
+	// HasLeader reports whether the member knows a leader, and can store the log entries that the
+	// leader sends.
 	HasLeader() bool
 	Name() string
 	Logger() *slog.Logger
@@ -46,11 +50,11 @@ type Member interface {
 	LocalMembers() []kv.Member
 	// ListenAddrs returns the addresses on which the member listens for other members.
 	ListenAddrs() []string
-	// HasRegistryKeys reports whether a key of the service registry ([servicekey.Root]) exists, or was written since this member
-	// started.
+	// HasRegistryKeys reports whether a key of the service registry ([servicekey.Root]) exists, or
+	// was written since this member started.
 	//
-	// The channel "written" is closed at the first write of such a key, and "replaced" when a snapshot replaces the state. Call the
-	// method again in either case.
+	// The channel "written" is closed at the first write of such a key, and "replaced" when a
+	// snapshot replaces the state. Call the method again in either case.
 	HasRegistryKeys() (exists bool, written, replaced <-chan struct{})
 	// IsExpiry reports whether an expired lease or TTL caused the changes of a recent revision.
 	IsExpiry(kv.Revision) bool
@@ -64,7 +68,8 @@ type Config struct {
 	DNS *dnsapi.Config
 	// NoChecks disables health checks on this member. The other members then run all health checks.
 	NoChecks bool
-	// Excluded lists addresses to which health checks must not connect. The member's peer and DNS addresses need not be listed.
+	// Excluded lists addresses to which health checks must not connect. The member's peer and DNS
+	// addresses need not be listed.
 	Excluded []string
 
 	listenDNS func(dnsapi.Config, dnsapi.Source) (dnsServer, error)
@@ -76,8 +81,8 @@ type dnsServer interface {
 	Run(ctx context.Context) error
 }
 
-// SetDNS enables the DNS server. No other code refers to the server's implementation. The linker can therefore omit it from programs
-// that never call SetDNS.
+// SetDNS enables the DNS server. No other code refers to the server's implementation. The linker
+// can therefore omit it from programs that never call SetDNS.
 func (c *Config) SetDNS(dns *dnsapi.Config) {
 	c.DNS = dns
 	c.listenDNS = func(cfg dnsapi.Config, source dnsapi.Source) (dnsServer, error) {
@@ -102,8 +107,8 @@ type Registry struct {
 	running sync.WaitGroup
 }
 
-// Start starts a registry. The registry ends with the member, or when Close is called. If the port of the
-// DNS server is in use, Start logs a warning and continues without a DNS server.
+// Start starts a registry. The registry ends with the member, or when Close is called. If the port
+// of the DNS server is in use, Start logs a warning and continues without a DNS server.
 func Start(m Member, cfg Config) (_ *Registry, err error) {
 	r := &Registry{member: m, cfg: cfg, log: m.Logger(), mirror: newMirror(m, cfg.DNS != nil)}
 	if cfg.DNS != nil {
@@ -133,8 +138,8 @@ func Start(m Member, cfg Config) (_ *Registry, err error) {
 // the cluster. The limit is necessary because a member cannot catch up without a quorum.
 const catchUpTime = 2 * time.Second
 
-// startDNS starts the DNS server after the member has caught up, so that a restarted member returns no outdated
-// instances. Until then, the queries wait in the sockets.
+// startDNS starts the DNS server after the member has caught up, so that a restarted member returns
+// no outdated instances. Until then, the queries wait in the sockets.
 func (r *Registry) startDNS(ctx context.Context) {
 	limited, cancel := context.WithTimeout(ctx, catchUpTime)
 	defer cancel()
@@ -164,8 +169,8 @@ func (r *Registry) Close() {
 	r.running.Wait()
 }
 
-// run waits until the store contains a key of the service registry, and then starts the registry's goroutines. It returns when ctx ends
-// or the member stops.
+// run waits until the store contains a key of the service registry, and then starts the registry's
+// goroutines. It returns when ctx ends or the member stops.
 func (r *Registry) run(ctx context.Context) {
 	for {
 		exists, written, replaced := r.member.HasRegistryKeys()
@@ -198,8 +203,8 @@ const retryPause = 200 * time.Millisecond
 // follow updates the mirror until ctx ends.
 func (r *Registry) follow(ctx context.Context) {
 	keys := keymirror.Prefix(servicekey.Root, kv.Eventual)
-	// Disable progress notifications, because they would wake up an idle member. They only help to resume a broken watch, and this
-	// local watch is never resumed.
+	// Disable progress notifications, because they would wake up an idle member. They only help to
+	// resume a broken watch, and this local watch is never resumed.
 	keys.Watch.Progress = 0
 	for logged := false; ; logged = true {
 		first := true

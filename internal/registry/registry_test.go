@@ -50,7 +50,8 @@ func eventually(t *testing.T, want string, get func() string) {
 	}
 }
 
-// states returns a function that returns the states of the instances of the service web, with their reasons.
+// states returns a function that returns the states of the instances of the service web, with their
+// reasons.
 func states(t *testing.T, s kv.Store) func() string {
 	return func() string {
 		web, err := service.Lookup(t.Context(), s, "web", kv.Eventual)
@@ -183,7 +184,8 @@ func TestMaintenanceDoesNotCountForRemoval(t *testing.T) {
 	}
 }
 
-// resolve returns a function that queries the DNS server of a member, and returns the response code and the answers.
+// resolve returns a function that queries the DNS server of a member, and returns the response code
+// and the answers.
 func resolve(t *testing.T, n *concord.Node, name string, kind uint16) func() string {
 	return func() string {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -259,7 +261,8 @@ func TestUnstoredResultsAreReported(t *testing.T) {
 	poll.Until(t, "the log names the task", log.found.Load)
 }
 
-// TestMassFailureOfChecks checks that DNS returns the last healthy instances when all checks of a service fail.
+// TestMassFailureOfChecks checks that DNS returns the last healthy instances when all checks of a
+// service fail.
 func TestMassFailureOfChecks(t *testing.T) {
 	t.Parallel()
 	e, s := startEndpoint(t), concordtest.Start(t, 1, concord.DNS(concord.DNSConfig{Addr: "127.0.0.1:0"})).Node(0)

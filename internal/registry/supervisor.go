@@ -14,16 +14,17 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// supervisor maintains the service registry on the leader. For example, it records which service instances are healthy or have crashed.
-// It does not save its progress, so a new leader examines all keys again.
+// supervisor maintains the service registry on the leader. For example, it records which service
+// instances are healthy or have crashed. It does not save its progress, so a new leader examines
+// all keys again.
 type supervisor struct {
 	member Member
 	mirror *mirror
 	log    *slog.Logger
 }
 
-// followLeadership turns the maintenance of the service registry on when this member becomes the leader, and off when it steps down. It
-// runs until ctx ends.
+// followLeadership turns the maintenance of the service registry on when this member becomes the
+// leader, and off when it steps down. It runs until ctx ends.
 func (s *supervisor) followLeadership(ctx context.Context) {
 	m := s.mirror
 	for view := range s.member.Follow(ctx) {
@@ -38,8 +39,8 @@ func (s *supervisor) followLeadership(ctx context.Context) {
 	}
 }
 
-// markAll marks all services, health checks and crashed instances as changed, so that the leader's [supervisor] examines them again.
-// The caller holds m.mu.
+// markAll marks all services, health checks and crashed instances as changed, so that the leader's
+// [supervisor] examines them again. The caller holds m.mu.
 func (m *mirror) markAll() {
 	m.markAllChecks()
 	m.markAllCrashes()
@@ -49,7 +50,8 @@ func (m *mirror) markAll() {
 	signal(m.wakeSupervisor)
 }
 
-// run updates the state of the service instances whenever their keys change, until ctx ends. It retries failed updates.
+// run updates the state of the service instances whenever their keys change, until ctx ends. It
+// retries failed updates.
 func (s *supervisor) run(ctx context.Context) {
 	for failing := false; ; {
 		select {
@@ -100,10 +102,11 @@ func (s *supervisor) step(ctx context.Context) error {
 	return err
 }
 
-// retain executes the writes that planRetention has prepared. If most instances of a service fail at once, these writes let clients
-// keep discovering the failed instances for a limited time.
+// retain executes the writes that planRetention has prepared. If most instances of a service fail
+// at once, these writes let clients keep discovering the failed instances for a limited time.
 func (s *supervisor) retain(ctx context.Context, retentions map[string]retention) error {
-	// Collect the writes for all services and execute them together, because one network failure can affect many services at once.
+	// Collect the writes for all services and execute them together, because one network failure
+	// can affect many services at once.
 	var ops, puts []kv.Op
 	for _, r := range retentions { // the order has no effect
 		if r.starts {
@@ -124,8 +127,9 @@ func (s *supervisor) retain(ctx context.Context, retentions map[string]retention
 			s.log.Info("the mass failure of a service has ended", "service", name)
 		}
 	}
-	// Wait until the supervisor's in-memory copy of the registry contains these writes. With an outdated copy, the supervisor could
-	// repeat the writes, or wrongly conclude that a failed service has recovered.
+	// Wait until the supervisor's in-memory copy of the registry contains these writes. With an
+	// outdated copy, the supervisor could repeat the writes, or wrongly conclude that a failed
+	// service has recovered.
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 	for len(puts) > 0 && s.mirror.currentRevision() < rev && retry.Sleep(ctx, time.Millisecond) {
@@ -144,12 +148,13 @@ const (
 	writeTimeout = 5 * time.Second
 )
 
-// write executes operations in as few transactions as the limits of the member allow. It returns the revision
-// of the last transaction.
+// write executes operations in as few transactions as the limits of the member allow. It returns
+// the revision of the last transaction.
 func (s *supervisor) write(ctx context.Context, ops []kv.Op) (rev kv.Revision, err error) {
 	limits := s.member.Limits().WithDefaults()
-	// Skip keys that are too long, because they would make the whole transaction fail. This can happen if a service instance is
-	// registered under a key of the maximum length. The key for its health state is even longer.
+	// Skip keys that are too long, because they would make the whole transaction fail. This can
+	// happen if a service instance is registered under a key of the maximum length. The key for its
+	// health state is even longer.
 	ops = slices.DeleteFunc(ops, func(op kv.Op) bool {
 		_, err := limits.CheckTxn(&kv.Txn{Success: []kv.Op{op}})
 		return errors.Is(err, kv.ErrKeyTooLarge)

@@ -34,8 +34,9 @@ func parseVote(k kv.KeyValue) (v vote) {
 	return v
 }
 
-// assigned returns the IDs of the members that run the health check of a service instance. It uses rendezvous hashing (Thaler and
-// Ravishankar), so few checks move when a member joins or leaves. The caller holds m.mu.
+// assigned returns the IDs of the members that run the health check of a service instance. It uses
+// rendezvous hashing (Thaler and Ravishankar), so few checks move when a member joins or leaves.
+// The caller holds m.mu.
 func (m *mirror) assigned(ref servicekey.Ref) []string {
 	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(m.checkers)), func(id string) bool { return m.checkers[id].NoChecks })
 	if len(ids) <= checkersPerCheck {
@@ -50,15 +51,16 @@ func (m *mirror) assigned(ref servicekey.Ref) []string {
 	return ids[:checkersPerCheck]
 }
 
-// decide computes the health state of a service instance from the results (votes) of the members that check it. checkers is the number
-// of these members. The state changes only if more than half of them agree.
+// decide computes the health state of a service instance from the results (votes) of the members
+// that check it. checkers is the number of these members. The state changes only if more than half
+// of them agree.
 func decide(current servicekey.HealthValue, votes []vote, checkers int) (next servicekey.HealthValue, remove bool) {
 	counts, removals, reason := map[service.State]int{}, 0, ""
 	for _, v := range votes {
 		counts[v.State]++
 		removals += count(v.Remove)
-		// Members can report different reasons for a failure. Prefer the reason that is already stored, to avoid a needless watch
-		// event.
+		// Members can report different reasons for a failure. Prefer the reason that is already
+		// stored, to avoid a needless watch event.
 		if v.State == service.Down && (reason == "" || v.Reason == current.Reason) {
 			reason = v.Reason
 		}
@@ -88,8 +90,8 @@ func (m *mirror) planCheck(ref servicekey.Ref) (ops []kv.Op) {
 	if s := m.services[ref.Service]; s != nil {
 		created = s.created[ref.ID]
 	}
-	// A health check is invalid if it was stored before the service instance was registered. It is left over from an earlier instance
-	// with the same ID.
+	// A health check is invalid if it was stored before the service instance was registered. It is
+	// left over from an earlier instance with the same ID.
 	valid := created != 0 && c.check.ModRevision >= created
 	assigned := m.assigned(ref)
 	var votes []vote
@@ -111,8 +113,8 @@ func (m *mirror) planCheck(ref servicekey.Ref) (ops []kv.Op) {
 
 const noCheckers = "no member runs health checks; start a member without --no-health-checks"
 
-// planHealth returns the operations that update an instance according to the members' health check results. The instance must have a valid
-// check. m.mu must be held.
+// planHealth returns the operations that update an instance according to the members' health check
+// results. The instance must have a valid check. m.mu must be held.
 func (m *mirror) planHealth(ref servicekey.Ref, created kv.Revision, votes []vote, checkers int) []kv.Op {
 	c := m.checks[ref]
 	current := servicekey.ParseHealth(c.health.Value).Enabled()
@@ -132,8 +134,9 @@ func (m *mirror) planHealth(ref servicekey.Ref, created kv.Revision, votes []vot
 		kv.Compare{Key: ref.InstanceKey(), Target: kv.CompareCreate, Number: int64(created)})}
 }
 
-// failingSince returns the time at which the instance went down, in Unix milliseconds, or 0 if it has not failed. The time does not
-// change until the instance is up again. current and next are the health of the instance before and after an update.
+// failingSince returns the time at which the instance went down, in Unix milliseconds, or 0 if it
+// has not failed. The time does not change until the instance is up again. current and next are the
+// health of the instance before and after an update.
 func failingSince(current, next servicekey.HealthValue) int64 {
 	goesDown := next.State == string(service.Down) && current.State != string(service.Down)
 	switch {
@@ -145,15 +148,16 @@ func failingSince(current, next servicekey.HealthValue) int64 {
 	return current.Since
 }
 
-// putHealth returns the operation that stores a service instance's health check result, or nil if the stored result is up to date. For
-// a disabled instance without a health check, pass a zero result.
+// putHealth returns the operation that stores a service instance's health check result, or nil if
+// the stored result is up to date. For a disabled instance without a health check, pass a zero
+// result.
 func (c *checkState) putHealth(ref servicekey.Ref, result servicekey.HealthValue, since kv.Revision) []kv.Op {
 	put := kv.Op{Kind: kv.OpPut, Key: ref.HealthKey(), Lease: c.check.Lease}
 	if c.maintenance.ModRevision != 0 {
 		result, put.Lease = result.During(servicekey.ParseMaintenance(c.maintenance.Value)), 0
 	}
-	// Skip the write if the stored health result is the same and is recent enough. A result is too old if it predates the health
-	// check's definition or the instance's registration.
+	// Skip the write if the stored health result is the same and is recent enough. A result is too
+	// old if it predates the health check's definition or the instance's registration.
 	if c.health.ModRevision >= since && servicekey.ParseHealth(c.health.Value) == result {
 		return nil
 	}

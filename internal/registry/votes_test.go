@@ -64,7 +64,8 @@ func TestDecide(t *testing.T) {
 	}
 }
 
-// TestAssigned checks that the members share the checks, and that only the checks of a failed member move.
+// TestAssigned checks that the members share the checks, and that only the checks of a failed
+// member move.
 func TestAssigned(t *testing.T) {
 	m := &mirror{checkers: map[string]target.Host{"a": {}, "b": {}, "c": {}, "d": {}, "e": {}}}
 	before, counts := map[servicekey.Ref][]string{}, map[string]int{}

@@ -25,12 +25,13 @@ type Applier struct {
 
 // Result contains the results of a [Group] of commands, or the result of a configuration change.
 type Result struct {
-	// Seq identifies the proposal that has this result. It is the sequence number of a [Group] of commands, or the ID of a
-	// configuration change.
+	// Seq identifies the proposal that has this result. It is the sequence number of a [Group] of
+	// commands, or the ID of a configuration change.
 	Seq uint64
 	// Index is the index of the log entry.
 	Index uint64
-	// Change is true if this is the result of a Raft configuration change, and false if it is the result of a [Group] of commands.
+	// Change is true if this is the result of a Raft configuration change, and false if it is the
+	// result of a [Group] of commands.
 	Change bool
 	// Values contains the results of the commands in order, or the single result of a
 	// configuration change. The slice is reused for the next Result.
@@ -52,13 +53,15 @@ func (a *Applier) Reset(s SnapshotInfo) {
 	a.time = s.Time
 }
 
-// Snapshot returns the index, term and log timestamp of the current state. The other fields are not set.
+// Snapshot returns the index, term and log timestamp of the current state. The other fields are not
+// set.
 func (a *Applier) Snapshot() SnapshotInfo {
 	return SnapshotInfo{Index: a.index, Term: a.term, Time: a.time}
 }
 
-// Apply executes the log entries of t. The callback receives the results of this process's own proposals: batches of commands ([Group])
-// and configuration changes. After an error, the member must stop, because it cannot execute a committed entry.
+// Apply executes the log entries of t. The callback receives the results of this process's own
+// proposals: batches of commands ([Group]) and configuration changes. After an error, the member
+// must stop, because it cannot execute a committed entry.
 func (a *Applier) Apply(t Task, resolve func(Result)) (Applied, error) {
 	done := Applied{Index: a.index}
 	for i, e := range t.Entries {

@@ -12,7 +12,8 @@ type applyWork struct {
 	queued time.Time // zero if times are not recorded
 }
 
-// runTasks executes the queued tasks for the state machine until the replica stops. Between tasks, it lets the state machine clean up.
+// runTasks executes the queued tasks for the state machine until the replica stops. Between tasks,
+// it lets the state machine clean up.
 func (r *Replica) runTasks() error {
 	idle := wakeup.After(time.Second)
 	more := true // the machine has more to clean up
@@ -48,8 +49,8 @@ func (r *Replica) runTasks() error {
 		case <-r.stopped():
 			return nil
 		case <-r.tasks.wake:
-		// While idle, let the state machine clean up once per second. Reads that were in progress may have kept the previous cleanup
-		// from finishing.
+		// While idle, let the state machine clean up once per second. Reads that were in progress
+		// may have kept the previous cleanup from finishing.
 		case <-idle:
 			idle = wakeup.After(time.Second)
 			more = r.cfg.Machine.Maintain()
@@ -94,8 +95,9 @@ type changeResult struct {
 	value any
 }
 
-// respondToChanges returns the results of configuration changes to their callers. Call it only after sending InputApplied to the
-// [Core]. Until then, the Core considers the change pending, and could reject the caller's next one with ErrChangePending.
+// respondToChanges returns the results of configuration changes to their callers. Call it only
+// after sending InputApplied to the [Core]. Until then, the Core considers the change pending, and
+// could reject the caller's next one with ErrChangePending.
 func (r *Replica) respondToChanges() {
 	for _, c := range r.changes {
 		r.proposals.resolveChange(c.id, c.value, nil)

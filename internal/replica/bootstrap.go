@@ -7,8 +7,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// BootstrapSnapshot returns the metadata for the first snapshot of a cluster that is new or restored from a backup. Before an initial
-// member starts for the first time, it stores this snapshot and then writes [BootstrapBatch] to its log.
+// BootstrapSnapshot returns the metadata for the first snapshot of a cluster that is new or
+// restored from a backup. Before an initial member starts for the first time, it stores this
+// snapshot and then writes [BootstrapBatch] to its log.
 func BootstrapSnapshot(cluster uint64, voters []uint64) (SnapshotMeta, error) {
 	conf := &raftpb.ConfState{Voters: voters}
 	if err := checkConfState(conf); err != nil {

@@ -23,16 +23,19 @@ type Stored struct {
 type Choice struct {
 	// Snapshot is the snapshot that ChooseSnapshot has loaded. Its index is 0 if none was loaded.
 	Snapshot SnapshotMeta
-	// ReplacesLog is true if the log must be ignored, because it does not contain the last entry that the snapshot covers.
+	// ReplacesLog is true if the log must be ignored, because it does not contain the last entry
+	// that the snapshot covers.
 	ReplacesLog bool
-	// Commit and Last are the indexes of the last committed entry and the last entry. Both are at least Snapshot.Index.
+	// Commit and Last are the indexes of the last committed entry and the last entry. Both are at
+	// least Snapshot.Index.
 	Commit, Last uint64
-	// Contradicted lists the snapshots that cannot be used, because they conflict with the committed entries of the log.
+	// Contradicted lists the snapshots that cannot be used, because they conflict with the
+	// committed entries of the log.
 	Contradicted []SnapshotMeta
 }
 
-// MismatchError means that the log or the snapshots have lost data. The member must not run with its old member ID again, because it
-// may have lost votes or acknowledged entries.
+// MismatchError means that the log or the snapshots have lost data. The member must not run with
+// its old member ID again, because it may have lost votes or acknowledged entries.
 type MismatchError struct{ Reason string }
 
 func (e *MismatchError) Error() string { return e.Reason }
@@ -52,7 +55,8 @@ func IsDamage(err error) bool {
 // ErrOtherCluster means that a snapshot was copied from the data directory of another cluster.
 var ErrOtherCluster = errors.New("the snapshot belongs to another cluster")
 
-// logRelation describes where the last entry of a snapshot lies relative to the log, and whether the two agree.
+// logRelation describes where the last entry of a snapshot lies relative to the log, and whether
+// the two agree.
 type logRelation int
 
 const (
@@ -62,11 +66,11 @@ const (
 	contradicted                    // the snapshot conflicts with the committed entries
 )
 
-// ChooseSnapshot selects the snapshot and the log entries that form the state of a member. It writes nothing. It calls load
-// for each candidate, newest first, until one call succeeds.
+// ChooseSnapshot selects the snapshot and the log entries that form the state of a member. It
+// writes nothing. It calls load for each candidate, newest first, until one call succeeds.
 //
-// After an error, the member must not start. The Choice then describes the newest data that is readable, if there is any.
-// The error is a [*MismatchError], or wraps the errors of load.
+// After an error, the member must not start. The Choice then describes the newest data that is
+// readable, if there is any. The error is a [*MismatchError], or wraps the errors of load.
 func ChooseSnapshot(s Stored, load func(SnapshotMeta) error) (Choice, error) {
 	var c Choice
 	var failed error
@@ -107,8 +111,9 @@ func ChooseSnapshot(s Stored, load func(SnapshotMeta) error) (Choice, error) {
 	return c, s.missingSnapshot(failed)
 }
 
-// commitInLog returns the commit index that is stored in the log, limited to the range [FirstIndex-1, LastIndex]. The lower bound is
-// safe, because compaction removes only committed entries.
+// commitInLog returns the commit index that is stored in the log, limited to the range
+// [FirstIndex-1, LastIndex]. The lower bound is safe, because compaction removes only committed
+// entries.
 func commitInLog(log LogReader) uint64 {
 	return min(max(log.State().Commit, log.FirstIndex()-1), log.LastIndex())
 }
@@ -125,8 +130,8 @@ func relationToLog(m SnapshotMeta, log LogReader) (logRelation, error) {
 		if err != nil {
 			return 0, err
 		}
-		// Compare the term too, because a former leader can have an uncommitted entry at the index of the snapshot. The snapshot must
-		// replace such an entry.
+		// Compare the term too, because a former leader can have an uncommitted entry at the index
+		// of the snapshot. The snapshot must replace such an entry.
 		if term == m.Term {
 			return inLog, nil
 		}
@@ -136,16 +141,18 @@ func relationToLog(m SnapshotMeta, log LogReader) (logRelation, error) {
 	if err != nil {
 		return 0, err
 	}
-	// The log lacks the snapshot's last entry, so accept the snapshot only if it is newer than all committed entries. An older snapshot
-	// may predate a disaster recovery, and loading it would lose all writes since then.
+	// The log lacks the snapshot's last entry, so accept the snapshot only if it is newer than all
+	// committed entries. An older snapshot may predate a disaster recovery, and loading it would
+	// lose all writes since then.
 	if m.Index <= commit || m.Term < commitTerm {
 		return contradicted, nil
 	}
 	return afterLog, nil
 }
 
-// missingSnapshot returns the error for a log without a usable snapshot. It wraps the given errors from loading the snapshots, so that
-// the caller can tell whether the data is damaged. A lack of memory or file descriptors, for example, is no reason to discard the data.
+// missingSnapshot returns the error for a log without a usable snapshot. It wraps the given errors
+// from loading the snapshots, so that the caller can tell whether the data is damaged. A lack of
+// memory or file descriptors, for example, is no reason to discard the data.
 func (s Stored) missingSnapshot(failed error) error {
 	first, last := s.Log.FirstIndex(), s.Log.LastIndex()
 	switch {
@@ -157,7 +164,8 @@ func (s Stored) missingSnapshot(failed error) error {
 	return mismatch("no snapshot fits the log, which has entries %d to %d", first, last)
 }
 
-// checkLogEnd returns an error if the commit index or the chosen snapshot proves that entries are missing from the end of the log.
+// checkLogEnd returns an error if the commit index or the chosen snapshot proves that entries are
+// missing from the end of the log.
 func (s Stored) checkLogEnd(c Choice) error {
 	state, last := s.Log.State(), s.Log.LastIndex()
 	neverWritten := state == HardState{} && last == 0
@@ -167,9 +175,11 @@ func (s Stored) checkLogEnd(c Choice) error {
 	case state.Commit > last:
 		return mismatch("the log ends at entry %d, but entry %d was committed", last, state.Commit)
 	case c.ReplacesLog && isOnlyVoter(s.ID, c.Snapshot):
-		// The log ends before the snapshot. A sole voter creates its snapshots from its own log, so its log must have lost entries.
+		// The log ends before the snapshot. A sole voter creates its snapshots from its own log, so
+		// its log must have lost entries.
 		//
-		// With several voters, this would be no error. A follower can store the leader's snapshot, and crash before it resets its log.
+		// With several voters, this would be no error. A follower can store the leader's snapshot,
+		// and crash before it resets its log.
 		return mismatch("the log ends at entry %d, and lacks the last entry of this member's own snapshot %d", last, c.Snapshot.Index)
 	}
 	return nil
@@ -180,8 +190,9 @@ func isOnlyVoter(id uint64, m SnapshotMeta) bool {
 	return err == nil && slices.Equal(info.ConfState.GetVoters(), []uint64{id}) && len(info.ConfState.GetVotersOutgoing()) == 0
 }
 
-// RestoreState restores cfg.Machine from the snapshot that [ChooseSnapshot] selects, and prepares the storage for [NewCore].
-// It uses only the fields ID, Cluster, Machine, Log, Snapshots and Logger. It writes nothing if ChooseSnapshot fails.
+// RestoreState restores cfg.Machine from the snapshot that [ChooseSnapshot] selects, and prepares
+// the storage for [NewCore]. It uses only the fields ID, Cluster, Machine, Log, Snapshots and
+// Logger. It writes nothing if ChooseSnapshot fails.
 func RestoreState(cfg Config) (SnapshotInfo, error) {
 	logger := cfg.Logger
 	if logger == nil {
@@ -202,8 +213,8 @@ func RestoreState(cfg Config) (SnapshotInfo, error) {
 	if err != nil {
 		return SnapshotInfo{}, err
 	}
-	// Remove the snapshots that conflict with the log now. The regular cleanup compares only indexes, so it could keep one of them and
-	// delete a usable snapshot instead.
+	// Remove the snapshots that conflict with the log now. The regular cleanup compares only
+	// indexes, so it could keep one of them and delete a usable snapshot instead.
 	for _, m := range choice.Contradicted {
 		logger.Warn("removing a snapshot that contradicts the log", "index", m.Index, "term", m.Term)
 		if err := cfg.Snapshots.Remove(m.Index); err != nil {
@@ -219,8 +230,8 @@ func RestoreState(cfg Config) (SnapshotInfo, error) {
 	return info, nil
 }
 
-// ResetBatch returns a log write that discards all entries, so that the log continues after a snapshot. Pass the log's current hard
-// state and the snapshot's position.
+// ResetBatch returns a log write that discards all entries, so that the log continues after a
+// snapshot. Pass the log's current hard state and the snapshot's position.
 func ResetBatch(state HardState, at LogPosition) Batch {
 	if at.Term > state.Term {
 		state = HardState{Term: at.Term} // the vote belongs to the old term

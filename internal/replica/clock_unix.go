@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// boottime returns a monotonic time in nanoseconds that keeps advancing while the computer is suspended. On macOS, CLOCK_MONOTONIC has
-// this property.
+// boottime returns a monotonic time in nanoseconds that keeps advancing while the computer is
+// suspended. On macOS, CLOCK_MONOTONIC has this property.
 func boottime() int64 {
 	clock := int32(unix.CLOCK_MONOTONIC)
 	if runtime.GOOS == "linux" {

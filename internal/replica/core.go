@@ -152,8 +152,9 @@ func (c *Core) startRaft() (err error) {
 		PreVote:            true,
 		CheckQuorum:        true,
 		StepDownOnRemoval:  true,
-		// The raft library must not forward proposals, because [Core] does that itself. Core ensures that the leader accepts each
-		// proposal at most once, and only in the term in which it was sent.
+		// The raft library must not forward proposals, because [Core] does that itself. Core
+		// ensures that the leader accepts each proposal at most once, and only in the term in which
+		// it was sent.
 		DisableProposalForwarding: true,
 		ReadOnlyOption:            raft.ReadOnlySafe,
 
@@ -227,14 +228,16 @@ func (c *Core) Step(in Input) {
 	default:
 		panic(fmt.Sprintf("replica: unknown input kind %d", in.Kind))
 	}
-	// Stop counting newly committed proposals against the leader's limit on uncommitted ones. If this were delayed until [Core.Take],
-	// commands forwarded by followers could use up the limit and starve the leader's own commands.
+	// Stop counting newly committed proposals against the leader's limit on uncommitted ones. If
+	// this were delayed until [Core.Take], commands forwarded by followers could use up the limit
+	// and starve the leader's own commands.
 	if len(c.forwarded.groups) > 0 {
 		c.flow.committed(c.node.BasicStatus().GetCommit())
 	}
 }
 
-// Take returns the messages to send, the log writes to make and the other work that has accumulated since its last call.
+// Take returns the messages to send, the log writes to make and the other work that has accumulated
+// since its last call.
 func (c *Core) Take() Output {
 	c.readdressSnapshot()
 	c.offerSnapshot()
@@ -268,8 +271,8 @@ func (c *Core) advance(now int64) {
 	tick := int64(c.options.TickInterval)
 	expected := max(c.lastTick+int64(c.options.HeartbeatInterval), c.nextTick)
 	if late := c.now - expected; late > tick {
-		// The process was suspended. Do not count that time, or the member would start an election before it reads the messages that
-		// have arrived meanwhile.
+		// The process was suspended. Do not count that time, or the member would start an election
+		// before it reads the messages that have arrived meanwhile.
 		c.skipPause(late / tick * tick)
 	}
 	c.detector.setTime(c.now, c.processPaused)
@@ -291,8 +294,8 @@ func (c *Core) advance(now int64) {
 	c.checkCache()
 }
 
-// skipPause is called after this process was suspended for duration nanoseconds. It adjusts the timers, so that they do not count this
-// time.
+// skipPause is called after this process was suspended for duration nanoseconds. It adjusts the
+// timers, so that they do not count this time.
 func (c *Core) skipPause(duration int64) {
 	c.lastTick += duration
 	c.processPaused += duration
@@ -325,9 +328,9 @@ func (c *Core) ready(rd raft.Ready) {
 			c.send(m)
 		}
 	}
-	// Hold back vote requests until the new term is on disk; the raft library does not do that. Otherwise, this member could win with
-	// the others' votes, crash, and forget the term. It could then win the same term again, and write different entries at the same
-	// indexes.
+	// Hold back vote requests until the new term is on disk; the raft library does not do that.
+	// Otherwise, this member could win with the others' votes, crash, and forget the term. It could
+	// then win the same term again, and write different entries at the same indexes.
 	if len(voteRequests) > 0 {
 		c.deliverWhenDurable(voteRequests)
 	}
@@ -346,7 +349,8 @@ var roleOfRaftState = [...]Role{
 	raft.StatePreCandidate: PreCandidate,
 }
 
-// observeRaft copies the state of raft to c.state, and reacts to a change of the term, the leader or the role.
+// observeRaft copies the state of raft to c.state, and reacts to a change of the term, the leader
+// or the role.
 func (c *Core) observeRaft() {
 	s := c.node.BasicStatus()
 	old := c.state
@@ -380,7 +384,8 @@ func (c *Core) leaderChanged(old State) {
 	}
 }
 
-// roleChanged discards all state that belongs to the previous term or role, and begins the new role.
+// roleChanged discards all state that belongs to the previous term or role, and begins the new
+// role.
 func (c *Core) roleChanged(old State) {
 	c.failPendingChange(ErrNotLeader)
 	c.forwarded = forwardedGroups{}
@@ -406,8 +411,8 @@ func (c *Core) roleChanged(old State) {
 		c.startClock()
 		c.startTenure()
 	case campaignsAfterTimeout && !c.conf.isOnlyVoter(c.id):
-		// This member has started an election. Schedule its next attempt now, so that it need not wait a full election timeout after a
-		// split vote.
+		// This member has started an election. Schedule its next attempt now, so that it need not
+		// wait a full election timeout after a split vote.
 		c.planRetry()
 	case lostLeadership && mayLeadAgain:
 		// A candidate has made this leader step down, but that candidate might lose the election.
@@ -431,8 +436,8 @@ func (c *Core) observeTermCommit() {
 	}
 }
 
-// updateLeadership records in c.state since when this member has been the leader. It also copies the cluster clock and the Raft
-// configuration to c.state.
+// updateLeadership records in c.state since when this member has been the leader. It also copies
+// the cluster clock and the Raft configuration to c.state.
 func (c *Core) updateLeadership() {
 	if !c.isLeader() || c.state.Applied < c.termStart {
 		c.state.LeaderSince = 0
@@ -521,7 +526,8 @@ func (c *Core) respond(kind ResponseKind, id uint64, err error) {
 // unreachable tells raft that a message to peer was dropped.
 func (c *Core) unreachable(peer uint64) {
 	c.node.ReportUnreachable(peer)
-	// The dropped message may have carried commands for the leader. Ask the leader at the next tick which commands it is missing.
+	// The dropped message may have carried commands for the leader. Ask the leader at the next tick
+	// which commands it is missing.
 	if peer == c.state.Leader {
 		c.queue.resendAt = min(c.queue.resendAt, c.now+int64(c.options.TickInterval))
 	}

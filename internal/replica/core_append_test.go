@@ -8,8 +8,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// A follower that has committed more than its leader learns of the loss only from entries. The leader must repeat them,
-// although it rejects the acknowledgement.
+// A follower that has committed more than its leader learns of the loss only from entries. The
+// leader must repeat them, although it rejects the acknowledgement.
 func TestEntriesAreRepeatedForFollowerThatIsAhead(t *testing.T) {
 	s := newSimulation(t, 1, 3, Options{})
 	s.run(5 * time.Second)

@@ -12,8 +12,8 @@ import (
 // noIndex is greater than all indexes.
 const noIndex = math.MaxUint64
 
-// clusterClock produces the timestamps of log entries, in milliseconds. They are called cluster time. A new leader continues from the
-// last timestamp in its log.
+// clusterClock produces the timestamps of log entries, in milliseconds. They are called cluster
+// time. A new leader continues from the last timestamp in its log.
 type clusterClock struct {
 	logged int64 // greatest cluster time in the log
 	base   int64 // cluster time when this member became leader
@@ -25,11 +25,12 @@ func (k *clusterClock) time(now int64) int64 {
 	return max(k.logged, k.base+(now-k.since)/1e6)
 }
 
-// advance moves the clock forward if necessary, so that the next log entry gets a timestamp of at least ms milliseconds.
+// advance moves the clock forward if necessary, so that the next log entry gets a timestamp of at
+// least ms milliseconds.
 func (k *clusterClock) advance(now, ms int64) { k.base = max(k.base, ms-(now-k.since)/1e6) }
 
-// startClock starts the clock from which a leader takes the timestamps of log entries. The clock continues from the last timestamp in
-// the log.
+// startClock starts the clock from which a leader takes the timestamps of log entries. The clock
+// continues from the last timestamp in the log.
 func (c *Core) startClock() {
 	time, err := c.lastLogTime()
 	if err != nil {
@@ -44,7 +45,8 @@ func (c *Core) observeTime(e *raftpb.Entry) {
 	}
 }
 
-// entryTime returns the timestamp of a log entry. It returns false for the raft library's own entries, which have none.
+// entryTime returns the timestamp of a log entry. It returns false for the raft library's own
+// entries, which have none.
 func entryTime(e *raftpb.Entry) (int64, bool) {
 	data := e.GetData()
 	if len(data) == 0 {
@@ -61,10 +63,11 @@ func entryTime(e *raftpb.Entry) (int64, bool) {
 	return time, err == nil
 }
 
-// lastLogTime returns the last timestamp in the Raft log, including entries that are not yet on disk.
+// lastLogTime returns the last timestamp in the Raft log, including entries that are not yet on
+// disk.
 func (c *Core) lastLogTime() (int64, error) {
-	// Search the log backwards for the last timestamp. The cached value, clusterClock.logged, may come from an overwritten entry, and
-	// could make a new leader expire leases too early.
+	// Search the log backwards for the last timestamp. The cached value, clusterClock.logged, may
+	// come from an overwritten entry, and could make a new leader expire leases too early.
 	next := c.writes.lastIndex + 1
 	for _, w := range slices.Backward(c.writes.pending) {
 		for _, e := range slices.Backward(w.entries) {

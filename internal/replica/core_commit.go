@@ -10,10 +10,12 @@ import (
 )
 
 const (
-	// commitDelay is the longest time for which the leader delays a commit message (a MsgApp that carries only a new commit index).
+	// commitDelay is the longest time for which the leader delays a commit message (a MsgApp that
+	// carries only a new commit index).
 	commitDelay = 2 * time.Millisecond
-	// forwardingTime is how long the leader announces each new commit index immediately. This period starts when a follower forwards a
-	// read or a write. The follower needs the commit index before it can answer its client.
+	// forwardingTime is how long the leader announces each new commit index immediately. This
+	// period starts when a follower forwards a read or a write. The follower needs the commit index
+	// before it can answer its client.
 	forwardingTime = 50 * time.Millisecond
 )
 
@@ -29,15 +31,15 @@ type commitMessages struct {
 
 	// lastCommit is when the leader last sent a MsgApp that carried only a new commit index.
 	lastCommit int64
-	// sequential is true if the last write came right after a commit. This suggests a client that waits for each write before it sends
-	// the next.
+	// sequential is true if the last write came right after a commit. This suggests a client that
+	// waits for each write before it sends the next.
 	sequential bool
 	// forwardedUntil is the end of the forwardingTime.
 	forwardedUntil int64
 }
 
-// delayAppend holds back a MsgApp that carries only a new commit index, if another MsgApp is likely to follow soon. It returns true if
-// it has done so.
+// delayAppend holds back a MsgApp that carries only a new commit index, if another MsgApp is likely
+// to follow soon. It returns true if it has done so.
 func (c *Core) delayAppend(m *raftpb.Message) bool {
 	s := &c.commits
 	// Drop any delayed MsgApp for the same follower, because the new message supersedes it.
@@ -50,8 +52,8 @@ func (c *Core) delayAppend(m *raftpb.Message) bool {
 		return false
 	}
 	s.lastCommit = c.now
-	// During a membership change, send the new commit index at once. A removed member must learn that its removal is committed before
-	// the leader closes the connection.
+	// During a membership change, send the new commit index at once. A removed member must learn
+	// that its removal is committed before the leader closes the connection.
 	changeInProgress := c.state.Applied < c.conf.lastChange
 	followerWaits := c.now < s.forwardedUntil
 	if !s.sequential || followerWaits || changeInProgress {

@@ -5,19 +5,23 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// This file decides when a configuration change is complete; see State.Complete. Applying the change is not enough, because a member
-// restarts with the configuration at the commit index on its disk. If a voter restarts before it has stored the commit index of the
-// change, it needs a majority of the previous voters again.
+// This file decides when a configuration change is complete; see State.Complete. Applying the
+// change is not enough, because a member restarts with the configuration at the commit index on its
+// disk. If a voter restarts before it has stored the commit index of the change, it needs a
+// majority of the previous voters again.
 //
-// The members exchange their progress in two fields that raft leaves unused. In a heartbeat response, Commit is the commit index on
-// the follower's disk. In a heartbeat, Index is State.Complete of the leader. Both are at least 1; older versions of Concord send 0.
+// The members exchange their progress in two fields that raft leaves unused. In a heartbeat
+// response, Commit is the commit index on the follower's disk. In a heartbeat, Index is
+// State.Complete of the leader. Both are at least 1; older versions of Concord send 0.
 
-// A follower with an older Concord version never confirms that it has stored the commit index on disk. It starts that write after one
-// heartbeat interval, and the leader assumes that it is done after olderStoreTime intervals.
+// A follower with an older Concord version never confirms that it has stored the commit index on
+// disk. It starts that write after one heartbeat interval, and the leader assumes that it is done
+// after olderStoreTime intervals.
 const olderStoreTime = 3
 
-// addCompletion adds the progress of membership changes to m. A heartbeat gets the log index up to which these changes are complete. A
-// heartbeat response gets the commit index that the follower has saved on disk.
+// addCompletion adds the progress of membership changes to m. A heartbeat gets the log index up to
+// which these changes are complete. A heartbeat response gets the commit index that the follower
+// has saved on disk.
 func (c *Core) addCompletion(m *raftpb.Message) {
 	if m.GetType() == raftpb.MsgHeartbeat {
 		m.Index = new(max(c.state.Complete, 1))
@@ -26,8 +30,8 @@ func (c *Core) addCompletion(m *raftpb.Message) {
 	}
 }
 
-// recordStoredCommit records which commit index a follower has on its disk. m is the follower's response to the heartbeat that this
-// leader sent at the time sentAt.
+// recordStoredCommit records which commit index a follower has on its disk. m is the follower's
+// response to the heartbeat that this leader sent at the time sentAt.
 func (c *Core) recordStoredCommit(m *raftpb.Message, sentAt int64) {
 	if !c.leadsTerm(m.GetTerm()) {
 		return
@@ -44,7 +48,8 @@ func (c *Core) recordStoredCommit(m *raftpb.Message, sentAt int64) {
 	}
 }
 
-// recordCompletion notes which membership changes the leader's heartbeat m reports as complete; see [State.Complete].
+// recordCompletion notes which membership changes the leader's heartbeat m reports as complete; see
+// [State.Complete].
 func (c *Core) recordCompletion(m *raftpb.Message) {
 	switch {
 	case m.GetIndex() != 0:
@@ -65,13 +70,15 @@ func (c *Core) updateCompletion() {
 	}
 }
 
-// isConfigurationStored reports whether a majority of the voters would still use the current Raft configuration after a restart. A
-// voter does so if the commit index on its disk has reached the configuration's log entry. The result is false during joint consensus.
+// isConfigurationStored reports whether a majority of the voters would still use the current Raft
+// configuration after a restart. A voter does so if the commit index on its disk has reached the
+// configuration's log entry. The result is false during joint consensus.
 func (c *Core) isConfigurationStored() bool {
 	return !c.conf.isJoint() && uint64(c.conf.voters.CommittedIndex(storedCommits{c})) >= c.conf.index
 }
 
-// storedCommits implements quorum.AckedIndexer. For each voter, it returns the commit index that this voter has saved on disk.
+// storedCommits implements quorum.AckedIndexer. For each voter, it returns the commit index that
+// this voter has saved on disk.
 type storedCommits struct{ c *Core }
 
 func (s storedCommits) AckedIndex(id uint64) (quorum.Index, bool) {

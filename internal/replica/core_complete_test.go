@@ -119,7 +119,8 @@ func TestChangeCompletesWithOlderLeader(t *testing.T) {
 	}
 }
 
-// The other voter crashes before it learns of the commit. The old leader can only vote, so its log must not be longer.
+// The other voter crashes before it learns of the commit. The old leader can only vote, so its log
+// must not be longer.
 func TestLeaderAppendsNothingAfterLosingItsVote(t *testing.T) {
 	t.Parallel()
 	for name, kind := range map[string]ChangeKind{"removal": RemoveMember, "demotion": AddLearner} {

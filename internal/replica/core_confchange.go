@@ -12,10 +12,11 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/transport"
 )
 
-// This file handles a configuration change from the request until the leader has appended the change to its log.
+// This file handles a configuration change from the request until the leader has appended the
+// change to its log.
 
-// localChange identifies a configuration change that was requested on this member. term is the term of the leader that the request was
-// sent to.
+// localChange identifies a configuration change that was requested on this member. term is the term
+// of the leader that the request was sent to.
 type localChange struct {
 	id, term uint64
 }
@@ -26,8 +27,8 @@ type changeProposal struct {
 	change                *raftpb.ConfChangeV2 // its context is that of ConfChange
 	stepped               bool                 // raft has received it
 	acceptedAt            int64
-	// Before the leader proposes the change, it tests the new voters: it appends an empty entry, and waits until a majority of them
-	// has stored that entry.
+	// Before the leader proposes the change, it tests the new voters: it appends an empty entry,
+	// and waits until a majority of them has stored that entry.
 	testProposed bool   // the leader has proposed this entry
 	testIndex    uint64 // the first index that the leader has appended since acceptedAt, or 0
 }
@@ -92,8 +93,8 @@ func (c *Core) receiveChange(from uint64, m changeMessage) error {
 // The leader's message to the follower contains the index of the reason in this array.
 var changeErrors = [...]error{1: ErrChangePending, 2: ErrLearnerNotReady, 3: ErrInvalidChange, 4: ErrNotLeader}
 
-// defaultReason is the index of ErrInvalidChange in changeErrors. The leader sends this index when it rejects a configuration change
-// with an error that is not in that list.
+// defaultReason is the index of ErrInvalidChange in changeErrors. The leader sends this index when
+// it rejects a configuration change with an error that is not in that list.
 const defaultReason = 3
 
 func (c *Core) receiveChangeRejected(m changeRejectedMessage) error {
@@ -114,12 +115,13 @@ func (c *Core) failLocalChange(id uint64, err error) {
 	}
 }
 
-// localChangesApplied removes the applied configuration changes from this member's pending list. Pass the term of the last applied
-// entry.
+// localChangesApplied removes the applied configuration changes from this member's pending list.
+// Pass the term of the last applied entry.
 func (c *Core) localChangesApplied(ids []uint64, term uint64) {
 	c.conf.local = slices.DeleteFunc(c.conf.local, func(l localChange) bool {
 		applied := slices.Contains(ids, l.id)
-		// Fail a pending configuration change from an earlier term, because it can no longer be committed.
+		// Fail a pending configuration change from an earlier term, because it can no longer be
+		// committed.
 		if !applied && l.term < term {
 			c.respond(ResponseConfChange, l.id, ErrLeaderChanged)
 		}
@@ -182,19 +184,20 @@ func (c *Core) votersAfter(cc *raftpb.ConfChangeV2) (voters []uint64, takesVote 
 	return voters, takesVote
 }
 
-// isConfirmed reports whether a majority of the future voters has stored a test entry. This shows that the cluster could still commit
-// after the configuration change.
+// isConfirmed reports whether a majority of the future voters has stored a test entry. This shows
+// that the cluster could still commit after the configuration change.
 func (c *Core) isConfirmed(p *changeProposal) bool {
 	voters, _ := c.votersAfter(p.change)
 	if c.options.UncheckedRemovals || slices.Equal(voters, c.conf.state.GetVoters()) {
 		return true
 	}
-	// Propose an empty entry, because only a new write reveals a disk or connection that has just failed.
+	// Propose an empty entry, because only a new write reveals a disk or connection that has just
+	// failed.
 	if !p.testProposed {
 		p.testProposed = c.node.Propose(nil) == nil
 	}
-	// Count the future voters that are missing the empty entry proposed above. Members that this change adds have no log yet, and are
-	// not counted.
+	// Count the future voters that are missing the empty entry proposed above. Members that this
+	// change adds have no log yet, and are not counted.
 	missing := 0
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
 		if slices.Contains(voters, id) && pr.Match < p.testIndex {
@@ -204,10 +207,12 @@ func (c *Core) isConfirmed(p *changeProposal) bool {
 	return p.testIndex != 0 && len(voters)-missing > len(voters)/2
 }
 
-// checkMajorityAfter rejects the removal or demotion of a voter if no working majority would remain. The cluster could then commit
-// nothing, not even a change that undoes cc. Raft itself has no such check.
+// checkMajorityAfter rejects the removal or demotion of a voter if no working majority would
+// remain. The cluster could then commit nothing, not even a change that undoes cc. Raft itself has
+// no such check.
 //
-// The check must run on the leader, because the requesting member may not know of concurrent membership changes.
+// The check must run on the leader, because the requesting member may not know of concurrent
+// membership changes.
 func (c *Core) checkMajorityAfter(cc *raftpb.ConfChangeV2) error {
 	voters, takesVote := c.votersAfter(cc)
 	if !takesVote {
@@ -215,14 +220,15 @@ func (c *Core) checkMajorityAfter(cc *raftpb.ConfChangeV2) error {
 	}
 	d := c.detector
 	majorityStores := len(filter(voters, d.storesInTime)) > len(voters)/2
-	// The margin is the number of healthy voters beyond a majority, and must be at least 0 after the change. If it is negative already,
-	// it just must not fall further, because a repair can take several changes.
+	// The margin is the number of healthy voters beyond a majority, and must be at least 0 after
+	// the change. If it is negative already, it just must not fall further, because a repair can
+	// take several changes.
 	requiredMargin := min(0, d.margin(c.conf.state.GetVoters()))
 	if majorityStores && d.margin(voters) >= requiredMargin {
 		return nil
 	}
-	// If a majority of the voters seems to be running, tell the caller to retry. They may not count as healthy yet because they are
-	// still testing their connections after a start or an election.
+	// If a majority of the voters seems to be running, tell the caller to retry. They may not count
+	// as healthy yet because they are still testing their connections after a start or an election.
 	present := filter(voters, d.isPresent)
 	if len(present) > len(voters)/2 {
 		return ErrChangePending
@@ -279,27 +285,30 @@ func (c *Core) proposeChange() {
 	p.stepped = true
 }
 
-// retryLeaveJoint keeps an idle leader from getting stuck in a joint configuration. This can happen because raft drops its proposal to
-// leave that configuration during a leadership transfer.
+// retryLeaveJoint keeps an idle leader from getting stuck in a joint configuration. This can happen
+// because raft drops its proposal to leave that configuration during a leadership transfer.
 func (c *Core) retryLeaveJoint() {
 	if !c.conf.isJoint() || !c.isLeader() || c.conf.transferring {
 		return
 	}
 	isIdle := c.state.Applied == c.writes.lastIndex && !c.node.HasReady()
 	if isIdle {
-		// Propose an empty log entry. When it is applied, raft tries again to leave the joint configuration.
+		// Propose an empty log entry. When it is applied, raft tries again to leave the joint
+		// configuration.
 		_ = c.node.Propose(nil) // after an error, the next call tries again
 	}
 }
 
-// isLosingVote reports whether this leader has appended, but not yet applied, a configuration change that removes or demotes the leader
-// itself. The leader must then append no commands: voters that miss the commit of the change still need its vote, and it would refuse
-// that vote if its log were longer than theirs. This matters for voters with an older version of Concord, which do not learn the commit
-// index from a refused vote; see addAppliedEntry.
+// isLosingVote reports whether this leader has appended, but not yet applied, a configuration
+// change that removes or demotes the leader itself. The leader must then append no commands: voters
+// that miss the commit of the change still need its vote, and it would refuse that vote if its log
+// were longer than theirs. This matters for voters with an older version of Concord, which do not
+// learn the commit index from a refused vote; see addAppliedEntry.
 func (c *Core) isLosingVote() bool { return c.conf.takesOwnVote && c.state.Applied < c.conf.lastChange }
 
-// checkProposedChange detects that raft has refused a proposed configuration change, and fails that proposal. raft refuses a change by
-// appending an empty entry in its place. Call checkProposedChange after entries were appended to the log.
+// checkProposedChange detects that raft has refused a proposed configuration change, and fails that
+// proposal. raft refuses a change by appending an empty entry in its place. Call
+// checkProposedChange after entries were appended to the log.
 func (c *Core) checkProposedChange() {
 	if c.conf.proposal != nil && c.conf.proposal.stepped {
 		c.failPendingChange(ErrChangePending)

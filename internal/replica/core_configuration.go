@@ -11,16 +11,16 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 )
 
-// configuration contains this member's current Raft configuration (voters and learners). It also tracks the membership changes that are
-// in progress.
+// configuration contains this member's current Raft configuration (voters and learners). It also
+// tracks the membership changes that are in progress.
 type configuration struct {
 	state   *raftpb.ConfState
 	voters  quorum.JointConfig
 	members []uint64 // voters and learners, sorted
 	index   uint64   // of the change or the snapshot that contains this configuration
 	setAt   int64    // when this member switched to it
-	// complete is a log index up to which all membership changes are known to be finished and durable; see [State.Complete]. It can be
-	// higher than the applied index.
+	// complete is a log index up to which all membership changes are known to be finished and
+	// durable; see [State.Complete]. It can be higher than the applied index.
 	complete uint64
 	// local contains the configuration changes that were requested on this member and
 	// are not applied yet.

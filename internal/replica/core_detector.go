@@ -6,23 +6,26 @@ import (
 	"time"
 )
 
-// detector is the failure detector of one member. It decides which members work. It knows neither Raft nor the core: its
-// results depend only on the calls in core_detector_inputs.go and core_detector_self.go.
+// detector is the failure detector of one member. It decides which members work. It knows neither
+// Raft nor the core: its results depend only on the calls in core_detector_inputs.go and
+// core_detector_self.go.
 //
 // # Why Raft is not enough
 //
-// For Raft, a member is alive if it answers heartbeats. Heartbeats are small and need no disk. A member with a blocked
-// disk, or with a link that loses large packets, answers them although it stores no entries. Such a leader would keep its
-// role and stop a working majority for good. Such a follower would count in the status and in the checks of a removal.
+// For Raft, a member is alive if it answers heartbeats. Heartbeats are small and need no disk. A
+// member with a blocked disk, or with a link that loses large packets, answers them although it
+// stores no entries. Such a leader would keep its role and stop a working majority for good. Such a
+// follower would count in the status and in the checks of a removal.
 //
 // # Evidence
 //
-// Twice per election timeout, each voter exchanges three messages with each other member; see [healthKind]:
+// Twice per election timeout, each voter exchanges three messages with each other member; see
+// [healthKind]:
 //
 //   - A notice is small. It contains the fault that its sender has found in itself.
 //   - A ping uses the channel of the log entries, and so shows that this channel is not blocked.
-//   - A probe is larger than a packet. It contains reports. A report lists the members whose pings and probes its author
-//     receives. Two members are linked if each is in the report of the other.
+//   - A probe is larger than a packet. It contains reports. A report lists the members whose pings
+//     and probes its author receives. Two members are linked if each is in the report of the other.
 //
 // The leader also measures how long each member takes to acknowledge the committed entries.
 //
@@ -30,24 +33,27 @@ import (
 //
 // The leader counts another member as working if all of this is true; see [detector.faultOf]:
 //
-//  1. The leader has received a message from it within two election timeouts, and its connection was not closed since.
+//  1. The leader has received a message from it within two election timeouts, and its connection
+//     was not closed since.
 //  2. It reports no fault of its own; see [detector.findOwnFault].
 //  3. It is linked to the leader.
 //  4. It has stored all entries that were committed two election timeouts ago.
 //
-// For the leader itself, only the second rule applies. A program before version 0.4.0 sends no probes, so the third rule does
-// not apply to it. A pause of the leader's process counts toward the age of a member's last message. If that message is then
-// two election timeouts old, the member works only from its next message on.
+// For the leader itself, only the second rule applies. A program before version 0.4.0 sends no
+// probes, so the third rule does not apply to it. A pause of the leader's process counts toward the
+// age of a member's last message. If that message is then two election timeouts old, the member
+// works only from its next message on.
 //
 // # Users of the result
 //
-// [Core.checkLeadership] moves the leadership, and [Core.checkMajorityAfter] rejects unsafe membership changes. The status
-// and the autopilot read [Peers].
+// [Core.checkLeadership] moves the leadership, and [Core.checkMajorityAfter] rejects unsafe
+// membership changes. The status and the autopilot read [Peers].
 //
 // # Time
 //
-// Timestamps are run times unless their comment says otherwise. The run time stops while this process is paused, for
-// example by SIGSTOP. Otherwise, all other members would seem to have failed after a pause.
+// Timestamps are run times unless their comment says otherwise. The run time stops while this
+// process is paused, for example by SIGSTOP. Otherwise, all other members would seem to have failed
+// after a pause.
 type detector struct {
 	detectorConfig
 	roster roster
@@ -92,12 +98,12 @@ const (
 	jumboTime  = 60 // how long probes stay as large as a jumbo frame after a large message; limited to save traffic
 )
 
-// never is the timestamp of an event that has not happened. It is far in the past, but not so far that subtracting it from the current
-// time overflows.
+// never is the timestamp of an event that has not happened. It is far in the past, but not so far
+// that subtracting it from the current time overflows.
 const never = -maxNumber
 
-// maxPeers limits the number of senders for which a member keeps records. Processes that are not members can also
-// connect and send messages.
+// maxPeers limits the number of senders for which a member keeps records. Processes that are not
+// members can also connect and send messages.
 const maxPeers = 1 << 12
 
 // peerHealth is the evidence about one member.
@@ -116,22 +122,25 @@ type peerHealth struct {
 	workedAt int64    // when it last worked, or became a member
 }
 
-// contact records when the last message from a member arrived, on two clocks. The clock of the field "at" stops while this process is
-// suspended. The clock of the field realAt keeps running.
+// contact records when the last message from a member arrived, on two clocks. The clock of the
+// field "at" stops while this process is suspended. The clock of the field realAt keeps running.
 type contact struct{ at, realAt int64 }
 
-// lagMeter measures, as a duration, how far a member's acknowledged or applied index lags behind the commit index. A rising index alone
-// does not show that the member keeps up, because the commit index can rise faster.
+// lagMeter measures, as a duration, how far a member's acknowledged or applied index lags behind
+// the commit index. A rising index alone does not show that the member keeps up, because the commit
+// index can rise faster.
 type lagMeter struct {
-	// target is the index that the member must reach next. It is a copy of the commit index, taken at the time targetAt. No new copy is
-	// taken until the member has reached target.
+	// target is the index that the member must reach next. It is a copy of the commit index, taken
+	// at the time targetAt. No new copy is taken until the member has reached target.
 	target   uint64
 	targetAt int64
-	// currentAsOf is the time as of which the member is known to be current: it has caught up with the commit index of that time.
+	// currentAsOf is the time as of which the member is known to be current: it has caught up with
+	// the commit index of that time.
 	currentAsOf int64
 }
 
-// unknownLag is the initial lagMeter of a member that has acknowledged no entry yet. Such a member counts as lagging.
+// unknownLag is the initial lagMeter of a member that has acknowledged no entry yet. Such a member
+// counts as lagging.
 var unknownLag = lagMeter{targetAt: never, currentAsOf: never}
 
 func (m *lagMeter) observe(index, commit uint64, now int64) {
@@ -166,8 +175,8 @@ func newDetector(cfg detectorConfig, r roster, now int64) *detector {
 	}
 }
 
-// peer returns the health record of a member, and creates it if necessary. If the detector already has maxPeers records, it returns a
-// new record without storing it.
+// peer returns the health record of a member, and creates it if necessary. If the detector already
+// has maxPeers records, it returns a new record without storing it.
 func (d *detector) peer(id uint64) *peerHealth {
 	if p := d.peers[id]; p != nil {
 		return p
@@ -182,8 +191,8 @@ func (d *detector) peer(id uint64) *peerHealth {
 	return p
 }
 
-// track creates the health record of a member if necessary. It returns false if the record was not stored, because the limit maxPeers
-// is reached.
+// track creates the health record of a member if necessary. It returns false if the record was not
+// stored, because the limit maxPeers is reached.
 func (d *detector) track(id uint64) bool {
 	p := d.peer(id)
 	return d.peers[id] == p
@@ -192,11 +201,12 @@ func (d *detector) track(id uint64) bool {
 // timeouts returns the duration of n election timeouts in nanoseconds.
 func (d *detector) timeouts(n int64) int64 { return n * int64(d.electionTimeout) }
 
-// within reports whether the given timestamp is less than n election timeouts old. The timestamp is on the same clock as d.now.
+// within reports whether the given timestamp is less than n election timeouts old. The timestamp is
+// on the same clock as d.now.
 func (d *detector) within(n, since int64) bool { return d.now-since < d.timeouts(n) }
 
-// faultOf returns why a member does not work, or NoFault if it works. Only the leader can call it, because only the leader receives
-// acknowledgements.
+// faultOf returns why a member does not work, or NoFault if it works. Only the leader can call it,
+// because only the leader receives acknowledgements.
 func (d *detector) faultOf(id uint64) Fault {
 	if id == d.id {
 		return d.self.report.fault
@@ -205,17 +215,18 @@ func (d *detector) faultOf(id uint64) Fault {
 	if !d.responds(id) {
 		return FaultSilent
 	}
-	// The member itself has reported a fault, such as a full disk. In an idle cluster, the leader could not detect this otherwise,
-	// because there are no writes that could fail.
+	// The member itself has reported a fault, such as a full disk. In an idle cluster, the leader
+	// could not detect this otherwise, because there are no writes that could fail.
 	if notice, ok := d.noticeOf(id); ok && notice.fault != NoFault {
 		return notice.fault
 	}
-	// Check that the leader and the member can send large messages to each other. A faulty link can lose these and still deliver
-	// heartbeats.
+	// Check that the leader and the member can send large messages to each other. A faulty link can
+	// lose these and still deliver heartbeats.
 	if !d.linked(d.id, id) {
 		return FaultLink
 	}
-	// The connection works and the member reports no fault, but it does not acknowledge committed entries in time.
+	// The connection works and the member reports no fault, but it does not acknowledge committed
+	// entries in time.
 	if !d.storesInTime(id) {
 		return FaultLog
 	}
@@ -225,30 +236,33 @@ func (d *detector) faultOf(id uint64) Fault {
 // works reports whether a member has no fault. Only the leader can call it.
 func (d *detector) works(id uint64) bool { return d.faultOf(id) == NoFault }
 
-// responds reports whether a message from the member has arrived within the last two election timeouts ([workLimit]).
+// responds reports whether a message from the member has arrived within the last two election
+// timeouts ([workLimit]).
 func (d *detector) responds(id uint64) bool {
 	last, ok := d.contacts[id]
 	if !ok || !d.within(workLimit, last.at) {
 		return false
 	}
-	// Count the last message only if it arrived at least one heartbeat interval after the member's connection last closed. An earlier
-	// one may have been sent before the member stopped.
+	// Count the last message only if it arrived at least one heartbeat interval after the member's
+	// connection last closed. An earlier one may have been sent before the member stopped.
 	return last.at-d.peer(id).closedAt >= int64(d.heartbeatInterval)
 }
 
-// storesInTime reports whether a member is alive and stores committed entries within two election timeouts ([workLimit]).
+// storesInTime reports whether a member is alive and stores committed entries within two election
+// timeouts ([workLimit]).
 func (d *detector) storesInTime(id uint64) bool {
 	if id == d.id {
 		return true
 	}
 	isCurrent := d.within(workLimit, d.peer(id).stored.currentAsOf)
-	// Use d.realNow, which includes the time in which this process was suspended. The other member may have stopped during that time.
+	// Use d.realNow, which includes the time in which this process was suspended. The other member
+	// may have stopped during that time.
 	sentRecently := d.realNow-d.contacts[id].realAt < d.timeouts(workLimit)
 	return isCurrent && sentRecently
 }
 
-// noticeOf returns the health that another member has stated in its last [noticeMessage]. isRecent is true if that message arrived
-// within the last two election timeouts ([workLimit]).
+// noticeOf returns the health that another member has stated in its last [noticeMessage]. isRecent
+// is true if that message arrived within the last two election timeouts ([workLimit]).
 func (d *detector) noticeOf(id uint64) (notice condition, isRecent bool) {
 	p := d.peer(id)
 	return p.notice, d.within(workLimit, p.noticeAt)
@@ -257,14 +271,15 @@ func (d *detector) noticeOf(id uint64) (notice condition, isRecent bool) {
 // appliedBy returns the applied index that another member has stated in its last health notice.
 func (d *detector) appliedBy(id uint64) uint64 { return d.peer(id).applied }
 
-// isPaused reports whether another member has announced that it applies no entries for lack of memory.
+// isPaused reports whether another member has announced that it applies no entries for lack of
+// memory.
 func (d *detector) isPaused(id uint64) bool {
 	notice, isRecent := d.noticeOf(id)
 	return id != d.id && isRecent && notice.paused
 }
 
-// declinesVote reports whether another member should not be promoted to a voter, because it has recently announced that it has a
-// fault, or that it will stop or leave the cluster.
+// declinesVote reports whether another member should not be promoted to a voter, because it has
+// recently announced that it has a fault, or that it will stop or leave the cluster.
 func (d *detector) declinesVote(id uint64) bool {
 	notice, isRecent := d.noticeOf(id)
 	if !isRecent {
@@ -273,8 +288,8 @@ func (d *detector) declinesVote(id uint64) bool {
 	return notice.fault != NoFault || notice.departure != Staying
 }
 
-// departureOf returns what a member has last announced: that it stays, stops, or leaves the cluster. The announcement remains valid
-// after the member has stopped.
+// departureOf returns what a member has last announced: that it stays, stops, or leaves the
+// cluster. The announcement remains valid after the member has stopped.
 func (d *detector) departureOf(id uint64) Departure {
 	p := d.peer(id)
 	switch {
@@ -289,8 +304,9 @@ func (d *detector) departureOf(id uint64) Departure {
 	}
 }
 
-// hasRecentMessage reports whether a message from the given member has arrived within the last election timeout. It uses a clock that
-// keeps running while this process is suspended, because the sender may have stopped meanwhile.
+// hasRecentMessage reports whether a message from the given member has arrived within the last
+// election timeout. It uses a clock that keeps running while this process is suspended, because the
+// sender may have stopped meanwhile.
 func (d *detector) hasRecentMessage(id uint64) bool {
 	last, ok := d.contacts[id]
 	return ok && d.realNow-last.realAt < d.timeouts(1)
@@ -302,18 +318,21 @@ func (d *detector) silentFor(id uint64) time.Duration {
 	if last, ok := d.contacts[id]; ok {
 		silent = d.now - last.at
 	}
-	// Limit the reported silence to the time since this member became leader, or to one election timeout if that is longer. Earlier
-	// silence is normal, because followers rarely talk to each other.
+	// Limit the reported silence to the time since this member became leader, or to one election
+	// timeout if that is longer. Earlier silence is normal, because followers rarely talk to each
+	// other.
 	limit := max(d.now-d.roleSince, d.timeouts(1))
 	return time.Duration(min(silent, limit))
 }
 
-// failedFor returns how long the peer with this ID has not been working. Time before the local member became leader does not count.
+// failedFor returns how long the peer with this ID has not been working. Time before the local
+// member became leader does not count.
 func (d *detector) failedFor(id uint64) time.Duration {
 	return time.Duration(d.now - max(d.peer(id).workedAt, d.roleSince))
 }
 
-// absentFor returns the age of the newest health report that the given member has created, or 0 if no report of it is known.
+// absentFor returns the age of the newest health report that the given member has created, or 0 if
+// no report of it is known.
 func (d *detector) absentFor(id uint64) time.Duration {
 	r := &d.peer(id).report
 	if r.member == 0 {
@@ -322,8 +341,8 @@ func (d *detector) absentFor(id uint64) time.Duration {
 	return time.Duration(d.now - r.at)
 }
 
-// isPresent reports whether a member may still be running. That is the case if it responds, or if it failed less than one election
-// timeout ago. Only the leader can call isPresent.
+// isPresent reports whether a member may still be running. That is the case if it responds, or if
+// it failed less than one election timeout ago. Only the leader can call isPresent.
 func (d *detector) isPresent(id uint64) bool {
 	return id == d.id || d.responds(id) || d.failedFor(id) < d.electionTimeout
 }
@@ -331,8 +350,8 @@ func (d *detector) isPresent(id uint64) bool {
 // isNewLeader reports whether this leader has had its role for less than an election timeout.
 func (d *detector) isNewLeader() bool { return d.within(1, d.roleSince) }
 
-// othersAreSlow reports whether the other voters are overloaded, for example by slow disks. If they are, replacing a slow leader would
-// not help, and the election would add load.
+// othersAreSlow reports whether the other voters are overloaded, for example by slow disks. If they
+// are, replacing a slow leader would not help, and the election would add load.
 func (d *detector) othersAreSlow() bool {
 	busy, ready := 0, 0
 	for _, id := range d.roster.voters {
@@ -345,11 +364,13 @@ func (d *detector) othersAreSlow() bool {
 			ready++
 		}
 	}
-	// Report an overload only if the other voters that are ready are too few to form a majority without the busy ones.
+	// Report an overload only if the other voters that are ready are too few to form a majority
+	// without the busy ones.
 	return busy > 0 && ready <= len(d.roster.voters)/2
 }
 
-// isBusy reports whether another member says that it is busy, or is still sending a large message to this member.
+// isBusy reports whether another member says that it is busy, or is still sending a large message
+// to this member.
 func (d *detector) isBusy(id uint64) bool {
 	if notice, ok := d.noticeOf(id); ok && notice.busy {
 		return true
@@ -360,11 +381,12 @@ func (d *detector) isBusy(id uint64) bool {
 	return d.isReceiving(id)
 }
 
-// isReceiving reports whether parts of a large message from a member are arriving. If so, the connection to that member is slow, but
-// not broken.
+// isReceiving reports whether parts of a large message from a member are arriving. If so, the
+// connection to that member is slow, but not broken.
 func (d *detector) isReceiving(from uint64) bool { return d.receiving != nil && d.receiving(from) }
 
-// knowsEligibleVoter reports whether another voter says that it could work as the leader; see condition.eligible.
+// knowsEligibleVoter reports whether another voter says that it could work as the leader; see
+// condition.eligible.
 func (d *detector) knowsEligibleVoter() bool {
 	return slices.ContainsFunc(d.roster.voters, func(id uint64) bool {
 		notice, isRecent := d.noticeOf(id)

@@ -5,10 +5,11 @@ import (
 	"slices"
 )
 
-// This file contains the methods that tell the failure detector about the time, the Raft configuration and the other members.
+// This file contains the methods that tell the failure detector about the time, the Raft
+// configuration and the other members.
 
-// setTime sets the two clocks of the detector: d.realNow includes the pauses of this process, and d.now excludes them. paused is the
-// total time for which this process was paused.
+// setTime sets the two clocks of the detector: d.realNow includes the pauses of this process, and
+// d.now excludes them. paused is the total time for which this process was paused.
 func (d *detector) setTime(now, paused int64) {
 	d.realNow = now
 	d.now = now - paused
@@ -35,8 +36,8 @@ func (d *detector) setRoster(r roster) {
 // roleChanged records that the term or the role of this member has changed.
 func (d *detector) roleChanged() { d.roleSince = d.now }
 
-// becameLeader is called when this member becomes the leader. It discards what the detector knows from earlier terms about the entries
-// that the other members have stored.
+// becameLeader is called when this member becomes the leader. It discards what the detector knows
+// from earlier terms about the entries that the other members have stored.
 func (d *detector) becameLeader() {
 	for _, id := range d.roster.members {
 		d.peer(id).stored = unknownLag
@@ -48,8 +49,9 @@ func (d *detector) connectionOpened(id uint64) {
 	d.sendSoon()
 }
 
-// connectionClosed is called when the connection to a member was closed. It discards the evidence that the member works, because the
-// member's process has probably ended. Otherwise, the member would count as working for two more election timeouts ([workLimit]).
+// connectionClosed is called when the connection to a member was closed. It discards the evidence
+// that the member works, because the member's process has probably ended. Otherwise, the member
+// would count as working for two more election timeouts ([workLimit]).
 func (d *detector) connectionClosed(id uint64) {
 	p := d.peer(id)
 	p.closedAt = d.now
@@ -58,8 +60,9 @@ func (d *detector) connectionClosed(id uint64) {
 	d.checkSoon()
 }
 
-// hasJustClosed reports whether the connection to the member p was closed less than one heartbeat interval ago. A message that arrives
-// during this time was probably sent before the connection was closed.
+// hasJustClosed reports whether the connection to the member p was closed less than one heartbeat
+// interval ago. A message that arrives during this time was probably sent before the connection was
+// closed.
 func (d *detector) hasJustClosed(p *peerHealth) bool {
 	return d.now-p.closedAt < int64(d.heartbeatInterval)
 }
@@ -72,8 +75,8 @@ func (d *detector) messageReceived(from uint64) {
 	}
 }
 
-// appendReceived records that log entries or forwarded commands have arrived from a member. This proves that the connection for such
-// messages, the Append channel, is not blocked.
+// appendReceived records that log entries or forwarded commands have arrived from a member. This
+// proves that the connection for such messages, the Append channel, is not blocked.
 func (d *detector) appendReceived(from uint64) { d.peer(from).appendAt = d.now }
 
 func (d *detector) pingReceived(from uint64) {
@@ -92,8 +95,8 @@ func (d *detector) noticeReceived(from uint64, m noticeMessage) {
 	p.noticeAt = d.now
 }
 
-// probeReceived records that a probe (a large test message) has arrived. reports contains the health report of the sender, and the
-// reports of other members that the sender relays.
+// probeReceived records that a probe (a large test message) has arrived. reports contains the
+// health report of the sender, and the reports of other members that the sender relays.
 func (d *detector) probeReceived(from uint64, reports []report) {
 	if p := d.peer(from); !d.hasJustClosed(p) {
 		p.probeAt = d.now
@@ -114,8 +117,8 @@ func (d *detector) probeReceived(from uint64, reports []report) {
 	d.checkSoon()
 }
 
-// newerThan reports whether r is newer than old. If the member has restarted between the two reports, newerThan compares their times,
-// because the report numbers start again after a restart.
+// newerThan reports whether r is newer than old. If the member has restarted between the two
+// reports, newerThan compares their times, because the report numbers start again after a restart.
 func (r *report) newerThan(old *report) bool {
 	if r.incarnation != old.incarnation {
 		return r.at > old.at
@@ -123,16 +126,17 @@ func (r *report) newerThan(old *report) bool {
 	return r.number > old.number
 }
 
-// wantsAck reports whether the failure detector needs to see the given follower's next acknowledgement; see ackReceived. For an
-// up-to-date follower, two acknowledgements per heartbeat interval are enough.
+// wantsAck reports whether the failure detector needs to see the given follower's next
+// acknowledgement; see ackReceived. For an up-to-date follower, two acknowledgements per heartbeat
+// interval are enough.
 func (d *detector) wantsAck(from uint64) bool {
 	p := d.peer(from)
 	isCurrent := d.now-p.stored.currentAsOf < int64(d.heartbeatInterval/2)
 	return !isCurrent && !d.hasJustClosed(p)
 }
 
-// ackReceived records how much of this leader's log a follower has stored. The arguments are the follower's ID, the last index that it
-// has stored, and the leader's current commit index.
+// ackReceived records how much of this leader's log a follower has stored. The arguments are the
+// follower's ID, the last index that it has stored, and the leader's current commit index.
 func (d *detector) ackReceived(from, stored, commit uint64) {
 	d.peer(from).stored.observe(stored, commit, d.now)
 }

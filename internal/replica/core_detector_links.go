@@ -2,25 +2,27 @@ package replica
 
 import "slices"
 
-// This file evaluates the links between the members. Two members have a link if large messages pass between them in both directions. A
-// clique is a set of voters in which every pair has a link. Members do not relay entries or commands, so a client can write only
-// through a member that has a link to the leader.
+// This file evaluates the links between the members. Two members have a link if large messages pass
+// between them in both directions. A clique is a set of voters in which every pair has a link.
+// Members do not relay entries or commands, so a client can write only through a member that has a
+// link to the leader.
 
-// isOlderProgram reports whether a member seems to run a Concord version before 0.4.0, which sends no health reports. The detector
-// assumes that such a member's connections work, so that it does not look faulty during an upgrade.
+// isOlderProgram reports whether a member seems to run a Concord version before 0.4.0, which sends
+// no health reports. The detector assumes that such a member's connections work, so that it does
+// not look faulty during an upgrade.
 func (d *detector) isOlderProgram(id uint64) bool {
 	p := d.peer(id)
 	if id == d.id || !d.responds(id) {
 		return false
 	}
-	// An older Concord version keeps sending messages, but none about its health. So compare the time of the member's last message with
-	// that of its last health message.
+	// An older Concord version keeps sending messages, but none about its health. So compare the
+	// time of the member's last message with that of its last health message.
 	lastEvidence := max(p.noticeAt, p.report.at)
 	return d.contacts[id].at-lastEvidence >= d.timeouts(workLimit)
 }
 
-// reportOf returns the latest health report that a member has created. It returns nil if that report is missing or older than two
-// election timeouts ([workLimit]).
+// reportOf returns the latest health report that a member has created. It returns nil if that
+// report is missing or older than two election timeouts ([workLimit]).
 func (d *detector) reportOf(id uint64) *report {
 	if id == d.id {
 		return &d.self.report
@@ -31,8 +33,8 @@ func (d *detector) reportOf(id uint64) *report {
 	return nil
 }
 
-// linked reports whether the members a and b can send large messages to each other. It assumes that they can if one of them runs an
-// older version of Concord.
+// linked reports whether the members a and b can send large messages to each other. It assumes that
+// they can if one of them runs an older version of Concord.
 func (d *detector) linked(a, b uint64) bool {
 	if a == b {
 		return true
@@ -43,8 +45,8 @@ func (d *detector) linked(a, b uint64) bool {
 	return d.isOlderProgram(a) || d.isOlderProgram(b)
 }
 
-// reportsReceipt reports whether one member (receiver) has recently stated that it receives the test messages (probes and pings) of
-// another member (sender).
+// reportsReceipt reports whether one member (receiver) has recently stated that it receives the
+// test messages (probes and pings) of another member (sender).
 func (d *detector) reportsReceipt(receiver, sender uint64) bool {
 	r := d.reportOf(receiver)
 	return r != nil && slices.Contains(r.receivesFrom, sender)
@@ -54,24 +56,25 @@ func filter(ids []uint64, keep func(uint64) bool) []uint64 {
 	return slices.DeleteFunc(slices.Clone(ids), func(id uint64) bool { return !keep(id) })
 }
 
-// linkedTo filters a list of members, keeping those that can exchange large messages with the given member. A member counts as linked
-// to itself.
+// linkedTo filters a list of members, keeping those that can exchange large messages with the given
+// member. A member counts as linked to itself.
 func (d *detector) linkedTo(id uint64, among []uint64) []uint64 {
 	return filter(among, func(other uint64) bool { return d.linked(id, other) })
 }
 
-// reachesMajority reports whether this member can exchange large messages with a majority of the voters.
+// reachesMajority reports whether this member can exchange large messages with a majority of the
+// voters.
 func (d *detector) reachesMajority() bool {
 	voters := d.roster.voters
 	return len(d.linkedTo(d.id, voters)) > len(voters)/2
 }
 
-// exactCliques is the maximum number of voters for which largestClique computes the exact result. With more voters, the result can be
-// too low.
+// exactCliques is the maximum number of voters for which largestClique computes the exact result.
+// With more voters, the result can be too low.
 const exactCliques = 9
 
-// largestClique returns the size of the largest group of voters that are all connected to each other. If len(ids) > exactCliques, the
-// result can be too low.
+// largestClique returns the size of the largest group of voters that are all connected to each
+// other. If len(ids) > exactCliques, the result can be too low.
 func largestClique(ids []uint64, linked func(a, b uint64) bool) int {
 	var worst uint64 // the voter with the fewest links
 	neighbors := ids // of worst
@@ -85,7 +88,8 @@ func largestClique(ids []uint64, linked func(a, b uint64) bool) int {
 	if len(neighbors) == len(ids) {
 		return len(ids)
 	}
-	// The largest clique either excludes or includes the worst-connected voter. Try without that voter first.
+	// The largest clique either excludes or includes the worst-connected voter. Try without that
+	// voter first.
 	size := largestClique(filter(ids, func(id uint64) bool { return id != worst }), linked)
 	if len(neighbors) > size && len(ids) <= exactCliques {
 		size = max(size, largestClique(neighbors, linked))
@@ -93,8 +97,8 @@ func largestClique(ids []uint64, linked func(a, b uint64) bool) int {
 	return size
 }
 
-// margin returns how many more voters can fail before the majority is lost. It is negative if the majority is already lost. Only the
-// leader can call it.
+// margin returns how many more voters can fail before the majority is lost. It is negative if the
+// majority is already lost. Only the leader can call it.
 func (d *detector) margin(voters []uint64) int {
 	dependable := filter(voters, func(id uint64) bool { return d.works(id) && d.departureOf(id) != Stopping })
 	majority := len(voters)/2 + 1
@@ -102,8 +106,9 @@ func (d *detector) margin(voters []uint64) int {
 	return largestClique(dependable, d.linked) - majority
 }
 
-// tolerance returns how many more voters can fail before commits stop; see [Peers.Tolerance]. It returns -1 if they have already
-// stopped, or if this member no longer applies entries ([State.Stuck]).
+// tolerance returns how many more voters can fail before commits stop; see [Peers.Tolerance]. It
+// returns -1 if they have already stopped, or if this member no longer applies entries
+// ([State.Stuck]).
 func (d *detector) tolerance(stuck bool) int {
 	tolerance := len(d.roster.members)
 	storesEntries := func(id uint64) bool { return d.storesInTime(id) && d.faultOf(id) != FaultNoDirectory }
@@ -116,17 +121,19 @@ func (d *detector) tolerance(stuck bool) int {
 		if stuck || !majorityStores {
 			return -1
 		}
-		// Do not let tolerance drop below 0. A negative value would mean that the quorum is lost, but a majority of the voters is still
-		// storing log entries.
+		// Do not let tolerance drop below 0. A negative value would mean that the quorum is lost,
+		// but a majority of the voters is still storing log entries.
 		tolerance = min(tolerance, max(0, d.margin(voters)))
 	}
 	return tolerance
 }
 
-// grade rates a voter as a possible leader, by its health and by which other voters it can reach. Higher is better.
+// grade rates a voter as a possible leader, by its health and by which other voters it can reach.
+// Higher is better.
 //
-// With up to seven voters, two leadership transfers are enough to get the best grade. The first goes to any voter in a fully connected
-// majority, and that voter can always reach a best-graded one.
+// With up to seven voters, two leadership transfers are enough to get the best grade. The first
+// goes to any voter in a fully connected majority, and that voter can always reach a best-graded
+// one.
 type grade int64
 
 const (
@@ -136,7 +143,8 @@ const (
 	gradeReachesAll                    // it is linked to all members of every such majority, so their clients can write
 )
 
-// gradeOf rates how well a voter could lead, based on its health and its connections to the other voters. Only the leader may call it.
+// gradeOf rates how well a voter could lead, based on its health and its connections to the other
+// voters. Only the leader may call it.
 func (d *detector) gradeOf(id uint64) grade {
 	if !d.works(id) {
 		return gradeFailing
@@ -157,7 +165,8 @@ func (d *detector) gradeOf(id uint64) grade {
 	return gradeReachesMajority
 }
 
-// reportsNoFault reports whether a member says that it is healthy. This can be true even if its connection to this member is broken.
+// reportsNoFault reports whether a member says that it is healthy. This can be true even if its
+// connection to this member is broken.
 func (d *detector) reportsNoFault(id uint64) bool {
 	if r := d.reportOf(id); r != nil && r.fault == NoFault {
 		return true
@@ -165,8 +174,9 @@ func (d *detector) reportsNoFault(id uint64) bool {
 	return d.isOlderProgram(id)
 }
 
-// wouldKeepLeadership reports whether the voter with the given ID would be at least as good a leader as this member. After a leadership
-// transfer, such a voter would not transfer the leadership back.
+// wouldKeepLeadership reports whether the voter with the given ID would be at least as good a
+// leader as this member. After a leadership transfer, such a voter would not transfer the
+// leadership back.
 func (d *detector) wouldKeepLeadership(id uint64) bool {
 	if !d.roster.isVoter(id) || d.departureOf(id) != Staying {
 		return false

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// This file contains the part of the failure detector that concerns this member itself: its inputs, the periodic check, and the
-// content of the probes.
+// This file contains the part of the failure detector that concerns this member itself: its inputs,
+// the periodic check, and the content of the probes.
 
 // ownHealth is the evidence about this member.
 type ownHealth struct {
@@ -21,7 +21,8 @@ type ownHealth struct {
 	largeMessageAt int64    // when this member last sent or received a message that is larger than a normal probe
 }
 
-// ownFacts describes the Raft state and the memory state of this member. The failure detector receives it for each health check.
+// ownFacts describes the Raft state and the memory state of this member. The failure detector
+// receives it for each health check.
 type ownFacts struct {
 	leader                     uint64 // 0 if none is known
 	isLeader                   bool
@@ -41,8 +42,8 @@ func (d *detector) setDeparture(departure Departure) {
 	d.checkSoon()
 }
 
-// observeWrite records for how long the oldest log write has been in progress, and reports whether the disk is stalled: the write has
-// taken longer than an election timeout.
+// observeWrite records for how long the oldest log write has been in progress, and reports whether
+// the disk is stalled: the write has taken longer than an election timeout.
 func (d *detector) observeWrite(duration time.Duration) (stalled bool) {
 	if duration > d.electionTimeout/2 {
 		d.self.slowAt = d.now
@@ -57,8 +58,9 @@ func (d *detector) observeWrite(duration time.Duration) (stalled bool) {
 // taskApplied records that the state machine has finished a task.
 func (d *detector) taskApplied() { d.self.appliedAt = d.now }
 
-// observeSize records the size of a sent or received message. After a large message, the failure detector tests the network with larger
-// probe messages for some time. Normal probes would not detect a network that loses only jumbo frames.
+// observeSize records the size of a sent or received message. After a large message, the failure
+// detector tests the network with larger probe messages for some time. Normal probes would not
+// detect a network that loses only jumbo frames.
 func (d *detector) observeSize(bytes int) {
 	if bytes > probeBytes {
 		d.self.largeMessageAt = d.now
@@ -68,14 +70,15 @@ func (d *detector) observeSize(bytes int) {
 // checkSoon makes a check due.
 func (d *detector) checkSoon() { d.nextCheckAt = never }
 
-// sendSoon makes the failure detector's next health check, and its next messages to the other members, due immediately.
+// sendSoon makes the failure detector's next health check, and its next messages to the other
+// members, due immediately.
 func (d *detector) sendSoon() {
 	d.nextCheckAt = never
 	d.nextSendAt = never
 }
 
-// startCheck reports whether a health check is due, and if so, schedules the next one. A check is due once per heartbeat interval, and
-// after an input that can change its result.
+// startCheck reports whether a health check is due, and if so, schedules the next one. A check is
+// due once per heartbeat interval, and after an input that can change its result.
 func (d *detector) startCheck() bool {
 	if d.now < d.nextCheckAt {
 		return false
@@ -84,7 +87,8 @@ func (d *detector) startCheck() bool {
 	return true
 }
 
-// check updates this member's health report. It returns true if the caller must now send health messages to the other members.
+// check updates this member's health report. It returns true if the caller must now send health
+// messages to the other members.
 func (d *detector) check(f ownFacts) (send bool) {
 	d.self.applied.observe(f.applied, f.commit, d.now)
 	if f.applied >= f.lastIndex {
@@ -119,8 +123,8 @@ func (d *detector) check(f ownFacts) (send bool) {
 	return true
 }
 
-// findOwnFault returns why this member cannot work properly, such as a full disk, or NoFault. The member announces the result to the
-// other members.
+// findOwnFault returns why this member cannot work properly, such as a full disk, or NoFault. The
+// member announces the result to the other members.
 func (d *detector) findOwnFault(f ownFacts) Fault {
 	switch {
 	case d.self.externalFault != NoFault: // a missing directory, a full or damaged disk, or a quarantine
@@ -130,19 +134,21 @@ func (d *detector) findOwnFault(f ownFacts) Fault {
 	case d.within(workLimit, d.self.stalledAt): // keep the fault after the write, or a slow disk would seem to recover
 		return FaultStalled
 	}
-	// A leader that lags but still applies entries is only overloaded. This is not a fault, because the same clients would overload
-	// the next leader too.
+	// A leader that lags but still applies entries is only overloaded. This is not a fault, because
+	// the same clients would overload the next leader too.
 	if f.isLeader && d.within(applyLimit, d.self.appliedAt) {
 		return NoFault
 	}
-	// A member that is far behind in applying entries cannot serve clients. This counts as a fault, even if its log is up to date.
+	// A member that is far behind in applying entries cannot serve clients. This counts as a fault,
+	// even if its log is up to date.
 	if f.replaying || !d.within(applyLimit, d.self.applied.currentAsOf) {
 		return FaultApply
 	}
 	return NoFault
 }
 
-// checkIncomingLinks updates the health report of this member with the list of members whose probes and pings it receives.
+// checkIncomingLinks updates the health report of this member with the list of members whose probes
+// and pings it receives.
 func (d *detector) checkIncomingLinks() {
 	r := &d.self.report
 	r.receivesFrom = nil
@@ -150,8 +156,8 @@ func (d *detector) checkIncomingLinks() {
 		if d.receivesAllFrom(id) {
 			r.receivesFrom = append(r.receivesFrom, id)
 		}
-		// The member responds, but large messages are lost in at least one direction. Keep sending large health probes. Small probes
-		// could get through and hide this fault.
+		// The member responds, but large messages are lost in at least one direction. Keep sending
+		// large health probes. Small probes could get through and hide this fault.
 		losesLargeMessages := d.hadLargeMessage() && d.responds(id) && !d.linked(d.id, id)
 		if losesLargeMessages {
 			d.self.largeMessageAt = d.now
@@ -159,8 +165,8 @@ func (d *detector) checkIncomingLinks() {
 	}
 }
 
-// receivesAllFrom reports whether the link from a member works fully. The member's large test messages must arrive, and its channel for
-// log entries must not be blocked.
+// receivesAllFrom reports whether the link from a member works fully. The member's large test
+// messages must arrive, and its channel for log entries must not be blocked.
 func (d *detector) receivesAllFrom(id uint64) bool {
 	p := d.peer(id)
 	if !d.within(workLimit, p.probeAt) {
@@ -175,7 +181,8 @@ func (d *detector) isReceivingFromLeader(leader uint64) bool {
 	return leader != d.id && d.isReceiving(leader)
 }
 
-// hasRoom reports whether this member has the disk space and memory for more data, and is not about to stop.
+// hasRoom reports whether this member has the disk space and memory for more data, and is not about
+// to stop.
 func (d *detector) hasRoom(memoryScarce bool) bool {
 	fault := d.self.report.fault
 	// A member that applies entries too slowly (FaultApply) can still store them.
@@ -192,7 +199,8 @@ func (d *detector) externalFault() Fault { return d.self.externalFault }
 // isStuck returns [State.Stuck].
 func (d *detector) isStuck() bool { return !d.within(stuckLimit, d.self.appliedAt) }
 
-// nextProbes builds two health messages: one to send between voters, and one to send to or from a learner.
+// nextProbes builds two health messages: one to send between voters, and one to send to or from a
+// learner.
 func (d *detector) nextProbes() (betweenVoters, withLearner probeMessage) {
 	d.self.report.number++
 	size := probeBytes
@@ -206,13 +214,15 @@ func (d *detector) nextProbes() (betweenVoters, withLearner probeMessage) {
 		if r.member == 0 { // none has arrived
 			continue
 		}
-		// A member is absent if its last health report is old or says that it is stopping. That report is forwarded to the other
-		// members, so that a future leader knows how long the member has been gone.
+		// A member is absent if its last health report is old or says that it is stopping. That
+		// report is forwarded to the other members, so that a future leader knows how long the
+		// member has been gone.
 		isAbsent := !d.within(workLimit, r.at) || r.departure == Stopping
 		if isAbsent {
 			withLearner.reports = append(withLearner.reports, r)
 		}
-		// Forward each voter's health report to the other voters too, in case the leader has no direct connection to that voter.
+		// Forward each voter's health report to the other voters too, in case the leader has no
+		// direct connection to that voter.
 		if isAbsent || d.roster.isVoter(id) {
 			betweenVoters.reports = append(betweenVoters.reports, r)
 		}

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// detectorNetwork connects detectors without Raft. Member 1 is the leader, and commits one entry per step.
+// detectorNetwork connects detectors without Raft. Member 1 is the leader, and commits one entry
+// per step.
 type detectorNetwork struct {
 	now     int64
 	commit  uint64
@@ -208,7 +209,8 @@ func TestDetectorRecognizesSlowCluster(t *testing.T) {
 	}
 }
 
-// After a pause of its process, a leader blames no member for the silence, but relies on none before its next message.
+// After a pause of its process, a leader blames no member for the silence, but relies on none
+// before its next message.
 func TestDetectorAfterPauseOfProcess(t *testing.T) {
 	t.Parallel()
 	n := newDetectorNetwork(3)

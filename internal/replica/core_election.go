@@ -8,29 +8,31 @@ import (
 	"github.com/concord-kv/concord/internal/sys/backoff"
 )
 
-// election decides when this member campaigns. It replaces the raft library's election timer, so that the random timeouts come from
-// this struct's own generator instead of a global one.
+// election decides when this member campaigns. It replaces the raft library's election timer, so
+// that the random timeouts come from this struct's own generator instead of a global one.
 type election struct {
 	random uint64 // state of the random number generator
 
-	// The election timer expires at timerStart + timeout, on the clock Core.runTime. The timeout is random, between 1 and 2 times
-	// ElectionTimeout. The timer restarts at each contact with a leader, and when this member's term or role changes.
+	// The election timer expires at timerStart + timeout, on the clock Core.runTime. The timeout is
+	// random, between 1 and 2 times ElectionTimeout. The timer restarts at each contact with a
+	// leader, and when this member's term or role changes.
 	timeout, timerStart int64
 
-	// campaignAt is when this member plans to campaign without waiting for the election timeout. It is 0 if there is no such plan, or
-	// if a leader is known.
+	// campaignAt is when this member plans to campaign without waiting for the election timeout. It
+	// is 0 if there is no such plan, or if a leader is known.
 	campaignAt int64
-	// attempts counts the campaigns that started before the election timeout. The delay between them doubles with each attempt, up to
-	// that timeout.
+	// attempts counts the campaigns that started before the election timeout. The delay between
+	// them doubles with each attempt, up to that timeout.
 	attempts int
 
-	// lostLeader is the ID of the leader whose connection was closed. Messages that it sent earlier may still arrive. They are ignored
-	// until the time lostUntil.
+	// lostLeader is the ID of the leader whose connection was closed. Messages that it sent earlier
+	// may still arrive. They are ignored until the time lostUntil.
 	lostLeader uint64
 	lostUntil  int64
 
-	// replayTo is the commit index at startup. The member does not campaign until it has applied this index: it could not serve
-	// requests yet, and campaigning makes raft read all unapplied entries.
+	// replayTo is the commit index at startup. The member does not campaign until it has applied
+	// this index: it could not serve requests yet, and campaigning makes raft read all unapplied
+	// entries.
 	replayTo uint64
 
 	leaderlessSince int64  // when this member started, or last lost its leader
@@ -42,8 +44,8 @@ type election struct {
 	noVoteUntil int64
 }
 
-// startElections schedules this member's first election attempt after its start. The attempt begins with a pre-vote, so it does not
-// disturb an existing leader.
+// startElections schedules this member's first election attempt after its start. The attempt begins
+// with a pre-vote, so it does not disturb an existing leader.
 func (c *Core) startElections(seed uint64) {
 	c.election.random = seed
 	c.election.leaderlessSince = c.now
@@ -94,7 +96,8 @@ func (c *Core) checkElectionTimeout() {
 	c.campaign()
 }
 
-// peerUp is called when a connection to peer was opened. If peer is the leader, this member resends its pending commands and reads.
+// peerUp is called when a connection to peer was opened. If peer is the leader, this member resends
+// its pending commands and reads.
 func (c *Core) peerUp(peer uint64) {
 	c.detector.connectionOpened(peer)
 	if peer == c.election.lostLeader {
@@ -106,8 +109,8 @@ func (c *Core) peerUp(peer uint64) {
 	}
 }
 
-// peerDown handles a closed connection. If the peer is the leader, it has probably stopped, so this member campaigns without waiting
-// for the election timeout.
+// peerDown handles a closed connection. If the peer is the leader, it has probably stopped, so this
+// member campaigns without waiting for the election timeout.
 func (c *Core) peerDown(peer uint64) {
 	c.detector.connectionClosed(peer)
 	c.observeRaft()
@@ -126,8 +129,8 @@ func (c *Core) peerDown(peer uint64) {
 		_ = c.node.ForgetLeader()
 		c.observeRaft()
 	}
-	// Schedule an early campaign. It is harmless if the leader still runs, because members that can reach the leader ignore the
-	// pre-vote.
+	// Schedule an early campaign. It is harmless if the leader still runs, because members that can
+	// reach the leader ignore the pre-vote.
 	c.election.campaignAt = at + c.campaignOrder(peer)*int64(c.options.HeartbeatInterval)/2
 	c.election.attempts = 0
 	c.checkCampaign()
@@ -144,8 +147,9 @@ func (c *Core) campaignOrder(lost uint64) (position int64) {
 	return position
 }
 
-// checkCampaign starts a planned early election, which does not wait for the election timeout. The election starts when the time
-// c.election.campaignAt has come, or immediately if this member is the only voter.
+// checkCampaign starts a planned early election, which does not wait for the election timeout. The
+// election starts when the time c.election.campaignAt has come, or immediately if this member is
+// the only voter.
 func (c *Core) checkCampaign() {
 	if c.election.campaignAt == 0 || c.replaying() {
 		return
@@ -175,12 +179,14 @@ const (
 	resignMemory  = 20 // how long a member counts as a bad leader after it has resigned; see State.Resigned
 )
 
-// campaign starts an election. A voter that would be a bad leader first gives the others time to win.
+// campaign starts an election. A voter that would be a bad leader first gives the others time to
+// win.
 func (c *Core) campaign() {
 	if c.wouldBeBadLeader() {
 		_ = c.node.ForgetLeader()
 		c.observeRaft()
-		// Delay the campaign only for a limited time, because this voter may be the only one with a complete log.
+		// Delay the campaign only for a limited time, because this voter may be the only one with a
+		// complete log.
 		if c.now-c.election.leaderlessSince < campaignDelay*int64(c.options.ElectionTimeout) {
 			return
 		}
@@ -193,24 +199,26 @@ func (c *Core) wouldBeBadLeader() bool {
 	if c.conf.isOnlyVoter(c.id) {
 		return false
 	}
-	// Check whether this member has recently resigned as leader. If so, it may still be isolated or unable to commit; see
-	// [Core.checkLeadership].
+	// Check whether this member has recently resigned as leader. If so, it may still be isolated or
+	// unable to commit; see [Core.checkLeadership].
 	hasResigned := c.state.Resigned != 0 && c.now-c.state.Resigned < resignMemory*int64(c.options.ElectionTimeout)
 	if hasResigned {
 		return true
 	}
-	// Let others campaign first if this voter is not eligible to lead, but another one is. An eligible voter has no fault and can reach
-	// a majority.
+	// Let others campaign first if this voter is not eligible to lead, but another one is. An
+	// eligible voter has no fault and can reach a majority.
 	return !c.detector.ownCondition().eligible && c.detector.knowsEligibleVoter()
 }
 
 // planRetry schedules the next campaign, in case this one fails.
 func (c *Core) planRetry() {
 	c.election.attempts++
-	// Double the delay with each attempt, so that voters with slow disks have time to save their votes.
+	// Double the delay with each attempt, so that voters with slow disks have time to save their
+	// votes.
 	wait := int64(backoff.Doubled(c.options.HeartbeatInterval, int64(c.election.attempts), c.options.ElectionTimeout))
 	if wait < int64(c.options.ElectionTimeout) {
-		// Voters retry in the order of their IDs. With random delays, two would often retry in the same tick and split the vote again.
+		// Voters retry in the order of their IDs. With random delays, two would often retry in the
+		// same tick and split the vote again.
 		c.election.campaignAt = c.now + wait + c.campaignOrder(raft.None)*wait/4
 	}
 }
@@ -219,8 +227,9 @@ func (c *Core) planRetry() {
 // process started.
 func (c *Core) replaying() bool { return c.state.Applied < c.election.replayTo }
 
-// replayDone is called when this member has applied all entries that were committed before its process started. It restarts the
-// election timers, because the member could not campaign until now.
+// replayDone is called when this member has applied all entries that were committed before its
+// process started. It restarts the election timers, because the member could not campaign until
+// now.
 func (c *Core) replayDone() {
 	c.detector.checkSoon()
 	c.resetElectionTimeout()
@@ -230,8 +239,9 @@ func (c *Core) replayDone() {
 	c.checkCampaign()
 }
 
-// checkLeader makes a learner or removed member forget its leader after a timeout. Otherwise, its calls would wait for a dead leader
-// forever. Voters do not need this check, because they forget the leader when they start an election.
+// checkLeader makes a learner or removed member forget its leader after a timeout. Otherwise, its
+// calls would wait for a dead leader forever. Voters do not need this check, because they forget
+// the leader when they start an election.
 func (c *Core) checkLeader() {
 	hasOtherLeader := c.state.Leader != raft.None && c.state.Leader != c.id
 	if hasOtherLeader && !c.conf.isVoter(c.id) && c.leaderTimedOut() {
@@ -252,7 +262,8 @@ func (c *Core) checkLeaderless() {
 	c.failPendingChange(ErrNoLeader)
 }
 
-// transferLeader transfers leadership to peer, or to the best successor if peer is 0. A follower forwards the request to the leader.
+// transferLeader transfers leadership to peer, or to the best successor if peer is 0. A follower
+// forwards the request to the leader.
 func (c *Core) transferLeader(peer uint64) {
 	c.observeRaft()
 	if !c.isLeader() {
@@ -267,8 +278,8 @@ func (c *Core) transferLeader(peer uint64) {
 	if peer == c.id || !c.conf.isVoter(peer) {
 		return
 	}
-	// End the read lease for the rest of the term. Even if the leadership transfer seems to fail, its MsgTimeoutNow may arrive late and
-	// make the peer the leader.
+	// End the read lease for the rest of the term. Even if the leadership transfer seems to fail,
+	// its MsgTimeoutNow may arrive late and make the peer the leader.
 	c.lease.ended = true
 	c.state.LeaseUntil = 0
 	c.tenure.target = peer
@@ -282,16 +293,18 @@ func (c *Core) receiveTransfer(m transferMessage) {
 	}
 }
 
-// campaignTransfer is the value of Message.Context with which the raft library marks the vote requests of a leadership transfer.
+// campaignTransfer is the value of Message.Context with which the raft library marks the vote
+// requests of a leadership transfer.
 const campaignTransfer = "CampaignTransfer"
 
-// mayVote reports whether to process a vote request with a higher term. It returns false if a vote could break a leader's read lease.
+// mayVote reports whether to process a vote request with a higher term. It returns false if a vote
+// could break a leader's read lease.
 func (c *Core) mayVote(m *raftpb.Message) bool {
 	if string(m.GetContext()) == campaignTransfer {
 		return true // the leader has ended its read lease
 	}
-	// By granting a read lease, this member promises not to elect another leader, whose writes the lease holder's reads would miss. A
-	// promise from before a restart may last until noVoteUntil.
+	// By granting a read lease, this member promises not to elect another leader, whose writes the
+	// lease holder's reads would miss. A promise from before a restart may last until noVoteUntil.
 	mayHaveOldPromise := c.now < c.election.noVoteUntil
 	promisedToOther := c.now < c.promise.until && m.GetFrom() != c.promise.leader
 	if mayHaveOldPromise || promisedToOther {
@@ -300,7 +313,8 @@ func (c *Core) mayVote(m *raftpb.Message) bool {
 	followsLeader := c.state.Leader != raft.None && !c.isLeader()
 	leaderHasEnded := c.leaderTimedOut() || m.GetFrom() == c.state.Leader
 	if followsLeader && leaderHasEnded {
-		// The raft library ignores vote requests while it knows a leader, so make it forget the old one.
+		// The raft library ignores vote requests while it knows a leader, so make it forget the old
+		// one.
 		_ = c.node.ForgetLeader()
 	}
 	return true

@@ -42,7 +42,8 @@ func TestSplitVoteIsNotRepeated(t *testing.T) {
 	}
 }
 
-// A follower campaigns within two election timeouts after the last heartbeat of a leader whose connection stays open.
+// A follower campaigns within two election timeouts after the last heartbeat of a leader whose
+// connection stays open.
 func TestElectionWithFewTicks(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(20) {
@@ -58,8 +59,8 @@ func TestElectionWithFewTicks(t *testing.T) {
 	}
 }
 
-// A member that leads a term which is not on its disk can crash, win the same term again, and write other entries
-// with the same index and term.
+// A member that leads a term which is not on its disk can crash, win the same term again, and write
+// other entries with the same index and term.
 func TestCandidateWritesItsTermFirst(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(20) {

@@ -25,8 +25,8 @@ type streamKey struct{ origin, incarnation uint64 }
 // counts again after each restart.
 const maxStreams = 4096
 
-// receiveForward accepts a batch of commands that a follower has forwarded. The follower numbers its batches (m.stream), so that the
-// leader can accept each batch once and in order.
+// receiveForward accepts a batch of commands that a follower has forwarded. The follower numbers
+// its batches (m.stream), so that the leader can accept each batch once and in order.
 func (c *Core) receiveForward(from uint64, m forwardMessage) error {
 	c.requestForwarded()
 	c.detector.appendReceived(from)
@@ -41,8 +41,8 @@ func (c *Core) receiveForward(from uint64, m forwardMessage) error {
 	isCancellation := m.count == 0 && m.stream >= next
 	followsGap := m.count > 0 && m.stream > next
 	isQuestion := m.stream == 0
-	// Ask the follower to resend missing commands, unless this leader's queue is full. With a full queue, the leader would drop the
-	// resent commands and ask again, in an endless loop.
+	// Ask the follower to resend missing commands, unless this leader's queue is full. With a full
+	// queue, the leader would drop the resent commands and ask again, in an endless loop.
 	reportsGap := followsGap && !f.full
 	switch {
 	case isExpectedGroup:
@@ -58,8 +58,8 @@ func (c *Core) receiveForward(from uint64, m forwardMessage) error {
 	return nil
 }
 
-// acceptForwarded queues a batch of commands from a follower, to be appended to the log. If the queue is full, it drops the batch, and
-// the follower resends it later.
+// acceptForwarded queues a batch of commands from a follower, to be appended to the log. If the
+// queue is full, it drops the batch, and the follower resends it later.
 func (c *Core) acceptForwarded(key streamKey, m forwardMessage) error {
 	f := &c.forwarded
 	g := encodedGroup{origin: key.origin, incarnation: key.incarnation, seq: m.seq, count: int(min(m.count, math.MaxInt32)), data: m.data}

@@ -11,30 +11,32 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/transport"
 )
 
-// groupQueue holds the batches of commands ([Group]) that this member has proposed but not yet applied, oldest first.
+// groupQueue holds the batches of commands ([Group]) that this member has proposed but not yet
+// applied, oldest first.
 type groupQueue struct {
 	groups []*Group
-	// sent is the number of command batches at the front of groups that were already sent, all in the same term. If one of them is lost
-	// in a leader change, the later ones are lost too.
+	// sent is the number of command batches at the front of groups that were already sent, all in
+	// the same term. If one of them is lost in a leader change, the later ones are lost too.
 	sent int
-	// A follower numbers the batches of commands that it forwards to the leader, from 1 in each term. lastStream is the last number
-	// used, and streamTerm is the term in which it was used.
+	// A follower numbers the batches of commands that it forwards to the leader, from 1 in each
+	// term. lastStream is the last number used, and streamTerm is the term in which it was used.
 	lastStream, streamTerm uint64
 	resendAt               int64  // when to ask the leader which group it expects
 	lastSeq                uint64 // sequence of the last accepted group
-	// lastAbandoned is the sequence number of the last batch of commands ([Group]) that this member has given up on. The callers have
-	// received an error, but the commands may still be applied.
+	// lastAbandoned is the sequence number of the last batch of commands ([Group]) that this member
+	// has given up on. The callers have received an error, but the commands may still be applied.
 	lastAbandoned uint64
 }
 
-// maxGroupAge is how long a batch of commands may wait to enter the log. It must stay well below the five minutes for which duplicate
-// requests are detected. Otherwise a request that the client has retried elsewhere could run twice.
+// maxGroupAge is how long a batch of commands may wait to enter the log. It must stay well below
+// the five minutes for which duplicate requests are detected. Otherwise a request that the client
+// has retried elsewhere could run twice.
 const maxGroupAge = time.Minute
 
 func (c *Core) isTooOld(g *Group) bool { return c.now-g.CreatedAt >= int64(maxGroupAge) }
 
-// failOldUnsentGroups gives up on the batches of commands ([Group]) that are still unsent after maxGroupAge. Their callers get
-// ErrNoLeader. These commands were not executed.
+// failOldUnsentGroups gives up on the batches of commands ([Group]) that are still unsent after
+// maxGroupAge. Their callers get ErrNoLeader. These commands were not executed.
 func (c *Core) failOldUnsentGroups() {
 	q := &c.queue
 	for i := len(q.groups) - 1; i >= q.sent; i-- {
@@ -66,7 +68,8 @@ func (c *Core) awaitingOldTerm() bool {
 	return c.queue.sent > 0 && c.queue.groups[0].sentTerm != c.state.Term
 }
 
-// removeAppliedGroups removes the groups of commands with these sequence numbers from the front of the queue.
+// removeAppliedGroups removes the groups of commands with these sequence numbers from the front of
+// the queue.
 func (c *Core) removeAppliedGroups(seqs []uint64) {
 	q := &c.queue
 	for _, seq := range seqs {
@@ -87,8 +90,9 @@ func (c *Core) removeAppliedGroups(seqs []uint64) {
 	}
 }
 
-// requeueLostGroups queues commands again that were lost in a leader change. Call it after applying an entry of the given term. That
-// entry proves that unapplied commands from earlier terms will never be committed.
+// requeueLostGroups queues commands again that were lost in a leader change. Call it after applying
+// an entry of the given term. That entry proves that unapplied commands from earlier terms will
+// never be committed.
 func (c *Core) requeueLostGroups(term uint64) {
 	q := &c.queue
 	if q.sent == 0 || q.groups[0].sentTerm >= term {
@@ -109,8 +113,9 @@ func (c *Core) requeueLostGroups(term uint64) {
 	c.failOldUnsentGroups()
 }
 
-// abandonSentGroups fails all pending commands that were already sent to a leader. Call it when this member can no longer learn their
-// results. That happens when the member installs a snapshot, or when lost commands are too old to resend.
+// abandonSentGroups fails all pending commands that were already sent to a leader. Call it when
+// this member can no longer learn their results. That happens when the member installs a snapshot,
+// or when lost commands are too old to resend.
 func (c *Core) abandonSentGroups() {
 	q := &c.queue
 	for _, g := range q.groups[:q.sent] {
@@ -135,8 +140,8 @@ func (c *Core) failGroup(i int, err error) {
 	c.queue.groups = append(c.queue.groups[:i:i], c.queue.groups[i+1:]...)
 }
 
-// ReadyForGroup reports whether a batch of commands of this size could be appended to the log, or forwarded to the leader, right now.
-// If not, the caller should keep collecting commands.
+// ReadyForGroup reports whether a batch of commands of this size could be appended to the log, or
+// forwarded to the leader, right now. If not, the caller should keep collecting commands.
 func (c *Core) ReadyForGroup(count int, bytes int64) bool {
 	if c.state.Leader == raft.None || c.state.DiskStalled {
 		return false
@@ -152,8 +157,8 @@ func (c *Core) ReadyForGroup(count int, bytes int64) bool {
 
 func (q *groupQueue) hasUnsent() bool { return len(q.groups) > q.sent }
 
-// mayForward reports whether this member can forward commands to a leader now. It must first know the outcome of all commands that it
-// has sent in earlier terms.
+// mayForward reports whether this member can forward commands to a leader now. It must first know
+// the outcome of all commands that it has sent in earlier terms.
 func (c *Core) mayForward() bool {
 	return c.state.Leader != raft.None && !c.isLeader() && !c.awaitingOldTerm()
 }
@@ -199,13 +204,14 @@ func (c *Core) checkForwardedGroups() {
 		return
 	}
 	q.resendAt = c.now + 2*int64(c.options.HeartbeatInterval)
-	// A forwardMessage without commands asks the leader which batch of commands it expects next. The answer tells this follower what to
-	// resend.
+	// A forwardMessage without commands asks the leader which batch of commands it expects next.
+	// The answer tells this follower what to resend.
 	question := forwardMessage{term: c.state.Term, incarnation: c.incarnation}
 	c.sendPayload(c.state.Leader, transport.Append, question.encode())
 }
 
-// receiveForwardStatus resends the commands that this follower has forwarded, but that the leader reports as missing.
+// receiveForwardStatus resends the commands that this follower has forwarded, but that the leader
+// reports as missing.
 func (c *Core) receiveForwardStatus(from uint64, m forwardStatusMessage) {
 	isCurrent := from == c.state.Leader && m.term == c.state.Term && m.incarnation == c.incarnation
 	if !isCurrent || c.awaitingOldTerm() {
@@ -220,8 +226,8 @@ func (c *Core) receiveForwardStatus(from uint64, m forwardStatusMessage) {
 	if q.sent > 0 {
 		first = q.groups[0].stream
 	}
-	// m.nextStream is the number of the command batch that the leader expects next. If this follower has given up on that batch, tell
-	// the leader to skip ahead.
+	// m.nextStream is the number of the command batch that the leader expects next. If this
+	// follower has given up on that batch, tell the leader to skip ahead.
 	if m.nextStream < first && q.streamTerm == m.term {
 		cancel := forwardMessage{term: m.term, incarnation: m.incarnation, stream: first - 1}
 		c.sendPayload(from, transport.Append, cancel.encode())

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// A follower forwards a command while it is cut off, and returns after the request IDs of this time can be forgotten.
+// A follower forwards a command while it is cut off, and returns after the request IDs of this time
+// can be forgotten.
 func TestOldCommandIsNotForwarded(t *testing.T) {
 	t.Parallel()
 	for _, newLeader := range []bool{false, true} {

@@ -12,8 +12,9 @@ import (
 
 // This file connects the failure detector to the core. See [detector] for the rules.
 
-// checkHealth runs the periodic check of the failure detector if it is due. It also decides whether this member must stop applying
-// entries for lack of memory, and whether it must give up the leadership.
+// checkHealth runs the periodic check of the failure detector if it is due. It also decides whether
+// this member must stop applying entries for lack of memory, and whether it must give up the
+// leadership.
 func (c *Core) checkHealth() {
 	c.followLeaderSize()
 	if !c.detector.startCheck() {
@@ -42,8 +43,9 @@ func (c *Core) checkHealth() {
 	}
 }
 
-// checkDisk detects a stalled disk. Raft alone would never replace a leader with such a disk, because that leader still sends
-// heartbeats. See hashicorp/raft#503, cockroachdb/cockroach#41691, tarantool/tarantool#9399.
+// checkDisk detects a stalled disk. Raft alone would never replace a leader with such a disk,
+// because that leader still sends heartbeats. See hashicorp/raft#503, cockroachdb/cockroach#41691,
+// tarantool/tarantool#9399.
 func (c *Core) checkDisk() {
 	stalled := c.detector.observeWrite(c.writeDuration())
 	if stalled && !c.state.DiskStalled {
@@ -52,12 +54,12 @@ func (c *Core) checkDisk() {
 	c.state.DiskStalled = stalled
 }
 
-// sendHealth sends the failure detector's messages to each other member; see [noticeMessage], [encodePing] and [probeMessage]. A
-// learner sends none to other learners.
+// sendHealth sends the failure detector's messages to each other member; see [noticeMessage],
+// [encodePing] and [probeMessage]. A learner sends none to other learners.
 func (c *Core) sendHealth() {
 	notice := noticeMessage{condition: c.detector.ownCondition(), applied: c.state.Applied, memory: c.announcedMemory()}.encode()
-	// A member that is out of memory applies no membership changes, so its voter list may lack the current leader. Send the health
-	// message to that leader anyway.
+	// A member that is out of memory applies no membership changes, so its voter list may lack the
+	// current leader. Send the health message to that leader anyway.
 	leader := c.state.Leader
 	if c.state.Paused && leader != raft.None && !c.conf.isVoter(leader) {
 		c.sendPayload(leader, transport.Control, notice)
@@ -92,8 +94,8 @@ func (c *Core) sendHealth() {
 	}
 }
 
-// receiveHealth passes a notice, ping or probe to the failure detector. It ignores unknown kinds of health messages, which a later
-// version of Concord may add.
+// receiveHealth passes a notice, ping or probe to the failure detector. It ignores unknown kinds of
+// health messages, which a later version of Concord may add.
 func (c *Core) receiveHealth(from uint64, e envelope) error {
 	switch e.readHealthKind() {
 	case kindNotice:
@@ -112,8 +114,8 @@ func (c *Core) receiveHealth(from uint64, e envelope) error {
 	return nil
 }
 
-// recordAck tells the failure detector how much of the log a follower has stored. m is the follower's response to a MsgApp or a
-// heartbeat. Call recordAck before raft processes m.
+// recordAck tells the failure detector how much of the log a follower has stored. m is the
+// follower's response to a MsgApp or a heartbeat. Call recordAck before raft processes m.
 func (c *Core) recordAck(m *raftpb.Message) {
 	from := m.GetFrom()
 	isAck := c.leadsTerm(m.GetTerm()) && !m.GetReject()

@@ -7,17 +7,19 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// This file decides when a leader gives up the leadership. Raft itself keeps a leader for as long as its heartbeats are answered.
+// This file decides when a leader gives up the leadership. Raft itself keeps a leader for as long
+// as its heartbeats are answered.
 
-// Time limits with which a leader decides whether to give up the leadership. Each value is a number of election timeouts.
+// Time limits with which a leader decides whether to give up the leadership. Each value is a number
+// of election timeouts.
 const (
 	commitLimit   = 3 // time allowed for a leader to commit an entry
 	stallLimit    = 2 // time allowed for a leader's log write: one timeout to detect the stall, one to transfer the leadership
 	retryInterval = 3 // minimum time between two transfers to a better voter, because each attempt delays the writes
 )
 
-// tenure tracks the progress and the leadership transfers of this leader in its current term. Its timestamps come from [Core.runTime],
-// a clock that stops while the process is paused.
+// tenure tracks the progress and the leadership transfers of this leader in its current term. Its
+// timestamps come from [Core.runTime], a clock that stops while the process is paused.
 type tenure struct {
 	commit         uint64 // the commit index at the time progressAt
 	progressAt     int64  // when the leader last committed an entry, or had a reason to wait
@@ -31,33 +33,39 @@ func (c *Core) startTenure() {
 	c.detector.becameLeader()
 }
 
-// checkLeadership gives up the leadership if another voter would serve better. It runs with each check of the detector.
+// checkLeadership gives up the leadership if another voter would serve better. It runs with each
+// check of the detector.
 //
-// The leader has two means. A transfer makes its [Core.successor] the leader without an election timeout, but needs a
-// working link to that voter. Stepping down needs nothing, and leaves the choice to an election. The first rule that
-// applies decides:
+// The leader has two means. A transfer makes its [Core.successor] the leader without an election
+// timeout, but needs a working link to that voter. Stepping down needs nothing, and leaves the
+// choice to an election. The first rule that applies decides:
 //
-//  1. A log write has taken two election timeouts: step down, because the transfer of rule 4 has not succeeded.
-//  2. The leader is cut off: it has had no links to a majority for an election timeout, and another voter has them. Step
-//     down. Its heartbeats can still pass, so the others would never campaign. If rule 5 applies too, its transfer gets
-//     one more election timeout.
-//  3. The leader has committed none of its waiting entries for three election timeouts: step down. This covers the
-//     failures that no probe shows, such as a link that loses only the entries. The time starts again while the leader
-//     has a reason to wait: its own log write (see [Core.updateTenure]), or a voter that catches up.
-//  4. A log write has taken one election timeout: transfer. A leader applies only entries that are on its own disk.
-//  5. The leader is outranked: its successor has a higher [grade]. Transfer, because the leader has a fault, or lacks a
-//     link to a working voter, whose clients cannot write. The leader first waits one election timeout, unless its fault is
-//     local. It makes at most one attempt in three election timeouts.
+//  1. A log write has taken two election timeouts: step down, because the transfer of rule 4 has
+//     not succeeded.
+//  2. The leader is cut off: it has had no links to a majority for an election timeout, and another
+//     voter has them. Step down. Its heartbeats can still pass, so the others would never campaign.
+//     If rule 5 applies too, its transfer gets one more election timeout.
+//  3. The leader has committed none of its waiting entries for three election timeouts: step down.
+//     This covers the failures that no probe shows, such as a link that loses only the entries. The
+//     time starts again while the leader has a reason to wait: its own log write (see
+//     [Core.updateTenure]), or a voter that catches up.
+//  4. A log write has taken one election timeout: transfer. A leader applies only entries that are
+//     on its own disk.
+//  5. The leader is outranked: its successor has a higher [grade]. Transfer, because the leader has
+//     a fault, or lacks a link to a working voter, whose clients cannot write. The leader first
+//     waits one election timeout, unless its fault is local. It makes at most one attempt in three
+//     election timeouts.
 //  6. The disk of the successor has repeatedly been much faster: transfer; see [diskComparison].
 //
-// Rules 1, 3, 4 and 5 do not apply if the other voters are slow too (see [detector.othersAreSlow]), so an overloaded cluster
-// keeps its leader. Rule 5 still applies then if the fault of the leader is local. Only rule 6 waits for [Standing.Pause]:
-// in the other cases, some clients cannot write until the leader changes.
+// Rules 1, 3, 4 and 5 do not apply if the other voters are slow too (see [detector.othersAreSlow]),
+// so an overloaded cluster keeps its leader. Rule 5 still applies then if the fault of the leader
+// is local. Only rule 6 waits for [Standing.Pause]: in the other cases, some clients cannot write
+// until the leader changes.
 //
-// The leadership also moves without this function: by an election when the leader is silent or its connection closes (see
-// [election]), and by [InputTransferLeader], which an operator, a clean stop and the autopilot cause. In addition, raft makes a
-// leader step down if no majority has answered for an election timeout (CheckQuorum), or if it is removed or demoted
-// (StepDownOnRemoval).
+// The leadership also moves without this function: by an election when the leader is silent or its
+// connection closes (see [election]), and by [InputTransferLeader], which an operator, a clean stop
+// and the autopilot cause. In addition, raft makes a leader step down if no majority has answered
+// for an election timeout (CheckQuorum), or if it is removed or demoted (StepDownOnRemoval).
 func (c *Core) checkLeadership() {
 	t, d := &c.tenure, c.detector
 	now := c.runTime()
@@ -80,8 +88,9 @@ func (c *Core) checkLeadership() {
 	}
 	cutOffTooLong := cutOff && !d.within(cutOffLimit, t.unchallengedAt)
 	cannotCommit := !d.within(commitLimit, t.progressAt)
-	// A leader with a local fault is certain that it should transfer the leadership. Without such a fault, it first collects health
-	// reports for one election timeout, so that it picks the right successor.
+	// A leader with a local fault is certain that it should transfer the leadership. Without such a
+	// fault, it first collects health reports for one election timeout, so that it picks the right
+	// successor.
 	isCertain := c.hasLocalFault() || !d.within(1, t.unchallengedAt)
 	mayTryAgain := !d.within(retryInterval, t.transferAt)
 
@@ -104,8 +113,8 @@ func (c *Core) checkLeadership() {
 	}
 }
 
-// updateTenure records when this leader last made progress, so that a stuck leader can be detected. It also records a failed leadership
-// transfer.
+// updateTenure records when this leader last made progress, so that a stuck leader can be detected.
+// It also records a failed leadership transfer.
 func (c *Core) updateTenure() {
 	t := &c.tenure
 	hasCommitted := c.state.Commit != t.commit
@@ -123,14 +132,16 @@ func (c *Core) updateTenure() {
 	}
 }
 
-// hasLocalFault reports whether this member has a fault that cannot be a false alarm: it is out of memory, or [Replica.SetFault] has
-// reported one.
+// hasLocalFault reports whether this member has a fault that cannot be a false alarm: it is out of
+// memory, or [Replica.SetFault] has reported one.
 func (c *Core) hasLocalFault() bool { return c.detector.externalFault() != NoFault || c.state.Paused }
 
-// isOutranked reports whether another voter is healthier than this member, and so would be a better leader; see [grade].
+// isOutranked reports whether another voter is healthier than this member, and so would be a better
+// leader; see [grade].
 func (c *Core) isOutranked() bool {
 	own := c.detector.gradeOf(c.id)
-	// If the other voters are slow too, the cluster is probably overloaded, and a new leader would not help.
+	// If the other voters are slow too, the cluster is probably overloaded, and a new leader would
+	// not help.
 	mayBeLoad := !c.hasLocalFault() && c.detector.othersAreSlow()
 	if own == gradeReachesAll || mayBeLoad {
 		return false
@@ -139,8 +150,8 @@ func (c *Core) isOutranked() bool {
 	return best.grade > own
 }
 
-// successorHasFasterDisk reports whether this leader should transfer the leadership now, because the best other voter has a much
-// faster disk.
+// successorHasFasterDisk reports whether this leader should transfer the leadership now, because
+// the best other voter has a much faster disk.
 func (c *Core) successorHasFasterDisk() bool {
 	if !slices.ContainsFunc(c.conf.state.GetVoters(), c.comparison.isFaster) { // the usual case needs no ranking
 		return false
@@ -149,8 +160,8 @@ func (c *Core) successorHasFasterDisk() bool {
 	return best.fasterDisk && best.Pause == 0 && c.detector.wouldKeepLeadership(id)
 }
 
-// stepDown makes this leader a follower. The raft library has no call for that, so stepDown passes it an artificial message
-// with a higher term. The term becomes durable before this member votes.
+// stepDown makes this leader a follower. The raft library has no call for that, so stepDown passes
+// it an artificial message with a higher term. The term becomes durable before this member votes.
 func (c *Core) stepDown() {
 	from := c.conf.otherVoter(c.id)
 	_ = c.node.Step(&raftpb.Message{Type: raftpb.MsgAppResp.Enum(), From: &from, To: new(c.id), Term: new(c.state.Term + 1)})

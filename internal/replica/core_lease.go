@@ -25,7 +25,8 @@ type leasePromise struct {
 	until        int64  // end of the promise
 }
 
-// leaseDuration returns the duration of a read lease, which is a little shorter than the election timeout.
+// leaseDuration returns the duration of a read lease, which is a little shorter than the election
+// timeout.
 func (c *Core) leaseDuration() int64 {
 	// Timers may fire one tick early, and the members' clock rates may differ by up to 1/8.
 	return int64(c.options.ElectionTimeout - c.options.TickInterval - c.options.ElectionTimeout/8)
@@ -33,7 +34,8 @@ func (c *Core) leaseDuration() int64 {
 
 // wantsLease reports whether this leader should use a read lease.
 func (c *Core) wantsLease() bool {
-	// Use no read lease while the disk is stalled. A stall leads to a leadership transfer, during which a lease is unsafe.
+	// Use no read lease while the disk is stalled. A stall leads to a leadership transfer, during
+	// which a lease is unsafe.
 	return c.options.ReadLease && !c.lease.ended && !c.state.DiskStalled
 }
 
@@ -50,8 +52,9 @@ func (c *Core) heartbeatHeader(m *raftpb.Message) raftHeader {
 	return header
 }
 
-// heartbeatReceived grants the read lease that the leader requests in a heartbeat. Until the lease expires, this follower votes for no
-// other member. The follower caps the lease at its own configured lease duration.
+// heartbeatReceived grants the read lease that the leader requests in a heartbeat. Until the lease
+// expires, this follower votes for no other member. The follower caps the lease at its own
+// configured lease duration.
 func (c *Core) heartbeatReceived(m *raftpb.Message, header raftHeader) {
 	c.promise.leader = m.GetFrom()
 	c.promise.term = m.GetTerm()

@@ -9,20 +9,25 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// This file lets a cluster continue without a member that lacks the memory for the state. Such a member pauses: it applies no entries,
-// and reports FaultMemory. Raft keeps only a few committed entries in memory. The leader sends no entries to a paused member, so that
-// the member's disk does not fill up. Only if the leader needs the member for a majority, the member receives and stores entries
-// again, still without applying them.
+// This file lets a cluster continue without a member that lacks the memory for the state. Such a
+// member pauses: it applies no entries, and reports FaultMemory. Raft keeps only a few committed
+// entries in memory. The leader sends no entries to a paused member, so that the member's disk does
+// not fill up. Only if the leader needs the member for a majority, the member receives and stores
+// entries again, still without applying them.
 //
-// When the pause ends, the member continues with its log if the state was never too large for its memory. Otherwise, applying the log
-// would build that large state again. The member then skips those entries by installing a "fitting snapshot", which the leader takes
-// when the state is small enough again.
+// When the pause ends, the member continues with its log if the state was never too large for its
+// memory. Otherwise, applying the log would build that large state again. The member then skips
+// those entries by installing a "fitting snapshot", which the leader takes when the state is small
+// enough again.
 
-// Memory describes how much memory the state machine of this member uses and may use. All sizes are in bytes.
+// Memory describes how much memory the state machine of this member uses and may use. All sizes are
+// in bytes.
 type Memory struct {
-	// Size is the memory that the state machine currently uses. Limit is the memory limit of the process; 0 means none.
+	// Size is the memory that the state machine currently uses. Limit is the memory limit of the
+	// process; 0 means none.
 	Size, Limit int64
-	// Full means that the member lacks the memory to accept more data. Scarce means that its memory is full or nearly full.
+	// Full means that the member lacks the memory to accept more data. Scarce means that its memory
+	// is full or nearly full.
 	Full, Scarce bool
 	// These fields are limits for the size of the state machine, in bytes:
 	//
@@ -46,8 +51,9 @@ func (s *State) hasRoomWithout(id uint64) bool {
 	return suffices(s.confState.GetVoters())
 }
 
-// fittingInterval limits how often the leader takes a new snapshot for a follower that is out of memory and needs a smaller snapshot.
-// It is the minimum time between two such snapshots, in election timeouts.
+// fittingInterval limits how often the leader takes a new snapshot for a follower that is out of
+// memory and needs a smaller snapshot. It is the minimum time between two such snapshots, in
+// election timeouts.
 const fittingInterval = 10
 
 type memoryState struct {
@@ -55,17 +61,19 @@ type memoryState struct {
 	leaderSize int64  // the last known size of the leader's state
 	peakSize   int64  // the largest leaderSize since this member has paused and fallen behind
 	leader     uint64 // the last one that followLeaderSize has seen
-	// fittingIndex is the index of a received snapshot that fits into this member's memory. The member may install this snapshot even
-	// while it is paused for lack of memory.
+	// fittingIndex is the index of a received snapshot that fits into this member's memory. The
+	// member may install this snapshot even while it is paused for lack of memory.
 	fittingIndex uint64
 }
 
-// peerMemory describes the memory use of another member. The leader uses all fields. A follower uses only peerMemory.size.
+// peerMemory describes the memory use of another member. The leader uses all fields. A follower
+// uses only peerMemory.size.
 type peerMemory struct {
 	size int64 // see Memory.Size; known only while the member is not paused
 	room int64 // see Memory.Room; known only while the member is paused
-	// snapshotFrom is the lowest index of a snapshot that the leader may send to this peer while the peer is out of memory. Older
-	// snapshots may be too large. It is 0 until a snapshot has been requested for the peer.
+	// snapshotFrom is the lowest index of a snapshot that the leader may send to this peer while
+	// the peer is out of memory. Older snapshots may be too large. It is 0 until a snapshot has
+	// been requested for the peer.
 	snapshotFrom uint64
 	requestedAt  int64 // when the leader last requested such a snapshot, in run time
 }
@@ -77,13 +85,13 @@ func (c *Core) setMemory(m Memory) {
 	c.memory.Memory = m
 }
 
-// snapshotRefused pauses this member after it has refused a snapshot that is too large for its memory. The leader then stops resending
-// that snapshot, and later sends a smaller one.
+// snapshotRefused pauses this member after it has refused a snapshot that is too large for its
+// memory. The leader then stops resending that snapshot, and later sends a smaller one.
 func (c *Core) snapshotRefused(size int64) {
 	leader := c.state.Leader
 	leaderAnnouncesSize := leader != raft.None && leader != c.id && c.peer(leader).memory.size != 0
-	// A leader that does not announce its data size runs an older Concord version. It would never send a smaller snapshot, so do not
-	// pause to wait for one.
+	// A leader that does not announce its data size runs an older Concord version. It would never
+	// send a smaller snapshot, so do not pause to wait for one.
 	if !leaderAnnouncesSize {
 		return
 	}
@@ -92,16 +100,18 @@ func (c *Core) snapshotRefused(size int64) {
 	c.detector.checkSoon()
 }
 
-// snapshotMeasured records how much memory is needed to load the newest snapshot. The measured value replaces an estimate, which may
-// have counted compacted data. An estimate that is too high could keep a follower with little memory from ever receiving the snapshot.
+// snapshotMeasured records how much memory is needed to load the newest snapshot. The measured
+// value replaces an estimate, which may have counted compacted data. An estimate that is too high
+// could keep a follower with little memory from ever receiving the snapshot.
 func (c *Core) snapshotMeasured(s SnapshotInfo) {
 	if s.Index == c.storage.snapshot.Index {
 		c.storage.snapshot.Memory = s.Memory
 	}
 }
 
-// room returns the size in bytes of the largest state that this member can install from a snapshot. The memory of entries that wait to
-// be applied counts as available, because a snapshot replaces these entries.
+// room returns the size in bytes of the largest state that this member can install from a snapshot.
+// The memory of entries that wait to be applied counts as available, because a snapshot replaces
+// these entries.
 func (c *Core) room() int64 {
 	room := c.memory.Room
 	for _, task := range c.tasks.waiting {
@@ -112,11 +122,12 @@ func (c *Core) room() int64 {
 	return room
 }
 
-// announcedMemory returns the size in bytes that this member reports to its peers in a [noticeMessage].
+// announcedMemory returns the size in bytes that this member reports to its peers in a
+// [noticeMessage].
 func (c *Core) announcedMemory() uint64 {
 	if c.state.Paused {
-		// This member is out of memory. Report the size of the largest snapshot that it could load, so that the leader can send one
-		// that fits.
+		// This member is out of memory. Report the size of the largest snapshot that it could load,
+		// so that the leader can send one that fits.
 		return uint64(max(c.room(), 0))
 	}
 	return uint64(max(c.memory.Size, 1))
@@ -127,7 +138,8 @@ func (c *Core) recordMemory(from uint64, m noticeMessage) {
 	p := c.peer(from)
 	size := int64(min(m.memory, maxNumber))
 	if m.condition.paused {
-		// The peer is out of memory, so the size that it reports is the largest snapshot that it could load, not its current usage.
+		// The peer is out of memory, so the size that it reports is the largest snapshot that it
+		// could load, not its current usage.
 		p.memory.room = size
 		return
 	}
@@ -137,11 +149,13 @@ func (c *Core) recordMemory(from uint64, m noticeMessage) {
 	}
 }
 
-// followLeaderSize records the size of the leader's state machine when the leader has changed. It takes the size from the last
-// [noticeMessage] of the new leader, because log entries can arrive before that leader's next notice.
+// followLeaderSize records the size of the leader's state machine when the leader has changed. It
+// takes the size from the last [noticeMessage] of the new leader, because log entries can arrive
+// before that leader's next notice.
 //
-// This member stops applying entries if the recorded size does not fit into its memory, and then does not campaign either. The sizes of
-// other members are therefore ignored: otherwise, a learner with a large state could prevent every election.
+// This member stops applying entries if the recorded size does not fit into its memory, and then
+// does not campaign either. The sizes of other members are therefore ignored: otherwise, a learner
+// with a large state could prevent every election.
 func (c *Core) followLeaderSize() {
 	leader := c.state.Leader
 	if leader == c.memory.leader {
@@ -173,8 +187,8 @@ func (c *Core) recordLeaderSize() {
 	}
 }
 
-// isMajority reports whether the selected voters are a majority, among both the previous and the new voters if the configuration is
-// joint.
+// isMajority reports whether the selected voters are a majority, among both the previous and the
+// new voters if the configuration is joint.
 func (c *Core) isMajority(selected func(id uint64) bool) bool {
 	votes := map[uint64]bool{}
 	for _, id := range c.conf.members {
@@ -197,7 +211,8 @@ func (c *Core) checkRoom() {
 	}
 }
 
-// checkPause decides whether this member pauses, that is, stops applying entries for lack of memory.
+// checkPause decides whether this member pauses, that is, stops applying entries for lack of
+// memory.
 func (c *Core) checkPause() {
 	m := &c.memory
 	if m.Limit == 0 {
@@ -208,11 +223,12 @@ func (c *Core) checkPause() {
 		m.peakSize = m.Size
 	}
 	c.state.OthersHaveRoom = c.isMajority(func(id uint64) bool { return id != c.id && slices.Contains(*c.state.withRoom, id) })
-	// A member whose memory is full is dispensable if a majority of the voters still has room. It then stops applying entries, so that
-	// the cluster can keep accepting puts.
+	// A member whose memory is full is dispensable if a majority of the voters still has room. It
+	// then stops applying entries, so that the cluster can keep accepting puts.
 	dispensable := m.Full && c.state.OthersHaveRoom
 	outgrown := m.leaderSize > max(m.Limit, m.Size)
-	// Stay paused if applying the log would build a state that is too large for this member's memory.
+	// Stay paused if applying the log would build a state that is too large for this member's
+	// memory.
 	logTooLarge := c.state.Paused && m.peakSize > max(m.MaxSize, m.Size)
 	c.state.Paused = dispensable || outgrown || logTooLarge
 	if c.state.Paused && !c.isLeader() { // free the unused cache, whose memory could prolong the pause
@@ -220,15 +236,16 @@ func (c *Core) checkPause() {
 	}
 }
 
-// commitsWithoutPaused reports whether this leader can commit without the followers that are paused for lack of memory. A newly elected
-// leader assumes that it can.
+// commitsWithoutPaused reports whether this leader can commit without the followers that are paused
+// for lack of memory. A newly elected leader assumes that it can.
 func (c *Core) commitsWithoutPaused() bool {
 	isNewLeader := c.detector.isNewLeader()
 	storesWithoutPause := func(id uint64) bool { return !c.detector.isPaused(id) && c.detector.storesInTime(id) }
 	return isNewLeader || c.isMajority(storesWithoutPause)
 }
 
-// withhold reports whether to drop an outgoing message because its receiver is out of memory. Raft resends the data later.
+// withhold reports whether to drop an outgoing message because its receiver is out of memory. Raft
+// resends the data later.
 func (c *Core) withhold(m *raftpb.Message) bool {
 	to := m.GetTo()
 	isSnapshot := m.GetType() == raftpb.MsgSnap
@@ -246,8 +263,8 @@ func (c *Core) withhold(m *raftpb.Message) bool {
 	return true
 }
 
-// checkPausedPeers lets the leader help members that are paused for lack of memory. It sends each a snapshot as soon as one is small
-// enough.
+// checkPausedPeers lets the leader help members that are paused for lack of memory. It sends each a
+// snapshot as soon as one is small enough.
 func (c *Core) checkPausedPeers() {
 	c.state.NeededPaused = raft.None
 	c.state.PausedRoom = 0
@@ -266,8 +283,8 @@ func (c *Core) checkPausedPeers() {
 	}
 }
 
-// sendFittingSnapshot helps a follower that has run out of memory to catch up. Once the data has shrunk enough for that follower, the
-// leader takes a new snapshot and sends it.
+// sendFittingSnapshot helps a follower that has run out of memory to catch up. Once the data has
+// shrunk enough for that follower, the leader takes a new snapshot and sends it.
 func (c *Core) sendFittingSnapshot(id uint64) {
 	p := c.peer(id)
 	s := c.storage.snapshot
@@ -280,7 +297,8 @@ func (c *Core) sendFittingSnapshot(id uint64) {
 		p.memory.snapshotFrom = 0
 	case isTaken && s.neededMemory() <= p.memory.room:
 		p.memory.snapshotFrom = 0
-		// A non-zero Index tells the follower that the snapshot fits into its memory. raft does not use this field in a MsgSnap.
+		// A non-zero Index tells the follower that the snapshot fits into its memory. raft does not
+		// use this field in a MsgSnap.
 		c.sendSnapshot(&raftpb.Message{
 			Type: raftpb.MsgSnap.Enum(), From: new(c.id), To: new(id), Term: new(c.state.Term), Index: new(s.Index), Snapshot: raftSnapshot(s),
 		})
@@ -291,11 +309,11 @@ func (c *Core) sendFittingSnapshot(id uint64) {
 	}
 }
 
-// offerWhilePaused passes a received snapshot to raft while this member is paused for lack of memory. If the snapshot is accepted, it
-// replaces the committed entries that wait to be applied.
+// offerWhilePaused passes a received snapshot to raft while this member is paused for lack of
+// memory. If the snapshot is accepted, it replaces the committed entries that wait to be applied.
 func (c *Core) offerWhilePaused(m *raftpb.Message) {
-	// Install the snapshot only when no work is pending. The installation (skipTo) may restart raft from its storage, and would lose
-	// any state that is not stored yet.
+	// Install the snapshot only when no work is pending. The installation (skipTo) may restart raft
+	// from its storage, and would lose any state that is not stored yet.
 	hasPendingWork := len(c.tasks.issued) > 0 || len(c.writes.pending) > 0 || c.node.HasReady()
 	if hasPendingWork {
 		return
@@ -327,8 +345,9 @@ func (c *Core) offerWhilePaused(m *raftpb.Message) {
 	}
 }
 
-// dropWaitingTasks discards the committed entries that wait to be applied, and reports them to raft as applied. Otherwise they would
-// count forever towards raft's limit for the size of unapplied entries.
+// dropWaitingTasks discards the committed entries that wait to be applied, and reports them to raft
+// as applied. Otherwise they would count forever towards raft's limit for the size of unapplied
+// entries.
 func (c *Core) dropWaitingTasks() {
 	for _, task := range c.tasks.waiting {
 		c.reportApplied(task.Entries)
@@ -336,16 +355,16 @@ func (c *Core) dropWaitingTasks() {
 	c.tasks.waiting = nil
 }
 
-// skipTo jumps ahead to a snapshot whose last entry is already in the local log. It keeps the later log entries, because this member
-// has acknowledged them.
+// skipTo jumps ahead to a snapshot whose last entry is already in the local log. It keeps the later
+// log entries, because this member has acknowledged them.
 func (c *Core) skipTo(s SnapshotInfo) {
 	c.tasks.waiting = nil
 	c.useSnapshot(s)
 	c.writes.hardState.Commit = max(c.state.Commit, s.Index)
 	c.storage.conf = s.ConfState
 	c.storage.startCommit = c.writes.hardState.Commit
-	// Restart the raft node from the updated storage. Passing it the snapshot would not work, because raft ignores a snapshot that its
-	// log already covers.
+	// Restart the raft node from the updated storage. Passing it the snapshot would not work,
+	// because raft ignores a snapshot that its log already covers.
 	if err := c.startRaft(); err != nil {
 		panic(fmt.Sprintf("replica: start raft at snapshot %d: %v", s.Index, err))
 	}
@@ -353,8 +372,9 @@ func (c *Core) skipTo(s SnapshotInfo) {
 		Batch{State: c.writes.hardState, Snapshot: LogPosition{Index: s.Index, Term: s.Term}})
 }
 
-// mustWaitForMemory reports whether the state machine task t must wait for free memory. While this member is paused for lack of memory,
-// all tasks wait. The only exception is installing a snapshot that fits into memory.
+// mustWaitForMemory reports whether the state machine task t must wait for free memory. While this
+// member is paused for lack of memory, all tasks wait. The only exception is installing a snapshot
+// that fits into memory.
 func (c *Core) mustWaitForMemory(t Task) bool {
 	installsFittingSnapshot := t.Install.Index != 0 && t.Install.Index == c.memory.fittingIndex
 	return c.state.Paused && !installsFittingSnapshot

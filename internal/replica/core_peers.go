@@ -18,10 +18,11 @@ type Peers struct {
 	// ChangePending means that no configuration change can be proposed now, because
 	// another change or a leadership transfer is in progress.
 	ChangePending bool
-	// Settled means that the last configuration change is complete, and that all working voters have applied it.
+	// Settled means that the last configuration change is complete, and that all working voters
+	// have applied it.
 	Settled bool
-	// Tolerance is the number of voters that can fail, in the worst case, while the others can still commit entries. It is -1 if this
-	// leader cannot commit.
+	// Tolerance is the number of voters that can fail, in the worst case, while the others can
+	// still commit entries. It is -1 if this leader cannot commit.
 	Tolerance int
 	// Self describes the leader. List contains the other members, ordered by ID.
 	Self Peer
@@ -31,22 +32,24 @@ type Peers struct {
 // Peer is the state of another member, as known to the leader.
 type Peer struct {
 	ID uint64
-	// SilentFor is how long the leader has not heard from the peer, not counting time in which the leader was suspended. It is capped
-	// at the time since the leader's election or at one election timeout, whichever is longer.
+	// SilentFor is how long the leader has not heard from the peer, not counting time in which the
+	// leader was suspended. It is capped at the time since the leader's election or at one election
+	// timeout, whichever is longer.
 	SilentFor time.Duration
 	// Lag is the number of committed entries that the member has not acknowledged.
 	Lag uint64
 	// CaughtUp means that the member would not delay commits if it were a voter.
 	CaughtUp bool
-	// Fault is NoFault if the member works. FailedFor is the time since this leader last saw the member work.
+	// Fault is NoFault if the member works. FailedFor is the time since this leader last saw the
+	// member work.
 	Fault     Fault
 	FailedFor time.Duration
-	// AbsentFor is the age of the member's latest health report, or 0 if none is known. The report may have been relayed by another
-	// member, and may predate this leader's election.
+	// AbsentFor is the age of the member's latest health report, or 0 if none is known. The report
+	// may have been relayed by another member, and may predate this leader's election.
 	AbsentFor time.Duration
 	Departure Departure
-	// Unlinked lists the healthy voters with which this peer cannot exchange large messages. It is filled in only if Peer.Fault is
-	// NoFault.
+	// Unlinked lists the healthy voters with which this peer cannot exchange large messages. It is
+	// filled in only if Peer.Fault is NoFault.
 	Unlinked []uint64
 	// CanLead means that the member would be at least as good a leader as the current leader.
 	CanLead  bool
@@ -106,15 +109,17 @@ func (c *Core) describePeer(id uint64, pr *tracker.Progress, workingVoters []uin
 	return peer
 }
 
-// isCaughtUp returns [Peer.CaughtUp]: the member lacks at most maxLag committed entries, and is still running.
+// isCaughtUp returns [Peer.CaughtUp]: the member lacks at most maxLag committed entries, and is
+// still running.
 func (c *Core) isCaughtUp(id uint64, pr *tracker.Progress) bool {
 	const maxLag = 16
 	followsLog := pr.State == tracker.StateReplicate && pr.Match+maxLag >= c.state.Commit
 	return followsLog && c.detector.hasRecentMessage(id)
 }
 
-// learnerReady reports whether a learner may become a voter. A learner that lags, has a fault or is about to stop must not be
-// promoted, because it would increase the size of the quorum without helping to commit entries.
+// learnerReady reports whether a learner may become a voter. A learner that lags, has a fault or is
+// about to stop must not be promoted, because it would increase the size of the quorum without
+// helping to commit entries.
 func (c *Core) learnerReady(id uint64) bool {
 	caughtUp := false
 	c.node.WithProgress(func(peer uint64, _ raft.ProgressType, pr tracker.Progress) {
@@ -128,14 +133,15 @@ func (c *Core) learnerReady(id uint64) bool {
 	return c.options.UncheckedRemovals || !c.detector.declinesVote(id)
 }
 
-// peerState is what [Core] knows about another member. Data about the member's health is stored separately, in the failure detector.
+// peerState is what [Core] knows about another member. Data about the member's health is stored
+// separately, in the failure detector.
 type peerState struct {
 	storedCommit uint64 // the commit index on its disk; only the leader knows it
 	memory       peerMemory
 }
 
-// peer returns the state of another member, and creates it if necessary. To limit memory use, a new state is not stored in c.peers once
-// the limit maxPeers is reached.
+// peer returns the state of another member, and creates it if necessary. To limit memory use, a new
+// state is not stored in c.peers once the limit maxPeers is reached.
 func (c *Core) peer(id uint64) *peerState {
 	if p := c.peers[id]; p != nil {
 		return p
@@ -147,8 +153,8 @@ func (c *Core) peer(id uint64) *peerState {
 	return p
 }
 
-// updatePeers is called after a change of the Raft configuration. It passes the new member list to the failure detector, and removes
-// all non-members from c.peers.
+// updatePeers is called after a change of the Raft configuration. It passes the new member list to
+// the failure detector, and removes all non-members from c.peers.
 func (c *Core) updatePeers() {
 	c.detector.setRoster(c.conf.roster())
 	maps.DeleteFunc(c.peers, func(id uint64, _ *peerState) bool { return !slices.Contains(c.conf.members, id) })

@@ -29,22 +29,25 @@ func (f *proposalFlow) committed(index uint64) {
 	f.uncommitted = f.uncommitted[n:]
 }
 
-// If the waiting commands have at least largeEntry bytes in total, the leader proposes them without waiting for the commit of the
-// previous entry. It can then prepare the new entry while the disk still writes the previous one.
+// If the waiting commands have at least largeEntry bytes in total, the leader proposes them without
+// waiting for the commit of the previous entry. It can then prepare the new entry while the disk
+// still writes the previous one.
 const largeEntry = 64 << 10
 
-// allows reports whether the waiting commands may be proposed as a new log entry now. inProgress is the number of uncommitted entries.
+// allows reports whether the waiting commands may be proposed as a new log entry now. inProgress is
+// the number of uncommitted entries.
 func (f *proposalFlow) allows(inProgress, count int, bytes int64, c *Core) bool {
 	if inProgress == 0 {
 		return true
 	}
 	limit := 2
 	if c.writes.areSlow() {
-		// Allow more uncommitted entries if the disk is slow. In benchmarks, this raised the throughput.
+		// Allow more uncommitted entries if the disk is slow. In benchmarks, this raised the
+		// throughput.
 		limit = 4
 	}
-	// Check whether enough commands are waiting to justify another log entry. A few commands should wait for more, because one large
-	// entry is cheaper than two small ones.
+	// Check whether enough commands are waiting to justify another log entry. A few commands should
+	// wait for more, because one large entry is cheaper than two small ones.
 	manyCommands := count >= max(16, f.lastCount/2)
 	manyBytes := bytes >= min(largeEntry, int64(c.options.MaxEntryBytes)/2)
 	worthAnEntry := manyCommands || manyBytes
@@ -108,7 +111,8 @@ func (c *Core) propose() {
 	c.clock.logged = time
 }
 
-// failGroupsOfOtherTerms rejects the unsent batches of commands ([Group]) whose RequiredTerm is set and differs from the current term.
+// failGroupsOfOtherTerms rejects the unsent batches of commands ([Group]) whose RequiredTerm is set
+// and differs from the current term.
 func (c *Core) failGroupsOfOtherTerms() {
 	for i := c.queue.sent; i < len(c.queue.groups); {
 		required := c.queue.groups[i].RequiredTerm
@@ -133,7 +137,8 @@ type entryPacker struct {
 	count    int // of commands
 }
 
-// add appends the commands in g to the log entry, and returns false if they do not fit. An empty entry accepts commands of any size.
+// add appends the commands in g to the log entry, and returns false if they do not fit. An empty
+// entry accepts commands of any size.
 func (p *entryPacker) add(g encodedGroup) bool {
 	if p.count > 0 && len(p.payload)+len(g.data) > p.maxBytes {
 		return false
@@ -143,8 +148,8 @@ func (p *entryPacker) add(g encodedGroup) bool {
 	return true
 }
 
-// addLocal adds this member's own command batches ([Group]) to the log entry that p is building. It returns how many batches it has
-// added.
+// addLocal adds this member's own command batches ([Group]) to the log entry that p is building. It
+// returns how many batches it has added.
 func (p *entryPacker) addLocal(c *Core, groups []*Group) int {
 	for i, g := range groups {
 		if !p.add(encodedGroup{origin: c.id, incarnation: c.incarnation, seq: g.Seq, count: g.Count, data: g.Data}) {
@@ -154,8 +159,8 @@ func (p *entryPacker) addLocal(c *Core, groups []*Group) int {
 	return len(groups)
 }
 
-// entriesAppended updates the core's bookkeeping for new log entries, such as their sizes and times. It is called when the write of
-// these entries to the log starts.
+// entriesAppended updates the core's bookkeeping for new log entries, such as their sizes and
+// times. It is called when the write of these entries to the log starts.
 func (c *Core) entriesAppended(ents []*raftpb.Entry) {
 	for _, e := range ents {
 		c.detector.observeSize(len(e.GetData()))
@@ -167,8 +172,8 @@ func (c *Core) entriesAppended(ents []*raftpb.Entry) {
 	}
 }
 
-// ownEntryAppended is called when this leader has appended a new entry to its log. It updates the leader's tracking of uncommitted
-// entries and configuration changes.
+// ownEntryAppended is called when this leader has appended a new entry to its log. It updates the
+// leader's tracking of uncommitted entries and configuration changes.
 func (c *Core) ownEntryAppended(e *raftpb.Entry) {
 	c.termStart = min(c.termStart, e.GetIndex())
 	if p := c.conf.proposal; p != nil && p.testIndex == 0 {

@@ -2,7 +2,8 @@ package replica
 
 import "testing"
 
-// While a log entry is uncommitted, a few small commands wait for its commit, but large commands do not.
+// While a log entry is uncommitted, a few small commands wait for its commit, but large commands do
+// not.
 func TestLargeCommandsDoNotWaitForTheCommit(t *testing.T) {
 	c := &Core{options: Options{MaxEntryBytes: 1 << 20}}
 	for _, test := range []struct {

@@ -11,31 +11,32 @@ import (
 
 // This file contains the ranking that selects the target of each automatic leadership transfer.
 
-// Standing describes how suitable a voter is as the next leader. Voters are compared field by field, and earlier fields take
-// precedence.
+// Standing describes how suitable a voter is as the next leader. Voters are compared field by
+// field, and earlier fields take precedence.
 type Standing struct {
 	responds bool // it has sent a message within the last election timeout
 	grade    grade
 	stays    bool // it has announced no departure
 	keepsUp  bool // it can get the whole log before a transfer times out
-	// Pause is the remaining time before the leader may start an optional leadership transfer to this voter, for example because of a
-	// faster disk.
+	// Pause is the remaining time before the leader may start an optional leadership transfer to
+	// this voter, for example because of a faster disk.
 	Pause      time.Duration
 	fasterDisk bool // see diskComparison
-	// Rank orders the voters as targets of a leadership transfer; the lowest rank is preferred. [Core.Peers] does not set this field.
-	// Its caller must set it from [Config.Rank].
+	// Rank orders the voters as targets of a leadership transfer; the lowest rank is preferred.
+	// [Core.Peers] does not set this field. Its caller must set it from [Config.Rank].
 	Rank  int
 	match uint64 // the last index that it has acknowledged
 }
 
-// Compare ranks two voters as candidates for the leadership. The result is positive if s is the better candidate, and negative if it is
-// the worse one.
+// Compare ranks two voters as candidates for the leadership. The result is positive if s is the
+// better candidate, and negative if it is the worse one.
 func (s Standing) Compare(other Standing) int {
 	return cmp.Or(slices.Compare(s.key(), other.key()), cmp.Compare(s.match, other.match))
 }
 
-// key returns the sort key that ranks a voter as a possible leader. Earlier elements take precedence, and higher values are better. The
-// key omits s.match, the voter's last acknowledged log index.
+// key returns the sort key that ranks a voter as a possible leader. Earlier elements take
+// precedence, and higher values are better. The key omits s.match, the voter's last acknowledged
+// log index.
 func (s Standing) key() []int64 {
 	return []int64{
 		oneIf(s.responds),
@@ -61,7 +62,8 @@ func (c *Core) standing(id uint64, pr *tracker.Progress) Standing {
 	}
 }
 
-// successor returns the other voter that is best suited as the next leader, or raft.None if there is no other voter.
+// successor returns the other voter that is best suited as the next leader, or raft.None if there
+// is no other voter.
 func (c *Core) successor() (best uint64, standing Standing) {
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
 		if id == c.id || pr.IsLearner || !c.conf.isVoter(id) {
@@ -79,8 +81,8 @@ func (c *Core) successor() (best uint64, standing Standing) {
 	return best, standing
 }
 
-// observeLeader checks whether the leader has changed. If so, it records a failure of the previous leader in its [setbacks], unless
-// that leader had announced its shutdown or removal.
+// observeLeader checks whether the leader has changed. If so, it records a failure of the previous
+// leader in its [setbacks], unless that leader had announced its shutdown or removal.
 func (c *Core) observeLeader() {
 	previous, current := c.election.lastLeader, c.state.Leader
 	if current == raft.None || current == previous {

@@ -7,7 +7,8 @@ import (
 
 func TestOrderOfTheRanking(t *testing.T) {
 	t.Parallel()
-	// Each voter is worse than the one before it in one field, and better in all less important ones.
+	// Each voter is worse than the one before it in one field, and better in all less important
+	// ones.
 	ranking := []Standing{
 		{responds: true, grade: gradeReachesAll, stays: true, keepsUp: true, fasterDisk: true, Rank: 1, match: 2},
 		{responds: true, grade: gradeReachesAll, stays: true, keepsUp: true, fasterDisk: true, Rank: 1, match: 1},

@@ -8,8 +8,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// readRequest is the state of this member's ReadIndex request in progress, which an InputRead starts. The leader answers with its
-// commit index after a quorum has confirmed its leadership.
+// readRequest is the state of this member's ReadIndex request in progress, which an InputRead
+// starts. The leader answers with its commit index after a quorum has confirmed its leadership.
 type readRequest struct {
 	id uint64 // of the InputRead; 0: none is in progress
 	// sent is true if raft has received the read request. A lost request is repeated; attempt and
@@ -17,8 +17,8 @@ type readRequest struct {
 	sent    bool
 	attempt uint64
 	sentAt  int64
-	// This is the number of the first ReadIndex attempt for the current read. A response with a lower number belongs to an earlier
-	// read.
+	// This is the number of the first ReadIndex attempt for the current read. A response with a
+	// lower number belongs to an earlier read.
 	first uint64
 
 	// waitingForCommit contains read requests of followers that this leader can answer after it has
@@ -66,8 +66,8 @@ func (c *Core) startRead() {
 	r.sentAt = c.now
 }
 
-// checkRead marks the pending request for a read index as unsent if it has had no response for two heartbeat intervals. The request is
-// then sent again.
+// checkRead marks the pending request for a read index as unsent if it has had no response for two
+// heartbeat intervals. The request is then sent again.
 func (c *Core) checkRead() {
 	if c.reads.sent && c.now-c.reads.sentAt > 2*int64(c.options.HeartbeatInterval) {
 		c.reads.sent = false
@@ -79,8 +79,8 @@ func (c *Core) readIndexReceived(rs raft.ReadState) {
 	if r.id == 0 || len(key) != readKeyBytes {
 		return
 	}
-	// Ignore responses to earlier reads. Their read index is from before the start of this read, so this read could miss acknowledged
-	// writes.
+	// Ignore responses to earlier reads. Their read index is from before the start of this read, so
+	// this read could miss acknowledged writes.
 	incarnation := binary.LittleEndian.Uint64(key)
 	attempt := binary.LittleEndian.Uint64(key[8:])
 	isOwnAttempt := r.first <= attempt && attempt <= r.attempt
@@ -114,11 +114,13 @@ func (c *Core) receiveRead(m *raftpb.Message) {
 	}
 }
 
-// answerRead responds to a follower's ReadIndex request with the commit index, after a quorum has confirmed this leader.
+// answerRead responds to a follower's ReadIndex request with the commit index, after a quorum has
+// confirmed this leader.
 //
-// If the follower and this leader together are a quorum, no heartbeats are needed for the confirmation. Both are known to be in the
-// current term after the read has started, because the follower ignores the response if it is in a later term. No leader of a later
-// term can therefore have been elected before the read.
+// If the follower and this leader together are a quorum, no heartbeats are needed for the
+// confirmation. Both are known to be in the current term after the read has started, because the
+// follower ignores the response if it is in a later term. No leader of a later term can therefore
+// have been elected before the read.
 func (c *Core) answerRead(m *raftpb.Message) {
 	bothAreQuorum := c.conf.voters.VoteResult(map[uint64]bool{c.id: true, m.GetFrom(): true}) == quorum.VoteWon
 	if !bothAreQuorum {
@@ -131,6 +133,6 @@ func (c *Core) answerRead(m *raftpb.Message) {
 	})
 }
 
-// readPosition decodes the Context field of a Raft heartbeat, which holds the sequence number of a ReadIndex request. A response to the
-// heartbeat confirms that request and all earlier ones.
+// readPosition decodes the Context field of a Raft heartbeat, which holds the sequence number of a
+// ReadIndex request. A response to the heartbeat confirms that request and all earlier ones.
 func readPosition(context []byte) uint64 { return binary.LittleEndian.Uint64(context) }

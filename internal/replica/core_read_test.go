@@ -7,8 +7,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// A leader answers the read of a follower at once only if the two are a quorum. A follower that has entered a
-// later term meanwhile must ignore the response, because another leader may have committed entries.
+// A leader answers the read of a follower at once only if the two are a quorum. A follower that has
+// entered a later term meanwhile must ignore the response, because another leader may have
+// committed entries.
 func TestReadOfAFollower(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {

@@ -14,22 +14,24 @@ type diskComparison struct {
 	writeSeq, lastIndex uint64
 	started             int64
 	acks                map[uint64]int64 // duration until each voter has acknowledged lastIndex
-	// scores shows which voters have a faster disk than the leader. A voter gains a point if it completes a log write much sooner than
-	// the leader. Otherwise it loses a point, down to 0.
+	// scores shows which voters have a faster disk than the leader. A voter gains a point if it
+	// completes a log write much sooner than the leader. Otherwise it loses a point, down to 0.
 	scores map[uint64]int
 	took   time.Duration // of the last timed write
 }
 
-// These constants decide when a voter's disk counts as faster than the leader's. A voter gains a point if it acknowledges a log write
-// at least slowDiskFactor times as fast as the leader's disk completes that write. Only writes that take the leader at least a tenth of
-// the election timeout (100 ms by default) earn points, because shorter ones do not affect clients noticeably. With slowDiskScore
-// points, the voter's disk counts as faster.
+// These constants decide when a voter's disk counts as faster than the leader's. A voter gains a
+// point if it acknowledges a log write at least slowDiskFactor times as fast as the leader's disk
+// completes that write. Only writes that take the leader at least a tenth of the election timeout
+// (100 ms by default) earn points, because shorter ones do not affect clients noticeably. With
+// slowDiskScore points, the voter's disk counts as faster.
 const (
 	slowDiskFactor = 8
 	slowDiskScore  = 8
 )
 
-// isFaster reports whether the disk of the voter id has repeatedly been much faster than the disk of this leader.
+// isFaster reports whether the disk of the voter id has repeatedly been much faster than the disk
+// of this leader.
 func (d *diskComparison) isFaster(id uint64) bool { return d.scores[id] == slowDiskScore }
 
 // start begins to time the log write w, unless another write is being timed.
@@ -42,7 +44,8 @@ func (d *diskComparison) start(w *pendingWrite) {
 	}
 }
 
-// ackReceived records how long a follower took to acknowledge the log write that d is currently timing.
+// ackReceived records how long a follower took to acknowledge the log write that d is currently
+// timing.
 func (d *diskComparison) ackReceived(now int64, m *raftpb.Message) {
 	acksTimedWrite := d.writeSeq != 0 && !m.GetReject() && m.GetIndex() >= d.lastIndex
 	if !acksTimedWrite {
@@ -56,8 +59,8 @@ func (d *diskComparison) ackReceived(now int64, m *raftpb.Message) {
 	}
 }
 
-// finishComparison records which voters have completed a log write much faster than the leader. Call it when the leader's write with
-// the number seq is durable.
+// finishComparison records which voters have completed a log write much faster than the leader.
+// Call it when the leader's write with the number seq is durable.
 func (c *Core) finishComparison(seq uint64) {
 	d := &c.comparison
 	// Only one write is timed at once. Ignore the others.

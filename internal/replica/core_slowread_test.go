@@ -7,7 +7,8 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// On a slow link, the response to a ReadIndex request arrives after its retry was sent. It must still complete the read.
+// On a slow link, the response to a ReadIndex request arrives after its retry was sent. It must
+// still complete the read.
 func TestReadAcceptsEachOfItsOwnAttempts(t *testing.T) {
 	for attempt, want := range map[uint64]int{4: 0, 5: 1, 6: 1, 7: 0} {
 		c := &Core{reads: readRequest{attempt: 4}}

@@ -19,8 +19,9 @@ type snapshots struct {
 	taking    bool
 	requested bool // take the next snapshot as soon as possible
 
-	// The field received lists the snapshots from the leader that are on disk and ready to install. The field offered holds the MsgSnap
-	// message of the newest one, until that message is passed to raft.
+	// The field received lists the snapshots from the leader that are on disk and ready to install.
+	// The field offered holds the MsgSnap message of the newest one, until that message is passed
+	// to raft.
 	received []SnapshotInfo
 	offered  *raftpb.Message
 	sending  []outgoingSnapshot
@@ -28,14 +29,17 @@ type snapshots struct {
 
 type outgoingSnapshot struct{ to, index uint64 }
 
-// maxReceived is the maximum length of the list of snapshots that were received from the leader and can be installed.
+// maxReceived is the maximum length of the list of snapshots that were received from the leader and
+// can be installed.
 const maxReceived = 8
 
-// beginSnapshotIfDue reports whether the caller must take a snapshot now. If so, it marks the snapshot as in progress.
+// beginSnapshotIfDue reports whether the caller must take a snapshot now. If so, it marks the
+// snapshot as in progress.
 func (c *Core) beginSnapshotIfDue() bool {
 	s := &c.snapshots
-	// Start no snapshot if one is being taken, or if this member has been removed. A snapshot would store the removal on disk, and
-	// after a restart the member could no longer pass on entries that only it has; see logWrites.storableCommit.
+	// Start no snapshot if one is being taken, or if this member has been removed. A snapshot would
+	// store the removal on disk, and after a restart the member could no longer pass on entries
+	// that only it has; see logWrites.storableCommit.
 	if s.taking || c.writes.removal != 0 {
 		return false
 	}
@@ -51,8 +55,9 @@ func (c *Core) beginSnapshotIfDue() bool {
 	return true
 }
 
-// snapshotCreated records the new local snapshot s in the Raft log. Once this record is durable, old log entries can be removed. It
-// ignores s if a newer snapshot from the leader is installed, or is being installed.
+// snapshotCreated records the new local snapshot s in the Raft log. Once this record is durable,
+// old log entries can be removed. It ignores s if a newer snapshot from the leader is installed, or
+// is being installed.
 func (c *Core) snapshotCreated(s SnapshotInfo, oldest uint64) {
 	c.snapshots.taking = false
 	if s.Index == 0 { // no snapshot was taken
@@ -70,34 +75,36 @@ func (c *Core) snapshotCreated(s SnapshotInfo, oldest uint64) {
 		Batch{State: c.writes.hardState, Snapshot: LogPosition{Index: s.Index, Term: s.Term}})
 }
 
-// snapshotFailed is called when a snapshot could not be stored. It frees disk space for the next attempt: it removes the log entries
-// that were kept only for other members to catch up.
+// snapshotFailed is called when a snapshot could not be stored. It frees disk space for the next
+// attempt: it removes the log entries that were kept only for other members to catch up.
 func (c *Core) snapshotFailed() {
 	c.snapshots.failed = true
 	c.snapshotsRemoved(c.snapshots.oldest)
 }
 
-// snapshotsRemoved truncates the Raft log after the snapshots older than the given index were deleted.
+// snapshotsRemoved truncates the Raft log after the snapshots older than the given index were
+// deleted.
 func (c *Core) snapshotsRemoved(index uint64) {
-	// Advance the index up to which the log may be truncated, but not past the snapshot that raft currently uses. raft still needs the
-	// entries after that snapshot.
+	// Advance the index up to which the log may be truncated, but not past the snapshot that raft
+	// currently uses. raft still needs the entries after that snapshot.
 	c.snapshots.oldest = max(c.snapshots.oldest, min(index, c.storage.snapshot.Index))
 	if !slices.ContainsFunc(c.writes.pending, func(w pendingWrite) bool { return w.truncates }) {
 		c.truncateLog()
 	}
 }
 
-// catchUpBytes returns how many bytes of the log are retained for slow followers: [Options.CatchUpBytes], or its default. The default
-// lets a follower catch up after a snapshot transfer. It covers the log that follows the snapshot when the transfer starts, which can
-// be as large as the snapshot; the growth of the log during the transfer, which is less than that if the network is faster than the
-// clients write; and the growth while the follower stores the snapshot.
+// catchUpBytes returns how many bytes of the log are retained for slow followers:
+// [Options.CatchUpBytes], or its default. The default lets a follower catch up after a snapshot
+// transfer. It covers the log that follows the snapshot when the transfer starts, which can be as
+// large as the snapshot; the growth of the log during the transfer, which is less than that if the
+// network is faster than the clients write; and the growth while the follower stores the snapshot.
 func (c *Core) catchUpBytes() int64 {
 	o := &c.options
 	return cmp.Or(o.CatchUpBytes, 2*max(o.SnapshotBytes, c.snapshots.lastSize)+o.SnapshotBytes)
 }
 
-// neededEntries returns, for each follower, the index of the first log entry that it still needs. It includes only followers that
-// respond or are receiving a snapshot.
+// neededEntries returns, for each follower, the index of the first log entry that it still needs.
+// It includes only followers that respond or are receiving a snapshot.
 func (c *Core) neededEntries() (indexes []uint64) {
 	for _, s := range c.snapshots.sending {
 		indexes = append(indexes, s.index+1)
@@ -144,7 +151,8 @@ func (c *Core) truncateLog() {
 	c.out.TruncateBefore = first
 }
 
-// sendSnapshot requests the transfer of the snapshot that the MsgSnap m describes. Only one snapshot is sent to a member at a time.
+// sendSnapshot requests the transfer of the snapshot that the MsgSnap m describes. Only one
+// snapshot is sent to a member at a time.
 func (c *Core) sendSnapshot(m *raftpb.Message) {
 	to, index := m.GetTo(), m.GetSnapshot().GetMetadata().GetIndex()
 	for _, s := range c.snapshots.sending {
@@ -223,8 +231,8 @@ func (c *Core) offerSnapshot() {
 	if m == nil {
 		return
 	}
-	// Refuse the snapshot if the leader lacks an entry that this member has committed (LostIndex). Installing the snapshot could
-	// destroy the only copy of that entry.
+	// Refuse the snapshot if the leader lacks an entry that this member has committed (LostIndex).
+	// Installing the snapshot could destroy the only copy of that entry.
 	if c.state.LostIndex != 0 {
 		c.snapshots.offered = nil
 		return
@@ -233,8 +241,8 @@ func (c *Core) offerSnapshot() {
 		c.offerWhilePaused(m)
 		return
 	}
-	// Apply pending configuration changes first. raft adopts the snapshot's configuration at once, and an older change must not be
-	// applied on top of it.
+	// Apply pending configuration changes first. raft adopts the snapshot's configuration at once,
+	// and an older change must not be applied on top of it.
 	if c.tasks.hasChange() {
 		return
 	}
@@ -245,8 +253,8 @@ func (c *Core) offerSnapshot() {
 	_ = c.node.Step(m)
 }
 
-// readdressSnapshot makes a snapshot from an earlier leader look as if the current leader had sent it. raft ignores messages from old
-// terms, so a transfer that outlasts a term would be wasted.
+// readdressSnapshot makes a snapshot from an earlier leader look as if the current leader had sent
+// it. raft ignores messages from old terms, so a transfer that outlasts a term would be wasted.
 func (c *Core) readdressSnapshot() {
 	m := c.snapshots.offered
 	if m == nil {
@@ -255,17 +263,19 @@ func (c *Core) readdressSnapshot() {
 	s := c.node.BasicStatus()
 	hasNewerLeader := m.GetTerm() < s.GetTerm() && s.Lead != raft.None && s.Lead != c.id
 	if hasNewerLeader {
-		// Name the current leader as the snapshot's sender. This is safe, because a snapshot contains only committed entries, which
-		// every later leader has too.
+		// Name the current leader as the snapshot's sender. This is safe, because a snapshot
+		// contains only committed entries, which every later leader has too.
 		m.From = new(s.Lead)
 		m.Term = new(s.GetTerm())
 	}
 }
 
-// isInstalling reports whether this member is still installing a snapshot, and must therefore reject a new one.
+// isInstalling reports whether this member is still installing a snapshot, and must therefore
+// reject a new one.
 func (c *Core) isInstalling() bool {
-	// Check whether the state machine has yet to load the current snapshot. Do not wait for a state machine that is paused for lack of
-	// memory, because a newer snapshot may be small enough to fit.
+	// Check whether the state machine has yet to load the current snapshot. Do not wait for a state
+	// machine that is paused for lack of memory, because a newer snapshot may be small enough to
+	// fit.
 	waitsForMachine := c.state.Applied < c.storage.snapshot.Index && !c.state.Paused
 	return c.snapshots.offered != nil || c.writes.installsSnapshot(1) || waitsForMachine
 }
@@ -287,8 +297,9 @@ func (c *Core) installSnapshot(s SnapshotInfo) {
 	c.useSnapshot(s)
 }
 
-// useSnapshot makes the received snapshot s this member's current snapshot. It queues a task that restores the state machine from s.
-// The log must already contain the last entry of s, or start directly after that entry.
+// useSnapshot makes the received snapshot s this member's current snapshot. It queues a task that
+// restores the state machine from s. The log must already contain the last entry of s, or start
+// directly after that entry.
 func (c *Core) useSnapshot(s SnapshotInfo) {
 	c.storage.snapshot = s
 	c.snapshots.failed = false
@@ -301,8 +312,8 @@ func (c *Core) useSnapshot(s SnapshotInfo) {
 	c.snapshots.newBytes = 0
 	c.snapshots.lastSize = s.Size
 	c.snapshots.oldest = s.Index
-	// Forget only the received snapshots that are older than s. A newer one may have arrived while s was being recorded in the log, and
-	// raft still needs it.
+	// Forget only the received snapshots that are older than s. A newer one may have arrived while
+	// s was being recorded in the log, and raft still needs it.
 	c.snapshots.received = slices.DeleteFunc(c.snapshots.received, func(r SnapshotInfo) bool { return r.Index < s.Index })
 	if c.snapshots.offered.GetSnapshot().GetMetadata().GetIndex() < s.Index {
 		c.snapshots.offered = nil

@@ -45,13 +45,14 @@ func (t Task) endsWithChange() bool {
 
 // diskSize estimates the size of a log entry on disk, to decide when the next snapshot is due.
 func diskSize(e *raftpb.Entry) int64 {
-	// Round the entry's size up to whole sectors, so that many tiny entries trigger a snapshot sooner. A restart then has fewer entries
-	// to read.
+	// Round the entry's size up to whole sectors, so that many tiny entries trigger a snapshot
+	// sooner. A restart then has fewer entries to read.
 	const sector = 512
 	return (int64(entryBytes(e)) + sector - 1) / sector * sector
 }
 
-// issueTasks passes queued work to the state machine, such as entries to apply; see [Task]. It then requests a snapshot if one is due.
+// issueTasks passes queued work to the state machine, such as entries to apply; see [Task]. It then
+// requests a snapshot if one is due.
 func (c *Core) issueTasks() {
 	q := &c.tasks
 	for len(q.waiting) > 0 && !q.changing && !c.mustWaitForMemory(q.waiting[0]) {
@@ -65,8 +66,8 @@ func (c *Core) issueTasks() {
 		}
 		c.issueTask(task)
 	}
-	// Take no snapshot while a received snapshot waits to be installed, because the Raft configuration is then newer than the state
-	// machine.
+	// Take no snapshot while a received snapshot waits to be installed, because the Raft
+	// configuration is then newer than the state machine.
 	awaitsInstall := slices.ContainsFunc(q.waiting, func(t Task) bool { return t.Install.Index != 0 })
 	if q.changing || awaitsInstall {
 		return
@@ -132,8 +133,8 @@ func (c *Core) entriesApplied(task Task, done *Applied) {
 	c.reportApplied(task.Entries)
 }
 
-// changeApplied is called after the state machine has processed the configuration change in e. If the change was accepted, it activates
-// the new Raft configuration.
+// changeApplied is called after the state machine has processed the configuration change in e. If
+// the change was accepted, it activates the new Raft configuration.
 func (c *Core) changeApplied(e *raftpb.Entry, accepted bool) {
 	if !accepted {
 		if c.writes.removal == e.GetIndex() {

@@ -241,7 +241,8 @@ func TestReplacedLogIsNotTruncated(t *testing.T) {
 	}
 }
 
-// FreeDiskSpace can remove the older snapshots before the core receives the report of the newest one.
+// FreeDiskSpace can remove the older snapshots before the core receives the report of the newest
+// one.
 func TestLogIsNotTruncatedBeforeSnapshotIsReported(t *testing.T) {
 	t.Parallel()
 	c := newFollower(t, Options{})
@@ -308,8 +309,8 @@ func TestClusterTimeOfReplacedEntry(t *testing.T) {
 	}
 }
 
-// An idle cluster of one member needs no ticks. In an idle cluster of three members, the leader needs one tick per
-// heartbeat, and a follower needs ticks only while heartbeats are late.
+// An idle cluster of one member needs no ticks. In an idle cluster of three members, the leader
+// needs one tick per heartbeat, and a follower needs ticks only while heartbeats are late.
 func TestIdleClusterNeedsFewTicks(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ members, maxLeader, maxFollower int }{{1, 0, 0}, {3, 100, 10}} {

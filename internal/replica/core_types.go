@@ -14,19 +14,21 @@ import (
 // InputKind is the type of an [Input].
 type InputKind uint8
 
-// The kinds of an [Input]. The comment of each kind names the fields of the Input that it uses, in addition to Input.Now.
+// The kinds of an [Input]. The comment of each kind names the fields of the Input that it uses, in
+// addition to Input.Now.
 const (
-	// InputTick only advances the time. A [Core] checks its timers only when it receives an input, so send InputTick at the time that
-	// [Core.NextTick] returns.
+	// InputTick only advances the time. A [Core] checks its timers only when it receives an input,
+	// so send InputTick at the time that [Core.NextTick] returns.
 	InputTick InputKind = iota
 	// InputMessage: Payload was received from Peer. Do not modify Payload afterwards.
 	InputMessage
-	// InputPropose submits the commands in Input.Group, which were proposed on this member. Send this input only if
-	// [Core.ReadyForGroup] returns true, or if Input.Group.RequiredTerm is set.
+	// InputPropose submits the commands in Input.Group, which were proposed on this member. Send
+	// this input only if [Core.ReadyForGroup] returns true, or if Input.Group.RequiredTerm is set.
 	InputPropose
 	// InputWritten: the log writes up to number Seq are durable. Writes must be reported in order.
 	InputWritten
-	// InputApplied reports that a [Task] has finished. Input.Applied is its result. Tasks must be reported in order.
+	// InputApplied reports that a [Task] has finished. Input.Applied is its result. Tasks must be
+	// reported in order.
 	InputApplied
 	// InputRead requests a read index: the index that this member must apply before it serves a
 	// linearizable read. ID identifies the request. IDs must increase, and only one request may be
@@ -45,35 +47,39 @@ const (
 	InputTakeSnapshot
 	// InputUnreachable: a message to Peer was dropped.
 	InputUnreachable
-	// InputSnapshotCreated reports that this member has taken the snapshot Input.Snapshot, which is durable and verified. If
-	// Input.Snapshot.Index is 0, no snapshot was created. Input.Index is the index of the oldest snapshot on disk.
+	// InputSnapshotCreated reports that this member has taken the snapshot Input.Snapshot, which is
+	// durable and verified. If Input.Snapshot.Index is 0, no snapshot was created. Input.Index is
+	// the index of the oldest snapshot on disk.
 	InputSnapshotCreated
 	// InputSnapshotsRemoved: all snapshots before Index were removed from the disk.
 	InputSnapshotsRemoved
 	// InputSnapshotSent: the transfer of a snapshot to Peer has ended. OK reports success.
 	InputSnapshotSent
-	// InputSnapshotReceived: a snapshot has arrived from the member Input.Peer, and is durable and verified. Input.Snapshot describes
-	// the snapshot, and Input.Payload contains the snapshot's header.
+	// InputSnapshotReceived: a snapshot has arrived from the member Input.Peer, and is durable and
+	// verified. Input.Snapshot describes the snapshot, and Input.Payload contains the snapshot's
+	// header.
 	InputSnapshotReceived
-	// InputSetReadLease sets Options.ReadLease to the value of Input.OK. A read lease that this member has already granted stays valid:
-	// the member keeps its promise not to vote.
+	// InputSetReadLease sets Options.ReadLease to the value of Input.OK. A read lease that this
+	// member has already granted stays valid: the member keeps its promise not to vote.
 	InputSetReadLease
-	// InputAdvanceTime moves the leader's clock for log entry timestamps forward to Input.Time. Tests use it to make deadlines expire.
+	// InputAdvanceTime moves the leader's clock for log entry timestamps forward to Input.Time.
+	// Tests use it to make deadlines expire.
 	InputAdvanceTime
-	// InputFault reports a fault of this member that the Raft code cannot detect itself, such as a full disk. Input.ID contains the
-	// [Fault].
+	// InputFault reports a fault of this member that the Raft code cannot detect itself, such as a
+	// full disk. Input.ID contains the [Fault].
 	InputFault
-	// InputDeparture announces whether this member is about to shut down or leave the cluster. Input.ID contains the [Departure].
+	// InputDeparture announces whether this member is about to shut down or leave the cluster.
+	// Input.ID contains the [Departure].
 	InputDeparture
 	// InputSnapshotFailed follows InputSnapshotCreated if the snapshot could not be stored.
 	InputSnapshotFailed
 	// InputMemory: Memory is a new measurement.
 	InputMemory
-	// InputSnapshotRefused: this member has refused a snapshot of the leader, because it exceeds the memory limit. Only the fields
-	// Size and Memory of Snapshot are set.
+	// InputSnapshotRefused: this member has refused a snapshot of the leader, because it exceeds
+	// the memory limit. Only the fields Size and Memory of Snapshot are set.
 	InputSnapshotRefused
-	// InputSnapshotMeasured updates how much memory is needed to load an existing snapshot. Snapshot.Index identifies the snapshot, and
-	// Snapshot.Memory is the new measurement.
+	// InputSnapshotMeasured updates how much memory is needed to load an existing snapshot.
+	// Snapshot.Index identifies the snapshot, and Snapshot.Memory is the new measurement.
 	InputSnapshotMeasured
 )
 
@@ -84,8 +90,9 @@ type Input struct {
 	// Now is the monotonic time in nanoseconds, including the time in which the
 	// computer was suspended. It must not decrease.
 	Now int64
-	// Wall is the wall-clock time in Unix milliseconds; only InputTick uses it. A leader stores it in new log entries. It must be 0
-	// unless all members can decode entries that contain a wall-clock time.
+	// Wall is the wall-clock time in Unix milliseconds; only InputTick uses it. A leader stores it
+	// in new log entries. It must be 0 unless all members can decode entries that contain a
+	// wall-clock time.
 	Wall     int64
 	Peer     uint64
 	ID       uint64
@@ -111,8 +118,8 @@ type Output struct {
 	// Writes contains the log writes to make durable, in order. Report each durable
 	// write with InputWritten.
 	Writes []Write
-	// Tasks contains work for the state machine, such as entries to apply. Execute the tasks in order, and report each finished task
-	// with InputApplied.
+	// Tasks contains work for the state machine, such as entries to apply. Execute the tasks in
+	// order, and report each finished task with InputApplied.
 	Tasks []Task
 	// Responses contains the responses to InputPropose, InputRead and InputConfChange.
 	Responses []Response
@@ -124,7 +131,8 @@ type Output struct {
 	TruncateBefore uint64
 	// Rejected contains the invalid messages that the core has ignored.
 	Rejected []Rejected
-	// AppliedGroups contains the batches of proposed commands that [Core] no longer uses. The caller can reuse their memory.
+	// AppliedGroups contains the batches of proposed commands that [Core] no longer uses. The
+	// caller can reuse their memory.
 	AppliedGroups []*Group
 	// State is the state after the last input. Publish it before you send Messages.
 	State State
@@ -161,14 +169,15 @@ type Task struct {
 	// Install describes a snapshot on disk from which the state machine must be
 	// restored. If Install.Index is 0, there is no such snapshot.
 	Install SnapshotInfo
-	// Entries contains the log entries to apply. Only the last one can be a configuration change. After such a change, [Core] waits for
-	// the result before it issues the next task.
+	// Entries contains the log entries to apply. Only the last one can be a configuration change.
+	// After such a change, [Core] waits for the result before it issues the next task.
 	Entries []*raftpb.Entry
-	// RejectChange is true if the last element of Entries is a membership change that must be rejected, because it is invalid in the
-	// current Raft configuration.
+	// RejectChange is true if the last element of Entries is a membership change that must be
+	// rejected, because it is invalid in the current Raft configuration.
 	RejectChange bool
-	// TakeSnapshot, if not nil, requests a snapshot of the current state. Its value is the Raft configuration to store in the snapshot.
-	// Send InputApplied once the state is captured, and InputSnapshotCreated once the snapshot is on disk.
+	// TakeSnapshot, if not nil, requests a snapshot of the current state. Its value is the Raft
+	// configuration to store in the snapshot. Send InputApplied once the state is captured, and
+	// InputSnapshotCreated once the snapshot is on disk.
 	TakeSnapshot *raftpb.ConfState
 }
 
@@ -176,8 +185,8 @@ type Task struct {
 type Applied struct {
 	// Index is the index of the last applied entry, or of the installed snapshot.
 	Index uint64
-	// Groups lists the sequence numbers of the applied command batches ([Group]). It includes only batches that this process has
-	// proposed.
+	// Groups lists the sequence numbers of the applied command batches ([Group]). It includes only
+	// batches that this process has proposed.
 	Groups []uint64
 	// Changes contains the IDs of the applied configuration changes that this process has proposed.
 	Changes []uint64
@@ -190,14 +199,15 @@ type Applied struct {
 type ResponseKind uint8
 
 const (
-	// ResponseGroup reports that a group of commands has failed. Response.ID is the sequence number of the group, and Response.Err is
-	// the error. The results of applied groups come from the Applier instead.
+	// ResponseGroup reports that a group of commands has failed. Response.ID is the sequence number
+	// of the group, and Response.Err is the error. The results of applied groups come from the
+	// Applier instead.
 	ResponseGroup ResponseKind = iota
 	// ResponseRead: this member can serve the read request with this ID after it has
 	// applied the entry at Index. If Err is not nil, the request has failed.
 	ResponseRead
-	// ResponseConfChange: the configuration change Response.ID has failed with Response.Err. A change that was applied gets no such
-	// response; the [Applier] reports its result.
+	// ResponseConfChange: the configuration change Response.ID has failed with Response.Err. A
+	// change that was applied gets no such response; the [Applier] reports its result.
 	ResponseConfChange
 )
 
@@ -213,11 +223,13 @@ type Response struct {
 type SnapshotInfo struct {
 	Index, Term uint64
 	ConfState   *raftpb.ConfState
-	// Time is the timestamp of the last entry in the snapshot, in milliseconds on the cluster's replicated clock.
+	// Time is the timestamp of the last entry in the snapshot, in milliseconds on the cluster's
+	// replicated clock.
 	Time int64
 	// Size is the size in bytes of the state machine's data in the snapshot file.
 	Size int64
-	// Memory is the size of the state in memory, or 0 if that is unknown. With small keys it is several times Size.
+	// Memory is the size of the state in memory, or 0 if that is unknown. With small keys it is
+	// several times Size.
 	Memory int64
 }
 
@@ -241,8 +253,8 @@ type Rejected struct {
 type State struct {
 	Term, Leader, Commit, Applied uint64
 	Role                          Role
-	// Complete is the applied index up to which all membership changes are complete. The old voters are then no longer needed, even
-	// after a restart. A change is complete when:
+	// Complete is the applied index up to which all membership changes are complete. The old voters
+	// are then no longer needed, even after a restart. A change is complete when:
 	//
 	//   - the joint configuration has ended, and
 	//   - a majority of the new voters has recorded on disk that the change is committed.
@@ -254,8 +266,9 @@ type State struct {
 	// TermCommitted means that this member is the leader and has committed an entry of
 	// its term. A leader must not serve reads before that.
 	TermCommitted bool
-	// OnlyVoter means that this leader is the only voter, and has committed an entry of its term. Reads can then use State.Commit as
-	// their read index. This relies on State.Commit being published before the entries are applied.
+	// OnlyVoter means that this leader is the only voter, and has committed an entry of its term.
+	// Reads can then use State.Commit as their read index. This relies on State.Commit being
+	// published before the entries are applied.
 	OnlyVoter bool
 	// LeaseUntil is when this leader's read lease expires, on the clock of Input.Now; 0
 	// means that there is no lease.
@@ -272,32 +285,36 @@ type State struct {
 	// has a faster disk. It is the duration of the log write that caused the transfer. Otherwise it
 	// is 0.
 	SlowWrite time.Duration
-	// LeadAfter is set after this member has lost the leadership. It is the earliest time at which the leadership should be transferred
-	// back. It uses the same clock as Input.Now; 0 means no restriction.
+	// LeadAfter is set after this member has lost the leadership. It is the earliest time at which
+	// the leadership should be transferred back. It uses the same clock as Input.Now; 0 means no
+	// restriction.
 	LeadAfter int64
-	// Resigned is the time at which this member last gave up the leadership because it was isolated or could not commit. It uses the
-	// same clock as Input.Now; 0 means never.
+	// Resigned is the time at which this member last gave up the leadership because it was isolated
+	// or could not commit. It uses the same clock as Input.Now; 0 means never.
 	Resigned int64
-	// Yielded is when this member last began to give up the leadership because of a local fault or unreachable voters. It uses the
-	// clock of Input.Now; 0 means never.
+	// Yielded is when this member last began to give up the leadership because of a local fault or
+	// unreachable voters. It uses the clock of Input.Now; 0 means never.
 	Yielded int64
-	// Stuck means that this member has unapplied entries in its log, and has applied none for five election timeouts.
+	// Stuck means that this member has unapplied entries in its log, and has applied none for five
+	// election timeouts.
 	Stuck bool
-	// Failing means that this member has a [Fault], or that large messages to or from the leader do not arrive.
+	// Failing means that this member has a [Fault], or that large messages to or from the leader do
+	// not arrive.
 	Failing bool
-	// Paused means that this member applies no entries, because it lacks the memory. It is false without a memory limit.
+	// Paused means that this member applies no entries, because it lacks the memory. It is false
+	// without a memory limit.
 	Paused bool
-	// OthersHaveRoom means that enough other voters have free memory and disk space to form a majority without this member. It is
-	// always false if no memory limit is set.
+	// OthersHaveRoom means that enough other voters have free memory and disk space to form a
+	// majority without this member. It is always false if no memory limit is set.
 	OthersHaveRoom bool
-	// NeededPaused is normally 0. If this leader's quorum depends on voters that are paused for lack of memory, it is the ID of one
-	// such voter.
+	// NeededPaused is normally 0. If this leader's quorum depends on voters that are paused for
+	// lack of memory, it is the ID of one such voter.
 	NeededPaused uint64
-	// PausedRoom is the highest soft memory limit ([Memory.Room]) among the voters that are paused for lack of memory, in bytes, or 0
-	// if there are none. Only the leader sets it.
+	// PausedRoom is the highest soft memory limit ([Memory.Room]) among the voters that are paused
+	// for lack of memory, in bytes, or 0 if there are none. Only the leader sets it.
 	PausedRoom int64
-	// LostIndex is the index of an entry that this member has committed, but that a later leader does not have. Normally there is no
-	// such entry, and LostIndex is 0.
+	// LostIndex is the index of an entry that this member has committed, but that a later leader
+	// does not have. Normally there is no such entry, and LostIndex is 0.
 	LostIndex uint64
 
 	minTime    int64 // greatest cluster time in the log, in milliseconds
@@ -306,25 +323,28 @@ type State struct {
 	withRoom   *[]uint64 // the members that have room for more data; a pointer keeps State comparable
 }
 
-// ClusterTime returns the timestamp, in milliseconds, that this leader would give a new log entry. Later entries never get a lower one.
-// Pass the current time on the clock of Input.Now.
+// ClusterTime returns the timestamp, in milliseconds, that this leader would give a new log entry.
+// Later entries never get a lower one. Pass the current time on the clock of Input.Now.
 func (s *State) ClusterTime(now int64) int64 { return max(s.minTime, (now+s.timeOffset)/1e6) }
 
-// HasVote reports whether a member is a voter. In a joint configuration, the previous voters also have a vote.
+// HasVote reports whether a member is a voter. In a joint configuration, the previous voters also
+// have a vote.
 func (s *State) HasVote(id uint64) bool {
 	return slices.Contains(s.confState.GetVoters(), id) || slices.Contains(s.confState.GetVotersOutgoing(), id)
 }
 
-// FailedAsLeader reports whether this member has a stalled disk or has recently lost the leadership. Pass the current time on the clock
-// of Input.Now.
+// FailedAsLeader reports whether this member has a stalled disk or has recently lost the
+// leadership. Pass the current time on the clock of Input.Now.
 //
-// Each member tracks its own failures. The leader may not know of them if it has restarted or runs an older Concord version.
+// Each member tracks its own failures. The leader may not know of them if it has restarted or runs
+// an older Concord version.
 func (s *State) FailedAsLeader(now int64) bool { return s.DiskStalled || now < s.LeadAfter }
 
 // Role is a member's role in Raft.
 type Role uint8
 
-// These are the Raft roles. [Core] reports a learner as Follower. The value Learner is set only outside of Core.
+// These are the Raft roles. [Core] reports a learner as Follower. The value Learner is set only
+// outside of Core.
 const (
 	Follower Role = iota
 	PreCandidate
@@ -359,8 +379,9 @@ type MemberChange struct {
 	ID   uint64
 }
 
-// ConfChange changes the Raft configuration. A change of several members uses joint consensus. If ConfChange.Members is empty, the
-// change only passes ConfChange.Context to the state machine, for example to update an address.
+// ConfChange changes the Raft configuration. A change of several members uses joint consensus. If
+// ConfChange.Members is empty, the change only passes ConfChange.Context to the state machine, for
+// example to update an address.
 type ConfChange struct {
 	Members []MemberChange
 	// Context is passed to Machine.ApplyMembers.

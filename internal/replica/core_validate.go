@@ -30,14 +30,15 @@ func (c *Core) receiveRaft(from uint64, header raftHeader, encoded []byte) error
 	if m.GetType() == raftpb.MsgSnap {
 		return fmt.Errorf("%w: snapshot message outside of a snapshot stream", errInvalidMessage)
 	}
-	// The connection to the previous leader was closed, so that member has probably stopped. Ignore its late messages. They would make
-	// this member follow it again.
+	// The connection to the previous leader was closed, so that member has probably stopped. Ignore
+	// its late messages. They would make this member follow it again.
 	fromLostLeader := from == c.election.lostLeader && c.now < c.election.lostUntil
 	if fromLostLeader && m.GetTerm() <= c.state.Term {
 		return nil
 	}
-	// Note that the follower has answered a MsgApp, even if its answer fails the validation below. The leader then keeps sending
-	// entries to a follower whose log has diverged, which lets the follower detect the divergence; see checkCommitted.
+	// Note that the follower has answered a MsgApp, even if its answer fails the validation below.
+	// The leader then keeps sending entries to a follower whose log has diverged, which lets the
+	// follower detect the divergence; see checkCommitted.
 	if m.GetType() == raftpb.MsgAppResp {
 		c.appendAnswered(m)
 	}
@@ -57,8 +58,9 @@ func (c *Core) stepMessage(m *raftpb.Message, header raftHeader) error {
 		if currentTerm {
 			c.election.timerStart = c.runTime()
 			c.checkCommitted(m)
-			// If the leader lacks an entry that this member has committed, do not respond at all. A rejection would make the leader
-			// resend forever. An acceptance would make it believe that this member has stored the leader's entries.
+			// If the leader lacks an entry that this member has committed, do not respond at all. A
+			// rejection would make the leader resend forever. An acceptance would make it believe
+			// that this member has stored the leader's entries.
 			if c.state.LostIndex != 0 {
 				return nil
 			}
@@ -134,8 +136,9 @@ func (c *Core) checkMessage(m *raftpb.Message) error {
 	case raftpb.MsgApp:
 		return checkAppend(m)
 	case raftpb.MsgAppResp:
-		// Reject a follower's acknowledgement of entries beyond the end of this leader's log. A follower can have such entries only if
-		// this leader sent them and then lost them in a crash.
+		// Reject a follower's acknowledgement of entries beyond the end of this leader's log. A
+		// follower can have such entries only if this leader sent them and then lost them in a
+		// crash.
 		if c.leadsTerm(m.GetTerm()) && m.GetIndex() > c.writes.lastIndex {
 			return fmt.Errorf("the follower acknowledged entry %d, but the log of the leader ends at entry %d", m.GetIndex(), c.writes.lastIndex)
 		}
@@ -164,7 +167,8 @@ func (c *Core) checkMessage(m *raftpb.Message) error {
 	return nil
 }
 
-// checkAppend returns an error unless the entries of a MsgApp are consecutive, and their terms never decrease.
+// checkAppend returns an error unless the entries of a MsgApp are consecutive, and their terms
+// never decrease.
 func checkAppend(m *raftpb.Message) error {
 	index, term := m.GetIndex(), m.GetLogTerm()
 	onlyOneIsZero := (index == 0) != (term == 0)
@@ -196,8 +200,9 @@ func checkReadContext(m *raftpb.Message, limit uint64) error {
 	return nil
 }
 
-// checkCommitted sets State.LostIndex if the leader sends entries that differ from those that this member has committed. Raft assumes
-// that this cannot happen, but it can if another voter was started from an old copy of its disk.
+// checkCommitted sets State.LostIndex if the leader sends entries that differ from those that this
+// member has committed. Raft assumes that this cannot happen, but it can if another voter was
+// started from an old copy of its disk.
 func (c *Core) checkCommitted(m *raftpb.Message) {
 	check := func(index, term uint64) {
 		if c.state.LostIndex != 0 || index > c.state.Applied {
@@ -217,7 +222,8 @@ func (c *Core) checkCommitted(m *raftpb.Message) {
 	}
 }
 
-// contradictsLog reports whether this member's log entry at p.Index is known to have a term other than p.Term.
+// contradictsLog reports whether this member's log entry at p.Index is known to have a term other
+// than p.Term.
 func (c *Core) contradictsLog(p LogPosition) bool {
 	own, err := c.storage.Term(p.Index)
 	if errors.Is(err, raft.ErrCompacted) {

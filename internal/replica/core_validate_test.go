@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// The other voters have returned to old copies of their disks, and this member has removed the entries that differ.
+// The other voters have returned to old copies of their disks, and this member has removed the
+// entries that differ.
 func TestLostWritesInRemovedEntries(t *testing.T) {
 	t.Parallel()
 	c, _, received := twoSnapshots(t)
@@ -25,7 +26,8 @@ func TestLostWritesInRemovedEntries(t *testing.T) {
 	}
 }
 
-// The leader would answer each rejection with the same message, and would count an acknowledgement as a copy of its own entries.
+// The leader would answer each rejection with the same message, and would count an acknowledgement
+// as a copy of its own entries.
 func TestNoResponseToEntriesThatContradictCommittedOnes(t *testing.T) {
 	t.Parallel()
 	c, _, received := twoSnapshots(t)

@@ -64,15 +64,17 @@ func (c *Core) storageAppend(m *raftpb.Message) {
 	changesLog := len(w.entries) > 0 || w.install.Index != 0
 	changesTermOrVote := c.writes.hardState.Term != old.Term || c.writes.hardState.Vote != old.Vote
 	if !changesLog && !changesTermOrVote {
-		// Only the commit index has changed. Skip the disk write, because the next log write will include the commit index. w.responses
-		// must still wait until earlier log writes are durable.
+		// Only the commit index has changed. Skip the disk write, because the next log write will
+		// include the commit index. w.responses must still wait until earlier log writes are
+		// durable.
 		c.deliverWhenDurable(w.responses)
 		return
 	}
 	c.startWrite(w, b)
 }
 
-// deliverWhenDurable delivers messages as soon as all log writes that have been requested so far are durable.
+// deliverWhenDurable delivers messages as soon as all log writes that have been requested so far
+// are durable.
 func (c *Core) deliverWhenDurable(messages []*raftpb.Message) {
 	if n := len(c.writes.pending); n > 0 {
 		last := &c.writes.pending[n-1]
@@ -82,13 +84,14 @@ func (c *Core) deliverWhenDurable(messages []*raftpb.Message) {
 	}
 }
 
-// entriesCommitted records that the given entries are committed. Call it before writing the commit index to disk.
+// entriesCommitted records that the given entries are committed. Call it before writing the commit
+// index to disk.
 func (c *Core) entriesCommitted(ents []*raftpb.Entry) {
 	for _, e := range ents {
 		c.writes.committed = e.GetIndex()
 		if e.GetType() != raftpb.EntryNormal && removesMember(decodeChange(e), c.id) {
-			// Remember the index of the entry that removes this member, so that logWrites.storableCommit can keep the commit index on
-			// disk below it.
+			// Remember the index of the entry that removes this member, so that
+			// logWrites.storableCommit can keep the commit index on disk below it.
 			c.writes.removal = e.GetIndex()
 		}
 	}
@@ -103,8 +106,9 @@ func removesMember(cc *raftpb.ConfChangeV2, id uint64) bool {
 // maxCommit returns the commit index that the next log write stores on disk.
 func (w *logWrites) maxCommit() uint64 { return max(w.storableCommit(), w.savedCommit) }
 
-// storableCommit returns the highest index that is committed, durable, and may be written to disk as the commit index.
-// If an entry removes this member from the cluster, the result stays below the index of that entry.
+// storableCommit returns the highest index that is committed, durable, and may be written to disk
+// as the commit index. If an entry removes this member from the cluster, the result stays below the
+// index of that entry.
 //
 // The reason is that a removed member may hold the only copy of the newest entries. After a
 // restart, it must be able to vote and to replicate these entries. It can do so only if its disk
@@ -148,8 +152,8 @@ func (c *Core) saveCommitIndex() {
 	}
 }
 
-// saveConfiguration writes the commit index to disk right after a configuration change was applied. Without this write, a restart would
-// bring back the previous configuration; see [State.Complete].
+// saveConfiguration writes the commit index to disk right after a configuration change was applied.
+// Without this write, a restart would bring back the previous configuration; see [State.Complete].
 func (c *Core) saveConfiguration() {
 	w := &c.writes
 	if w.savedCommit < c.conf.index && w.maxCommit() >= c.conf.index {
@@ -157,9 +161,11 @@ func (c *Core) saveConfiguration() {
 	}
 }
 
-// FinalWrite returns the log write that saves the commit index at a clean shutdown, or false if it is already saved.
+// FinalWrite returns the log write that saves the commit index at a clean shutdown, or false if it
+// is already saved.
 //
-// The caller must first wait for any running log write, but need not execute the queued ones. Do not call Step afterwards.
+// The caller must first wait for any running log write, but need not execute the queued ones. Do
+// not call Step afterwards.
 func (c *Core) FinalWrite() (b Batch, necessary bool) {
 	b.State = c.storage.log.State()
 	commit := c.writes.storableCommit()
@@ -178,8 +184,8 @@ func (c *Core) writeDuration() time.Duration {
 	return time.Duration(c.now - c.writes.pending[0].started)
 }
 
-// writesDone is called when the log writes up to the number seq are durable. It does the work that depends on them, such as sending
-// responses and installing a snapshot.
+// writesDone is called when the log writes up to the number seq are durable. It does the work that
+// depends on them, such as sending responses and installing a snapshot.
 func (c *Core) writesDone(seq uint64) {
 	if seq > c.writes.lastSeq {
 		panic(fmt.Sprintf("replica: write %d is reported as durable, but the last write is %d", seq, c.writes.lastSeq))
@@ -221,18 +227,19 @@ func (w *logWrites) installsSnapshot(index uint64) bool {
 	return slices.ContainsFunc(w.pending, func(p pendingWrite) bool { return p.install.Index >= index })
 }
 
-// areSlow reports whether log writes take more than 2 ms on average. With such a slow disk, allowing more uncommitted log entries gave
-// a higher throughput in measurements.
+// areSlow reports whether log writes take more than 2 ms on average. With such a slow disk,
+// allowing more uncommitted log entries gave a higher throughput in measurements.
 func (w *logWrites) areSlow() bool { return w.averageDuration > int64(2*time.Millisecond) }
 
-// An idle member empties its cache of log entries, which saves up to 16 MiB. It does so after idleCacheTime without a new entry, if the
-// cache holds at least minIdleCache bytes.
+// An idle member empties its cache of log entries, which saves up to 16 MiB. It does so after
+// idleCacheTime without a new entry, if the cache holds at least minIdleCache bytes.
 const (
 	idleCacheTime = 2 * time.Second
 	minIdleCache  = 256 << 10
 )
 
-// cacheEntries adds log entries that are already on disk to the in-memory cache from which raft reads them.
+// cacheEntries adds log entries that are already on disk to the in-memory cache from which raft
+// reads them.
 func (c *Core) cacheEntries(entries []*raftpb.Entry) {
 	c.storage.append(entries)
 	if len(entries) > 0 && c.storage.bytes >= minIdleCache {

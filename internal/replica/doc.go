@@ -18,8 +18,8 @@
 //
 // # Working members
 //
-// A failure detector beside Raft decides which members work. The comment of the type detector has its rules, and that of
-// Core.checkLeadership says when a leader gives up its role.
+// A failure detector beside Raft decides which members work. The comment of the type detector has
+// its rules, and that of Core.checkLeadership says when a leader gives up its role.
 //
 // # Change of leader
 //

@@ -19,8 +19,9 @@ var (
 	ErrTransferFailed = errors.New("replica: leadership transfer timed out")
 	// ErrClosed means that a method was called on a replica that had already stopped.
 	ErrClosed = errors.New("replica: closed")
-	// ErrChangePending means that a membership change is not possible yet, but can be retried. Either another change is in progress, or
-	// the leader has not yet confirmed that the future voters work.
+	// ErrChangePending means that a membership change is not possible yet, but can be retried.
+	// Either another change is in progress, or the leader has not yet confirmed that the future
+	// voters work.
 	ErrChangePending = errors.New("replica: another membership change is in progress")
 	// ErrLearnerNotReady means that the learner has not caught up with the leader.
 	ErrLearnerNotReady = errors.New("replica: learner has not caught up with the leader")

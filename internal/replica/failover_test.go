@@ -116,7 +116,8 @@ func TestLeaderIsIsolated(t *testing.T) {
 			})
 		}
 		c.checkCommands(commands)
-		// A voter that was cut off in an earlier round can still wait for campaignDelay. That must be rare, and within the promised time.
+		// A voter that was cut off in an earlier round can still wait for campaignDelay. That must
+		// be rare, and within the promised time.
 		checkOutages(t, outages, 1500*time.Millisecond, 10*time.Second)
 		prompt := slices.DeleteFunc(outages, func(d time.Duration) bool { return d > campaignDelay*time.Second })
 		if len(prompt) < 396 {

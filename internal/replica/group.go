@@ -7,15 +7,15 @@ import "encoding/binary"
 type Group struct {
 	// Seq numbers the groups of one process from 1.
 	Seq uint64
-	// RequiredTerm, if not 0, restricts who may append these commands to the log: only this member, and only as the leader of that
-	// term.
+	// RequiredTerm, if not 0, restricts who may append these commands to the log: only this member,
+	// and only as the leader of that term.
 	RequiredTerm uint64
 	// Count is the number of commands in Data.
 	Count int
 	// Data contains the commands. The length of each command precedes it, as a uvarint.
 	Data []byte
-	// CreatedAt is when the first command was added to this Group, on the monotonic clock of [Input.Now]. If it is 0, [Core] uses the
-	// time at which it receives the Group.
+	// CreatedAt is when the first command was added to this Group, on the monotonic clock of
+	// [Input.Now]. If it is 0, [Core] uses the time at which it receives the Group.
 	CreatedAt int64
 
 	lengthBytes int // size of the lengths in Data

@@ -2,12 +2,13 @@ package replica
 
 import "fmt"
 
-// Fault is the reason why a member is unhealthy. A healthy member receives, stores and applies the leader's entries in time, and its
-// data directory exists. See [detector] for the exact rules.
+// Fault is the reason why a member is unhealthy. A healthy member receives, stores and applies the
+// leader's entries in time, and its data directory exists. See [detector] for the exact rules.
 type Fault uint8
 
-// The faults of a member. The leader detects FaultSilent, FaultLink and FaultLog. A member detects all other faults itself, and sends
-// their numeric values to its peers. These values must therefore not change.
+// The faults of a member. The leader detects FaultSilent, FaultLink and FaultLog. A member detects
+// all other faults itself, and sends their numeric values to its peers. These values must therefore
+// not change.
 const (
 	NoFault Fault = iota
 	FaultStalled
@@ -35,7 +36,8 @@ var faultTexts = [...]string{
 	FaultMemory:      "has reached its memory limit",
 }
 
-// String describes the fault as a phrase that follows the name of a member, such as "has a full disk". It returns "" for NoFault.
+// String describes the fault as a phrase that follows the name of a member, such as "has a full
+// disk". It returns "" for NoFault.
 func (f Fault) String() string {
 	if int(f) < len(faultTexts) {
 		return faultTexts[f]
@@ -46,16 +48,17 @@ func (f Fault) String() string {
 // Departure is the announced end of a member.
 type Departure uint8
 
-// The values of [Departure]. A Staying member continues to run. A Stopping member will shut down soon, whatever happens, and may
-// restart later. A Leaving member runs until the cluster has removed it.
+// The values of [Departure]. A Staying member continues to run. A Stopping member will shut down
+// soon, whatever happens, and may restart later. A Leaving member runs until the cluster has
+// removed it.
 const (
 	Staying Departure = iota
 	Stopping
 	Leaving
 )
 
-// SetFault reports a fault of this member that the replica cannot detect itself, such as a full disk. NoFault reports that the fault
-// has ended.
+// SetFault reports a fault of this member that the replica cannot detect itself, such as a full
+// disk. NoFault reports that the fault has ended.
 func (r *Replica) SetFault(f Fault) {
 	previous := Fault(r.fault.Swap(uint32(f)))
 	if previous != f {
@@ -66,5 +69,6 @@ func (r *Replica) SetFault(f Fault) {
 // Fault returns the argument of the last SetFault.
 func (r *Replica) Fault() Fault { return Fault(r.fault.Load()) }
 
-// SetDeparture tells the other members that this member is about to shut down or to leave the cluster.
+// SetDeparture tells the other members that this member is about to shut down or to leave the
+// cluster.
 func (r *Replica) SetDeparture(d Departure) { r.inbox.put(Input{Kind: InputDeparture, ID: uint64(d)}) }

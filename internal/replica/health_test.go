@@ -28,7 +28,8 @@ func FuzzReports(f *testing.F) {
 	})
 }
 
-// eachNetwork calls check for all sets of links between n voters. Bit b of links[a] is a link, and each clique is a set of bits.
+// eachNetwork calls check for all sets of links between n voters. Bit b of links[a] is a link, and
+// each clique is a set of bits.
 func eachNetwork(n int, check func(links, cliques []uint)) {
 	links, cliques := make([]uint, n), []uint(nil)
 	for set := range uint(1) << (n * (n - 1) / 2) {

@@ -6,8 +6,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// LastTime returns the latest timestamp in the snapshot and in the log up to the given index. It uses only the snapshot's Index and
-// Time.
+// LastTime returns the latest timestamp in the snapshot and in the log up to the given index. It
+// uses only the snapshot's Index and Time.
 func LastTime(log LogReader, from SnapshotMeta, last uint64) (int64, error) {
 	for i := last; i > from.Index; i-- {
 		entries, err := log.Entries(i, i+1, 0)

@@ -13,7 +13,8 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/transport"
 )
 
-// runCore passes inputs and requests to the core, and distributes its output, until the replica stops.
+// runCore passes inputs and requests to the core, and distributes its output, until the replica
+// stops.
 func (r *Replica) runCore() error {
 	timer := time.NewTimer(time.Hour)
 	var scheduled int64 // the time of the next tick; see Core.NextTick
@@ -29,7 +30,8 @@ func (r *Replica) runCore() error {
 		r.awaitMoreCalls()
 		r.stepRequests()
 		r.dispatch(r.takeOutput())
-		// Keep passing waiting requests to r.core until it accepts no more. Each takeOutput call can make room for more proposals.
+		// Keep passing waiting requests to r.core until it accepts no more. Each takeOutput call
+		// can make room for more proposals.
 		for r.stepRequests() {
 			r.dispatch(r.takeOutput())
 		}
@@ -51,13 +53,15 @@ func (r *Replica) runCore() error {
 
 // takeOutput returns the work that the Raft logic has requested; see [Core.Take].
 func (r *Replica) takeOutput() Output {
-	// Read the clock as late as possible, so that no write gets a timestamp from before its request started.
+	// Read the clock as late as possible, so that no write gets a timestamp from before its request
+	// started.
 	r.core.wall = r.cfg.Wall()
 	return r.core.Take()
 }
 
 // awaitMoreCalls lets other goroutines run, so that more calls can share the next log entry or read
-// index request. awaitMoreCalls does not sleep, so a single call without concurrent calls is not delayed.
+// index request. awaitMoreCalls does not sleep, so a single call without concurrent calls is not
+// delayed.
 func (r *Replica) awaitMoreCalls() {
 	if n := r.proposals.openCount(); n > 0 && r.core.ReadyForGroup(n, 0) {
 		yieldWhileGrowing(n, r.proposals.openCount)
@@ -67,7 +71,8 @@ func (r *Replica) awaitMoreCalls() {
 	}
 }
 
-// yieldWhileGrowing lets other goroutines run until count() stops changing. It yields at most 8 times. n is the initial count.
+// yieldWhileGrowing lets other goroutines run until count() stops changing. It yields at most 8
+// times. n is the initial count.
 func yieldWhileGrowing(n int, count func() int) {
 	for range 8 {
 		runtime.Gosched()
@@ -79,8 +84,8 @@ func yieldWhileGrowing(n int, count func() int) {
 	}
 }
 
-// stepRequests passes waiting proposals and reads to the Raft logic in r.core, if that can accept them. It reports whether it passed
-// any.
+// stepRequests passes waiting proposals and reads to the Raft logic in r.core, if that can accept
+// them. It reports whether it passed any.
 func (r *Replica) stepRequests() (stepped bool) {
 	for g := r.proposals.takeTermBound(); g != nil; g = r.proposals.takeTermBound() {
 		r.core.Step(Input{Kind: InputPropose, Now: r.core.now, Group: g})
@@ -102,8 +107,8 @@ func (r *Replica) stepRequests() (stepped bool) {
 
 // dispatch hands the messages, log writes and other work in o to the goroutines that execute them.
 func (r *Replica) dispatch(o Output) {
-	// Publish the state before sending messages. Local reads must see that our read lease has ended before a message lets another
-	// member become leader.
+	// Publish the state before sending messages. Local reads must see that our read lease has ended
+	// before a message lets another member become leader.
 	r.publishState(o.State)
 	r.snapshots.installing.Store(r.core.isInstalling())
 	for _, m := range o.Messages {
@@ -215,7 +220,8 @@ func (r *Replica) publishState(s State) {
 	}
 }
 
-// logProblems logs each problem that is present in the new state s, but not in the previous state old.
+// logProblems logs each problem that is present in the new state s, but not in the previous state
+// old.
 func (r *Replica) logProblems(old, s *State) {
 	if s.Leaderless && !old.Leaderless {
 		r.cfg.Logger.Warn("no leader: writes and linearizable reads are rejected until a leader is elected", "term", s.Term)
@@ -241,8 +247,9 @@ func (r *Replica) logProblems(old, s *State) {
 	}
 }
 
-// rejectCalls fails waiting and new calls while this member has no leader or is paused for lack of memory, because they could
-// otherwise wait indefinitely. It accepts calls again when that state ends.
+// rejectCalls fails waiting and new calls while this member has no leader or is paused for lack of
+// memory, because they could otherwise wait indefinitely. It accepts calls again when that state
+// ends.
 func (r *Replica) rejectCalls(old, s *State) {
 	rejected := old.Leaderless || old.Paused
 	rejects := s.Leaderless || s.Paused

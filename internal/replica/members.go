@@ -18,8 +18,8 @@ func (r *Replica) ProposeConfChange(ctx context.Context, change ConfChange) (any
 	return w.wait(ctx)
 }
 
-// WaitComplete returns when all configuration changes up to index are complete; see [State.Complete]. Its errors wrap
-// ErrOutcomeUnknown.
+// WaitComplete returns when all configuration changes up to index are complete; see
+// [State.Complete]. Its errors wrap ErrOutcomeUnknown.
 func (r *Replica) WaitComplete(ctx context.Context, index uint64) error {
 	for r.state.Load().Complete < index {
 		select {
@@ -33,8 +33,8 @@ func (r *Replica) WaitComplete(ctx context.Context, index uint64) error {
 	return nil
 }
 
-// StoreCommitIndex writes the commit index to the log, so that the next start continues with the same configuration and
-// data. Call it only after Run has returned nil.
+// StoreCommitIndex writes the commit index to the log, so that the next start continues with the
+// same configuration and data. Call it only after Run has returned nil.
 func (r *Replica) StoreCommitIndex() error {
 	b, necessary := r.core.FinalWrite()
 	if !necessary || r.Fault() == FaultNoDirectory {
@@ -43,10 +43,10 @@ func (r *Replica) StoreCommitIndex() error {
 	return r.cfg.Log.Append(b)
 }
 
-// TransferLeader transfers leadership to a voter. The argument to is the ID of this
-// voter; 0 selects the voter with the best [Standing]. TransferLeader returns when this member knows
-// the new leader. It returns ErrTransferFailed if another voter becomes leader, or if
-// there is no new leader after two election timeouts.
+// TransferLeader transfers leadership to a voter. The argument to is the ID of this voter; 0
+// selects the voter with the best [Standing]. TransferLeader returns when this member knows the new
+// leader. It returns ErrTransferFailed if another voter becomes leader, or if there is no new
+// leader after two election timeouts.
 func (r *Replica) TransferLeader(ctx context.Context, to uint64) error {
 	from := r.state.Load()
 	if from.Leader == 0 {
@@ -106,15 +106,18 @@ func (r *Replica) Applied() uint64 { return r.progress.applied.Load() }
 // Term returns the current term. It is faster than Status.
 func (r *Replica) Term() uint64 { return r.state.Load().Term }
 
-// AdvanceTime lets tests make deadlines expire. On a leader, it moves the clock for log entry timestamps forward to ms milliseconds. It
-// is asynchronous, so the next entry may still get an earlier time.
+// AdvanceTime lets tests make deadlines expire. On a leader, it moves the clock for log entry
+// timestamps forward to ms milliseconds. It is asynchronous, so the next entry may still get an
+// earlier time.
 func (r *Replica) AdvanceTime(ms int64) { r.inbox.put(Input{Kind: InputAdvanceTime, Time: ms}) }
 
-// Changed returns a channel that is closed at the next change of the term, leader, role, configuration or [State.LostIndex].
+// Changed returns a channel that is closed at the next change of the term, leader, role,
+// configuration or [State.LostIndex].
 func (r *Replica) Changed() <-chan struct{} { return *r.changed.Load() }
 
-// Leadership describes this member's current term as leader. It is the zero value if the member is not the leader. It is also zero
-// until the leader has applied an entry of its term, and while its disk is stalled.
+// Leadership describes this member's current term as leader. It is the zero value if the member is
+// not the leader. It is also zero until the leader has applied an entry of its term, and while its
+// disk is stalled.
 type Leadership struct {
 	Term uint64
 	// HeldFor is the time since this leader applied the first entry of its term.
@@ -123,8 +126,8 @@ type Leadership struct {
 	Time int64
 }
 
-// Leadership returns the term in which this member leads, and for how long it has led. The result is zero if the member is not a
-// working leader. The call does not block.
+// Leadership returns the term in which this member leads, and for how long it has led. The result
+// is zero if the member is not a working leader. The call does not block.
 func (r *Replica) Leadership() Leadership {
 	s := r.state.Load()
 	if s.LeaderSince == 0 || s.DiskStalled {

@@ -8,15 +8,16 @@ func (r *Replica) SetMemory(m Memory) {
 	r.inbox.put(Input{Kind: InputMemory, Memory: &m})
 }
 
-// checkSnapshotSize rejects a snapshot from the leader that exceeds this member's memory limit. The member could not restart from so
-// large a snapshot.
+// checkSnapshotSize rejects a snapshot from the leader that exceeds this member's memory limit. The
+// member could not restart from so large a snapshot.
 func (r *Replica) checkSnapshotSize(announced SnapshotInfo) error {
 	s := r.state.Load()
 	limit := r.memoryLimit.Load()
 	size := announced.neededMemory()
 	fits := limit == 0 || size <= limit
-	// This member is needed for a majority if too few other voters have free memory and disk space. If it is also paused for lack of
-	// memory, it accepts even a snapshot that exceeds its memory limit.
+	// This member is needed for a majority if too few other voters have free memory and disk space.
+	// If it is also paused for lack of memory, it accepts even a snapshot that exceeds its memory
+	// limit.
 	isNeeded := s.Paused && !s.OthersHaveRoom
 	if fits || isNeeded {
 		return nil
@@ -28,5 +29,6 @@ func (r *Replica) checkSnapshotSize(announced SnapshotInfo) error {
 // Paused returns [State.Paused].
 func (r *Replica) Paused() bool { return r.state.Load().Paused }
 
-// HasRoomWithout reports whether a quorum of voters is known to have free memory and disk space. The given member is not counted.
+// HasRoomWithout reports whether a quorum of voters is known to have free memory and disk space.
+// The given member is not counted.
 func (r *Replica) HasRoomWithout(id uint64) bool { return r.state.Load().hasRoomWithout(id) }

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// The only voter reads without a quorum round. This must end with the second voter, and when the member stops.
+// The only voter reads without a quorum round. This must end with the second voter, and when the
+// member stops.
 func TestReadsOfTheOnlyVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1, Options{})

@@ -15,20 +15,23 @@ type Options struct {
 	// campaigns. Each follower adds a random time of up to the same length. The default
 	// is 10 heartbeat intervals; the minimum is 5.
 	ElectionTimeout time.Duration
-	// JumboFrames makes the health probes to other members always as large as an Ethernet jumbo frame. By default, they are this large
-	// only after the member has sent or received a large message.
+	// JumboFrames makes the health probes to other members always as large as an Ethernet jumbo
+	// frame. By default, they are this large only after the member has sent or received a large
+	// message.
 	JumboFrames bool
 	// TickInterval is the resolution of timers. The default is a fifth of HeartbeatInterval.
 	TickInterval time.Duration
 	// NoLeaderTimeout is how long calls wait for a leader before they fail with
 	// ErrNoLeader. The default is 5 election timeouts.
 	NoLeaderTimeout time.Duration
-	// ReadLease lets the leader serve reads without asking a quorum; see [Replica.LeaderRead]. A quorum of members must enable it, and
-	// the members' clock rates must differ by less than 1/8.
+	// ReadLease lets the leader serve reads without asking a quorum; see [Replica.LeaderRead]. A
+	// quorum of members must enable it, and the members' clock rates must differ by less than 1/8.
 	//
-	// If ReadLease may have been enabled before a restart, enable it again, so that the member honors the leases that it has granted.
+	// If ReadLease may have been enabled before a restart, enable it again, so that the member
+	// honors the leases that it has granted.
 	ReadLease bool
-	// UncheckedRemovals lets a leader accept a configuration change even if no majority of the resulting voters responds.
+	// UncheckedRemovals lets a leader accept a configuration change even if no majority of the
+	// resulting voters responds.
 	UncheckedRemovals bool
 	// MaxPending is the maximum number of proposals on this member that wait for a
 	// result. The default is 65,536.
@@ -53,8 +56,8 @@ type Options struct {
 	// SnapshotBytes is the number of bytes by which the log grows before the replica takes the next
 	// snapshot. If the last snapshot is larger, its size applies instead. The default is 64 MiB.
 	SnapshotBytes int64
-	// CatchUpBytes is the maximum size of the log entries that are retained only for slow followers. The default is 2*max(SnapshotBytes,
-	// size of the last snapshot) + SnapshotBytes.
+	// CatchUpBytes is the maximum size of the log entries that are retained only for slow
+	// followers. The default is 2*max(SnapshotBytes, size of the last snapshot) + SnapshotBytes.
 	CatchUpBytes int64
 }
 

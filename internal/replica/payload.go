@@ -24,7 +24,8 @@ const (
 	wallVersion    = 2
 	wallHeader     = 17
 	changeFields   = 24
-	// maxGroupHeader is the maximum size in bytes of the header before each batch of commands ([Group]) in a log entry.
+	// maxGroupHeader is the maximum size in bytes of the header before each batch of commands
+	// ([Group]) in a log entry.
 	maxGroupHeader = 16 + 3*binary.MaxVarintLen64
 )
 
@@ -37,7 +38,8 @@ type encodedGroup struct {
 	data                     []byte
 }
 
-// appendPayloadHeader appends the header of an entry. If wall is 0, it writes the header of version 1, which has no wall-clock time.
+// appendPayloadHeader appends the header of an entry. If wall is 0, it writes the header of version
+// 1, which has no wall-clock time.
 func appendPayloadHeader(dst []byte, time, wall int64) []byte {
 	if wall == 0 {
 		return binary.LittleEndian.AppendUint64(append(dst, payloadVersion), uint64(time))
@@ -55,7 +57,8 @@ func appendGroup(dst []byte, g encodedGroup) []byte {
 	return append(dst, g.data...)
 }
 
-// payloadTime splits the data of a log entry into its monotonic timestamp, its wall-clock time, and the rest.
+// payloadTime splits the data of a log entry into its monotonic timestamp, its wall-clock time, and
+// the rest.
 func payloadTime(data []byte) (time, wall int64, rest []byte, err error) {
 	size := payloadHeader
 	if len(data) > 0 && data[0] == wallVersion {

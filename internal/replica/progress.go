@@ -19,7 +19,8 @@ type appliedWait struct {
 	waiters []*waiter
 }
 
-// waitFor arranges for the waiters to be woken once the log entry at index is applied. It does not block.
+// waitFor arranges for the waiters to be woken once the log entry at index is applied. It does not
+// block.
 func (p *progress) waitFor(index uint64, waiters ...*waiter) {
 	p.mu.Lock()
 	err := p.err
@@ -53,7 +54,8 @@ func (p *progress) set(index uint64) {
 	}
 }
 
-// reject makes all waiting calls and all future calls fail with err. reject(nil) lets future calls wait normally again.
+// reject makes all waiting calls and all future calls fail with err. reject(nil) lets future calls
+// wait normally again.
 func (p *progress) reject(err error) {
 	p.mu.Lock()
 	waiting := p.waiting
@@ -78,8 +80,8 @@ type readRounds struct {
 	err     error  // after close
 }
 
-// join queues the ReadIndex call w. All queued calls share the next read index request. If start is true, the caller must wake the Raft
-// loop to send that request.
+// join queues the ReadIndex call w. All queued calls share the next read index request. If start is
+// true, the caller must wake the Raft loop to send that request.
 func (r *readRounds) join(w *waiter) (start bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -90,8 +92,8 @@ func (r *readRounds) join(w *waiter) (start bool, err error) {
 	return r.id == 0 && len(r.next) == 1, nil
 }
 
-// concurrent returns how many reads are waiting to share the next ReadIndex request. It returns 0 if only one read is waiting, or if a
-// request is still in progress.
+// concurrent returns how many reads are waiting to share the next ReadIndex request. It returns 0
+// if only one read is waiting, or if a request is still in progress.
 func (r *readRounds) concurrent() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -101,8 +103,8 @@ func (r *readRounds) concurrent() int {
 	return len(r.next)
 }
 
-// start begins one ReadIndex request for all waiting reads, and returns its ID. It returns false if no read is waiting, or if a request
-// is already in progress.
+// start begins one ReadIndex request for all waiting reads, and returns its ID. It returns false if
+// no read is waiting, or if a request is already in progress.
 func (r *readRounds) start() (id uint64, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -12,8 +12,8 @@ type pendingGroup struct {
 	group   Group
 	waiters []*waiter
 	timing  Timing
-	// delay is the timer that holds this batch back, so that more commands can be added. It is nil if any command in the batch must be
-	// proposed at once; see [Replica.ProposeTimed].
+	// delay is the timer that holds this batch back, so that more commands can be added. It is nil
+	// if any command in the batch must be proposed at once; see [Replica.ProposeTimed].
 	delay *time.Timer
 }
 
@@ -40,8 +40,8 @@ func (g *pendingGroup) respond(values []any, err error) {
 	}
 }
 
-// proposals batches the commands of concurrent calls for Raft, and delivers each command's result to its caller. A batch is called a
-// group.
+// proposals batches the commands of concurrent calls for Raft, and delivers each command's result
+// to its caller. A batch is called a group.
 type proposals struct {
 	maxCount      int
 	maxBytes      int64
@@ -82,7 +82,8 @@ func (r *Replica) Pending() (count int, bytes int64) {
 	return r.proposals.count, r.proposals.bytes
 }
 
-// add appends a copy of cmd to the current batch of commands. It returns true if the caller must wake the Raft loop.
+// add appends a copy of cmd to the current batch of commands. It returns true if the caller must
+// wake the Raft loop.
 func (p *proposals) add(cmd []byte, delay time.Duration) (w *waiter, wake bool, err error) {
 	w = newWaiter(&p.waiters)
 	p.mu.Lock()
@@ -102,7 +103,8 @@ func (p *proposals) add(cmd []byte, delay time.Duration) (w *waiter, wake bool, 
 	if n == 1 {
 		g.group.CreatedAt = p.coreTime()
 	}
-	// If this is the first command of the batch, wait for its delay, so that more commands can join the batch.
+	// If this is the first command of the batch, wait for its delay, so that more commands can join
+	// the batch.
 	if delay > 0 && n == 1 {
 		g.delay = time.AfterFunc(delay, func() { p.delayPassed(g) })
 	}
@@ -122,8 +124,8 @@ func (p *proposals) endDelay() {
 	p.open.endDelay()
 }
 
-// delayPassed is called when the batch of commands g has waited long enough for further commands. It ends the wait and wakes the Raft
-// core.
+// delayPassed is called when the batch of commands g has waited long enough for further commands.
+// It ends the wait and wakes the Raft core.
 func (p *proposals) delayPassed(g *pendingGroup) {
 	p.mu.Lock()
 	delayed := g.endDelay()
@@ -133,8 +135,8 @@ func (p *proposals) delayPassed(g *pendingGroup) {
 	}
 }
 
-// admit counts a new pending command and its size in bytes. It returns an error if the command is rejected, for example because too
-// many commands are pending.
+// admit counts a new pending command and its size in bytes. It returns an error if the command is
+// rejected, for example because too many commands are pending.
 func (p *proposals) admit(size int) error {
 	if p.rejection != nil {
 		return p.rejection
@@ -170,7 +172,8 @@ const (
 	maxFreeBufferBytes = 1 << 20
 )
 
-// reuse takes the Data buffers from groups whose commands have been applied, and keeps the buffers for later proposals.
+// reuse takes the Data buffers from groups whose commands have been applied, and keeps the buffers
+// for later proposals.
 func (p *proposals) reuse(groups []*Group) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -182,8 +185,8 @@ func (p *proposals) reuse(groups []*Group) {
 	}
 }
 
-// openCount returns the number of commands collected in p.open for the next proposal. It returns 0 while a timer holds these commands
-// back; see [Replica.ProposeTimed].
+// openCount returns the number of commands collected in p.open for the next proposal. It returns 0
+// while a timer holds these commands back; see [Replica.ProposeTimed].
 func (p *proposals) openCount() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -216,7 +219,8 @@ func (p *proposals) take(ready func(count int, bytes int64) bool) *Group {
 	return p.submit(next)
 }
 
-// submit gives the batch of commands g the next sequence number, and records it as submitted. It returns the [Group] to pass to [Core].
+// submit gives the batch of commands g the next sequence number, and records it as submitted. It
+// returns the [Group] to pass to [Core].
 func (p *proposals) submit(g *pendingGroup) *Group {
 	p.lastSeq++
 	g.group.Seq = p.lastSeq
@@ -225,8 +229,8 @@ func (p *proposals) submit(g *pendingGroup) *Group {
 	return &g.group
 }
 
-// addTermBound queues a command that only the leader of the given term may append to the log. The command is not batched with other
-// commands.
+// addTermBound queues a command that only the leader of the given term may append to the log. The
+// command is not batched with other commands.
 func (p *proposals) addTermBound(term uint64, cmd []byte) (*waiter, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -240,8 +244,8 @@ func (p *proposals) addTermBound(term uint64, cmd []byte) (*waiter, error) {
 	return w, nil
 }
 
-// takeTermBound dequeues the next group of commands that is valid only in a specific Raft term; see [Group.RequiredTerm]. It returns
-// nil if no such group is waiting.
+// takeTermBound dequeues the next group of commands that is valid only in a specific Raft term; see
+// [Group.RequiredTerm]. It returns nil if no such group is waiting.
 func (p *proposals) takeTermBound() *Group {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -298,8 +302,8 @@ func (p *proposals) resolveChange(id uint64, value any, err error) {
 	}
 }
 
-// setRejection makes all new proposals fail with err, until setRejection(nil) is called. Queued proposals that were not passed to Raft
-// yet fail too.
+// setRejection makes all new proposals fail with err, until setRejection(nil) is called. Queued
+// proposals that were not passed to Raft yet fail too.
 func (p *proposals) setRejection(err error) {
 	p.mu.Lock()
 	p.rejection = err
@@ -337,8 +341,8 @@ func (p *proposals) failSubmitted(err error) {
 	}
 }
 
-// close fails all pending and future proposals. A command that had already reached the Raft core may have been executed despite the
-// error.
+// close fails all pending and future proposals. A command that had already reached the Raft core
+// may have been executed despite the error.
 func (p *proposals) close() {
 	p.setRejection(ErrClosed)
 	p.mu.Lock()

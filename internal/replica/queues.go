@@ -62,7 +62,8 @@ func (b *inbox) receive(from uint64, payload []byte, urgent bool) {
 	}
 }
 
-// hasSpace reports whether a message of this size may be added. An empty queue accepts any size. The caller holds b.mu.
+// hasSpace reports whether a message of this size may be added. An empty queue accepts any size.
+// The caller holds b.mu.
 func (b *inbox) hasSpace(size int, limit int64) bool {
 	return b.bytes == 0 || b.bytes+int64(size) <= limit
 }
@@ -88,7 +89,8 @@ func (b *inbox) close() {
 	b.space.Broadcast()
 }
 
-// workQueue is a queue of work for one goroutine. It is unbounded, because the Raft logic ([Core]) already limits the work in progress.
+// workQueue is a queue of work for one goroutine. It is unbounded, because the Raft logic ([Core])
+// already limits the work in progress.
 type workQueue[T any] struct {
 	wake  chan struct{} // has a value when there may be new work; capacity 1
 	mu    sync.Mutex

@@ -73,11 +73,13 @@ func newStorage(log LogReader, s SnapshotInfo, cacheBytes int64) (*raftStorage, 
 	return st, nil
 }
 
-// provenCommit returns the highest index that the disk proves to be committed. The stored commit index can be lower.
+// provenCommit returns the highest index that the disk proves to be committed. The stored commit
+// index can be lower.
 //
-// A leader appends a configuration change only after it has applied the previous one, so all changes in the log except the
-// last are committed. A member must apply them before it campaigns. Otherwise its configuration could be two changes old,
-// and a majority of those voters could elect it while a majority of the current voters commits other entries.
+// A leader appends a configuration change only after it has applied the previous one, so all
+// changes in the log except the last are committed. A member must apply them before it campaigns.
+// Otherwise its configuration could be two changes old, and a majority of those voters could elect
+// it while a majority of the current voters commits other entries.
 func provenCommit(log LogReader, snapshot uint64) (uint64, error) {
 	const readBytes = 1 << 20
 	commit, last := max(log.State().Commit, snapshot), log.LastIndex()
@@ -190,7 +192,8 @@ func (s *raftStorage) append(ents []*raftpb.Entry) {
 		for _, e := range s.cache[cut:] {
 			s.bytes -= int64(entryBytes(e))
 		}
-		// Callers of Entries may still use this array. Limit the capacity, so that append copies the array.
+		// Callers of Entries may still use this array. Limit the capacity, so that append copies
+		// the array.
 		s.cache = s.cache[:cut:cut]
 	}
 	for n := len(s.samples); n > 0 && s.samples[n-1].index >= from; n-- {
@@ -214,8 +217,8 @@ func (s *raftStorage) dropCache() {
 	s.bytes = 0
 }
 
-// mustEvictOldest reports whether the oldest entry must leave the cache. This is the case if the cache is too large, or if the log no
-// longer has that entry.
+// mustEvictOldest reports whether the oldest entry must leave the cache. This is the case if the
+// cache is too large, or if the log no longer has that entry.
 func (s *raftStorage) mustEvictOldest() bool {
 	cached := len(s.cache) - s.head
 	tooLarge := cached > 1 && s.bytes > s.maxBytes
@@ -229,7 +232,8 @@ func (s *raftStorage) evict() {
 		s.head++
 	}
 	if s.head > len(s.cache)/2 {
-		// Copy the remaining entries to a new array. Shifting them in place would corrupt the slices that Entries() has returned.
+		// Copy the remaining entries to a new array. Shifting them in place would corrupt the
+		// slices that Entries() has returned.
 		s.cache = append(make([]*raftpb.Entry, 0, 2*(len(s.cache)-s.head)), s.cache[s.head:]...)
 		s.head = 0
 	}
@@ -274,14 +278,15 @@ func (s *raftStorage) compact(i uint64) error {
 	return nil
 }
 
-// sizeSample records how many bytes had been written to the log before the entry with the given index.
+// sizeSample records how many bytes had been written to the log before the entry with the given
+// index.
 type sizeSample struct {
 	index   uint64
 	written int64
 }
 
-// bytesFrom returns the approximate total size of the log entries with index >= i. It counts only entries that were written since this
-// process started.
+// bytesFrom returns the approximate total size of the log entries with index >= i. It counts only
+// entries that were written since this process started.
 func (s *raftStorage) bytesFrom(i uint64) int64 {
 	n, _ := slices.BinarySearchFunc(s.samples, i, func(a sizeSample, i uint64) int { return cmp.Compare(a.index, i+1) })
 	if n == 0 {

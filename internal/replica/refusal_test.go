@@ -9,7 +9,8 @@ import (
 
 var lossesOfVote = map[string]ChangeKind{"removal": RemoveMember, "demotion": AddLearner}
 
-// The leader has appended the loss of its vote in an earlier term, so it accepts a command after this change.
+// The leader has appended the loss of its vote in an earlier term, so it accepts a command after
+// this change.
 func TestReelectedLeaderLosesItsVote(t *testing.T) {
 	for name, kind := range lossesOfVote {
 		t.Run(name, func(t *testing.T) {
@@ -30,7 +31,8 @@ func TestReelectedLeaderLosesItsVote(t *testing.T) {
 	}
 }
 
-// A follower loses its vote. The leader sends one more entry before its own disk has it, and crashes.
+// A follower loses its vote. The leader sends one more entry before its own disk has it, and
+// crashes.
 func TestFollowerLosesItsVoteWithLongerLog(t *testing.T) {
 	for name, kind := range lossesOfVote {
 		t.Run(name, func(t *testing.T) {
@@ -51,7 +53,8 @@ func TestFollowerLosesItsVoteWithLongerLog(t *testing.T) {
 	}
 }
 
-// The only voter promotes a learner, and both lose power. The learner has a longer log, but not the commit of its promotion.
+// The only voter promotes a learner, and both lose power. The learner has a longer log, but not the
+// commit of its promotion.
 func TestPromotedLearnerWithLongerLog(t *testing.T) {
 	s, leader, followers := newIdleCluster(t, 2)
 	other := followers[0]

@@ -7,8 +7,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A later log write, for example because of a new term, must not contain the commit index of the removal: after a
-// restart, the removed member must be able to vote.
+// A later log write, for example because of a new term, must not contain the commit index of the
+// removal: after a restart, the removed member must be able to vote.
 func TestRemovalIsNotSavedAsCommitted(t *testing.T) {
 	t.Parallel()
 	c := newFollower(t, Options{})
@@ -38,8 +38,8 @@ func TestRemovalIsNotSavedAsCommitted(t *testing.T) {
 	}
 }
 
-// A snapshot after the removal would contain a configuration without this member, so that it could not vote after a
-// restart.
+// A snapshot after the removal would contain a configuration without this member, so that it could
+// not vote after a restart.
 func TestNoSnapshotAfterRemoval(t *testing.T) {
 	t.Parallel()
 	c := newRemovedFollower(t)

@@ -21,17 +21,18 @@ type Config struct {
 	ID uint64
 	// Cluster is the cluster ID. Snapshots contain it.
 	Cluster uint64
-	// LostIndex is the index of an entry that this member has committed but a later leader lacks, or 0. It carries [State.LostIndex]
-	// across a restart.
+	// LostIndex is the index of an entry that this member has committed but a later leader lacks,
+	// or 0. It carries [State.LostIndex] across a restart.
 	LostIndex uint64
 	// Machine is the state machine. The replica restores it from a snapshot.
 	Machine Machine
-	// StateBytes returns the memory in bytes that the state machine uses, so that a member can refuse a snapshot that does not fit. It
-	// may be nil.
+	// StateBytes returns the memory in bytes that the state machine uses, so that a member can
+	// refuse a snapshot that does not fit. It may be nil.
 	StateBytes func() int64
 	Log        Log
-	// Snapshots stores the member's snapshots. At the first start of a new cluster, it must contain a snapshot at index 1; see
-	// [BootstrapSnapshot]. A member that joins an existing cluster starts without snapshots.
+	// Snapshots stores the member's snapshots. At the first start of a new cluster, it must contain
+	// a snapshot at index 1; see [BootstrapSnapshot]. A member that joins an existing cluster
+	// starts without snapshots.
 	Snapshots SnapshotStore
 	// Transport may be nil in a cluster of one member.
 	Transport Transport
@@ -39,26 +40,27 @@ type Config struct {
 	// Now returns the monotonic time in nanoseconds, including the time in which the
 	// computer was suspended. The default is CLOCK_BOOTTIME.
 	Now func() int64
-	// Wall returns the wall-clock time that a leader writes into log entries, in Unix milliseconds; see [Input.Wall]. The default
-	// function returns 0.
+	// Wall returns the wall-clock time that a leader writes into log entries, in Unix milliseconds;
+	// see [Input.Wall]. The default function returns 0.
 	Wall func() int64
-	// Rank orders the voters for a leadership transfer without a target. Among the voters that are up to date,
-	// the one with the lowest rank becomes the leader. Rank may be nil, and must not block.
+	// Rank orders the voters for a leadership transfer without a target. Among the voters that are
+	// up to date, the one with the lowest rank becomes the leader. Rank may be nil, and must not
+	// block.
 	Rank func(voter uint64) int
-	// Receiving reports whether parts of a large message from a member are arriving. It distinguishes a slow link from
-	// a broken one. It may be nil, and must not block.
+	// Receiving reports whether parts of a large message from a member are arriving. It
+	// distinguishes a slow link from a broken one. It may be nil, and must not block.
 	Receiving func(from uint64) bool
 	// Logger may be nil.
 	Logger *slog.Logger
 	// Observer may be the zero value.
 	Observer Observer
-	// EntryTimes, if not nil, records the times of log entries, so that the state machine can read when an entry was queued, written
-	// and committed.
+	// EntryTimes, if not nil, records the times of log entries, so that the state machine can read
+	// when an entry was queued, written and committed.
 	EntryTimes *EntryTimes
 }
 
-// Replica runs Raft for one member: it writes the log and applies the committed entries. Its methods are safe for concurrent use. A
-// call that comes before Run blocks until Run starts.
+// Replica runs Raft for one member: it writes the log and applies the committed entries. Its
+// methods are safe for concurrent use. A call that comes before Run blocks until Run starts.
 type Replica struct {
 	cfg Config // set by New, then read only
 
@@ -220,17 +222,19 @@ func (r *Replica) Stopped() bool { return r.running.ctx.Err() != nil }
 
 func (r *Replica) stopped() <-chan struct{} { return r.running.ctx.Done() }
 
-// Propose replicates a copy of cmd, and waits until this member has applied it. The first result comes from the state machine, and may
-// itself be an error value.
+// Propose replicates a copy of cmd, and waits until this member has applied it. The first result
+// comes from the state machine, and may itself be an error value.
 //
-// If Propose fails with ErrOutcomeUnknown, cmd may have been executed. Any other failure means that it was not.
+// If Propose fails with ErrOutcomeUnknown, cmd may have been executed. Any other failure means that
+// it was not.
 func (r *Replica) Propose(ctx context.Context, cmd []byte) (any, error) {
 	value, _, err := r.ProposeTimed(ctx, cmd, 0)
 	return value, err
 }
 
-// ProposeTimed is like Propose, but also returns the command's [Timing], or nil if [Replica.SetTiming] is off. With a nonzero delay,
-// the command may wait for other commands to share its log entry.
+// ProposeTimed is like Propose, but also returns the command's [Timing], or nil if
+// [Replica.SetTiming] is off. With a nonzero delay, the command may wait for other commands to
+// share its log entry.
 func (r *Replica) ProposeTimed(ctx context.Context, cmd []byte, delay time.Duration) (any, *Timing, error) {
 	if len(cmd) > r.cfg.Options.MaxCommandBytes {
 		return nil, nil, ErrTooLarge
@@ -302,8 +306,9 @@ func (r *Replica) LeaderRead() bool {
 	return s.LeaseUntil != 0 && r.progress.applied.Load() >= s.Commit && r.cfg.Now() < s.LeaseUntil
 }
 
-// SetReadLease changes Options.ReadLease at run time. Before passing true, save the setting on disk: after a restart, the member must
-// know that it may have granted a read lease, so that it does not vote too early.
+// SetReadLease changes Options.ReadLease at run time. Before passing true, save the setting on
+// disk: after a restart, the member must know that it may have granted a read lease, so that it
+// does not vote too early.
 func (r *Replica) SetReadLease(on bool) { r.inbox.put(Input{Kind: InputSetReadLease, OK: on}) }
 
 // WaitApplied returns when this member has applied the entry at index.

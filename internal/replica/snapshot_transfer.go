@@ -12,8 +12,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// sendSnapshot sends a snapshot to another member. It sets no time limit, because a large snapshot might then never arrive over a slow
-// connection. Instead, the transport ends a transfer that makes no progress.
+// sendSnapshot sends a snapshot to another member. It sets no time limit, because a large snapshot
+// might then never arrive over a slow connection. Instead, the transport ends a transfer that makes
+// no progress.
 func (r *Replica) sendSnapshot(s SnapshotTransfer) {
 	began := time.Now()
 	err := errors.New("replica: no transport")
@@ -35,8 +36,8 @@ func (r *Replica) sendSnapshot(s SnapshotTransfer) {
 	r.inbox.put(Input{Kind: InputSnapshotSent, Peer: s.To, OK: err == nil})
 }
 
-// replaceLostSnapshot requests a new snapshot if the one that a follower needs was discarded as damaged. This saves the follower from
-// waiting for the next regular snapshot.
+// replaceLostSnapshot requests a new snapshot if the one that a follower needs was discarded as
+// damaged. This saves the follower from waiting for the next regular snapshot.
 func (r *Replica) replaceLostSnapshot(index uint64) {
 	list := r.cfg.Snapshots.List()
 	isLost := len(list) == 0 || list[0].Index < index
@@ -59,14 +60,15 @@ func (s *incomingSnapshot) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// encodeSizes encodes s.Size and s.Memory as unsigned varints, for the Context field of a Raft snapshot message.
+// encodeSizes encodes s.Size and s.Memory as unsigned varints, for the Context field of a Raft
+// snapshot message.
 func encodeSizes(s SnapshotInfo) []byte {
 	b := binary.AppendUvarint(nil, uint64(s.Size))
 	return binary.AppendUvarint(b, uint64(s.Memory))
 }
 
-// announcedSizes returns the fields Size and Memory from the header of a snapshot. Both are 0 if the sender runs an older version of
-// Concord.
+// announcedSizes returns the fields Size and Memory from the header of a snapshot. Both are 0 if
+// the sender runs an older version of Concord.
 func announcedSizes(header []byte) SnapshotInfo {
 	m := &raftpb.Message{}
 	e, err := parseEnvelope(header)
@@ -81,8 +83,8 @@ func announcedSizes(header []byte) SnapshotInfo {
 	return SnapshotInfo{Size: max(0, int64(size)), Memory: max(0, int64(memory))}
 }
 
-// Receiving returns the progress of the snapshot that this member receives, in bytes. size is 0 if the total size is unknown. active
-// is false if no snapshot is being received.
+// Receiving returns the progress of the snapshot that this member receives, in bytes. size is 0 if
+// the total size is unknown. active is false if no snapshot is being received.
 func (r *Replica) Receiving() (received, size int64, active bool) {
 	in := r.receiving.Load()
 	if in == nil {

@@ -23,8 +23,8 @@ func restore(cfg Config, index uint64) error {
 	}
 	err = cfg.Machine.Restore(rd)
 	if err != nil {
-		// Restore may have failed because the snapshot file is damaged, but its error may not show this. Read the rest of the file, so
-		// that the reader reports any damage directly.
+		// Restore may have failed because the snapshot file is damaged, but its error may not show
+		// this. Read the rest of the file, so that the reader reports any damage directly.
 		_, readErr := io.Copy(io.Discard, rd)
 		err = cmp.Or(readErr, err)
 	}
@@ -91,8 +91,8 @@ func (r *Replica) Snapshot(ctx context.Context) (SnapshotMeta, error) {
 	return m, err
 }
 
-// takeSnapshot captures the state, and stores it in another goroutine. If the newest snapshot on disk already has the applied index,
-// takeSnapshot uses that one instead.
+// takeSnapshot captures the state, and stores it in another goroutine. If the newest snapshot on
+// disk already has the applied index, takeSnapshot uses that one instead.
 func (r *Replica) takeSnapshot(conf *raftpb.ConfState) {
 	info := r.applier.Snapshot()
 	info.ConfState = conf
@@ -149,16 +149,17 @@ func (r *Replica) createSnapshot(info SnapshotInfo, hash uint64, write func(io.W
 	return m, list[len(list)-1].Index, nil
 }
 
-// removeOldSnapshots keeps the newest snapshot at or below index, and removes all older ones. It runs before a new snapshot is written,
-// so that the disk never contains more than two snapshots.
+// removeOldSnapshots keeps the newest snapshot at or below index, and removes all older ones. It
+// runs before a new snapshot is written, so that the disk never contains more than two snapshots.
 func (r *Replica) removeOldSnapshots(index uint64) {
 	if err := r.removeOldFiles(index); err != nil {
 		r.cfg.Logger.Warn("cannot remove old snapshots", "error", err)
 	}
 }
 
-// removeOldFiles frees disk space for the next snapshot. It finds the newest snapshot at or before index, and deletes all older ones.
-// It then tells [Core] to remove the log entries that only the deleted snapshots needed.
+// removeOldFiles frees disk space for the next snapshot. It finds the newest snapshot at or before
+// index, and deletes all older ones. It then tells [Core] to remove the log entries that only the
+// deleted snapshots needed.
 func (r *Replica) removeOldFiles(index uint64) error {
 	if err := RemoveOldSnapshots(r.cfg.Snapshots, index, 1); err != nil {
 		return err
@@ -173,8 +174,8 @@ func (r *Replica) snapshotsUpTo(index uint64) []SnapshotMeta {
 	return slices.DeleteFunc(r.cfg.Snapshots.List(), func(m SnapshotMeta) bool { return m.Index > index })
 }
 
-// RemoveOldSnapshots keeps the newest n snapshots at or before index, and deletes the older ones. Snapshots after index also remain:
-// they were received from a leader and are not installed yet.
+// RemoveOldSnapshots keeps the newest n snapshots at or before index, and deletes the older ones.
+// Snapshots after index also remain: they were received from a leader and are not installed yet.
 func RemoveOldSnapshots(s interface {
 	List() []SnapshotMeta
 	Retain(n int) error

@@ -59,7 +59,8 @@ func (n *testNode) blockLog() (release func()) {
 	return func() { close(released) }
 }
 
-// On a link that is hardly faster than the writes, the leader takes two snapshots before the receiver has passed the first.
+// On a link that is hardly faster than the writes, the leader takes two snapshots before the
+// receiver has passed the first.
 func TestLogIsRetainedForReceiverOfSnapshot(t *testing.T) {
 	for _, phase := range []string{"during the transfer", "after the transfer"} {
 		t.Run(phase, func(t *testing.T) {
@@ -106,7 +107,8 @@ func TestRetainedLogIsLimited(t *testing.T) {
 	}
 }
 
-// A snapshot fails because the disk is full. The member must then truncate its log, or the next attempt would fail too.
+// A snapshot fails because the disk is full. The member must then truncate its log, or the next
+// attempt would fail too.
 func TestFailedSnapshotFreesTheLog(t *testing.T) {
 	for name, learnerLags := range map[string]bool{"log of the older snapshot": false, "log for a learner": true} {
 		t.Run(name, func(t *testing.T) {

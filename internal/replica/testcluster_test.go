@@ -68,8 +68,8 @@ func (n *network) targetLocked(from, to uint64) *testNode {
 	return n.running[to]
 }
 
-// receiver returns the replica and the queues of the target, or nil. It reads them while the member runs, because a
-// restart replaces them.
+// receiver returns the replica and the queues of the target, or nil. It reads them while the member
+// runs, because a restart replaces them.
 func (n *network) receiver(from, to uint64) (r *Replica, queues [2]chan delivery) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -8,8 +8,8 @@ import (
 // Timing contains the times at which a proposal or log entry reached each stage on this
 // member. Unknown times are zero.
 type Timing struct {
-	// Queued is the time at which the Raft loop accepted the proposal. If the Timing describes a log entry, it is the time at which the
-	// entry was queued for writing.
+	// Queued is the time at which the Raft loop accepted the proposal. If the Timing describes a
+	// log entry, it is the time at which the entry was queued for writing.
 	Queued time.Time
 	// Logged is the time at which the entry became durable on this member.
 	Logged time.Time
@@ -19,8 +19,8 @@ type Timing struct {
 	Applied time.Time
 }
 
-// After returns how long after start a log entry was queued, logged, committed and applied. A result is 0 if the time of that stage is
-// unknown, and otherwise at least 1 ns.
+// After returns how long after start a log entry was queued, logged, committed and applied. A
+// result is 0 if the time of that stage is unknown, and otherwise at least 1 ns.
 func (t *Timing) After(start time.Time) (queued, logged, committed, applied time.Duration) {
 	after := func(at time.Time) time.Duration {
 		if at.IsZero() {
@@ -43,12 +43,12 @@ func (p *proposals) now() time.Time {
 	return time.Now()
 }
 
-// recordedWrites is the number of recent log writes whose timestamps are kept. A write's timestamps are needed until its entries are
-// applied. That usually happens within the next 256 writes.
+// recordedWrites is the number of recent log writes whose timestamps are kept. A write's timestamps
+// are needed until its entries are applied. That usually happens within the next 256 writes.
 const recordedWrites = 256
 
-// EntryTimes records when recent log entries were queued for writing, became durable and were committed. The zero value is ready for
-// use.
+// EntryTimes records when recent log entries were queued for writing, became durable and were
+// committed. The zero value is ready for use.
 type EntryTimes struct {
 	mu     sync.Mutex
 	writes [recordedWrites]struct { // a ring buffer
@@ -87,8 +87,9 @@ func (t *EntryTimes) add(writes []logWork, durable time.Time) {
 	}
 }
 
-// write returns two times for the log write that contained the given index: when the write was queued, and when it became durable. Only
-// recent writes are remembered; for older ones, both times are zero.
+// write returns two times for the log write that contained the given index: when the write was
+// queued, and when it became durable. Only recent writes are remembered; for older ones, both times
+// are zero.
 func (t *EntryTimes) write(index uint64) (queued, durable time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

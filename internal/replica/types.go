@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 )
 
-// Position identifies a log entry and says when it was proposed. It is an alias, so that the state machine can use the same type
-// without importing this package.
+// Position identifies a log entry and says when it was proposed. It is an alias, so that the state
+// machine can use the same type without importing this package.
 type Position = struct {
 	Index, Term uint64
 	// Both timestamps are in milliseconds:
@@ -25,16 +25,17 @@ type Machine interface {
 	// same results. results is nil if no caller on this member waits for them. Apply is
 	// also called for entries without commands. Apply must not retain the commands.
 	Apply(at Position, commands [][]byte, results []any)
-	// ApplyMembers applies a membership change. Its bytes come from the field Context of a [ConfChange]. If the result is an error, all
-	// members reject that ConfChange.
+	// ApplyMembers applies a membership change. Its bytes come from the field Context of a
+	// [ConfChange]. If the result is an error, all members reject that ConfChange.
 	ApplyMembers(at Position, change []byte) any
 	// Snapshot captures the current state. The returned function write writes this
 	// state, in another goroutine. The function release is called once, after write.
 	Snapshot() (write func(io.Writer) error, release func())
 	// Restore replaces the state by a state that Snapshot has written.
 	Restore(r io.Reader) error
-	// Maintain does a limited amount of cleanup without changing the state, and reports whether more cleanup remains. The replica calls
-	// it after each piece of work, such as applying a batch of entries, and repeatedly while the state machine is idle.
+	// Maintain does a limited amount of cleanup without changing the state, and reports whether
+	// more cleanup remains. The replica calls it after each piece of work, such as applying a batch
+	// of entries, and repeatedly while the state machine is idle.
 	Maintain() (more bool)
 	// Hash returns the hash of the state, and the index of the last entry that the hash includes.
 	Hash() (index uint64, hash uint64)
@@ -72,8 +73,8 @@ type SnapshotStore interface {
 	Create(m SnapshotMeta, write func(io.Writer) error) (SnapshotMeta, error)
 	// Open returns a reader of the state in the snapshot at index. The reader verifies checksums.
 	Open(index uint64) (io.ReadCloser, error)
-	// SendTo writes the snapshot at index in the format that Receive reads. If SendTo finds that the snapshot is damaged, later calls
-	// of List omit that snapshot.
+	// SendTo writes the snapshot at index in the format that Receive reads. If SendTo finds that
+	// the snapshot is damaged, later calls of List omit that snapshot.
 	SendTo(index uint64, w io.Writer) error
 	// Receive stores a snapshot that SendTo wrote on another member. When it returns,
 	// the snapshot is durable and verified.

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 )
 
-// waiter passes a result to a goroutine that waits for it, or for the end of its context. The struct fills exactly one CPU cache line,
-// to avoid false sharing.
+// waiter passes a result to a goroutine that waits for it, or for the end of its context. The
+// struct fills exactly one CPU cache line, to avoid false sharing.
 type waiter struct {
 	wake  chan struct{} // capacity 1
 	state atomic.Uint32 // waiting, answered or abandoned
@@ -67,8 +67,8 @@ func (w *waiter) wait(ctx context.Context) (any, error) {
 	return value, err
 }
 
-// waitTimed blocks until there is a response or ctx ends. The returned Timing, if not nil, says when the proposal reached each stage,
-// such as commit and apply.
+// waitTimed blocks until there is a response or ctx ends. The returned Timing, if not nil, says
+// when the proposal reached each stage, such as commit and apply.
 func (w *waiter) waitTimed(ctx context.Context) (any, *Timing, error) {
 	if done := ctx.Done(); done == nil {
 		<-w.wake

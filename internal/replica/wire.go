@@ -23,8 +23,8 @@ import (
 //
 // A forward message with the term 0 is a message of the failure detector; see [healthKind].
 //
-// Heartbeats and their responses use two more fields of raftpb.Message than raft does; see Core.addCompletion.
-// So do votes; see Core.addAppliedEntry.
+// Heartbeats and their responses use two more fields of raftpb.Message than raft does; see
+// Core.addCompletion. So do votes; see Core.addAppliedEntry.
 type wireKind uint8
 
 const (
@@ -57,8 +57,8 @@ var wireLayouts = [...]wireLayout{
 
 var errInvalidMessage = errors.New("replica: invalid message")
 
-// envelope is a received message, split into its parts. parseEnvelope has already checked its kind and length, so the function that
-// decodes this kind of message cannot fail.
+// envelope is a received message, split into its parts. parseEnvelope has already checked its kind
+// and length, so the function that decodes this kind of message cannot fail.
 type envelope struct {
 	kind     wireKind
 	fixed    []byte // the fixed fields that were not read yet
@@ -93,8 +93,8 @@ func (e *envelope) readUint8() uint8 {
 	return v
 }
 
-// startPayload encodes the kind and the u64 fields of a message. It allocates enough capacity for the caller to append the rest of the
-// message, including variableBytes bytes of variable data.
+// startPayload encodes the kind and the u64 fields of a message. It allocates enough capacity for
+// the caller to append the rest of the message, including variableBytes bytes of variable data.
 func startPayload(kind wireKind, variableBytes int, fields ...uint64) []byte {
 	b := make([]byte, 0, 1+wireLayouts[kind].fixedBytes+variableBytes)
 	b = append(b, byte(kind))
@@ -104,17 +104,17 @@ func startPayload(kind wireKind, variableBytes int, fields ...uint64) []byte {
 	return b
 }
 
-// raftHeader is the header that Concord sends before each message of raft. Only heartbeats and their responses use the fields after
-// kind.
+// raftHeader is the header that Concord sends before each message of raft. Only heartbeats and
+// their responses use the fields after kind.
 type raftHeader struct {
 	kind wireKind
-	// sentAt is the time at which the leader has sent a heartbeat, on the leader's clock. The follower copies this value into its
-	// response.
+	// sentAt is the time at which the leader has sent a heartbeat, on the leader's clock. The
+	// follower copies this value into its response.
 	sentAt uint64
 	// lease is the duration in nanoseconds of the read lease that a heartbeat requests, or 0.
 	lease uint64
-	// promised means that the sender of a heartbeat response will not vote for another member until the leader's read lease has
-	// expired.
+	// promised means that the sender of a heartbeat response will not vote for another member until
+	// the leader's read lease has expired.
 	promised bool
 }
 
@@ -187,8 +187,8 @@ func decodeForward(e envelope) forwardMessage {
 	}
 }
 
-// forwardStatusMessage is sent by the leader to a follower that forwards commands in numbered batches. It contains the number of the
-// batch that the leader expects next.
+// forwardStatusMessage is sent by the leader to a follower that forwards commands in numbered
+// batches. It contains the number of the batch that the leader expects next.
 type forwardStatusMessage struct {
 	term        uint64
 	incarnation uint64 // of the follower
@@ -203,7 +203,8 @@ func decodeForwardStatus(e envelope) forwardStatusMessage {
 	return forwardStatusMessage{term: e.readUint64(), incarnation: e.readUint64(), nextStream: e.readUint64()}
 }
 
-// changeMessage forwards a Raft configuration change from a follower to the leader. The field term says which leader is meant.
+// changeMessage forwards a Raft configuration change from a follower to the leader. The field term
+// says which leader is meant.
 type changeMessage struct {
 	term        uint64
 	incarnation uint64 // of the follower
@@ -220,8 +221,8 @@ func decodeChangeMessage(e envelope) changeMessage {
 	return changeMessage{term: e.readUint64(), incarnation: e.readUint64(), id: e.readUint64(), change: e.variable}
 }
 
-// changeRejectedMessage tells a follower that the leader has refused to append the follower's configuration change (changeMessage) to
-// the log.
+// changeRejectedMessage tells a follower that the leader has refused to append the follower's
+// configuration change (changeMessage) to the log.
 type changeRejectedMessage struct {
 	term        uint64
 	incarnation uint64 // of the follower

@@ -7,9 +7,10 @@ import (
 
 // healthKind is the kind of a message of the failure detector.
 //
-// Each voter exchanges one message per channel with each other member, twice per election timeout: a notice on Control, a ping on
-// Append, and a probe on Bulk. Only the probe is larger than a packet, because a stalled Bulk channel delays no urgent messages. All
-// three are encoded as a forwardMessage with the term 0, which older versions of Concord ignore. v is a uvarint.
+// Each voter exchanges one message per channel with each other member, twice per election timeout:
+// a notice on Control, a ping on Append, and a probe on Bulk. Only the probe is larger than a
+// packet, because a stalled Bulk channel delays no urgent messages. All three are encoded as a
+// forwardMessage with the term 0, which older versions of Concord ignore. v is a uvarint.
 //
 //	notice  0 u64 | 1 u64 | condition u64 | applied index u64 | memory u64
 //	probe   0 u64 | 2 u64 | 0 u64 | 0 u64 | number of reports u64 | report… | padding
@@ -31,8 +32,8 @@ const (
 	jumboProbeBytes = 8900 // fits into one jumbo frame, because virtual switches check no MTU for offloaded segments
 )
 
-// isHealthMessage tells messages of the failure detector from forwarded commands. Both use the message kind wireForward, but the
-// failure detector sets the term to 0.
+// isHealthMessage tells messages of the failure detector from forwarded commands. Both use the
+// message kind wireForward, but the failure detector sets the term to 0.
 func isHealthMessage(e envelope) bool { return e.readUint64() == healthTerm }
 
 // readHealthKind consumes the header of a failure detector message, and returns the message's kind.
@@ -41,13 +42,14 @@ func (e *envelope) readHealthKind() healthKind {
 	return healthKind(e.readUint64())
 }
 
-// noticeMessage tells another member the health and the applied index of the sender. The message is small, so that it also arrives
-// over a network path that loses large packets.
+// noticeMessage tells another member the health and the applied index of the sender. The message is
+// small, so that it also arrives over a network path that loses large packets.
 type noticeMessage struct {
 	condition condition
 	applied   uint64
-	// memory is the size of the sender's state machine in bytes. A member that is paused for lack of memory instead sends the largest
-	// size for which it has room. Older versions of Concord send 0.
+	// memory is the size of the sender's state machine in bytes. A member that is paused for lack
+	// of memory instead sends the largest size for which it has room. Older versions of Concord
+	// send 0.
 	memory uint64
 }
 
@@ -64,14 +66,15 @@ func encodePing() []byte {
 	return startPayload(wireForward, 0, healthTerm, uint64(kindPing), unusedField, unusedField, unusedField)
 }
 
-// probeMessage is a large message that carries health reports. Its arrival proves that large packets from the sender reach this
-// member.
+// probeMessage is a large message that carries health reports. Its arrival proves that large
+// packets from the sender reach this member.
 type probeMessage struct {
 	reports []report
 	minSize int // the sender pads the message with zeros to this number of bytes
 }
 
-// encode serializes the message. Pass the current [Core.runTime], which is needed to compute the age of each health report.
+// encode serializes the message. Pass the current [Core.runTime], which is needed to compute the
+// age of each health report.
 func (m probeMessage) encode(now int64) []byte {
 	b := startPayload(wireForward, m.minSize, healthTerm, uint64(kindProbe), unusedField, unusedField, uint64(len(m.reports)))
 	for _, r := range m.reports {
@@ -80,8 +83,8 @@ func (m probeMessage) encode(now int64) []byte {
 	return b[:max(m.minSize, len(b))]
 }
 
-// decodeProbe returns the health reports in a probe message. Pass the current [Core.runTime], which is needed to turn their ages into
-// local timestamps.
+// decodeProbe returns the health reports in a probe message. Pass the current [Core.runTime], which
+// is needed to turn their ages into local timestamps.
 func decodeProbe(e envelope, now int64) ([]report, error) {
 	e.readUint64() // unusedField
 	e.readUint64() // unusedField
@@ -93,19 +96,22 @@ func decodeProbe(e envelope, now int64) ([]report, error) {
 type condition struct {
 	fault     Fault
 	departure Departure
-	// eligible means that the member could work as the leader: it has no fault, and has links to a majority of the voters.
+	// eligible means that the member could work as the leader: it has no fault, and has links to a
+	// majority of the voters.
 	eligible bool
-	// busy means that a recent log write of the member was slow, or that the member is still receiving a large message from the
-	// leader.
+	// busy means that a recent log write of the member was slow, or that the member is still
+	// receiving a large message from the leader.
 	busy bool
-	// room means that the member has the memory and disk space for more data. Older versions of Concord never set this field.
+	// room means that the member has the memory and disk space for more data. Older versions of
+	// Concord never set this field.
 	room bool
 	// paused is State.Paused.
 	paused bool
 }
 
-// These constants define how a [condition], the health of a member, is encoded in a uint64. Bits 0-7 hold condition.fault, bits 8-15
-// hold condition.departure, and bits 16-19 hold the boolean fields.
+// These constants define how a [condition], the health of a member, is encoded in a uint64. Bits
+// 0-7 hold condition.fault, bits 8-15 hold condition.departure, and bits 16-19 hold the boolean
+// fields.
 const (
 	departureShift = 8
 
@@ -143,8 +149,8 @@ func decodeCondition(v uint64) condition {
 	}
 }
 
-// report describes the health of one member. Members relay each other's reports, so that the leader also learns about voters that it
-// has never been able to reach.
+// report describes the health of one member. Members relay each other's reports, so that the leader
+// also learns about voters that it has never been able to reach.
 type report struct {
 	condition
 	member, incarnation uint64   // of the author

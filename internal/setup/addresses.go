@@ -11,10 +11,11 @@ import (
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 )
 
-// ChangeAddrs writes a member's new addresses to its settings file and its client profile. After an error, both files are unchanged.
-// The returned function reverts the change.
+// ChangeAddrs writes a member's new addresses to its settings file and its client profile. After an
+// error, both files are unchanged. The returned function reverts the change.
 //
-// The last two arguments are the profile's old and new endpoint. If the new one is empty, the profile is not changed.
+// The last two arguments are the profile's old and new endpoint. If the new one is empty, the
+// profile is not changed.
 func (l Layout) ChangeAddrs(cluster string, changes Settings, from, to string) (undo func() error, err error) {
 	paths := []string{l.ProfileFile(cluster), l.SettingsFile()}
 	before := readAll(paths)
@@ -49,8 +50,8 @@ func readAll(paths []string) (all [][]byte) {
 	return all
 }
 
-// moveProfile replaces an old endpoint with a new one in the client profile on this host. It does nothing if that profile does not
-// exist.
+// moveProfile replaces an old endpoint with a new one in the client profile on this host. It does
+// nothing if that profile does not exist.
 func (l Layout) moveProfile(cluster, from, to string) error {
 	p, err := profile.Load(l.ProfileFile(cluster))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -18,31 +18,34 @@ import (
 
 const (
 	dialTimeout = 3 * time.Second
-	// requestTimeout is the time limit of a join request. It exceeds the member's own time limit for the request, so that this machine
-	// still receives the member's error.
+	// requestTimeout is the time limit of a join request. It exceeds the member's own time limit
+	// for the request, so that this machine still receives the member's error.
 	requestTimeout = 15 * time.Second
 )
 
 // Joiner is a machine that wants to become a member.
 type Joiner struct {
-	// Name is the name of the new member. RootToken is the machine's new access token, to which the cluster gives the role root.
+	// Name is the name of the new member. RootToken is the machine's new access token, to which the
+	// cluster gives the role root.
 	Name, RootToken string
 	// Listeners contains the open ports of the new member.
 	Listeners []net.Listener
-	// PeerAddrs returns the peer addresses that the new member advertises. The argument seed is the address that the new member has
-	// used to contact the cluster.
+	// PeerAddrs returns the peer addresses that the new member advertises. The argument seed is the
+	// address that the new member has used to contact the cluster.
 	PeerAddrs func(seed string) []string
 }
 
-// Joined contains a member's response to a join request, and the addresses at which the joining machine has reached the cluster.
+// Joined contains a member's response to a join request, and the addresses at which the joining
+// machine has reached the cluster.
 type Joined struct {
 	*wire.JoinResponse
 	// Endpoint is a member's address for clients. Seed is a member's address for peers, as IP:PORT.
 	Endpoint, Seed string
 }
 
-// Join exchanges a join token for the cluster's cryptographic keys. The token identifies the cluster's certificate authority. Join
-// sends the token only to a server with a certificate from that authority.
+// Join exchanges a join token for the cluster's cryptographic keys. The token identifies the
+// cluster's certificate authority. Join sends the token only to a server with a certificate from
+// that authority.
 func (j *Joiner) Join(ctx context.Context, token *invitation.Token) (*Joined, error) {
 	id, err := kv.ParseSecretToken(j.RootToken)
 	if err != nil {
@@ -65,7 +68,8 @@ func (j *Joiner) Join(ctx context.Context, token *invitation.Token) (*Joined, er
 		switch code := kv.CodeOf(err); {
 		case err == nil:
 			return &Joined{response, addr, seed.remote.String()}, nil
-		// The request may have consumed one use of the join token. Do not try the next address, which would consume another use.
+		// The request may have consumed one use of the join token. Do not try the next address,
+		// which would consume another use.
 		case errors.Is(err, kv.ErrUnavailable), ctx.Err() != nil:
 			return nil, kv.WithNextStep(kv.Errorf(kv.Unavailable, "the request was sent, but no keys have arrived: %v", err),
 				"repeat the command; if the token is used up, run 'concord cluster invite' on a member for a new one")

@@ -1,8 +1,8 @@
-// Package setup turns a machine into a member, for 'concord init --start' and 'concord join'. It writes the member's files and starts
-// its service.
+// Package setup turns a machine into a member, for 'concord init --start' and 'concord join'. It
+// writes the member's files and starts its service.
 //
-// An interrupted setup can be repeated, because the first step saves all necessary data in one file; see [State]. The last step removes
-// the secrets from that file.
+// An interrupted setup can be repeated, because the first step saves all necessary data in one
+// file; see [State]. The last step removes the secrets from that file.
 package setup
 
 import (
@@ -31,24 +31,25 @@ const (
 
 // Layout describes where the files of a member are.
 type Layout struct {
-	// Dir is the absolute path of the directory that contains the member's settings file, its setup state and its keys directory.
+	// Dir is the absolute path of the directory that contains the member's settings file, its setup
+	// state and its keys directory.
 	Dir string
-	// Service is true if the member runs as a systemd service. Without systemd, Dir also contains the member's data and the client
-	// profile.
+	// Service is true if the member runs as a systemd service. Without systemd, Dir also contains
+	// the member's data and the client profile.
 	Service bool
 
 	uid, gid int // of the service
 }
 
-// InDirectory returns the file locations of a member that keeps its files in dir, and runs in the foreground instead of as a systemd
-// service.
+// InDirectory returns the file locations of a member that keeps its files in dir, and runs in the
+// foreground instead of as a systemd service.
 func InDirectory(dir string) (Layout, error) {
 	dir, err := filepath.Abs(dir)
 	return Layout{Dir: dir}, err
 }
 
-// OfService returns the file locations of a member that runs as the systemd service from Concord's Linux packages. It returns an error if
-// this process cannot set up that service.
+// OfService returns the file locations of a member that runs as the systemd service from Concord's
+// Linux packages. It returns an error if this process cannot set up that service.
 func OfService() (l Layout, err error) {
 	if _, err := os.Stat("/run/systemd/system"); err != nil { // see sd_booted(3)
 		return l, errors.New("this machine does not run systemd")
@@ -99,7 +100,8 @@ func (l Layout) ProfileFile(cluster string) string {
 	return filepath.Join(l.Dir, profile.FileInDir)
 }
 
-// Resolve returns the absolute form of a path in the settings. A relative path is relative to l.Dir.
+// Resolve returns the absolute form of a path in the settings. A relative path is relative to
+// l.Dir.
 func (l Layout) Resolve(path string) string {
 	if filepath.IsAbs(path) {
 		return path
@@ -107,8 +109,9 @@ func (l Layout) Resolve(path string) string {
 	return filepath.Join(l.Dir, path)
 }
 
-// KeySettings returns the settings with the paths of the cluster secret and the certificate authority. Unless systemd runs the member, the
-// paths are relative, so that the member's directory can be moved.
+// KeySettings returns the settings with the paths of the cluster secret and the certificate
+// authority. Unless systemd runs the member, the paths are relative, so that the member's directory
+// can be moved.
 func (l Layout) KeySettings() Settings {
 	dir := keysDir
 	if l.Service {
@@ -125,8 +128,8 @@ func (l Layout) DataDir(setting, cluster, member string) string {
 	return l.Resolve(setting)
 }
 
-// CheckNoData returns an error if the data directory already contains the data of a member. The argument is the configured data
-// directory, or "" for the default; see [Layout.DataDir].
+// CheckNoData returns an error if the data directory already contains the data of a member. The
+// argument is the configured data directory, or "" for the default; see [Layout.DataDir].
 func (l Layout) CheckNoData(setting string) error {
 	dirs := []string{l.Resolve(setting)}
 	if setting == "" {
@@ -147,8 +150,8 @@ func (l Layout) CheckNoData(setting string) error {
 	return nil
 }
 
-// SetAsideIdentity empties dir for a restore, by moving its files away. Use it only if the member was started but never joined a
-// cluster, so that dir contains no cluster data.
+// SetAsideIdentity empties dir for a restore, by moving its files away. Use it only if the member
+// was started but never joined a cluster, so that dir contains no cluster data.
 func SetAsideIdentity(dir string) error {
 	if _, err := os.Stat(filepath.Join(dir, memberfile.Name)); err != nil {
 		return nil // the restore reports other problems
@@ -157,14 +160,15 @@ func SetAsideIdentity(dir string) error {
 	return err
 }
 
-// Occupied returns the error for a directory that contains files of another cluster. what describes these files.
+// Occupied returns the error for a directory that contains files of another cluster. what describes
+// these files.
 func Occupied(what string) error {
 	return kv.WithNextStep(kv.Errorf(kv.Exists, "%s; nothing was changed", what),
 		"if these files are not needed any more, stop their member and move them away; otherwise use another directory or machine")
 }
 
-// MakeDir durably creates a directory with its parents. If systemd runs the member, the service's user becomes
-// the owner of the new directories.
+// MakeDir durably creates a directory with its parents. If systemd runs the member, the service's
+// user becomes the owner of the new directories.
 func (l Layout) MakeDir(dir string) error {
 	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -178,8 +182,9 @@ func (l Layout) MakeDir(dir string) error {
 	return l.GiveToService(dir)
 }
 
-// GiveToService makes the user of Concord's systemd service the owner of dir and its content. It does not follow symbolic links in dir.
-// It does nothing if the member does not run as that service.
+// GiveToService makes the user of Concord's systemd service the owner of dir and its content. It
+// does not follow symbolic links in dir. It does nothing if the member does not run as that
+// service.
 func (l Layout) GiveToService(dir string) error {
 	if !l.Service {
 		return nil

@@ -13,11 +13,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// probeGrace is how long a joining machine waits for the other addresses in the join token after one address has responded. It waits
-// because it prefers the addresses that come first in the token, even if they respond later.
+// probeGrace is how long a joining machine waits for the other addresses in the join token after
+// one address has responded. It waits because it prefers the addresses that come first in the
+// token, even if they respond later.
 const probeGrace = 300 * time.Millisecond
 
-// probe is the result of an attempt to open a TCP connection to one of the addresses in a join token.
+// probe is the result of an attempt to open a TCP connection to one of the addresses in a join
+// token.
 type probe struct {
 	addr          string
 	local, remote netip.AddrPort
@@ -32,8 +34,9 @@ func (p probe) sameMachine() bool {
 	return p.remote.Addr().IsLoopback() || p.remote.Addr() == p.local.Addr()
 }
 
-// findCluster tests which addresses in the join token are reachable. It returns one reachable peer address, through which the new
-// member can join. It also returns the cluster's client addresses, reachable ones first.
+// findCluster tests which addresses in the join token are reachable. It returns one reachable peer
+// address, through which the new member can join. It also returns the cluster's client addresses,
+// reachable ones first.
 func (j *Joiner) findCluster(ctx context.Context, token *invitation.Token) (seed probe, endpoints []string, err error) {
 	var peers, clients []probe
 	var both sync.WaitGroup
@@ -116,8 +119,9 @@ func addrPort(addr net.Addr) netip.AddrPort {
 	return parsed
 }
 
-// checkNotLoopback returns an error if a joining member has only loopback addresses, but the cluster runs on another machine. The
-// cluster cannot test this itself: a connection to such an address would reach its own machine.
+// checkNotLoopback returns an error if a joining member has only loopback addresses, but the
+// cluster runs on another machine. The cluster cannot test this itself: a connection to such an
+// address would reach its own machine.
 func checkNotLoopback(addrs []string, seed *probe) error {
 	external := func(addr string) bool {
 		host, _, _ := net.SplitHostPort(addr) // the settings were checked

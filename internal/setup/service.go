@@ -20,7 +20,8 @@ func systemctl(ctx context.Context, args ...string) (string, error) {
 	return text, nil
 }
 
-// CheckService returns an error if Concord's systemd unit is not loaded, for example because it is masked or not installed.
+// CheckService returns an error if Concord's systemd unit is not loaded, for example because it is
+// masked or not installed.
 func CheckService(ctx context.Context) error {
 	state, err := systemctl(ctx, "show", "--value", "--property=LoadState")
 	if err == nil && state != "loaded" {
@@ -30,8 +31,8 @@ func CheckService(ctx context.Context) error {
 	return err
 }
 
-// StartService enables and starts the member's systemd service. It does not wait until the member is ready. A service that is already
-// running is restarted only if restart is true.
+// StartService enables and starts the member's systemd service. It does not wait until the member
+// is ready. A service that is already running is restarted only if restart is true.
 func StartService(ctx context.Context, restart bool) error {
 	if _, err := systemctl(ctx, "enable"); err != nil {
 		return err
@@ -52,7 +53,8 @@ func StartService(ctx context.Context, restart bool) error {
 // ErrServiceFailed means that the systemd service concord has failed. [ServiceFailure] returns it.
 var ErrServiceFailed = kv.Errorf(kv.Unavailable, "the service concord has failed")
 
-// ServiceFailure returns an error if systemd reports that the Concord service has failed, or is waiting for an automatic restart.
+// ServiceFailure returns an error if systemd reports that the Concord service has failed, or is
+// waiting for an automatic restart.
 func ServiceFailure(ctx context.Context) error {
 	state, _ := systemctl(ctx, "show", "--value", "--property=SubState") // an unknown state is no failure
 	if state != "failed" && state != "auto-restart" {

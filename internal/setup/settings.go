@@ -15,14 +15,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Setting is one change to the settings file. If its field Values is empty, the setting is removed from the file.
+// Setting is one change to the settings file. If its field Values is empty, the setting is removed
+// from the file.
 type Setting struct {
 	Name   string   `json:"name"`
 	Values []string `json:"values"`
 }
 
-// Settings is a list of changes to the settings file. Settings that the file does not contain yet are appended in the order of this
-// list.
+// Settings is a list of changes to the settings file. Settings that the file does not contain yet
+// are appended in the order of this list.
 type Settings []Setting
 
 // Set returns the list with another change.
@@ -94,8 +95,9 @@ func editSettings(text string, changes Settings) (string, error) {
 	return out.String(), nil
 }
 
-// settingLines returns a map from line numbers to the names of the settings that start in those lines. It returns an error if the text
-// cannot be edited line by line, because replacing or appending a line could change other settings.
+// settingLines returns a map from line numbers to the names of the settings that start in those
+// lines. It returns an error if the text cannot be edited line by line, because replacing or
+// appending a line could change other settings.
 func settingLines(text string) (map[int]string, error) {
 	const probe = "appended setting"
 	var doc yaml.Node

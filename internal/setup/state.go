@@ -38,12 +38,15 @@ type State struct {
 	Cluster string `json:"cluster"`
 	// ClusterID is empty until the first member has created its data.
 	ClusterID string `json:"cluster_id,omitempty"`
-	// First is true if the cluster was created on this machine. Backup is the backup file that was passed to the flag --restore.
+	// First is true if the cluster was created on this machine. Backup is the backup file that was
+	// passed to the flag --restore.
 	First  bool   `json:"first,omitempty"`
 	Backup string `json:"backup,omitempty"`
-	// Selection contains the flags, such as --at, that have selected which cluster state to restore from Backup.
+	// Selection contains the flags, such as --at, that have selected which cluster state to restore
+	// from Backup.
 	Selection string `json:"selection,omitempty"`
-	// JoinToken identifies the join token with which the machine has received its keys. It is no secret.
+	// JoinToken identifies the join token with which the machine has received its keys. It is no
+	// secret.
 	JoinToken string `json:"join_token,omitempty"`
 	// Pending is nil when all files are written.
 	Pending *Pending `json:"pending,omitempty"`
@@ -52,7 +55,8 @@ type State struct {
 // Phase is the progress of the setup of a machine.
 type Phase int
 
-// The phases of a machine's setup, in order. A machine that joins an existing cluster skips NeedsData.
+// The phases of a machine's setup, in order. A machine that joins an existing cluster skips
+// NeedsData.
 const (
 	Absent     Phase = iota // nothing is stored
 	NeedsData               // the state contains the keys, and the first member has not completed its data
@@ -60,7 +64,8 @@ const (
 	Complete
 )
 
-// Phase returns how far the setup of the machine has progressed. If s is nil, the result is [Absent].
+// Phase returns how far the setup of the machine has progressed. If s is nil, the result is
+// [Absent].
 func (s *State) Phase() Phase {
 	switch {
 	case s == nil:
@@ -73,7 +78,8 @@ func (s *State) Phase() Phase {
 	return NeedsFiles
 }
 
-// Pending contains the keys, settings and profile data that the setup has not yet written to the member's files; see [Layout.Finish].
+// Pending contains the keys, settings and profile data that the setup has not yet written to the
+// member's files; see [Layout.Finish].
 type Pending struct {
 	Keys     Keys     `json:"keys"`
 	Settings Settings `json:"settings"`
@@ -87,21 +93,25 @@ type Pending struct {
 	Endpoints []string `json:"endpoints"`
 }
 
-// Keys contains the cluster secret and the certificate authority, which are stored in the keys directory.
+// Keys contains the cluster secret and the certificate authority, which are stored in the keys
+// directory.
 type Keys struct {
 	Secrets      string `json:"secrets"`
 	Authorities  string `json:"authorities"`
 	AuthorityKey string `json:"authority_key"`
 }
 
-// NewKeys creates a cluster secret and a certificate authority (CA). Pass version 1 for a cluster's first keys.
+// NewKeys creates a cluster secret and a certificate authority (CA). Pass version 1 for a cluster's
+// first keys.
 func NewKeys(cluster string, version int) (Keys, error) {
-	// Put the version number into the CA's name. OpenSSL looks up CAs by name, so a new CA must not reuse the name of an old one.
+	// Put the version number into the CA's name. OpenSSL looks up CAs by name, so a new CA must not
+	// reuse the name of an old one.
 	authority, err := certs.NewKeys(strings.TrimSuffix(fmt.Sprint(cluster, " authority ", version), " 1"), certs.AuthorityLifetime)
 	return Keys{Secrets: secret.New(), Authorities: authority.Authorities, AuthorityKey: authority.Key}, err
 }
 
-// Check returns an error if the cluster secret is empty, or if the certificate authority is invalid.
+// Check returns an error if the cluster secret is empty, or if the certificate authority is
+// invalid.
 func (k *Keys) Check() error {
 	if len(textfile.Lines([]byte(k.Secrets))) == 0 {
 		return errors.New("the cluster secret is empty")
@@ -110,7 +120,8 @@ func (k *Keys) Check() error {
 	return err
 }
 
-// LoadState reads the file that records how this machine was set up as a member. It returns nil if the machine was not set up.
+// LoadState reads the file that records how this machine was set up as a member. It returns nil if
+// the machine was not set up.
 func (l Layout) LoadState() (*State, error) {
 	data, err := os.ReadFile(l.StateFile())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -149,8 +160,8 @@ func (l Layout) HasKeys() (bool, error) {
 	return len(entries) > 0, err
 }
 
-// ReadKeys returns the keys that the operator has copied into the keys directory. If a rotation on this
-// machine has replaced them, it returns the newer keys.
+// ReadKeys returns the keys that the operator has copied into the keys directory. If a rotation on
+// this machine has replaced them, it returns the newer keys.
 func (l Layout) ReadKeys() (Keys, error) {
 	dir := l.KeysDir()
 	authority, err := certs.ReadKeys(dir)
@@ -170,8 +181,8 @@ func (l Layout) ReadKeys() (Keys, error) {
 	return keys, nil
 }
 
-// CheckWritable returns an error if the setup could not write the member's settings, keys or data directory. It deletes the temporary files
-// with which it tests this.
+// CheckWritable returns an error if the setup could not write the member's settings, keys or data
+// directory. It deletes the temporary files with which it tests this.
 func (l Layout) CheckWritable(dataSetting string) error {
 	for _, dir := range []string{l.Dir, l.KeysDir(), l.DataDir(dataSetting, "", "")} {
 		for filepath.Dir(dir) != dir {
@@ -193,8 +204,8 @@ func (l Layout) CheckWritable(dataSetting string) error {
 	return err
 }
 
-// Finish completes the setup of a machine. It writes the cryptographic keys, the settings and the client profile from s.Pending to
-// their files. It then clears s.Pending and saves s.
+// Finish completes the setup of a machine. It writes the cryptographic keys, the settings and the
+// client profile from s.Pending to their files. It then clears s.Pending and saves s.
 func (l Layout) Finish(s *State) error {
 	p := s.Pending
 	if err := l.writeKeys(&p.Keys, p.Token); err != nil {
@@ -246,8 +257,8 @@ func (l Layout) writeKeys(k *Keys, token string) error {
 	return l.setAsideRotatedKeys()
 }
 
-// setAsideRotatedKeys renames the directory with the keys that earlier key rotations have created. The member then uses the keys in
-// [Layout.KeysDir] again.
+// setAsideRotatedKeys renames the directory with the keys that earlier key rotations have created.
+// The member then uses the keys in [Layout.KeysDir] again.
 func (l Layout) setAsideRotatedKeys() error {
 	dir := profile.RotatedKeysDir(l.Dir)
 	if _, err := os.Lstat(dir); errors.Is(err, fs.ErrNotExist) {
@@ -262,8 +273,8 @@ func (l Layout) setAsideRotatedKeys() error {
 	return vfs.OS().SyncDir(filepath.Dir(dir))
 }
 
-// keepOtherProfile renames an existing client profile if it belongs to another cluster with the same name. Overwriting that file could
-// destroy the only copy of a token.
+// keepOtherProfile renames an existing client profile if it belongs to another cluster with the
+// same name. Overwriting that file could destroy the only copy of a token.
 func (l Layout) keepOtherProfile(s *State) error {
 	old, err := profile.Load(l.ProfileFile(s.Cluster))
 	if errors.Is(err, fs.ErrNotExist) || err == nil && old.ClusterID == s.ClusterID {

@@ -35,7 +35,8 @@ func decode(r *strictjson.Reader) (any, error) {
 	}
 }
 
-// FuzzJSONReader compares the accepted texts with the strict mode of jsontext, and the values with encoding/json.
+// FuzzJSONReader compares the accepted texts with the strict mode of jsontext, and the values with
+// encoding/json.
 func FuzzJSONReader(f *testing.F) {
 	for _, seed := range []string{
 		``, `1 2`, ` [1e999 ,[],{"a":{"a":null}},"\"", true]`, `{"a":1,"\u0061":2}`, `{"a":1,"A":2}`, `{"\ud800":1}`, `["\ud83d\ude00\\ud800"]`,

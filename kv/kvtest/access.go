@@ -195,8 +195,8 @@ func accessRefused(a *tokenEnv) {
 	}
 }
 
-// accessList tests the listing of access tokens. A caller that may manage tokens sees all of them, sorted by name. Other callers see
-// only their own token.
+// accessList tests the listing of access tokens. A caller that may manage tokens sees all of them,
+// sorted by name. Other callers see only their own token.
 func accessList(a *tokenEnv) {
 	a.create(kv.NewAccessToken{Name: "zebra"})
 	ctx, id := a.create(kv.NewAccessToken{Name: "ant"})
@@ -219,8 +219,8 @@ func accessList(a *tokenEnv) {
 	a.wantError("list as an anonymous caller", err, kv.ErrUserEmpty)
 }
 
-// watch starts a watch in the background. The first channel signals that the watch has started, and the second receives its final
-// error.
+// watch starts a watch in the background. The first channel signals that the watch has started, and
+// the second receives its final error.
 func (a *tokenEnv) watch(ctx context.Context, key string) (began <-chan struct{}, done <-chan error) {
 	begins, ends := make(chan struct{}, 1), make(chan error, 1)
 	go func() {
@@ -239,8 +239,8 @@ func (a *tokenEnv) watch(ctx context.Context, key string) (began <-chan struct{}
 	return begins, ends
 }
 
-// accessRevoke tests that revoking a token takes effect at once. The next call with the token must fail. Watches opened with the token
-// must end, even if no key changes.
+// accessRevoke tests that revoking a token takes effect at once. The next call with the token must
+// fail. Watches opened with the token must end, even if no key changes.
 func accessRevoke(a *tokenEnv) {
 	ctx, id := a.create(kv.NewAccessToken{Roles: []string{"reader"}})
 	began, done := a.watch(ctx, "r/1")
@@ -257,7 +257,8 @@ func accessRevoke(a *tokenEnv) {
 	a.wantError("end of the watch", <-done, kv.ErrInvalidAuthToken)
 }
 
-// accessExpire tests that the expiry of an access token ends its watches, even if no key changes. Other tokens must remain valid.
+// accessExpire tests that the expiry of an access token ends its watches, even if no key changes.
+// Other tokens must remain valid.
 func accessExpire(a *tokenEnv) {
 	long, _ := a.create(kv.NewAccessToken{Roles: []string{"reader"}, TTL: time.Hour})
 	short, _ := a.create(kv.NewAccessToken{Roles: []string{"reader"}, TTL: 2 * time.Second})

@@ -9,8 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Model is a simple [kv.Store] in memory, for tests of programs and as a reference for other stores. Its clock moves only when you call
-// [Model.Advance]. Model is safe for concurrent use.
+// Model is a simple [kv.Store] in memory, for tests of programs and as a reference for other
+// stores. Its clock moves only when you call [Model.Advance]. Model is safe for concurrent use.
 type Model struct {
 	limits kv.Limits
 
@@ -32,8 +32,8 @@ type modelLease struct {
 	deadline kv.Time
 }
 
-// A [Model] remembers transaction results, so that it can answer retries; see [kv.RequestID]. These constants say how many results it
-// keeps per client, and for how long.
+// A [Model] remembers transaction results, so that it can answer retries; see [kv.RequestID]. These
+// constants say how many results it keeps per client, and for how long.
 const (
 	rememberedResults = 64
 	rememberedFor     = 5 * time.Minute
@@ -48,7 +48,8 @@ type modelClient struct {
 
 var _ kv.Store = (*Model)(nil)
 
-// NewModel returns an empty store at revision 1, with its clock at 0. Limits that are zero get their defaults.
+// NewModel returns an empty store at revision 1, with its clock at 0. Limits that are zero get
+// their defaults.
 func NewModel(limits kv.Limits) *Model {
 	return &Model{
 		limits:   limits.WithDefaults(),
@@ -60,8 +61,8 @@ func NewModel(limits kv.Limits) *Model {
 	}
 }
 
-// Advance moves the model's clock forward by d. Leases expire first, ordered by deadline and ID, each at its own revision. Then all
-// keys whose TTL has expired are deleted at one revision.
+// Advance moves the model's clock forward by d. Leases expire first, ordered by deadline and ID,
+// each at its own revision. Then all keys whose TTL has expired are deleted at one revision.
 func (m *Model) Advance(d time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -8,7 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// rangeIn executes a range request on the given keys. It does not check that r.Revision is readable.
+// rangeIn executes a range request on the given keys. It does not check that r.Revision is
+// readable.
 func (m *Model) rangeIn(keys map[string]kv.KeyValue, seen kv.Revision, r *kv.Range) kv.RangeResult {
 	if r.Revision != 0 {
 		keys = m.at(r.Revision)

@@ -73,8 +73,9 @@ func setHeaders(res *kv.TxnResult, h kv.Header) {
 	}
 }
 
-// branch returns t.Success if all comparisons of t hold, and otherwise t.Failure. Comparisons always see the state from before the
-// outermost transaction, because m.keys is updated only at its end.
+// branch returns t.Success if all comparisons of t hold, and otherwise t.Failure. Comparisons
+// always see the state from before the outermost transaction, because m.keys is updated only at its
+// end.
 func (m *Model) branch(t *kv.Txn) (ops []kv.Op, succeeded bool) {
 	for i := range t.Compare {
 		if !m.holds(&t.Compare[i]) {

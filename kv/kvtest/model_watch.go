@@ -8,7 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Watch implements [kv.Watcher]. The interval w.Progress is measured in real time, not on the model's clock.
+// Watch implements [kv.Watcher]. The interval w.Progress is measured in real time, not on the
+// model's clock.
 func (m *Model) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
 	return func(yield func(kv.WatchBatch, error) bool) {
 		next, first, err := m.openWatch(ctx, &w)
@@ -58,8 +59,8 @@ func (m *Model) follow(ctx context.Context, w *kv.WatchRequest, next kv.Revision
 	}
 }
 
-// openWatch validates a watch request. It returns the revision at which the events start, and the revision of the empty batch that
-// confirms the watch.
+// openWatch validates a watch request. It returns the revision at which the events start, and the
+// revision of the empty batch that confirms the watch.
 func (m *Model) openWatch(ctx context.Context, w *kv.WatchRequest) (next, first kv.Revision, err error) {
 	if err := ctx.Err(); err != nil {
 		return 0, 0, err
@@ -78,8 +79,9 @@ func (m *Model) openWatch(ctx context.Context, w *kv.WatchRequest) (next, first 
 	return w.Start, min(w.Start-1, m.revision), nil
 }
 
-// nextBatch returns the watch's first batch of events from the given revision on. If there is none, it returns an empty batch with the
-// current revision. The channel is closed when the store changes again.
+// nextBatch returns the watch's first batch of events from the given revision on. If there is none,
+// it returns an empty batch with the current revision. The channel is closed when the store changes
+// again.
 func (m *Model) nextBatch(
 	ctx context.Context, w *kv.WatchRequest, next kv.Revision,
 ) (batch kv.WatchBatch, changed <-chan struct{}, err error) {

@@ -32,8 +32,8 @@ func runRandom(t *testing.T, open func(t *testing.T) kv.Store, o Options) {
 	}
 }
 
-// step is one call to a store in a random test. Its function makes the call and returns the result as text. Its name appears in
-// messages.
+// step is one call to a store in a random test. Its function makes the call and returns the result
+// as text. Its name appears in messages.
 type step struct {
 	name string
 	run  func(ctx context.Context, s kv.Store) string
@@ -85,8 +85,8 @@ func (d *comparison) run(steps int) {
 func (d *comparison) compareWatch(ctx context.Context, w kv.WatchRequest) {
 	name := fmt.Sprintf("watch [%q,%q) from %d, no put %v, no delete %v, previous %v", w.Key, w.End, w.Start, w.NoPut, w.NoDelete, w.PrevKV)
 	d.done = append(d.done, name)
-	// Request one progress notification as an end marker. The reference store d.model sends it after all events, so the loop below
-	// knows when to stop.
+	// Request one progress notification as an end marker. The reference store d.model sends it
+	// after all events, so the loop below knows when to stop.
 	w.ProgressRequests = requests(1)
 	var want []string
 	for batch, err := range d.model.Watch(ctx, w) {

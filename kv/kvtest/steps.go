@@ -35,8 +35,8 @@ func compactStep(rev kv.Revision) step {
 	}}
 }
 
-// leaseStep returns a test step that calls a method of kv.Leaser for the given lease. n selects the method: 0 is Grant, 1 is KeepAlive,
-// and so on.
+// leaseStep returns a test step that calls a method of kv.Leaser for the given lease. n selects the
+// method: 0 is Grant, 1 is KeepAlive, and so on.
 func leaseStep(n int, id kv.LeaseID) step {
 	calls := []step{
 		{"grant", func(ctx context.Context, s kv.Store) string {

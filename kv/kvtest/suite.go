@@ -27,8 +27,8 @@ type Options struct {
 	FirstSeed uint64
 }
 
-// Run tests that a store behaves as package kv documents. The callback must return a new, empty store each time, and close it with
-// t.Cleanup.
+// Run tests that a store behaves as package kv documents. The callback must return a new, empty
+// store each time, and close it with t.Cleanup.
 func Run(t *testing.T, open func(t *testing.T) kv.Store, o Options) {
 	o.Limits = o.Limits.WithDefaults()
 	if o.Patience == 0 {

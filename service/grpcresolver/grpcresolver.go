@@ -2,12 +2,13 @@
 //
 //	conn, err := grpc.NewClient("concord:///web", grpc.WithResolvers(grpcresolver.New(store)), credentials)
 //
-// The target concord:///web?tag=v2 selects the instances with a tag. The client distributes its calls over all
-// healthy instances (round robin, or see [UseWeights]), and follows each change of the service. While the cluster
-// has no quorum, the client uses the instances that one member knows.
+// The target concord:///web?tag=v2 selects the instances with a tag. The client distributes its
+// calls over all healthy instances (round robin, or see [UseWeights]), and follows each change of
+// the service. While the cluster has no quorum, the client uses the instances that one member
+// knows.
 //
-// A service config in grpc.WithDefaultServiceConfig applies, for example a retry policy. If it names a load
-// balancing policy, that policy replaces round robin.
+// A service config in grpc.WithDefaultServiceConfig applies, for example a retry policy. If it
+// names a load balancing policy, that policy replaces round robin.
 package grpcresolver
 
 import (
@@ -76,8 +77,8 @@ type watcher struct {
 
 const (
 	retryPause = 5 * time.Second
-	// silence is how long the resolver waits for its first result. After this time, it reports an error, so that gRPC calls
-	// fail with a reason instead of waiting.
+	// silence is how long the resolver waits for its first result. After this time, it reports an
+	// error, so that gRPC calls fail with a reason instead of waiting.
 	silence = 3 * time.Second
 )
 
@@ -114,7 +115,8 @@ func (w *watcher) update(healthy []service.Instance) {
 	_ = w.cc.UpdateState(state) // an error asks the resolver to resolve again, but the watch already reports each change
 }
 
-// ResolveNow does nothing. The resolver watches the service, so it already tells gRPC about each change.
+// ResolveNow does nothing. The resolver watches the service, so it already tells gRPC about each
+// change.
 func (*watcher) ResolveNow(resolver.ResolveNowOptions) {}
 
 func (w *watcher) Close() {

@@ -8,8 +8,9 @@ import (
 	"google.golang.org/grpc/resolver"
 )
 
-// serviceConfig returns a copy of the client's default gRPC service config. If that config has no load balancing policy, the given
-// policy is added. Without a policy, gRPC would send all calls to one service instance.
+// serviceConfig returns a copy of the client's default gRPC service config. If that config has no
+// load balancing policy, the given policy is added. Without a policy, gRPC would send all calls to
+// one service instance.
 func serviceConfig(cc resolver.ClientConn, policy string) string {
 	var config map[string]json.RawMessage
 	if json.Unmarshal([]byte(defaultServiceConfig(cc)), &config) != nil || config == nil {
@@ -26,9 +27,11 @@ func serviceConfig(cc resolver.ClientConn, policy string) string {
 	return string(text)
 }
 
-// defaultServiceConfig returns the JSON that the application has passed to grpc.WithDefaultServiceConfig, or "" if it finds none.
+// defaultServiceConfig returns the JSON that the application has passed to
+// grpc.WithDefaultServiceConfig, or "" if it finds none.
 func defaultServiceConfig(cc resolver.ClientConn) string {
-	// gRPC has no API for reading the default service config, so read its unexported fields. Other gRPC versions may lack them.
+	// gRPC has no API for reading the default service config, so read its unexported fields. Other
+	// gRPC versions may lack them.
 	v := reflect.ValueOf(cc)
 	for _, field := range []string{"cc", "dopts", "defaultServiceConfigRawJSON"} {
 		v = reflect.Indirect(v)

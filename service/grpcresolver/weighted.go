@@ -8,12 +8,13 @@ import (
 	"google.golang.org/grpc/balancer/base"
 )
 
-// weightedPolicy names Concord's own load balancing policy for instances with different weights. gRPC's weighted policies are not used,
-// because they need xDS or load reports from the servers.
+// weightedPolicy names Concord's own load balancing policy for instances with different weights.
+// gRPC's weighted policies are not used, because they need xDS or load reports from the servers.
 const weightedPolicy = "concord_weighted"
 
-// UseWeights makes clients distribute their calls in proportion to the weights of the instances. It registers the load
-// balancing policy "concord_weighted". As with [balancer.Register], call it before the program creates a gRPC client.
+// UseWeights makes clients distribute their calls in proportion to the weights of the instances. It
+// registers the load balancing policy "concord_weighted". As with [balancer.Register], call it
+// before the program creates a gRPC client.
 func UseWeights() {
 	balancer.Register(base.NewBalancerBuilder(weightedPolicy, weightedBuilder{}, base.Config{HealthCheck: true}))
 }
@@ -36,7 +37,8 @@ func (weightedBuilder) Build(info base.PickerBuildInfo) balancer.Picker {
 	return p
 }
 
-// weightedPicker selects a random connection, with a probability that is proportional to its weight.
+// weightedPicker selects a random connection, with a probability that is proportional to its
+// weight.
 type weightedPicker struct {
 	conns []balancer.SubConn
 	sums  []int // sums[i] is the total weight of conns[:i+1]

@@ -24,7 +24,8 @@ func TestDisaster(t *testing.T) {
 	testDisaster(t, func() { server.Inject(unavailable) }, func() { server.Inject(nil) })
 }
 
-// write puts 100 keys per second until stop is called. stop returns the time of each acknowledgement.
+// write puts 100 keys per second until stop is called. stop returns the time of each
+// acknowledgement.
 func write(c *members) (stop func() map[string]time.Time) {
 	ctx, cancel := context.WithCancel(c.t.Context())
 	acknowledged := map[string]time.Time{}
@@ -51,7 +52,8 @@ func (c *members) restartLeader() {
 	must(c.t, leader.Start())
 }
 
-// testDisaster destroys three members under load, after changes of the leader and an outage of the destination.
+// testDisaster destroys three members under load, after changes of the leader and an outage of the
+// destination.
 func testDisaster(t *testing.T, beginOutage, endOutage func()) {
 	const maxLoss = 15 * time.Second
 	ctx := t.Context()

@@ -50,7 +50,8 @@ func (c *members) load(keys int) {
 
 func cpuTime(s *os.ProcessState) time.Duration { return s.UserTime() + s.SystemTime() }
 
-// TestMeasurePuts compares the puts of 256 writers to three members with and without encrypted backups.
+// TestMeasurePuts compares the puts of 256 writers to three members with and without encrypted
+// backups.
 func TestMeasurePuts(t *testing.T) {
 	var throughput, cpu []float64
 	for round := range *rounds {
@@ -106,8 +107,8 @@ func mebibytes(t *testing.T, pid int, name string) int {
 	return kibibytes >> 10
 }
 
-// TestMeasureMemory measures the peak of the resident memory during one encrypted backup to S3. The server is
-// down until the member has the keys and has released its unused memory.
+// TestMeasureMemory measures the peak of the resident memory during one encrypted backup to S3. The
+// server is down until the member has the keys and has released its unused memory.
 func TestMeasureMemory(t *testing.T) {
 	server := fakes3.Start(t, false)
 	server.Inject(unavailable)
@@ -137,7 +138,8 @@ func TestMeasureMemory(t *testing.T) {
 	}
 }
 
-// TestMeasureRestore restores keys that were all written twice, from an S3 server with a latency of 20 ms.
+// TestMeasureRestore restores keys that were all written twice, from an S3 server with a latency of
+// 20 ms.
 func TestMeasureRestore(t *testing.T) {
 	server := fakes3.Start(t, false)
 	useS3(t, server.URL)

@@ -22,7 +22,8 @@ import (
 
 var weed = flag.String("weed", "weed", "program of SeaweedFS")
 
-// TestSeaweedFS uses a real server, which checks signatures. The namespace has its default ports free.
+// TestSeaweedFS uses a real server, which checks signatures. The namespace has its default ports
+// free.
 func TestSeaweedFS(t *testing.T) {
 	const addr = "127.0.0.1:8333"
 	dir := t.TempDir()

@@ -1,5 +1,5 @@
-// Checks every view with axe-core in light mode, in dark mode and on a narrow screen. If the variable SCREENSHOTS
-// names a directory, the test also saves a picture of each view there.
+// Checks every view with axe-core in light mode, in dark mode and on a narrow screen. If the
+// variable SCREENSHOTS names a directory, the test also saves a picture of each view there.
 
 import assert from 'node:assert/strict';
 import { join } from 'node:path';

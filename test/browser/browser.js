@@ -25,8 +25,8 @@ export async function startCluster(t, size, flags) {
 }
 
 /**
- * Opens a page with new cookies. The test fails if a script throws an error or opens a message box, if the page
- * violates its Content Security Policy, or if it contacts another host.
+ * Opens a page with new cookies. The test fails if a script throws an error or opens a message box,
+ * if the page violates its Content Security Policy, or if it contacts another host.
  */
 export async function openPage(t, url, { otherOrigins = [], ...options } = {}) {
   const args = ['--disable-gpu', '--disable-quic', '--disable-background-networking', '--disable-component-update'];
@@ -52,7 +52,10 @@ export async function openPage(t, url, { otherOrigins = [], ...options } = {}) {
   return page;
 }
 
-/** Lets a test import single modules of the console. A member serves only their bundle, which has its own copy of their state. */
+/**
+ * Lets a test import single modules of the console. A member serves only their bundle, which has
+ * its own copy of their state.
+ */
 export async function withModules(page) {
   const pathOf = (route) => join(import.meta.dirname, '../../internal/server/console', new URL(route.request().url()).pathname);
   await page.route('**/ui/**/*.js', (route) => route.fulfill({ path: pathOf(route) }));

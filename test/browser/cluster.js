@@ -85,7 +85,10 @@ export class Cluster {
     return cluster;
   }
 
-  /** Starts the cluster prod with its own authority. In shell, --profile "$HOME/n1" has all permissions. */
+  /**
+   * Starts the cluster prod with its own authority. In shell, --profile "$HOME/n1" has all
+   * permissions.
+   */
   static async init() {
     const cluster = new Cluster();
     const [address, peer] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
@@ -97,7 +100,10 @@ export class Cluster {
     return cluster;
   }
 
-  /** Starts a member with the files of 'concord init', which are in $HOME/prod. It requires client certificates. */
+  /**
+   * Starts a member with the files of 'concord init', which are in $HOME/prod. It requires client
+   * certificates.
+   */
   static async withCertificates() {
     const cluster = new Cluster();
     const address = `127.0.0.1:${await freePorts(1)}`;
@@ -136,7 +142,10 @@ export class Cluster {
     rmSync(this.directory, { recursive: true, force: true });
   }
 
-  /** Sends a request below /v1, and returns its JSON. A body other than text or bytes is sent as JSON. */
+  /**
+   * Sends a request below /v1, and returns its JSON. A body other than text or bytes is sent as
+   * JSON.
+   */
   async api(method, path, body, member = this.members[0]) {
     const raw = body === undefined || typeof body === 'string' || Buffer.isBuffer(body);
     const headers = { Accept: 'application/json', ...this.token && { Authorization: `Bearer ${this.token}` } };

@@ -1,5 +1,6 @@
-// Measures the console with KEYS (1000000) keys: the size and the time of the first view, the time of a jump, and the
-// CPU time that an open page costs the member while 100 visible keys change per second. It needs Linux.
+// Measures the console with KEYS (1000000) keys: the size and the time of the first view, the time
+// of a jump, and the CPU time that an open page costs the member while 100 visible keys change per
+// second. It needs Linux.
 
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
@@ -35,7 +36,10 @@ async function timed(action) {
   return `${Math.round(performance.now() - began)} ms`;
 }
 
-/** Opens an address, and returns the time until an element exists, and the console's files until then. */
+/**
+ * Opens an address, and returns the time until an element exists, and the console's files until
+ * then.
+ */
 async function load(page, url, selector) {
   await page.goto(url, { waitUntil: 'commit' });
   return page.evaluate(async (wanted) => {

@@ -8,7 +8,10 @@ const settings = {
   features: { express_checkout: true, gift_cards: false }, regions: ['eu-west', 'us-east'],
 };
 
-/** Adds a job to a queue without waiting jobs, and brings it into a state: waiting, running, delayed, dead or done. */
+/**
+ * Adds a job to a queue without waiting jobs, and brings it into a state: waiting, running,
+ * delayed, dead or done.
+ */
 export async function addJob(cluster, queue, data, state = 'waiting') {
   const name = encodeURIComponent(queue);
   const { id } = await cluster.api('POST', `queues/${name}`, { data });

@@ -4,7 +4,10 @@ import { click, dialog, see, typeInLine, visit } from './browser.js';
 
 const config = '#/keys?key=app/checkout/config.json';
 
-/** Each scene starts from the previous one. @type {Record<string, (page, cluster) => Promise<unknown>>} */
+/**
+ * Each scene starts from the previous one.
+ * @type {Record<string, (page, cluster) => Promise<unknown>>}
+ */
 export const scenes = {
   overview: (page) => visit(page, '#/').then(() => see(page, '1 of 3 instances down')).then(() => see(page, '2 dead letters')),
   'remove-member': (page) => click(page, 'Remove: n3'),

@@ -12,7 +12,10 @@ import Provider from 'oidc-provider';
 import { click, dialog, openPage, see, startCluster } from './browser.js';
 import { eventually, freePorts } from './cluster.js';
 
-/** Starts a provider on another site than the members. Each account is in the group with its own name. */
+/**
+ * Starts a provider on another site than the members. Each account is in the group with its own
+ * name.
+ */
 async function startProvider(t, client) {
   const server = createServer().listen(0, '127.0.0.1');
   await once(server, 'listening');

@@ -38,7 +38,8 @@ type member struct {
 	disk       vfs.Mem
 	env        *testhooks.Environment // nil while the member is stopped
 
-	// rate limits each connection to this member, in bytes per second, unless it is 0. received counts while it applies.
+	// rate limits each connection to this member, in bytes per second, unless it is 0. received
+	// counts while it applies.
 	rate, received atomic.Int64
 }
 

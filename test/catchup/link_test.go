@@ -11,7 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A follower returns with a backlog. Clients continue to write a small share of the bandwidth of its link.
+// A follower returns with a backlog. Clients continue to write a small share of the bandwidth of
+// its link.
 func TestFollowerCatchesUpOnLimitedLink(t *testing.T) {
 	const backlog, valueSize = 5 << 20, 10_000
 	for _, test := range []struct {

@@ -79,7 +79,8 @@ func TestObjects(t *testing.T) {
 	}
 }
 
-// checkSelectors checks that the selectors of o select its own objects, and none of another cluster.
+// checkSelectors checks that the selectors of o select its own objects, and none of another
+// cluster.
 func checkSelectors(t *testing.T, o, another objects) {
 	matches := func(s *metav1.LabelSelector, set map[string]string) bool {
 		selector, err := metav1.LabelSelectorAsSelector(s)

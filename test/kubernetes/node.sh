@@ -1,4 +1,5 @@
-# The first process in the namespaces of the script run. It starts Kubernetes, and then runs its arguments.
+# The first process in the namespaces of the script run. It starts Kubernetes, and then runs its
+# arguments.
 set -euo pipefail
 [ $$ = 1 ]
 PATH=$TOOLS/bin:$TOOLS/usr/bin:$TOOLS/usr/sbin:$PATH
@@ -14,7 +15,8 @@ await() {
 	done
 }
 
-# Hides the state of the machine, and makes its kernel settings read-only. The kubelet writes to copies.
+# Hides the state of the machine, and makes its kernel settings read-only. The kubelet writes to
+# copies.
 isolate() {
 	local dir type options setting
 	findmnt -rn -t cgroup,cgroup2 -o TARGET,FSTYPE,FS-OPTIONS >cgroups

@@ -30,7 +30,8 @@ const (
 type release struct {
 	name   string
 	values map[string]any
-	// installed contains the Kubernetes Services that already exist. Helm's template function "lookup" returns them.
+	// installed contains the Kubernetes Services that already exist. Helm's template function
+	// "lookup" returns them.
 	installed []*corev1.Service
 }
 
@@ -57,7 +58,8 @@ func (r *release) configure(flags ...string) (err error) {
 	return err
 }
 
-// render renders the Helm chart for this release. It returns a map from each template's file name to the resulting manifest.
+// render renders the Helm chart for this release. It returns a map from each template's file name
+// to the resulting manifest.
 func (r *release) render() (map[string]string, error) {
 	chart, err := loader.Load(filepath.Join(repository, chartDir))
 	if err != nil {
@@ -66,8 +68,8 @@ func (r *release) render() (map[string]string, error) {
 	return r.renderChart(chart)
 }
 
-// renderChart renders Concord's Helm chart, or a parent chart that depends on it. It returns the manifests by template name. For a
-// subchart, these names start with the subchart's path.
+// renderChart renders Concord's Helm chart, or a parent chart that depends on it. It returns the
+// manifests by template name. For a subchart, these names start with the subchart's path.
 func (r *release) renderChart(chart *chartv2.Chart) (map[string]string, error) {
 	values, err := util.ToRenderValues(chart, r.values, common.ReleaseOptions{Name: r.name, Namespace: namespace, IsInstall: true}, nil)
 	if err != nil {
@@ -84,8 +86,8 @@ func (r *release) renderChart(chart *chartv2.Chart) (map[string]string, error) {
 	return manifests, err
 }
 
-// lookup imitates Helm's template function "lookup", for Kubernetes Services only. Like Helm, it returns an empty map if the object
-// does not exist.
+// lookup imitates Helm's template function "lookup", for Kubernetes Services only. Like Helm, it
+// returns an empty map if the object does not exist.
 func (r *release) lookup(_, kind, inNamespace, name string) (map[string]any, error) {
 	for _, s := range r.installed {
 		if kind == "Service" && s.Namespace == inNamespace && s.Name == name {
@@ -113,8 +115,9 @@ func template(name string, flags ...string) (map[string]string, error) {
 	return r.render()
 }
 
-// Manifests renders the Helm chart, and returns the content for each file in deploy/kubernetes. The paths are relative to this package.
-// The manifests name no namespace, so that 'kubectl apply' can select one.
+// Manifests renders the Helm chart, and returns the content for each file in deploy/kubernetes. The
+// paths are relative to this package. The manifests name no namespace, so that 'kubectl apply' can
+// select one.
 func Manifests() (map[string]string, error) {
 	const header = "# Generated from " + chartDir + " by 'go -C test/kubernetes generate'. See docs/guides/kubernetes.md.\n"
 	plain, err := template("concord")

@@ -29,7 +29,8 @@ type objects struct {
 	job               *batchv1.Job                 // can be nil
 }
 
-// decode returns an error for unknown kinds, unknown or repeated fields, and values of a wrong type.
+// decode returns an error for unknown kinds, unknown or repeated fields, and values of a wrong
+// type.
 func decode(manifests string) (o objects, err error) {
 	scheme := runtime.NewScheme()
 	if err := errors.Join(appsv1.AddToScheme(scheme), corev1.AddToScheme(scheme), policyv1.AddToScheme(scheme), monitoringv1.AddToScheme(scheme),

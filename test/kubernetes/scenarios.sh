@@ -1,4 +1,5 @@
-# The scenarios of the script run. Each has its own namespace with the Pod Security level restricted.
+# The scenarios of the script run. Each has its own namespace with the Pod Security level
+# restricted.
 set -euo pipefail
 root=$PWD image=image.repository=registry.example.com/concord
 mount_backups='extraVolumes[0].name=b,extraVolumes[0].persistentVolumeClaim.claimName=backups'
@@ -37,7 +38,8 @@ claim() {
 	kubectl "${@:2}" wait --for='jsonpath={.status.phase}=Bound' "pvc/$1" --timeout=5m
 }
 
-# load writes through the service, with a new connection for each key and without retries. It logs the exit codes of curl.
+# load writes through the service, with a new connection for each key and without retries. It logs
+# the exit codes of curl.
 load() {
 	local url i header=Accept:*/*
 	url=${1:-https}://$(kubectl get service "$set" -o 'jsonpath={.spec.clusterIP}'):2379/v1/keys/load
@@ -231,7 +233,8 @@ templates() {
 	await prints '^yes' c get kept
 }
 
-# Replaced keys do not return without the volumes, and the secret of a neighbour does not become the new keys.
+# Replaced keys do not return without the volumes, and the secret of a neighbour does not become the
+# new keys.
 keys() {
 	change --set replicas=1 --wait --wait-for-jobs
 	change --set keys.version=2 --wait --wait-for-jobs
@@ -246,7 +249,8 @@ keys() {
 	await prints 'must not be used again' kubectl logs concord-0
 }
 
-# copy_to NAMESPACE [SECRET]... copies the volumes of an idle cluster and the secrets, as a tool for backups does.
+# copy_to NAMESPACE [SECRET]... copies the volumes of an idle cluster and the secrets, as a tool for
+# backups does.
 copy_to() {
 	local name
 	voters 3
@@ -261,7 +265,8 @@ copy_to() {
 	done
 }
 
-# stays_separate NAMESPACE checks the running copy in that namespace, also after a restart of the original.
+# stays_separate NAMESPACE checks the running copy in that namespace, also after a restart of the
+# original.
 stays_separate() {
 	local pod drill=(kubectl -n "$1" exec "$set-0" -- concord)
 	await prints '^3 of 3 voters' "${drill[@]}" cluster status
@@ -280,8 +285,9 @@ stays_separate() {
 	echo "result: the copy is a separate cluster"
 }
 
-# backups_wait_for_confirmation NAMESPACE starts the copy in that namespace with the values of the original. Its destination is a
-# copy of the original's backups, so that each change there is due to its pods.
+# backups_wait_for_confirmation NAMESPACE starts the copy in that namespace with the values of the
+# original. Its destination is a copy of the original's backups, so that each change there is due to
+# its pods.
 backups_wait_for_confirmation() {
 	local dir drill=(kubectl -n "$1" exec concord-0 -- concord)
 	claim backups -n "$1"

@@ -48,8 +48,9 @@ func TestUpgradeWithReusedValues(t *testing.T) {
 	}
 }
 
-// renderCopies renders a chart whose dependencies are copies of Concord's chart. A path is the alias of a copy, or
-// PARENT/ALIAS for a copy in a further chart. The objects of a copy have the name app-ALIAS or app-PARENT-ALIAS.
+// renderCopies renders a chart whose dependencies are copies of Concord's chart. A path is the
+// alias of a copy, or PARENT/ALIAS for a copy in a further chart. The objects of a copy have the
+// name app-ALIAS or app-PARENT-ALIAS.
 func renderCopies(t *testing.T, installed []*corev1.Service, paths ...string) map[string]objects {
 	t.Helper()
 	newChart := func(name string) *chartv2.Chart {
@@ -92,7 +93,8 @@ func TestCopiesInOneReleaseHaveDifferentSelectors(t *testing.T) {
 	}
 }
 
-// TestInstalledCopyKeepsItsSelector upgrades a copy with the selector of the first released chart, and adds a second copy.
+// TestInstalledCopyKeepsItsSelector upgrades a copy with the selector of the first released chart,
+// and adds a second copy.
 func TestInstalledCopyKeepsItsSelector(t *testing.T) {
 	want := releasedSelector("app")
 	copies := renderCopies(t, []*corev1.Service{{

@@ -16,10 +16,12 @@ import (
 
 var update = flag.Bool("update", false, "write the lists of fields into the comments of public aliases")
 
-// fieldsHeading starts the generated part of the comment of an alias. That part reaches to the end of the comment.
+// fieldsHeading starts the generated part of the comment of an alias. That part reaches to the end
+// of the comment.
 const fieldsHeading = "//\n// Fields:\n"
 
-// 'go doc' shows no fields for a public type that is declared as another name of an internal struct, so its comment must list them.
+// 'go doc' shows no fields for a public type that is declared as another name of an internal
+// struct, so its comment must list them.
 func TestAliasesShowTheirFields(t *testing.T) {
 	tr := loadRoot(t)
 	all := declaredTypes(tr)
@@ -119,7 +121,8 @@ func (all typeList) hidesFields(d *declaredType) bool {
 	return isStruct && target != nil && !target.isPublic()
 }
 
-// describeFields returns a list in the syntax of doc comments. The descriptions come from the tag doc, or from the comment of a field.
+// describeFields returns a list in the syntax of doc comments. The descriptions come from the tag
+// doc, or from the comment of a field.
 func (all typeList) describeFields(t *testing.T, alias *declaredType) string {
 	d := all.definition(alias)
 	var list strings.Builder

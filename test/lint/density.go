@@ -28,8 +28,8 @@ func checkLineLengths(t *tree) []finding {
 	return out
 }
 
-// withoutRawStrings returns the source code of f without the text of raw string literals and struct tags, because such text cannot
-// be wrapped to shorter lines. The line breaks in this text remain.
+// withoutRawStrings returns the source code of f without the text of raw string literals and struct
+// tags, because such text cannot be wrapped to shorter lines. The line breaks in this text remain.
 func (t *tree) withoutRawStrings(f *file) (out []byte) {
 	next := 0
 	ast.Inspect(f.syntax, func(n ast.Node) bool {
@@ -43,8 +43,9 @@ func (t *tree) withoutRawStrings(f *file) (out []byte) {
 	return append(out, f.source[next:]...)
 }
 
-// checkIfHeaders reports each "if" statement that has a side effect before its condition, as in "if x = f(); x > 0". Readers easily
-// miss it. A declaration with := is allowed, because it changes nothing outside the statement.
+// checkIfHeaders reports each "if" statement that has a side effect before its condition, as in "if
+// x = f(); x > 0". Readers easily miss it. A declaration with := is allowed, because it changes
+// nothing outside the statement.
 func checkIfHeaders(t *tree) []finding {
 	var out []finding
 	for _, f := range t.files {
@@ -71,7 +72,8 @@ func hidesChange(s *ast.IfStmt) bool {
 	return false
 }
 
-// handlesError reports whether the assignment sets an error variable that the condition then tests, as in "x, err = f(); err != nil".
+// handlesError reports whether the assignment sets an error variable that the condition then tests,
+// as in "x, err = f(); err != nil".
 func handlesError(assignment *ast.AssignStmt, condition ast.Expr) bool {
 	target, ok := assignment.Lhs[len(assignment.Lhs)-1].(*ast.Ident)
 	if !ok || !strings.HasSuffix(strings.ToLower(target.Name), "err") {

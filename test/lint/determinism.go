@@ -12,8 +12,8 @@ import (
 // deterministic lists the packages whose results must depend only on their input.
 var deterministic = []string{"internal/state/machine", "internal/state/mvcc", "internal/state/lease", "internal/state/auth", "internal/cluster/bootstrap", "internal/replica"}
 
-// corePrefix lists the packages in which only some files must be deterministic. The map value is the name prefix of these files. The
-// other files may use clocks and goroutines.
+// corePrefix lists the packages in which only some files must be deterministic. The map value is
+// the name prefix of these files. The other files may use clocks and goroutines.
 var corePrefix = map[string]string{"internal/replica": "core", "internal/cluster/bootstrap": "machine"}
 
 func inCore(dir, name string) bool { return strings.HasPrefix(name, corePrefix[dir]) }
@@ -67,8 +67,8 @@ func (t *tree) checkDeterminism(f *file, info *types.Info) []finding {
 // clocks lists the functions of package time that read the clock or wait.
 var clocks = []string{"Now", "Since", "Until", "Sleep", "After", "AfterFunc", "Tick", "NewTicker", "NewTimer"}
 
-// clockFunc checks whether sel refers to a function of package time that reads the clock or waits. It returns that function's name,
-// such as "time.Now", or "".
+// clockFunc checks whether sel refers to a function of package time that reads the clock or waits.
+// It returns that function's name, such as "time.Now", or "".
 func clockFunc(sel *ast.SelectorExpr, info *types.Info) string {
 	fn, ok := info.Uses[sel.Sel].(*types.Func)
 	if ok && fn.Pkg() != nil && fn.Pkg().Path() == "time" && slices.Contains(clocks, fn.Name()) && fn.Signature().Recv() == nil {

@@ -1,6 +1,6 @@
 // Package lint checks the rules of this project: allowed imports, maximum sizes, line lengths,
-// deterministic packages, documentation and tests. Its tests read the whole repository, and report the
-// position of each violation.
+// deterministic packages, documentation and tests. Its tests read the whole repository, and report
+// the position of each violation.
 //
 //	go test ./test/lint
 package lint

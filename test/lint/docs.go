@@ -57,10 +57,12 @@ func (t *tree) needsComment(f *file, fn *ast.FuncDecl) bool {
 	return fn.Name.IsExported() && ast.IsExported(receiver) && !t.implementations[f.dir+"."+receiver+"."+fn.Name.Name]
 }
 
-// onlyImplements matches a comment that says nothing more than, for example, "Read implements io.Reader".
+// onlyImplements matches a comment that says nothing more than, for example, "Read implements
+// io.Reader".
 var onlyImplements = regexp.MustCompile(`^\w+ implements (the )?(interface )?[\w.\[\]]+((,| and|, and) [\w.\[\]]+)*( interface\.?)?$`)
 
-// checkEmptyComments reports method comments that say nothing except which interface the method implements.
+// checkEmptyComments reports method comments that say nothing except which interface the method
+// implements.
 func checkEmptyComments(t *tree) []finding {
 	var out []finding
 	for _, f := range t.files {

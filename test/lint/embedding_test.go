@@ -25,7 +25,8 @@ func main() {
 }
 `
 
-// A program without the options Cluster and DNS must not contain the code of gossip and of the DNS server.
+// A program without the options Cluster and DNS must not contain the code of gossip and of the DNS
+// server.
 func TestLinkerOmitsUnusedFeatures(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// libraryErrors lists the files that may examine the message text of an error from another module, because that error has no type
-// that they could check.
+// libraryErrors lists the files that may examine the message text of an error from another module,
+// because that error has no type that they could check.
 var libraryErrors = []string{
 	"client/errors.go", "client/failure.go", // gRPC, net/http and crypto/tls
 	"internal/config/configfile/yamlsyntax.go", // the YAML parser
@@ -18,13 +18,14 @@ var libraryErrors = []string{
 	"service/check.go",                         // encoding/json
 }
 
-// shortensErrors is the path of a file that is exempt from the rule against inspecting error texts. That file needs the texts to remove
-// repeated parts before printing them.
+// shortensErrors is the path of a file that is exempt from the rule against inspecting error texts.
+// That file needs the texts to remove repeated parts before printing them.
 const shortensErrors = "internal/cli/clierr/errors.go"
 
 var searchFunction = regexp.MustCompile(`^(Contains|Has(Prefix|Suffix)|(Last)?Index|Cut|EqualFold|MatchString|FindString)`)
 
-// checkErrorTexts reports product code that searches the message of an error, or compares it with a constant text.
+// checkErrorTexts reports product code that searches the message of an error, or compares it with a
+// constant text.
 func checkErrorTexts(t *tree) (out []finding) {
 	for _, f := range t.files {
 		product := !f.test && !inDirectory(f.dir, "test") && !inDirectory(f.dir, "kv/kvtest")
@@ -43,11 +44,12 @@ func checkErrorTexts(t *tree) (out []finding) {
 	return out
 }
 
-// errorTexts is a set of variable names in the function being linted. Each of these variables holds the text of an error.
+// errorTexts is a set of variable names in the function being linted. Each of these variables holds
+// the text of an error.
 type errorTexts map[string]bool
 
-// visit reports whether the syntax node n searches or compares the text of an error. If n is an assignment, visit records which of the
-// assigned variables now hold such a text.
+// visit reports whether the syntax node n searches or compares the text of an error. If n is an
+// assignment, visit records which of the assigned variables now hold such a text.
 func (texts errorTexts) visit(n ast.Node) bool {
 	switch n := n.(type) {
 	case *ast.AssignStmt:
@@ -79,20 +81,20 @@ func (texts errorTexts) isMessage(e ast.Expr) bool {
 	return false
 }
 
-// embedded lists the packages that other programs use as libraries. Their errors must not suggest a concord command, because
-// the users of such a program may not have that command.
+// embedded lists the packages that other programs use as libraries. Their errors must not suggest a
+// concord command, because the users of such a program may not have that command.
 var embedded = strings.Fields(`. kv client config coord history service server internal/api/wire internal/cluster internal/journal
 	internal/member internal/setup/profile internal/registry internal/replica internal/state internal/storage`)
 
-// statusReports lists the functions that describe the cluster status to operators. They are exempt from the rule that error messages
-// must not suggest a concord command.
+// statusReports lists the functions that describe the cluster status to operators. They are exempt
+// from the rule that error messages must not suggest a concord command.
 var statusReports = []string{
 	"kv.Health", "kv.keyFindings", "kv.dataFindings", "kv.removalAdvice", "kv.majorityAdvice", "internal/member/doctor.voterAdvice",
 	"kv.keyFileAdvice", "internal/api/wire.newerBackups",
 }
 
-// checkCommandAdvice reports string literals that mention a concord command in the packages that other programs use as libraries.
-// The users of such a program may not have that command.
+// checkCommandAdvice reports string literals that mention a concord command in the packages that
+// other programs use as libraries. The users of such a program may not have that command.
 func checkCommandAdvice(t *tree) (out []finding) {
 	for _, f := range t.files {
 		if f.test || !slices.ContainsFunc(embedded, func(dir string) bool { return inDirectory(f.dir, dir) }) {

@@ -8,16 +8,18 @@ import (
 	"strings"
 )
 
-// helpers lists the utility packages, which know nothing about keys or members. All packages except the state machine and the
-// shared types may import them.
+// helpers lists the utility packages, which know nothing about keys or members. All packages except
+// the state machine and the shared types may import them.
 const helpers = "internal/sys/... internal/text/... "
 
-// anyStore lists the packages that work with any [kv.Store], and so do not depend on the implementation of a member.
+// anyStore lists the packages that work with any [kv.Store], and so do not depend on the
+// implementation of a member.
 const anyStore = helpers + "kv internal/layout/... internal/keys/... "
 
-// mayImport maps a group of packages to the packages of this module that they may import. An entry applies to all
-// subdirectories without an entry of their own. As for the go command, "a/..." includes the subdirectories of a, and "a"
-// does not. Tests, and the packages in test, may import all packages.
+// mayImport maps a group of packages to the packages of this module that they may import. An entry
+// applies to all subdirectories without an entry of their own. As for the go command, "a/..."
+// includes the subdirectories of a, and "a" does not. Tests, and the packages in test, may import
+// all packages.
 var mayImport = map[string]string{
 	// Shared types and helpers.
 	"observe":         "",
@@ -52,7 +54,8 @@ var mayImport = map[string]string{
 	"schema":                  "kv internal/config/keyschema internal/layout/keyclass",
 	"service":                 anyStore + "service internal/registry/target",
 
-	// The API packages, the client and the server form the layer above package kv. The API packages must not import each other.
+	// The API packages, the client and the server form the layer above package kv. The API packages
+	// must not import each other.
 	"internal/api":      anyStore + "coord history service",
 	"internal/api/gate": anyStore + "internal/api/oidc",
 	"internal/api/etcdapi": anyStore + "internal/api/etcdapi/... internal/api/extension internal/api/gate internal/api/grpcwrap " +
@@ -66,8 +69,8 @@ var mayImport = map[string]string{
 		"internal/telemetry/metrics",
 	"server": anyStore + "internal/api/... internal/server/... internal/setup/certs internal/telemetry/metrics",
 
-	// Allowed imports of the top-level packages, which combine a member with its APIs. CLI commands may use the HTTP API only through
-	// package client.
+	// Allowed imports of the top-level packages, which combine a member with its APIs. CLI commands
+	// may use the HTTP API only through package client.
 	".": "kv observe internal/api/dnsapi internal/cluster/secret internal/keys/wiring internal/layout/... " +
 		"internal/member/... internal/registry internal/sys/logqueue",
 	"examples": ". embedded",
@@ -181,8 +184,8 @@ func checkPackageNames(t *tree) []finding {
 
 var commandConstructor = regexp.MustCompile(`(?m)^func New\w*Command\(`)
 
-// checkCommandImports reports packages in internal/cli that import another package that defines CLI commands. Only package cli
-// itself may import such packages, to build the command tree.
+// checkCommandImports reports packages in internal/cli that import another package that defines CLI
+// commands. Only package cli itself may import such packages, to build the command tree.
 func checkCommandImports(t *tree) (out []finding) {
 	packages := t.packages()
 	hasCommand := func(f *file) bool { return commandConstructor.Match(f.source) }

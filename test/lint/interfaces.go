@@ -5,8 +5,9 @@ import (
 	"strconv"
 )
 
-// findImplementations returns the methods of this module that implement an interface, as DIRECTORY.TYPE.METHOD. It checks the
-// interfaces declared in the given packages, and the built-in interface "error".
+// findImplementations returns the methods of this module that implement an interface, as
+// DIRECTORY.TYPE.METHOD. It checks the interfaces declared in the given packages, and the built-in
+// interface "error".
 func findImplementations(packages []*types.Package) map[string]bool {
 	interfaces := []*types.Interface{types.Universe.Lookup("error").Type().Underlying().(*types.Interface)}
 	concrete := map[string]types.Type{}

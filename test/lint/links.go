@@ -17,7 +17,8 @@ var (
 	quotedPath = regexp.MustCompile("`((?:api|client|cmd|concordtest|deploy|docs|embedded|internal|kv|observe|server|test)/[\\w./-]+)`")
 	// quotedTarget matches the command "make TARGET" in Markdown code.
 	quotedTarget = regexp.MustCompile("`make ([a-z][a-z0-9-]*)")
-	// quotedTest matches a test name in backticks in a Markdown file. testFunction matches the declaration of a test in a Go file.
+	// quotedTest matches a test name in backticks in a Markdown file. testFunction matches the
+	// declaration of a test in a Go file.
 	quotedTest   = regexp.MustCompile("`(Test[A-Z]\\w*)`")
 	testFunction = regexp.MustCompile(`(?m)^func (Test\w+)\(`)
 	// heading matches a Markdown heading. notInAnchor matches the characters that are not part
@@ -99,8 +100,8 @@ func checkMakeTargets(t *tree) []finding {
 	return out
 }
 
-// etcdTestsPage is the document that lists etcd's own tests. The test TestList, in the same directory, checks this list against etcd's
-// source code.
+// etcdTestsPage is the document that lists etcd's own tests. The test TestList, in the same
+// directory, checks this list against etcd's source code.
 const etcdTestsPage = "test/compat/commonapi/ETCD-TESTS.md"
 
 // checkTestNames reports names such as `TestRestart` in Markdown files that no test file declares.
@@ -122,8 +123,8 @@ func checkTestNames(t *tree) []finding {
 	return out
 }
 
-// declaredTests returns the names of the test functions in all Go modules of the repository. It uses a regular expression, because the
-// linter does not parse every module.
+// declaredTests returns the names of the test functions in all Go modules of the repository. It
+// uses a regular expression, because the linter does not parse every module.
 func declaredTests(t *tree) map[string]bool {
 	names := map[string]bool{}
 	for _, file := range t.texts {

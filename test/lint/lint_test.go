@@ -192,8 +192,8 @@ func TestCoreDependencies(t *testing.T) {
 	}
 }
 
-// Some packages add routes to http.DefaultServeMux when they are imported. The documentation of a public package must name the
-// routes that its dependencies force on a program.
+// Some packages add routes to http.DefaultServeMux when they are imported. The documentation of a
+// public package must name the routes that its dependencies force on a program.
 func TestDefaultMux(t *testing.T) {
 	routes := map[string]string{"net/http/pprof": "/debug/pprof", "expvar": "/debug/vars", "golang.org/x/net/trace": "/debug/requests"}
 	need.Long(t)

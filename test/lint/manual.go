@@ -10,25 +10,25 @@ import (
 )
 
 var (
-	// pageName matches the path of a page of the manual, including any leading directories. It also matches the upper-case
-	// file names that the pages had in version 0.2.0.
+	// pageName matches the path of a page of the manual, including any leading directories. It also
+	// matches the upper-case file names that the pages had in version 0.2.0.
 	pageName = regexp.MustCompile(`([\w./-]*?)\b(docs/[\w/-]+\.md|[A-Z][A-Z-]+\.md)`)
 	// uncheckedBlock matches shell examples whose output .ci/manual does not check.
 	uncheckedBlock = regexp.MustCompile("(?m)^```(sh|shell|bash)$")
-	// kubernetesBlock matches the start of a kubectl or helm example in the manual. These examples are run by test/kubernetes instead
-	// of the script .ci/manual.
+	// kubernetesBlock matches the start of a kubectl or helm example in the manual. These examples
+	// are run by test/kubernetes instead of the script .ci/manual.
 	kubernetesBlock = regexp.MustCompile("(?m)^```shell\n(kubectl|helm) ")
 )
 
-// movedPage is the first line of a stub in the manual, a page that exists only to keep old links working. Such a page need not be
-// listed in an index.
+// movedPage is the first line of a stub in the manual, a page that exists only to keep old links
+// working. Such a page need not be listed in an index.
 const movedPage = "# This page has moved\n"
 
 // guidesWithOwnTests are not run by .ci/manual.
 var guidesWithOwnTests = []string{"kubernetes.md", "python.md", "typescript.md"}
 
-// checkPages checks the pages of the manual. Each must be in a subdirectory of docs, and be listed in the README.md there. Guides must
-// not contain untested examples.
+// checkPages checks the pages of the manual. Each must be in a subdirectory of docs, and be listed
+// in the README.md there. Guides must not contain untested examples.
 func checkPages(t *tree) (out []finding) {
 	for _, file := range t.texts {
 		dir, name := path.Split(file.path)
@@ -52,11 +52,13 @@ func checkPages(t *tree) (out []finding) {
 	return out
 }
 
-// withInventedPages lists the test files that mention pages of the manual that do not exist, as test data.
+// withInventedPages lists the test files that mention pages of the manual that do not exist, as
+// test data.
 var withInventedPages = []string{"test/lint/rules_test.go", "test/lint/manual_test.go", "tools/packages/markdown_test.go"}
 
-// checkPageNames checks references to manual pages in code, scripts and charts. Each page must exist. Help texts and messages must not
-// refer to a page by its file path, because users may have only the executable.
+// checkPageNames checks references to manual pages in code, scripts and charts. Each page must
+// exist. Help texts and messages must not refer to a page by its file path, because users may have
+// only the executable.
 func checkPageNames(t *tree) (out []finding) {
 	for _, file := range t.texts {
 		if path.Ext(file.path) == ".md" || slices.Contains(withInventedPages, file.path) {
@@ -82,7 +84,8 @@ func checkPageNames(t *tree) (out []finding) {
 	return out
 }
 
-// printsMessages reports whether the file belongs to the code that writes help texts and messages for users.
+// printsMessages reports whether the file belongs to the code that writes help texts and messages
+// for users.
 func printsMessages(file text) bool {
 	if strings.HasSuffix(file.path, "_test.go") {
 		return false
@@ -90,7 +93,8 @@ func printsMessages(file text) bool {
 	return inDirectory(file.path, "internal/cli") || inDirectory(file.path, "internal/setup")
 }
 
-// manualCommand matches a command that prints a page. A help text can have a line break between its words.
+// manualCommand matches a command that prints a page. A help text can have a line break between its
+// words.
 var manualCommand = regexp.MustCompile(`concord\s+manual\s+([a-z]+/[\w/-]+)`)
 
 // checkManualCommands reports commands 'concord manual PAGE' whose page is missing or has moved.

@@ -13,7 +13,8 @@ func TestManual(t *testing.T) {
 	report(t, checkManualCommands(tr))
 }
 
-// Messages, charts and bookmarks of released versions name these pages. Add the new pages of each release to the list.
+// Messages, charts and bookmarks of released versions name these pages. Add the new pages of each
+// release to the list.
 func TestReleasedPagesExist(t *testing.T) {
 	list, err := os.ReadFile("testdata/released-pages.txt")
 	if err != nil {

@@ -10,7 +10,8 @@ var (
 	replaceLine = regexp.MustCompile(`(?m)^(?:\t|replace )(\S+) => \S+ (v\S+)`)
 )
 
-// versionsIn returns the version of each dependency in a go.mod file. A replace directive takes precedence over a require directive.
+// versionsIn returns the version of each dependency in a go.mod file. A replace directive takes
+// precedence over a require directive.
 func versionsIn(t *testing.T, file string) map[string]string {
 	t.Helper()
 	text, versions := readFiles(t, file), map[string]string{}
@@ -25,11 +26,13 @@ func versionsIn(t *testing.T, file string) map[string]string {
 	return versions
 }
 
-// Some tests of .ci/run import Concord from a separate Go module. That module must use the same dependency versions as the main go.mod.
-// Otherwise the tests run other library code than the released binary, and cannot share the build cache.
+// Some tests of .ci/run import Concord from a separate Go module. That module must use the same
+// dependency versions as the main go.mod. Otherwise the tests run other library code than the
+// released binary, and cannot share the build cache.
 func TestModulesUseTheLibrariesOfTheProgram(t *testing.T) {
 	want := versionsIn(t, "go.mod")
-	// With -trimpath, the version under which a module requires Concord is also part of the build cache key.
+	// With -trimpath, the version under which a module requires Concord is also part of the build
+	// cache key.
 	want[module] = "v0.0.0-00010101000000-000000000000"
 	for _, file := range []string{"test/programs/go.mod", "test/compat/go.mod", "test/compat/openapi/go.mod"} {
 		for name, got := range versionsIn(t, file) {

@@ -10,7 +10,8 @@ import (
 
 var fixedPort = regexp.MustCompile(`:[1-9][0-9]*$`)
 
-// checkTests reports tests that listen on a fixed port, or that call t.Skip directly instead of using test/harness/need.
+// checkTests reports tests that listen on a fixed port, or that call t.Skip directly instead of
+// using test/harness/need.
 func checkTests(t *tree) []finding {
 	var out []finding
 	for _, f := range t.files {

@@ -15,7 +15,8 @@ import (
 // module is the path of this module.
 const module = "github.com/concord-kv/concord"
 
-// programsModule is a nested Go module that is linted like the main module. The Go files of other nested modules are not parsed.
+// programsModule is a nested Go module that is linted like the main module. The Go files of other
+// nested modules are not parsed.
 const programsModule = "test/programs"
 
 // tree contains the text files of a checkout, and the syntax trees of the Go files in the
@@ -59,11 +60,12 @@ func (t *tree) at(f *file, n ast.Node, format string, args ...any) finding {
 	return finding{f.path, t.fset.Position(n.Pos()).Line, fmt.Sprintf(format, args...)}
 }
 
-// largestText is the size in bytes of the largest file that the linter reads. It skips larger files.
+// largestText is the size in bytes of the largest file that the linter reads. It skips larger
+// files.
 const largestText = 1 << 20
 
-// load reads the files of a repository. It does not parse Go files in subdirectories that have their own go.mod. The exception is
-// programsModule, which is parsed.
+// load reads the files of a repository. It does not parse Go files in subdirectories that have
+// their own go.mod. The exception is programsModule, which is parsed.
 func load(fsys fs.FS) (*tree, error) {
 	t := &tree{fsys: fsys, fset: token.NewFileSet()}
 	var nested []string

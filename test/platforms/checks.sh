@@ -1,9 +1,11 @@
 # shellcheck shell=bash
-# The checks of test/platforms/run. Each starts in an empty directory, and fails with its first failed command.
+# The checks of test/platforms/run. Each starts in an empty directory, and fails with its first
+# failed command.
 
 declare -A pids # of the running members, by name
 
-# eventually repeats a command until it succeeds. It fails after three minutes, or if a member has ended.
+# eventually repeats a command until it succeeds. It fails after three minutes, or if a member has
+# ended.
 eventually() {
 	local pid end=$((SECONDS + 180))
 	until "$@"; do

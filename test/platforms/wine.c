@@ -1,7 +1,9 @@
-// The library bcryptprimitives.dll, which lets an unchanged Go program run under Wine 8. The Go runtime loads it at its start,
-// and finds most other functions later with GetProcAddress. The library replaces three of them.
+// The library bcryptprimitives.dll, which lets an unchanged Go program run under Wine 8. The Go
+// runtime loads it at its start, and finds most other functions later with GetProcAddress. The
+// library replaces three of them.
 //
-// It must only close gaps of Wine. If it lifted a restriction of Windows, it would hide faults of the program.
+// It must only close gaps of Wine. If it lifted a restriction of Windows, it would hide faults of
+// the program.
 #include <winsock2.h>
 #include <windows.h>
 #include <ntsecapi.h>
@@ -24,13 +26,15 @@ static int WINAPI socket_ioctl(SOCKET s, DWORD code, void *in, DWORD in_size, vo
 	return wine_ioctl(s, code, in, in_size, out, out_size, returned, overlapped, completion);
 }
 
-// Wine lacks deletion with POSIX semantics. Go uses its fallback only after the status that older versions of Windows return.
+// Wine lacks deletion with POSIX semantics. Go uses its fallback only after the status that older
+// versions of Windows return.
 static ULONG WINAPI set_information(HANDLE file, void *io, void *information, ULONG size, int class) {
 	ULONG status = wine_set_information(file, io, information, size, class);
 	return status == NT_UNKNOWN_FUNCTION ? NT_INVALID_INFO_CLASS : status;
 }
 
-// Wine reports another volume for an open file after its rename, so that it would look like a different file.
+// Wine reports another volume for an open file after its rename, so that it would look like a
+// different file.
 static BOOL WINAPI get_information(HANDLE file, BY_HANDLE_FILE_INFORMATION *information) {
 	BOOL ok = GetFileInformationByHandle(file, information);
 	information->dwVolumeSerialNumber = 1;

@@ -19,22 +19,26 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// backupDisk is the simulated storage to which the members upload their scheduled backups. All machines share it.
+// backupDisk is the simulated storage to which the members upload their scheduled backups. All
+// machines share it.
 type backupDisk struct {
 	objects sync.Map // []byte by name
 	hangs   atomic.Int64
-	// hasWrongData is true if a stored backup may be wrong: it comes from a member that had ignored a write (the fault skipCommand).
+	// hasWrongData is true if a stored backup may be wrong: it comes from a member that had ignored
+	// a write (the fault skipCommand).
 	hasWrongData atomic.Bool
 }
 
-// backupAccess gives one member process access to the shared backup storage. It implements [destination.Store].
+// backupAccess gives one member process access to the shared backup storage. It implements
+// [destination.Store].
 type backupAccess struct {
 	disk    *backupDisk
 	process *process // nil for the operator
 }
 
-// reach simulates a member's attempt to contact the backup storage. It blocks while an injected fault makes the storage hang. It
-// returns an error if ctx ends meanwhile, or if the member's process has crashed.
+// reach simulates a member's attempt to contact the backup storage. It blocks while an injected
+// fault makes the storage hang. It returns an error if ctx ends meanwhile, or if the member's
+// process has crashed.
 func (b backupAccess) reach(ctx context.Context) error {
 	for b.process != nil && b.disk.hangs.Load() > 0 {
 		if !sleep(ctx, 100*time.Millisecond) {
@@ -116,7 +120,8 @@ func hangBackups(a *action) {
 	a.undo(func() { a.backupDisk.hangs.Add(-1) })
 }
 
-// checkBackups waits until the scheduled backups contain the current state. It then restores that state, and an earlier one.
+// checkBackups waits until the scheduled backups contain the current state. It then restores that
+// state, and an earlier one.
 func (c *cluster) checkBackups() error {
 	running := c.running()
 	if !c.backups || len(running) == 0 {
@@ -155,8 +160,9 @@ func (c *cluster) checkBackups() error {
 	return nil
 }
 
-// rebuildFrom uses the scheduled backups to restore the state at the given time, or the newest state if the time is zero. It
-// compares the hash of the restored state with the hash that the members had at the same log index.
+// rebuildFrom uses the scheduled backups to restore the state at the given time, or the newest
+// state if the time is zero. It compares the hash of the restored state with the hash that the
+// members had at the same log index.
 func (c *cluster) rebuildFrom(reader *series.Reader, at time.Time) (kv.Status, error) {
 	rebuilt, err := reader.Rebuild(context.Background(), at)
 	if err != nil {
@@ -174,8 +180,9 @@ func (c *cluster) rebuildFrom(reader *series.Reader, at time.Time) (kv.Status, e
 	return rebuilt.Status(), checkRestoredTime(at, rebuilt, c.raft.appliedAt(index), c.raft.appliedAt(index+1))
 }
 
-// checkRestoredTime checks that a point-in-time restore has stopped at the requested time. lastChange is when the cluster applied the
-// last restored entry, and nextChange is when it applied the following entry.
+// checkRestoredTime checks that a point-in-time restore has stopped at the requested time.
+// lastChange is when the cluster applied the last restored entry, and nextChange is when it applied
+// the following entry.
 func checkRestoredTime(at time.Time, rebuilt *series.Rebuilt, lastChange, nextChange time.Time) error {
 	const precision = 5 * time.Second               // during a failure
 	if lastChange.After(at.Add(time.Millisecond)) { // backups store milliseconds

@@ -15,18 +15,21 @@ import (
 	"github.com/concord-kv/concord/kv/kvtest/lincheck"
 )
 
-// history records the results that the clients have received, so that they can be checked at the end of the scenario.
+// history records the results that the clients have received, so that they can be checked at the
+// end of the scenario.
 type history struct {
 	operations *lincheck.History
 
 	mu sync.Mutex
-	// seen contains the key changes that clients have seen in requests that are not checked for linearizability.
+	// seen contains the key changes that clients have seen in requests that are not checked for
+	// linearizability.
 	seen       []change
 	watches    []watchRecord
 	keyWatches []keyWatch
 	expiries   []expiry
 	tokens     []tokenUse
-	// rejected maps the value of each rejected write to its error. It contains only errors that guarantee that the write had no effect.
+	// rejected maps the value of each rejected write to its error. It contains only errors that
+	// guarantee that the write had no effect.
 	rejected map[string]error
 }
 
@@ -53,16 +56,19 @@ type watchRecord struct {
 	member  string
 	start   kv.Revision
 	batches []watchBatch
-	// compacted is 0 unless the watch failed because of a compaction. It is then the compacted revision that the error reported.
+	// compacted is 0 unless the watch failed because of a compaction. It is then the compacted
+	// revision that the error reported.
 	compacted kv.Revision
 }
 
-// keyWatch records the events of a watch of a single key. The revision of the first batch is the revision at which the watch started.
+// keyWatch records the events of a watch of a single key. The revision of the first batch is the
+// revision at which the watch started.
 type keyWatch struct {
 	watchRecord
 	key string
-	// memberSawAll is true if one member served the whole watch and saw every revision, without skipping any by loading a snapshot. A
-	// compaction may then end the watch only if it removes an undelivered event.
+	// memberSawAll is true if one member served the whole watch and saw every revision, without
+	// skipping any by loading a snapshot. A compaction may then end the watch only if it removes an
+	// undelivered event.
 	memberSawAll bool
 }
 
@@ -71,17 +77,19 @@ type watchBatch struct {
 	changes  []change
 }
 
-// expiry records that a read no longer found a key with a TTL or a lease, which means that the key has expired.
+// expiry records that a read no longer found a key with a TTL or a lease, which means that the key
+// has expired.
 type expiry struct {
 	key string
 	ttl time.Duration
-	// age is an upper bound for how long the key lived. It runs from sending the last put or renewal until a read found the key
-	// missing.
+	// age is an upper bound for how long the key lived. It runs from sending the last put or
+	// renewal until a read found the key missing.
 	age time.Duration
 }
 
-// newHistory returns an empty record of client operations. It orders the starts and ends of operations with a counter instead
-// of a clock, because many of them happen at the same virtual time.
+// newHistory returns an empty record of client operations. It orders the starts and ends of
+// operations with a counter instead of a clock, because many of them happen at the same virtual
+// time.
 func newHistory() *history {
 	var clock atomic.Int64
 	return &history{operations: lincheck.NewHistory(func() int64 { return clock.Add(1) }), rejected: map[string]error{}}
@@ -111,15 +119,16 @@ func (h *history) reject(t kv.Txn, err error) {
 	}
 }
 
-// check verifies all results that the clients have recorded. Call it outside the testing/synctest bubble, because it needs a timeout in
-// real time.
+// check verifies all results that the clients have recorded. Call it outside the testing/synctest
+// bubble, because it needs a timeout in real time.
 func (h *history) check() error {
 	changes, err := checkWatches(h.watches)
 	proven := slices.Concat(h.seen, provenChanges(h.operations.Operations()))
 	errs := []error{
 		err, checkDelivered(changes, proven), checkExpiries(h.expiries), checkOnce(changes),
 		checkRejected(h.rejected, slices.Concat(proven, slices.Concat(slices.Collect(maps.Values(changes))...))),
-		// The linearizability check also finds lost writes, because the clients read all keys after each round of faults.
+		// The linearizability check also finds lost writes, because the clients read all keys after
+		// each round of faults.
 		h.operations.Check(lincheck.Options{Timeout: 5 * time.Minute}),
 	}
 	for _, w := range h.keyWatches {
@@ -133,8 +142,8 @@ func (h *history) check() error {
 	return errors.Join(errs...)
 }
 
-// checkOnce returns an error if the watches have delivered the same unique value at two revisions, which means that a retried
-// write was executed twice.
+// checkOnce returns an error if the watches have delivered the same unique value at two revisions,
+// which means that a retried write was executed twice.
 func checkOnce(delivered map[kv.Revision][]change) error {
 	written := map[string]kv.Revision{}
 	for _, revision := range slices.Sorted(maps.Keys(delivered)) {
@@ -151,7 +160,8 @@ func checkOnce(delivered map[kv.Revision][]change) error {
 	return nil
 }
 
-// checkRejected returns an error if a write has taken effect although the client received an error that guarantees the opposite.
+// checkRejected returns an error if a write has taken effect although the client received an error
+// that guarantees the opposite.
 func checkRejected(rejected map[string]error, changes []change) error {
 	for _, c := range changes {
 		if err := rejected[c.value]; err != nil {
@@ -161,7 +171,8 @@ func checkRejected(rejected map[string]error, changes []change) error {
 	return nil
 }
 
-// check returns an error if the watch has missed or reordered changes of its key. The argument holds the changes of all keys.
+// check returns an error if the watch has missed or reordered changes of its key. The argument
+// holds the changes of all keys.
 func (w keyWatch) check(all map[kv.Revision][]change) error {
 	if len(w.batches) == 0 {
 		return nil
@@ -186,8 +197,8 @@ func (w keyWatch) check(all map[kv.Revision][]change) error {
 	if w.compacted == 0 {
 		return nil
 	}
-	// The watch has failed because of a compaction. Look for a justification: a compacted revision that may contain an event that the
-	// watch has not delivered.
+	// The watch has failed because of a compaction. Look for a justification: a compacted revision
+	// that may contain an event that the watch has not delivered.
 	for revision := last + 1; revision <= w.compacted; revision++ {
 		changes, known := all[revision]
 		if !w.memberSawAll || !known || slices.ContainsFunc(changes, changesKey) {
@@ -197,8 +208,8 @@ func (w keyWatch) check(all map[kv.Revision][]change) error {
 	return fmt.Errorf("has missed no event after revision %d, but was ended by the compaction at %d", last, w.compacted)
 }
 
-// checkWatches checks that each watch has delivered each revision once, in order, and with the same changes as the other
-// watches. It returns these changes.
+// checkWatches checks that each watch has delivered each revision once, in order, and with the same
+// changes as the other watches. It returns these changes.
 func checkWatches(watches []watchRecord) (map[kv.Revision][]change, error) {
 	all := map[kv.Revision][]change{}
 	for _, w := range watches {
@@ -216,8 +227,9 @@ func checkWatches(watches []watchRecord) (map[kv.Revision][]change, error) {
 	return all, nil
 }
 
-// revisions groups the delivered changes by revision. It returns an error if the watch has skipped or repeated a revision. A
-// watch of all keys must deliver every revision, because every revision changes at least one key.
+// revisions groups the delivered changes by revision. It returns an error if the watch has skipped
+// or repeated a revision. A watch of all keys must deliver every revision, because every revision
+// changes at least one key.
 func (w watchRecord) revisions() (map[kv.Revision][]change, error) {
 	own := map[kv.Revision][]change{}
 	next := w.start
@@ -240,7 +252,8 @@ func (w watchRecord) revisions() (map[kv.Revision][]change, error) {
 	return own, nil
 }
 
-// provenChanges returns the key changes that have certainly happened: acknowledged writes, and writes whose value a read has returned.
+// provenChanges returns the key changes that have certainly happened: acknowledged writes, and
+// writes whose value a read has returned.
 func provenChanges(operations []lincheck.Operation) (changes []change) {
 	for _, o := range operations {
 		a := o.Answer
@@ -260,7 +273,8 @@ func provenChanges(operations []lincheck.Operation) (changes []change) {
 // checkDelivered checks that the watches have not missed a change that a client has seen.
 func checkDelivered(delivered map[kv.Revision][]change, proven []change) error {
 	for _, c := range proven {
-		// Skip revisions that no watch has delivered. They may have been compacted before a watch could read them.
+		// Skip revisions that no watch has delivered. They may have been compacted before a watch
+		// could read them.
 		if events, known := delivered[c.revision]; known && !slices.Contains(events, c) {
 			return fmt.Errorf("a client has seen %+v, but the watches have delivered %+v", c, events)
 		}

@@ -15,8 +15,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// raftChecker checks the safety of Raft across all members. For example, all members must apply the same entry at a log index,
-// and no member may vote twice in a term.
+// raftChecker checks the safety of Raft across all members. For example, all members must apply the
+// same entry at a log index, and no member may vote twice in a term.
 type raftChecker struct {
 	report *report
 
@@ -26,8 +26,8 @@ type raftChecker struct {
 	hashes     map[uint64]uint64       // of the state, by index
 	lastChange uint64                  // the highest index of a membership change
 	votes      map[ballot]kv.MemberID
-	// forbidden contains the members that must never send a Raft message again, because they have lost their stored vote or log
-	// entries. The values describe the loss.
+	// forbidden contains the members that must never send a Raft message again, because they have
+	// lost their stored vote or log entries. The values describe the loss.
 	forbidden map[kv.MemberID]string
 	appends   map[[2]kv.MemberID]repeatedAppend // by leader and follower
 	suspended bool                              // while a disaster breaks the conditions of Raft
@@ -39,14 +39,15 @@ type appliedEntry struct {
 	changesMembers bool
 }
 
-// repeatedAppend counts how often in a row a leader has sent a follower the log entries that start at the same index.
+// repeatedAppend counts how often in a row a leader has sent a follower the log entries that start
+// at the same index.
 type repeatedAppend struct {
 	term, index uint64
 	copies      int
 }
 
-// maxCopies is how many times in a row a leader may send the same entries to a follower. Lost messages cause far fewer repeats, because
-// a leader waits for a response before it resends.
+// maxCopies is how many times in a row a leader may send the same entries to a follower. Lost
+// messages cause far fewer repeats, because a leader waits for a response before it resends.
 const maxCopies = 10
 
 type ballot struct {
@@ -109,8 +110,8 @@ func (r *raftChecker) applied(name string, index uint64, e appliedEntry) {
 	}
 }
 
-// appliedAt returns when the log entry was first applied by any member. It returns the zero time if that has not happened since r was
-// reset.
+// appliedAt returns when the log entry was first applied by any member. It returns the zero time if
+// that has not happened since r was reset.
 func (r *raftChecker) appliedAt(index uint64) time.Time {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -135,7 +136,8 @@ func (r *raftChecker) hashed(name string, index, hash uint64) {
 	}
 }
 
-// sent checks a Raft message that a member sends. The argument applied is the index of the last entry that this member has applied.
+// sent checks a Raft message that a member sends. The argument applied is the index of the last
+// entry that this member has applied.
 func (r *raftChecker) sent(name string, applied uint64, m *raftpb.Message) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -159,8 +161,8 @@ func (r *raftChecker) sent(name string, applied uint64, m *raftpb.Message) {
 	}
 }
 
-// appendQueued checks that a leader does not resend the same log entries too often. Call it for each MsgApp that the transport has
-// accepted.
+// appendQueued checks that a leader does not resend the same log entries too often. Call it for
+// each MsgApp that the transport has accepted.
 func (r *raftChecker) appendQueued(name string, m *raftpb.Message) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -174,8 +176,8 @@ func (r *raftChecker) appendQueued(name string, m *raftpb.Message) {
 	}
 	last.copies++
 	r.appends[link] = last
-	// Fail if the leader has sent too many copies of the same entries. They can use up the bandwidth, so that the follower never
-	// catches up.
+	// Fail if the leader has sent too many copies of the same entries. They can use up the
+	// bandwidth, so that the follower never catches up.
 	if last.copies > maxCopies {
 		r.report.fail("%s has sent the entries after index %d to %v more than %d times", name, last.index, link[1], maxCopies)
 	}
@@ -189,7 +191,8 @@ func (r *raftChecker) checkVote(name string, b ballot, candidate kv.MemberID) {
 	r.votes[b] = candidate
 }
 
-// checkCampaign checks that a Raft candidate has at most one unapplied membership change in its log.
+// checkCampaign checks that a Raft candidate has at most one unapplied membership change in its
+// log.
 func (r *raftChecker) checkCampaign(name string, applied uint64, m *raftpb.Message) {
 	last := m.GetIndex()
 	if r.entries[last].term != m.GetLogTerm() {
@@ -201,15 +204,15 @@ func (r *raftChecker) checkCampaign(name string, applied uint64, m *raftpb.Messa
 			changes = append(changes, index)
 		}
 	}
-	// A candidate must not have two unapplied membership changes. A majority of the voters that it knows might then not overlap with a
-	// majority of the current voters.
+	// A candidate must not have two unapplied membership changes. A majority of the voters that it
+	// knows might then not overlap with a majority of the current voters.
 	if len(changes) > 1 {
 		r.report.fail("%s campaigns without the membership changes at the indexes %v, which are in its log", name, changes)
 	}
 }
 
-// observedMachine wraps the state machine of a member, and passes each applied entry to the raftChecker. For the fault
-// skipCommand, it also makes the member ignore a write.
+// observedMachine wraps the state machine of a member, and passes each applied entry to the
+// raftChecker. For the fault skipCommand, it also makes the member ignore a write.
 type observedMachine struct {
 	replica.Machine
 	process *process
@@ -281,14 +284,16 @@ func (o observedMachine) record(index uint64, e appliedEntry) {
 	}
 }
 
-// observedTransport wraps the transport of a member, and passes the outgoing Raft messages, except heartbeats, to the raftChecker.
+// observedTransport wraps the transport of a member, and passes the outgoing Raft messages, except
+// heartbeats, to the raftChecker.
 type observedTransport struct {
 	replica.Transport
 	process *process
 	raft    *raftChecker
 }
 
-// wireRaft is the first byte of a payload that contains only a Raft message; see internal/replica/wire.go.
+// wireRaft is the first byte of a payload that contains only a Raft message; see
+// internal/replica/wire.go.
 const wireRaft = 1
 
 func (o observedTransport) Send(to uint64, ch replica.Channel, payload []byte) bool {

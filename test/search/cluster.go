@@ -14,8 +14,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// cluster contains the simulated machines, the network and the checkers of one test scenario. A goroutine must not sleep while
-// it holds a mutex of this package, because virtual time does not advance while another goroutine waits for that mutex.
+// cluster contains the simulated machines, the network and the checkers of one test scenario. A
+// goroutine must not sleep while it holds a mutex of this package, because virtual time does not
+// advance while another goroutine waits for that mutex.
 type cluster struct {
 	// Set by newCluster, then read only.
 	settings
@@ -27,13 +28,15 @@ type cluster struct {
 	raft   *raftChecker
 	locks  *lockChecker
 
-	// rootToken is the access token with the role root that the network clients use. It is empty if authentication is disabled. It
-	// needs no lock, because it changes only while no client runs.
+	// rootToken is the access token with the role root that the network clients use. It is empty if
+	// authentication is disabled. It needs no lock, because it changes only while no client runs.
 	rootToken string
-	// histories contains the recorded client operations, with one element per lifetime of the cluster. A new lifetime begins when the
-	// cluster is rebuilt after losing its data. Only runRounds changes the slice.
+	// histories contains the recorded client operations, with one element per lifetime of the
+	// cluster. A new lifetime begins when the cluster is rebuilt after losing its data. Only
+	// runRounds changes the slice.
 	histories []*history
-	// initialSize is the number of members with which the cluster was created. It determines the default number of voters.
+	// initialSize is the number of members with which the cluster was created. It determines the
+	// default number of voters.
 	initialSize int
 
 	values      atomic.Int64 // makes each written value unique
@@ -66,9 +69,11 @@ type machine struct {
 // machineState is guarded by machine.mu.
 type machineState struct {
 	process *process // the current or the last one; nil before the first
-	// holds is the number of active faults that keep the member stopped. The member is restarted only when it is 0.
+	// holds is the number of active faults that keep the member stopped. The member is restarted
+	// only when it is 0.
 	holds int
-	// beforeStart contains functions that modify the disk. They run once, after the member has stopped and before it starts again.
+	// beforeStart contains functions that modify the disk. They run once, after the member has
+	// stopped and before it starts again.
 	beforeStart []func()
 	lastChange  uint64 // the index of the newest membership change that a process has applied
 	syncDelay   time.Duration
@@ -76,15 +81,17 @@ type machineState struct {
 	fillers     int // the number of faults that keep the disk full
 
 	rejoin bool // the next start has the flag --rejoin
-	// A member is "parked" if it has exited and systemd would not restart it. It is "retired" if its host is switched off for good.
+	// A member is "parked" if it has exited and systemd would not restart it. It is "retired" if
+	// its host is switched off for good.
 	parked, retired bool
 	destroyed       bool // by a disaster
-	// refusals counts how often the member has refused to run, that is, exited with an error. It is reset by a successful start, and
-	// when the injected faults end.
+	// refusals counts how often the member has refused to run, that is, exited with an error. It is
+	// reset by a successful start, and when the injected faults end.
 	refusals int
 	exit     error // with which the member has last ended by itself
 
-	// id is the member's ID at its last successful start. faultyID is the ID that it had when a fault last damaged its disk.
+	// id is the member's ID at its last successful start. faultyID is the ID that it had when a
+	// fault last damaged its disk.
 	id, faultyID kv.MemberID
 
 	// These fields excuse failures.
@@ -99,13 +106,13 @@ func (s *machineState) markDamaged() {
 	s.faultyID = s.id
 }
 
-// endExcuses clears the flags that excuse failures of this member, so that the test reports such failures again. Call it when the
-// cluster has recovered from an injected fault.
+// endExcuses clears the flags that excuse failures of this member, so that the test reports such
+// failures again. Call it when the cluster has recovered from an injected fault.
 func (s *machineState) endExcuses() {
 	s.diverged = false
 	s.removing = false
-	// Stop tolerating errors from a damaged disk only if the member has rejoined with a new ID since the damage. A member with the old
-	// ID may not have noticed the damage yet.
+	// Stop tolerating errors from a damaged disk only if the member has rejoined with a new ID
+	// since the damage. A member with the old ID may not have noticed the damage yet.
 	if s.id != s.faultyID {
 		s.damaged = false
 		s.oldCopy = false
@@ -139,15 +146,16 @@ func (c *cluster) addMachine() *machine {
 	return m
 }
 
-// planned returns the machines that should run a member, which are all machines that were not switched off permanently.
+// planned returns the machines that should run a member, which are all machines that were not
+// switched off permanently.
 func (c *cluster) planned() []*machine {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return slices.DeleteFunc(slices.Clone(c.machines), func(m *machine) bool { return m.state().retired })
 }
 
-// expectedNumbers returns the numbers that identify the simulated machines of a test round. It includes the machines that will join
-// during the round.
+// expectedNumbers returns the numbers that identify the simulated machines of a test round. It
+// includes the machines that will join during the round.
 func (c *cluster) expectedNumbers(r round) (numbers []int) {
 	for _, m := range c.planned() {
 		numbers = append(numbers, m.number)
@@ -178,7 +186,8 @@ func (m *machine) update(change func(*machineState)) {
 	change(&m.machineState)
 }
 
-// running returns the current process on machine m. It returns nil if the member is still starting, is stopping or has stopped.
+// running returns the current process on machine m. It returns nil if the member is still starting,
+// is stopping or has stopped.
 func (m *machine) running() *process {
 	p := m.state().process
 	if p == nil || p.node.Load() == nil || p.ctx.Err() != nil {
@@ -238,7 +247,8 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// await calls check repeatedly until it returns nil. If the time limit passes first, await returns the last error.
+// await calls check repeatedly until it returns nil. If the time limit passes first, await returns
+// the last error.
 func await(limit time.Duration, check func() error) error {
 	deadline := time.Now().Add(limit)
 	for {

@@ -38,7 +38,8 @@ func wantFinding(t *testing.T, err error, want string) {
 	}
 }
 
-// runControl runs a cluster of three members with one fault that breaks the conditions of the guarantees.
+// runControl runs a cluster of three members with one fault that breaks the conditions of the
+// guarantees.
 func runControl(t *testing.T, begin func(*action)) (r *report, dir string) {
 	t.Helper()
 	only := step{at: time.Second, faults: []plannedFault{{fault: &fault{name: "control", begin: begin}}}}
@@ -436,7 +437,8 @@ type fixedTransport struct {
 
 func (f fixedTransport) Send(uint64, replica.Channel, []byte) bool { return f.accepts }
 
-// Late acknowledgements of a stopped follower make the leader try the same entries again. These attempts use no bandwidth.
+// Late acknowledgements of a stopped follower make the leader try the same entries again. These
+// attempts use no bandwidth.
 func TestOnlyQueuedCopiesOfEntriesCount(t *testing.T) {
 	probe := &raftpb.Message{Type: raftpb.MsgApp.Enum(), Entries: []*raftpb.Entry{{}}}
 	payload, err := proto.MarshalOptions{}.MarshalAppend([]byte{wireRaft}, probe)

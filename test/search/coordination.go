@@ -22,14 +22,15 @@ type holder struct {
 	token kv.Revision
 }
 
-// lockChecker checks that each lock and each job has one holder at a time, and that each job finishes.
+// lockChecker checks that each lock and each job has one holder at a time, and that each job
+// finishes.
 type lockChecker struct {
 	report *report
 
 	mu      sync.Mutex
 	holders map[string][]holder // by the name of the lock or the job
-	// The set revoked holds the leases that the test has tried to revoke. The checker ignores their locks, because a client notices a
-	// revocation only after a delay.
+	// The set revoked holds the leases that the test has tried to revoke. The checker ignores their
+	// locks, because a client notices a revocation only after a delay.
 	revoked  map[kv.LeaseID]bool
 	added    []string // the jobs whose creation was acknowledged
 	finished map[string]bool
@@ -100,8 +101,9 @@ func (l *lockChecker) checkFinished() error {
 	return nil
 }
 
-// hold simulates work under a lock for a random time, and reports whether the work was completed. If the lock is lost first,
-// hold returns false after a random delay, because real work cannot stop instantly.
+// hold simulates work under a lock for a random time, and reports whether the work was completed.
+// If the lock is lost first, hold returns false after a random delay, because real work cannot stop
+// instantly.
 func (c *client) hold(ctx context.Context, name string, l *coord.Lock) bool {
 	c.log.Info("HOLDER", "of", name, "client", c.number, "token", l.Token(), "lease", l.Lease().ID())
 	c.locks.acquired(name, holder{ctx: l.Context(), lease: l.Lease().ID(), token: l.Token()})
@@ -172,7 +174,8 @@ func (w *workload) checkQueue(s kv.Store) error {
 	return w.locks.checkFinished()
 }
 
-// revokeLease revokes the lease of a random client that holds a lock or a queue job, like 'concord lease revoke'.
+// revokeLease revokes the lease of a random client that holds a lock or a queue job, like 'concord
+// lease revoke'.
 func revokeLease(a *action) {
 	a.command("revoke-lease", a.target, func(ctx context.Context, n *member.Node) error {
 		var leases []kv.LeaseID

@@ -15,8 +15,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// whileDown stops or crashes the target member, and calls change before the member restarts, so that change can damage the
-// disk. The mutex of the machine is held during this call.
+// whileDown stops or crashes the target member, and calls change before the member restarts, so
+// that change can damage the disk. The mutex of the machine is held during this call.
 func (a *action) whileDown(change func(*machineState)) {
 	pick(a.rng, kill, failPower, stop)(a)
 	a.target.update(func(s *machineState) {
@@ -27,8 +27,9 @@ func (a *action) whileDown(change func(*machineState)) {
 	})
 }
 
-// damageFile picks a random file of the target member, and lets the callback damage it. The member may be running or stopped. The
-// callback receives the file's name, its length without trailing zeros, and its full length.
+// damageFile picks a random file of the target member, and lets the callback damage it. The member
+// may be running or stopped. The callback receives the file's name, its length without trailing
+// zeros, and its full length.
 func (a *action) damageFile(damage func(name string, used, size int64) error) {
 	disk := a.target.disk
 	apply := func(s *machineState) {
@@ -37,7 +38,8 @@ func (a *action) damageFile(damage func(name string, used, size int64) error) {
 		a.rng.Shuffle(len(files), func(i, j int) { files[i], files[j] = files[j], files[i] })
 		// Prefer the files of the Raft log, because they hold the acknowledged writes.
 		segments := slices.DeleteFunc(slices.Clone(files), func(name string) bool { return path.Ext(name) != ".wal" })
-		// Damage at the end of the newest log file is easily mistaken for an interrupted write, so test that file most often.
+		// Damage at the end of the newest log file is easily mistaken for an interrupted write, so
+		// test that file most often.
 		newest := newestWritten(disk, segments)
 		identity := []string{path.Join(dataDir, memberfile.Name)}
 		files = slices.Concat(pick(a.rng, nil, nil, segments, newest, newest, identity), files)
@@ -53,8 +55,8 @@ func (a *action) damageFile(damage func(name string, used, size int64) error) {
 		return
 	}
 	a.target.update(apply)
-	// Restart the member when the fault ends, so that it notices the damage. This must happen before the next test round damages
-	// another member.
+	// Restart the member when the fault ends, so that it notices the damage. This must happen
+	// before the next test round damages another member.
 	a.undo(func() { <-a.target.terminate() })
 }
 
@@ -88,8 +90,8 @@ func shortenFile(a *action) {
 
 func deleteFile(a *action) {
 	a.damageFile(func(name string, _, _ int64) error {
-		// A member recognizes a used data directory by its LOCK file. Locking the in-memory disk does not create that file, so create
-		// it here.
+		// A member recognizes a used data directory by its LOCK file. Locking the in-memory disk
+		// does not create that file, so create it here.
 		lockErr := vfs.ReplaceFile(a.target.disk, path.Join(dataDir, "LOCK"), nil)
 		return errors.Join(lockErr, removeDurably(a.target.disk, name))
 	})
@@ -111,8 +113,8 @@ func deleteDirectories(a *action) {
 	})
 }
 
-// replaceDisk deletes the data directory of a member. It restarts the member with --rejoin, as the manual requires after a disk
-// was replaced.
+// replaceDisk deletes the data directory of a member. It restarts the member with --rejoin, as the
+// manual requires after a disk was replaced.
 func replaceDisk(a *action) {
 	a.whileDown(func(s *machineState) {
 		a.log.Info("DAMAGE", "member", a.target.name, "directory", dataDir, "error", removeDurably(a.target.disk, dataDir))
@@ -120,8 +122,8 @@ func replaceDisk(a *action) {
 	})
 }
 
-// restoreOldCopy copies the data directory of a member, and later replaces the directory by this outdated copy. The member thus
-// loses the log entries that it has written in between.
+// restoreOldCopy copies the data directory of a member, and later replaces the directory by this
+// outdated copy. The member thus loses the log entries that it has written in between.
 func restoreOldCopy(a *action) {
 	m, old := a.target, new(vfs.Mem)
 	whileStopped := func(f func() error) {
@@ -139,8 +141,9 @@ func restoreOldCopy(a *action) {
 			})
 			return errors.Join(removeDurably(m.disk, dataDir), copyData(old, m.disk))
 		})
-		// Wait up to five seconds for the member to notice that it has lost log entries, and then disconnect or crash it. This tests
-		// that it remembers the loss without help from its peers.
+		// Wait up to five seconds for the member to notice that it has lost log entries, and then
+		// disconnect or crash it. This tests that it remembers the loss without help from its
+		// peers.
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
 		a.lasts = 10*time.Second + upTo(a.rng, 20*time.Second) // a member asks the others for 14 s whether it may heal
@@ -148,14 +151,15 @@ func restoreOldCopy(a *action) {
 	})
 }
 
-// skippedKey is the key whose writes a member ignores during the fault skipCommand, so that its data differs from that of the others.
+// skippedKey is the key whose writes a member ignores during the fault skipCommand, so that its
+// data differs from that of the others.
 const skippedKey = "skipped"
 
 // detectionLimit is the time in which the cluster must quarantine a member with different data.
 const detectionLimit = 15 * time.Second
 
-// skipCommand makes one member skip a write, and checks that the cluster quarantines this member. Until then, the member can return
-// wrong results, so the test clients avoid it.
+// skipCommand makes one member skip a write, and checks that the cluster quarantines this member.
+// Until then, the member can return wrong results, so the test clients avoid it.
 func skipCommand(a *action) {
 	a.later(func() {
 		m := a.target

@@ -18,14 +18,16 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A disaster ends the history of a cluster. After the other faults of its round, the clients stop, and the operator starts a
-// new history on one machine. The other machines join it with empty disks, and the scenario continues with new checkers.
+// A disaster ends the history of a cluster. After the other faults of its round, the clients stop,
+// and the operator starts a new history on one machine. The other machines join it with empty
+// disks, and the scenario continues with new checkers.
 
-// rebuild is a function that restores or recovers a destroyed cluster in the data directory of one stopped machine. It returns
-// this machine and the status of the restored data.
+// rebuild is a function that restores or recovers a destroyed cluster in the data directory of one
+// stopped machine. It returns this machine and the status of the restored data.
 type rebuild func() (*machine, kv.Status, error)
 
-// destroy simulates a disaster: it cuts the power of all machines. They stay off until the test calls r to rebuild the cluster.
+// destroy simulates a disaster: it cuts the power of all machines. They stay off until the test
+// calls r to rebuild the cluster.
 func (a *action) destroy(r rebuild) {
 	for _, m := range a.planned() {
 		m.update(func(s *machineState) { s.destroyed = true })
@@ -34,8 +36,8 @@ func (a *action) destroy(r rebuild) {
 	a.rebuild.Store(&r)
 }
 
-// startNewHistory rebuilds a destroyed cluster, and returns its new first revision. The callback restores the data of one member, and
-// the others rejoin with empty disks.
+// startNewHistory rebuilds a destroyed cluster, and returns its new first revision. The callback
+// restores the data of one member, and the others rejoin with empty disks.
 func (c *cluster) startNewHistory(r rebuild) (kv.Revision, error) {
 	c.stopAll()
 	founder, status, err := r()
@@ -70,9 +72,9 @@ func wipe(disk *vfs.Mem) error {
 	return removeDurably(disk, dataDir)
 }
 
-// onRealDisk copies the in-memory data directory of m to a temporary directory, and calls command on the copy. This is needed
-// because package backup works only on the real file system. If command succeeds, the modified copy replaces the data directory
-// of m.
+// onRealDisk copies the in-memory data directory of m to a temporary directory, and calls command
+// on the copy. This is needed because package backup works only on the real file system. If command
+// succeeds, the modified copy replaces the data directory of m.
 func onRealDisk(m *machine, command func(dir string) error) error {
 	root, err := os.MkdirTemp("", "concord-search-disk-")
 	if err != nil {
@@ -106,8 +108,9 @@ func onRealDisk(m *machine, command func(dir string) error) error {
 	})
 }
 
-// recoverFromOne simulates the loss of all disks except that of the target machine, and runs 'concord cluster recover' on this
-// disk. If the disk has no usable member data, the disk of another machine is used instead.
+// recoverFromOne simulates the loss of all disks except that of the target machine, and runs
+// 'concord cluster recover' on this disk. If the disk has no usable member data, the disk of
+// another machine is used instead.
 func recoverFromOne(a *action) {
 	a.destroy(func() (m *machine, status kv.Status, err error) {
 		for _, m = range slices.Concat([]*machine{a.target}, a.others()) {
@@ -132,7 +135,8 @@ func recoverFromOne(a *action) {
 	})
 }
 
-// flipBitInLog inverts a bit in the Raft log on machine m, so that a recovery from this disk must handle a damaged log.
+// flipBitInLog inverts a bit in the Raft log on machine m, so that a recovery from this disk must
+// handle a damaged log.
 func (a *action) flipBitInLog(m *machine) {
 	files, _ := walk(m.disk, path.Join(dataDir, "wal"))
 	for _, name := range files {
@@ -181,8 +185,8 @@ func checkRecovery(preview, recovered kv.Status) error {
 	return nil
 }
 
-// takeBackup requests a backup from each running member until one succeeds. It returns a function that restores this backup, or
-// nil if all members have failed.
+// takeBackup requests a backup from each running member until one succeeds. It returns a function
+// that restores this backup, or nil if all members have failed.
 func (a *action) takeBackup() rebuild {
 	for _, p := range a.running() {
 		ctx, cancel := context.WithTimeout(p.ctx, requestTimeout)
@@ -199,8 +203,8 @@ func (a *action) takeBackup() rebuild {
 	return nil
 }
 
-// restore restores a backup file on a random host, like 'concord restore'. Pass a revision that was acknowledged before the backup
-// started; the backup must contain it.
+// restore restores a backup file on a random host, like 'concord restore'. Pass a revision that was
+// acknowledged before the backup started; the backup must contain it.
 func (a *action) restore(file []byte, written kv.Revision) (*machine, kv.Status, error) {
 	m := pick(a.rng, a.planned()...)
 	if err := wipe(m.disk); err != nil {
@@ -256,7 +260,8 @@ func checkBackup(s kv.Status, written kv.Revision) error {
 	return nil
 }
 
-// restoreBackup is a fault that takes a backup, later destroys the data of all members, and then restores the cluster from the backup.
+// restoreBackup is a fault that takes a backup, later destroys the data of all members, and then
+// restores the cluster from the backup.
 func restoreBackup(a *action) {
 	a.later(func() {
 		if restore := a.takeBackup(); restore != nil {
@@ -266,8 +271,9 @@ func restoreBackup(a *action) {
 	})
 }
 
-// restoreOldCopies makes a majority lose acknowledged writes, by resetting all members but one to old copies of their data. The intact
-// member (a.target) must then stop serving. Concord promises nothing more in this case.
+// restoreOldCopies makes a majority lose acknowledged writes, by resetting all members but one to
+// old copies of their data. The intact member (a.target) must then stop serving. Concord promises
+// nothing more in this case.
 func restoreOldCopies(a *action) {
 	a.later(func() {
 		restore := a.takeBackup()
@@ -291,8 +297,8 @@ func restoreOldCopies(a *action) {
 	})
 }
 
-// splitHistory makes the target member and the other members commit different values for one key. It checks that only one of the values
-// is served afterwards.
+// splitHistory makes the target member and the other members commit different values for one key.
+// It checks that only one of the values is served afterwards.
 func (a *action) splitHistory(copies map[*machine]*vfs.Mem) error {
 	const key = "split"
 	a.raft.suspend()
@@ -335,8 +341,8 @@ func (a *action) splitHistory(copies map[*machine]*vfs.Mem) error {
 	return nil
 }
 
-// checkLostWrite checks that the member process p no longer serves a write that the other members have lost. That write has set key to
-// the string "lost".
+// checkLostWrite checks that the member process p no longer serves a write that the other members
+// have lost. That write has set key to the string "lost".
 func (a *action) checkLostWrite(p *process, key string) {
 	ctx, cancel := context.WithTimeout(p.ctx, requestTimeout)
 	defer cancel()

@@ -15,8 +15,9 @@ import (
 	"github.com/concord-kv/concord/internal/storage/wal"
 )
 
-// processDisk wraps the disk of a machine for one member process. It signals an event before each modification of the disk, so
-// that a fault can crash the process at exactly this point. After a crash, all modifications fail and have no effect.
+// processDisk wraps the disk of a machine for one member process. It signals an event before each
+// modification of the disk, so that a fault can crash the process at exactly this point. After a
+// crash, all modifications fail and have no effect.
 type processDisk struct {
 	*vfs.Mem
 	process *process
@@ -74,8 +75,8 @@ func (d processDisk) Remove(name string) error {
 	return err
 }
 
-// isDiskLimiter reports whether it was called from the member's loop that frees disk space. The test inspects the call stack because
-// that loop logs nothing when it succeeds.
+// isDiskLimiter reports whether it was called from the member's loop that frees disk space. The
+// test inspects the call stack because that loop logs nothing when it succeeds.
 func isDiskLimiter() bool { return bytes.Contains(debug.Stack(), []byte(diskLimiter)) }
 
 // hasIncompleteWrite reports whether an intact log ends with a part of a write.
@@ -98,7 +99,8 @@ func (d processDisk) SyncDir(dir string) error {
 	return err
 }
 
-// snapshotIndex returns the log index in the name of a snapshot file, or 0 if the name is not that of a snapshot.
+// snapshotIndex returns the log index in the name of a snapshot file, or 0 if the name is not that
+// of a snapshot.
 func snapshotIndex(name string) uint64 {
 	digits, isSnapshot := strings.CutSuffix(name, ".snap")
 	index, err := strconv.ParseUint(digits, 16, 64)
@@ -133,8 +135,8 @@ func (f processFile) Allocate(off, n int64) error {
 // Sync syncs the file, after any injected disk delay or hang.
 func (f processFile) Sync() error {
 	p := f.disk.process
-	// Simulate a slow sync only for WAL and snapshot files. Members hold a mutex while they sync other files, and sleeping with a mutex
-	// held can freeze the test's fake clock.
+	// Simulate a slow sync only for WAL and snapshot files. Members hold a mutex while they sync
+	// other files, and sleeping with a mutex held can freeze the test's fake clock.
 	mayWait := strings.HasSuffix(f.name, ".wal") || path.Base(path.Dir(f.name)) == "snap"
 	if mayWait && !p.crashed.Load() {
 		time.Sleep(p.machine.state().syncDelay)

@@ -12,44 +12,49 @@ import (
 type fault struct {
 	name  string
 	class class
-	// begin starts the fault. It must not block, because it may run on a goroutine of a member. It passes slow work to
-	// action.later, and the code that ends the fault to action.undo.
+	// begin starts the fault. It must not block, because it may run on a goroutine of a member. It
+	// passes slow work to action.later, and the code that ends the fault to action.undo.
 	begin func(*action)
 }
 
-// class is a category of faults. It determines which faults may be combined in one round, because some combinations cause more
-// damage than Concord promises to survive.
+// class is a category of faults. It determines which faults may be combined in one round, because
+// some combinations cause more damage than Concord promises to survive.
 type class int
 
 const (
 	// passing faults destroy nothing that was synced.
 	passing class = iota
-	// The class "harmless" contains operator commands that do not remove or demote a member, and do not damage data.
+	// The class "harmless" contains operator commands that do not remove or demote a member, and do
+	// not damage data.
 	harmless
 	// shrinking operations remove a member or its vote.
 	shrinking
-	// The class "lasting" contains faults that disable one member for a long time. The test checks the cluster during such a fault, so
-	// all other members must keep working.
+	// The class "lasting" contains faults that disable one member for a long time. The test checks
+	// the cluster during such a fault, so all other members must keep working.
 	lasting
-	// destroying is the class of faults that damage the data of one member. They are injected only if there are at least three voters.
+	// destroying is the class of faults that damage the data of one member. They are injected only
+	// if there are at least three voters.
 	destroying
-	// undetectable is the class of faults that silently damage the data of one member. Only the other members can reveal the damage, so
-	// they must keep working during the fault.
+	// undetectable is the class of faults that silently damage the data of one member. Only the
+	// other members can reveal the damage, so they must keep working during the fault.
 	undetectable
-	// disaster is the class of faults that destroy the disks of a majority of the members; see disaster.go.
+	// disaster is the class of faults that destroy the disks of a majority of the members; see
+	// disaster.go.
 	disaster
-	// undetectableDisaster is the class of faults in which a majority of the members loses data without noticing. Only the intact
-	// members can reveal the loss. To keep them working, the test injects no other fault in the same round.
+	// undetectableDisaster is the class of faults in which a majority of the members loses data
+	// without noticing. Only the intact members can reveal the loss. To keep them working, the test
+	// injects no other fault in the same round.
 	undetectableDisaster
 )
 
 func (c class) needsThreeVoters() bool { return c >= lasting && c != disaster }
 
-// needsOwnRound reports whether a fault of this class must be the main fault of a test round. Such a fault is never injected on top of
-// another one.
+// needsOwnRound reports whether a fault of this class must be the main fault of a test round. Such
+// a fault is never injected on top of another one.
 func (c class) needsOwnRound() bool { return c >= lasting }
 
-// permits reports whether faults of the class other may be injected in a test round whose main fault has the class c.
+// permits reports whether faults of the class other may be injected in a test round whose main
+// fault has the class c.
 func (c class) permits(other class) bool {
 	switch c {
 	case lasting, undetectable, undetectableDisaster:
@@ -138,8 +143,8 @@ func (a *action) others() []*machine {
 	return slices.DeleteFunc(a.planned(), func(m *machine) bool { return m == a.target })
 }
 
-// momentWindow is how long after the start of a test round a fault can wait for its moment, the event that triggers it. If the event
-// has not occurred by then, the fault is skipped.
+// momentWindow is how long after the start of a test round a fault can wait for its moment, the
+// event that triggers it. If the event has not occurred by then, the fault is skipped.
 const momentWindow = faultWindow + 6*time.Second
 
 // runSteps injects the faults of the round r, and returns when all of them have ended.
@@ -198,8 +203,8 @@ func stop(a *action) {
 	a.target.terminate()
 }
 
-// restartIsolated crashes a member and restarts it while it is disconnected from the others. The member must then behave
-// correctly with only the data on its own disk.
+// restartIsolated crashes a member and restarts it while it is disconnected from the others. The
+// member must then behave correctly with only the data on its own disk.
 func restartIsolated(a *action) {
 	crash := *a
 	crash.lasts = time.Millisecond
@@ -208,7 +213,8 @@ func restartIsolated(a *action) {
 	isolate(a)
 }
 
-// lag disconnects a member while the others compact their Raft logs, so that it needs a snapshot to catch up afterwards.
+// lag disconnects a member while the others compact their Raft logs, so that it needs a snapshot to
+// catch up afterwards.
 func lag(a *action) {
 	a.lasts = 2*time.Second + min(a.lasts, 4*time.Second)
 	isolate(a)
@@ -231,7 +237,8 @@ func lag(a *action) {
 	}
 }
 
-// pause simulates SIGSTOP for a member: its Raft loop blocks the next time that it reads the clock, and all its network traffic stops.
+// pause simulates SIGSTOP for a member: its Raft loop blocks the next time that it reads the clock,
+// and all its network traffic stops.
 func pause(a *action) {
 	isolate(a)
 	for host := range clientHosts {
@@ -247,8 +254,9 @@ func hangDisk(a *action) {
 	a.undo(func() { a.target.update(func(s *machineState) { s.hangs-- }) })
 }
 
-// fillMemory makes the target member believe that its heap has reached the memory limit. The fault lasts at most 5 s, because
-// such a member runs the real garbage collector every second, which slows the test.
+// fillMemory makes the target member believe that its heap has reached the memory limit. The fault
+// lasts at most 5 s, because such a member runs the real garbage collector every second, which
+// slows the test.
 func fillMemory(a *action) {
 	a.lasts = min(a.lasts, 5*time.Second)
 	a.target.heap.Add(memoryLimit)

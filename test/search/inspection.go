@@ -12,8 +12,9 @@ import (
 
 // The clients in this file call the members directly, and change no keys.
 
-// monitor requests status and diagnostic information, as dashboards and operators do during faults. These requests must not
-// disturb the cluster, and the cluster status must be returned even without a majority.
+// monitor requests status and diagnostic information, as dashboards and operators do during faults.
+// These requests must not disturb the cluster, and the cluster status must be returned even without
+// a majority.
 func (c *client) monitor(ctx context.Context, conn connection) error {
 	ctx, cancel := conn.withTimeout(ctx, commandTimeout)
 	defer cancel()
@@ -46,8 +47,8 @@ func (c *client) monitor(ctx context.Context, conn connection) error {
 	return err
 }
 
-// readJournal reads and checks one page of the change history that a member has recorded. It then reads the keys pair/a and
-// pair/b at a random revision of this page.
+// readJournal reads and checks one page of the change history that a member has recorded. It then
+// reads the keys pair/a and pair/b at a random revision of this page.
 func (c *client) readJournal(ctx context.Context, conn connection) error {
 	ctx, cancel := conn.withTimeout(ctx, commandTimeout)
 	defer cancel()
@@ -82,8 +83,8 @@ func (c *client) readJournal(ctx context.Context, conn connection) error {
 	return nil
 }
 
-// checkRecords checks one page of results from the change history. Each revision between its first and last record must either have a
-// record or be listed in page.Gaps.
+// checkRecords checks one page of results from the change history. Each revision between its first
+// and last record must either have a record or be listed in page.Gaps.
 func checkRecords(page kv.HistoryPage) error {
 	next := page.Records[0].Revision
 	for _, record := range page.Records {

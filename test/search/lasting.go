@@ -9,13 +9,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// This file checks the progress, the status and the automatic changes while the failure of one member lasts.
+// This file checks the progress, the status and the automatic changes while the failure of one
+// member lasts.
 
 // progressLimit is ten election timeouts.
 const progressLimit = 10 * time.Second
 
-// lastingFailures lists the failures from which failForLong chooses. With each of them, all members except the target keep
-// working and can reach each other.
+// lastingFailures lists the failures from which failForLong chooses. With each of them, all members
+// except the target keep working and can reach each other.
 var lastingFailures = []*fault{
 	{name: "kill", begin: kill}, {name: "stop", begin: stop}, {name: "pause", begin: pause}, {name: "isolation", begin: isolate},
 	{name: "one-way-links", begin: cutOneWay}, {name: "small-packets", begin: dropLargePackets},
@@ -24,13 +25,14 @@ var lastingFailures = []*fault{
 	{name: "slow-disk", begin: slowDiskThatWorks}, {name: "slow-disk", begin: slowDiskThatWorks},
 }
 
-// slowDiskThatWorks delays each sync by 100 to 400 ms, which is too short for the member to consider its disk stalled.
+// slowDiskThatWorks delays each sync by 100 to 400 ms, which is too short for the member to
+// consider its disk stalled.
 func slowDiskThatWorks(a *action) {
 	a.delaySyncs(100*time.Millisecond + upTo(a.rng, 300*time.Millisecond))
 }
 
-// failForLong injects a long failure into one member. During the failure, it checks that the other members accept writes and
-// report a correct status.
+// failForLong injects a long failure into one member. During the failure, it checks that the other
+// members accept writes and report a correct status.
 func failForLong(a *action) {
 	failure := pick(a.rng, lastingFailures...)
 	a.log.Info("FAULT "+failure.name, "member", a.target.name)
@@ -69,17 +71,19 @@ func (a *action) checkWhileFailed() {
 	a.checkTolerance(&overview)
 }
 
-// checkStatusOfWriter returns an error if a member that has just completed a write reports that the cluster has no majority.
+// checkStatusOfWriter returns an error if a member that has just completed a write reports that the
+// cluster has no majority.
 func checkStatusOfWriter(h kv.Health) error {
-	// Fail only if at most half of the voters are reported as up. A status that merely lacks a leader is acceptable, because the leader
-	// may be changing.
+	// Fail only if at most half of the voters are reported as up. A status that merely lacks a
+	// leader is acceptable, because the leader may be changing.
 	if !h.Serving() && h.Up <= h.Voters/2 {
 		return fmt.Errorf("can write, but reports %q", h.Summary)
 	}
 	return nil
 }
 
-// checkTolerance kills as many voters as the cluster status says it can lose, and checks that writes still succeed.
+// checkTolerance kills as many voters as the cluster status says it can lose, and checks that
+// writes still succeed.
 func (a *action) checkTolerance(o *kv.Overview) {
 	health := o.Health()
 	if health.Survives < 1 {
@@ -88,7 +92,8 @@ func (a *action) checkTolerance(o *kv.Overview) {
 	isVoter := func(m *machine) bool {
 		return slices.ContainsFunc(o.Members, func(listed kv.MemberOverview) bool { return listed.Name == m.name && !listed.Learner })
 	}
-	// List the voters that can be killed. a.others omits the member into which the test has already injected a failure.
+	// List the voters that can be killed. a.others omits the member into which the test has already
+	// injected a failure.
 	voters := slices.DeleteFunc(a.others(), func(m *machine) bool { return !isVoter(m) })
 	a.rng.Shuffle(len(voters), func(i, j int) { voters[i], voters[j] = voters[j], voters[i] })
 	victims, survivors := voters[:health.Survives], voters[health.Survives:]

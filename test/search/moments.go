@@ -7,7 +7,8 @@ import (
 	"sync"
 )
 
-// moment specifies when a fault starts: at the n-th occurrence of an event on the affected machine. The zero value means immediately.
+// moment specifies when a fault starts: at the n-th occurrence of an event on the affected machine.
+// The zero value means immediately.
 type moment struct {
 	event event
 	n     int
@@ -42,8 +43,9 @@ type triggers struct {
 	waiting []*trigger
 }
 
-// await waits for the given event on the target machine, calls f, and returns true. The member's goroutine that has caused the event is
-// blocked while f runs. await returns false if ctx ends first.
+// await waits for the given event on the target machine, calls f, and returns true. The member's
+// goroutine that has caused the event is blocked while f runs. await returns false if ctx ends
+// first.
 func (all *triggers) await(ctx context.Context, target *machine, at moment, f func(*machine)) bool {
 	if at.event == "" {
 		f(target)
@@ -85,8 +87,8 @@ func (m *machine) notify(e event, number int) {
 			return false
 		}
 		t.seen++
-		// Fire the trigger at the nth occurrence of its event. The caller can say which occurrence this is, or pass 0 to use the count
-		// in t.seen.
+		// Fire the trigger at the nth occurrence of its event. The caller can say which occurrence
+		// this is, or pass 0 to use the count in t.seen.
 		return cmp.Or(number, t.seen) == t.n
 	})
 	for _, t := range due {

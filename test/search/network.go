@@ -19,8 +19,8 @@ const clientHosts = 3
 
 func clientHost(number int) string { return fmt.Sprintf("app%d", number) }
 
-// endpoint returns the fake address that a client host dials to reach a simulated machine. The address encodes both numbers, so that
-// the shared dial function knows who is connecting.
+// endpoint returns the fake address that a client host dials to reach a simulated machine. The
+// address encodes both numbers, so that the shared dial function knows who is connecting.
 func endpoint(host, machine int) string { return fmt.Sprintf(endpointFormat, host, machine) }
 
 // endpointFormat uses an IP address, because a host name would cause a real DNS query.
@@ -43,8 +43,8 @@ func (c *cluster) dialServer(ctx context.Context, addr string) (net.Conn, error)
 	return trustedConn{Conn: conn, machine: planned[i]}, nil
 }
 
-// trustedConn is a client connection that delivers only responses that can be trusted. Read fails once the test has deliberately
-// corrupted the member's data; see skipCommand.
+// trustedConn is a client connection that delivers only responses that can be trusted. Read fails
+// once the test has deliberately corrupted the member's data; see skipCommand.
 type trustedConn struct {
 	net.Conn
 	machine *machine
@@ -58,8 +58,8 @@ func (c trustedConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// serve runs a member's client-facing server in the background, until the process p is told to stop. The returned function waits until
-// the server has ended.
+// serve runs a member's client-facing server in the background, until the process p is told to
+// stop. The returned function waits until the server has ended.
 func (c *cluster) serve(p *process, node *member.Node) (wait func()) {
 	if !c.servers {
 		return func() {}
@@ -101,15 +101,16 @@ func (c *client) newNetworkClient(token string) *netclient.Client {
 	return remote
 }
 
-// route identifies the connections from one address (the side that dials) to another (the side that listens).
+// route identifies the connections from one address (the side that dials) to another (the side that
+// listens).
 type route struct{ from, to string }
 
 // routeFaults is the sum of the faults on a route.
 type routeFaults struct {
 	cuts  int
 	delay time.Duration
-	// smallPackets counts the active faults that limit the packet size on this route. While it is positive, packets above maxPacket
-	// bytes are dropped.
+	// smallPackets counts the active faults that limit the packet size on this route. While it is
+	// positive, packets above maxPacket bytes are dropped.
 	smallPackets int
 }
 
@@ -130,7 +131,8 @@ func (c *cluster) addRouteFaults(r route, f routeFaults) {
 	c.net.SetRoute(r.from, r.to, effect)
 }
 
-// disturbRoute adds the network faults f to the connections of the route r, and removes them when the action ends.
+// disturbRoute adds the network faults f to the connections of the route r, and removes them when
+// the action ends.
 func (a *action) disturbRoute(r route, f routeFaults) {
 	a.addRouteFaults(r, f)
 	a.undo(func() {
@@ -143,8 +145,9 @@ func (a *action) disturb(from, to *machine, f routeFaults) {
 	a.disturbRoute(route{from.addr, to.addr}, f)
 }
 
-// disturbClients blocks or delays the connections from one client host to the target member or to all members. A client may
-// then retry a request, and the original request may arrive after the retry.
+// disturbClients blocks or delays the connections from one client host to the target member or to
+// all members. A client may then retry a request, and the original request may arrive after the
+// retry.
 func disturbClients(a *action) {
 	host := clientHost(a.rng.IntN(clientHosts))
 	f := pick(a.rng, routeFaults{cuts: 1}, routeFaults{delay: upTo(a.rng, 2*time.Second)})
@@ -188,7 +191,8 @@ func cutOneWay(a *action) {
 	}
 }
 
-// dropLargePackets simulates a wrong MTU on the target machine: heartbeats arrive, but larger messages with log entries do not.
+// dropLargePackets simulates a wrong MTU on the target machine: heartbeats arrive, but larger
+// messages with log entries do not.
 func dropLargePackets(a *action) {
 	for _, other := range a.others() {
 		a.disturb(a.target, other, routeFaults{smallPackets: 1})
@@ -204,7 +208,8 @@ func slowLinks(a *action) {
 	}
 }
 
-// narrowLinks injects a fault: it limits the bandwidth between the member a.target and each other member.
+// narrowLinks injects a fault: it limits the bandwidth between the member a.target and each other
+// member.
 func narrowLinks(a *action) {
 	rate := pick[int64](a.rng, 4<<10, 32<<10, 256<<10)
 	for _, other := range a.others() {

@@ -17,7 +17,8 @@ const (
 	maxMachines    = 7
 )
 
-// command runs an operator's command in the background against the member on machine m. It does nothing if this member is not running.
+// command runs an operator's command in the background against the member on machine m. It does
+// nothing if this member is not running.
 func (a *action) command(name string, m *machine, run func(context.Context, *member.Node) error) {
 	a.later(func() {
 		p := m.running()
@@ -71,8 +72,8 @@ func changeVoters(a *action) {
 	})
 }
 
-// missChanges makes a member miss two membership changes. While the member is disconnected, the operator adds a learner that
-// never starts, and then removes this learner.
+// missChanges makes a member miss two membership changes. While the member is disconnected, the
+// operator adds a learner that never starts, and then removes this learner.
 func missChanges(a *action) {
 	others := a.others()
 	if len(others) == 0 {
@@ -90,7 +91,8 @@ func missChanges(a *action) {
 	})
 }
 
-// demote turns the target member into a learner. The simulated operator promotes it again after the faults have ended.
+// demote turns the target member into a learner. The simulated operator promotes it again after the
+// faults have ended.
 func demote(a *action) {
 	p := a.target.running()
 	if p == nil {
@@ -101,7 +103,8 @@ func demote(a *action) {
 	})
 }
 
-// setSchema temporarily sets a schema that limits the length of the values under "pair/". Some client writes violate it.
+// setSchema temporarily sets a schema that limits the length of the values under "pair/". Some
+// client writes violate it.
 func setSchema(a *action) {
 	rules := kv.Schema{Prefix: "pair/", Document: `{"additionalProperties": {"type": "string", "maxLength": 20}}`}
 	rules.Warn = pick(a.rng, false, false, true)
@@ -116,7 +119,8 @@ func setSchema(a *action) {
 	})
 }
 
-// setQuota temporarily sets a small quota for the keys under "pair/", so that some writes to these keys are rejected.
+// setQuota temporarily sets a small quota for the keys under "pair/", so that some writes to these
+// keys are rejected.
 func setQuota(a *action) {
 	a.command("quota", a.target, func(ctx context.Context, n *member.Node) error {
 		quotas := n.Capabilities().Quotas
@@ -128,7 +132,8 @@ func setQuota(a *action) {
 	})
 }
 
-// purge deletes the keys under "created/" from the change history, which makes all members rewrite their history files.
+// purge deletes the keys under "created/" from the change history, which makes all members rewrite
+// their history files.
 func purge(a *action) {
 	a.command("purge", a.target, func(ctx context.Context, n *member.Node) error {
 		prefix := []byte("created/")
@@ -137,8 +142,8 @@ func purge(a *action) {
 	})
 }
 
-// cutLog makes the target member take a snapshot and compact its Raft log. If it is the leader, it must then send a snapshot to
-// each follower that is behind.
+// cutLog makes the target member take a snapshot and compact its Raft log. If it is the leader, it
+// must then send a snapshot to each follower that is behind.
 func cutLog(a *action) {
 	p := a.target.running()
 	a.command("snapshot", a.target, func(ctx context.Context, _ *member.Node) error {
@@ -166,12 +171,14 @@ func remove(a *action) {
 	})
 }
 
-// removeMember removes a member by calling the given function, and then switches its simulated machine off.
+// removeMember removes a member by calling the given function, and then switches its simulated
+// machine off.
 func (c *cluster) removeMember(p *process, request func() error) error {
 	m := p.machine
 	m.update(func(s *machineState) { s.removing = true })
 	err := request()
-	// Leave the machine on if the member has restarted meanwhile, because it may have rejoined with a new ID.
+	// Leave the machine on if the member has restarted meanwhile, because it may have rejoined with
+	// a new ID.
 	if err == nil && m.state().process == p {
 		c.retire(m)
 	}

@@ -7,11 +7,12 @@ import (
 	"strings"
 )
 
-// mechanism is an automatic action of a member, such as an election or a repair. The test recognizes it by a text in the
-// member's log output.
+// mechanism is an automatic action of a member, such as an election or a repair. The test
+// recognizes it by a text in the member's log output.
 type mechanism struct {
 	name string
-	// evidence is the text that a member logs when it performs this action. It appears in the log message or in its attribute "reason".
+	// evidence is the text that a member logs when it performs this action. It appears in the log
+	// message or in its attribute "reason".
 	evidence string
 }
 
@@ -60,7 +61,8 @@ const (
 	tokenExpired    = "an expired token was rejected"
 )
 
-// These constants name actions of a member that produce no log message. The test detects them by observing the disk or the network.
+// These constants name actions of a member that produce no log message. The test detects them by
+// observing the disk or the network.
 const (
 	transferAtStop  = "mechanism: transfer at a stop"
 	incompleteWrite = "mechanism: start after an incomplete write"
@@ -70,8 +72,8 @@ const (
 // diskLimiter is the name of the loop in which a member frees disk space.
 const diskLimiter = "limitDiskUse"
 
-// states lists rare situations that a long test run must reach at least once. A missing one reveals a bug in the test: a simulated
-// client or a fault injection silently does nothing.
+// states lists rare situations that a long test run must reach at least once. A missing one reveals
+// a bug in the test: a simulated client or a fault injection silently does nothing.
 var states = []string{
 	pausedReplica, "request of a network client", "a client has held a lock", "a worker has finished a job", tokenRevoked,
 	"a lease has expired", "a progress request was answered", "a compaction has ended a watch", "successful recovery", "restore",
@@ -82,8 +84,8 @@ var states = []string{
 	transferAtStop, spaceFreed, // incompleteWrite is too rare to be required
 }
 
-// checkReach checks the coverage of a series of scenarios. Each expected mechanism, such as an election, and each expected state must
-// have occurred at least once.
+// checkReach checks the coverage of a series of scenarios. Each expected mechanism, such as an
+// election, and each expected state must have occurred at least once.
 func checkReach(counts map[string]int) error {
 	var missing []string
 	for _, m := range mechanisms {
@@ -102,8 +104,9 @@ func checkReach(counts map[string]int) error {
 	return nil
 }
 
-// quarantineEnded is the text that a member logs when it serves requests again after a data mismatch. The test watches the log because
-// the member may serve too briefly for a client to notice.
+// quarantineEnded is the text that a member logs when it serves requests again after a data
+// mismatch. The test watches the log because the member may serve too briefly for a client to
+// notice.
 const quarantineEnded = "the data mismatch has ended"
 
 // lostWrites is the text that a member logs when it has committed entries that the leader lacks.

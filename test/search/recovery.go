@@ -12,12 +12,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// recoveryLimit is how long the cluster may take to recover after the last fault. By then, all members must accept writes, and the
-// cluster must have enough voters.
+// recoveryLimit is how long the cluster may take to recover after the last fault. By then, all
+// members must accept writes, and the cluster must have enough voters.
 const recoveryLimit = 2 * time.Minute
 
-// recover waits until the cluster is healthy again (see checkShape), and returns the number of voters. Meanwhile, it performs
-// the repairs that the manual requires from an operator.
+// recover waits until the cluster is healthy again (see checkShape), and returns the number of
+// voters. Meanwhile, it performs the repairs that the manual requires from an operator.
 func (c *cluster) recover() (voters int, err error) {
 	for _, m := range c.planned() {
 		m.update(func(s *machineState) { s.refusals = 0 })
@@ -38,8 +38,9 @@ func (c *cluster) recover() (voters int, err error) {
 	return voters, nil
 }
 
-// followManual acts as an operator who follows docs/reference/recovery.md and membership.md. It restarts a member with --rejoin
-// if the member was removed, is quarantined, or has damage that it cannot repair by itself.
+// followManual acts as an operator who follows docs/reference/recovery.md and membership.md. It
+// restarts a member with --rejoin if the member was removed, is quarantined, or has damage that it
+// cannot repair by itself.
 func (c *cluster) followManual(m *machine) {
 	s, p := m.state(), m.running()
 	var cause string
@@ -67,8 +68,8 @@ func isQuarantined(p *process) bool {
 	return errors.Is(err, kv.ErrQuarantined)
 }
 
-// checkShape returns the number of voters, or an error if the cluster is not fully healthy. As a side effect, it promotes members that
-// the operator has demoted.
+// checkShape returns the number of voters, or an error if the cluster is not fully healthy. As a
+// side effect, it promotes members that the operator has demoted.
 func (c *cluster) checkShape() (voters int, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
@@ -92,8 +93,8 @@ func (c *cluster) checkShape() (voters int, err error) {
 		return 0, err
 	}
 	for _, m := range overview.Members {
-		// Return an error while the cluster status lists a running member as faulty (Unacknowledged). The autopilot may still replace
-		// such a member.
+		// Return an error while the cluster status lists a running member as faulty
+		// (Unacknowledged). The autopilot may still replace such a member.
 		if running[m.ID] && m.Unacknowledged {
 			return 0, fmt.Errorf("the status says that %s does not work: %s", m.Name, m.Fault)
 		}
@@ -110,11 +111,12 @@ func (c *cluster) checkShape() (voters int, err error) {
 	return checkMembers(members, running, cmp.Or(last.Settings().Voters, c.initialSize))
 }
 
-// leaderZoneLimit is how long the leadership may take to move to the configured zone. It must exceed the longest time for which a
-// failed voter is barred from leading.
+// leaderZoneLimit is how long the leadership may take to move to the configured zone. It must
+// exceed the longest time for which a failed voter is barred from leading.
 const leaderZoneLimit = 11 * time.Minute
 
-// checkLeaderZone returns an error if the leader is outside the preferred zone (c.leaderZone), although a voter runs in that zone.
+// checkLeaderZone returns an error if the leader is outside the preferred zone (c.leaderZone),
+// although a voter runs in that zone.
 func (c *cluster) checkLeaderZone() error {
 	var inZone []kv.Role
 	for _, p := range c.running() {
@@ -133,7 +135,8 @@ func checkRolesInLeaderZone(roles []kv.Role) error {
 	return nil
 }
 
-// checkMembers checks that the member list matches the running members and has enough voters. It returns the number of voters.
+// checkMembers checks that the member list matches the running members and has enough voters. It
+// returns the number of voters.
 func checkMembers(members []kv.Member, running map[kv.MemberID]bool, target int) (voters int, err error) {
 	listed := 0
 	for _, m := range members {
@@ -160,15 +163,16 @@ func checkMembers(members []kv.Member, running map[kv.MemberID]bool, target int)
 }
 
 const (
-	// maxIdleTraffic limits the bytes per second from one member to another in an idle cluster. It leaves room for connection probes,
-	// which use 18 KB/s for a minute after a large message.
+	// maxIdleTraffic limits the bytes per second from one member to another in an idle cluster. It
+	// leaves room for connection probes, which use 18 KB/s for a minute after a large message.
 	maxIdleTraffic = 32 << 10
-	// maxDiskUse is the maximum size of a data directory in bytes. It is the fixed overhead from docs/reference/limits.md. The test
-	// stores so little data that it needs no extra space.
+	// maxDiskUse is the maximum size of a data directory in bytes. It is the fixed overhead from
+	// docs/reference/limits.md. The test stores so little data that it needs no extra space.
 	maxDiskUse = 256 << 20
 )
 
-// checkBounds returns an error if an idle cluster sends too much network traffic, or if a data directory is too large.
+// checkBounds returns an error if an idle cluster sends too much network traffic, or if a data
+// directory is too large.
 func (c *cluster) checkBounds() error {
 	const seconds = 2
 	time.Sleep(time.Second) // for the last requests

@@ -15,7 +15,8 @@ import (
 
 var removalPattern = flag.String("search.removals", "", "regular expression for the removals that TestRemovals runs")
 
-// removal takes the correction of a known fault out of the product. The search must then find that fault.
+// removal takes the correction of a known fault out of the product. The search must then find that
+// fault.
 type removal struct {
 	name string
 	// finding is a regular expression for the failure.
@@ -23,14 +24,16 @@ type removal struct {
 	edits   []edit
 }
 
-// edit replaces a text that occurs once in a file. In the replacement, REMOVED is a condition that is true while its removal
-// runs, and OLD is the replaced text. One program therefore serves all removals.
+// edit replaces a text that occurs once in a file. In the replacement, REMOVED is a condition that
+// is true while its removal runs, and OLD is the replaced text. One program therefore serves all
+// removals.
 type edit struct{ file, old, replacement string }
 
 // forgetDifference leaves the quarantine of a member to the alarm in the log.
 var forgetDifference = edit{"internal/member/quarantine.go", "func (n *Node) differsAt(index kv.Index) {", "OLD\nif REMOVED { return }"}
 
-// omitted names a fault that the search for a removal leaves out. With forgetDifference, it shows another known fault first.
+// omitted names a fault that the search for a removal leaves out. With forgetDifference, it shows
+// another known fault first.
 var omitted = map[string]string{"old-hash-clears-alarm": "old-copies"}
 
 var removals = []removal{
@@ -138,7 +141,8 @@ func buildWithOverlay(t *testing.T, files map[string]string) string {
 	return program
 }
 
-// TestRemovals is the program behind 'make search-removals'. Without flags, it checks only that the edits still fit the code.
+// TestRemovals is the program behind 'make search-removals'. Without flags, it checks only that the
+// edits still fit the code.
 func TestRemovals(t *testing.T) {
 	files := editedFiles(t)
 	if *removalPattern == "" || t.Failed() {

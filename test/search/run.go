@@ -33,7 +33,8 @@ func newReport(log *slog.Logger) *report {
 	return &report{log: log, formats: map[string]bool{}, counts: map[string]int{}}
 }
 
-// fail records a failed check. It keeps only the first failure for each format string, because one bug can cause thousands of them.
+// fail records a failed check. It keeps only the first failure for each format string, because one
+// bug can cause thousands of them.
 func (r *report) fail(format string, args ...any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -57,8 +58,8 @@ func (r *report) count(what string) {
 	r.counts[what]++
 }
 
-// execute runs a test scenario. For debugging, it saves the scenario and the log in dir. These files are written from the start, so
-// that they exist even if a member panics.
+// execute runs a test scenario. For debugging, it saves the scenario and the log in dir. These
+// files are written from the start, so that they exist even if a member panics.
 //
 // The callback bubble(f) must run f inside synctest.Test.
 func execute(s scenario, dir string, bubble func(func())) (*report, error) {
@@ -108,8 +109,8 @@ func execute(s scenario, dir string, bubble func(func())) (*report, error) {
 	return r, os.WriteFile(filepath.Join(dir, "history.txt"), text.Bytes(), 0o600)
 }
 
-// newLogger returns a logger whose timestamps have only minutes and seconds, because the virtual time of each run starts at the
-// same midnight.
+// newLogger returns a logger whose timestamps have only minutes and seconds, because the virtual
+// time of each run starts at the same midnight.
 func newLogger(w io.Writer) *slog.Logger {
 	return slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
 		if a.Key == slog.TimeKey && a.Value.Kind() == slog.KindTime {
@@ -171,8 +172,8 @@ func (c *cluster) surviveDisaster(r rebuild) (*workload, error) {
 	return newWorkload(c, first), nil
 }
 
-// form starts a new cluster while it injects the given faults, and returns the number of voters. It fails unless all members end up in
-// the same cluster.
+// form starts a new cluster while it injects the given faults, and returns the number of voters. It
+// fails unless all members end up in the same cluster.
 func (c *cluster) form(faults round) (voters int, err error) {
 	for range c.founders {
 		c.addMachine()
@@ -211,11 +212,13 @@ func (c *cluster) form(faults round) (voters int, err error) {
 	return c.recover()
 }
 
-// freezeLimit is the longest real time for which virtual time may stand still before the test is aborted. Virtual time stands
-// still in an endless loop, in a deadlock, and while a goroutine waits for a mutex whose holder sleeps.
+// freezeLimit is the longest real time for which virtual time may stand still before the test is
+// aborted. Virtual time stands still in an endless loop, in a deadlock, and while a goroutine waits
+// for a mutex whose holder sleeps.
 const freezeLimit = time.Minute
 
-// tick increments ticks once per second of virtual time until stop is called, so that a watchdog can see that virtual time advances.
+// tick increments ticks once per second of virtual time until stop is called, so that a watchdog
+// can see that virtual time advances.
 func tick(ticks *atomic.Int64) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
@@ -226,15 +229,15 @@ func tick(ticks *atomic.Int64) (stop func()) {
 	return cancel
 }
 
-// startWatchdog calls frozen() if the given counter does not change within the time limit. It needs real time, so call it outside
-// testing/synctest.
+// startWatchdog calls frozen() if the given counter does not change within the time limit. It needs
+// real time, so call it outside testing/synctest.
 func startWatchdog(ticks *atomic.Int64, limit time.Duration, frozen func()) (stop func()) {
 	const step = 50 * time.Millisecond
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
 		last := ticks.Load()
-		// Add up short sleeps to measure how long the test has stood still. Reading a clock instead would include any time for which
-		// the OS has suspended this process.
+		// Add up short sleeps to measure how long the test has stood still. Reading a clock instead
+		// would include any time for which the OS has suspended this process.
 		for still := step; sleep(ctx, step); still += step {
 			if now := ticks.Load(); now != last {
 				last = now
@@ -249,8 +252,8 @@ func startWatchdog(ticks *atomic.Int64, limit time.Duration, frozen func()) (sto
 	return cancel
 }
 
-// abortFrozen saves the stacks of all goroutines in dir and panics. It is called when virtual time no longer advances, because
-// the stuck goroutines cannot be ended in any other way.
+// abortFrozen saves the stacks of all goroutines in dir and panics. It is called when virtual time
+// no longer advances, because the stuck goroutines cannot be ended in any other way.
 func abortFrozen(dir string) {
 	var stacks bytes.Buffer
 	_ = pprof.Lookup("goroutine").WriteTo(&stacks, 2) // a buffer returns no error

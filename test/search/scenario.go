@@ -21,8 +21,8 @@ type scenario struct {
 
 // settings describe the cluster at its start.
 type settings struct {
-	// founders is the number of members that form the cluster. latecomers is the number of members that join it before the first
-	// round of faults.
+	// founders is the number of members that form the cluster. latecomers is the number of members
+	// that join it before the first round of faults.
 	founders, latecomers int
 	level                uint32
 	snapshotBytes        int64         // 0: the default
@@ -32,7 +32,8 @@ type settings struct {
 	canExchange          bool // see vfs.Mem
 	latency              time.Duration
 	syncTime             time.Duration // of a disk without a fault
-	// servers is true if the members serve clients over the network. auth is true if these clients need access tokens.
+	// servers is true if the members serve clients over the network. auth is true if these clients
+	// need access tokens.
 	servers, auth bool
 	backups       bool // the members have a schedule for backups
 	zones         int  // 0: the members have no zones
@@ -40,11 +41,14 @@ type settings struct {
 	lockTTL       time.Duration
 }
 
-// round is one phase of a scenario: clients send requests while faults are injected, and afterwards the cluster must recover.
+// round is one phase of a scenario: clients send requests while faults are injected, and afterwards
+// the cluster must recover.
 type round struct {
-	// pause is the longest time between two requests of a client. It is long in some rounds, because some bugs appear only in an idle cluster.
+	// pause is the longest time between two requests of a client. It is long in some rounds,
+	// because some bugs appear only in an idle cluster.
 	pause time.Duration
-	// locks enables the clients that compete for a lock, and jobs enables those that use a job queue. Both use package coord.
+	// locks enables the clients that compete for a lock, and jobs enables those that use a job
+	// queue. Both use package coord.
 	locks, jobs bool
 	// inspection enables the clients that read the cluster status and the change history.
 	inspection bool
@@ -55,9 +59,11 @@ type round struct {
 type step struct {
 	at     time.Duration // from the start of the round until the step begins to wait for its moment
 	moment moment
-	// target selects the affected machine. It is theLeader, anyMember, or an index into the machines in use, modulo their number.
+	// target selects the affected machine. It is theLeader, anyMember, or an index into the
+	// machines in use, modulo their number.
 	target int
-	// repeats is how many more times the faults are injected after the first time. Each repetition waits for the triggering event again.
+	// repeats is how many more times the faults are injected after the first time. Each repetition
+	// waits for the triggering event again.
 	repeats int
 	faults  []plannedFault
 }
@@ -81,8 +87,8 @@ type plannedFault struct {
 	seed  uint64 // for the details, such as the bit to flip
 }
 
-// faultWindow limits the planned start times of faults, measured from the start of a test round. A fault that also waits for a
-// triggering event can begin later.
+// faultWindow limits the planned start times of faults, measured from the start of a test round. A
+// fault that also waits for a triggering event can begin later.
 const faultWindow = 8 * time.Second
 
 func pick[T any](rng *rand.Rand, choices ...T) T { return choices[rng.IntN(len(choices))] }
@@ -94,8 +100,9 @@ func upTo(rng *rand.Rand, limit time.Duration) time.Duration {
 
 func newRand(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 0)) }
 
-// drawScenario generates the random scenario for a seed. It enables only a random subset of the faults, so that each fault is
-// frequent in some scenarios. Source: Groce et al., "Swarm Testing", ISSTA 2012.
+// drawScenario generates the random scenario for a seed. It enables only a random subset of the
+// faults, so that each fault is frequent in some scenarios. Source: Groce et al., "Swarm Testing",
+// ISSTA 2012.
 func drawScenario(seed uint64, faults []*fault) scenario {
 	rng := newRand(seed)
 	s := scenario{seed: seed, settings: settings{
@@ -138,13 +145,14 @@ func drawScenario(seed uint64, faults []*fault) scenario {
 // drawer draws the steps of one scenario.
 type drawer struct {
 	rng *rand.Rand
-	// all contains every kind of fault. enabled is the random subset from which this scenario chooses most of its faults.
+	// all contains every kind of fault. enabled is the random subset from which this scenario
+	// chooses most of its faults.
 	all, enabled []*fault
 	trapShare    float64
 }
 
-// round chooses the faults for one test round at random: a main fault and some additional ones. Their combined damage stays within what
-// Concord promises to survive.
+// round chooses the faults for one test round at random: a main fault and some additional ones.
+// Their combined damage stays within what Concord promises to survive.
 func (d drawer) round() round {
 	r := round{pause: pick(d.rng, 300*time.Millisecond, time.Second, 2*time.Second, 4*time.Second)}
 	r.locks = pick(d.rng, false, false, true)
@@ -180,8 +188,8 @@ func (d drawer) round() round {
 	return r
 }
 
-// mainFault randomly selects the fault around which a test round is built. Some faults cannot be injected on top of another one, so
-// this is their only chance; they get three times the weight.
+// mainFault randomly selects the fault around which a test round is built. Some faults cannot be
+// injected on top of another one, so this is their only chance; they get three times the weight.
 func (d drawer) mainFault() *fault {
 	rare := slices.DeleteFunc(slices.Clone(d.enabled), func(f *fault) bool { return !f.class.needsOwnRound() })
 	return pick(d.rng, slices.Concat(d.enabled, rare, rare)...)
@@ -210,16 +218,18 @@ func named(faults []*fault, name string) *fault {
 	return nil
 }
 
-// causesOf maps a rare event, such as receiving a snapshot, to the faults that provoke it. If a step of a scenario waits for such an
-// event, one of these faults can be added to make the event happen.
+// causesOf maps a rare event, such as receiving a snapshot, to the faults that provoke it. If a
+// step of a scenario waits for such an event, one of these faults can be added to make the event
+// happen.
 var causesOf = map[event][]string{
 	membershipChange: {"join"},
 	lateChange:       {"missed-changes"},
 	receivedSnapshot: {"lag"},
 }
 
-// traps lists events, such as a won election, that can trigger a fault at once. A fault at a random time would rarely hit the short
-// moment after such an event. Source: the macro BUGGIFY of FoundationDB has the same purpose.
+// traps lists events, such as a won election, that can trigger a fault at once. A fault at a random
+// time would rarely hit the short moment after such an event. Source: the macro BUGGIFY of
+// FoundationDB has the same purpose.
 var traps = []struct {
 	event  event
 	faults []string // one of them

@@ -96,10 +96,11 @@ func TestSeedDeterminesScenario(t *testing.T) {
 	}
 }
 
-// TestSearch is the program behind 'make search'. Without flags it uses fixed seeds, so that a change of the product is
-// the likely cause of a new failure.
+// TestSearch is the program behind 'make search'. Without flags it uses fixed seeds, so that a
+// change of the product is the likely cause of a new failure.
 func TestSearch(t *testing.T) {
-	// A bubble waits for each of its goroutines at every step of the time, so a second thread only costs CPU time.
+	// A bubble waits for each of its goroutines at every step of the time, so a second thread only
+	// costs CPU time.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(*threads))
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	seed, began := *start, time.Now()

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// dataDir is the data directory on each simulated disk. The path must not exist on the real machine, because a member also
-	// queries the real operating system about this path.
+	// dataDir is the data directory on each simulated disk. The path must not exist on the real
+	// machine, because a member also queries the real operating system about this path.
 	dataDir = "/simulated-disk/data"
 	// restartDelay is RestartSec in deploy/systemd/concord.service.
 	restartDelay = 3 * time.Second
@@ -39,8 +39,9 @@ type process struct {
 
 	node  atomic.Pointer[member.Node] // nil until Open has succeeded
 	hooks testhooks.MemberHooks       // set before node
-	// crashed is set by a simulated crash, and lostPower if the crash was a power failure. The goroutines of a crashed member keep
-	// running until it is closed, but they can no longer use the disk or the network.
+	// crashed is set by a simulated crash, and lostPower if the crash was a power failure. The
+	// goroutines of a crashed member keep running until it is closed, but they can no longer use
+	// the disk or the network.
 	crashed, lostPower atomic.Bool
 	sawFullDisk        atomic.Bool
 	diskChanges        atomic.Int64
@@ -59,7 +60,8 @@ func (p *process) id() kv.MemberID {
 	return id
 }
 
-// supervise starts the member on machine m in the background, and restarts it like systemd until the machine is switched off permanently.
+// supervise starts the member on machine m in the background, and restarts it like systemd until
+// the machine is switched off permanently.
 func (c *cluster) supervise(m *machine) {
 	c.supervisors.Go(func() {
 		for !m.state().retired {
@@ -76,8 +78,8 @@ func (c *cluster) supervise(m *machine) {
 	})
 }
 
-// newProcess creates a simulated member process on the machine m, and the listener for its peer connections. It returns nil if the
-// member must stay stopped.
+// newProcess creates a simulated member process on the machine m, and the listener for its peer
+// connections. It returns nil if the member must stay stopped.
 func (c *cluster) newProcess(m *machine) (*process, net.Listener) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -96,7 +98,8 @@ func (c *cluster) newProcess(m *machine) (*process, net.Listener) {
 	return p, c.net.Listen(m.addr)
 }
 
-// runProcess opens a member, runs it until it ends, and closes it. It returns true if the test has stopped or crashed the member.
+// runProcess opens a member, runs it until it ends, and closes it. It returns true if the test has
+// stopped or crashed the member.
 func (c *cluster) runProcess(p *process, listener net.Listener) (interrupted bool, err error) {
 	m, env := p.machine, c.environment(p)
 	torn := p.followsPowerLoss && hasIncompleteWrite(m.disk)
@@ -166,8 +169,9 @@ func (c *cluster) environment(p *process) *testhooks.Environment {
 	}
 }
 
-// isReplicaLoop reports whether the simulated clock is being read by the replica's Raft loop, runCore. Only this caller may be
-// blocked to simulate SIGSTOP, because other callers may hold a mutex.
+// isReplicaLoop reports whether the simulated clock is being read by the replica's Raft loop,
+// runCore. Only this caller may be blocked to simulate SIGSTOP, because other callers may hold a
+// mutex.
 func isReplicaLoop() bool {
 	pc, _, _, _ := runtime.Caller(2)
 	return strings.HasSuffix(runtime.FuncForPC(pc).Name(), ".runCore")
@@ -198,8 +202,8 @@ func (c *cluster) config(p *process, listener net.Listener) member.Config {
 	}
 }
 
-// handleExit is called when a member has exited without being told to. It imitates how 'concord serve' and systemd react, and returns
-// the delay before the restart.
+// handleExit is called when a member has exited without being told to. It imitates how 'concord
+// serve' and systemd react, and returns the delay before the restart.
 func (c *cluster) handleExit(p *process, err error) time.Duration {
 	m, opened := p.machine, p.node.Load() != nil
 	m.update(func(s *machineState) { s.exit = err })
@@ -225,8 +229,8 @@ func (c *cluster) handleExit(p *process, err error) time.Duration {
 	return restartDelay
 }
 
-// isExcused reports whether an injected fault or an operator's command justifies that a member has exited with err. An earlier
-// crash or a network fault alone does not justify an exit.
+// isExcused reports whether an injected fault or an operator's command justifies that a member has
+// exited with err. An earlier crash or a network fault alone does not justify an exit.
 func (c *cluster) isExcused(p *process, err error) bool {
 	s := p.machine.state()
 	switch {
@@ -244,8 +248,8 @@ func (c *cluster) isExcused(p *process, err error) bool {
 	return s.damaged || p.sawFullDisk.Load()
 }
 
-// crash ends the process of m immediately. With lostPower, the disk loses unsynced data. crash does not block, so the
-// goroutines of the member can call it.
+// crash ends the process of m immediately. With lostPower, the disk loses unsynced data. crash does
+// not block, so the goroutines of the member can call it.
 func (c *cluster) crash(m *machine, lostPower bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -283,7 +287,8 @@ func (m *machine) whileStopped(f func() error) error {
 	return f()
 }
 
-// terminate begins a clean stop, like SIGTERM. The returned channel is closed when the process has ended.
+// terminate begins a clean stop, like SIGTERM. The returned channel is closed when the process has
+// ended.
 func (m *machine) terminate() <-chan struct{} {
 	p := m.state().process
 	if p == nil {

@@ -11,7 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// enableAuth enables authentication, and creates the access token with the role root that the network clients use.
+// enableAuth enables authentication, and creates the access token with the role root that the
+// network clients use.
 func (c *cluster) enableAuth(ctx context.Context, n *member.Node) error {
 	c.rootToken = kv.NewSecretToken()
 	id, err := kv.ParseSecretToken(c.rootToken)
@@ -25,11 +26,12 @@ func (c *cluster) enableAuth(ctx context.Context, n *member.Node) error {
 	return err
 }
 
-// tokenUse records which kinds of requests wrongly succeeded with an expired or revoked access token. If the cluster works correctly,
-// all fields are false.
+// tokenUse records which kinds of requests wrongly succeeded with an expired or revoked access
+// token. If the cluster works correctly, all fields are false.
 type tokenUse struct {
 	read, wrote bool
-	// watched is true if a watch kept working after its token became invalid: it stayed open, or delivered a later write.
+	// watched is true if a watch kept working after its token became invalid: it stayed open, or
+	// delivered a later write.
 	watched bool
 }
 
@@ -40,7 +42,8 @@ func (u tokenUse) check() error {
 	return nil
 }
 
-// useToken creates an access token, uses it, and revokes it or lets it expire. It then records whether the token still works.
+// useToken creates an access token, uses it, and revokes it or lets it expire. It then records
+// whether the token still works.
 func (c *client) useToken(ctx context.Context, _ connection) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
@@ -101,11 +104,13 @@ func (c *client) endToken(ctx context.Context, token kv.NewAccessToken) error {
 func outlivesToken(watched <-chan bool, owner kv.KV, key string) bool {
 	select {
 	case result := <-watched:
-		// The watch has ended. It reports true if it delivered a value that was written after its token became invalid.
+		// The watch has ended. It reports true if it delivered a value that was written after its
+		// token became invalid.
 		return result
 	case <-time.After(90 * time.Second):
 	}
-	// The watch is still open. That is a bug if the cluster already rejects reads with the same token.
+	// The watch is still open. That is a bug if the cluster already rejects reads with the same
+	// token.
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
 	_, err := kv.Get(ctx, owner, key, kv.Strong)

@@ -10,7 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// watchAll watches all keys for a random time and records the events. It starts at the revision at which the previous watch stopped.
+// watchAll watches all keys for a random time and records the events. It starts at the revision at
+// which the previous watch stopped.
 func (c *client) watchAll(ctx context.Context, conn connection, next *atomic.Int64) error {
 	request := kv.WatchRequest{Key: []byte{0}, End: []byte{0}, Start: kv.Revision(next.Load())}
 	record := c.watch(ctx, conn, request, func(b watchBatch) {
@@ -23,8 +24,8 @@ func (c *client) watchAll(ctx context.Context, conn connection, next *atomic.Int
 	return nil
 }
 
-// watchKey watches one key from the current revision and records the events. Sometimes it chooses a key that never changes, and
-// sometimes it reads the events slowly.
+// watchKey watches one key from the current revision and records the events. Sometimes it chooses a
+// key that never changes, and sometimes it reads the events slowly.
 func (c *client) watchKey(ctx context.Context, conn connection) error {
 	key, delay := pick(c.rng, "idle", pick(c.rng, c.keys...)), pick(c.rng, 0, upTo(c.rng, 3*time.Second))
 	var restores int64
@@ -39,8 +40,8 @@ func (c *client) watchKey(ctx context.Context, conn connection) error {
 	return nil
 }
 
-// watch runs a watch for a random time and returns the received events. It randomly enables periodic progress notifications and
-// explicit progress requests.
+// watch runs a watch for a random time and returns the received events. It randomly enables
+// periodic progress notifications and explicit progress requests.
 func (c *client) watch(ctx context.Context, conn connection, request kv.WatchRequest, received func(watchBatch)) watchRecord {
 	var asker sync.WaitGroup
 	defer asker.Wait()

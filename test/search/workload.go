@@ -21,10 +21,11 @@ const (
 	keyClients     = 3
 	keysPerRound   = 4
 	requestTimeout = 3 * time.Second
-	// errorPause is how long a client waits after an error. The pause limits the number of writes with an unknown outcome, each of
-	// which slows the linearizability check.
+	// errorPause is how long a client waits after an error. The pause limits the number of writes
+	// with an unknown outcome, each of which slows the linearizability check.
 	errorPause = time.Second
-	// valuePrefix is the prefix of the unique values that clients write. A value with this prefix therefore identifies one write.
+	// valuePrefix is the prefix of the unique values that clients write. A value with this prefix
+	// therefore identifies one write.
 	valuePrefix = "value-"
 )
 
@@ -41,13 +42,14 @@ type workload struct {
 	// Set by start for one round.
 	prefix         string // of its keys
 	machineNumbers []int  // which its network clients know
-	// finishing is set at the end of a round, to tell the client that adds jobs to the queue to stop.
+	// finishing is set at the end of a round, to tell the client that adds jobs to the queue to
+	// stop.
 	finishing atomic.Bool
 	adding    atomic.Bool // the producer waits for a response
 }
 
-// newWorkload returns the workload for a new or restored cluster that starts at the given revision. Its results are recorded
-// separately from those of earlier workloads.
+// newWorkload returns the workload for a new or restored cluster that starts at the given revision.
+// Its results are recorded separately from those of earlier workloads.
 func newWorkload(c *cluster, first kv.Revision) *workload {
 	w := &workload{cluster: c, history: newHistory(), first: first}
 	c.histories = append(c.histories, w.history)
@@ -57,7 +59,8 @@ func newWorkload(c *cluster, first kv.Revision) *workload {
 	return w
 }
 
-// connection is the store to which a simulated client sends requests: either a member that it calls directly, or a network client.
+// connection is the store to which a simulated client sends requests: either a member that it calls
+// directly, or a network client.
 type connection struct {
 	kv.Store
 	history *history
@@ -80,7 +83,8 @@ func (c connection) withTimeout(ctx context.Context, limit time.Duration) (conte
 	if c.process == nil {
 		return ctx, cancel
 	}
-	// This client simulates code inside the member's process, so its calls end when the process ends.
+	// This client simulates code inside the member's process, so its calls end when the process
+	// ends.
 	forget := context.AfterFunc(c.process.ctx, cancel)
 	return ctx, func() {
 		forget()
@@ -88,12 +92,13 @@ func (c connection) withTimeout(ctx context.Context, limit time.Duration) (conte
 	}
 }
 
-// Txn executes a transaction. It records rejected transactions, so that the test can later check that they had no effect.
+// Txn executes a transaction. It records rejected transactions, so that the test can later check
+// that they had no effect.
 func (c connection) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	result, err := c.Store.Txn(ctx, t)
 	if err != nil && c.process != nil && c.process.crashed.Load() {
-		// The member has crashed in the simulation. A real client would not receive its error, and would only see that it is
-		// unavailable.
+		// The member has crashed in the simulation. A real client would not receive its error, and
+		// would only see that it is unavailable.
 		err = kv.ErrUnavailable
 	}
 	if !c.isTrusted() {
@@ -105,8 +110,8 @@ func (c connection) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return result, err
 }
 
-// Range reads keys. It returns kv.ErrUnavailable if the test has made this member skip a write (see skipCommand), because the result
-// may then be wrong.
+// Range reads keys. It returns kv.ErrUnavailable if the test has made this member skip a write (see
+// skipCommand), because the result may then be wrong.
 func (c connection) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 	result, err := c.Store.Range(ctx, r)
 	if !c.isTrusted() {
@@ -121,15 +126,17 @@ type client struct {
 	number int
 	rng    *rand.Rand
 	keys   []string
-	// remote is the client that sends requests over the network. It is nil if this simulated client calls the members directly.
+	// remote is the client that sends requests over the network. It is nil if this simulated client
+	// calls the members directly.
 	remote *netclient.Client
-	// revisions maps each member process to the revision that it returned for this client's last read of the prefix "pair/".
+	// revisions maps each member process to the revision that it returned for this client's last
+	// read of the prefix "pair/".
 	revisions     map[*process]kv.Revision
 	unknownWrites int
 }
 
-// maxUnknownWrites limits the writes with an unknown outcome of one client in one round. Each of them can double the time of the
-// check for linearizability.
+// maxUnknownWrites limits the writes with an unknown outcome of one client in one round. Each of
+// them can double the time of the check for linearizability.
 const maxUnknownWrites = 10
 
 // request is what a client does again and again.
@@ -144,8 +151,8 @@ const (
 	networkAccess
 )
 
-// start runs the simulated clients for one test round, until the returned function is called. Each round writes under its own key
-// prefix.
+// start runs the simulated clients for one test round, until the returned function is called. Each
+// round writes under its own key prefix.
 func (w *workload) start(number int, r round) (stop func()) {
 	w.prefix = fmt.Sprintf("round%d.%d/", number, len(w.histories))
 	w.machineNumbers = w.expectedNumbers(r)
@@ -186,7 +193,8 @@ func (w *workload) start(number int, r round) (stop func()) {
 	}
 }
 
-// requests returns the workload of the test round r: one function per simulated client. Each client calls its function in a loop.
+// requests returns the workload of the test round r: one function per simulated client. Each client
+// calls its function in a loop.
 func (w *workload) requests(r round) []request {
 	all := slices.Repeat([]request{(*client).useKey}, keyClients)
 	all = append(all, (*client).usePair, (*client).readEverywhere, (*client).holdLease, (*client).updateOrCreate, (*client).watchKey)
@@ -232,20 +240,22 @@ func (c *client) connect() (_ connection, ok bool) {
 	return connection{Store: p.node.Load(), history: c.history, process: p}, true
 }
 
-// isTrusted reports whether clients may use the results of this member. It is false after the fault skipCommand has corrupted its data.
+// isTrusted reports whether clients may use the results of this member. It is false after the fault
+// skipCommand has corrupted its data.
 func (p *process) isTrusted() bool { return !p.machine.state().diverged }
 
 func (c *client) newValue() string {
 	padding := pick(c.rng, 0, 0, 0, 0, 0, 0, 40, 700)
 	if c.rng.IntN(300) == 0 {
-		// Occasionally write a large value, to cover more code paths: servers handle requests above 64 KiB and above 256 KiB
-		// differently, and members split the largest values into pieces.
+		// Occasionally write a large value, to cover more code paths: servers handle requests above
+		// 64 KiB and above 256 KiB differently, and members split the largest values into pieces.
 		padding = pick(c.rng, c.rng.IntN(300<<10), c.rng.IntN(300<<10), state.DirectBytes+c.rng.IntN(100<<10))
 	}
 	return fmt.Sprintf("%s%d%s", valuePrefix, c.values.Add(1), strings.Repeat(".", padding))
 }
 
-// maxKeyBytes is the maximum key length in this test. It is the highest value to which a member's key size limit can be set.
+// maxKeyBytes is the maximum key length in this test. It is the highest value to which a member's
+// key size limit can be set.
 const maxKeyBytes = 64 << 10
 
 // newKey returns an unused key. A few keys are very long, up to exactly the limit.
@@ -294,14 +304,15 @@ func (c *client) updateOrCreate(ctx context.Context, conn connection) error {
 	key := c.newKey()
 	_, err := conn.Txn(ctx, kv.Txn{Success: []kv.Op{{Kind: kv.OpPut, Key: key, Value: []byte(c.newValue()), IgnoreLease: true}}})
 	if errors.Is(err, kv.ErrKeyNotFound) {
-		// The update was rejected because the key is missing. Create the key now. If the cluster wrongly executes the update later, it
-		// then succeeds, and the test detects it.
+		// The update was rejected because the key is missing. Create the key now. If the cluster
+		// wrongly executes the update later, it then succeeds, and the test detects it.
 		_, err = kv.Put(ctx, conn, key, "created", kv.WithTTL(30*time.Second))
 	}
 	return err
 }
 
-// usePair either writes one value to the keys pair/a and pair/b in a transaction, or reads both keys with a random consistency level.
+// usePair either writes one value to the keys pair/a and pair/b in a transaction, or reads both
+// keys with a random consistency level.
 func (c *client) usePair(ctx context.Context, conn connection) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -337,8 +348,8 @@ func (c *client) readPair(ctx context.Context, conn connection) error {
 	return nil
 }
 
-// checkPair checks a read of the keys pair/a and pair/b. The second argument is the revision of the previous read from the same member
-// process.
+// checkPair checks a read of the keys pair/a and pair/b. The second argument is the revision of the
+// previous read from the same member process.
 func checkPair(result kv.RangeResult, previous kv.Revision) error {
 	pair := result.KVs
 	// The two keys are always written together, so they must have the same revision.
@@ -356,10 +367,12 @@ func (c *client) see(changes ...change) {
 	c.history.update(func() { c.history.seen = append(c.history.seen, changes...) })
 }
 
-// expiringPrefix is the prefix of the keys that holdLease writes. Their TTL is at most four seconds.
+// expiringPrefix is the prefix of the keys that holdLease writes. Their TTL is at most four
+// seconds.
 const expiringPrefix = "lease/"
 
-// expiryLimit is the time after the last client request within which all keys under expiringPrefix must expire.
+// expiryLimit is the time after the last client request within which all keys under expiringPrefix
+// must expire.
 const expiryLimit = 6 * time.Second
 
 func (c *cluster) checkExpired() error {
@@ -378,7 +391,8 @@ func (c *cluster) checkExpired() error {
 	return nil
 }
 
-// holdLease writes a key with a TTL, or with a lease that it renews a few times. It then waits for the expiry.
+// holdLease writes a key with a TTL, or with a lease that it renews a few times. It then waits for
+// the expiry.
 func (c *client) holdLease(ctx context.Context, conn connection) error {
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()
@@ -415,8 +429,8 @@ func (c *client) holdLease(ctx context.Context, conn connection) error {
 	return nil
 }
 
-// finishRound waits until all queued jobs are done, and reads the keys of all rounds so far on each member. It then waits until
-// the watches have delivered the latest revision.
+// finishRound waits until all queued jobs are done, and reads the keys of all rounds so far on each
+// member. It then waits until the watches have delivered the latest revision.
 func (w *workload) finishRound() error {
 	w.finishing.Store(true)
 	err := await(recoveryLimit, func() error {
@@ -457,8 +471,9 @@ func (w *workload) finishRound() error {
 	})
 }
 
-// readEverywhere writes a key, and then reads it on all members at once. The aim is to catch a stale read from a leader that does not
-// know yet that it was replaced. That state is so short that random reads would rarely hit it.
+// readEverywhere writes a key, and then reads it on all members at once. The aim is to catch a
+// stale read from a leader that does not know yet that it was replaced. That state is so short that
+// random reads would rarely hit it.
 func (c *client) readEverywhere(ctx context.Context, conn connection) error {
 	const key = "everywhere"
 	writeCtx, cancel := context.WithTimeout(ctx, time.Second) // a longer wait for a former leader would miss that time

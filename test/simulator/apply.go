@@ -19,8 +19,8 @@ type applyLoop struct {
 	// confIndex is the index of the entry or the snapshot that contains the current configuration.
 	confIndex uint64
 
-	// releaseSnapshot releases the read-only copy of the state from which a snapshot is being written. It is nil while no snapshot is
-	// being written.
+	// releaseSnapshot releases the read-only copy of the state from which a snapshot is being
+	// written. It is nil while no snapshot is being written.
 	releaseSnapshot func()
 }
 
@@ -28,8 +28,9 @@ type snapshotStore struct{ *snapshot.Store }
 
 func (s snapshotStore) Open(index uint64) (io.ReadCloser, error) { return s.Store.Open(index) }
 
-// startLog wraps a member's log during startup, and adds each write to the simulator's record of what the log must contain. A starting
-// member writes to its log when it installs a received snapshot.
+// startLog wraps a member's log during startup, and adds each write to the simulator's record of
+// what the log must contain. A starting member writes to its log when it installs a received
+// snapshot.
 type startLog struct {
 	*wal.Log
 	expected *expectedLog

@@ -51,16 +51,16 @@ func (p *process) autopilotView() (v autopilot.View, leads bool) {
 	if shape := s.settings.autopilot.shape; shape != nil {
 		v.TargetVoters, v.LeaderZone = shape.voters, shape.leaderZone
 	}
-	// Unless this run simulates lasting failures, let a former leader lead again without the usual pause. With the pause, checkShape
-	// could time out while it waits for the expected leader.
+	// Unless this run simulates lasting failures, let a former leader lead again without the usual
+	// pause. With the pause, checkShape could time out while it waits for the expected leader.
 	if !s.options.Lasting {
 		for i := range v.Members {
 			v.Members[i].Standing.Pause = 0
 		}
 		return v, true
 	}
-	// Of the candidates for a leadership transfer, rule out those that have recently failed as a leader. Outside the simulator,
-	// Membership.askSuccessors does this.
+	// Of the candidates for a leadership transfer, rule out those that have recently failed as a
+	// leader. Outside the simulator, Membership.askSuccessors does this.
 	for _, m := range v.Successors() {
 		asked := s.memberByID(uint64(m.ID))
 		m.CannotLead = m.CannotLead || asked.state.FailedAsLeader(asked.clock())

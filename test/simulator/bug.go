@@ -20,10 +20,11 @@ type Bug struct {
 	Disk func(fs vfs.FS) vfs.FS
 	// BeforeStart is called before a member restarts.
 	BeforeStart func(m *member)
-	// StartFacts modifies what a starting member has found in its data directory, before start.Decide chooses how the member starts.
+	// StartFacts modifies what a starting member has found in its data directory, before
+	// start.Decide chooses how the member starts.
 	StartFacts func(f *start.Facts)
-	// Input and Output inject a bug by modifying the inputs and outputs of replica.Core. Output runs after the simulator has checked
-	// the original output.
+	// Input and Output inject a bug by modifying the inputs and outputs of replica.Core. Output
+	// runs after the simulator has checked the original output.
 	Input  func(p *process, in *replica.Input)
 	Output func(p *process, out *replica.Output)
 	// AutopilotView modifies the input of the autopilot, which manages the cluster membership.
@@ -49,21 +50,26 @@ func (b *Bug) decide(f start.Facts, o start.Options) start.Decision {
 
 // replicaBug selects bugs to inject into the simulated goroutines of replica.Replica.
 type replicaBug struct {
-	// ackBeforeWrite is a bug that acknowledges a log write to replica.Core before the write has started.
+	// ackBeforeWrite is a bug that acknowledges a log write to replica.Core before the write has
+	// started.
 	ackBeforeWrite bool
 	// skipReadIndex serves linearizable reads without a read index. readBeforeApply serves them
 	// before the read index is applied. ignoreLeaseTime serves leader reads after the read lease
 	// has expired.
 	skipReadIndex, readBeforeApply, ignoreLeaseTime bool
-	// retryUnknown is a bug that repeats proposals whose outcome is unknown, so they can be executed twice.
+	// retryUnknown is a bug that repeats proposals whose outcome is unknown, so they can be
+	// executed twice.
 	retryUnknown bool
-	// revokeWithoutTerm is a bug that revokes expired leases without checking the leader's term. The revocation can then take effect
-	// after the leader has been replaced.
+	// revokeWithoutTerm is a bug that revokes expired leases without checking the leader's term.
+	// The revocation can then take effect after the leader has been replaced.
 	revokeWithoutTerm bool
-	// addVoters is a bug that adds new members as voters immediately, without first making them learners.
+	// addVoters is a bug that adds new members as voters immediately, without first making them
+	// learners.
 	addVoters bool
-	// skipJournalSync is a bug that writes snapshots without first syncing the journal, which stores the history of changes.
+	// skipJournalSync is a bug that writes snapshots without first syncing the journal, which
+	// stores the history of changes.
 	skipJournalSync bool
-	// uncheckedRemovals makes the leader accept every removal and demotion of a voter, even if no working majority remains.
+	// uncheckedRemovals makes the leader accept every removal and demotion of a voter, even if no
+	// working majority remains.
 	uncheckedRemovals bool
 }

@@ -43,7 +43,8 @@ func (s *simulation) checkAction(p *process, a *autopilot.Action) {
 			violate("%s promotes %s, which has stopped permanently and sent its last message %v ago", p.member, m, time.Duration(s.loop.now-p.member.contacts.received[m.id]))
 		}
 	}
-	// A removed member must have announced its stop, or have been failing for long enough to count as dead.
+	// A removed member must have announced its stop, or have been failing for long enough to count
+	// as dead.
 	for _, id := range a.Remove {
 		m := s.memberByID(uint64(id))
 		newVoters = slices.DeleteFunc(newVoters, func(v uint64) bool { return v == m.id })
@@ -70,13 +71,14 @@ func (s *simulation) checkAction(p *process, a *autopilot.Action) {
 	}
 }
 
-// knowsLossOf reports whether this member has had enough time to notice that the other member has stopped for good.
+// knowsLossOf reports whether this member has had enough time to notice that the other member has
+// stopped for good.
 func (m *member) knowsLossOf(other *member) bool {
 	return other.retired && time.Duration(m.sim.loop.now-m.contacts.received[other.id]) > 2*m.sim.settings.election
 }
 
-// failureTolerance returns how many more voters can fail before the cluster loses its quorum. It ignores failures that this member has
-// had no time to detect.
+// failureTolerance returns how many more voters can fail before the cluster loses its quorum. It
+// ignores failures that this member has had no time to detect.
 func (m *member) failureTolerance(voters []uint64) int {
 	available := 0
 	for _, id := range voters {
@@ -106,8 +108,9 @@ func (s *simulation) checkVoters(conf *raftpb.ConfState) {
 	}
 }
 
-// checkMembership reports a violation if the autopilot has left work undone at the end of a run. For example, it has not promoted a
-// learner that could replace a dead voter, or that is needed to reach the target number of voters.
+// checkMembership reports a violation if the autopilot has left work undone at the end of a run.
+// For example, it has not promoted a learner that could replace a dead voter, or that is needed to
+// reach the target number of voters.
 func (s *simulation) checkMembership() {
 	if !s.settings.autopilot.enabled {
 		return

@@ -61,7 +61,8 @@ func (m *member) checkWrite(b *replica.Batch) {
 	logs.write(b)
 }
 
-// checkStartCommit checks that a starting member has at most one configuration change after its commit index.
+// checkStartCommit checks that a starting member has at most one configuration change after its
+// commit index.
 func (m *member) checkStartCommit(commit uint64) {
 	var changes []uint64
 	log := &m.expectedLog.written
@@ -71,20 +72,22 @@ func (m *member) checkStartCommit(commit uint64) {
 			changes = append(changes, index)
 		}
 	}
-	// After two configuration changes, the old and the new majority may not overlap, so each could elect a leader.
+	// After two configuration changes, the old and the new majority may not overlap, so each could
+	// elect a leader.
 	if len(changes) > 1 {
 		violate("%s starts with the commit index %d, which the configuration changes %v follow", m, commit, changes)
 	}
 }
 
-// pendingVote is a Raft vote that is not durable yet. It takes effect when the log write with the number seq completes.
+// pendingVote is a Raft vote that is not durable yet. It takes effect when the log write with the
+// number seq completes.
 type pendingVote struct {
 	seq   uint64
 	state replica.HardState
 }
 
-// checkVotes passes this member's Raft votes to the simulator's safety check once they are durable. Call it when all log writes up to
-// the sequence number seq are complete.
+// checkVotes passes this member's Raft votes to the simulator's safety check once they are durable.
+// Call it when all log writes up to the sequence number seq are complete.
 func (p *process) checkVotes(seq uint64) {
 	for b := &p.logWriter.votes; len(*b) > 0 && (*b)[0].seq <= seq; *b = (*b)[1:] {
 		s := (*b)[0].state
@@ -92,8 +95,9 @@ func (p *process) checkVotes(seq uint64) {
 	}
 }
 
-// checkLeader checks two invariants for a new leader. Its vote for itself must be on disk. Its log must contain all entries that were
-// committed in earlier terms (leader completeness, Ongaro 3.6.3).
+// checkLeader checks two invariants for a new leader. Its vote for itself must be on disk. Its log
+// must contain all entries that were committed in earlier terms (leader completeness, Ongaro
+// 3.6.3).
 func (m *member) checkLeader(term uint64) {
 	h := m.sim.raft
 	if h.votes[voteID{m.id, term}] != m.id {
@@ -126,8 +130,8 @@ func (m *member) checkCommit(from, to uint64) {
 		isStored := func(conf *raftpb.ConfState) bool {
 			return conf != nil && m.sim.onMajority(conf.GetVoters(), i, term) && m.sim.onMajority(conf.GetVotersOutgoing(), i, term)
 		}
-		// The configuration may have changed in the same Raft step that committed this entry. So also accept a majority of the previous
-		// configuration.
+		// The configuration may have changed in the same Raft step that committed this entry. So
+		// also accept a majority of the previous configuration.
 		if !isStored(m.expectedLog.conf) && !isStored(m.expectedLog.outputConf) {
 			violate("%s commits entry %d of term %d, but no majority has stored it", m, i, term)
 		}

@@ -7,8 +7,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// checkResult checks that the response to a command matches the reference model and is not stale. notBefore is the newest state that
-// any client had seen before the request.
+// checkResult checks that the response to a command matches the reference model and is not stale.
+// notBefore is the newest state that any client had seen before the request.
 func (s *simulation) checkResult(c *command, notBefore stateVersion, res any, err error) {
 	var got any = res
 	if err != nil {
@@ -61,8 +61,8 @@ type response struct {
 	err    error
 }
 
-// checkRead checks that the response to a read matches the reference model. notBefore is the newest state that any client had seen
-// before the read; only kv.Eventual reads may return an older one.
+// checkRead checks that the response to a read matches the reference model. notBefore is the newest
+// state that any client had seen before the read; only kv.Eventual reads may return an older one.
 func (s *simulation) checkRead(m *member, request *kv.Range, notBefore stateVersion, got response) {
 	if err := got.err; err != nil {
 		switch {

@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// checkExpiredTokens reports a violation if an access token still exists long after its deadline. It does nothing while there is no
-// leader.
+// checkExpiredTokens reports a violation if an access token still exists long after its deadline.
+// It does nothing while there is no leader.
 func (s *simulation) checkExpiredTokens(slack kv.Time) {
 	leader := s.leader()
 	if leader == nil {
@@ -52,7 +52,8 @@ func (s *simulation) checkExpiry() {
 	}
 }
 
-// checkFinalState reports a violation if any member ends the run with a state that differs from the reference model.
+// checkFinalState reports a violation if any member ends the run with a state that differs from the
+// reference model.
 func (s *simulation) checkFinalState() {
 	s.checkExpiry() // call it before waitForApply, because leaders stop expiring keys when the clients stop
 	s.waitForApply()
@@ -86,8 +87,8 @@ func (s *simulation) waitForApply() {
 		behind = max(behind, last-m.process.applyLoop.applied)
 	}
 	if behind > 0 {
-		// Give the slowest member time to catch up. An unbatched entry takes 2*applyTime on average, so 3*applyTime per entry leaves a
-		// margin.
+		// Give the slowest member time to catch up. An unbatched entry takes 2*applyTime on
+		// average, so 3*applyTime per entry leaves a margin.
 		s.loop.run(s.loop.now + int64(400+3*behind)*int64(s.settings.applyTime))
 	}
 }

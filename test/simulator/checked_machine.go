@@ -7,8 +7,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// checkedMachine wraps a member's state machine to check each applied entry. The entry's results and state hash must be the same on all
-// members, and again after a restart. They must also agree with the reference model.
+// checkedMachine wraps a member's state machine to check each applied entry. The entry's results
+// and state hash must be the same on all members, and again after a restart. They must also agree
+// with the reference model.
 type checkedMachine struct {
 	replica.Machine // the real machine, or an injected bug that wraps it
 

@@ -28,7 +28,8 @@ type client struct {
 	seq      uint64
 	member   *member
 	attempts uint64 // number of attempts; responses to earlier attempts are discarded
-	// useCallers is true if the client sends some of its writes as a user or with an access token, to test the permission checks.
+	// useCallers is true if the client sends some of its writes as a user or with an access token,
+	// to test the permission checks.
 	useCallers bool
 }
 
@@ -80,8 +81,8 @@ func (c *client) chooseAction() action {
 	return actGet
 }
 
-// write sends a transaction. To test the permission checks, it sometimes sends it as a user or with an access token. The last argument
-// describes the transaction for the linearizability checker.
+// write sends a transaction. To test the permission checks, it sometimes sends it as a user or with
+// an access token. The last argument describes the transaction for the linearizability checker.
 func (c *client) write(t *kv.Txn, as []registerInput) {
 	c.sendTxn(&command{txn: t, caller: c.drawCaller()}, as)
 }

@@ -19,14 +19,16 @@ const (
 	opSwap // put if the current value is the expected one; "" means that the key does not exist
 )
 
-// registerInput is the input of an operation on one key, in the form that the linearizability checker porcupine uses.
+// registerInput is the input of an operation on one key, in the form that the linearizability
+// checker porcupine uses.
 type registerInput struct {
 	kind            opKind
 	key             string
 	value, expected string
 }
 
-// registerOutput is the result of a client operation on one key. If the field "value" is empty, the key does not exist.
+// registerOutput is the result of a client operation on one key. If the field "value" is empty, the
+// key does not exist.
 type registerOutput struct {
 	value   string
 	swapped bool
@@ -102,7 +104,8 @@ var registerModel = porcupine.Model{
 	DescribeOperation: func(input, output any) string { return fmt.Sprintf("%+v -> %+v", input, output) },
 }
 
-// check reports a violation if the history of a key is not linearizable. The argument is the time limit per key.
+// check reports a violation if the history of a key is not linearizable. The argument is the time
+// limit per key.
 func (h *clientHistory) check(budget time.Duration) (checked int) {
 	keys := make([]string, 0, len(h.byKey))
 	for k := range h.byKey {
@@ -117,8 +120,8 @@ func (h *clientHistory) check(budget time.Duration) (checked int) {
 			}
 		}
 		checked += len(ops)
-		// Fail only if porcupine proves that the history is not linearizable, not if it runs out of time. Other checks still verify the
-		// revisions in the responses.
+		// Fail only if porcupine proves that the history is not linearizable, not if it runs out of
+		// time. Other checks still verify the revisions in the responses.
 		if porcupine.CheckOperationsTimeout(registerModel, ops, budget) == porcupine.Illegal {
 			violate("history of key %q is not linearizable (%d operations)", k, len(ops))
 		}

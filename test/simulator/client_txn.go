@@ -65,7 +65,8 @@ func (c *client) newTxn(a action) (*kv.Txn, []registerInput) {
 	return t, as
 }
 
-// addKeys adds random puts, deletes and a range read to t. They do not change the transaction's first key, which the caller passes in.
+// addKeys adds random puts, deletes and a range read to t. They do not change the transaction's
+// first key, which the caller passes in.
 func (c *client) addKeys(t *kv.Txn, first string) (as []registerInput) {
 	seen := map[string]bool{first: true}
 	for range 1 + c.sim.clientRand.IntN(4) {

@@ -125,8 +125,8 @@ func (s *simulation) deliver(r route, payload []byte) {
 	})
 }
 
-// disconnected tells s.members[at] that its connection to s.members[peer] has broken. Shortly afterwards, it reconnects them if the
-// peer is running and reachable.
+// disconnected tells s.members[at] that its connection to s.members[peer] has broken. Shortly
+// afterwards, it reconnects them if the peer is running and reachable.
 func (s *simulation) disconnected(at, peer int) {
 	if at >= len(s.members) || peer >= len(s.members) {
 		return

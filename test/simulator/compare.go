@@ -31,7 +31,8 @@ func equalResult(want, got any) bool {
 	return false
 }
 
-// equalKV reports whether two key-value pairs are equal, including their metadata. A nil value equals an empty value.
+// equalKV reports whether two key-value pairs are equal, including their metadata. A nil value
+// equals an empty value.
 func equalKV(a, b kv.KeyValue) bool {
 	return bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Value, b.Value) &&
 		a.CreateRevision == b.CreateRevision && a.ModRevision == b.ModRevision &&

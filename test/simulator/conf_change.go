@@ -41,8 +41,9 @@ func (s *simulation) faultConfChange() {
 	}
 }
 
-// canRequest reports whether the members with intact data remain a majority during and after a membership change. The leader cannot
-// check this, because injected disk damage stays unnoticed until a restart.
+// canRequest reports whether the members with intact data remain a majority during and after a
+// membership change. The leader cannot check this, because injected disk damage stays unnoticed
+// until a restart.
 func (s *simulation) canRequest(changes ...*raftpb.ConfChangeSingle) bool {
 	return s.canFinish(changes, (*member).isIntact)
 }

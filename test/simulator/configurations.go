@@ -17,8 +17,9 @@ func (m *member) checkComplete(index uint64) {
 	s := m.sim
 	for len(s.activeConfs) > 1 && s.activeConfs[1].index <= index {
 		s.activeConfs = s.activeConfs[1:]
-		// Check that a majority of the new voters has stored the commit index of the membership change. If not, a restart could bring
-		// back the old configuration, whose voters may be gone.
+		// Check that a majority of the new voters has stored the commit index of the membership
+		// change. If not, a restart could bring back the old configuration, whose voters may be
+		// gone.
 		if !slices.ContainsFunc(s.activeConfs, s.isStored) {
 			violate("%s reports that the configuration change %d is complete, but no majority of the new voters has stored its commit index",
 				m, s.activeConfs[0].index)
@@ -26,16 +27,16 @@ func (m *member) checkComplete(index uint64) {
 	}
 }
 
-// isStored reports whether a majority of the configuration's voters has recorded on disk that it is committed. It returns false for a
-// joint configuration.
+// isStored reports whether a majority of the configuration's voters has recorded on disk that it is
+// committed. It returns false for a joint configuration.
 func (s *simulation) isStored(conf appliedConf) bool {
 	return len(conf.state.GetVotersOutgoing()) == 0 && s.isMajority(conf.state.GetVoters(), func(m *member) bool {
 		return max(m.expectedLog.writtenState.Commit, m.expectedLog.startSnapshot) >= conf.index
 	})
 }
 
-// isMajority reports whether the given predicate is true for a majority of the voters. It also returns true if the list of voters
-// is empty.
+// isMajority reports whether the given predicate is true for a majority of the voters. It also
+// returns true if the list of voters is empty.
 func (s *simulation) isMajority(voters []uint64, counts func(*member) bool) bool {
 	count := 0
 	for _, id := range voters {
@@ -70,8 +71,9 @@ func (s *simulation) canLose(lost *member) bool {
 	return true
 }
 
-// canFinish reports whether the membership changes can be completed, starting from the newest Raft configuration. This needs a majority
-// of available voters during and after the changes. The callback decides whether a member is available.
+// canFinish reports whether the membership changes can be completed, starting from the newest Raft
+// configuration. This needs a majority of available voters during and after the changes. The
+// callback decides whether a member is available.
 func (s *simulation) canFinish(changes []*raftpb.ConfChangeSingle, available func(*member) bool) bool {
 	voters := slices.Clone(s.conf.GetVoters())
 	for _, c := range changes {

@@ -9,7 +9,8 @@ import (
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 )
 
-// faultFlip inverts a bit on the disk of a member. The member must detect the damage and must not return wrong data.
+// faultFlip inverts a bit on the disk of a member. The member must detect the damage and must not
+// return wrong data.
 func (s *simulation) faultFlip() {
 	m := s.stopForDamage()
 	if m == nil {
@@ -21,8 +22,8 @@ func (s *simulation) faultFlip() {
 	}
 }
 
-// faultDelete deletes a part of a data directory. If this destroys a vote or a log entry, the member must never run with its old
-// member ID again.
+// faultDelete deletes a part of a data directory. If this destroys a vote or a log entry, the
+// member must never run with its old member ID again.
 func (s *simulation) faultDelete() {
 	m := s.stopForDamage()
 	if m == nil {
@@ -39,8 +40,9 @@ func (s *simulation) faultDelete() {
 	d.replaceFiles(names, nil)
 }
 
-// stopForDamage selects a random member, stops it and schedules its restart, so that the caller can damage its disk. It does
-// nothing and returns nil if the cluster could not survive the loss of this member's data.
+// stopForDamage selects a random member, stops it and schedules its restart, so that the caller can
+// damage its disk. It does nothing and returns nil if the cluster could not survive the loss of
+// this member's data.
 func (s *simulation) stopForDamage() *member {
 	m := s.faultTarget()
 	if !s.canLose(m) {
@@ -53,8 +55,9 @@ func (s *simulation) stopForDamage() *member {
 	return m
 }
 
-// oldCopy marks a follower whose disk was replaced by an older copy. The follower does not know that it has lost entries, so its vote
-// would be unsafe. The simulator therefore delivers only the heartbeats of oldCopy.leader to it.
+// oldCopy marks a follower whose disk was replaced by an older copy. The follower does not know
+// that it has lost entries, so its vote would be unsafe. The simulator therefore delivers only the
+// heartbeats of oldCopy.leader to it.
 type oldCopy struct {
 	leader *member
 	term   uint64
@@ -62,8 +65,8 @@ type oldCopy struct {
 
 func (c *oldCopy) leads() bool { return c.leader.isLeader() && c.leader.state.Term == c.term }
 
-// faultOldCopy replaces a follower's log and snapshots with an older copy from the same term. Once the follower notices the lost
-// entries, it must never use its member ID again.
+// faultOldCopy replaces a follower's log and snapshots with an older copy from the same term. Once
+// the follower notices the lost entries, it must never use its member ID again.
 func (s *simulation) faultOldCopy() {
 	leader, m, confIndex := s.leader(), s.faultTarget(), s.confIndex
 	if leader == nil || leader == m || !m.running() {
@@ -96,7 +99,8 @@ func (s *simulation) faultOldCopy() {
 	})
 }
 
-// accepts reports whether the member m accepts a message. r names the sender and the channel of the message.
+// accepts reports whether the member m accepts a message. r names the sender and the channel of the
+// message.
 func (m *member) accepts(r route) bool {
 	sender := m.sim.members[r.from]
 	if m.oldCopy != nil {
@@ -105,8 +109,8 @@ func (m *member) accepts(r route) bool {
 	return !m.process.rejects(sender.id)
 }
 
-// endAfterLostEntries records in member.json that the member has lost acknowledged log entries, and then ends the process. It is called
-// when a message from a leader reveals the loss.
+// endAfterLostEntries records in member.json that the member has lost acknowledged log entries, and
+// then ends the process. It is called when a message from a leader reveals the loss.
 func (p *process) endAfterLostEntries(cause error) {
 	m := p.member
 	if !m.disk.damaged {
@@ -145,7 +149,8 @@ func (d *disk) readFiles(dirs ...string) (copies []fileCopy) {
 	return copies
 }
 
-// replaceFiles damages the disk by deleting and overwriting the given files. The damage survives a crash.
+// replaceFiles damages the disk by deleting and overwriting the given files. The damage survives a
+// crash.
 func (d *disk) replaceFiles(deleted []string, written []fileCopy) {
 	// Turn off the injected disk faults, so that these changes cannot fail.
 	hook := d.memory.Hook

@@ -88,7 +88,8 @@ func (d *disk) beforeOperation(op vfs.Op) error {
 		}
 	}
 	if d.fullUntil > d.member.sim.loop.now {
-		// On a copy-on-write file system, writes to allocated blocks can also fail because the disk is full.
+		// On a copy-on-write file system, writes to allocated blocks can also fail because the disk
+		// is full.
 		if op.Kind == vfs.OpAllocate || op.Kind == vfs.OpWrite && (strings.HasPrefix(op.Name, "snap") || d.member.sim.faultRand.chance(0.1)) {
 			return errFull
 		}
@@ -162,7 +163,8 @@ func (d *disk) flipBit(dir string, r random) (where string, ok bool) {
 		return "", false
 	}
 	if dir == "wal" {
-		// Round up to whole sectors. Trailing zeros were trimmed above, but some of them may belong to the last log record.
+		// Round up to whole sectors. Trailing zeros were trimmed above, but some of them may belong
+		// to the last log record.
 		used = min(len(data), (used+vfs.SectorSize-1)/vfs.SectorSize*vfs.SectorSize)
 	}
 	off := int64(r.IntN(used))

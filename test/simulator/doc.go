@@ -6,7 +6,8 @@
 //
 // The simulator calls the production code for these decisions:
 //   - Each start obeys start.Decide, with the facts that start.Inspect reads from the disk.
-//   - replica.RestoreState chooses the snapshot, and journal.CheckFit compares the journal with the log.
+//   - replica.RestoreState chooses the snapshot, and journal.CheckFit compares the journal with the
+//     log.
 //   - replica.State.Complete decides when a removed member ends, and when its disk may be deleted.
 //   - replica.Core.FinalWrite stores the commit index at a clean stop.
 //   - autopilot.Decide changes the membership, and View.Needs delays a clean stop.
@@ -44,7 +45,8 @@
 //   - clientHistory: the operations of all clients, whose linearizability is checked.
 //
 // With Options.Shape, a run also checks that the autopilot restores the planned shape (make shape).
-// With Options.Lasting, it checks progress, the status and planned changes during failures that never end (make lasting).
+// With Options.Lasting, it checks progress, the status and planned changes during failures that
+// never end (make lasting).
 //
 // [RunFormation] simulates the bootstrap of clusters by processes without data.
 //

@@ -14,12 +14,13 @@ type expectedLog struct {
 	//   - written: the entry is on disk.
 	//   - acknowledged: Raft has been told that it is on disk.
 	issued, written, acknowledged logTerms
-	// writtenState is the last Raft hard state that was written to the disk. acknowledgedState is the last one whose write was
-	// confirmed to replica.Core.
+	// writtenState is the last Raft hard state that was written to the disk. acknowledgedState is
+	// the last one whose write was confirmed to replica.Core.
 	acknowledgedState, writtenState replica.HardState
 	// startSnapshot is the index of the snapshot from which the member has last started.
 	startSnapshot uint64
-	// conf is the member's current Raft configuration. outputConf is the configuration that it had at its previous replica.Output.
+	// conf is the member's current Raft configuration. outputConf is the configuration that it had
+	// at its previous replica.Output.
 	conf, outputConf *raftpb.ConfState
 }
 
@@ -79,7 +80,8 @@ func (m *member) checkRecoveredLog(p *process) {
 	m.expectedLog.acknowledgedState, m.expectedLog.writtenState = have, have
 }
 
-// firstLost returns the index of the first acknowledged entry that the recovered log has lost, or 0.
+// firstLost returns the index of the first acknowledged entry that the recovered log has lost,
+// or 0.
 func (l *expectedLog) firstLost(recovered *logTerms) uint64 {
 	for i := max(l.acknowledged.first, recovered.first); i < l.acknowledged.end(); i++ {
 		want, _ := l.acknowledged.termAt(i)
@@ -88,8 +90,8 @@ func (l *expectedLog) firstLost(recovered *logTerms) uint64 {
 		switch {
 		case ok && got == want:
 		case ok && got > want, ok == wrote && got == issued:
-			// This is no data loss: a newer leader has overwritten the end of the log. The new entries reached the disk, but were not
-			// acknowledged yet.
+			// This is no data loss: a newer leader has overwritten the end of the log. The new
+			// entries reached the disk, but were not acknowledged yet.
 			return 0
 		default:
 			return i

@@ -15,7 +15,8 @@ type fault struct {
 	inject   func(*simulation)
 }
 
-// drawFaults randomly chooses which fault types a run injects, and how often. If names are given, it uses exactly those types.
+// drawFaults randomly chooses which fault types a run injects, and how often. If names are given,
+// it uses exactly those types.
 func drawFaults(r random, names []string) []fault {
 	kinds := []fault{
 		{name: "kill", inject: (*simulation).faultKill},
@@ -71,7 +72,8 @@ func describeFaults(faults []fault) string {
 	return strings.Join(parts, " ")
 }
 
-// scheduleFaults injects each type of fault repeatedly at random times, until the phase with faults ends.
+// scheduleFaults injects each type of fault repeatedly at random times, until the phase with faults
+// ends.
 func (s *simulation) scheduleFaults() {
 	for i := range s.faults {
 		f := &s.faults[i]
@@ -226,14 +228,16 @@ func (s *simulation) faultStall() {
 	s.logf("%s: disk stalls until %v", m, time.Duration(m.disk.stalledUntil))
 }
 
-// faultSlowDisk makes the leader's disk slow, and checks that the leader then transfers its leadership.
+// faultSlowDisk makes the leader's disk slow, and checks that the leader then transfers its
+// leadership.
 func (s *simulation) faultSlowDisk() {
 	m := s.leader()
 	if m == nil || slices.ContainsFunc(s.members, func(m *member) bool { return m.disk.slowUntil > s.loop.now }) {
 		return
 	}
-	// Keep the disk slow for 40 election timeouts, so that the leader has time to hand over its leadership. It needs several writes to
-	// notice the slow disk, and it does not hand over during its first ten election timeouts.
+	// Keep the disk slow for 40 election timeouts, so that the leader has time to hand over its
+	// leadership. It needs several writes to notice the slow disk, and it does not hand over during
+	// its first ten election timeouts.
 	m.disk.slowUntil = s.loop.now + 40*int64(s.settings.election)
 	s.logf("%s: disk is slow until %v", m, time.Duration(m.disk.slowUntil))
 	s.loop.after(35*s.settings.election, func() {
@@ -273,8 +277,8 @@ func (s *simulation) faultTransfer() {
 }
 
 func (s *simulation) faultSnapshot() {
-	// Request a snapshot only from a member that has applied at least one entry. Outside of the simulator, Replica.Snapshot enforces
-	// the same rule.
+	// Request a snapshot only from a member that has applied at least one entry. Outside of the
+	// simulator, Replica.Snapshot enforces the same rule.
 	if m := s.faultTarget(); m.running() && !m.paused && m.state.Applied > 0 {
 		m.process.step(replica.Input{Kind: replica.InputTakeSnapshot})
 	}

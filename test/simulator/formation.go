@@ -24,13 +24,14 @@ type FormationOptions struct {
 // effect.
 type FormationBug struct {
 	Name string
-	// Settings is a callback that adjusts the simulation's settings, so that the injected bug is triggered more often.
+	// Settings is a callback that adjusts the simulation's settings, so that the injected bug is
+	// triggered more often.
 	Settings func(set *formationSettings)
-	// LoseRecord reports whether a crash loses the most recently saved bootstrap record (rec). If so, the process restarts with the
-	// record before it (old).
+	// LoseRecord reports whether a crash loses the most recently saved bootstrap record (rec). If
+	// so, the process restarts with the record before it (old).
 	LoseRecord func(old, rec *bootstrap.Record) bool
-	// Input is called before each input event is passed to the bootstrap state machine of a simulated process. It may change the event
-	// or the process.
+	// Input is called before each input event is passed to the bootstrap state machine of a
+	// simulated process. It may change the event or the process.
 	Input func(p *formationProcess, in *bootstrap.Input)
 }
 

@@ -19,13 +19,14 @@ func (c *formedCluster) addMember(p *formationProcess) {
 	if place {
 		c.usedPlaceholders[p.record.ID] = true
 	}
-	// Remove any other voter with this server's name. It is either a placeholder, or the server's old ID from before a disk loss.
+	// Remove any other voter with this server's name. It is either a placeholder, or the server's
+	// old ID from before a disk loss.
 	maps.DeleteFunc(c.voters, func(id uint64, name string) bool { return name == p.name && id != p.record.ID })
 	c.voters[p.record.ID] = p.name
 }
 
-// checkRecord checks the bootstrap record that a process has just stored. This record is the durable state of the process while it
-// forms or joins a cluster.
+// checkRecord checks the bootstrap record that a process has just stored. This record is the
+// durable state of the process while it forms or joins a cluster.
 func (s *formation) checkRecord(p *formationProcess) {
 	r := &p.record
 	if err := r.Check(); err != nil {
@@ -53,7 +54,8 @@ func (s *formation) checkRecord(p *formationProcess) {
 	s.checkSingleCluster()
 }
 
-// checkPromise checks that the server p, having promised to join a proposed cluster, does not back out when it is too late to do so.
+// checkPromise checks that the server p, having promised to join a proposed cluster, does not back
+// out when it is too late to do so.
 func (s *formation) checkPromise(p *formationProcess) {
 	old := p.previousRecord.Proposal
 	if old == nil || p.record.Proposal != nil && p.record.Proposal.Cluster == old.Cluster {
@@ -63,8 +65,8 @@ func (s *formation) checkPromise(p *formationProcess) {
 	if p.previousRecord.Phase == bootstrap.Formed && p.previousRecord.ID == p.record.ID {
 		violate("%v leaves cluster %x", p, old.Cluster)
 	}
-	// The server p has withdrawn its promise to join a proposed cluster. Check that no server other than the proposer is already a
-	// member of that cluster.
+	// The server p has withdrawn its promise to join a proposed cluster. Check that no server other
+	// than the proposer is already a member of that cluster.
 	for _, q := range s.processes {
 		if q != p && s.settings.expect > 0 && belongsTo(&q.record, old.Cluster) && q.record.ID != old.Proposer {
 			violate("%v drops its promise to cluster %x, but %v is a member", p, old.Cluster, q)
@@ -72,7 +74,8 @@ func (s *formation) checkPromise(p *formationProcess) {
 	}
 }
 
-// checkNewCluster verifies a cluster that the process p has proposed and just formed. It then records the cluster in the simulation.
+// checkNewCluster verifies a cluster that the process p has proposed and just formed. It then
+// records the cluster in the simulation.
 func (s *formation) checkNewCluster(p *formationProcess) *formedCluster {
 	x := p.record.Proposal
 	c := &formedCluster{sim: s, id: x.Cluster, proposal: x, voters: map[uint64]string{}, usedPlaceholders: map[uint64]bool{}}
@@ -83,11 +86,11 @@ func (s *formation) checkNewCluster(p *formationProcess) *formedCluster {
 		if q == nil || q == p {
 			continue
 		}
-		// Check whether the servers use a static peer list and one of them has lost its disk. In that case, a server may abandon the
-		// proposed cluster and form another one.
+		// Check whether the servers use a static peer list and one of them has lost its disk. In
+		// that case, a server may abandon the proposed cluster and form another one.
 		lost := s.settings.expect == 0 && s.identities > len(s.processes)
-		// Check that q, an initial member of the new cluster, has promised to join it. If some server has lost its disk, q may instead
-		// belong to another cluster by now.
+		// Check that q, an initial member of the new cluster, has promised to join it. If some
+		// server has lost its disk, q may instead belong to another cluster by now.
 		if r := &q.record; (r.Proposal == nil || r.Proposal.Cluster != c.id) && !(lost && r.Phase == bootstrap.Formed) {
 			violate("%v forms cluster %x without a promise from %v: its phase is %q, with %s", p, c.id, q, r.Phase, describeProposal(r.Proposal))
 		}
@@ -97,8 +100,9 @@ func (s *formation) checkNewCluster(p *formationProcess) *formedCluster {
 	}
 	for _, d := range s.clusters {
 		if s.processByID(d.proposal.Proposer) == nil {
-			// Skip this earlier cluster, because the server that proposed it has lost its disk. The remaining members may never have
-			// learned that the cluster was formed, so they are allowed to join a new one.
+			// Skip this earlier cluster, because the server that proposed it has lost its disk. The
+			// remaining members may never have learned that the cluster was formed, so they are
+			// allowed to join a new one.
 			continue
 		}
 		for _, m := range x.Members {
@@ -149,8 +153,8 @@ func (s *formation) recordDuplicate(p *formationProcess, r *bootstrap.DuplicateC
 	s.logf("%v reports cluster %x", p, r.Other)
 }
 
-// finished reports whether every simulated server has become a cluster member. If several clusters have formed, the members must also
-// have detected each duplicate.
+// finished reports whether every simulated server has become a cluster member. If several clusters
+// have formed, the members must also have detected each duplicate.
 func (s *formation) finished() bool {
 	for _, p := range s.processes {
 		if !p.started || !p.running() || !p.memory.member {
@@ -160,8 +164,8 @@ func (s *formation) finished() bool {
 	return s.duplicatesReported()
 }
 
-// duplicatesReported reports whether all duplicate clusters were noticed: for any two clusters, some member has reported that both
-// exist. Clusters without members are ignored.
+// duplicatesReported reports whether all duplicate clusters were noticed: for any two clusters,
+// some member has reported that both exist. Clusters without members are ignored.
 func (s *formation) duplicatesReported() bool {
 	var peopled []uint64
 	for _, c := range s.clusters {

@@ -59,8 +59,8 @@ func (c *formedCluster) hasQuorum() bool {
 	return 2*n > len(c.voters)
 }
 
-// joinID returns the member ID with which a process joins the cluster. It prefers an unused ID that the cluster has reserved for the
-// process's name.
+// joinID returns the member ID with which a process joins the cluster. It prefers an unused ID that
+// the cluster has reserved for the process's name.
 func (c *formedCluster) joinID(p *formationProcess) uint64 {
 	if !c.sim.settings.usePlaceholders {
 		return p.record.ID

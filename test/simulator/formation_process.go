@@ -18,7 +18,8 @@ type formationProcess struct {
 	// settings contains the settings of the last start.
 	settings bootstrap.Settings
 
-	// The field record is the bootstrap state on disk. previousRecord is the version before it, which an injected bug can restore.
+	// The field record is the bootstrap state on disk. previousRecord is the version before it,
+	// which an injected bug can restore.
 	record, previousRecord bootstrap.Record
 	// The field saving is the bootstrap state that is being written to disk.
 	saving *bootstrap.Record
@@ -35,7 +36,8 @@ type processMemory struct {
 	writing   bool     // a record is being written
 	queue     []func() // events that wait for the end of the write
 	targets   []*queryTarget
-	// The flag "finished" means that the bootstrap has ended. The flag "member" means that this process has formed or joined a cluster.
+	// The flag "finished" means that the bootstrap has ended. The flag "member" means that this
+	// process has formed or joined a cluster.
 	finished, member bool
 	joinError        error
 }
@@ -118,7 +120,8 @@ func (p *formationProcess) restart() {
 	}
 }
 
-// crash ends the process. If the process is just saving its bootstrap state, chance decides whether that write survives.
+// crash ends the process. If the process is just saving its bootstrap state, chance decides whether
+// that write survives.
 func (p *formationProcess) crash() {
 	p.sim.logf("%v crashes", p)
 	rec := p.saving
@@ -278,8 +281,8 @@ func (p *formationProcess) step(in bootstrap.Input, then func()) {
 	})
 }
 
-// finishStep executes the actions that one step of the bootstrap protocol has requested, such as querying other processes. The step's
-// state must already be on disk.
+// finishStep executes the actions that one step of the bootstrap protocol has requested, such as
+// querying other processes. The step's state must already be on disk.
 func (p *formationProcess) finishStep(out bootstrap.Output, then func()) {
 	r := p.memory
 	if out.Duplicate != nil {

@@ -9,7 +9,8 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/bootstrap"
 )
 
-// formationSettings configures one simulation of a cluster bootstrap. The values are derived from the random seed.
+// formationSettings configures one simulation of a cluster bootstrap. The values are derived from
+// the random seed.
 type formationSettings struct {
 	processes int
 	// The field expect is the number of initial members, or 0 if the servers use a static list of
@@ -27,8 +28,8 @@ type formationSettings struct {
 	changeAddrs     bool
 	formationIO
 	formationFaults
-	// maxDuration is how long the servers may take to form the cluster, and duration is how long they took. Both are in virtual time,
-	// and start when the simulator stops injecting faults.
+	// maxDuration is how long the servers may take to form the cluster, and duration is how long
+	// they took. Both are in virtual time, and start when the simulator stops injecting faults.
 	maxDuration, duration time.Duration
 }
 
@@ -70,8 +71,8 @@ func (set *formationSettings) bootstrapSettings(p *formationProcess) bootstrap.S
 	return s
 }
 
-// allowsOneCluster reports whether the settings make it impossible to form two clusters. The argument is the number of member IDs that
-// the simulated servers have created so far.
+// allowsOneCluster reports whether the settings make it impossible to form two clusters. The
+// argument is the number of member IDs that the simulated servers have created so far.
 func (set *formationSettings) allowsOneCluster(identities int) bool {
 	return set.expect == 0 && !set.misconfigured || set.single || 2*set.expect > identities
 }
@@ -163,8 +164,8 @@ func (set *formationSettings) staggerStarts(seed uint64) {
 	}
 }
 
-// kindAlone configures a scenario in which each of three servers may form a cluster on its own. They start one after another, so the
-// first should form it and the others should join.
+// kindAlone configures a scenario in which each of three servers may form a cluster on its own.
+// They start one after another, so the first should form it and the others should join.
 func kindAlone(set *formationSettings, seed uint64, r random) {
 	set.processes, set.expect, set.single = 3, 1, true
 	set.staggerStarts(seed)
@@ -183,8 +184,8 @@ func kindList(set *formationSettings, _ uint64, r random) {
 	}
 }
 
-// kindWiped configures a scenario in which servers lose their disks. It limits the number of lost disks, because with too many, the
-// servers could form a second cluster.
+// kindWiped configures a scenario in which servers lose their disks. It limits the number of lost
+// disks, because with too many, the servers could form a second cluster.
 func kindWiped(set *formationSettings, _ uint64, r random) {
 	set.expect = pick(r, 3, 4, 5)
 	set.processes = set.expect + r.IntN(2)
@@ -193,8 +194,8 @@ func kindWiped(set *formationSettings, _ uint64, r random) {
 	set.drawStartTimes(r)
 }
 
-// kindRelist configures a scenario in which servers form a cluster from a static list of peers, as in kindList. In addition, some
-// servers lose their disks.
+// kindRelist configures a scenario in which servers form a cluster from a static list of peers, as
+// in kindList. In addition, some servers lose their disks.
 func kindRelist(set *formationSettings, seed uint64, r random) {
 	kindList(set, seed, r)
 	set.processes = max(set.processes, 2)

@@ -14,10 +14,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// journalState contains what a simulation run needs to test the history feature, which records past changes in a journal.
+// journalState contains what a simulation run needs to test the history feature, which records past
+// changes in a journal.
 type journalState struct {
-	// encoder is used only for its method AppendAuthor, which adds the sender's identity to an encoded command. It is nil if the change
-	// history is disabled.
+	// encoder is used only for its method AppendAuthor, which adds the sender's identity to an
+	// encoded command. It is nil if the change history is disabled.
 	encoder *machine.Machine
 	random  random
 }
@@ -25,7 +26,8 @@ type journalState struct {
 // enableHistory decides at random whether the simulated cluster records a history of its changes.
 func (s *simulation) enableHistory(initial *machine.Machine) {
 	s.journal.random = newRandom(s.options.Seed, "history")
-	// In runs with an injected bug, enable the change history only if the bug is skipJournalSync, which needs it.
+	// In runs with an injected bug, enable the change history only if the bug is skipJournalSync,
+	// which needs it.
 	wanted := s.options.Bug == nil && s.journal.random.chance(0.8) || s.bug().replica.skipJournalSync
 	if wanted && s.settings.level >= machine.HistoryLevel {
 		initial.EnableHistory()
@@ -45,7 +47,8 @@ func (m *member) wallClock() int64 {
 	if m.sim.journal.encoder == nil {
 		return 0
 	}
-	// Offset the members' clocks by 0 s, 40 s, 80 s and so on, to test clock differences both below and above one minute.
+	// Offset the members' clocks by 0 s, 40 s, 80 s and so on, to test clock differences both below
+	// and above one minute.
 	return 1_700_000_000_000 + m.sim.loop.now/int64(time.Millisecond) + int64(m.number)*40_000
 }
 
@@ -56,8 +59,8 @@ func (p *process) openJournal() {
 	}
 }
 
-// checkJournal returns an error if the member's history journal contains changes that its Raft log lacks, which proves that the
-// log has lost entries.
+// checkJournal returns an error if the member's history journal contains changes that its Raft log
+// lacks, which proves that the log has lost entries.
 func (p *process) checkJournal(start replica.SnapshotInfo) error {
 	end, err := replica.LastTime(p.log, replica.SnapshotMeta{Index: start.Index, Time: start.Time}, p.log.LastIndex())
 	if err != nil {
@@ -66,8 +69,8 @@ func (p *process) checkJournal(start replica.SnapshotInfo) error {
 	return journal.CheckFit(p.member.disk.fs, journal.DirName, p.machine.History().ID, kv.Time(end))
 }
 
-// writeJournal simulates one step of the background goroutine that writes the change history to disk. It decides at random whether to
-// write anything.
+// writeJournal simulates one step of the background goroutine that writes the change history to
+// disk. It decides at random whether to write anything.
 func (p *process) writeJournal() {
 	switch r := p.member.sim.journal.random; {
 	case p.journal == nil:
@@ -78,7 +81,8 @@ func (p *process) writeJournal() {
 	}
 }
 
-// withJournalSync returns a function that first syncs the journal to disk, and then calls write() to write a snapshot.
+// withJournalSync returns a function that first syncs the journal to disk, and then calls write()
+// to write a snapshot.
 func (p *process) withJournalSync(write func(io.Writer) error) func(io.Writer) error {
 	return func(w io.Writer) error {
 		if p.journal != nil && !p.member.sim.bug().replica.skipJournalSync {
@@ -88,7 +92,8 @@ func (p *process) withJournalSync(write func(io.Writer) error) func(io.Writer) e
 	}
 }
 
-// checkJournals lets the members copy missing history records from each other, and then checks that all have the same records.
+// checkJournals lets the members copy missing history records from each other, and then checks that
+// all have the same records.
 func (s *simulation) checkJournals() {
 	var members []*member
 	var peers []journal.Peer
@@ -99,7 +104,8 @@ func (s *simulation) checkJournals() {
 		}
 		members, peers = append(members, m), append(peers, m.process.journal)
 		_, gaps := m.records()
-		// A member's journal may have gaps only if the member has received a snapshot or has had a disk error.
+		// A member's journal may have gaps only if the member has received a snapshot or has had a
+		// disk error.
 		if len(gaps) > 0 && !m.mayLackRecords {
 			violate("%s has gaps in its journal: %v", m, gaps)
 		}
@@ -126,8 +132,8 @@ func (s *simulation) checkJournals() {
 	}
 }
 
-// records returns all history records in the journal of a member, and the gaps where records are missing. The records of key changes
-// come first, then the administrative ones, each newest first.
+// records returns all history records in the journal of a member, and the gaps where records are
+// missing. The records of key changes come first, then the administrative ones, each newest first.
 func (m *member) records() (records []kv.HistoryRecord, gaps []kv.HistoryGap) {
 	for _, q := range []kv.HistoryQuery{{}, {Audit: true, Series: kv.SeriesAdmin}} {
 		for q.Limit = kv.MaxHistoryLimit; ; {
@@ -145,7 +151,8 @@ func (m *member) records() (records []kv.HistoryRecord, gaps []kv.HistoryGap) {
 	return records, gaps
 }
 
-// checkPastKeys reads all keys at some compacted revisions from the member's journal, and compares them with the reference model.
+// checkPastKeys reads all keys at some compacted revisions from the member's journal, and compares
+// them with the reference model.
 func (m *member) checkPastKeys() {
 	s, all := m.sim, []byte{0}
 	v := m.process.machine.View()

@@ -10,12 +10,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A run with Options.Lasting injects failures that never end. It checks that the guarantees "Progress", "True status" and "Safe
-// changes" hold during these failures, which a run with temporary failures cannot show. Source of the method:
+// A run with Options.Lasting injects failures that never end. It checks that the guarantees
+// "Progress", "True status" and "Safe changes" hold during these failures, which a run with
+// temporary failures cannot show. Source of the method:
 // tigerbeetle.com/blog/2023-07-06-simulation-testing-for-liveness.
 
-// These are the time limits within which the cluster must meet its guarantees, such as accepting writes again after a permanent
-// failure. Their unit is the election timeout.
+// These are the time limits within which the cluster must meet its guarantees, such as accepting
+// writes again after a permanent failure. Their unit is the election timeout.
 const (
 	progressLimit = 10
 	truthLimit    = 5
@@ -34,8 +35,8 @@ func (s *simulation) wait(timeouts float64) {
 	s.loop.run(s.loop.now + int64(timeouts*float64(s.settings.election)))
 }
 
-// require continues the simulation until done returns true. If that takes more than the given number of election timeouts, it reports
-// problem as a violation.
+// require continues the simulation until done returns true. If that takes more than the given
+// number of election timeouts, it reports problem as a violation.
 func (s *simulation) require(timeouts int, problem string, done func() bool) {
 	for i := 0; !done(); i++ {
 		if i == 4*timeouts {
@@ -45,7 +46,8 @@ func (s *simulation) require(timeouts int, problem string, done func() bool) {
 	}
 }
 
-// voters returns the voters in random order. With a probability of 50%, it then moves the leader to the front.
+// voters returns the voters in random order. With a probability of 50%, it then moves the leader to
+// the front.
 func (s *simulation) voters() (voters []*member) {
 	for _, i := range s.faultRand.Perm(len(s.conf.GetVoters())) {
 		voters = append(voters, s.memberByID(s.conf.GetVoters()[i]))
@@ -56,8 +58,8 @@ func (s *simulation) voters() (voters []*member) {
 	return voters
 }
 
-// requireWrites sends a write to each given member, and reports a violation if too few succeed in time. The time limit is in election
-// timeouts.
+// requireWrites sends a write to each given member, and reports a violation if too few succeed in
+// time. The time limit is in election timeouts.
 func (s *simulation) requireWrites(problem string, members []*member, count, timeouts int) {
 	pending, done := map[*member]bool{}, map[*member]bool{}
 	s.require(timeouts, fmt.Sprintf("%s: no write through %d of %v", problem, count, members), func() bool {
@@ -79,8 +81,9 @@ func (s *simulation) requireWrites(problem string, members []*member, count, tim
 	})
 }
 
-// checkMajorityServes injects permanent failures into a minority of the voters, and checks that the other voters keep accepting
-// writes. It also checks that the leader stops changing, and that spare learners replace the voters that do not work.
+// checkMajorityServes injects permanent failures into a minority of the voters, and checks that the
+// other voters keep accepting writes. It also checks that the leader stops changing, and that spare
+// learners replace the voters that do not work.
 func (s *simulation) checkMajorityServes() {
 	fail := s.failMinority
 	if s.faultRand.chance(0.1) {
@@ -91,7 +94,8 @@ func (s *simulation) checkMajorityServes() {
 	before := s.stats
 	for range 5 {
 		s.wait(5)
-		// Skip members that the autopilot has demoted in the meantime. Only voters are guaranteed to make progress.
+		// Skip members that the autopilot has demoted in the meantime. Only voters are guaranteed
+		// to make progress.
 		majority = slices.DeleteFunc(majority, func(m *member) bool { return !slices.Contains(s.conf.GetVoters(), m.id) })
 		s.requireWrites("progress", majority, len(majority), progressLimit)
 	}
@@ -107,8 +111,8 @@ func (s *simulation) checkMajorityServes() {
 	})
 }
 
-// checkTruth checks that the leader tells the truth about how many more voters can fail. It stops that many voters, and requires that
-// writes still succeed.
+// checkTruth checks that the leader tells the truth about how many more voters can fail. It stops
+// that many voters, and requires that writes still succeed.
 func (s *simulation) checkTruth() {
 	majority, _ := s.failMinority()
 	s.requireWrites("progress", majority, len(majority), progressLimit)
@@ -129,8 +133,9 @@ func (s *simulation) checkTruth() {
 	s.requireWrites(fmt.Sprintf("truth: the status promised %d failures", peers.Tolerance), s.voters(), 1, progressLimit)
 }
 
-// checkConcurrentChanges injects permanent failures into a minority of the voters, and then requests the removal or demotion of most
-// other voters at the same time. The cluster must still accept writes afterwards.
+// checkConcurrentChanges injects permanent failures into a minority of the voters, and then
+// requests the removal or demotion of most other voters at the same time. The cluster must still
+// accept writes afterwards.
 func (s *simulation) checkConcurrentChanges() {
 	majority, _ := s.failMinority()
 	s.requireWrites("progress", majority, len(majority), progressLimit)
@@ -151,8 +156,8 @@ func (s *simulation) checkConcurrentChanges() {
 	s.requireWrites("safe changes", s.members, 1, progressLimit)
 }
 
-// checkDeployment simulates a rolling deployment: it replaces all members by new ones, in groups of one, two or all members. It
-// checks that the new members accept writes.
+// checkDeployment simulates a rolling deployment: it replaces all members by new ones, in groups of
+// one, two or all members. It checks that the new members accept writes.
 func (s *simulation) checkDeployment() {
 	old := slices.Clone(s.members)
 	if s.model.level < machine.Level3 || len(old) > 5 {

@@ -7,14 +7,15 @@ import (
 	"github.com/concord-kv/concord/internal/replica"
 )
 
-// failMinority injects permanent failures into a random minority of the voters. It returns a majority of unharmed voters, and the
-// voters that are now unusable.
+// failMinority injects permanent failures into a random minority of the voters. It returns a
+// majority of unharmed voters, and the voters that are now unusable.
 func (s *simulation) failMinority() (majority, broken []*member) {
 	voters := s.voters()
 	outside := (len(voters) - 1) / 2
 	for _, m := range voters[:1+s.faultRand.IntN(outside)] {
 		m.failed = true
-		// Inject a permanent fault into m. The result is true if m now cannot work, no matter which member leads.
+		// Inject a permanent fault into m. The result is true if m now cannot work, no matter which
+		// member leads.
 		if s.failForGood(m, voters) {
 			broken = append(broken, m)
 		}
@@ -22,8 +23,8 @@ func (s *simulation) failMinority() (majority, broken []*member) {
 	return voters[outside:], broken
 }
 
-// loseEntriesOfLeader permanently drops the large append messages of the leader. Small messages still arrive, so the failure
-// detector's test messages do not reveal this failure.
+// loseEntriesOfLeader permanently drops the large append messages of the leader. Small messages
+// still arrive, so the failure detector's test messages do not reveal this failure.
 func (s *simulation) loseEntriesOfLeader() (majority, broken []*member) {
 	leader := s.leader()
 	s.logf("the large entries of %s are lost for good", leader)
@@ -66,8 +67,9 @@ func (s *simulation) failForGood(m *member, voters []*member) (broken bool) {
 	return true
 }
 
-// failLinks permanently damages the network between m and the members in others. It randomly chooses whether all messages or only
-// large ones are lost, and whether this affects one direction or both.
+// failLinks permanently damages the network between m and the members in others. It randomly
+// chooses whether all messages or only large ones are lost, and whether this affects one direction
+// or both.
 func (s *simulation) failLinks(m *member, others []*member) {
 	r := s.faultRand
 	maxBytes, blocks, directions := pick(r, 0, 0, 1400, 8500), r.chance(0.5), pick(r, []int{0}, []int{1}, []int{0, 1})

@@ -25,7 +25,8 @@ func TestLasting(t *testing.T) {
 	}
 }
 
-// TestLastingDetectsBugs removes one mechanism at a time. Without notices and probes, the members judge each other by their responses.
+// TestLastingDetectsBugs removes one mechanism at a time. Without notices and probes, the members
+// judge each other by their responses.
 func TestLastingDetectsBugs(t *testing.T) {
 	need.Long(t)
 	silent := &Bug{Output: func(_ *process, out *replica.Output) {

@@ -9,8 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// drawLevel randomly selects the feature level with which the cluster starts. The highest feature level is the most likely,
-// because real new clusters use it.
+// drawLevel randomly selects the feature level with which the cluster starts. The highest feature
+// level is the most likely, because real new clusters use it.
 func (set *runSettings) drawLevel(o *Options) {
 	set.level = 1
 	if o.Bug == nil {
@@ -31,8 +31,8 @@ func (s *simulation) startLevelAdmin() {
 	}
 }
 
-// raiseLater schedules the next increase of the cluster's feature level. The random delay is so long that about a third of the
-// simulations end before the first increase.
+// raiseLater schedules the next increase of the cluster's feature level. The random delay is so
+// long that about a third of the simulations end before the first increase.
 func (a *levelAdmin) raiseLater() {
 	a.sim.loop.after(a.random.exponential(a.sim.options.FaultTime), a.raise)
 }
@@ -53,10 +53,11 @@ func (a *levelAdmin) raise() {
 	a.propose(&command{level: level, encoded: encoded}, func(bool) { a.raiseLater() })
 }
 
-// raiseCommand returns the command with which the member raises the feature level, or nil if it cannot do that now.
+// raiseCommand returns the command with which the member raises the feature level, or nil if it
+// cannot do that now.
 func (m *member) raiseCommand(level uint32) (encoded []byte) {
-	// A real member does a linearizable read before it raises the feature level. The simulator skips that read, and instead requires
-	// that the member has applied all entries.
+	// A real member does a linearizable read before it raises the feature level. The simulator
+	// skips that read, and instead requires that the member has applied all entries.
 	if !m.running() || m.process.applyLoop.applied < m.sim.modelIndex {
 		return nil
 	}
@@ -76,7 +77,8 @@ func (m *member) raiseCommand(level uint32) (encoded []byte) {
 	return encoded
 }
 
-// checkLevel reports a violation if the feature level of a member differs from that of the reference model.
+// checkLevel reports a violation if the feature level of a member differs from that of the
+// reference model.
 func (m *member) checkLevel() {
 	if got := m.process.machine.ClusterLevel(); got != m.sim.model.level {
 		violate("%s has the feature level %d, but the model has %d", m, got, m.sim.model.level)

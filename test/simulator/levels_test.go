@@ -7,7 +7,8 @@ import (
 	"github.com/concord-kv/concord/internal/state/machine"
 )
 
-// TestSeedsCoverAllLevels checks that runs start at each feature level, and that each lower level is raised.
+// TestSeedsCoverAllLevels checks that runs start at each feature level, and that each lower level
+// is raised.
 func TestSeedsCoverAllLevels(t *testing.T) {
 	t.Parallel()
 	for level := uint32(1); level <= machine.ProgramLevel; level++ {

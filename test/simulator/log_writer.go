@@ -18,16 +18,16 @@ type logWriter struct {
 	votes          []pendingVote // votes in writes that the disk has not acknowledged
 }
 
-// write adds writes of the Raft log to the queue. It also requests the deletion of all log entries whose index is lower than the
-// parameter "truncate".
+// write adds writes of the Raft log to the queue. It also requests the deletion of all log entries
+// whose index is lower than the parameter "truncate".
 func (p *process) write(writes []replica.Write, truncate uint64) {
 	p.logWriter.queue = append(p.logWriter.queue, writes...)
 	p.logWriter.truncateBefore = max(p.logWriter.truncateBefore, truncate)
 	p.writeNext()
 }
 
-// writeNext combines all queued log writes into one disk write, and starts it. The data reaches the simulated disk halfway through this
-// write.
+// writeNext combines all queued log writes into one disk write, and starts it. The data reaches the
+// simulated disk halfway through this write.
 func (p *process) writeNext() {
 	wr := &p.logWriter
 	if wr.busy || len(wr.queue) == 0 && wr.truncateBefore == 0 {

@@ -33,8 +33,8 @@ type member struct {
 	state       replica.State
 	expectedLog expectedLog
 
-	// mayLackRecords is true if the member's history journal is allowed to have gaps, because the member has received a snapshot, or a
-	// write to the journal has failed.
+	// mayLackRecords is true if the member's history journal is allowed to have gaps, because the
+	// member has received a snapshot, or a write to the journal has failed.
 	mayLackRecords bool
 
 	formerName string // name of the member that this member replaces after data loss, or empty

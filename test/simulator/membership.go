@@ -85,7 +85,8 @@ func (m *member) loseData() {
 	m.retired, m.abandoned = true, true
 }
 
-// rejoin starts a member with a new ID and an empty disk to replace m. It does so only if the autopilot manages the membership.
+// rejoin starts a member with a new ID and an empty disk to replace m. It does so only if the
+// autopilot manages the membership.
 func (m *member) rejoin() {
 	if len(m.sim.members) < maxMembers && m.sim.settings.autopilot.enabled && !m.sim.clientsStopped {
 		replacement := m.sim.addMember()

@@ -6,8 +6,9 @@ import (
 	"github.com/concord-kv/concord/internal/replica"
 )
 
-// This file simulates members at their memory limit. The constants are fake data sizes and memory limits, in bytes. The simulator
-// reports them to the replicas, although the real data is far smaller.
+// This file simulates members at their memory limit. The constants are fake data sizes and memory
+// limits, in bytes. The simulator reports them to the replicas, although the real data is far
+// smaller.
 const (
 	smallData, largeData   = 1 << 30, 4 << 30
 	smallLimit, largeLimit = 3 << 30, 8 << 30
@@ -22,13 +23,15 @@ type memoryState struct {
 type memberMemory struct {
 	small     bool  // the member's memory limit is too low for largeData
 	fullUntil int64 // until this time, other allocations of the process use all its memory
-	// These are the size of the member's data after its last applied log entry, and the index of that entry.
+	// These are the size of the member's data after its last applied log entry, and the index of
+	// that entry.
 	size    int64
 	applied uint64
 }
 
-// faultMemory makes one random change to the simulated memory use: it changes the size of the data or the memory limit of a member, or
-// lets other allocations fill the member's memory for some time.
+// faultMemory makes one random change to the simulated memory use: it changes the size of the data
+// or the memory limit of a member, or lets other allocations fill the member's memory for some
+// time.
 func (s *simulation) faultMemory() {
 	m := s.faultTarget()
 	own := &s.memory.members[m.number]
@@ -50,8 +53,8 @@ func (s *simulation) faultMemory() {
 	}
 }
 
-// shrinkWhileNeeded kills working followers, so that the quorum depends on voters that are out of memory. After a random delay, it ends
-// the memory shortage by shrinking the simulated data.
+// shrinkWhileNeeded kills working followers, so that the quorum depends on voters that are out of
+// memory. After a random delay, it ends the memory shortage by shrinking the simulated data.
 func (s *simulation) shrinkWhileNeeded() {
 	kills := s.settings.members / 2
 	for _, m := range s.members {
@@ -64,8 +67,8 @@ func (s *simulation) shrinkWhileNeeded() {
 	s.loop.after(s.faultRand.between(0, 5*s.settings.election), func() { s.memory.dataIsLarge = false })
 }
 
-// measureMemory periodically reports a simulated memory measurement to each replica. After the faults have ended, the reported data
-// size is below the limit of every member.
+// measureMemory periodically reports a simulated memory measurement to each replica. After the
+// faults have ended, the reported data size is below the limit of every member.
 func (s *simulation) measureMemory() {
 	for _, m := range s.members {
 		if !m.running() || m.paused {
@@ -91,8 +94,8 @@ func (s *simulation) measureMemory() {
 	s.loop.after(s.settings.election/4, s.measureMemory)
 }
 
-// checkPause reports a violation if a member applies entries although it has paused for lack of memory. It also counts the
-// snapshots that such a member installs.
+// checkPause reports a violation if a member applies entries although it has paused for lack of
+// memory. It also counts the snapshots that such a member installs.
 func (m *member) checkPause(out *replica.Output) {
 	if !out.State.Paused {
 		return

@@ -110,8 +110,8 @@ func (txn *modelTxn) keys(key, end []byte) []string {
 	return out
 }
 
-// txn executes a transaction, or returns the stored result if the request ID was already used. Pass complete=false if t needs a large
-// value that was only partly uploaded.
+// txn executes a transaction, or returns the stored result if the request ID was already used. Pass
+// complete=false if t needs a large value that was only partly uploaded.
 func (m *model) txn(t *kv.Txn, complete bool) (*kv.TxnResult, error) {
 	if t.ID.IsZero() {
 		return m.runTxn(t, complete)

@@ -6,8 +6,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// applyCommand applies a committed command to the reference model. It compares the model's result with the result of the first
-// member that applied the command, which is in the parameter "got".
+// applyCommand applies a committed command to the reference model. It compares the model's result
+// with the result of the first member that applied the command, which is in the parameter "got".
 func (m *model) applyCommand(s *simulation, term uint64, bytes []byte, got any) {
 	c := s.workload.commands[string(bytes)]
 	if c == nil {
@@ -102,8 +102,8 @@ func (m *model) compact(rev kv.Revision) error {
 	return nil
 }
 
-// expire removes the leases and keys that the leader has selected for expiry. It skips those that are not due, or were renewed or
-// changed in the meantime.
+// expire removes the leases and keys that the leader has selected for expiry. It skips those that
+// are not due, or were renewed or changed in the meantime.
 func (m *model) expire(s *simulation, e *expiry) {
 	for _, x := range e.leases {
 		l := m.leases[x.ID]
@@ -139,7 +139,8 @@ func (s *simulation) checkMinimumLifetime(what string, since int64, ttl time.Dur
 	}
 }
 
-// checkClusterTime reports a violation if the timestamps in the Raft log advance faster than any member's clock can.
+// checkClusterTime reports a violation if the timestamps in the Raft log advance faster than any
+// member's clock can.
 func (s *simulation) checkClusterTime(now int64) {
 	most := int64(float64(s.loop.now)*(1+s.settings.clockSkew)/1e6) + 10
 	if now > most {

@@ -29,8 +29,8 @@ type link struct {
 	connection  uint64 // incremented by a reset, which drops all messages of the old connection
 	lastArrival int64  // arrival time of the newest message
 	inFlight    int
-	// The link drops messages larger than maxBytes; 0 means no limit. If link.blocks is set, it also drops all messages after such a
-	// message, like a stuck TCP connection.
+	// The link drops messages larger than maxBytes; 0 means no limit. If link.blocks is set, it
+	// also drops all messages after such a message, like a stuck TCP connection.
 	maxBytes int
 	blocks   bool
 	held     [][]byte // messages that wait for the end of a cut
@@ -61,7 +61,8 @@ type network struct {
 	// This callback tells a member (first argument) that it has lost its connection to a peer.
 	disconnected func(at, peer int)
 
-	// faultsUntil is the time at which the network stops dropping, duplicating and delaying messages.
+	// faultsUntil is the time at which the network stops dropping, duplicating and delaying
+	// messages.
 	faultsUntil int64
 	stats       struct{ sent, lost, resets uint64 }
 }
@@ -102,8 +103,8 @@ func (n *network) transmit(r route, payload []byte) {
 	}
 	delay := n.settings.minLatency + n.random.exponential(n.settings.latency)
 	if n.hasFaults() && n.random.chance(n.settings.slowRate) {
-		// Make this message up to 100 times slower, without delaying it past the time at which fault injection ends. Later messages on
-		// the same channel wait behind it.
+		// Make this message up to 100 times slower, without delaying it past the time at which
+		// fault injection ends. Later messages on the same channel wait behind it.
 		delay = max(delay, min(100*delay, time.Duration(n.faultsUntil-n.loop.now)))
 	}
 	if n.settings.bandwidth > 0 {
@@ -134,8 +135,8 @@ func (n *network) arrive(r route, epoch uint64, payload []byte) {
 // cut interrupts the traffic from one member to another.
 func (n *network) cut(from, to int, mode cutMode) { n.cuts[from][to] = mode }
 
-// heal restores the traffic from one member to another after a call of cut. Messages that were held back in the meantime arrive in
-// order, before all newer messages.
+// heal restores the traffic from one member to another after a call of cut. Messages that were held
+// back in the meantime arrive in order, before all newer messages.
 func (n *network) heal(from, to int) {
 	if n.cuts[from][to] == cutNone {
 		return

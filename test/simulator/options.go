@@ -22,8 +22,8 @@ type Options struct {
 	Bug *Bug
 	// Faults contains the names of the faults to inject; if it is empty, the seed selects them.
 	Faults []string
-	// Shape selects a simulation that tests whether the autopilot restores the cluster's shape: the number of voters and their
-	// distribution over zones. It sends few requests; see shape.go.
+	// Shape selects a simulation that tests whether the autopilot restores the cluster's shape: the
+	// number of voters and their distribution over zones. It sends few requests; see shape.go.
 	Shape bool
 	// Lasting selects a run whose failures never end; see lasting.go.
 	Lasting bool
@@ -34,7 +34,8 @@ type Result struct {
 	Seed uint64
 	// Hash is a hash of all events. Runs with equal options have equal hashes.
 	Hash uint64
-	// Events is the number of events that the simulation has executed. Virtual is the duration of the run in simulated time.
+	// Events is the number of events that the simulation has executed. Virtual is the duration of
+	// the run in simulated time.
 	Events  uint64
 	Virtual time.Duration
 	// At is the virtual time of the violation.
@@ -47,12 +48,14 @@ type Result struct {
 	Committed, Acknowledged, Starts, Elections, CheckedOps int
 	// FirstLevel and LastLevel are the feature levels of the cluster at the start and at the end.
 	FirstLevel, LastLevel uint32
-	// PausedResets and PausedSkips count the snapshots that members installed while paused for lack of memory. In a reset, the snapshot
-	// replaced the Raft log. In a skip, the log already contained the snapshot's index.
+	// PausedResets and PausedSkips count the snapshots that members installed while paused for lack
+	// of memory. In a reset, the snapshot replaced the Raft log. In a skip, the log already
+	// contained the snapshot's index.
 	PausedResets, PausedSkips int
 	// Stats contains more counters, as text.
 	Stats string
-	// Settings describes the settings of this simulation run, which were derived from its random seed.
+	// Settings describes the settings of this simulation run, which were derived from its random
+	// seed.
 	Settings string
 }
 

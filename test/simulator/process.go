@@ -166,8 +166,9 @@ func (p *process) catchPanic(fn func()) {
 	fn()
 }
 
-// processOutput passes the waiting proposals to the member's Raft logic ([replica.Core]). It then checks and performs the actions that
-// the Core requests, such as sending messages and writing the log.
+// processOutput passes the waiting proposals to the member's Raft logic ([replica.Core]). It then
+// checks and performs the actions that the Core requests, such as sending messages and writing the
+// log.
 func (p *process) processOutput() {
 	p.outputScheduled = false
 	p.proposeWaiting()

@@ -38,8 +38,8 @@ func (m *member) propose(cmd *command, answer callback) {
 	cmd.proposed++
 	done := func(res any, err error) {
 		if isNotExecuted(err) {
-			// The member claims that this attempt had no effect, so do not count it. A command must not be applied more often than it
-			// was proposed.
+			// The member claims that this attempt had no effect, so do not count it. A command must
+			// not be applied more often than it was proposed.
 			cmd.proposed--
 			if cmd.applied > cmd.proposed {
 				violate("%s reported that a command was not executed (%v), but it was applied: %s", m, err, describeCommand(cmd))
@@ -74,8 +74,8 @@ func (p *process) proposeLocal(term uint64, cmd *command) {
 	p.scheduleOutput()
 }
 
-// leadership returns the leader's current term and time, for expiring leases and keys. It returns false if this member must not expire
-// anything now.
+// leadership returns the leader's current term and time, for expiring leases and keys. It returns
+// false if this member must not expire anything now.
 func (p *process) leadership() (term kv.Term, now kv.Time, ok bool) {
 	s := &p.member.state
 	// A new leader must wait one election timeout before it expires leases and keys.
@@ -93,7 +93,8 @@ func (p *process) scheduleOutput() {
 	}
 }
 
-// proposeWaiting passes the waiting proposals to the member's replica.Core, unless that is overloaded.
+// proposeWaiting passes the waiting proposals to the member's replica.Core, unless that is
+// overloaded.
 func (p *process) proposeWaiting() {
 	calls := &p.proposals
 	for _, l := range calls.local {
@@ -204,7 +205,8 @@ func isNotExecuted(err error) bool {
 	return ok
 }
 
-// failAll returns an error to all clients that still wait for a proposal, because the member's process has ended.
+// failAll returns an error to all clients that still wait for a proposal, because the member's
+// process has ended.
 func (calls *proposals) failAll() {
 	var all []callback
 	all = append(all, calls.callbacks...)

@@ -9,14 +9,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// quotaAdmin is a simulated client that sets, changes and removes quotas. It chooses limits close to the current usage.
+// quotaAdmin is a simulated client that sets, changes and removes quotas. It chooses limits close
+// to the current usage.
 type quotaAdmin struct {
 	client
 	random random
 }
 
-// startQuotaAdmin starts, with a probability of 50%, a client that changes quotas. It does nothing if Options.Bug or Options.Shape is
-// set.
+// startQuotaAdmin starts, with a probability of 50%, a client that changes quotas. It does nothing
+// if Options.Bug or Options.Shape is set.
 func (s *simulation) startQuotaAdmin() {
 	r := newRandom(s.options.Seed, "quotas")
 	if s.options.Bug == nil && !s.options.Shape && r.chance(0.5) {
@@ -64,8 +65,8 @@ func (m *model) changeQuota(c *kv.QuotaChange) any {
 	return &q
 }
 
-// exceedsQuota reports whether the transaction increases the bytes or keys under a prefix to more than the quota of that prefix
-// allows.
+// exceedsQuota reports whether the transaction increases the bytes or keys under a prefix to more
+// than the quota of that prefix allows.
 func (txn *modelTxn) exceedsQuota() bool {
 	if len(txn.model.quotas) == 0 {
 		return false
@@ -86,7 +87,8 @@ func (txn *modelTxn) exceedsQuota() bool {
 	return false
 }
 
-// checkQuotas reports a violation if the quotas of a member, or their usage, differ from those that follow from the reference model.
+// checkQuotas reports a violation if the quotas of a member, or their usage, differ from those that
+// follow from the reference model.
 func (m *member) checkQuotas() {
 	var want []kv.Quota
 	for _, prefix := range slices.Sorted(maps.Keys(m.sim.model.quotas)) {

@@ -18,8 +18,8 @@ func violate(format string, args ...any) { panic(violation{fmt.Sprintf(format, a
 
 type entryID struct{ index, term uint64 }
 
-// entryContent is what must be equal for all log entries with the same index and term. It includes the previous entry's term, so Raft's
-// log matching property follows by induction.
+// entryContent is what must be equal for all log entries with the same index and term. It includes
+// the previous entry's term, so Raft's log matching property follows by induction.
 type entryContent struct{ hash, previousTerm uint64 }
 
 type voteID struct{ member, term uint64 }
@@ -88,10 +88,12 @@ func (h *raftHistory) recordEntry(member uint64, s entryID, c entryContent) {
 
 func (h *raftHistory) lastCommitted() uint64 { return uint64(len(h.committed) - 1) }
 
-// committedBefore returns the highest index that was committed before the given term. The leader of that term must have this entry.
+// committedBefore returns the highest index that was committed before the given term. The leader of
+// that term must have this entry.
 func (h *raftHistory) committedBefore(term uint64) (last uint64) {
 	for t, index := range h.commits {
-		// Count only earlier terms. With delayed votes, a member can win term 5 after term 6 has already committed entries.
+		// Count only earlier terms. With delayed votes, a member can win term 5 after term 6 has
+		// already committed entries.
 		if t < term {
 			last = max(last, index)
 		}
@@ -146,7 +148,8 @@ func (h *raftHistory) recordResults(member, index, results uint64) {
 	}
 }
 
-// recordTime records the cluster's clock reading at a log entry, and checks that this clock has not gone backward.
+// recordTime records the cluster's clock reading at a log entry, and checks that this clock has not
+// gone backward.
 func (h *raftHistory) recordTime(member, index uint64, now int64) {
 	for i := index - 1; i > 0 && i+64 > index; i-- {
 		if t := h.clusterTimes[i]; t != 0 {

@@ -8,8 +8,8 @@ import (
 // hasRemoved reports whether the process has applied the removal of a member.
 func (p *process) hasRemoved(id uint64) bool { return p.machine.Removed(kv.MemberID(id)) }
 
-// rejects reports whether this process refuses to exchange messages with the member id, because that member was removed and no longer
-// has a vote.
+// rejects reports whether this process refuses to exchange messages with the member id, because
+// that member was removed and no longer has a vote.
 func (p *process) rejects(id uint64) bool { return p.hasRemoved(id) && !p.member.state.HasVote(id) }
 
 // noticeRemovals tells the simulator about the member removals that this process has applied.
@@ -45,15 +45,17 @@ func (p *process) watchRemoval() {
 	})
 }
 
-// endAfterRemoval is called when peer has confirmed that this member was removed. It records the removal in the member file and ends
-// the process. At its next start, the member decides whether it joins the cluster again.
+// endAfterRemoval is called when peer has confirmed that this member was removed. It records the
+// removal in the member file and ends the process. At its next start, the member decides whether it
+// joins the cluster again.
 func (p *process) endAfterRemoval(peer *member) {
 	m, s := p.member, p.member.sim
 	s.logf("%s ends, because %s has confirmed its removal", m, peer)
 	m.knowsRemoval = true
 	cause := peer.process.machine.RemovalOf(kv.MemberID(m.id))
-	// Find out whether the member was removed for being absent (unreachable). Clusters below feature level 3 do not record the cause.
-	// Assume absence if the autopilot is on, because the simulator then removes no members itself.
+	// Find out whether the member was removed for being absent (unreachable). Clusters below
+	// feature level 3 do not record the cause. Assume absence if the autopilot is on, because the
+	// simulator then removes no members itself.
 	wasAbsent := cause == machine.RemovedWhileAbsent || cause == machine.RemovedForUnknownCause && s.settings.autopilot.enabled
 	p.file.Left = true
 	if wasAbsent {
@@ -62,8 +64,9 @@ func (p *process) endAfterRemoval(peer *member) {
 	p.saveAndEnd()
 }
 
-// saveAndEnd retires the member's ID: it writes p.file to member.json, and then kills and restarts the process. The caller must first
-// record the reason in p.file, for example that the member was removed.
+// saveAndEnd retires the member's ID: it writes p.file to member.json, and then kills and restarts
+// the process. The caller must first record the reason in p.file, for example that the member was
+// removed.
 func (p *process) saveAndEnd() {
 	m := p.member
 	if p.saveFile() == nil {
@@ -73,8 +76,8 @@ func (p *process) saveAndEnd() {
 	m.sim.loop.after(0, m.start)
 }
 
-// destroyWhenComplete simulates an operator who deletes a removed member's machine as early as allowed: when p reports that the removal
-// is complete.
+// destroyWhenComplete simulates an operator who deletes a removed member's machine as early as
+// allowed: when p reports that the removal is complete.
 func (p *process) destroyWhenComplete(removed *member) {
 	m := p.member
 	applied, _ := p.machine.Hash()

@@ -20,7 +20,8 @@ type request struct {
 	next       func() // called instead of scheduling the client's next request
 }
 
-// stateVersion says how recent a state of the store is. The simulator uses it to detect stale responses.
+// stateVersion says how recent a state of the store is. The simulator uses it to detect stale
+// responses.
 type stateVersion struct {
 	revision kv.Revision
 	time     kv.Time

@@ -10,16 +10,19 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A run with Options.Shape checks this property: after the faults have ended, the autopilot restores the planned shape of the cluster
-// (the number of voters, their distribution over zones, and the zone of the leader) without an operator, and then changes nothing.
+// A run with Options.Shape checks this property: after the faults have ended, the autopilot
+// restores the planned shape of the cluster (the number of voters, their distribution over zones,
+// and the zone of the leader) without an operator, and then changes nothing.
 
-// shapeSettings describes the cluster layout that the autopilot must maintain. Zones need feature level 3.
+// shapeSettings describes the cluster layout that the autopilot must maintain. Zones need feature
+// level 3.
 type shapeSettings struct {
 	zones, voters, spares int
 	leaderZone            string
 }
 
-// place describes the machine of a member. A member that rejoins with a new ID runs on the same machine, and keeps these values.
+// place describes the machine of a member. A member that rejoins with a new ID runs on the same
+// machine, and keeps these values.
 type place struct {
 	zone      string
 	neverVote bool
@@ -28,8 +31,8 @@ type place struct {
 
 func (m *member) addr() string { return fmt.Sprintf("%s:%d", m.name(), 2380+m.place.moves) }
 
-// drawShape chooses random numbers of zones, voters and spare learners for the autopilot to maintain. It does nothing unless
-// Options.Shape is set.
+// drawShape chooses random numbers of zones, voters and spare learners for the autopilot to
+// maintain. It does nothing unless Options.Shape is set.
 func (set *runSettings) drawShape(o *Options) {
 	if !o.Shape {
 		return
@@ -92,8 +95,9 @@ func (s *simulation) addSpares() {
 	}
 }
 
-// faultZoneOutage stops or disconnects all members of a zone, or a single member if there are no zones. The outage lasts one to five
-// times deadAfter, the time after which the autopilot considers a member dead.
+// faultZoneOutage stops or disconnects all members of a zone, or a single member if there are no
+// zones. The outage lasts one to five times deadAfter, the time after which the autopilot considers
+// a member dead.
 func (s *simulation) faultZoneOutage() {
 	target := s.faultTarget()
 	affected := func(m *member) bool { return m == target || m.place.zone != "" && m.place.zone == target.place.zone }
@@ -110,8 +114,9 @@ func (s *simulation) faultZoneOutage() {
 	}
 }
 
-// faultNewAddress changes the address of a member. The simulator does not run the transport, so it blocks all messages to the member
-// for a random time instead. This imitates the time that the other members need to learn the new address.
+// faultNewAddress changes the address of a member. The simulator does not run the transport, so it
+// blocks all messages to the member for a random time instead. This imitates the time that the
+// other members need to learn the new address.
 func (s *simulation) faultNewAddress() {
 	m := s.faultTarget()
 	m.place.moves++
@@ -132,9 +137,11 @@ func (p *process) publishAddr() {
 	}
 }
 
-// checkShape checks that the cluster settles on the voters, zones and leader that shapeSettings asks for.
+// checkShape checks that the cluster settles on the voters, zones and leader that shapeSettings
+// asks for.
 func (s *simulation) checkShape() {
-	// The autopilot acts within 12 election timeouts, so a cluster that is unchanged for this long has settled.
+	// The autopilot acts within 12 election timeouts, so a cluster that is unchanged for this long
+	// has settled.
 	const restTimeouts, maxTimeouts = 12, 200
 	rested, last, problem := 0, runStats{}, ""
 	for i := 0; rested < restTimeouts; i++ {
@@ -152,7 +159,8 @@ func (s *simulation) checkShape() {
 	}
 }
 
-// shapeProblem describes how the voters, zones or leader differ from the plan in shapeSettings. It returns "" if they match.
+// shapeProblem describes how the voters, zones or leader differ from the plan in shapeSettings. It
+// returns "" if they match.
 func (s *simulation) shapeProblem() string {
 	shape, leader := s.settings.autopilot.shape, s.leader()
 	if leader == nil || len(s.conf.GetVotersOutgoing()) > 0 {

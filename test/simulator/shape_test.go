@@ -11,7 +11,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
-// TestShape checks that the autopilot restores the planned shape after outages, and then comes to rest.
+// TestShape checks that the autopilot restores the planned shape after outages, and then comes to
+// rest.
 func TestShape(t *testing.T) {
 	for i := range uint64(cmp.Or(*flagSeeds, 10)) {
 		o := Options{Seed: *flagStart + i, Shape: true}
@@ -22,7 +23,8 @@ func TestShape(t *testing.T) {
 	}
 }
 
-// TestShapeDetectsBugs checks the check of the shape with autopilots that ignore zones, or never come to rest.
+// TestShapeDetectsBugs checks the check of the shape with autopilots that ignore zones, or never
+// come to rest.
 func TestShapeDetectsBugs(t *testing.T) {
 	need.Long(t)
 	for want, bug := range map[string]func(*process, *autopilot.View){

@@ -46,8 +46,8 @@ type observations struct {
 	// its log entry.
 	conf      *raftpb.ConfState
 	confIndex uint64
-	// activeConfs contains the Raft configurations that some member may still use. Once a member reports a membership change as
-	// complete, the configurations before that change are removed.
+	// activeConfs contains the Raft configurations that some member may still use. Once a member
+	// reports a membership change as complete, the configurations before that change are removed.
 	activeConfs []appliedConf
 }
 

@@ -14,12 +14,13 @@ import (
 // dataDir is the data directory on each simulated disk.
 const dataDir = "."
 
-// maxRefusals is the number of times that a member refuses to start before the simulated operator steps in. The operator then either
-// lets the member rejoin with empty data, or gives up on the member.
+// maxRefusals is the number of times that a member refuses to start before the simulated operator
+// steps in. The operator then either lets the member rejoin with empty data, or gives up on the
+// member.
 const maxRefusals = 3
 
-// drawStartOptions randomly chooses the members' startup options. Members may discard their data automatically only in runs with the
-// autopilot.
+// drawStartOptions randomly chooses the members' startup options. Members may discard their data
+// automatically only in runs with the autopilot.
 func (set *runSettings) drawStartOptions(o *Options) {
 	r := newRandom(o.Seed, "start options")
 	set.start.HasPeers = true
@@ -28,7 +29,8 @@ func (set *runSettings) drawStartOptions(o *Options) {
 	}
 }
 
-// start starts a process, unless one is running. It reports a violation if the start fails without a disk fault.
+// start starts a process, unless one is running. It reports a violation if the start fails without
+// a disk fault.
 func (m *member) start() {
 	if m.running() || m.abandoned {
 		return
@@ -53,7 +55,8 @@ func (m *member) start() {
 	}
 }
 
-// open creates the member's process from its data directory. It returns nil, nil if the member must not use this data.
+// open creates the member's process from its data directory. It returns nil, nil if the member must
+// not use this data.
 func (m *member) open() (*process, error) {
 	facts, _, err := start.Inspect(m.disk.fs, dataDir)
 	if err != nil {
@@ -74,8 +77,8 @@ func (m *member) open() (*process, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Update the member's identity file, and include the cluster ID even if the member has not joined yet. In the simulator, a new
-	// member runs Raft before the leader has added it.
+	// Update the member's identity file, and include the cluster ID even if the member has not
+	// joined yet. In the simulator, a new member runs Raft before the leader has added it.
 	p.file = facts.File
 	p.file.ID, p.file.ClusterID, p.file.JoinOnly = m.id, clusterID, false
 	p.file.StartCount++
@@ -93,8 +96,8 @@ func isDamage(err error) bool {
 
 func (p *process) saveFile() error { return memberfile.Save(p.member.disk.fs, dataDir, p.file) }
 
-// proceed reports whether start.Decide lets the member open its data. If not, proceed executes the decision: the member refuses to
-// start, or discards its data.
+// proceed reports whether start.Decide lets the member open its data. If not, proceed executes the
+// decision: the member refuses to start, or discards its data.
 func (m *member) proceed(facts start.Facts) bool {
 	s := m.sim
 	options := s.settings.start
@@ -129,8 +132,8 @@ func (m *member) proceed(facts start.Facts) bool {
 	return false
 }
 
-// askToHeal simulates a member with damaged data that asks the cluster whether it may discard the data and rejoin. It returns the
-// cluster's answer.
+// askToHeal simulates a member with damaged data that asks the cluster whether it may discard the
+// data and rejoin. It returns the cluster's answer.
 func (m *member) askToHeal() start.Answer {
 	leader := m.sim.leader()
 	if leader != nil && m.reaches(leader) && leader.process.machine.ClusterLevel() >= machine.Level4 {
@@ -139,8 +142,8 @@ func (m *member) askToHeal() start.Answer {
 	return start.MayBeNeeded
 }
 
-// run makes p the running process of the member. It checks the state that p has recovered from the disk, and starts the periodic
-// events of p.
+// run makes p the running process of the member. It checks the state that p has recovered from the
+// disk, and starts the periodic events of p.
 func (m *member) run(p *process) {
 	m.process = p
 	if m.retired {

@@ -12,8 +12,9 @@ func (s *simulation) faultStop() {
 	}
 }
 
-// stop simulates a clean shutdown, like Node.Close: the member waits until the cluster no longer needs it as a voter, transfers its
-// leadership, and ends. stop then calls stopped, unless the process has crashed in the meantime.
+// stop simulates a clean shutdown, like Node.Close: the member waits until the cluster no longer
+// needs it as a voter, transfers its leadership, and ends. stop then calls stopped, unless the
+// process has crashed in the meantime.
 func (p *process) stop(stopped func()) {
 	m, s := p.member, p.member.sim
 	s.logf("%s begins to stop", m)
@@ -39,8 +40,8 @@ func (p *process) stop(stopped func()) {
 	p.await(stopLimit, func() bool { return !m.isNeeded() }, yield)
 }
 
-// closeLog stores the commit index and closes the log. After a disk error, it leaves the log as it is, so the next start must recover
-// as after a crash.
+// closeLog stores the commit index and closes the log. After a disk error, it leaves the log as it
+// is, so the next start must recover as after a crash.
 func (p *process) closeLog() {
 	m := p.member
 	if batch, necessary := p.core.FinalWrite(); necessary {
@@ -56,8 +57,8 @@ func (p *process) closeLog() {
 	p.log = nil
 }
 
-// await calls next() as soon as done() returns true, or when the time limit expires. The limit is given as a number of election
-// timeouts.
+// await calls next() as soon as done() returns true, or when the time limit expires. The limit is
+// given as a number of election timeouts.
 func (p *process) await(timeouts float64, done func() bool, next func()) {
 	s := p.member.sim
 	deadline := s.loop.now + int64(timeouts*float64(s.settings.election))
@@ -72,8 +73,8 @@ func (p *process) await(timeouts float64, done func() bool, next func()) {
 	p.after(0, poll)
 }
 
-// isNeeded reports whether this member should delay its shutdown because the cluster still needs it as a voter. It asks the
-// autopilot of the leader, and returns true if it cannot reach a leader.
+// isNeeded reports whether this member should delay its shutdown because the cluster still needs it
+// as a voter. It asks the autopilot of the leader, and returns true if it cannot reach a leader.
 func (m *member) isNeeded() bool {
 	leader := m.sim.leader()
 	if leader == nil || !m.reaches(leader) {

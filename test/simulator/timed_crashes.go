@@ -9,8 +9,9 @@ import (
 	"github.com/concord-kv/concord/internal/replica"
 )
 
-// timedCrashes contains the probabilities of a crash directly after certain events. After each of these events, the disk of the member
-// is in an intermediate state for only a few milliseconds, which a crash at a random time would rarely hit.
+// timedCrashes contains the probabilities of a crash directly after certain events. After each of
+// these events, the disk of the member is in an intermediate state for only a few milliseconds,
+// which a crash at a random time would rarely hit.
 type timedCrashes struct {
 	storedChange     float64 // a member has stored a configuration change
 	appliedChange    float64 // a member has applied a configuration change
@@ -29,7 +30,8 @@ func (set *runSettings) drawTimedCrashes(o *Options) {
 	}
 }
 
-// mayCrashSoon schedules, with the given probability, a crash of the process within the next heartbeat interval.
+// mayCrashSoon schedules, with the given probability, a crash of the process within the next
+// heartbeat interval.
 func (p *process) mayCrashSoon(probability float64) {
 	m, s := p.member, p.member.sim
 	if s.faultsEnded || !s.faultRand.chance(probability) {
@@ -45,8 +47,8 @@ func (p *process) mayCrashSoon(probability float64) {
 	})
 }
 
-// compactAfterElection makes the next leader take a snapshot and compact its log. The aim is to send the old leader a snapshot that
-// conflicts with its uncommitted entries.
+// compactAfterElection makes the next leader take a snapshot and compact its log. The aim is to
+// send the old leader a snapshot that conflicts with its uncommitted entries.
 func (s *simulation) compactAfterElection(term uint64, deadline int64) {
 	leader := s.leader()
 	if leader == nil || leader.paused || leader.state.Term <= term || leader.state.LeaderSince == 0 {

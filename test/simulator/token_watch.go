@@ -2,7 +2,8 @@ package simulator
 
 import "github.com/concord-kv/concord/kv"
 
-// tokenWatch checks that a watch ends when its access token loses the read permission. It ignores key changes.
+// tokenWatch checks that a watch ends when its access token loses the read permission. It ignores
+// key changes.
 type tokenWatch struct {
 	caller     *kv.Caller
 	request    kv.WatchRequest

@@ -47,7 +47,8 @@ func (c *credential) caller() *kv.Caller {
 	return &kv.Caller{User: kv.TokenUser(c.id, c.name), Token: c.id.Mark()}
 }
 
-// maxCredentials is the number of access tokens that the simulated clients remember. They keep the newest ones.
+// maxCredentials is the number of access tokens that the simulated clients remember. They keep the
+// newest ones.
 const maxCredentials = 8
 
 // drawTokenCommand returns a random change of the access tokens. Some changes are requested with an

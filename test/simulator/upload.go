@@ -40,8 +40,8 @@ func (m *model) storePiece(p *piece) {
 	m.uploads[p.Upload][p.Offset] = int64(len(p.data))
 }
 
-// finishUpload ends the piecewise upload of a command's large value, and reports whether all pieces have arrived. It returns true for a
-// command without an upload.
+// finishUpload ends the piecewise upload of a command's large value, and reports whether all pieces
+// have arrived. It returns true for a command without an upload.
 func (m *model) finishUpload(c *command) bool {
 	if c.upload == (machine.UploadID{}) {
 		return true

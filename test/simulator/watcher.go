@@ -59,12 +59,12 @@ func (w *watcher) detach() {
 	w.member = nil
 }
 
-// Wake implements [mvcc.Waker]. It does nothing, because runWatchers polls the watchers each time that a member has applied log
-// entries.
+// Wake implements [mvcc.Waker]. It does nothing, because runWatchers polls the watchers each time
+// that a member has applied log entries.
 func (*watcher) Wake() {}
 
-// readIfWoken reads new changes of the watched keys. It reports a violation if the state machine has not notified the watcher of a
-// revision that contains such a change.
+// readIfWoken reads new changes of the watched keys. It reports a violation if the state machine
+// has not notified the watcher of a revision that contains such a change.
 func (w *watcher) readIfWoken() {
 	select {
 	case <-w.replaced:

@@ -48,7 +48,8 @@ func (s *simulation) randomKey() string {
 	return fmt.Sprintf("k%03d", s.clientRand.IntN(s.settings.workload.keys))
 }
 
-// expiringKey returns a random key that may expire. Such keys end with an odd digit. The linearizability check ignores these keys.
+// expiringKey returns a random key that may expire. Such keys end with an odd digit. The
+// linearizability check ignores these keys.
 func (s *simulation) expiringKey() string {
 	return fmt.Sprintf("k%03d", s.clientRand.IntN(s.settings.workload.keys)|1)
 }

@@ -51,7 +51,8 @@ func main() {
 	}
 }
 
-// publicPaths returns the import paths of the packages in the current directory that programs may import.
+// publicPaths returns the import paths of the packages in the current directory that programs may
+// import.
 func publicPaths() (paths []string, err error) {
 	all, err := packages.Load(&packages.Config{Mode: packages.NeedName}, "./...")
 	for _, p := range all {
@@ -87,8 +88,8 @@ func load(fset *token.FileSet) (map[string]*types.Package, error) {
 	return result, err
 }
 
-// hideFields replaces irrelevant struct fields with placeholders, to make the saved description of a package's API smaller. It
-// preserves whether a struct supports ==.
+// hideFields replaces irrelevant struct fields with placeholders, to make the saved description of
+// a package's API smaller. It preserves whether a struct supports ==.
 func hideFields(p *types.Package) {
 	for _, name := range p.Scope().Names() {
 		object, ok := p.Scope().Lookup(name).(*types.TypeName)
@@ -104,7 +105,8 @@ func hideFields(p *types.Package) {
 			continue
 		}
 		if !strings.HasPrefix(p.Path(), module) {
-			// The struct belongs to another module, so replace all its fields with a single blank field.
+			// The struct belongs to another module, so replace all its fields with a single blank
+			// field.
 			named.SetUnderlying(types.NewStruct([]*types.Var{types.NewField(token.NoPos, p, "_", hidden(s), false)}, nil))
 			continue
 		}
@@ -215,8 +217,8 @@ func incompatible(released, current map[string]*types.Package) (changes []string
 	return changes
 }
 
-// restoreNames gives renamed or moved types their old names back, until undo() is called. This keeps apidiff from reporting every use
-// of these types as an API change.
+// restoreNames gives renamed or moved types their old names back, until undo() is called. This
+// keeps apidiff from reporting every use of these types as an API change.
 func restoreNames(old, current *types.Package) (undo func()) {
 	originals := map[*types.TypeName]types.TypeName{}
 	for _, name := range old.Scope().Names() {
@@ -224,8 +226,8 @@ func restoreNames(old, current *types.Package) (undo func()) {
 		if !ok || before.IsAlias() {
 			continue
 		}
-		// Check whether the current package keeps the released type's name as an alias. Only then is renaming the type a compatible
-		// change.
+		// Check whether the current package keeps the released type's name as an alias. Only then
+		// is renaming the type a compatible change.
 		alias, ok := current.Scope().Lookup(name).(*types.TypeName)
 		if !ok || !alias.IsAlias() {
 			continue

@@ -1,5 +1,6 @@
-// Writes the console's directory lib: a bundle of each file in the directory libraries, the list of their packages
-// with the licences, and the bundles of the console's own files. With --check, it only compares the result with that directory.
+// Writes the console's directory lib: a bundle of each file in the directory libraries, the list of
+// their packages with the licences, and the bundles of the console's own files. With --check, it
+// only compares the result with that directory.
 
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
@@ -14,7 +15,8 @@ const options = {
   banner: { js: `${generated} See licenses.txt.`, css: `/*${generated.slice(2)} */` },
 };
 
-// The console only parses YAML. The classes of the library refer to its output code, so esbuild cannot drop it.
+// The console only parses YAML. The classes of the library refer to its output code, so esbuild
+// cannot drop it.
 const withoutYAMLOutput = {
   name: 'without YAML output',
   setup: ({ onLoad }) => onLoad({ filter: /node_modules.yaml.browser.dist.stringify./ }, ({ path }) => (
@@ -22,7 +24,8 @@ const withoutYAMLOutput = {
 };
 
 /**
- * Includes Preact in the console's script. The other libraries remain files, which load when a module first needs them.
+ * Includes Preact in the console's script. The other libraries remain files, which load when a
+ * module first needs them.
  * @param {string} preact The bundle of Preact.
  * @param {Map<string, string[]>} exported The exported names of each library.
  */

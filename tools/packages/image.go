@@ -28,7 +28,8 @@ const (
 	imageData = "/var/lib/concord"
 )
 
-// image writes a container image that contains only the executable p. It returns the name of the image file.
+// image writes a container image that contains only the executable p. It returns the name of the
+// image file.
 func (r *release) image(out string, p program, arch string) (string, error) {
 	content, err := r.imageLayer(p)
 	if err != nil {
@@ -96,7 +97,8 @@ func (r *release) imageLayer(p program) ([]byte, error) {
 	return w.close()
 }
 
-// archive is a tar archive in memory. Each file in it gets the timestamp of the release's Git commit.
+// archive is a tar archive in memory. Each file in it gets the timestamp of the release's Git
+// commit.
 type archive struct {
 	release *release
 	data    bytes.Buffer

@@ -22,11 +22,12 @@ import (
 
 const pythonDir, typescriptDir = "sdk/python", "sdk/typescript"
 
-// libraryTime is the modification time of all files in the archives of the client libraries. A fixed time makes these archives
-// reproducible.
+// libraryTime is the modification time of all files in the archives of the client libraries. A
+// fixed time makes these archives reproducible.
 var libraryTime = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// libraries packages the client libraries for Python (a wheel) and TypeScript (an npm archive), and returns the file names.
+// libraries packages the client libraries for Python (a wheel) and TypeScript (an npm archive), and
+// returns the file names.
 func libraries(out string) ([]string, error) {
 	python, pythonErr := wheel(out)
 	if _, err := exec.LookPath("npm"); err != nil { // the packages for servers need only Go
@@ -40,7 +41,8 @@ func libraries(out string) ([]string, error) {
 // contents contains the files of an archive by their names.
 type contents map[string][]byte
 
-// read loads the files that match the glob patterns from disk, and adds them to the archive c under the directory dir.
+// read loads the files that match the glob patterns from disk, and adds them to the archive c under
+// the directory dir.
 func (c contents) read(dir string, patterns ...string) error {
 	for _, pattern := range patterns {
 		files, err := filepath.Glob(pattern)
@@ -58,7 +60,8 @@ func (c contents) read(dir string, patterns ...string) error {
 
 func (c contents) names() []string { return slices.Sorted(maps.Keys(c)) }
 
-// wheelMetadata returns two things for the Python wheel: the start of its file name, and the content of its METADATA file.
+// wheelMetadata returns two things for the Python wheel: the start of its file name, and the
+// content of its METADATA file.
 func wheelMetadata() (stem string, metadata []byte, err error) {
 	var file struct {
 		Project struct {
@@ -84,8 +87,8 @@ func wheelMetadata() (stem string, metadata []byte, err error) {
 	return strings.ReplaceAll(p.Name, "-", "_") + "-" + p.Version, metadata, err
 }
 
-// wheel writes the Python library as a wheel archive. It does not use Python's build tools, because they would write their own
-// version into the archive.
+// wheel writes the Python library as a wheel archive. It does not use Python's build tools, because
+// they would write their own version into the archive.
 func wheel(out string) (string, error) {
 	stem, metadata, err := wheelMetadata()
 	info, source := stem+".dist-info/", pythonDir+"/src/concord/"
@@ -121,8 +124,8 @@ func wheel(out string) (string, error) {
 	})
 }
 
-// npmArchive writes the TypeScript library as an npm archive. It does not run 'npm pack', because the output of that command
-// depends on the permission bits of the files.
+// npmArchive writes the TypeScript library as an npm archive. It does not run 'npm pack', because
+// the output of that command depends on the permission bits of the files.
 func npmArchive(out string) (string, error) {
 	compiled, err := os.MkdirTemp("", "typescript-")
 	if err != nil {

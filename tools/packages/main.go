@@ -1,6 +1,6 @@
-// Command packages creates the files of a release in a directory: programs, deb and rpm packages, images,
-// the libraries for Python and TypeScript, a software bill of materials and checksums. Two runs for the same commit
-// create identical files if the version of Go is the same.
+// Command packages creates the files of a release in a directory: programs, deb and rpm packages,
+// images, the libraries for Python and TypeScript, a software bill of materials and checksums. Two
+// runs for the same commit create identical files if the version of Go is the same.
 //
 // Usage, in the root of the repository:
 //

@@ -12,7 +12,8 @@ const manualDir = "/usr/share/doc/concord"
 var relativeLink = regexp.MustCompile(`\]\(([^)#:\s]+)[#)]`)
 
 // linkedFiles returns the named files and all files that their links lead to. The files keep their
-// relative paths, so that the links work in the installed manual. Go source and test data are omitted.
+// relative paths, so that the links work in the installed manual. Go source and test data are
+// omitted.
 func linkedFiles(repository fs.FS, names ...string) (all []document, err error) {
 	seen := map[string]bool{}
 	add := func(name string, entry fs.DirEntry, err error) error {

@@ -15,8 +15,8 @@ import (
 // materialsName is the name of the software bill of materials (SBOM). Its format is CycloneDX.
 const materialsName = "concord.cdx.json"
 
-// consoleDir is the directory with the JavaScript libraries of the web console. It also contains a list of these libraries, and their
-// licences.
+// consoleDir is the directory with the JavaScript libraries of the web console. It also contains a
+// list of these libraries, and their licences.
 const consoleDir = "internal/server/console/ui/lib/"
 
 func consoleLibraries(list string) (all []cyclonedx.Component, err error) {
@@ -38,8 +38,8 @@ func consoleLibraries(list string) (all []cyclonedx.Component, err error) {
 	return all, nil
 }
 
-// writeMaterials writes the software bill of materials (SBOM). It lists the Go modules that are linked into the released
-// programs, and the JavaScript libraries of the web console.
+// writeMaterials writes the software bill of materials (SBOM). It lists the Go modules that are
+// linked into the released programs, and the JavaScript libraries of the web console.
 func (r *release) writeMaterials(path string) error {
 	parts := map[string]cyclonedx.Component{}
 	add := func(name, version string) {

@@ -29,8 +29,8 @@ func (p *program) setting(key string) string {
 	return ""
 }
 
-// copy copies the executable p to path. The unused parameter gives it the same signature as build(), so that a caller can use either
-// one.
+// copy copies the executable p to path. The unused parameter gives it the same signature as
+// build(), so that a caller can use either one.
 func (p program) copy(path, _ string) (program, error) {
 	data, err := os.ReadFile(p.path)
 	p.path = path
@@ -46,7 +46,8 @@ func build(path, platform string) (program, error) {
 	fmt.Println("build", platform)
 	// This flag speeds up the compilation.
 	const faster = "-gcflags=all=-dwarf=false -c=1" // as in .ci/run, so that both share the build cache
-	// -buildvcs embeds the version from git, and -trimpath keeps local source paths out of the binary.
+	// -buildvcs embeds the version from git, and -trimpath keeps local source paths out of the
+	// binary.
 	cmd := exec.Command("go", "build", "-buildvcs=true", "-trimpath", faster, "-ldflags=-s -w", "-o", path, "./cmd/concord")
 	// Pin the environment variables that affect the binary, so that the build is reproducible.
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS="+system, "GOARCH="+arch, "GOFLAGS=", "GOAMD64=v1", "GOARM64=v8.0", "GOEXPERIMENT=", "GOWORK=off")

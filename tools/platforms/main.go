@@ -71,8 +71,9 @@ func check(dir, platform string, tests bool) (problems []string, err error) {
 	return problems, err
 }
 
-// removeBodies deletes the function bodies from a file of a dependency, to save the time for type-checking them. The errors
-// that this causes, such as unused imports, do not change the types that the dependency exports.
+// removeBodies deletes the function bodies from a file of a dependency, to save the time for
+// type-checking them. The errors that this causes, such as unused imports, do not change the types
+// that the dependency exports.
 func removeBodies(file *ast.File) {
 	for _, declaration := range file.Decls {
 		if function, ok := declaration.(*ast.FuncDecl); ok {

@@ -30,7 +30,8 @@ func main() {
 	}
 }
 
-// results maps "PACKAGE TEST" to the reason why the test was skipped, or to "" if it has run at least once.
+// results maps "PACKAGE TEST" to the reason why the test was skipped, or to "" if it has run at
+// least once.
 type results map[string]string
 
 func run(command, file string, in io.Reader, out io.Writer) error {
@@ -61,7 +62,8 @@ func run(command, file string, in io.Reader, out io.Writer) error {
 	return nil
 }
 
-// add reads the output of 'go test -json' from in, records which tests were skipped and which have run, and prints readable output to out.
+// add reads the output of 'go test -json' from in, records which tests were skipped and which have
+// run, and prints readable output to out.
 func (all results) add(in io.Reader, out io.Writer) error {
 	running := map[string][]string{} // the output of each test
 	for events := json.NewDecoder(in); events.More(); {

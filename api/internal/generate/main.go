@@ -1,7 +1,9 @@
-// Command generate writes the OpenAPI description of Concord's HTTP API. Its argument is the output file.
+// Command generate writes the OpenAPI description of Concord's HTTP API. Its argument is the output
+// file.
 //
-// It covers each endpoint that package wire declares and the server implements. It adds two handwritten files: head.yaml is the
-// introduction, and keys.yaml describes the routes for raw values and streams.
+// It covers each endpoint that package wire declares and the server implements. It adds two
+// handwritten files: head.yaml is the introduction, and keys.yaml describes the routes for raw
+// values and streams.
 package main
 
 import (
@@ -52,7 +54,8 @@ func main() {
 	}
 }
 
-// routes returns all routes of the HTTP API. Their handlers are not connected to a member, which is safe because they are never called.
+// routes returns all routes of the HTTP API. Their handlers are not connected to a member, which is
+// safe because they are never called.
 func routes() []httpapi.Route {
 	return slices.Concat(
 		adminapi.Routes(nil, kv.Capabilities{}), adminapi.LogRoutes(nil, nil, nil), keysapi.Routes(keysapi.Config{}),
@@ -64,13 +67,14 @@ func routes() []httpapi.Route {
 	)
 }
 
-// generator builds the OpenAPI document. If the declaration of a route or a type is invalid, it adds an error to errs and continues.
+// generator builds the OpenAPI document. If the declaration of a route or a type is invalid, it
+// adds an error to errs and continues.
 type generator struct {
 	// These two maps hold the OpenAPI schema and the Go type for each type name.
 	schemas *yaml.Node
 	types   map[string]reflect.Type
-	// extraTags holds the struct tags from [wire.ExtraTags]. The map "unused" starts as a copy, and each tag is deleted from it when
-	// the generator finds the tag's field.
+	// extraTags holds the struct tags from [wire.ExtraTags]. The map "unused" starts as a copy, and
+	// each tag is deleted from it when the generator finds the tag's field.
 	extraTags, unused map[string]reflect.StructTag
 	errs              []error
 }

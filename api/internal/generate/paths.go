@@ -17,7 +17,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// roles maps each administrative right to the built-in role that grants it. The role root has all these rights too.
+// roles maps each administrative right to the built-in role that grants it. The role root has all
+// these rights too.
 var roles = map[kv.Right]string{
 	kv.ManageCluster: kv.ClusterRole, kv.ManageAuth: kv.AuthAdminRole, kv.TakeBackup: kv.BackupRole, kv.ReadTelemetry: kv.TelemetryRole,
 }
@@ -66,8 +67,8 @@ func (g *generator) parameter(p wire.Param) *yaml.Node {
 
 func (g *generator) requestBody(d *httpapi.Declaration) *yaml.Node {
 	body, content := mapping(), mapping("schema", g.schema(d.Request))
-	// Mark the request body as required if it has a required field or an example. Any other body is optional, because the server treats
-	// a missing body as {}.
+	// Mark the request body as required if it has a required field or an example. Any other body is
+	// optional, because the server treats a missing body as {}.
 	if slices.ContainsFunc(g.fields(d.Request), func(f field) bool { return f.required }) || d.Example != "" {
 		set(body, "required", true)
 	}
@@ -111,8 +112,9 @@ func jsonContent(schema *yaml.Node) *yaml.Node {
 	return mapping("application/json", oneLine(mapping("schema", schema)))
 }
 
-// completeOperations fills in the standard parts of each OpenAPI operation: its ID, error response, security requirement and common
-// parameters. It does so for both generated and handwritten operations.
+// completeOperations fills in the standard parts of each OpenAPI operation: its ID, error response,
+// security requirement and common parameters. It does so for both generated and handwritten
+// operations.
 func completeOperations(paths *yaml.Node, routes []httpapi.Route) {
 	for _, r := range append(routes, httpapi.Route{Method: http.MethodGet, Path: httpapi.Prefix + "openapi.yaml", Public: true}) {
 		op := get(get(paths, strings.Replace(r.Path, "...}", "}", 1)), strings.ToLower(r.Method))
@@ -138,7 +140,8 @@ func addParameters(op *yaml.Node, names ...string) {
 	set(op, "parameters", all)
 }
 
-// operationID returns a name such as putLocksByName. It depends only on the method and the path, which never change.
+// operationID returns a name such as putLocksByName. It depends only on the method and the path,
+// which never change.
 func operationID(r *httpapi.Route) string {
 	id, path := strings.ToLower(r.Method), strings.Replace(strings.TrimPrefix(r.Path, httpapi.Prefix), "{", "by-", 1)
 	for word := range strings.FieldsFuncSeq(path, func(c rune) bool { return !unicode.IsLetter(c) }) {

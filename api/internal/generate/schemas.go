@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// schema returns the schema of the JSON encoding of t. For a named struct or slice, it returns a reference
-// and adds the schema to g.schemas.
+// schema returns the schema of the JSON encoding of t. For a named struct or slice, it returns a
+// reference and adds the schema to g.schemas.
 func (g *generator) schema(t reflect.Type) *yaml.Node {
 	switch t {
 	case reflect.TypeFor[json.RawMessage]():
@@ -93,8 +93,8 @@ type field struct {
 	required, nullable bool
 }
 
-// fields returns the JSON fields of a struct, including those of embedded structs. If two fields have the same name, the later
-// one overrides the earlier one.
+// fields returns the JSON fields of a struct, including those of embedded structs. If two fields
+// have the same name, the later one overrides the earlier one.
 func (g *generator) fields(t reflect.Type) (all []field) {
 	for f := range t.Fields() {
 		tag := g.tag(t, f)
@@ -140,14 +140,15 @@ func (g *generator) property(f field) *yaml.Node {
 	return s
 }
 
-// describe adds the JSON Schema keywords from the struct tag "schema", and the description from the struct tag "doc", to the schema s.
+// describe adds the JSON Schema keywords from the struct tag "schema", and the description from the
+// struct tag "doc", to the schema s.
 func (g *generator) describe(s *yaml.Node, tag reflect.StructTag) {
 	merge(s, g.keywords(tag.Get("schema")))
 	set(s, "description", tag.Get("doc"))
 }
 
-// addErrorSchema adds the OpenAPI schema "Error". It lists all values of the JSON field "code". The known values of "reason" are listed
-// only as examples.
+// addErrorSchema adds the OpenAPI schema "Error". It lists all values of the JSON field "code". The
+// known values of "reason" are listed only as examples.
 func (g *generator) addErrorSchema() {
 	g.addSchema(reflect.TypeFor[wire.Error]())
 	properties := get(get(g.schemas, "Error"), "properties")

@@ -9,7 +9,8 @@ import (
 
 // The description consists of YAML nodes, because Go maps would lose the order of paths and fields.
 
-// mapping builds a YAML mapping from the arguments key1, value1, key2, value2, and so on. See [node] for the allowed value types.
+// mapping builds a YAML mapping from the arguments key1, value1, key2, value2, and so on. See
+// [node] for the allowed value types.
 func mapping(pairs ...any) *yaml.Node {
 	m := &yaml.Node{Kind: yaml.MappingNode}
 	for i := 0; i < len(pairs); i += 2 {
@@ -26,7 +27,8 @@ func sequence[T any](items ...T) *yaml.Node {
 	return s
 }
 
-// node converts a string, a bool or a *yaml.Node to a YAML node. Pass nil to get a placeholder for a value that is set later.
+// node converts a string, a bool or a *yaml.Node to a YAML node. Pass nil to get a placeholder for
+// a value that is set later.
 func node(value any) *yaml.Node {
 	switch v := value.(type) {
 	case *yaml.Node:

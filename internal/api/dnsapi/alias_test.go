@@ -27,7 +27,8 @@ func newAliasSource() *testSource {
 }
 
 // chainText returns the response code, the data of the answers in their order, and the zone of the
-// SOA record. Each answer must belong to the name of the question, or to the target of the last alias.
+// SOA record. Each answer must belong to the name of the question, or to the target of the last
+// alias.
 func chainText(t *testing.T, response *dns.Msg) string {
 	t.Helper()
 	words, name := []string{dns.RcodeToString[response.Rcode]}, response.Question[0].Name

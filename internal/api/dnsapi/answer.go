@@ -23,7 +23,8 @@ func (s *Server) answer(r *response) {
 	addr, reverse := parseReverse(labels)
 	stale := !s.src.Current()
 	if stale {
-		// Do not let resolvers cache outdated records, because the next query may reach a member with current data.
+		// Do not let resolvers cache outdated records, because the next query may reach a member
+		// with current data.
 		r.ttl = 0
 	}
 	switch {
@@ -54,8 +55,9 @@ func (s *Server) hasData() bool {
 	return s.src.Loaded()
 }
 
-// answerWithAliases answers a query for a name in the given domain. It follows CNAME records as long as they point into a domain of
-// this server (RFC 1034, 4.3.2). The response code and the SOA record refer to the last name in that chain (RFC 6604).
+// answerWithAliases answers a query for a name in the given domain. It follows CNAME records as
+// long as they point into a domain of this server (RFC 1034, 4.3.2). The response code and the SOA
+// record refer to the last name in that chain (RFC 6604).
 func (s *Server) answerWithAliases(r *response, labels []string, domain string) {
 	for r.aliases <= maxAliases {
 		if !s.answerInDomain(r, labels, domain) && !s.hasDomainBelow(r.name) {
@@ -76,8 +78,8 @@ func (s *Server) answerWithAliases(r *response, labels []string, domain string) 
 	r.explain(dns.ExtendedErrorCodeOther, "the host names of the instances form a loop or a long chain")
 }
 
-// hasDomainBelow reports whether the given absolute DNS name is an ancestor of one of the server's domains. For example, "example." is
-// an ancestor of "concord.example".
+// hasDomainBelow reports whether the given absolute DNS name is an ancestor of one of the server's
+// domains. For example, "example." is an ancestor of "concord.example".
 func (s *Server) hasDomainBelow(name string) bool {
 	suffix := "." + lowerASCII(strings.TrimSuffix(name, "."))
 	return slices.ContainsFunc(s.cfg.Domains, func(domain string) bool { return strings.HasSuffix(domain, suffix) })
@@ -98,8 +100,9 @@ func checkQuestion(q dns.Question) int {
 	return dns.RcodeSuccess
 }
 
-// findDomain splits a DNS name into its leading labels and the longest matching domain of this server. For example, web.service.concord
-// gives [web service] and "concord". If no domain matches, the returned domain is empty.
+// findDomain splits a DNS name into its leading labels and the longest matching domain of this
+// server. For example, web.service.concord gives [web service] and "concord". If no domain matches,
+// the returned domain is empty.
 func (s *Server) findDomain(labels []string) (rest []string, domain string) {
 	for _, candidate := range s.cfg.Domains {
 		if before, ok := cutDomain(labels, candidate); ok && len(candidate) > len(domain) {
@@ -109,7 +112,8 @@ func (s *Server) findDomain(labels []string) (rest []string, domain string) {
 	return rest, domain
 }
 
-// answerInDomain adds the DNS records for a name in the given domain, and reports whether the name exists.
+// answerInDomain adds the DNS records for a name in the given domain, and reports whether the name
+// exists.
 func (s *Server) answerInDomain(r *response, labels []string, domain string) (exists bool) {
 	if len(labels) == 0 {
 		s.answerApex(r, domain)
@@ -121,8 +125,8 @@ func (s *Server) answerInDomain(r *response, labels []string, domain string) (ex
 			return true
 		}
 	}
-	// A parent name such as "service.DOMAIN" exists although it has no records. NXDOMAIN would stop resolvers from querying the names
-	// below it (RFC 8020, RFC 9156).
+	// A parent name such as "service.DOMAIN" exists although it has no records. NXDOMAIN would stop
+	// resolvers from querying the names below it (RFC 8020, RFC 9156).
 	switch rest, kind := cutLast(labels); {
 	case kind == "service":
 		return len(rest) == 0 || s.answerService(r, rest, domain)
@@ -136,8 +140,8 @@ func (s *Server) answerInDomain(r *response, labels []string, domain string) (ex
 	return false
 }
 
-// answerService answers a query for [TAG.]NAME.service.DOMAIN. An unknown tag does not cause NXDOMAIN, because the instances with that
-// tag may just be down.
+// answerService answers a query for [TAG.]NAME.service.DOMAIN. An unknown tag does not cause
+// NXDOMAIN, because the instances with that tag may just be down.
 func (s *Server) answerService(r *response, labels []string, domain string) (exists bool) {
 	tag, name := cutLast(labels)
 	return s.addService(r, name, strings.Join(tag, "."), domain) ||

@@ -39,12 +39,14 @@ var privateNetworks = []netip.Prefix{
 
 // Config configures a Server. All fields are optional.
 type Config struct {
-	// Addr is the HOST:PORT for UDP and TCP; empty means 127.0.0.1:8600. Port 0 selects a free port.
+	// Addr is the HOST:PORT for UDP and TCP; empty means 127.0.0.1:8600. Port 0 selects a free
+	// port.
 	Addr string
-	// Domains are the domains of the server; the default is "concord". PTR records use the first domain.
+	// Domains are the domains of the server; the default is "concord". PTR records use the first
+	// domain.
 	Domains []string
-	// Datacenter is a label that queries may insert before the domain, as in Consul's DNS name web.service.dc1.consul. The default is
-	// "dc1".
+	// Datacenter is a label that queries may insert before the domain, as in Consul's DNS name
+	// web.service.dc1.consul. The default is "dc1".
 	Datacenter string
 	// Allow contains the networks whose clients receive responses. The default is the loopback
 	// networks and the private networks.

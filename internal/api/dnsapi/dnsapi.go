@@ -47,15 +47,18 @@ type Member struct {
 // Source provides the data for responses. Its methods must be safe for concurrent use, and must
 // not wait for the network or the disk. The server does not modify the results.
 type Source interface {
-	// Initialized reports whether the member has received the data of its cluster. Until then, the server responds with
-	// SERVFAIL. After Initialized has returned true once, the server does not call it again.
+	// Initialized reports whether the member has received the data of its cluster. Until then, the
+	// server responds with SERVFAIL. After Initialized has returned true once, the server does not
+	// call it again.
 	Initialized() bool
-	// Loaded reports whether the Source can provide its data at the moment. If not, the server responds with SERVFAIL.
+	// Loaded reports whether the Source can provide its data at the moment. If not, the server
+	// responds with SERVFAIL.
 	Loaded() bool
-	// Current reports whether the member is receiving the changes of its cluster. If not, its data may be outdated, and the DNS server
-	// delays its responses.
+	// Current reports whether the member is receiving the changes of its cluster. If not, its data
+	// may be outdated, and the DNS server delays its responses.
 	Current() bool
-	// Service returns the service with the given name, which must be in lower case. It returns nil if the service does not exist.
+	// Service returns the service with the given name, which must be in lower case. It returns nil
+	// if the service does not exist.
 	Service(name string) *Service
 	// ServicesAt returns the names of the services that have an instance at addr.
 	ServicesAt(addr netip.Addr) []string

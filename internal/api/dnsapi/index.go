@@ -11,7 +11,8 @@ import (
 	"weak"
 )
 
-// target is the destination of an SRV record. It has either an IP address (addr) or a fully qualified domain name (host).
+// target is the destination of an SRV record. It has either an IP address (addr) or a fully
+// qualified domain name (host).
 type target struct {
 	addr         netip.Addr
 	host         string
@@ -24,7 +25,8 @@ type recordSet struct {
 	targets []target
 }
 
-// newRecordSet returns the records of the endpoints. Endpoints with an invalid host name are omitted.
+// newRecordSet returns the records of the endpoints. Endpoints with an invalid host name are
+// omitted.
 func newRecordSet(endpoints []Endpoint) *recordSet {
 	set := &recordSet{targets: make([]target, 0, len(endpoints))}
 	seenTargets, seenAddrs := make(map[target]bool), make(map[netip.Addr]bool)
@@ -54,17 +56,18 @@ func newRecordSet(endpoints []Endpoint) *recordSet {
 	return set
 }
 
-// isAlias reports whether the set contains only host names and no IP addresses. The DNS name of such a set has a CNAME record instead
-// of A and AAAA records.
+// isAlias reports whether the set contains only host names and no IP addresses. The DNS name of
+// such a set has a CNAME record instead of A and AAAA records.
 func (set *recordSet) isAlias() bool { return len(set.v4)+len(set.v6) == 0 && len(set.targets) > 0 }
 
-// index caches the DNS records of one service, by tag. The records for a tag are built when a query first needs them.
+// index caches the DNS records of one service, by tag. The records for a tag are built when a query
+// first needs them.
 type index struct {
 	endpoints []Endpoint
 
 	mu sync.Mutex
-	// tagged maps a lower-case tag to the indexes of the endpoints that have this tag. The map is built when the first query with a
-	// tag arrives.
+	// tagged maps a lower-case tag to the indexes of the endpoints that have this tag. The map is
+	// built when the first query with a tag arrives.
 	tagged map[string][]int
 	// sets maps a tag to its records. The empty tag selects all endpoints.
 	sets map[string]*recordSet
@@ -103,13 +106,14 @@ func (x *index) withTag(tag string) (endpoints []Endpoint) {
 	return endpoints
 }
 
-// indexCache caches the prepared DNS records of each [Service], until the Service is garbage collected. The cost of a query then
-// depends only on the size of its response.
+// indexCache caches the prepared DNS records of each [Service], until the Service is garbage
+// collected. The cost of a query then depends only on the size of its response.
 type indexCache struct {
 	indexes sync.Map // weak.Pointer[Service] to *index
 }
 
-// records returns the DNS records of the service's endpoints that have the given tag. An empty tag selects all endpoints.
+// records returns the DNS records of the service's endpoints that have the given tag. An empty tag
+// selects all endpoints.
 func (c *indexCache) records(service *Service, tag string) *recordSet {
 	key := weak.Make(service)
 	x, ok := c.indexes.Load(key)

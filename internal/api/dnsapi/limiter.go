@@ -11,8 +11,8 @@ type verdict int
 
 const (
 	send verdict = iota
-	// slip means an empty response with the truncation flag (TC). A real client then retries over TCP,
-	// and a query with a forged source address causes no traffic amplification.
+	// slip means an empty response with the truncation flag (TC). A real client then retries over
+	// TCP, and a query with a forged source address causes no traffic amplification.
 	slip
 	drop
 )
@@ -25,8 +25,8 @@ type limiter struct {
 	seed     maphash.Seed
 
 	mu sync.Mutex
-	// buckets holds the rate limiter's token buckets, indexed by a hash of the client's network. A full bucket allows one second's
-	// worth of responses.
+	// buckets holds the rate limiter's token buckets, indexed by a hash of the client's network. A
+	// full bucket allows one second's worth of responses.
 	buckets [4096]struct {
 		fullAt  time.Duration // the time at which the bucket is full again
 		slipped bool          // the last verdict above the limit was slip

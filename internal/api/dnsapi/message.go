@@ -17,11 +17,11 @@ const (
 
 const (
 	headerSize = 12
-	// maxUDPSize is the maximum size of a UDP response. To avoid IP fragmentation, it is the minimum MTU of IPv6, minus the IPv6
-	// and UDP headers.
+	// maxUDPSize is the maximum size of a UDP response. To avoid IP fragmentation, it is the
+	// minimum MTU of IPv6, minus the IPv6 and UDP headers.
 	maxUDPSize = 1232
-	// maxQueryRecords is the maximum number of resource records in a query. It limits the work to decode a query. A real query has
-	// at most an SOA record (IXFR), an OPT record and a signature.
+	// maxQueryRecords is the maximum number of resource records in a query. It limits the work to
+	// decode a query. A real query has at most an SOA record (IXFR), an OPT record and a signature.
 	maxQueryRecords = 3
 )
 
@@ -89,19 +89,21 @@ type response struct {
 	dns.Msg
 	opt *dns.OPT // nil if the client does not support EDNS0
 	ttl uint32
-	// name is the DNS name for which the next answer records are added. It is the name in the question, or the target of the last
-	// CNAME record that the server has followed.
+	// name is the DNS name for which the next answer records are added. It is the name in the
+	// question, or the target of the last CNAME record that the server has followed.
 	name string
-	// aliases counts the CNAME records that the server has followed so far. They are the first records in Answer.
+	// aliases counts the CNAME records that the server has followed so far. They are the first
+	// records in Answer.
 	aliases int
-	// rfc2782 is true if the queried name looks like _web._tcp (RFC 2782). Never answer such a query with a CNAME: resolvers would
-	// follow it and return another name's SRV records.
+	// rfc2782 is true if the queried name looks like _web._tcp (RFC 2782). Never answer such a
+	// query with a CNAME: resolvers would follow it and return another name's SRV records.
 	rfc2782 bool
 	// currentOnly means that the client prefers an error to records that can be outdated.
 	currentOnly bool
 	// noEndpoints is true if the queried service has no healthy instance that matches the query.
 	noEndpoints bool
-	// limit is the maximum size of the response in bytes. size is an upper bound for the current size.
+	// limit is the maximum size of the response in bytes. size is an upper bound for the current
+	// size.
 	limit, size int
 }
 
@@ -131,7 +133,8 @@ func (r *response) explain(code uint16, text string) {
 	}
 }
 
-// reserve reserves space in the DNS response. It returns false, and reserves nothing, if the response would exceed its size limit.
+// reserve reserves space in the DNS response. It returns false, and reserves nothing, if the
+// response would exceed its size limit.
 func (r *response) reserve(size int) bool {
 	if r.size+size > r.limit {
 		return false
@@ -145,8 +148,8 @@ func (r *response) header(name string, recordType uint16) dns.RR_Header {
 	return dns.RR_Header{Name: name, Rrtype: recordType, Class: dns.ClassINET, Ttl: r.ttl}
 }
 
-// recordSize returns an upper bound for the encoded size of a DNS record, in bytes. It assumes that DNS name compression shortens the
-// record's name to two bytes.
+// recordSize returns an upper bound for the encoded size of a DNS record, in bytes. It assumes that
+// DNS name compression shortens the record's name to two bytes.
 func recordSize(record dns.RR) int {
 	const compressedHeaderSize = 12
 	return dns.Len(record) - dns.Len(record.Header()) + compressedHeaderSize

@@ -9,7 +9,8 @@ import (
 	"github.com/miekg/dns"
 )
 
-// lowerASCII returns text with its ASCII letters in lower case. DNS compares all other bytes exactly (RFC 4343).
+// lowerASCII returns text with its ASCII letters in lower case. DNS compares all other bytes
+// exactly (RFC 4343).
 func lowerASCII(text string) string {
 	isUpper := func(c rune) bool { return 'A' <= c && c <= 'Z' }
 	if !strings.ContainsFunc(text, isUpper) {
@@ -24,8 +25,8 @@ func lowerASCII(text string) string {
 	return string(lower)
 }
 
-// splitName splits a DNS name, as package dns formats it, into labels. It converts the labels to lower case and decodes their backslash
-// escapes.
+// splitName splits a DNS name, as package dns formats it, into labels. It converts the labels to
+// lower case and decodes their backslash escapes.
 func splitName(name string) []string {
 	if !strings.Contains(name, `\`) {
 		return strings.Split(lowerASCII(strings.TrimSuffix(name, ".")), ".")
@@ -86,7 +87,8 @@ func parseHexAddr(digits string) (netip.Addr, bool) {
 	return addr, ok && err == nil
 }
 
-// parseReverse returns the IP address that a reverse DNS name encodes. Such a name ends with in-addr.arpa or ip6.arpa.
+// parseReverse returns the IP address that a reverse DNS name encodes. Such a name ends with
+// in-addr.arpa or ip6.arpa.
 func parseReverse(labels []string) (netip.Addr, bool) {
 	if parts, ok := cutDomain(labels, "in-addr.arpa"); ok && len(parts) == 4 {
 		addr, err := netip.ParseAddr(parts[3] + "." + parts[2] + "." + parts[1] + "." + parts[0])

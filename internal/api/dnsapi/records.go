@@ -7,8 +7,8 @@ import (
 	"github.com/miekg/dns"
 )
 
-// massFailureText tells DNS clients that most instances of a service have failed, and that the answer lists the last healthy ones. It
-// is sent in a TXT record and an Extended DNS Error.
+// massFailureText tells DNS clients that most instances of a service have failed, and that the
+// answer lists the last healthy ones. It is sent in a TXT record and an Extended DNS Error.
 const massFailureText = "mass failure: last healthy set"
 
 func (r *response) refuse() {
@@ -22,7 +22,8 @@ func (r *response) finish(zone, domain string) {
 	if len(r.Answer) > r.aliases || r.Truncated {
 		return
 	}
-	// There is no answer. Add the zone's SOA record, which tells resolvers how long to cache that fact (RFC 2308).
+	// There is no answer. Add the zone's SOA record, which tells resolvers how long to cache that
+	// fact (RFC 2308).
 	if soa := r.soa(zone, domain); r.reserve(dns.Len(soa)) {
 		r.Ns = []dns.RR{soa}
 	} else {
@@ -39,8 +40,9 @@ func (r *response) soa(zone, domain string) dns.RR {
 	}
 }
 
-// markMassFailure warns the DNS client that the listed instances may be down, because most instances of the service have just failed.
-// It adds the Extended DNS Error "Stale Answer" and a TXT record.
+// markMassFailure warns the DNS client that the listed instances may be down, because most
+// instances of the service have just failed. It adds the Extended DNS Error "Stale Answer" and a
+// TXT record.
 func (r *response) markMassFailure() {
 	r.explain(dns.ExtendedErrorCodeStaleAnswer, massFailureText)
 	record := &dns.TXT{Hdr: r.header(r.name, dns.TypeTXT), Txt: []string{massFailureText}}
@@ -67,15 +69,17 @@ func (r *response) addRecords(set *recordSet, domain string) {
 	}
 }
 
-// addAlias adds a CNAME record with a TTL of 0, so that resolvers do not cache it. A cached CNAME would also redirect SRV queries for
-// r.name to the target. That would hide the SRV records of r.name itself.
+// addAlias adds a CNAME record with a TTL of 0, so that resolvers do not cache it. A cached CNAME
+// would also redirect SRV queries for r.name to the target. That would hide the SRV records of
+// r.name itself.
 func (r *response) addAlias(target string) {
 	record := &dns.CNAME{Hdr: r.header(r.name, dns.TypeCNAME), Target: target}
 	record.Hdr.Ttl = 0
 	r.addAnswer(record)
 }
 
-// newAlias returns the CNAME target that the server should look up next, or "" if there is none to follow.
+// newAlias returns the CNAME target that the server should look up next, or "" if there is none to
+// follow.
 func (r *response) newAlias() string {
 	if qtype := r.Question[0].Qtype; len(r.Answer) == r.aliases || qtype == dns.TypeCNAME || qtype == dns.TypeANY {
 		return ""
@@ -102,9 +106,11 @@ func (r *response) address(name string, addr netip.Addr) dns.RR {
 	return &dns.AAAA{Hdr: r.header(name, dns.TypeAAAA), AAAA: addr.AsSlice()}
 }
 
-// addTargets adds an SRV record for each target, and puts the targets' IP addresses into the additional section.
+// addTargets adds an SRV record for each target, and puts the targets' IP addresses into the
+// additional section.
 func (r *response) addTargets(targets []target, domain string) {
-	// If not all SRV records fit, the response gets a random subset of them, each with its IP address.
+	// If not all SRV records fit, the response gets a random subset of them, each with its IP
+	// address.
 	complete := targetsFit(targets, domain, r.limit-r.size)
 	seen := make(map[netip.Addr]bool)
 	var addresses []dns.RR
@@ -149,8 +155,8 @@ func targetsFit(targets []target, domain string, space int) bool {
 
 // additionalSize returns the maximum encoded size of the A or AAAA record for an SRV target.
 func (r *response) additionalSize(record dns.RR) int {
-	// Use the record's compressed size if the message is still below 16 KiB. A DNS compression pointer cannot refer to a name beyond
-	// that offset.
+	// Use the record's compressed size if the message is still below 16 KiB. A DNS compression
+	// pointer cannot refer to a name beyond that offset.
 	if r.size < 1<<14-maxName {
 		return recordSize(record)
 	}

@@ -23,10 +23,11 @@ const (
 	// maxUDPReaders is the maximum number of goroutines that read UDP queries. It limits how many
 	// CPU cores these queries can use.
 	maxUDPReaders = 4
-	// retryDelay is the pause after an error of a socket, for example if no file descriptor is free.
+	// retryDelay is the pause after an error of a socket, for example if no file descriptor is
+	// free.
 	retryDelay = 50 * time.Millisecond
-	// logInterval is the minimum time between two warnings with the same message. Without this limit,
-	// a client that causes errors could fill the log.
+	// logInterval is the minimum time between two warnings with the same message. Without this
+	// limit, a client that causes errors could fill the log.
 	logInterval = time.Minute
 )
 
@@ -96,7 +97,8 @@ func (s *Server) open(addr *net.TCPAddr) (err error) {
 	return nil
 }
 
-// IsPortInUse reports whether err, an error of Listen, means that another socket already uses the port.
+// IsPortInUse reports whether err, an error of Listen, means that another socket already uses the
+// port.
 func IsPortInUse(err error) bool {
 	return posix.IsError(err, syscall.EADDRINUSE)
 }
@@ -140,8 +142,8 @@ func (s *Server) pauseAfter(ctx context.Context, err error) {
 	retry.Sleep(ctx, retryDelay)
 }
 
-// recoverPanic recovers from a panic, and must be called with defer. DNS clients are not authenticated, so a bug in the processing
-// of a query must not stop the member.
+// recoverPanic recovers from a panic, and must be called with defer. DNS clients are not
+// authenticated, so a bug in the processing of a query must not stop the member.
 func (s *Server) recoverPanic() {
 	if value := recover(); value != nil {
 		panics.StopUnlessHarmless(value)

@@ -79,9 +79,9 @@ func (s *Server) serveTCP(ctx context.Context) {
 	}
 }
 
-// serveConnection responds to the queries of one connection, and closes the connection. A delayed response does not block
-// the next query, because HAProxy sends the queries for all its services over one connection. Each message starts with its
-// length, in two bytes.
+// serveConnection responds to the queries of one connection, and closes the connection. A delayed
+// response does not block the next query, because HAProxy sends the queries for all its services
+// over one connection. Each message starts with its length, in two bytes.
 func (s *Server) serveConnection(ctx context.Context, conn net.Conn) {
 	defer s.conns.close(conn)
 	var delayed sync.WaitGroup

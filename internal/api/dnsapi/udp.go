@@ -16,8 +16,8 @@ import (
 // responses from other addresses.
 type udpSocket struct {
 	conn *net.UDPConn
-	// wildcard is true if the socket listens on all addresses. The kernel then tells at which local address each query has arrived, in
-	// a socket control message.
+	// wildcard is true if the socket listens on all addresses. The kernel then tells at which local
+	// address each query has arrived, in a socket control message.
 	wildcard bool
 }
 
@@ -62,8 +62,8 @@ func (u *udpSocket) write(response, control []byte, client netip.AddrPort) {
 	_, _ = u.conn.WriteToUDPAddrPort(response, client) // the client repeats its query
 }
 
-// sourceMessage returns the socket control message that sends a response from the address at which the query arrived. Pass the query's
-// control message.
+// sourceMessage returns the socket control message that sends a response from the address at which
+// the query arrived. Pass the query's control message.
 func sourceMessage(control []byte) []byte {
 	var v4 ipv4.ControlMessage
 	var v6 ipv6.ControlMessage
@@ -81,7 +81,8 @@ func sourceMessage(control []byte) []byte {
 func (s *Server) serveUDP(ctx context.Context) {
 	var delayed sync.WaitGroup
 	defer delayed.Wait()
-	// The input buffer fits any UDP packet, because Windows reports an error for a truncated packet.
+	// The input buffer fits any UDP packet, because Windows reports an error for a truncated
+	// packet.
 	in, out, control := make([]byte, 1<<16), make([]byte, 1<<14), make([]byte, 128)
 	for ctx.Err() == nil {
 		n, controlLen, client, err := s.udp.read(in, control)
@@ -101,8 +102,8 @@ func (s *Server) serveUDP(ctx context.Context) {
 	}
 }
 
-// admitUDP decides whether and how the server answers a UDP query. A query from outside the allowed networks is dropped. A query above
-// the rate limit is either dropped or gets a truncated response.
+// admitUDP decides whether and how the server answers a UDP query. A query from outside the allowed
+// networks is dropped. A query above the rate limit is either dropped or gets a truncated response.
 func (s *Server) admitUDP(client netip.Addr) (via delivery, admitted bool) {
 	if !s.allows(client) {
 		return overUDP, false

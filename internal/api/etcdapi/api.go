@@ -39,8 +39,8 @@ type Options struct {
 	// Progress is the idle time after which a watch with progress_notify sends a
 	// progress notification; default 10 min, as in etcd. Up to 10 % is added at random.
 	Progress time.Duration
-	// AcceptsBatches reports whether a gRPC stream can send several responses at once, as a *flat.Batch. Pass the stream's context. By
-	// default, no stream can.
+	// AcceptsBatches reports whether a gRPC stream can send several responses at once, as a
+	// *flat.Batch. Pass the stream's context. By default, no stream can.
 	AcceptsBatches func(ctx context.Context) bool
 	// Logger is the logger; default: no log output.
 	Logger *slog.Logger
@@ -74,8 +74,8 @@ func (o Options) withDefaults() Options {
 
 // API implements etcd's gRPC services for one member. All methods are safe for concurrent use.
 type API struct {
-	// largeReads is a semaphore that limits how many large range responses are built at the same time. The limit leaves half of the
-	// CPU cores for small requests.
+	// largeReads is a semaphore that limits how many large range responses are built at the same
+	// time. The limit leaves half of the CPU cores for small requests.
 	largeReads chan struct{}
 
 	// Set by New, then read only.
@@ -95,8 +95,9 @@ type API struct {
 	lastBatch lastBatch
 	// responses maps each unsent response to the function that releases its reserved memory.
 	//
-	// These functions must not capture a stream or its context. After a connection has closed, gRPC may keep such a function forever.
-	// This would leak the connection and all its unsent responses.
+	// These functions must not capture a stream or its context. After a connection has closed, gRPC
+	// may keep such a function forever. This would leak the connection and all its unsent
+	// responses.
 	responses sync.Map
 }
 
@@ -169,13 +170,14 @@ func requiresLeader(ctx context.Context) bool {
 	return len(v) > 0 && v[0] == rpctypes.MetadataHasLeader
 }
 
-// whileUseful returns a context that ends when this member can no longer serve a long-running call, for example at shutdown. Its
-// [context.Cause] is then a gRPC status error. Call done() when the call ends.
+// whileUseful returns a context that ends when this member can no longer serve a long-running call,
+// for example at shutdown. Its [context.Cause] is then a gRPC status error. Call done() when the
+// call ends.
 func (a *API) whileUseful(parent context.Context) (_ context.Context, cancel context.CancelCauseFunc, done func()) {
 	ctx, end := context.WithCancelCause(parent)
 	cancel = func(cause error) { end(a.interruption(cause)) }
-	// If this member cannot receive changes from the leader, fail at once. Otherwise a client that tries its endpoints in turn would
-	// wait at this member each time.
+	// If this member cannot receive changes from the leader, fail at once. Otherwise a client that
+	// tries its endpoints in turn would wait at this member each time.
 	if a.cluster.Status().Blocked {
 		end(blockedStatus())
 	}
@@ -207,7 +209,8 @@ func (a *API) guard(method string, cancel context.CancelCauseFunc, serve func())
 // interruption returns the error to send to a client whose stream has ended with err.
 func (a *API) interruption(err error) error {
 	if isNoLeader(err) && a.cluster.Status().Blocked {
-		// Replace "no leader" with the real cause: this member lacks memory or cannot write its log.
+		// Replace "no leader" with the real cause: this member lacks memory or cannot write its
+		// log.
 		return blockedStatus()
 	}
 	return err

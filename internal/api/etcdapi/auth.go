@@ -90,7 +90,8 @@ func (s *authServer) AuthDisable(ctx context.Context, r *pb.AuthDisableRequest) 
 	return &pb.AuthDisableResponse{Header: h}, err
 }
 
-// UserAdd adds a user. The member hashes the password itself; like etcd, it ignores a hash that the client has sent.
+// UserAdd adds a user. The member hashes the password itself; like etcd, it ignores a hash that the
+// client has sent.
 func (s *authServer) UserAdd(ctx context.Context, r *pb.AuthUserAddRequest) (*pb.AuthUserAddResponse, error) {
 	user := kv.NewUser{Name: r.Name, NoPassword: r.GetOptions().GetNoPassword()}
 	if !user.NoPassword {

@@ -44,7 +44,8 @@ func tooLarge(n int, limit int64) error {
 	})
 }
 
-// checkTxn validates a transaction. maxOps limits the number of comparisons, and the number of operations in each branch.
+// checkTxn validates a transaction. maxOps limits the number of comparisons, and the number of
+// operations in each branch.
 func checkTxn(r *pb.TxnRequest, maxOps int) error {
 	most := max(len(r.Compare), len(r.Success), len(r.Failure))
 	if most > maxOps {
@@ -61,7 +62,8 @@ func checkTxn(r *pb.TxnRequest, maxOps int) error {
 	}
 	for _, ops := range [...][]*pb.RequestOp{r.Success, r.Failure} {
 		for _, op := range ops {
-			// A nested transaction shares the limit maxOps with its parent, so subtract what the parent uses.
+			// A nested transaction shares the limit maxOps with its parent, so subtract what the
+			// parent uses.
 			if err := checkOp(op, maxOps-most); err != nil {
 				return err
 			}

@@ -18,15 +18,17 @@ import (
 // certificate is then that of the gateway, not of the caller (CVE-2018-16886).
 const gatewayHeader = "grpcgateway-accept"
 
-// GatewayNetwork is the network name of the in-process connection from the JSON gateway to gRPC. The server trusts a client address
-// or connection ID in the gRPC metadata only on this connection, because other clients could forge these values.
+// GatewayNetwork is the network name of the in-process connection from the JSON gateway to gRPC.
+// The server trusts a client address or connection ID in the gRPC metadata only on this connection,
+// because other clients could forge these values.
 const GatewayNetwork = "bufconn"
 
-// ConnHeader is the gRPC header in which the JSON gateway passes the connection ID ([gate.ConnID]) of its HTTP client.
+// ConnHeader is the gRPC header in which the JSON gateway passes the connection ID ([gate.ConnID])
+// of its HTTP client.
 const ConnHeader = "x-concord-connection"
 
-// headers describes the client of a gRPC call, and whether that client requires a leader. The data comes from the call's headers and
-// connection.
+// headers describes the client of a gRPC call, and whether that client requires a leader. The data
+// comes from the call's headers and connection.
 type headers struct {
 	gate.Client
 	requiresLeader bool
@@ -34,8 +36,8 @@ type headers struct {
 
 type headersKey struct{}
 
-// WithParsedHeaders returns a context that contains the parsed headers of a stream. Calls that use this context do not parse
-// the headers again.
+// WithParsedHeaders returns a context that contains the parsed headers of a stream. Calls that use
+// this context do not parse the headers again.
 func WithParsedHeaders(stream context.Context) context.Context {
 	return context.WithValue(withAuthor(stream), headersKey{}, &headers{ClientOf(stream), requiresLeader(stream)})
 }
@@ -75,8 +77,9 @@ func CredentialsOf(ctx context.Context) gate.Credentials {
 	return gate.CertificateCredentials(&info.State)
 }
 
-// OriginOf returns the client address, connection and API through which the gRPC call with the context ctx has arrived. For a call from
-// the JSON gateway, the result describes the original HTTP request.
+// OriginOf returns the client address, connection and API through which the gRPC call with the
+// context ctx has arrived. For a call from the JSON gateway, the result describes the original HTTP
+// request.
 func OriginOf(ctx context.Context) gate.Origin {
 	if h := parsedHeaders(ctx); h != nil {
 		return h.Origin
@@ -85,8 +88,9 @@ func OriginOf(ctx context.Context) gate.Origin {
 	if !ok || p.Addr == nil {
 		return gate.Origin{}
 	}
-	// Check whether the call is plain gRPC rather than from the JSON gateway. The gateway's connection has no ID and uses an in-memory
-	// network. The network alone is no proof, because an application that embeds Concord can use it too.
+	// Check whether the call is plain gRPC rather than from the JSON gateway. The gateway's
+	// connection has no ID and uses an in-memory network. The network alone is no proof, because an
+	// application that embeds Concord can use it too.
 	if id := gate.ConnOf(p.LocalAddr); id != 0 || p.Addr.Network() != GatewayNetwork {
 		return gate.Origin{Addr: p.Addr, Conn: id, Interface: gate.GRPC}
 	}

@@ -230,7 +230,8 @@ func TestOrigin(t *testing.T) {
 	}
 }
 
-// Each Put, Range and Txn passes the gate, so this step must allocate only the context with the caller.
+// Each Put, Range and Txn passes the gate, so this step must allocate only the context with the
+// caller.
 func TestGateAllocations(t *testing.T) {
 	off := newFakeAuthority()
 	off.status.Enabled = false

@@ -24,8 +24,8 @@ func (s *clusterServer) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (
 	if err != nil {
 		return nil, err
 	}
-	// Read the member list before adding the member. If the new member is the second voter, the cluster has no quorum until that voter
-	// starts, so a later read could not succeed.
+	// Read the member list before adding the member. If the new member is the second voter, the
+	// cluster has no quorum until that voter starts, so a later read could not succeed.
 	all, err := s.members(ctx)
 	if err != nil {
 		return nil, err

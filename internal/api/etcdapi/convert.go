@@ -13,10 +13,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// toRange converts a valid request to a [kv.Range]. Pass true if the client has requested Concord's API extensions.
+// toRange converts a valid request to a [kv.Range]. Pass true if the client has requested Concord's
+// API extensions.
 func toRange(r *pb.RangeRequest, wanted bool) kv.Range {
-	// Ignore a negative limit or revision, as etcd does outside of transactions. The sort enums can be cast, because they have the same
-	// numbers in both packages.
+	// Ignore a negative limit or revision, as etcd does outside of transactions. The sort enums can
+	// be cast, because they have the same numbers in both packages.
 	q := kv.Range{
 		Key: r.Key, End: r.RangeEnd,
 		Revision:  kv.Revision(max(r.Revision, 0)),
@@ -39,12 +40,13 @@ func toRange(r *pb.RangeRequest, wanted bool) kv.Range {
 	return q
 }
 
-// limitsBeforeSort reports whether to apply the request's limit before sorting, as etcd does for some requests.
+// limitsBeforeSort reports whether to apply the request's limit before sorting, as etcd does for
+// some requests.
 //
 // Source: etcd 3.7, server/etcdserver/txn/range.go, rangeLimit.
 func limitsBeforeSort(r *pb.RangeRequest, wanted bool) bool {
-	// wanted is true if the client has asked for Concord's extensions. For such a client, the keys are always sorted before the limit
-	// is applied.
+	// wanted is true if the client has asked for Concord's extensions. For such a client, the keys
+	// are always sorted before the limit is applied.
 	return !wanted && r.Limit > 0 && r.SortOrder == pb.RangeRequest_NONE && r.SortTarget != pb.RangeRequest_KEY &&
 		r.MinModRevision|r.MaxModRevision|r.MinCreateRevision|r.MaxCreateRevision == 0
 }
@@ -181,7 +183,8 @@ func fromKV(p *mvccpb.KeyValue, k *kv.KeyValue, wanted bool) *mvccpb.KeyValue {
 	return p
 }
 
-// fromKVs converts key-value pairs to etcd's messages. Pass true to include Concord's extension fields.
+// fromKVs converts key-value pairs to etcd's messages. Pass true to include Concord's extension
+// fields.
 func fromKVs(kvs []kv.KeyValue, wanted bool) []*mvccpb.KeyValue {
 	if len(kvs) == 0 {
 		return nil

@@ -12,8 +12,9 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Downgrade validates, enables or cancels a downgrade to the previous minor version, as etcd does. Concord has no older data format, so a
-// downgrade converts no data. It only changes the downgrade state that the cluster reports.
+// Downgrade validates, enables or cancels a downgrade to the previous minor version, as etcd does.
+// Concord has no older data format, so a downgrade converts no data. It only changes the downgrade
+// state that the cluster reports.
 func (s *maintenanceServer) Downgrade(ctx context.Context, r *pb.DowngradeRequest) (*pb.DowngradeResponse, error) {
 	if s.caps.Alarms == nil {
 		return nil, rpctypes.ErrGRPCNotCapable
@@ -24,7 +25,8 @@ func (s *maintenanceServer) Downgrade(ctx context.Context, r *pb.DowngradeReques
 		if !ok {
 			return nil, rpctypes.ErrGRPCWrongDowngradeVersionFormat
 		}
-		// Call Members only because it is a linearizable read. The checks below then see all earlier changes.
+		// Call Members only because it is a linearizable read. The checks below then see all
+		// earlier changes.
 		if _, err := s.cluster.Members(ctx); err != nil {
 			return nil, toStatus(err)
 		}

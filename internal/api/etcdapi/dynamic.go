@@ -78,8 +78,8 @@ func (a *API) method(m protoreflect.MethodDescriptor, call unaryCall) grpc.Metho
 	}
 }
 
-// runBlocking runs a call that may wait for a long time. It cancels the call when this member can no longer serve it, for example at
-// shutdown.
+// runBlocking runs a call that may wait for a long time. It cancels the call when this member can
+// no longer serve it, for example at shutdown.
 func (a *API) runBlocking(ctx context.Context, call func(context.Context) error) error {
 	if err := a.checkLeader(ctx); err != nil {
 		return err

@@ -134,8 +134,8 @@ func (s electionServer) observe(ctx context.Context, r lockpb.Message, stream gr
 	var last kv.KeyValue
 	for {
 		at, leader, err := s.waitLeader(ctx, prefix)
-		// If a compaction ends the watch, this loop reads the election's leader again. Do not send an unchanged leader to the client
-		// twice.
+		// If a compaction ends the watch, this loop reads the election's leader again. Do not send
+		// an unchanged leader to the client twice.
 		if err == nil && (leader.ModRevision != last.ModRevision || !bytes.Equal(leader.Key, last.Key)) {
 			last = leader
 			err = send(at, &leader)

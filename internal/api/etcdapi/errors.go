@@ -30,8 +30,8 @@ func isNoLeader(err error) bool {
 	return status.Code(err) == codes.Unavailable && errors.Is(wire.FromStatus(status.Convert(err)), kv.ErrNoLeader)
 }
 
-// redirectWrites wraps a gRPC method, so that etcd's Go client retries at another member while this one cannot write
-// ([kv.Status.Blocked]).
+// redirectWrites wraps a gRPC method, so that etcd's Go client retries at another member while this
+// one cannot write ([kv.Status.Blocked]).
 func (a *API) redirectWrites(service string, m *grpc.MethodDesc) {
 	name, enter := "/"+service+"/"+m.MethodName, m.Handler
 	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {
@@ -41,8 +41,8 @@ func (a *API) redirectWrites(service string, m *grpc.MethodDesc) {
 		}
 		expectsError := len(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey)) > 0
 		if s := a.cluster.Status(); s.Blocked && !expectsError && wire.NeedsRepeatStatus(ctx, name) {
-			// Return a status that makes etcd's Go client retry at its next endpoint. Otherwise the client would keep using this
-			// member, which is running but cannot write.
+			// Return a status that makes etcd's Go client retry at its next endpoint. Otherwise the
+			// client would keep using this member, which is running but cannot write.
 			return nil, wire.RepeatStatus()
 		}
 		return response, err

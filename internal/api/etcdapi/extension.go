@@ -10,7 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// fieldsOf returns the fields that Concord has added to an etcd request, or nil if the request has none.
+// fieldsOf returns the fields that Concord has added to an etcd request, or nil if the request has
+// none.
 func fieldsOf[T any, P interface {
 	*T
 	proto.Message
@@ -22,8 +23,8 @@ func fieldsOf[T any, P interface {
 	return x, nil
 }
 
-// writeFields extracts the extra fields that Concord adds to etcd's write requests. It also returns the request ID that these fields
-// contain.
+// writeFields extracts the extra fields that Concord adds to etcd's write requests. It also returns
+// the request ID that these fields contain.
 func writeFields(request proto.Message) (x *extension.WriteRequest, id kv.RequestID, err error) {
 	x, err = fieldsOf[extension.WriteRequest](request)
 	if err != nil || x == nil {
@@ -39,7 +40,8 @@ func writeFields(request proto.Message) (x *extension.WriteRequest, id kv.Reques
 // ttlOf returns the TTL of a write request.
 func ttlOf(x *extension.WriteRequest) time.Duration {
 	if x.GetTtlMs() > uint64(kv.MaxTTL/time.Millisecond) {
-		// Cap the TTL, so that it cannot overflow a time.Duration. The result is still above kv.MaxTTL, so the store rejects it.
+		// Cap the TTL, so that it cannot overflow a time.Duration. The result is still above
+		// kv.MaxTTL, so the store rejects it.
 		return kv.MaxTTL + time.Millisecond
 	}
 	return time.Duration(x.GetTtlMs()) * time.Millisecond

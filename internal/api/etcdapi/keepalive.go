@@ -15,8 +15,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Leases are renewed concurrently, because each renewal waits for a quorum. streamRenewals limits the concurrent renewals of one
-// stream. maxRenewals limits the renewing goroutines of all streams together.
+// Leases are renewed concurrently, because each renewal waits for a quorum. streamRenewals limits
+// the concurrent renewals of one stream. maxRenewals limits the renewing goroutines of all streams
+// together.
 const streamRenewals, maxRenewals = 256, 1024
 
 // LeaseKeepAlive renews the leases that the client sends on the stream.
@@ -36,7 +37,8 @@ func (s *leaseServer) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error
 type keepAliveStream struct {
 	server *leaseServer
 	stream pb.Lease_LeaseKeepAliveServer
-	// ctx ends when a renewal fails with an error other than "lease not found". At the normal end of the stream, its cause is io.EOF.
+	// ctx ends when a renewal fails with an error other than "lease not found". At the normal end
+	// of the stream, its cause is io.EOF.
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
 	request pb.LeaseKeepAliveRequest // reused for each request
@@ -55,7 +57,8 @@ type renewal struct {
 // serve receives all requests of the stream.
 func (k *keepAliveStream) serve() {
 	stack.Grow()
-	// Answer the first request directly. Many streams never send a second one, so this saves a queue and a goroutine.
+	// Answer the first request directly. Many streams never send a second one, so this saves a
+	// queue and a goroutine.
 	r, err := k.receive()
 	if err == nil {
 		k.answer([]renewal{r})
@@ -100,7 +103,8 @@ func (k *keepAliveStream) enqueue(queue chan<- renewal, r renewal) bool {
 	}
 }
 
-// answerAll answers lease renewal requests until the channel queue is closed. It answers all waiting requests as one batch.
+// answerAll answers lease renewal requests until the channel queue is closed. It answers all
+// waiting requests as one batch.
 func (k *keepAliveStream) answerAll(queue <-chan renewal) {
 	for r := range queue {
 		batch := append(make([]renewal, 0, 1+len(queue)), r)
@@ -168,8 +172,8 @@ func (k *keepAliveStream) renewAll(batch []renewal) (results []kv.LeaseResult, e
 	return results, context.Cause(k.ctx)
 }
 
-// renewEach renews the leases in batch concurrently. It skips those that are already renewed (results[i].TTL > 0). If a renewal fails,
-// it ends the stream.
+// renewEach renews the leases in batch concurrently. It skips those that are already renewed
+// (results[i].TTL > 0). If a renewal fails, it ends the stream.
 func (k *keepAliveStream) renewEach(batch []renewal, results []kv.LeaseResult) {
 	renew := func(i int) {
 		var err error
@@ -198,8 +202,8 @@ func (k *keepAliveStream) renewEach(batch []renewal, results []kv.LeaseResult) {
 	}
 }
 
-// renewMany renews all leases of the batch with one request to the store, which needs less CPU time than a goroutine and a request per
-// lease. The TTL in a result is 0 if the lease was not renewed.
+// renewMany renews all leases of the batch with one request to the store, which needs less CPU time
+// than a goroutine and a request per lease. The TTL in a result is 0 if the lease was not renewed.
 func (s *leaseServer) renewMany(ctx context.Context, batch []renewal) ([]kv.LeaseResult, error) {
 	ids := make([]kv.LeaseID, len(batch))
 	for i, r := range batch {

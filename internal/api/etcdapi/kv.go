@@ -16,15 +16,17 @@ import (
 // kvServer implements the service etcdserverpb.KV.
 type kvServer struct {
 	*API
-	// With UnsafeKVServer, the build fails if etcd adds a method to the service that kvServer does not implement.
+	// With UnsafeKVServer, the build fails if etcd adds a method to the service that kvServer does
+	// not implement.
 	pb.UnsafeKVServer
 }
 
 // sizeSlack is the maximum encoded size of all fields of a put except key and value.
 const sizeSlack = 64
 
-// rangeReply contains the response to a range request, the response header, and the memory reservation for the result. They are in
-// one struct so that a request needs only one allocation for them.
+// rangeReply contains the response to a range request, the response header, and the memory
+// reservation for the result. They are in one struct so that a request needs only one allocation
+// for them.
 type rangeReply struct {
 	turns   chan struct{} // API.largeReads
 	hasTurn bool

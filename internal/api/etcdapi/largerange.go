@@ -19,8 +19,8 @@ const largeResult, manyKeys = 4 << 20, 1024
 
 var errNoTurn = errors.New("too many large results are being built")
 
-// read reads a range of keys. If the result is large, read first waits for a slot of the semaphore API.largeReads. The error is a
-// gRPC status. The caller must call endTurn to release the slot.
+// read reads a range of keys. If the result is large, read first waits for a slot of the semaphore
+// API.largeReads. The error is a gRPC status. The caller must call endTurn to release the slot.
 func (r *rangeReply) read(ctx context.Context, store kv.KV, q kv.Range) (kv.RangeResult, error) {
 	for q.Reserve = r.reserve; ; r.hasTurn = true {
 		res, err := gate.Read(&r.memory, func() (kv.RangeResult, error) { return store.Range(ctx, q) })
@@ -53,8 +53,8 @@ func (r *rangeReply) endTurn() {
 	}
 }
 
-// encodeKVs encodes key-value pairs as the protobuf field RangeResponse.kvs. Pass true to include Concord's extension fields. To free
-// memory early, it zeroes the elements of the input slice.
+// encodeKVs encodes key-value pairs as the protobuf field RangeResponse.kvs. Pass true to include
+// Concord's extension fields. To free memory early, it zeroes the elements of the input slice.
 func encodeKVs(kvs []kv.KeyValue, wanted bool) []byte {
 	const field, usualOverhead = 2, 32
 	size := 0

@@ -11,10 +11,11 @@ import (
 )
 
 const (
-	// renewalPeriod is the time window for counting the connections that renew leases. A connection is remembered for at least this
-	// long after a renewal.
+	// renewalPeriod is the time window for counting the connections that renew leases. A connection
+	// is remembered for at least this long after a renewal.
 	renewalPeriod = time.Second
-	// minRenewingConns is how many connections must renew leases within one renewalPeriod before the member starts to batch renewals.
+	// minRenewingConns is how many connections must renew leases within one renewalPeriod before
+	// the member starts to batch renewals.
 	minRenewingConns = 40
 )
 
@@ -22,13 +23,14 @@ const (
 // be delayed and batched; see [kv.AllowDelay]. The zero value is ready for use.
 type renewingConns struct {
 	mu sync.Mutex
-	// current and previous contain the connections that have renewed a lease in the current and in the previous time window.
-	// [renewalPeriod] is the length of a window.
+	// current and previous contain the connections that have renewed a lease in the current and in
+	// the previous time window. [renewalPeriod] is the length of a window.
 	current, previous map[netip.AddrPort]struct{}
 	since             time.Time // start of the current period
 }
 
-// add records a lease renewal on conn. It reports whether the renewal may be delayed, to share a log entry with other renewals.
+// add records a lease renewal on conn. It reports whether the renewal may be delayed, to share a
+// log entry with other renewals.
 func (r *renewingConns) add(conn netip.AddrPort, now time.Time) (canWait bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -38,18 +40,20 @@ func (r *renewingConns) add(conn netip.AddrPort, now time.Time) (canWait bool) {
 			r.previous = nil
 		}
 	}
-	// Do not delay the lease renewal if this connection has recently sent another one. The client may be renewing many leases one by
-	// one, and the delays would add up.
+	// Do not delay the lease renewal if this connection has recently sent another one. The client
+	// may be renewing many leases one by one, and the delays would add up.
 	if _, ok := r.current[conn]; ok {
 		return false
 	}
 	r.current[conn] = struct{}{}
 	_, recent := r.previous[conn]
-	// Delay the renewal only if many connections are renewing leases. With few, there would be nothing to batch.
+	// Delay the renewal only if many connections are renewing leases. With few, there would be
+	// nothing to batch.
 	return !recent && len(r.previous) >= minRenewingConns
 }
 
-// remoteAddr returns the address of the client of a call. It is the zero value unless the call uses TCP.
+// remoteAddr returns the address of the client of a call. It is the zero value unless the call uses
+// TCP.
 func remoteAddr(ctx context.Context) netip.AddrPort {
 	if p, ok := peer.FromContext(ctx); ok {
 		if tcp, ok := p.Addr.(*net.TCPAddr); ok {

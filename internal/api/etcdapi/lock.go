@@ -66,8 +66,8 @@ func (s lockServer) unlock(ctx context.Context, r, resp lockpb.Message) error {
 	found, err := s.store.Range(ctx, kv.Range{Key: key, KeysOnly: true})
 	switch {
 	case err == nil:
-		// Delete the lock key only if it already existed at found.Revision. If this unlock request is slow, the client may acquire the
-		// lock again in the meantime, and must not lose it.
+		// Delete the lock key only if it already existed at found.Revision. If this unlock request
+		// is slow, the client may acquire the lock again in the meantime, and must not lose it.
 		t.Compare = []kv.Compare{{Key: key, Target: kv.CompareCreate, Relation: kv.Less, Number: int64(found.Revision + 1)}}
 	case !errors.Is(err, kv.ErrPermissionDenied): // as in etcd, the permission to write is sufficient
 		return err
@@ -92,19 +92,21 @@ func (a *API) session(ctx context.Context, lease int64) (kv.LeaseID, error) {
 type candidate struct {
 	prefix, key []byte
 	created     kv.Revision
-	// oldest is true if no candidate has an older key: this key owns the lock or leads the election.
+	// oldest is true if no candidate has an older key: this key owns the lock or leads the
+	// election.
 	oldest bool
 	// This is the response header of the transaction that created or found the candidate's key.
 	at kv.Header
-	// old is the candidate's key if that key existed before this request. It is nil if this request has created the key.
+	// old is the candidate's key if that key existed before this request. It is nil if this request
+	// has created the key.
 	old *kv.KeyValue
-	// isPrivate is true if the request had no lease, and the server has granted one just for this call. No other call can then use the
-	// same lock key.
+	// isPrivate is true if the request had no lease, and the server has granted one just for this
+	// call. No other call can then use the same lock key.
 	isPrivate bool
 }
 
-// candidateKey returns the key prefix of the named lock or election, "NAME/", and the key with which the owner of the lease competes
-// for it, "NAME/LEASE". etcd's clients use the same format.
+// candidateKey returns the key prefix of the named lock or election, "NAME/", and the key with
+// which the owner of the lease competes for it, "NAME/LEASE". etcd's clients use the same format.
 func candidateKey(name []byte, lease kv.LeaseID) (prefix, key []byte) {
 	prefix = append(append(make([]byte, 0, len(name)+1), name...), '/')
 	return prefix, fmt.Appendf(nil, "%s%x", prefix, int64(lease))
@@ -142,8 +144,9 @@ func oldestKey(prefix []byte) kv.Range {
 	}
 }
 
-// await waits until c holds the lock, which means that c's key is the oldest one under the lock's prefix. It returns errKeyDeleted if
-// that key was deleted meanwhile. If the wait fails, it removes c from the lock's queue.
+// await waits until c holds the lock, which means that c's key is the oldest one under the lock's
+// prefix. It returns errKeyDeleted if that key was deleted meanwhile. If the wait fails, it removes
+// c from the lock's queue.
 func (a *API) await(ctx context.Context, c *candidate) (kv.Header, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -195,18 +198,19 @@ func (a *API) firstEvent(ctx context.Context, w kv.WatchRequest) (kv.KeyValue, e
 	return kv.KeyValue{}, context.Cause(ctx)
 }
 
-// release removes a client that has given up waiting from a lock's queue. It works even if ctx has ended.
+// release removes a client that has given up waiting from a lock's queue. It works even if ctx has
+// ended.
 func (a *API) release(ctx context.Context, c *candidate) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()
-	// A private lock key can always be deleted. Its name contains the ID of a lease that was created for this call, so no other call
-	// uses the key.
+	// A private lock key can always be deleted. Its name contains the ID of a lease that was
+	// created for this call, so no other call uses the key.
 	if c.isPrivate {
 		_, _ = a.resign(ctx, c.key, c.created) // if this fails, the lease expires
 		return
 	}
-	// Delete the client's key only if it is still waiting behind an older key. Otherwise the key holds the lock, and a retried Lock
-	// call may already have told the client so.
+	// Delete the client's key only if it is still waiting behind an older key. Otherwise the key
+	// holds the lock, and a retried Lock call may already have told the client so.
 	noOlderKey := kv.Compare{
 		Key: c.prefix, End: kv.Prefix(c.prefix), Target: kv.CompareCreate, Relation: kv.Greater, Number: int64(c.created - 1),
 	}

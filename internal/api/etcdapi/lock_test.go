@@ -276,7 +276,8 @@ func TestLateUnlockLeavesTheNextAcquisition(t *testing.T) {
 	}
 }
 
-// The member of a canceled call can be slow to delete its key, while the client repeats the call at another member.
+// The member of a canceled call can be slow to delete its key, while the client repeats the call at
+// another member.
 func TestLateCleanupLeavesTheHolder(t *testing.T) {
 	store := &delayedCleanup{Model: model(), late: make(chan kv.Txn, 1)}
 	s := &lockClient{t: t, conn: serve(t, store, leaderID, options{}), schema: lockpb.New(), store: store.Model}

@@ -29,8 +29,8 @@ func (s *maintenanceServer) Status(ctx context.Context, r *pb.StatusRequest) (*p
 	}
 	st := s.cluster.Status()
 	inUse := gate.StoreSize(&st)
-	// If the client does not want Concord's extensions, clamp DbSizeInUse to the range from 1 to DbSize. etcd never reports 0, and
-	// etcdctl computes DbSize - DbSizeInUse.
+	// If the client does not want Concord's extensions, clamp DbSizeInUse to the range from 1 to
+	// DbSize. etcd never reports 0, and etcdctl computes DbSize - DbSizeInUse.
 	if !x.GetWanted() {
 		inUse = min(max(inUse, 1), st.MemoryBytes)
 	}

@@ -21,8 +21,8 @@ func (s *clusterServer) rules() (strict bool, maxLearners int) {
 // errNotEnoughStarted has the gRPC code Unknown, as on an etcd server; rpctypes uses another code.
 var errNotEnoughStarted = status.Error(codes.Unknown, rpctypes.ErrorDesc(rpctypes.ErrGRPCMemberNotEnoughStarted))
 
-// started counts the members in the given list: all voters, the voters that have started at least once, and the learners. A member
-// without a name has not started yet.
+// started counts the members in the given list: all voters, the voters that have started at least
+// once, and the learners. A member without a name has not started yet.
 func started(all []*pb.Member) (voters, started, learners int) {
 	for _, m := range all {
 		switch {
@@ -37,8 +37,8 @@ func started(all []*pb.Member) (voters, started, learners int) {
 	return voters, started, learners
 }
 
-// checkAdd returns an error if a new member would endanger the quorum or exceed the limit on learners. Source: etcd's
-// IsReadyToAddVotingMember.
+// checkAdd returns an error if a new member would endanger the quorum or exceed the limit on
+// learners. Source: etcd's IsReadyToAddVotingMember.
 func (s *clusterServer) checkAdd(ctx context.Context, all []*pb.Member, learner bool) error {
 	strict, most := s.rules()
 	voters, started, learners := started(all)
@@ -54,8 +54,8 @@ func (s *clusterServer) checkAdd(ctx context.Context, all []*pb.Member, learner 
 	return s.checkQuorum(ctx, 0, 1)
 }
 
-// checkQuorum returns an error if a membership change would leave too few healthy voters for a quorum. Pass the ID of the member to
-// remove (or 0), and the number of voters to add.
+// checkQuorum returns an error if a membership change would leave too few healthy voters for a
+// quorum. Pass the ID of the member to remove (or 0), and the number of voters to add.
 func (s *clusterServer) checkQuorum(ctx context.Context, gone kv.MemberID, more int) error {
 	if s.caps.ClusterAdmin == nil {
 		return nil
@@ -72,8 +72,8 @@ func (s *clusterServer) checkQuorum(ctx context.Context, gone kv.MemberID, more 
 			continue
 		}
 		voters++
-		// Count every voter that is up as healthy. etcd also requires that it has been connected for five seconds
-		// (server/etcdserver/server.go, mayAddMember and mayRemoveMember).
+		// Count every voter that is up as healthy. etcd also requires that it has been connected
+		// for five seconds (server/etcdserver/server.go, mayAddMember and mayRemoveMember).
 		if m.Up() {
 			up++
 		}
@@ -84,8 +84,9 @@ func (s *clusterServer) checkQuorum(ctx context.Context, gone kv.MemberID, more 
 	return nil
 }
 
-// checkRemove returns an error if removing the given member would endanger the quorum. A majority of the remaining voters must have
-// started, and a majority must be healthy. Source: etcd's IsReadyToRemoveVotingMember.
+// checkRemove returns an error if removing the given member would endanger the quorum. A majority
+// of the remaining voters must have started, and a majority must be healthy. Source: etcd's
+// IsReadyToRemoveVotingMember.
 func (s *clusterServer) checkRemove(ctx context.Context, id uint64) error {
 	if strict, _ := s.rules(); !strict {
 		return nil
@@ -111,8 +112,9 @@ func (s *clusterServer) checkRemove(ctx context.Context, id uint64) error {
 	return s.checkQuorum(ctx, kv.MemberID(id), 0)
 }
 
-// checkPromote returns an error if promoting the learner with the given ID would endanger the quorum. After the promotion, the voters
-// that have started at least once must form a quorum (etcd's IsReadyToPromoteMember).
+// checkPromote returns an error if promoting the learner with the given ID would endanger the
+// quorum. After the promotion, the voters that have started at least once must form a quorum
+// (etcd's IsReadyToPromoteMember).
 func (s *clusterServer) checkPromote(ctx context.Context, id uint64) error {
 	if strict, _ := s.rules(); !strict {
 		return nil

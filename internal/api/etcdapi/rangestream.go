@@ -10,11 +10,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// firstChunk is the maximum number of keys in the first response of a streamed range read, as in etcd 3.7. The number then doubles or
-// halves until a response has about maxChunk bytes.
+// firstChunk is the maximum number of keys in the first response of a streamed range read, as in
+// etcd 3.7. The number then doubles or halves until a response has about maxChunk bytes.
 const firstChunk = 10
 
-// RangeStream sends a range in chunks, all read at the same revision. Only the last chunk sets the fields "header", "more" and "count".
+// RangeStream sends a range in chunks, all read at the same revision. Only the last chunk sets the
+// fields "header", "more" and "count".
 func (s *kvServer) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServer) error {
 	if err := checkRangeStream(r); err != nil {
 		return err
@@ -23,8 +24,8 @@ func (s *kvServer) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServe
 	if err != nil {
 		return err
 	}
-	// Send a count, a sorted result or a filtered result as a single chunk. etcd instead sorts each chunk separately, and so can omit
-	// or repeat keys.
+	// Send a count, a sorted result or a filtered result as a single chunk. etcd instead sorts each
+	// chunk separately, and so can omit or repeat keys.
 	if r.CountOnly || r.SortTarget != pb.RangeRequest_KEY || x.GetWhere() != "" {
 		resp, err := s.Range(stream.Context(), r)
 		if err != nil {

@@ -41,8 +41,8 @@ func (s *sizedStore) Range(_ context.Context, r kv.Range) (kv.RangeResult, error
 	return kv.RangeResult{KVs: []kv.KeyValue{{Key: r.Key, Value: make([]byte, s.size)}}}, nil
 }
 
-// TestReserveResult checks that a read waits for memory, also if its result grows meanwhile, and that
-// the memory is reserved until the response was sent.
+// TestReserveResult checks that a read waits for memory, also if its result grows meanwhile, and
+// that the memory is reserved until the response was sent.
 func TestReserveResult(t *testing.T) {
 	limits := &fakeReserve{}
 	store := &sizedStore{size: 100_000}

@@ -18,10 +18,11 @@ import (
 type right uint8
 
 const (
-	// public marks a gRPC method that anyone may call, because its response contains no protected data.
+	// public marks a gRPC method that anyone may call, because its response contains no protected
+	// data.
 	public right = iota + 1
-	// checkedByStore means that the store checks the permissions, because they depend on the keys or
-	// users in the request.
+	// checkedByStore means that the store checks the permissions, because they depend on the keys
+	// or users in the request.
 	checkedByStore
 	// A [kv.Right] r is stored as firstRight + r.
 	firstRight
@@ -46,7 +47,8 @@ var rights = map[string]right{
 
 	"/etcdserverpb.Watch/Watch": checkedByStore,
 
-	// For the lease methods, the store additionally checks that the user may access the keys attached to the lease.
+	// For the lease methods, the store additionally checks that the user may access the keys
+	// attached to the lease.
 	"/etcdserverpb.Lease/LeaseGrant":      anyUser,
 	"/etcdserverpb.Lease/LeaseRevoke":     anyUser,
 	"/etcdserverpb.Lease/LeaseKeepAlive":  checkedByStore,
@@ -111,11 +113,13 @@ var requestRights = map[string]func(request any) right{
 	},
 }
 
-// errMethodWithoutRight rejects the calls of a gRPC method that has no entry in the map named rights.
+// errMethodWithoutRight rejects the calls of a gRPC method that has no entry in the map named
+// rights.
 var errMethodWithoutRight = status.Error(codes.PermissionDenied, "etcdserver: permission denied")
 
-// MethodsWithoutRight returns the gRPC methods in services for which this package does not define the permission that a caller needs
-// (see the map named rights). The result is in alphabetical order.
+// MethodsWithoutRight returns the gRPC methods in services for which this package does not define
+// the permission that a caller needs (see the map named rights). The result is in alphabetical
+// order.
 func MethodsWithoutRight(services map[string]grpc.ServiceInfo) (methods []string) {
 	for service, info := range services {
 		if service == extension.KVStream {
@@ -131,8 +135,8 @@ func MethodsWithoutRight(services map[string]grpc.ServiceInfo) (methods []string
 	return methods
 }
 
-// CheckRights wraps s, so that each registered gRPC method first checks the caller's rights. Public methods get no check. Neither do
-// methods whose permissions the store checks itself.
+// CheckRights wraps s, so that each registered gRPC method first checks the caller's rights. Public
+// methods get no check. Neither do methods whose permissions the store checks itself.
 func (a *API) CheckRights(s grpc.ServiceRegistrar) grpc.ServiceRegistrar {
 	return grpcwrap.Wrap(s, a.checkUnary, a.checkStream)
 }
@@ -188,11 +192,13 @@ type authorizedStream struct {
 	sent    int // messages sent, by one goroutine
 }
 
-// recheckEvery is the number of messages after which a gRPC stream checks the caller's permission again. This is one check per 8 MiB of
-// an etcd snapshot, or per 64 MiB of a backup. Checks are this rare because each needs a linearizable read.
+// recheckEvery is the number of messages after which a gRPC stream checks the caller's permission
+// again. This is one check per 8 MiB of an etcd snapshot, or per 64 MiB of a backup. Checks are
+// this rare because each needs a linearizable read.
 const recheckEvery = 256
 
-// SendMsg sends m. Once per recheckEvery messages, it first checks the caller's permission again, and fails if the check fails.
+// SendMsg sends m. Once per recheckEvery messages, it first checks the caller's permission again,
+// and fails if the check fails.
 func (s *authorizedStream) SendMsg(m any) error {
 	s.sent++
 	if s.sent%recheckEvery == 0 {

@@ -1,7 +1,8 @@
 package etcdapi
 
-// sendLock is a mutex that may be held during a network send. It is a channel because of testing/synctest. There, waiting for a
-// sync.Mutex stops the virtual clock, so a simulated send would never finish.
+// sendLock is a mutex that may be held during a network send. It is a channel because of
+// testing/synctest. There, waiting for a sync.Mutex stops the virtual clock, so a simulated send
+// would never finish.
 type sendLock chan struct{}
 
 func newSendLock() sendLock { return make(sendLock, 1) }

@@ -39,8 +39,8 @@ func (s *maintenanceServer) Snapshot(r *pb.SnapshotRequest, stream pb.Maintenanc
 	if s.caps.Image == nil {
 		return rpctypes.ErrGRPCNotCapable
 	}
-	// Do a test read, because a member whose data may be wrong rejects reads and must not send a snapshot either. A permission error
-	// from this read is ignored.
+	// Do a test read, because a member whose data may be wrong rejects reads and must not send a
+	// snapshot either. A permission error from this read is ignored.
 	_, err = s.store.Range(stream.Context(), kv.Range{Key: []byte{0}, CountOnly: true, Level: kv.Eventual})
 	if kv.CodeOf(err) == kv.Unavailable || errors.Is(err, kv.ErrCorrupt) {
 		return toStatus(err)
@@ -69,7 +69,8 @@ func (s *maintenanceServer) backup(stream pb.Maintenance_SnapshotServer) error {
 	return toStatus(w.Flush())
 }
 
-// etcdFile writes the state of this member to a temporary etcd database file. Concurrent calls run one at a time.
+// etcdFile writes the state of this member to a temporary etcd database file. Concurrent calls run
+// one at a time.
 func (s *maintenanceServer) etcdFile(ctx context.Context) (*os.File, error) {
 	select {
 	case s.writingFile <- struct{}{}:

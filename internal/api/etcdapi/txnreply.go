@@ -6,8 +6,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// txnReply converts a transaction result to etcd's response. As in etcd, each operation reports its own revision. Operations before the
-// first change of a key report the old revision. All others report the new revision.
+// txnReply converts a transaction result to etcd's response. As in etcd, each operation reports its
+// own revision. Operations before the first change of a key report the old revision. All others
+// report the new revision.
 type txnReply struct {
 	wanted bool // see extension.Request
 	// revision is the revision for the response header of the current operation.
@@ -15,8 +16,8 @@ type txnReply struct {
 	changed  bool
 }
 
-// fromTxn converts the result of a transaction to etcd's response, without the header. If wanted is true, the response includes the
-// fields that Concord adds to etcd's API.
+// fromTxn converts the result of a transaction to etcd's response, without the header. If wanted is
+// true, the response includes the fields that Concord adds to etcd's API.
 func fromTxn(r *pb.TxnRequest, t *kv.TxnResult, wanted bool) *pb.TxnResponse {
 	reply := txnReply{wanted: wanted, revision: t.Revision}
 	if changes(t) {

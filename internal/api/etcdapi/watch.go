@@ -28,8 +28,8 @@ type watchServer struct {
 
 // watchStream serves all watches of one gRPC stream.
 //
-// The store delivers events through callbacks, so an idle watch needs no goroutine. A slow client blocks the callbacks, and its unsent
-// events stay in the store's history.
+// The store delivers events through callbacks, so an idle watch needs no goroutine. A slow client
+// blocks the callbacks, and its unsent events stay in the store's history.
 type watchStream struct {
 	api       *API
 	stream    pb.Watch_WatchServer
@@ -69,12 +69,13 @@ type watch struct {
 	created bool
 	id      int64
 	synced  kv.Revision // w has sent all events up to this revision
-	// progressRequests is the number of calls of requestProgress that the store has not answered yet.
+	// progressRequests is the number of calls of requestProgress that the store has not answered
+	// yet.
 	progressRequests int
 }
 
-// requestProgress asks the store to tell this watch the current revision, unless such a request is already pending. The answer arrives
-// as a batch without events. The caller holds the stream's mu.
+// requestProgress asks the store to tell this watch the current revision, unless such a request is
+// already pending. The answer arrives as a batch without events. The caller holds the stream's mu.
 func (w *watch) requestProgress() {
 	if w.feed != nil && w.feed.AskProgress() {
 		w.progressRequests++
@@ -245,9 +246,11 @@ func (ws *watchStream) request(r *pb.WatchCreateRequest, w *watch) kv.WatchReque
 	return req
 }
 
-// assignID gives the watch a unique ID and adds it to the stream. It rejects an invalid watch and returns false. The caller holds mu.
+// assignID gives the watch a unique ID and adds it to the stream. It rejects an invalid watch and
+// returns false. The caller holds mu.
 //
-// Call it after the store has checked the watch's permissions, so that a permission error takes precedence.
+// Call it after the store has checked the watch's permissions, so that a permission error takes
+// precedence.
 func (ws *watchStream) assignID(w *watch) bool {
 	if w.empty {
 		ws.signalCreateDone()
@@ -313,8 +316,8 @@ func (ws *watchStream) deliver(w *watch, b kv.WatchBatch) bool {
 			ws.send(&pb.WatchResponse{Header: ws.header(b.Revision, w.wanted), WatchId: w.id})
 		}
 		if p := &ws.progress; p.pending && w.synced < p.minRevision {
-			// Ask the store again how far this watch has got. The client is waiting for a progress response, which cannot be sent until
-			// this watch has caught up.
+			// Ask the store again how far this watch has got. The client is waiting for a progress
+			// response, which cannot be sent until this watch has caught up.
 			w.requestProgress()
 		}
 		ws.finishProgress()
@@ -323,8 +326,8 @@ func (ws *watchStream) deliver(w *watch, b kv.WatchBatch) bool {
 	return ws.deliverEvents(w, shareEvents(b.Events), b.Revision)
 }
 
-// TakeEvents implements [kv.SharedWatchHandler]. Several watches can receive the same event objects, so the server needs to encode each
-// event only once.
+// TakeEvents implements [kv.SharedWatchHandler]. Several watches can receive the same event
+// objects, so the server needs to encode each event only once.
 func (w *watch) TakeEvents(events []*kv.SharedEvent) (more bool) {
 	ws := w.stream
 	if ws.ctx.Err() == nil {
@@ -338,8 +341,8 @@ func (w *watch) TakeEvents(events []*kv.SharedEvent) (more bool) {
 	return more
 }
 
-// shareEvents wraps each event in a [kv.SharedEvent]. It is needed for stores that deliver only plain events; see
-// [kv.SharedWatchHandler].
+// shareEvents wraps each event in a [kv.SharedEvent]. It is needed for stores that deliver only
+// plain events; see [kv.SharedWatchHandler].
 func shareEvents(events []kv.Event) []*kv.SharedEvent {
 	block, out := make([]kv.SharedEvent, len(events)), make([]*kv.SharedEvent, len(events))
 	for i := range events {
@@ -349,13 +352,14 @@ func shareEvents(events []kv.Event) []*kv.SharedEvent {
 	return out
 }
 
-// deliverEvents sends events to the client, and returns false if the watch has ended. The events must be complete up to the given
-// revision. The caller holds mu.
+// deliverEvents sends events to the client, and returns false if the watch has ended. The events
+// must be complete up to the given revision. The caller holds mu.
 func (ws *watchStream) deliverEvents(w *watch, events []*kv.SharedEvent, last kv.Revision) bool {
 	for len(events) > 0 {
 		n := len(events)
-		// While a progress response is pending, hold back the events that have a higher revision than it. They must follow that
-		// response, because clients expect revisions in ascending order.
+		// While a progress response is pending, hold back the events that have a higher revision
+		// than it. They must follow that response, because clients expect revisions in ascending
+		// order.
 		if p := &ws.progress; p.pending {
 			for n > 0 && events[n-1].KV.ModRevision > p.minRevision {
 				n--
@@ -386,8 +390,9 @@ func (ws *watchStream) isActive(w *watch) bool { return !ws.closed && ws.watches
 // sendCreated confirms to the client that the watch w was created. The caller holds mu.
 func (ws *watchStream) sendCreated(w *watch, at kv.Revision) {
 	w.created = true
-	// Report the latest revision only if the watch has an explicit start revision. Other watches must report the revision at which they
-	// were created, because a client that reconnects resumes from it.
+	// Report the latest revision only if the watch has an explicit start revision. Other watches
+	// must report the revision at which they were created, because a client that reconnects resumes
+	// from it.
 	if w.start != 0 {
 		at = max(at, ws.api.currentHeader().Revision)
 	}
@@ -399,7 +404,8 @@ func (ws *watchStream) sendCreated(w *watch, at kv.Revision) {
 	ws.signalCreateDone()
 }
 
-// remove cancels a watch at the client's request, and sends the confirmation. It ignores an unknown watch ID.
+// remove cancels a watch at the client's request, and sends the confirmation. It ignores an unknown
+// watch ID.
 func (ws *watchStream) remove(id int64) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
@@ -414,12 +420,13 @@ func (ws *watchStream) remove(id int64) {
 
 // fail tells the client that the watch w has ended with err.
 func (ws *watchStream) fail(w *watch, err error) {
-	// Record the error with [gate.CallerLimits.Failed]. Skip errors with the code ResourceExhausted, because CallerLimits has already
-	// counted them when it rejected the watch.
+	// Record the error with [gate.CallerLimits.Failed]. Skip errors with the code
+	// ResourceExhausted, because CallerLimits has already counted them when it rejected the watch.
 	if err != nil && kv.CodeOf(err) != kv.ResourceExhausted {
 		ws.api.callerLimits.Failed(ClientOf(ws.ctx), err)
 	}
-	// After a temporary error, end the whole stream so that the client reconnects. Clients do not retry a canceled watch.
+	// After a temporary error, end the whole stream so that the client reconnects. Clients do not
+	// retry a canceled watch.
 	if kv.CodeOf(err) == kv.Unavailable {
 		ws.cancel(toStatus(err))
 		return
@@ -463,12 +470,12 @@ func (ws *watchStream) fail(w *watch, err error) {
 
 // drop removes the watch w from the stream. The caller holds mu.
 //
-// The caller must tell the client that w is canceled before it sends any progress response. Otherwise the client would think that w is
-// up to date.
+// The caller must tell the client that w is canceled before it sends any progress response.
+// Otherwise the client would think that w is up to date.
 func (ws *watchStream) drop(w *watch) {
 	delete(ws.watches, w.id)
-	// Request a progress notification, so that the store calls this watch's callback once more. The callback then returns false, which
-	// is the only way to end the watch in the store.
+	// Request a progress notification, so that the store calls this watch's callback once more. The
+	// callback then returns false, which is the only way to end the watch in the store.
 	w.requestProgress()
 	ws.progress.wake.Broadcast() // w may be waiting in waitForProgress
 }

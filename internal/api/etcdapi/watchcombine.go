@@ -7,25 +7,27 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// maxCombinedBytes limits which watch responses are sent together in one batch. A response with more bytes of events is sent alone,
-// because copying it would cost more CPU time than batching saves.
+// maxCombinedBytes limits which watch responses are sent together in one batch. A response with
+// more bytes of events is sent alone, because copying it would cost more CPU time than batching
+// saves.
 const maxCombinedBytes = 2 << 10
 
-// deferrer lets a watch handler postpone work, so that it can send the events of several watches together. It is an optional interface
-// of [kv.CallbackWatch]. The watches of a Concord member implement it.
+// deferrer lets a watch handler postpone work, so that it can send the events of several watches
+// together. It is an optional interface of [kv.CallbackWatch]. The watches of a Concord member
+// implement it.
 type deferrer interface {
-	// Defer runs f later, so that other watches get a chance to deliver their events first (best effort). If no other watch is waiting,
-	// Defer returns false and never calls f.
+	// Defer runs f later, so that other watches get a chance to deliver their events first (best
+	// effort). If no other watch is waiting, Defer returns false and never calls f.
 	Defer(f func()) bool
 }
 
-// combinedResponses collects small watch responses, so that gRPC can send them with one call. This helps when one revision triggers
-// several watches of the same stream.
+// combinedResponses collects small watch responses, so that gRPC can send them with one call. This
+// helps when one revision triggers several watches of the same stream.
 type combinedResponses struct {
 	allowed bool        // the gRPC stream accepts batches
 	batch   *flat.Batch // nil unless a call of finishCombining is pending
-	// header is the header of the last response in the batch. The field "wanted" is true if the client has asked for Concord's extra
-	// fields in that header.
+	// header is the header of the last response in the batch. The field "wanted" is true if the
+	// client has asked for Concord's extra fields in that header.
 	header *pb.ResponseHeader
 	wanted bool
 }
@@ -35,7 +37,8 @@ type combinedResponses struct {
 // response at once. The caller holds mu.
 func (ws *watchStream) combine(w *watch, events []*kv.SharedEvent, how eventEncoding) bool {
 	c, rev := &ws.combined, events[len(events)-1].KV.ModRevision
-	// Send the first response for a new revision at once. Often no other response follows, so waiting for a batch would only add delay.
+	// Send the first response for a new revision at once. Often no other response follows, so
+	// waiting for a batch would only add delay.
 	if !c.allowed || c.batch == nil && rev > ws.delivered {
 		return false
 	}
@@ -62,7 +65,8 @@ func (ws *watchStream) combine(w *watch, events []*kv.SharedEvent, how eventEnco
 	return true
 }
 
-// sendCombined sends the batch of collected responses unless the stream has ended. The caller holds mu.
+// sendCombined sends the batch of collected responses unless the stream has ended. The caller holds
+// mu.
 func (ws *watchStream) sendCombined() {
 	if b := ws.combined.batch; b != nil && b.Len() > 0 {
 		ws.closed = ws.closed || ws.stream.SendMsg(b) != nil
@@ -70,7 +74,8 @@ func (ws *watchStream) sendCombined() {
 	}
 }
 
-// finishCombining sends the watch responses that the stream has held back to send them together. It then frees their buffer.
+// finishCombining sends the watch responses that the stream has held back to send them together. It
+// then frees their buffer.
 func (ws *watchStream) finishCombining() {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()

@@ -10,13 +10,14 @@ import (
 
 // filteredWatch passes on to a watch only the events that match a filter.
 //
-// The filter writes to each event's Match field, so it needs its own copy of the events. Do not implement [kv.SharedWatchHandler] here.
+// The filter writes to each event's Match field, so it needs its own copy of the events. Do not
+// implement [kv.SharedWatchHandler] here.
 type filteredWatch struct {
 	to        *watch
 	selection filter.Selection
 	omitPrev  bool
-	// notified is when the filter last passed events or a progress notification on to the watch. It determines when the next progress
-	// notification is due, if the client has requested them.
+	// notified is when the filter last passed events or a progress notification on to the watch. It
+	// determines when the next progress notification is due, if the client has requested them.
 	notified time.Time
 }
 
@@ -60,13 +61,14 @@ func (f *filteredWatch) Take(b kv.WatchBatch, err error) (more bool) {
 // Admit implements [watch.Admit] by passing the call on to f.to, without any filtering.
 func (f *filteredWatch) Admit(from, to kv.Revision) kv.Revision { return f.to.Admit(from, to) }
 
-// notificationDue reports whether it is time to send a progress notification. The store does not always know: a watch looks busy to the
-// store even if the filter discards all its events.
+// notificationDue reports whether it is time to send a progress notification. The store does not
+// always know: a watch looks busy to the store even if the filter discards all its events.
 func (f *filteredWatch) notificationDue() bool {
 	return f.to.notify && time.Since(f.notified) >= f.to.stream.api.opts.Progress
 }
 
-// skip records that the watch has no events to send up to revision rev. It returns false if the watch has ended.
+// skip records that the watch has no events to send up to revision rev. It returns false if the
+// watch has ended.
 func (w *watch) skip(rev kv.Revision) (more bool) {
 	ws := w.stream
 	ws.lockForWatch()

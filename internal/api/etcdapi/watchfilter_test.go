@@ -62,7 +62,8 @@ func TestWatchWithFilter(t *testing.T) {
 	}
 }
 
-// TestFilteredWatchNotifiesProgress checks that a client can resume after changes that do not match.
+// TestFilteredWatchNotifiesProgress checks that a client can resume after changes that do not
+// match.
 func TestFilteredWatchNotifiesProgress(t *testing.T) {
 	m := model()
 	w := watch(t, serve(t, m, leaderID, options{api: etcdapi.Options{Progress: time.Nanosecond}}))

@@ -11,13 +11,14 @@ import (
 )
 
 const (
-	// blockedWatchBytes estimates the memory of a watch that is waiting to send: its goroutine and its events.
+	// blockedWatchBytes estimates the memory of a watch that is waiting to send: its goroutine and
+	// its events.
 	blockedWatchBytes = 12 << 10
-	// blockedBatch is a number of watches. A stream reserves memory for watches that are blocked on sending in batches of this size,
-	// not one by one.
+	// blockedBatch is a number of watches. A stream reserves memory for watches that are blocked on
+	// sending in batches of this size, not one by one.
 	blockedBatch = 64
-	// smallWatchBytes is how many bytes the start and end keys of a watch may have before the watch must reserve extra memory; see
-	// [gate.CallerLimits.AddWatch].
+	// smallWatchBytes is how many bytes the start and end keys of a watch may have before the watch
+	// must reserve extra memory; see [gate.CallerLimits.AddWatch].
 	smallWatchBytes = 256
 )
 
@@ -29,21 +30,23 @@ type watchMemory struct {
 
 	// blocked is the number of watches that wait for the mutex of the stream.
 	blocked atomic.Int64
-	// This context is canceled once the stream's latest large response has been delivered. The pointer is nil before the first large
-	// response.
+	// This context is canceled once the stream's latest large response has been delivered. The
+	// pointer is nil before the first large response.
 	delivered atomic.Pointer[context.Context]
 }
 
 func (m *watchMemory) init(limits gate.StreamMemory) { m.limits, m.reserve = limits, m.reserveEvents }
 
-// reserveEvents reserves memory for watch events, and returns a function that releases it. It implements [kv.WatchRequest.Reserve].
+// reserveEvents reserves memory for watch events, and returns a function that releases it. It
+// implements [kv.WatchRequest.Reserve].
 func (m *watchMemory) reserveEvents(ctx context.Context, bytes int64) (func(), error) {
 	release, err := m.limits.ReserveEvents(ctx, bytes)
 	if err != nil {
 		return nil, err
 	}
 	return func() {
-		// gRPC's Send only queues a response. Keep the memory reserved until the response has left that queue.
+		// gRPC's Send only queues a response. Keep the memory reserved until the response has left
+		// that queue.
 		if delivered := m.delivered.Load(); delivered != nil && (*delivered).Err() == nil {
 			context.AfterFunc(*delivered, release)
 		} else {
@@ -52,9 +55,11 @@ func (m *watchMemory) reserveEvents(ctx context.Context, bytes int64) (func(), e
 	}, nil
 }
 
-// sendLarge sends a large watch response, which counts towards the memory limit until it is delivered. The caller holds mu.
+// sendLarge sends a large watch response, which counts towards the memory limit until it is
+// delivered. The caller holds mu.
 func (ws *watchStream) sendLarge(r *pb.WatchResponse) {
-	// This context is canceled when the response has been delivered, so that its memory can be released.
+	// This context is canceled when the response has been delivered, so that its memory can be
+	// released.
 	delivered, done := context.WithCancel(context.Background())
 	ws.memory.delivered.Store(&delivered)
 	limits := ws.memory.limits // the callback below must not capture ws; see API.responses
@@ -71,8 +76,8 @@ func (ws *watchStream) lockForWatch() {
 		return
 	}
 	defer ws.memory.blocked.Add(-1)
-	// Count the watches that are blocked on sending, and reserve memory for each batch of them. They pile up if the client stops
-	// reading, so end the stream when the reservation fails.
+	// Count the watches that are blocked on sending, and reserve memory for each batch of them.
+	// They pile up if the client stops reading, so end the stream when the reservation fails.
 	if ws.memory.blocked.Add(1)%blockedBatch == 0 {
 		if remove, err := ws.memory.limits.Add(blockedBatch * blockedWatchBytes); err != nil {
 			ws.cancel(toStatus(kv.ErrSlowReader))

@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// scriptedStore is a store whose watch of the key "k" delivers only the batches that the test sends.
-// Watches of other keys work normally.
+// scriptedStore is a store whose watch of the key "k" delivers only the batches that the test
+// sends. Watches of other keys work normally.
 type scriptedStore struct {
 	kv.Store
 	batches  chan kv.WatchBatch
@@ -40,8 +40,8 @@ func (s scriptedStore) Watch(ctx context.Context, r kv.WatchRequest) iter.Seq2[k
 	}
 }
 
-// pendingProgress returns a stream with one watch at revision 1. The store is at revision 2, and has
-// received a progress request for the watch.
+// pendingProgress returns a stream with one watch at revision 1. The store is at revision 2, and
+// has received a progress request for the watch.
 func pendingProgress(t *testing.T) (*watcher, scriptedStore) {
 	store := scriptedStore{model(), make(chan kv.WatchBatch), make(chan struct{}, 10), make(chan error)}
 	w := watch(t, serve(t, store, leaderID, options{}))
@@ -86,8 +86,9 @@ func TestEventBetweenTwoProgressResponses(t *testing.T) {
 }
 
 // The server cannot answer a progress request, because one watch is behind the current revision.
-// This watch is then canceled. The client must receive the cancellation before the progress response.
-// Otherwise the client assumes that this watch has sent all events up to the reported revision.
+// This watch is then canceled. The client must receive the cancellation before the progress
+// response. Otherwise the client assumes that this watch has sent all events up to the reported
+// revision.
 func TestCancellationPrecedesProgress(t *testing.T) {
 	for name, end := range map[string]func(*watcher, scriptedStore){
 		"client cancels": func(w *watcher, _ scriptedStore) { w.cancel(0) },

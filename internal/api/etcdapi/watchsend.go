@@ -24,11 +24,11 @@ type progress struct {
 	pending bool
 	// again is true if a second progress request arrived while the first was pending.
 	again bool
-	// minRevision is the revision that all watches must reach before the progress response is sent. Newer events are held back until
-	// then, because clients expect revisions in ascending order.
+	// minRevision is the revision that all watches must reach before the progress response is sent.
+	// Newer events are held back until then, because clients expect revisions in ascending order.
 	minRevision kv.Revision
-	// admitted is the highest revision that [watch.Admit] has allowed a watch to send. Later progress responses must report at least
-	// this revision.
+	// admitted is the highest revision that [watch.Admit] has allowed a watch to send. Later
+	// progress responses must report at least this revision.
 	admitted kv.Revision
 	wake     sync.Cond
 }
@@ -66,8 +66,8 @@ func (ws *watchStream) startProgress() {
 	ws.finishProgress()
 }
 
-// startsAfter reports whether the watch starts after revision at+1. As in etcd, such a watch gets no progress notification yet. The
-// result is always false for Concord's own clients.
+// startsAfter reports whether the watch starts after revision at+1. As in etcd, such a watch gets
+// no progress notification yet. The result is always false for Concord's own clients.
 func (w *watch) startsAfter(at kv.Revision) bool { return w.start > at+1 && !w.wanted }
 
 // finishProgress answers the pending progress request if all watches have sent their events up to
@@ -97,12 +97,12 @@ func (ws *watchStream) finishProgress() {
 	}
 }
 
-// waitForProgress blocks until the watch may send the events of revision rev. It returns false if the watch has ended. The caller holds
-// mu.
+// waitForProgress blocks until the watch may send the events of revision rev. It returns false if
+// the watch has ended. The caller holds mu.
 func (ws *watchStream) waitForProgress(w *watch, rev kv.Revision) bool {
 	p := &ws.progress
-	// Wait while a progress response for a revision below rev is pending. It must be sent first, because clients expect revisions in
-	// ascending order.
+	// Wait while a progress response for a revision below rev is pending. It must be sent first,
+	// because clients expect revisions in ascending order.
 	for p.pending && rev > p.minRevision {
 		w.synced = rev - 1 // batches are complete and in order
 		ws.finishProgress()
@@ -116,14 +116,15 @@ func (ws *watchStream) waitForProgress(w *watch, rev kv.Revision) bool {
 	return true
 }
 
-// Admit returns the highest revision in [from, to] whose events the watch may send now. The store calls it before reserving memory for
-// large events.
+// Admit returns the highest revision in [from, to] whose events the watch may send now. The store
+// calls it before reserving memory for large events.
 func (w *watch) Admit(from, to kv.Revision) kv.Revision {
 	ws, p := w.stream, &w.stream.progress
 	ws.lockForWatch()
 	defer ws.mu.Unlock()
-	// Wait for a pending progress response before the store reserves memory for this watch. Waiting while holding memory could
-	// deadlock: other watches may need that memory before the response can be sent.
+	// Wait for a pending progress response before the store reserves memory for this watch. Waiting
+	// while holding memory could deadlock: other watches may need that memory before the response
+	// can be sent.
 	if !ws.isActive(w) || !ws.waitForProgress(w, from) {
 		return to // the watch ends when it receives the events
 	}
@@ -134,8 +135,8 @@ func (w *watch) Admit(from, to kv.Revision) kv.Revision {
 	return to
 }
 
-// sendEvents sends events in one response, or in fragments if they are larger than maxFragment and the client
-// accepts fragments. The caller holds mu.
+// sendEvents sends events in one response, or in fragments if they are larger than maxFragment and
+// the client accepts fragments. The caller holds mu.
 func (ws *watchStream) sendEvents(w *watch, events []*kv.SharedEvent) {
 	how := eventEncoding{0, encodeEvent}
 	if w.wanted {
@@ -174,8 +175,8 @@ const eventsField protowire.Number = 11
 func encodeEvent(e *kv.Event) []byte         { return marshalEvent(e, false) }
 func encodeExtendedEvent(e *kv.Event) []byte { return marshalEvent(e, true) }
 
-// marshalEvent encodes e as one element of the protobuf field WatchResponse.events. The argument "wanted" says whether the client wants
-// Concord's extension fields.
+// marshalEvent encodes e as one element of the protobuf field WatchResponse.events. The argument
+// "wanted" says whether the client wants Concord's extension fields.
 func marshalEvent(e *kv.Event, wanted bool) []byte {
 	p := &mvccpb.Event{Kv: fromKV(new(mvccpb.KeyValue), &e.KV, wanted)}
 	if e.Type == kv.DeleteEvent {

@@ -15,11 +15,14 @@ const CombinedMethod = "/" + KVStream + "/Combined"
 
 // Limits of a stream of [CombinedMethod].
 const (
-	// MaxBatchBytes is the maximum size of a message on a stream of [CombinedMethod]. It applies to both the client and the server.
+	// MaxBatchBytes is the maximum size of a message on a stream of [CombinedMethod]. It applies to
+	// both the client and the server.
 	MaxBatchBytes = 16 << 10
-	// MaxItemBytes limits the data of one [Item], an element of a message on the stream. Concord sends no larger items.
+	// MaxItemBytes limits the data of one [Item], an element of a message on the stream. Concord
+	// sends no larger items.
 	MaxItemBytes = 8 << 10
-	// MaxCombinedCalls is the maximum number of calls that can be in progress on one stream of [CombinedMethod].
+	// MaxCombinedCalls is the maximum number of calls that can be in progress on one stream of
+	// [CombinedMethod].
 	MaxCombinedCalls = 4096
 )
 
@@ -38,14 +41,15 @@ const (
 	KindPart
 )
 
-// CombinedKinds maps each method of etcd's service KV to the [ItemKind] that its requests have on a stream of [CombinedMethod].
+// CombinedKinds maps each method of etcd's service KV to the [ItemKind] that its requests have on a
+// stream of [CombinedMethod].
 var CombinedKinds = map[string]ItemKind{
 	"/etcdserverpb.KV/Range": KindRange, "/etcdserverpb.KV/Put": KindPut,
 	"/etcdserverpb.KV/DeleteRange": KindDeleteRange, "/etcdserverpb.KV/Txn": KindTxn,
 }
 
-// Item is a handwritten form of the protobuf message Item in api/kvstream.proto. Generated code would decode all items of a batch at
-// once, and would thus bypass the memory limits.
+// Item is a handwritten form of the protobuf message Item in api/kvstream.proto. Generated code
+// would decode all items of a batch at once, and would thus bypass the memory limits.
 type Item struct {
 	Call      uint64
 	Kind      ItemKind
@@ -59,7 +63,8 @@ const (
 	fieldCall, fieldKind, fieldTimeoutMs, fieldBytes = 1, 2, 3, 4
 )
 
-// maxItemOverhead is the maximum number of bytes that the encoding of an [Item] needs in addition to the item's data.
+// maxItemOverhead is the maximum number of bytes that the encoding of an [Item] needs in addition
+// to the item's data.
 const maxItemOverhead = 48
 
 // Batch is the encoded message Batch.
@@ -87,7 +92,8 @@ func (b Batch) Append(item Item) Batch {
 	return append(append(b, head...), item.Data...)
 }
 
-// Message wraps the bytes of b in a protobuf message, without copying them. Marshaling that message yields exactly these bytes.
+// Message wraps the bytes of b in a protobuf message, without copying them. Marshaling that message
+// yields exactly these bytes.
 func (b Batch) Message() proto.Message {
 	m := new(emptypb.Empty)
 	m.ProtoReflect().SetUnknown([]byte(b))
@@ -96,7 +102,8 @@ func (b Batch) Message() proto.Message {
 
 var errMalformed = errors.New("a message with combined calls is malformed")
 
-// Items returns the items of b, and ends with an error if b is malformed. Their data shares the memory of b.
+// Items returns the items of b, and ends with an error if b is malformed. Their data shares the
+// memory of b.
 func (b Batch) Items() iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
 		for rest := []byte(b); len(rest) > 0; {

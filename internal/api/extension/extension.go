@@ -7,7 +7,8 @@ package extension
 
 import "google.golang.org/protobuf/proto"
 
-// Get decodes Concord's extension fields from the unknown protobuf fields of the etcd message m. It returns nil if m has none.
+// Get decodes Concord's extension fields from the unknown protobuf fields of the etcd message m. It
+// returns nil if m has none.
 func Get[T any, P interface {
 	*T
 	proto.Message

@@ -2,8 +2,8 @@ package extension
 
 import "google.golang.org/protobuf/encoding/protowire"
 
-// Tag identifies a protobuf field by its wire type and its field number. It is the sum of both: BytesField + 2 is the
-// length-delimited field with the number 2.
+// Tag identifies a protobuf field by its wire type and its field number. It is the sum of both:
+// BytesField + 2 is the length-delimited field with the number 2.
 type Tag uint64
 
 // The types of fields. Malformed has no number.
@@ -17,14 +17,16 @@ const (
 // Number returns the protobuf field number in the tag t, or 0 if t is [Malformed].
 func (t Tag) Number() uint32 { return uint32(t) }
 
-// Field is a field of an encoded protobuf message. Its Tag determines whether Integer or Bytes is valid.
+// Field is a field of an encoded protobuf message. Its Tag determines whether Integer or Bytes is
+// valid.
 type Field struct {
 	Tag     Tag
 	Integer uint64
 	Bytes   []byte
 }
 
-// Consume decodes the first protobuf field of b into f, and returns the bytes after this field. f.Bytes points into b.
+// Consume decodes the first protobuf field of b into f, and returns the bytes after this field.
+// f.Bytes points into b.
 func (f *Field) Consume(b []byte) (rest []byte) {
 	f.Tag = Malformed
 	number, kind, n := protowire.ConsumeTag(b)

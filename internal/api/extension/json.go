@@ -16,8 +16,8 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 )
 
-// fieldsOf lists the extension fields that Concord adds to etcd's protobuf messages. It maps each message name to the type that defines
-// these fields. Requests that are not listed use [Request].
+// fieldsOf lists the extension fields that Concord adds to etcd's protobuf messages. It maps each
+// message name to the type that defines these fields. Requests that are not listed use [Request].
 var fieldsOf = map[protoreflect.FullName]proto.Message{
 	"etcdserverpb.RangeRequest":            (*ReadRequest)(nil),
 	"etcdserverpb.PutRequest":              (*WriteRequest)(nil),

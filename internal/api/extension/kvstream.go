@@ -3,7 +3,8 @@ package extension
 // KVStream is the name of the gRPC service that api/kvstream.proto defines.
 const KVStream = "concord.KVStream"
 
-// KVStreamMethods maps methods of etcd's service KV to the methods of [KVStream] that have the same effect.
+// KVStreamMethods maps methods of etcd's service KV to the methods of [KVStream] that have the same
+// effect.
 var KVStreamMethods = map[string]string{
 	"/etcdserverpb.KV/Range":       "/" + KVStream + "/Range",
 	"/etcdserverpb.KV/Put":         "/" + KVStream + "/Put",

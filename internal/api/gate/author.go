@@ -9,7 +9,8 @@ import (
 
 var interfaceNames = [...]string{GRPC: kv.InterfaceGRPC, Gateway: kv.InterfaceGateway, HTTP: kv.InterfaceHTTP}
 
-// Author completes the client's description of who makes a change. It adds the client's IP address and the API that the client used.
+// Author completes the client's description of who makes a change. It adds the client's IP address
+// and the API that the client used.
 func (from Origin) Author(stated kv.Author) kv.Author {
 	stated.Interface, stated.Address = interfaceNames[from.Interface], ipOf(from.Addr)
 	return stated

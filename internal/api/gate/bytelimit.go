@@ -7,23 +7,24 @@ import (
 )
 
 const (
-	// Requests below smallRequest bytes do not count towards a [byteLimit]. Their total size is already bounded by the limit on
-	// concurrent streams.
+	// Requests below smallRequest bytes do not count towards a [byteLimit]. Their total size is
+	// already bounded by the limit on concurrent streams.
 	smallRequest = 64 << 10
-	// A [byteLimit] ignores requests of largeRequest bytes or more. The server limits them separately: they wait until memory is
-	// available.
+	// A [byteLimit] ignores requests of largeRequest bytes or more. The server limits them
+	// separately: they wait until memory is available.
 	largeRequest = 256 << 10
 )
 
-// byteLimit limits the total size of the medium-sized requests in progress. These are the requests with a size in the range
-// [smallRequest, largeRequest).
+// byteLimit limits the total size of the medium-sized requests in progress. These are the requests
+// with a size in the range [smallRequest, largeRequest).
 type byteLimit struct {
 	max  int64
 	held atomic.Int64
 }
 
-// BeginWrite admits a write request of n bytes. It returns [kv.ErrOverloaded] if the requests in progress would then exceed their
-// [byteLimit]. After a success, the caller must call EndWrite(n) when the request ends.
+// BeginWrite admits a write request of n bytes. It returns [kv.ErrOverloaded] if the requests in
+// progress would then exceed their [byteLimit]. After a success, the caller must call EndWrite(n)
+// when the request ends.
 func (g *Gate) BeginWrite(n int) error {
 	if n < smallRequest || n >= largeRequest {
 		return nil

@@ -34,8 +34,8 @@ func TokenCredentials(header string) Credentials {
 	return Credentials{Token: header, HasToken: true}
 }
 
-// CertificateCredentials returns the credentials that the client certificate of a TLS connection provides. state is nil for a connection
-// without TLS.
+// CertificateCredentials returns the credentials that the client certificate of a TLS connection
+// provides. state is nil for a connection without TLS.
 func CertificateCredentials(state *tls.ConnectionState) Credentials {
 	if state != nil {
 		for _, chain := range state.VerifiedChains {
@@ -76,8 +76,8 @@ func (a TextAddr) String() string { return string(a) }
 // ConnID identifies a client connection of a server. IDs start at 1 and are not used again.
 type ConnID uint64
 
-// ConnOf returns the connection ID that a local address carries, or 0. The ID travels in the address because gRPC and net/http do not
-// give handlers the connection itself.
+// ConnOf returns the connection ID that a local address carries, or 0. The ID travels in the
+// address because gRPC and net/http do not give handlers the connection itself.
 func ConnOf(local net.Addr) ConnID {
 	if a, ok := local.(interface{ ConnID() ConnID }); ok {
 		return a.ConnID()

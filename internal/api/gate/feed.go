@@ -8,7 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Feed starts a watch that passes its events to a callback. ctx must carry the client's identity; see [kv.WithCaller].
+// Feed starts a watch that passes its events to a callback. ctx must carry the client's identity;
+// see [kv.WithCaller].
 func (g *Gate) Feed(ctx context.Context, w kv.WatchRequest, to kv.WatchHandler) kv.CallbackWatch {
 	return g.feeder.Feed(ctx, w, to)
 }

@@ -1,8 +1,9 @@
-// Package gate applies the checks that all network APIs of a member share. It identifies the caller by token and certificate. It also
-// provides a store that enforces the quota and the connection's memory limits.
+// Package gate applies the checks that all network APIs of a member share. It identifies the caller
+// by token and certificate. It also provides a store that enforces the quota and the connection's
+// memory limits.
 //
-// The package is independent of gRPC and HTTP. Each API builds a [Client] from a request, and calls this package before doing expensive
-// work.
+// The package is independent of gRPC and HTTP. Each API builds a [Client] from a request, and calls
+// this package before doing expensive work.
 package gate
 
 import (
@@ -23,16 +24,17 @@ type Config struct {
 	// Limits contains the request limits: Ops is etcd's max-txn-ops, RequestBytes is
 	// max-request-bytes. The defaults are those of [kv.Limits].
 	Limits kv.Limits
-	// InFlightBytes limits the total size of the medium-sized requests (64 to 256 KiB each) that run at the same time; default 512 MiB.
-	// Further requests are rejected with [kv.ErrOverloaded].
+	// InFlightBytes limits the total size of the medium-sized requests (64 to 256 KiB each) that
+	// run at the same time; default 512 MiB. Further requests are rejected with [kv.ErrOverloaded].
 	InFlightBytes int64
-	// NoLeader is how long the member may be without a leader before it ends the client streams that require one. The default is 3 s,
-	// as in etcd.
+	// NoLeader is how long the member may be without a leader before it ends the client streams
+	// that require one. The default is 3 s, as in etcd.
 	NoLeader time.Duration
-	// Quota is the maximum total size of keys, values and history in bytes. A write that would exceed the quota raises the alarm
-	// NOSPACE. Zero and negative values mean no quota.
+	// Quota is the maximum total size of keys, values and history in bytes. A write that would
+	// exceed the quota raises the alarm NOSPACE. Zero and negative values mean no quota.
 	Quota int64
-	// CallerLimits limits each client's logins, its watches, and the memory for its read results; default [NoLimits].
+	// CallerLimits limits each client's logins, its watches, and the memory for its read results;
+	// default [NoLimits].
 	CallerLimits CallerLimits
 	// Tokens configures the tokens that [Gate.Login] returns.
 	Tokens Tokens
@@ -42,7 +44,8 @@ type Config struct {
 	AuthRequired bool
 }
 
-// Gate authenticates the requests for one member, and applies its quota and memory limits. All methods are safe for concurrent use.
+// Gate authenticates the requests for one member, and applies its quota and memory limits. All
+// methods are safe for concurrent use.
 type Gate struct {
 	// Set by New, then read only.
 	cfg     Config
@@ -51,8 +54,8 @@ type Gate struct {
 	feeder  kv.CallbackWatcher
 	stopped context.Context
 	stop    context.CancelFunc
-	// Both stores run each call as the user in the call's context. The second also lets a long call continue when users or roles
-	// change; see [Gate.Renewing].
+	// Both stores run each call as the user in the call's context. The second also lets a long call
+	// continue when users or roles change; see [Gate.Renewing].
 	identified, renewing kv.Store
 
 	// Safe for concurrent use.

@@ -28,8 +28,8 @@ func (g *Gate) Identify(ctx context.Context, c Credentials) (context.Context, er
 	return kv.WithCaller(ctx, caller), nil
 }
 
-// Authorize identifies the caller like [Gate.Identify], and returns an error unless the caller has the given [kv.Right]. While
-// authentication is on, it always rejects anonymous callers.
+// Authorize identifies the caller like [Gate.Identify], and returns an error unless the caller has
+// the given [kv.Right]. While authentication is on, it always rejects anonymous callers.
 func (g *Gate) Authorize(ctx context.Context, c Credentials, need kv.Right) (context.Context, error) {
 	ctx, err := g.Identify(ctx, c)
 	if err != nil || g.auth == nil {
@@ -38,7 +38,8 @@ func (g *Gate) Authorize(ctx context.Context, c Credentials, need kv.Right) (con
 	return ctx, g.auth.Authorize(ctx, need)
 }
 
-// User returns the caller whom the credentials c identify. If they are invalid, it returns an anonymous caller.
+// User returns the caller whom the credentials c identify. If they are invalid, it returns an
+// anonymous caller.
 func (g *Gate) User(ctx context.Context, c Credentials) (caller kv.Caller) {
 	if g.auth != nil {
 		caller, _ = g.caller(ctx, c)
@@ -48,8 +49,8 @@ func (g *Gate) User(ctx context.Context, c Credentials) (caller kv.Caller) {
 
 // caller returns the authenticated user of a request, or an anonymous caller.
 func (g *Gate) caller(ctx context.Context, c Credentials) (kv.Caller, error) {
-	// Read the auth revision before identifying the user. If users or roles change in between, the store then sees an outdated revision
-	// and rejects the request.
+	// Read the auth revision before identifying the user. If users or roles change in between, the
+	// store then sees an outdated revision and rejects the request.
 	auth := g.auth.Auth()
 	if !auth.Enabled {
 		if g.cfg.AuthRequired {
@@ -69,12 +70,14 @@ func (g *Gate) caller(ctx context.Context, c Credentials) (kv.Caller, error) {
 	return kv.Caller{}, nil
 }
 
-// callerWhileDisabled identifies a client while authentication is off on this member. The client is normally anonymous.
+// callerWhileDisabled identifies a client while authentication is off on this member. The client is
+// normally anonymous.
 func (g *Gate) callerWhileDisabled(ctx context.Context, c Credentials) (kv.Caller, error) {
 	if !c.HasToken || !g.mayBeNewer(c.Token) {
 		return kv.Caller{}, nil
 	}
-	// The cluster may have just enabled authentication, and this member may not know it yet. Catch up, and verify the token.
+	// The cluster may have just enabled authentication, and this member may not know it yet. Catch
+	// up, and verify the token.
 	if caller, err := g.tokenCaller(ctx, c.Token); err == nil {
 		return caller, nil
 	}
@@ -87,7 +90,8 @@ func (g *Gate) callerWhileDisabled(ctx context.Context, c Credentials) (kv.Calle
 var errNoUsers = kv.Errorf(kv.Unavailable, "this member has not copied the data of its cluster yet; "+
 	"use another member, whose status shows the progress")
 
-// errAuthRequired rejects calls while authentication is required but not enabled yet. Its code is Unavailable, so that clients
-// retry, because a new cluster enables authentication soon after its start.
+// errAuthRequired rejects calls while authentication is required but not enabled yet. Its code is
+// Unavailable, so that clients retry, because a new cluster enables authentication soon after its
+// start.
 var errAuthRequired = kv.Errorf(kv.Unavailable, "authentication is required but not enabled yet; "+
 	"a new cluster enables it after its first election: try again later, or read the log of the member")

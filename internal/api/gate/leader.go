@@ -8,27 +8,28 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// RequireLeader calls cancel([kv.ErrNoLeader]) if this member cannot follow a leader for the duration [Config.NoLeader]. The callback
-// must not block. Call done() to stop monitoring.
+// RequireLeader calls cancel([kv.ErrNoLeader]) if this member cannot follow a leader for the
+// duration [Config.NoLeader]. The callback must not block. Call done() to stop monitoring.
 func (g *Gate) RequireLeader(cancel context.CancelCauseFunc) (done func()) {
 	return g.leader.watch(cancel)
 }
 
-// ErrBlocked means that this member cannot follow the leader, because it lacks memory or cannot write its Raft log. It wraps
-// [kv.ErrNoLeader], so that clients try another member.
+// ErrBlocked means that this member cannot follow the leader, because it lacks memory or cannot
+// write its Raft log. It wraps [kv.ErrNoLeader], so that clients try another member.
 var ErrBlocked = &kv.Error{
 	Code: kv.Unavailable, Err: kv.ErrNoLeader,
 	Message: "this member cannot follow the leader, because its memory or its disk is full, or its disk is stalled; use another member",
 }
 
-// RequireProgress calls cancel([ErrBlocked]) if this member is out of memory, or cannot write its log, for the duration
-// [Config.NoLeader]. This keeps a client from waiting on a stuck member. See also [Gate.RequireLeader].
+// RequireProgress calls cancel([ErrBlocked]) if this member is out of memory, or cannot write its
+// log, for the duration [Config.NoLeader]. This keeps a client from waiting on a stuck member. See
+// also [Gate.RequireLeader].
 func (g *Gate) RequireProgress(cancel context.CancelCauseFunc) (done func()) {
 	return g.progress.watch(cancel)
 }
 
-// monitor ends client streams when a condition, such as "the member has a leader", stays false for longer than a grace period. It tests
-// the condition periodically.
+// monitor ends client streams when a condition, such as "the member has a leader", stays false for
+// longer than a grace period. It tests the condition periodically.
 type monitor struct {
 	holds           func() bool
 	cause           error
@@ -40,8 +41,8 @@ type monitor struct {
 	heldAt  time.Time   // the last time at which holds returned true, or the start of the timer
 }
 
-// watch registers the cancel function of a stream, so that the monitor can end the stream. The caller must call done when the stream
-// ends.
+// watch registers the cancel function of a stream, so that the monitor can end the stream. The
+// caller must call done when the stream ends.
 func (m *monitor) watch(cancel context.CancelCauseFunc) (done func()) {
 	key := &cancel
 	m.mu.Lock()

@@ -12,8 +12,9 @@ type CallerLimits interface {
 	// AddWatch is called before a watch starts. The API calls remove when the watch has
 	// ended.
 	AddWatch(ctx context.Context, c Client) (remove func(), err error)
-	// ReserveResult reserves memory for the result of a read. It returns [kv.ErrOverloaded] if there is
-	// too little memory now and wait is false. The API calls release after the response was sent.
+	// ReserveResult reserves memory for the result of a read. It returns [kv.ErrOverloaded] if
+	// there is too little memory now and wait is false. The API calls release after the response
+	// was sent.
 	ReserveResult(ctx context.Context, from Origin, bytes int64, wait bool) (release func(), err error)
 	// Failed records an error that affects only a part of a request, such as one watch of a stream.
 	Failed(Client, error)
@@ -21,15 +22,17 @@ type CallerLimits interface {
 	StreamMemory(from Origin) StreamMemory
 }
 
-// StreamMemory limits the memory of the watches of one stream. All methods are safe for concurrent use.
+// StreamMemory limits the memory of the watches of one stream. All methods are safe for concurrent
+// use.
 type StreamMemory interface {
-	// Add adds bytes to the client's memory usage until remove is called. It never blocks, and returns
-	// [kv.ErrTooManyWatches] if clients use too much memory.
+	// Add adds bytes to the client's memory usage until remove is called. It never blocks, and
+	// returns [kv.ErrTooManyWatches] if clients use too much memory.
 	Add(bytes int64) (remove func(), err error)
 	// ReserveEvents waits until there is memory for events; see [kv.WatchRequest.Reserve].
 	ReserveEvents(ctx context.Context, bytes int64) (release func(), err error)
-	// AfterDelivery calls f as soon as the current response is no longer in memory. Call it after gRPC has sent the response. With the
-	// JSON gateway, the response stays in memory until the gateway has forwarded it to the HTTP client.
+	// AfterDelivery calls f as soon as the current response is no longer in memory. Call it after
+	// gRPC has sent the response. With the JSON gateway, the response stays in memory until the
+	// gateway has forwarded it to the HTTP client.
 	AfterDelivery(f func())
 }
 

@@ -39,7 +39,8 @@ func (g *Gate) Login(ctx context.Context, from Origin, user, password string) (t
 			return "", h, err
 		}
 		token, h, err = g.issueToken(ctx, kv.Caller{User: user, AuthRevision: rev})
-		// ErrAuthOldRevision means that the user accounts have changed since the password was checked. In that case, repeat the check.
+		// ErrAuthOldRevision means that the user accounts have changed since the password was
+		// checked. In that case, repeat the check.
 		if !errors.Is(err, kv.ErrAuthOldRevision) {
 			return token, h, err
 		}
@@ -56,8 +57,9 @@ func (g *Gate) checkPassword(ctx context.Context, from Origin, user, password st
 	return g.auth.CheckPassword(ctx, user, password)
 }
 
-// isJWTLogin reports whether the password of a login should be treated as a JWT from an OpenID Connect issuer. The format alone is
-// not sufficient, because a user's real password can look like a JWT.
+// isJWTLogin reports whether the password of a login should be treated as a JWT from an OpenID
+// Connect issuer. The format alone is not sufficient, because a user's real password can look like
+// a JWT.
 func (g *Gate) isJWTLogin(ctx context.Context, password string) bool {
 	if g.cfg.OIDC == nil || !trust.IsJWT(strings.TrimSpace(password)) {
 		return false
@@ -67,8 +69,8 @@ func (g *Gate) isJWTLogin(ctx context.Context, password string) bool {
 
 // Exchange logs in a workload with its JWT, or extends its existing login token.
 //
-// Unlike wrong passwords, invalid JWTs never block the client's IP address. A signature cannot be guessed anyway. Also, one
-// misconfigured Kubernetes pod would lock out all pods on its node.
+// Unlike wrong passwords, invalid JWTs never block the client's IP address. A signature cannot be
+// guessed anyway. Also, one misconfigured Kubernetes pod would lock out all pods on its node.
 func (g *Gate) Exchange(ctx context.Context, jwt, token string) (oidc.Login, error) {
 	if !g.auth.Auth().Enabled {
 		if status, err := g.auth.AuthStatus(kv.WithoutCaller(ctx)); err != nil || !status.Enabled {
@@ -78,8 +80,9 @@ func (g *Gate) Exchange(ctx context.Context, jwt, token string) (oidc.Login, err
 	return g.cfg.OIDC.Exchange(ctx, strings.TrimSpace(jwt), token)
 }
 
-// passwordAsToken reports whether a client has sent a token in place of a password, and returns the ID of this token. The token can
-// be an access token, or the login token of an OpenID Connect identity.
+// passwordAsToken reports whether a client has sent a token in place of a password, and returns the
+// ID of this token. The token can be an access token, or the login token of an OpenID Connect
+// identity.
 func passwordAsToken(password string) (id kv.TokenID, isToken bool) {
 	if id, err := kv.ParseSecretToken(password); err == nil {
 		return id, true

@@ -21,8 +21,8 @@ type quotaStore struct {
 	gate *Gate
 	max  int64
 
-	// unchecked is how many bytes this member may write before it checks the quota again. It starts at only 1/8 of the free space,
-	// because other members accept writes too.
+	// unchecked is how many bytes this member may write before it checks the quota again. It starts
+	// at only 1/8 of the free space, because other members accept writes too.
 	unchecked atomic.Int64
 }
 
@@ -60,7 +60,8 @@ func (q *quotaStore) reserve(ctx context.Context, cost int64) error {
 		return nil
 	}
 	q.unchecked.Store(0)
-	// The quota is used up. Authenticate the caller before going on, so that an unauthenticated client cannot raise the NOSPACE alarm.
+	// The quota is used up. Authenticate the caller before going on, so that an unauthenticated
+	// client cannot raise the NOSPACE alarm.
 	if err := q.checkUser(ctx); err != nil {
 		return err
 	}
@@ -69,8 +70,8 @@ func (q *quotaStore) reserve(ctx context.Context, cost int64) error {
 	}
 	a := kv.Alarm{Member: st.Member, Type: kv.AlarmNoSpace}
 	if !slices.Contains(q.gate.cfg.Capabilities.Alarms.Alarms(), a) {
-		// Raise the NOSPACE alarm without the caller's identity, because the caller may lack permission to set alarms. Ignore the
-		// error: the caller's write is rejected in any case.
+		// Raise the NOSPACE alarm without the caller's identity, because the caller may lack
+		// permission to set alarms. Ignore the error: the caller's write is rejected in any case.
 		_, _ = q.gate.cfg.Capabilities.Alarms.SetAlarm(kv.WithoutCaller(ctx), a, true)
 	}
 	return kv.ErrNoSpace
@@ -84,10 +85,12 @@ func (q *quotaStore) checkUser(ctx context.Context) error {
 	return err
 }
 
-// StoreSize returns the number of bytes that count against the storage quota. This includes the keys, their values and their history.
+// StoreSize returns the number of bytes that count against the storage quota. This includes the
+// keys, their values and their history.
 func StoreSize(st *kv.Status) int64 { return st.LiveBytes + st.HistoryBytes + st.Keys*putCost }
 
-// txnCost returns the maximum number of bytes that t can add to the store: the cost of t.Success or of t.Failure, whichever is larger.
+// txnCost returns the maximum number of bytes that t can add to the store: the cost of t.Success or
+// of t.Failure, whichever is larger.
 func txnCost(t *kv.Txn) int64 { return max(opsCost(t.Success), opsCost(t.Failure)) }
 
 func opsCost(ops []kv.Op) (cost int64) {

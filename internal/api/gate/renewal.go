@@ -8,11 +8,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// IsCurrent reports whether the store still accepts the auth revision of the caller in ctx. Each change of users or roles starts a new
-// auth revision.
+// IsCurrent reports whether the store still accepts the auth revision of the caller in ctx. Each
+// change of users or roles starts a new auth revision.
 func (g *Gate) IsCurrent(ctx context.Context) bool {
 	c := kv.CallerOf(ctx)
-	// Skip the check unless the caller uses a certificate or a JSON Web Token. Other callers do not depend on the auth revision.
+	// Skip the check unless the caller uses a certificate or a JSON Web Token. Other callers do not
+	// depend on the auth revision.
 	if g.auth == nil || c == nil || c.Token != 0 || c.AuthRevision == 0 {
 		return true
 	}
@@ -20,16 +21,17 @@ func (g *Gate) IsCurrent(ctx context.Context) bool {
 	return !auth.Enabled || c.AuthRevision >= auth.Revision
 }
 
-// Renewing wraps a store so that long requests, such as waiting for a lock, do not fail with [kv.ErrAuthOldRevision] when users or
-// roles change. A request continues with its new permissions, unless its user was deleted or has a new password.
+// Renewing wraps a store so that long requests, such as waiting for a lock, do not fail with
+// [kv.ErrAuthOldRevision] when users or roles change. A request continues with its new permissions,
+// unless its user was deleted or has a new password.
 //
 // Use it only for authenticated requests for which [Gate.IsCurrent] was true at their start.
 func (g *Gate) Renewing(store kv.Store) kv.Store {
 	return &renewingStore{g, store}
 }
 
-// renew updates the caller in ctx to the current auth revision, if its credentials are still valid. It reports whether it has changed
-// anything.
+// renew updates the caller in ctx to the current auth revision, if its credentials are still valid.
+// It reports whether it has changed anything.
 func (g *Gate) renew(ctx context.Context) (_ context.Context, renewed bool) {
 	if g.IsCurrent(ctx) {
 		return ctx, false
@@ -42,8 +44,8 @@ func (g *Gate) renew(ctx context.Context) (_ context.Context, renewed bool) {
 	return kv.WithCaller(ctx, caller), true
 }
 
-// withRenewal runs the callback with the caller's auth revision brought up to date. It retries after [kv.ErrAuthOldRevision], which is
-// safe because a rejected call has no effect.
+// withRenewal runs the callback with the caller's auth revision brought up to date. It retries
+// after [kv.ErrAuthOldRevision], which is safe because a rejected call has no effect.
 func withRenewal[R any](ctx context.Context, g *Gate, call func(context.Context) (R, error)) (R, error) {
 	ctx, _ = g.renew(ctx)
 	for {
@@ -63,8 +65,8 @@ type renewingStore struct {
 	store kv.Store
 }
 
-// Watch starts a watch, and retries if the start fails because of an outdated auth revision. Later errors need no retry, because a
-// running watch does not check the auth revision.
+// Watch starts a watch, and retries if the start fails because of an outdated auth revision. Later
+// errors need no retry, because a running watch does not check the auth revision.
 func (s *renewingStore) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
 	return func(yield func(kv.WatchBatch, error) bool) {
 		_, err := withRenewal(ctx, s.gate, func(ctx context.Context) (none struct{}, _ error) {

@@ -33,7 +33,8 @@ func (g *Gate) RequestStore(ctx context.Context, from Origin) *RequestStore {
 	return s
 }
 
-// Range implements [kv.KV]. The memory for the result is reserved until the next call or until Release.
+// Range implements [kv.KV]. The memory for the result is reserved until the next call or until
+// Release.
 func (s *RequestStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 	if own := r.Reserve; own == nil {
 		r.Reserve = s.memory.Reserve
@@ -45,7 +46,8 @@ func (s *RequestStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, e
 	return Read(&s.memory, func() (kv.RangeResult, error) { return s.Store.Range(ctx, r) })
 }
 
-// Txn implements [kv.KV]. The memory for the result is reserved until the next call or until Release.
+// Txn implements [kv.KV]. The memory for the result is reserved until the next call or until
+// Release.
 func (s *RequestStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	size, err := s.gate.cfg.Limits.CheckTxn(&t)
 	if err != nil {
@@ -61,8 +63,8 @@ func (s *RequestStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) 
 	return Read(&s.memory, func() (kv.TxnResult, error) { return s.Store.Txn(ctx, t) })
 }
 
-// Watch starts a watch. It first releases the memory reserved for the result of the previous call on s, so that other requests can use
-// this memory while the watch waits.
+// Watch starts a watch. It first releases the memory reserved for the result of the previous call
+// on s, so that other requests can use this memory while the watch waits.
 func (s *RequestStore) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
 	s.releaseLastResult()
 	return s.Store.Watch(ctx, w)
@@ -74,7 +76,8 @@ func (s *RequestStore) releaseLastResult() {
 	s.memory.Release()
 }
 
-// Feed starts a watch that delivers its events to a handler; see [kv.CallbackWatcher]. ctx must carry the identity of the client.
+// Feed starts a watch that delivers its events to a handler; see [kv.CallbackWatcher]. ctx must
+// carry the identity of the client.
 func (s *RequestStore) Feed(ctx context.Context, w kv.WatchRequest, to kv.WatchHandler) kv.CallbackWatch {
 	w.Reserve = s.memory.limits.StreamMemory(s.memory.from).ReserveEvents
 	return s.gate.Feed(ctx, w, to)
@@ -89,8 +92,8 @@ func (s *RequestStore) Reserve(bytes int64) error {
 	}
 	step := max(bytes-s.collected, s.collected/4) // few reservations for a growing result
 	release, err := s.memory.limits.ReserveResult(s.memory.ctx, s.memory.from, step, false)
-	// If the memory cannot be reserved, advise the user to select fewer keys. A retry alone may not help, because this request itself
-	// may have used up the memory.
+	// If the memory cannot be reserved, advise the user to select fewer keys. A retry alone may not
+	// help, because this request itself may have used up the memory.
 	if errors.Is(err, kv.ErrOverloaded) {
 		return kv.WithNextStep(err, fmt.Sprintf("the request needs at least %d KiB for keys and values, and this memory is not free; "+
 			"if it fails again, select fewer keys or raise --memory-limit", bytes>>10))

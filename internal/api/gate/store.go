@@ -8,15 +8,16 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// callerStore is a store wrapper that authenticates the client again for each call. One check would not be enough, because a user can
-// lose permissions during a long stream.
+// callerStore is a store wrapper that authenticates the client again for each call. One check would
+// not be enough, because a user can lose permissions during a long stream.
 type callerStore struct {
 	gate        *Gate
 	credentials func(context.Context) Credentials
 }
 
-// Store returns a store that authenticates each call and enforces the storage quota. The callback extracts the credentials from the
-// call's context. Authentication is skipped if the context already contains a caller.
+// Store returns a store that authenticates each call and enforces the storage quota. The callback
+// extracts the credentials from the call's context. Authentication is skipped if the context
+// already contains a caller.
 func (g *Gate) Store(credentials func(context.Context) Credentials) kv.Store {
 	return &callerStore{g, credentials}
 }
@@ -44,8 +45,8 @@ func (s *callerStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return s.gate.store.Txn(ctx, t)
 }
 
-// rejection returns the error for a transaction whose caller is not authenticated. As in etcd, a validation error takes precedence over
-// authErr.
+// rejection returns the error for a transaction whose caller is not authenticated. As in etcd, a
+// validation error takes precedence over authErr.
 func (s *callerStore) rejection(t *kv.Txn, authErr error) error {
 	_, wrong := s.gate.cfg.Limits.CheckTxn(t)
 	return cmp.Or(wrong, authErr)

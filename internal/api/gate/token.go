@@ -69,24 +69,26 @@ func (g *Gate) issueToken(ctx context.Context, c kv.Caller) (string, kv.Header, 
 	if ttl == 0 {
 		ttl = SimpleTokenTTL
 	}
-	// As in etcd, the token ends with the applied log index. Another member can thus see that the token is newer than its own state;
-	// see mayBeNewer.
+	// As in etcd, the token ends with the applied log index. Another member can thus see that the
+	// token is newer than its own state; see mayBeNewer.
 	token := fmt.Sprintf("%s.%d", randomLetters(simpleLetters), status.Applied)
 	h, err := g.auth.AddToken(ctx, kv.LoginToken{ID: sha256.Sum256([]byte(token)), Caller: c, TTL: ttl})
 	return token, h, err
 }
 
-// KeepLogin prevents a login token from expiring while its request waits. Each use extends such a token, so KeepLogin authenticates
-// with it regularly until ctx ends. Other kinds of credentials cannot be extended.
+// KeepLogin prevents a login token from expiring while its request waits. Each use extends such a
+// token, so KeepLogin authenticates with it regularly until ctx ends. Other kinds of credentials
+// cannot be extended.
 func (g *Gate) KeepLogin(ctx context.Context, c Credentials) {
 	if g.auth == nil || !c.HasToken || strings.HasPrefix(c.Token, kv.TokenPrefix) {
 		return
 	}
 	go func() {
-		// Use the login token eight times per TTL to keep it from expiring. Several uses then fall into the second half of the TTL, the
-		// only time when a use extends the token.
+		// Use the login token eight times per TTL to keep it from expiring. Several uses then fall
+		// into the second half of the TTL, the only time when a use extends the token.
 		for retry.Sleep(ctx, cmp.Or(g.cfg.Tokens.ttl, SimpleTokenTTL)/8) {
-			// Ignore the error: if the token is invalid, the next store call of the request fails anyway.
+			// Ignore the error: if the token is invalid, the next store call of the request fails
+			// anyway.
 			_, _ = g.caller(ctx, c)
 		}
 	}()
@@ -110,8 +112,9 @@ func (g *Gate) tokenCaller(ctx context.Context, token string) (kv.Caller, error)
 	return g.auth.TokenCaller(ctx, sha256.Sum256([]byte(token)))
 }
 
-// mayBeNewer reports whether the token may be newer than the state that this member has applied. A lagging member would not know such a
-// token, and might not even know that authentication is enabled.
+// mayBeNewer reports whether the token may be newer than the state that this member has applied. A
+// lagging member would not know such a token, and might not even know that authentication is
+// enabled.
 func (g *Gate) mayBeNewer(token string) bool {
 	if strings.HasPrefix(token, kv.TokenPrefix) || strings.HasPrefix(token, trust.TokenPrefix) ||
 		g.cfg.Tokens.jwt != nil && strings.Count(token, ".") == 2 {

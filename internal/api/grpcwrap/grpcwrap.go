@@ -8,9 +8,9 @@ import (
 	"google.golang.org/grpc"
 )
 
-// Wrap returns a registrar that lets the caller wrap the handlers of gRPC services before they are registered with s. The first
-// callback is called for each unary method, and the second for each streaming method. Each receives a copy of the method's description,
-// and may replace its Handler.
+// Wrap returns a registrar that lets the caller wrap the handlers of gRPC services before they are
+// registered with s. The first callback is called for each unary method, and the second for each
+// streaming method. Each receives a copy of the method's description, and may replace its Handler.
 func Wrap(
 	s grpc.ServiceRegistrar, unary func(service string, m *grpc.MethodDesc), stream func(service string, m *grpc.StreamDesc),
 ) grpc.ServiceRegistrar {

@@ -21,8 +21,8 @@ func Bind[Q, A any](e *wire.Endpoint[Q, A], handle func(context.Context, *Q) (A,
 	return BindRequest(e, func(r *Request, body *Q) (A, error) { return handle(r.Context(), body) })
 }
 
-// BindRequest is like [Bind], but also passes the [Request] to handle. Use it if handle needs the value of the path's wildcard, the
-// query parameters or Request.Store.
+// BindRequest is like [Bind], but also passes the [Request] to handle. Use it if handle needs the
+// value of the path's wildcard, the query parameters or Request.Store.
 func BindRequest[Q, A any](e *wire.Endpoint[Q, A], handle func(*Request, *Q) (A, error)) Route {
 	return BindWriter(e, func(w http.ResponseWriter, r *Request, body *Q) error {
 		result, err := handle(r, body)
@@ -33,7 +33,8 @@ func BindRequest[Q, A any](e *wire.Endpoint[Q, A], handle func(*Request, *Q) (A,
 	})
 }
 
-// BindWriter is like [Bind], for a handler that writes the response itself: in parts, or in several formats.
+// BindWriter is like [Bind], for a handler that writes the response itself: in parts, or in several
+// formats.
 func BindWriter[Q, A any](e *wire.Endpoint[Q, A], handle func(http.ResponseWriter, *Request, *Q) error) Route {
 	route := Route{
 		Method: e.Method, Path: e.Path, Right: e.Right, Public: e.Public, Lenient: e.Lenient, Body: e.MaxBody, Events: e.Events,

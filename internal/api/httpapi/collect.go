@@ -6,12 +6,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// These constants estimate the memory that a handler needs to decode one key and add it to the response. The estimate is bytesPerKey +
-// copiesOfText*n, where n is the number of key and value bytes that the handler keeps.
+// These constants estimate the memory that a handler needs to decode one key and add it to the
+// response. The estimate is bytesPerKey + copiesOfText*n, where n is the number of key and value
+// bytes that the handler keeps.
 const bytesPerKey, copiesOfText = 1 << 10, 4
 
-// Collecting wraps a store so that each read reserves memory for its result. It is for HTTP handlers that collect the results of
-// several reads.
+// Collecting wraps a store so that each read reserves memory for its result. It is for HTTP
+// handlers that collect the results of several reads.
 //
 // Given a key-value pair, the callback returns how many of its bytes the handler keeps in memory.
 func Collecting(s Store, text func(*kv.KeyValue) int) Store {

@@ -18,13 +18,14 @@ func WriteError(w http.ResponseWriter, err error) {
 	WriteJSON(w, status, e)
 }
 
-// Invalid returns the error for an invalid request. next is advice on how to correct the request; see [kv.NextStep].
+// Invalid returns the error for an invalid request. next is advice on how to correct the request;
+// see [kv.NextStep].
 func Invalid(message, next string) error {
 	return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "%s; nothing was done", message), next)
 }
 
-// Lost converts [kv.ErrLeaseNotFound] to [coord.ErrLost], and adds advice for a client that has lost its lock or job. It returns
-// other errors unchanged.
+// Lost converts [kv.ErrLeaseNotFound] to [coord.ErrLost], and adds advice for a client that has
+// lost its lock or job. It returns other errors unchanged.
 func Lost(err error) error {
 	if errors.Is(err, kv.ErrLeaseNotFound) {
 		err = coord.ErrLost

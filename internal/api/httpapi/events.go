@@ -17,11 +17,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// KeepAlive is the default maximum time without data. A stream then sends a keep-alive, so that proxies do
-// not close the connection. nginx closes a connection after 60 s without data.
+// KeepAlive is the default maximum time without data. A stream then sends a keep-alive, so that
+// proxies do not close the connection. nginx closes a connection after 60 s without data.
 const KeepAlive = 15 * time.Second
 
-// minHeartbeat is the shortest keep-alive interval that a client can request with the query parameter "heartbeat".
+// minHeartbeat is the shortest keep-alive interval that a client can request with the query
+// parameter "heartbeat".
 const minHeartbeat = 100 * time.Millisecond
 
 const eventType = "text/event-stream"
@@ -31,11 +32,11 @@ type Streams struct {
 	// Interval is the maximum time without data after which a stream sends a keep-alive; default
 	// [KeepAlive].
 	Interval time.Duration
-	// Admit is called before a stream starts. It returns an error if the client has reached a limit.
-	// The stream calls release when it has ended. Default: no limit.
+	// Admit is called before a stream starts. It returns an error if the client has reached a
+	// limit. The stream calls release when it has ended. Default: no limit.
 	Admit func(r *Request) (release func(), err error)
-	// AddMemory charges the extra memory of a stream ([Hooks.Memory]) to its client, until remove is called. It returns an error if a
-	// memory limit would be exceeded. Default: no limit.
+	// AddMemory charges the extra memory of a stream ([Hooks.Memory]) to its client, until remove
+	// is called. It returns an error if a memory limit would be exceeded. Default: no limit.
 	AddMemory func(ctx context.Context, bytes int64) (remove func(), err error)
 
 	mu     sync.Mutex
@@ -99,7 +100,8 @@ type Stream struct {
 	ended bool
 }
 
-// Hooks contains the callbacks of an event stream, and the amount of additional memory that the stream needs.
+// Hooks contains the callbacks of an event stream, and the amount of additional memory that the
+// stream needs.
 type Hooks struct {
 	// KeepAlive is called when the stream has been idle for the keep-alive interval. The function
 	// must cause the stream to send data soon. If KeepAlive is nil, the stream sends a comment
@@ -113,18 +115,18 @@ type Hooks struct {
 
 // Event is one server-sent event.
 type Event struct {
-	// ID is the event ID, which a browser sends in the header Last-Event-ID when it reconnects. If ID is empty, the browser keeps the
-	// ID of an earlier event.
+	// ID is the event ID, which a browser sends in the header Last-Event-ID when it reconnects. If
+	// ID is empty, the browser keeps the ID of an earlier event.
 	ID string
 	// Type is the event type that the browser reports; default "message".
 	Type string
-	// Data is the content of the server-sent event, usually JSON. If Data is empty, the browser reports no event, and only remembers
-	// the event ID.
+	// Data is the content of the server-sent event, usually JSON. If Data is empty, the browser
+	// reports no event, and only remembers the event ID.
 	Data []byte
 }
 
-// Stream responds to r with an event stream. The stream stays open after the HTTP handler has returned, until the client disconnects or
-// the returned Stream is closed.
+// Stream responds to r with an event stream. The stream stays open after the HTTP handler has
+// returned, until the client disconnects or the returned Stream is closed.
 func (r *Request) Stream(w http.ResponseWriter, h Hooks) (*Stream, error) {
 	s, err := r.NewStream(h)
 	if err != nil {
@@ -133,8 +135,8 @@ func (r *Request) Stream(w http.ResponseWriter, h Hooks) (*Stream, error) {
 	return s, s.Start(w)
 }
 
-// NewStream returns a stream that has not started, so that the handler can still return an error. The
-// caller must call Start or Close.
+// NewStream returns a stream that has not started, so that the handler can still return an error.
+// The caller must call Start or Close.
 func (r *Request) NewStream(h Hooks) (*Stream, error) {
 	s := &Stream{streams: r.streams, release: func() {}, hooks: h, head: r.Method == http.MethodHead}
 	requested := r.Params.Duration("heartbeat")
@@ -247,18 +249,20 @@ const retryMillis = 1000
 
 // WriteStreamError sends err as the response to a request for an event stream.
 func WriteStreamError(w http.ResponseWriter, r *http.Request, err error) {
-	// If a reconnecting client hits a limit, treat the error as temporary, because the client's previous connection often still
-	// counts towards the limit.
+	// If a reconnecting client hits a limit, treat the error as temporary, because the client's
+	// previous connection often still counts towards the limit.
 	limited := kv.CodeOf(err) == kv.ResourceExhausted && r.Header.Get("Last-Event-ID") != ""
 	temporary := kv.CodeOf(err) == kv.Unavailable || limited
-	// If the client expects server-sent events, send a temporary error as an event, with the HTTP status 200. Do this only for GET. For
-	// a write request, the client would mistake 200 for success.
+	// If the client expects server-sent events, send a temporary error as an event, with the HTTP
+	// status 200. Do this only for GET. For a write request, the client would mistake 200 for
+	// success.
 	isStream := r.Method == http.MethodGet && AcceptsEvents(r)
 	if !temporary || !isStream {
 		WriteError(w, err)
 		return
 	}
-	// Send the temporary error as an event with HTTP status 200. After any other status, browsers would not reconnect.
+	// Send the temporary error as an event with HTTP status 200. After any other status, browsers
+	// would not reconnect.
 	e := failedEvent(err)
 	w.Header().Set("Content-Type", eventType)
 	w.Header().Set("Cache-Control", "no-store")
@@ -266,7 +270,8 @@ func WriteStreamError(w http.ResponseWriter, r *http.Request, err error) {
 	_, _ = fmt.Fprintf(w, "retry: %d\n%s", retryMillis, e.encode()) // the client may have closed the connection
 }
 
-// AcceptsEvents reports whether the client requests an event stream, as the EventSource of a browser does.
+// AcceptsEvents reports whether the client requests an event stream, as the EventSource of a
+// browser does.
 func AcceptsEvents(r *http.Request) bool { return Accepts(r.Header, eventType) }
 
 func failedEvent(err error) Event {
@@ -295,8 +300,9 @@ func (s *Stream) Close() {
 // closed.
 func (s *Stream) Send(e Event) error { return s.write(e.encode()) }
 
-// SendParts is like Send, but writes a large event in several parts. The callback produces the data by calling send(part) for each part
-// except the last. The callback returns the last part, which must not be empty.
+// SendParts is like Send, but writes a large event in several parts. The callback produces the data
+// by calling send(part) for each part except the last. The callback returns the last part, which
+// must not be empty.
 func (s *Stream) SendParts(id string, encode func(send Parts) (rest []byte)) (err error) {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -314,8 +320,8 @@ func (s *Stream) SendParts(id string, encode func(send Parts) (rest []byte)) (er
 	return s.writeLocked(appendLastData(slices.Grow(out, len(rest)+32), rest))
 }
 
-// SendData sends an event that has no ID. It sends the data in parts, because otherwise the server would hold a second copy
-// of the data for as long as a slow client reads the event.
+// SendData sends an event that has no ID. It sends the data in parts, because otherwise the server
+// would hold a second copy of the data for as long as a slow client reads the event.
 func (s *Stream) SendData(data []byte) error {
 	return s.SendParts("", func(send Parts) []byte {
 		for ; len(data) > 2*PartBytes; data = data[PartBytes:] {
@@ -325,7 +331,8 @@ func (s *Stream) SendData(data []byte) error {
 	})
 }
 
-// Fail closes the stream. If the stream has started, Fail first sends an event of the type "failed" with an error.
+// Fail closes the stream. If the stream has started, Fail first sends an event of the type "failed"
+// with an error.
 func (s *Stream) Fail(err error) {
 	if s.started() {
 		defer time.AfterFunc(CallTimeout, s.Close).Stop() // for a client that does not read
@@ -366,7 +373,8 @@ func (s *Stream) resetIdle() {
 	switch {
 	case s.ended:
 	case s.idle == nil:
-		// Create the keep-alive timer only now that the HTTP header is being written, so that no keep-alive can precede the header.
+		// Create the keep-alive timer only now that the HTTP header is being written, so that no
+		// keep-alive can precede the header.
 		s.idle = time.AfterFunc(s.interval(), s.onIdle)
 	default:
 		s.idle.Reset(s.interval())
@@ -378,7 +386,8 @@ func (s *Stream) onIdle() {
 	case s.ctx.Err() != nil:
 	case s.hooks.KeepAlive != nil:
 		s.hooks.KeepAlive()
-		// Restart the timer only after KeepAlive has returned. Otherwise, calls of KeepAlive would pile up while it blocks.
+		// Restart the timer only after KeepAlive has returned. Otherwise, calls of KeepAlive would
+		// pile up while it blocks.
 		s.resetIdle()
 	default:
 		_ = s.write([]byte(":\n\n")) // a comment; write closes the stream after an error

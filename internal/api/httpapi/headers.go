@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// checkHeaders rejects a request with a header that the route does not support and that is unsafe to ignore, such as
-// Content-Encoding, Content-Range or If-Match.
+// checkHeaders rejects a request with a header that the route does not support and that is unsafe
+// to ignore, such as Content-Encoding, Content-Range or If-Match.
 func (route *Route) checkHeaders(w http.ResponseWriter, r *Request) error {
 	if r.ContentLength != 0 {
 		for coding := range elements(r.Header["Content-Encoding"]) {
@@ -35,8 +35,8 @@ func (route *Route) checkHeaders(w http.ResponseWriter, r *Request) error {
 	return r.RejectConditions()
 }
 
-// applyWriteHeaders makes the writes through r.Store use the request ID and the lock's fencing token ([wire.FenceHeader]) that the
-// client has sent.
+// applyWriteHeaders makes the writes through r.Store use the request ID and the lock's fencing
+// token ([wire.FenceHeader]) that the client has sent.
 func (route *Route) applyWriteHeaders(r *Request) error {
 	ids, fences := len(r.Header[wire.RequestIDHeader])+len(r.Header[wire.IdempotencyHeader]), r.Header[wire.FenceHeader]
 	ids += len(r.Params.All(wire.RequestIDParam))
@@ -77,8 +77,8 @@ func (s fencedStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return s.fenced.Txn(ctx, t)
 }
 
-// rejectBody returns an error if a write request has a body although the route reads none. Otherwise, options that the client has
-// put into the body would be silently ignored.
+// rejectBody returns an error if a write request has a body although the route reads none.
+// Otherwise, options that the client has put into the body would be silently ignored.
 func (route *Route) rejectBody(r *Request) error {
 	ignored := route.Method == http.MethodDelete
 	if route.Declaration != nil {
@@ -96,10 +96,12 @@ func (route *Route) rejectBody(r *Request) error {
 
 func (r *Request) isRead() bool { return r.Method == http.MethodGet || r.Method == http.MethodHead }
 
-// RejectConditions rejects the headers If-Match and If-None-Match. Call it for resources without an ETag.
+// RejectConditions rejects the headers If-Match and If-None-Match. Call it for resources without an
+// ETag.
 func (r *Request) RejectConditions() error {
 	noneMatch := r.Header["If-None-Match"]
-	// Tolerate ETags in If-None-Match on a read, because HTTP caches send them. They cannot match, since this resource has no ETag.
+	// Tolerate ETags in If-None-Match on a read, because HTTP caches send them. They cannot match,
+	// since this resource has no ETag.
 	if len(r.Header["If-Match"]) == 0 && (len(noneMatch) == 0 || r.isRead() && noneMatch[0] != "*") {
 		return nil
 	}
@@ -108,8 +110,8 @@ func (r *Request) RejectConditions() error {
 		`remove the header; to change keys on a condition, use POST /v1/txn with the field "if"`)
 }
 
-// Accepts reports whether the Accept header lists mediaType with a weight above 0 (RFC 9110, section 12.4.2). Wildcards such as text/*
-// do not count.
+// Accepts reports whether the Accept header lists mediaType with a weight above 0 (RFC 9110,
+// section 12.4.2). Wildcards such as text/* do not count.
 func Accepts(h http.Header, mediaType string) bool { return lists(h["Accept"], mediaType) }
 
 // AcceptsEncoding is like [Accepts], for the header Accept-Encoding.

@@ -199,7 +199,8 @@ func TestStreamEnds(t *testing.T) {
 	}
 }
 
-// TestStreamClosedBeforeStart checks that the client receives an error if the stream was closed before its start.
+// TestStreamClosedBeforeStart checks that the client receives an error if the stream was closed
+// before its start.
 func TestStreamClosedBeforeStart(t *testing.T) {
 	resp := openStream(t, new(Streams), &Route{Method: "GET", Path: "/", Events: true, Serve: func(w http.ResponseWriter, r *Request) error {
 		s, err := r.NewStream(Hooks{})

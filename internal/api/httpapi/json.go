@@ -25,8 +25,8 @@ func WriteJSONText(w http.ResponseWriter, status int, text []byte) {
 	_, _ = w.Write(text) // the client may have closed the connection
 }
 
-// JSONParts prepares a JSON response with the status 200 that is sent in parts. Each call of the returned function writes the next
-// part.
+// JSONParts prepares a JSON response with the status 200 that is sent in parts. Each call of the
+// returned function writes the next part.
 func JSONParts(w http.ResponseWriter) Parts {
 	setJSONHeader(w)
 	return func(part []byte) { _, _ = w.Write(part) } // the client may have closed the connection
@@ -61,11 +61,13 @@ func AppendString(out, text []byte) []byte { return append(appendEscaped(append(
 // PartBytes is the buffer size in bytes at which a long response is flushed to the client.
 const PartBytes = 32 << 10
 
-// Parts is a function that sends the next piece of a long JSON response, so that the whole response is never in memory. This matters
-// because JSON escaping can make a value six times as long. A piece does not end with a newline.
+// Parts is a function that sends the next piece of a long JSON response, so that the whole response
+// is never in memory. This matters because JSON escaping can make a value six times as long. A
+// piece does not end with a newline.
 type Parts func(part []byte)
 
-// Flush sends the buffer if it holds at least PartBytes bytes, and returns it emptied. A smaller buffer is returned unchanged.
+// Flush sends the buffer if it holds at least PartBytes bytes, and returns it emptied. A smaller
+// buffer is returned unchanged.
 func (send Parts) Flush(out []byte) []byte {
 	if len(out) < PartBytes {
 		return out
@@ -74,8 +76,8 @@ func (send Parts) Flush(out []byte) []byte {
 	return out[:0]
 }
 
-// AppendText appends a JSON field with the given name and the value b to the buffer out. Unlike the function [AppendText], it sends the
-// buffer whenever it is full, even in the middle of the value.
+// AppendText appends a JSON field with the given name and the value b to the buffer out. Unlike the
+// function [AppendText], it sends the buffer whenever it is full, even in the middle of the value.
 func (send Parts) AppendText(out []byte, name string, b []byte) []byte {
 	out = append(append(out, '"'), name...)
 	start, encode := `":"`, appendEscaped

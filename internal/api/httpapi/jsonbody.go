@@ -56,8 +56,9 @@ func decodeJSON(body []byte, into any, limits strictjson.Limits) error {
 	return invalidBody(limits.Unmarshal(text, into))
 }
 
-// JSONText checks that body is a JSON value of any type. It returns that value in UTF-8, without surrounding white space. Like
-// [DecodeJSON], it rejects duplicate field names, invalid UTF-8 and unpaired surrogates.
+// JSONText checks that body is a JSON value of any type. It returns that value in UTF-8, without
+// surrounding white space. Like [DecodeJSON], it rejects duplicate field names, invalid UTF-8 and
+// unpaired surrogates.
 func JSONText(body []byte) ([]byte, error) {
 	text, err := toUTF8(body)
 	switch {
@@ -77,8 +78,8 @@ func invalidBody(err error) error {
 	return kv.Errorf(kv.InvalidArgument, "invalid request body: %v", err)
 }
 
-// toUTF8 removes surrounding white space and a byte-order mark. It converts UTF-16 with a byte-order
-// mark, which Windows programs write.
+// toUTF8 removes surrounding white space and a byte-order mark. It converts UTF-16 with a
+// byte-order mark, which Windows programs write.
 func toUTF8(body []byte) (text []byte, err error) {
 	text = bytes.TrimPrefix(body, []byte("\uFEFF"))
 	if bytes.HasPrefix(body, []byte{0xff, 0xfe}) || bytes.HasPrefix(body, []byte{0xfe, 0xff}) {

@@ -45,7 +45,8 @@ func TestDecodeJSON(t *testing.T) {
 	}
 }
 
-// FuzzJSONText checks that the checker handles all valid JSON, and that only valid JSON is accepted.
+// FuzzJSONText checks that the checker handles all valid JSON, and that only valid JSON is
+// accepted.
 func FuzzJSONText(f *testing.F) {
 	for _, seed := range []string{`1`, `"\\"`, `[1 ,[],{"a":{"a":null}},"\""]`, `{"":[true],"b":-1e3}`, strings.Repeat("[", 20_000)} {
 		f.Add(seed)

@@ -72,8 +72,8 @@ func (p *Params) Has(name string) bool { return p.values.Has(name) }
 // All returns all values of a parameter that can be repeated.
 func (p *Params) All(name string) []string { return p.values[name] }
 
-// Text returns the value of a request parameter, or "" if it is absent. If the parameter is present but empty, Text records an error in
-// p, because the client has probably used an unset variable.
+// Text returns the value of a request parameter, or "" if it is absent. If the parameter is present
+// but empty, Text records an error in p, because the client has probably used an unset variable.
 func (p *Params) Text(name string) string {
 	text := p.TextOrEmpty(name)
 	if text == "" && p.Has(name) {
@@ -82,7 +82,8 @@ func (p *Params) Text(name string) string {
 	return text
 }
 
-// TextOrEmpty returns the value of a parameter. Unlike [Params.Text], it accepts an empty value, such as an empty key prefix.
+// TextOrEmpty returns the value of a parameter. Unlike [Params.Text], it accepts an empty value,
+// such as an empty key prefix.
 func (p *Params) TextOrEmpty(name string) string {
 	all := p.values[name]
 	if len(all) > 1 {
@@ -94,7 +95,8 @@ func (p *Params) TextOrEmpty(name string) string {
 	return all[0]
 }
 
-// Number parses the named parameter as an integer >= 0. It returns 0 if the request does not have the parameter.
+// Number parses the named parameter as an integer >= 0. It returns 0 if the request does not have
+// the parameter.
 func (p *Params) Number(name string) int64 {
 	text := p.TextOrEmpty(name)
 	if !p.Has(name) {
@@ -108,7 +110,8 @@ func (p *Params) Number(name string) int64 {
 	return n
 }
 
-// Positive is like [Params.Number], but also rejects the value 0. It returns 0 if the request does not have the parameter.
+// Positive is like [Params.Number], but also rejects the value 0. It returns 0 if the request does
+// not have the parameter.
 func (p *Params) Positive(name string) int64 {
 	n := p.Number(name)
 	if n == 0 && p.Has(name) {
@@ -132,8 +135,8 @@ func (p *Params) Duration(name string) time.Duration {
 	return d
 }
 
-// Flag returns the value of a boolean query parameter. Both ?keys-only and ?keys-only=true give true. A missing parameter and
-// ?keys-only=false give false. The value is case-insensitive.
+// Flag returns the value of a boolean query parameter. Both ?keys-only and ?keys-only=true give
+// true. A missing parameter and ?keys-only=false give false. The value is case-insensitive.
 func (p *Params) Flag(name string) bool {
 	switch text := p.TextOrEmpty(name); strings.ToLower(text) {
 	case "", "true":
@@ -145,7 +148,8 @@ func (p *Params) Flag(name string) bool {
 	return false
 }
 
-// Lease returns the value of a parameter that is a lease ID, or 0 if the request does not have the parameter.
+// Lease returns the value of a parameter that is a lease ID, or 0 if the request does not have the
+// parameter.
 func (p *Params) Lease(name string) kv.LeaseID {
 	id, err := strconv.ParseInt(p.TextOrEmpty(name), 16, 64)
 	if p.Has(name) && (err != nil || id <= 0) {
@@ -156,14 +160,16 @@ func (p *Params) Lease(name string) kv.LeaseID {
 	return kv.LeaseID(id)
 }
 
-// Require records an error if the parameter called name is missing or empty. Err returns this error.
+// Require records an error if the parameter called name is missing or empty. Err returns this
+// error.
 func (p *Params) Require(name, example string) {
 	if p.TextOrEmpty(name) == "" {
 		p.fail(kv.Errorf(kv.InvalidArgument, "the parameter %s is missing; nothing was done", name), "add it, as in "+name+"="+example)
 	}
 }
 
-// Exclude records an error if the request combines the first of the given parameters with any of the others.
+// Exclude records an error if the request combines the first of the given parameters with any of
+// the others.
 func (p *Params) Exclude(name string, others ...string) {
 	for _, other := range others {
 		if p.Has(name) && p.Has(other) {

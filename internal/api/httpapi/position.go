@@ -9,11 +9,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Position is the ID of a server-sent event, in the form REVISION@CLUSTER. The revision alone would be ambiguous: a recreated cluster
-// uses the same revision numbers again, but has another cluster ID.
+// Position is the ID of a server-sent event, in the form REVISION@CLUSTER. The revision alone would
+// be ambiguous: a recreated cluster uses the same revision numbers again, but has another cluster
+// ID.
 type Position struct {
 	Revision kv.Revision
-	// Cluster is 0 if the client has sent an event ID without a cluster ID. Concord 0.2.0 used such event IDs.
+	// Cluster is 0 if the client has sent an event ID without a cluster ID. Concord 0.2.0 used such
+	// event IDs.
 	Cluster kv.ClusterID
 }
 
@@ -43,7 +45,8 @@ func (r *Request) LastPosition() (_ Position, ok bool, _ error) {
 	return Position{kv.Revision(n), kv.ClusterID(id)}, true, nil
 }
 
-// OtherCluster returns the error for a request that is meant for a different cluster. own is the ID of this member's cluster.
+// OtherCluster returns the error for a request that is meant for a different cluster. own is the ID
+// of this member's cluster.
 func OtherCluster(own kv.ClusterID) error {
 	return fmt.Errorf("%w: this member belongs to cluster %s; nothing was done", wire.ErrOtherCluster, own)
 }

@@ -8,18 +8,19 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// These constants limit how many HTTP clients with request IDs a member admits. The limits are needed because the cluster stores at
-// most 100,000 such clients, and cannot evict a client that was active within clientLifetime. clientsPerUser and keysPerUser (for
-// idempotency keys) apply to one user. For all users together, a member admits twice as many. Even with nine members, part of the
-// 100,000 therefore remains for clients of the gRPC API.
+// These constants limit how many HTTP clients with request IDs a member admits. The limits are
+// needed because the cluster stores at most 100,000 such clients, and cannot evict a client that
+// was active within clientLifetime. clientsPerUser and keysPerUser (for idempotency keys) apply to
+// one user. For all users together, a member admits twice as many. Even with nine members, part of
+// the 100,000 therefore remains for clients of the gRPC API.
 const (
 	clientsPerUser = 4000
 	keysPerUser    = 1000
 	clientLifetime = 5 * time.Minute
 )
 
-// recentClients limits how many different clients may send request IDs to this member. It forgets a client that has been idle for
-// [clientLifetime]. The zero value is ready for use.
+// recentClients limits how many different clients may send request IDs to this member. It forgets a
+// client that has been idle for [clientLifetime]. The zero value is ready for use.
 type recentClients struct {
 	mu      sync.Mutex
 	byID    map[[16]byte]*list.Element
@@ -33,8 +34,8 @@ type recentClient struct {
 	last time.Time
 }
 
-// admit records that user has sent a request with the given client ID. It rejects a new ID if the user has recently used too many
-// different IDs.
+// admit records that user has sent a request with the given client ID. It rejects a new ID if the
+// user has recently used too many different IDs.
 func (r *recentClients) admit(user string, id [16]byte, userLimit int) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -48,8 +49,8 @@ func (r *recentClients) admit(user string, id [16]byte, userLimit int) error {
 		return nil
 	}
 	r.expire(now)
-	// Reject the new client ID if this user already has at least as many IDs as there are free places in r.byID. This leaves room for
-	// other users. The capacity of r.byID is 2*userLimit.
+	// Reject the new client ID if this user already has at least as many IDs as there are free
+	// places in r.byID. This leaves room for other users. The capacity of r.byID is 2*userLimit.
 	if r.perUser[user] >= 2*userLimit-len(r.byID) {
 		return kv.WithNextStep(kv.ErrTooManyClients,
 			"wait up to five minutes; send Concord-Request-ID: CLIENT:NUMBER, with the same CLIENT in all requests of a process")

@@ -21,14 +21,16 @@ var requestIDPattern = regexp.MustCompile(`^([A-Za-z0-9_-]{16,64}):([1-9][0-9]{0
 // maxIdempotencyKey is the maximum length of the header Idempotency-Key in bytes.
 const maxIdempotencyKey = 255
 
-// admitRequestID returns the [kv.RequestID] with which the store detects retries of this HTTP request. It fails if the user has
-// recently sent too many different client IDs or idempotency keys.
+// admitRequestID returns the [kv.RequestID] with which the store detects retries of this HTTP
+// request. It fails if the user has recently sent too many different client IDs or idempotency
+// keys.
 func (r *Request) admitRequestID() (id kv.RequestID, err error) {
 	user := ""
 	if c := kv.CallerOf(r.ctx); c != nil {
 		user = trust.AuthorName(c)
-		// Identify an access token by its ID as well as its name, because names can be reused. Otherwise a new token could repeat a
-		// request ID of the old token, and receive a saved result that it may not read.
+		// Identify an access token by its ID as well as its name, because names can be reused.
+		// Otherwise a new token could repeat a request ID of the old token, and receive a saved
+		// result that it may not read.
 		if strings.HasPrefix(user, "token:") {
 			user += " " + strconv.FormatUint(c.Token, 16)
 		}
@@ -50,8 +52,8 @@ func (r *Request) admitRequestID() (id kv.RequestID, err error) {
 	return id, r.Member.clients.admit(trust.Account(user), id.Client, clientsPerUser)
 }
 
-// Seed returns bytes that are derived from the request ID: they are equal for all retries of a request, and differ between requests.
-// It returns nil if the request has no request ID.
+// Seed returns bytes that are derived from the request ID: they are equal for all retries of a
+// request, and differ between requests. It returns nil if the request has no request ID.
 func (r *Request) Seed() []byte {
 	if r.once == nil {
 		return nil
@@ -64,8 +66,8 @@ func (r *Request) Seed() []byte {
 	return sum[:]
 }
 
-// Repeatable returns a store for writes that are safe to execute twice. It sends them without the request ID, which stays available for
-// the one write that must not be repeated.
+// Repeatable returns a store for writes that are safe to execute twice. It sends them without the
+// request ID, which stays available for the one write that must not be repeated.
 func (r *Request) Repeatable() Store {
 	if r.once == nil {
 		return r.Store
@@ -73,8 +75,9 @@ func (r *Request) Repeatable() Store {
 	return r.once.Store
 }
 
-// UnlessDone returns nil if r is a retry of a write that has already succeeded, and otherwise the given error. Call it before rejecting
-// a write: for example, a retried delete must not fail with "not found".
+// UnlessDone returns nil if r is a retry of a write that has already succeeded, and otherwise the
+// given error. Call it before rejecting a write: for example, a retried delete must not fail with
+// "not found".
 //
 // Pass any key that the client may read and write. The key is not changed.
 func (r *Request) UnlessDone(key string, refusal error) error {
@@ -92,14 +95,15 @@ func (r *Request) UnlessDone(key string, refusal error) error {
 
 // Never wraps op in a transaction whose condition is always false.
 //
-// Use it to detect a retry without writing anything. If the store has seen the transaction's request ID before, it returns the original
-// request's result.
+// Use it to detect a retry without writing anything. If the store has seen the transaction's
+// request ID before, it returns the original request's result.
 func Never(op kv.Op) kv.Txn {
 	return kv.Txn{Compare: []kv.Compare{{Key: op.Key, Target: kv.CompareMod, Relation: kv.Less}}, Success: []kv.Op{op}}
 }
 
-// onceStore attaches a request ID to write transactions until the first one returns without an error. Reusing the ID after an error is
-// safe, because the store does not remember failed requests.
+// onceStore attaches a request ID to write transactions until the first one returns without an
+// error. Reusing the ID after an error is safe, because the store does not remember failed
+// requests.
 type onceStore struct {
 	Store
 	id   kv.RequestID
@@ -122,8 +126,9 @@ func (s *onceStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return res, nil
 }
 
-// checkResult returns an error if the result res does not match the operations of t. A mismatch means that the request ID was used
-// before, and the store has returned the result of that earlier request.
+// checkResult returns an error if the result res does not match the operations of t. A mismatch
+// means that the request ID was used before, and the store has returned the result of that earlier
+// request.
 func checkResult(t *kv.Txn, res *kv.TxnResult) error {
 	ops := t.Success
 	if !res.Succeeded {

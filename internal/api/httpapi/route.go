@@ -1,9 +1,9 @@
 // Package httpapi contains the parts that all routes of Concord's HTTP API share: registration,
 // query parameters, JSON, errors and event streams. api/openapi.yaml describes the routes.
 //
-// To add an endpoint, declare it in package wire, and pass it with its handler to [Bind] in the function
-// Routes of a package below this one. Then run 'go generate ./api', and add the expected right to the
-// table named "pages" in server/rights_table_test.go.
+// To add an endpoint, declare it in package wire, and pass it with its handler to [Bind] in the
+// function Routes of a package below this one. Then run 'go generate ./api', and add the expected
+// right to the table named "pages" in server/rights_table_test.go.
 package httpapi
 
 import (
@@ -33,26 +33,28 @@ var consulPaths = []string{"/v1/kv", "/v1/session", "/v1/catalog", "/v1/health",
 const (
 	// defaultBody is the maximum size in bytes of a request body, unless [Route.Body] is set.
 	defaultBody = 64 << 10
-	// firstRead limits how many bytes are allocated for a request body in advance, whatever its Content-Length. The buffer grows as
-	// more data arrives.
+	// firstRead limits how many bytes are allocated for a request body in advance, whatever its
+	// Content-Length. The buffer grows as more data arrives.
 	firstRead = 64 << 10
 	// CallTimeout is the timeout of a request after its body has arrived. Event streams have none.
 	CallTimeout = 10 * time.Second
 )
 
-// Handler serves a request. If it returns an error, the caller sends the error as JSON. In this case,
-// the handler must not have written a response.
+// Handler serves a request. If it returns an error, the caller sends the error as JSON. In this
+// case, the handler must not have written a response.
 type Handler func(w http.ResponseWriter, r *Request) error
 
 // Route is one method and path of the API.
 type Route struct {
 	Method string
-	// Path is a pattern of [http.ServeMux]. Only its last segment may be a wildcard, whose value appears in [Request.Name]:
+	// Path is a pattern of [http.ServeMux]. Only its last segment may be a wildcard, whose value
+	// appears in [Request.Name]:
 	//   - {name} matches one segment.
-	//   - {name...} matches the rest of the path. The percent-decoded value can contain any bytes, even "//" and "..".
+	//   - {name...} matches the rest of the path. The percent-decoded value can contain any bytes,
+	//     even "//" and "..".
 	Path string
-	// Right is the privilege that a caller needs to use this route. The permissions for individual keys are checked separately, by the
-	// store.
+	// Right is the privilege that a caller needs to use this route. The permissions for individual
+	// keys are checked separately, by the store.
 	Right kv.Right
 	// Public is true if the route needs no credentials. Its caller is always anonymous.
 	Public bool
@@ -61,61 +63,69 @@ type Route struct {
 	// Params contains the names of all query parameters that the route accepts. The server rejects
 	// a request with an unknown parameter.
 	Params []string
-	// Lenient is true for the routes of Concord's first release. They ignore unknown query parameters.
+	// Lenient is true for the routes of Concord's first release. They ignore unknown query
+	// parameters.
 	Lenient bool
 	// Body is the maximum size of the request body in bytes; default 64 KiB.
 	Body int64
-	// BodyFollowsSetting is true if the size limit in the field Body is derived from the server setting max-request-bytes.
+	// BodyFollowsSetting is true if the size limit in the field Body is derived from the server
+	// setting max-request-bytes.
 	BodyFollowsSetting bool
-	// Events is true for a route that sends server-sent events with [Request.Stream]. Such a route has no timeout. It also accepts the
-	// login token in a cookie, because browsers cannot set headers for an event stream.
+	// Events is true for a route that sends server-sent events with [Request.Stream]. Such a route
+	// has no timeout. It also accepts the login token in a cookie, because browsers cannot set
+	// headers for an event stream.
 	Events bool
-	// Conditional is true for a route whose handler evaluates If-Match and If-None-Match. For other routes,
-	// the server calls [Request.RejectConditions].
+	// Conditional is true for a route whose handler evaluates If-Match and If-None-Match. For other
+	// routes, the server calls [Request.RejectConditions].
 	Conditional bool
-	// These fields say which optional headers the route supports. A route that writes data rejects the unsupported ones.
-	//   - RequestID: headers such as Idempotency-Key, which make retries safe. The handler must make its change in its first write
-	//     transaction, because later ones are not deduplicated.
+	// These fields say which optional headers the route supports. A route that writes data rejects
+	// the unsupported ones.
+	//   - RequestID: headers such as Idempotency-Key, which make retries safe. The handler must
+	//     make its change in its first write transaction, because later ones are not deduplicated.
 	//   - Fence: the fencing token of a lock, [wire.FenceHeader].
 	RequestID, Fence bool
-	// Declaration describes the typed API endpoint ([wire.Endpoint]) that this route implements. It is nil for routes that serve raw
-	// values or event streams.
+	// Declaration describes the typed API endpoint ([wire.Endpoint]) that this route implements. It
+	// is nil for routes that serve raw values or event streams.
 	Declaration *Declaration
 }
 
 // TakesRest reports whether r.Path ends with a multi-segment wildcard, such as {key...}.
 func (r *Route) TakesRest() bool { return strings.HasSuffix(r.Path, "...}") }
 
-// Store gives an HTTP handler access to the keys during one request. All calls run with the identity and the resource limits of the
-// requesting client.
+// Store gives an HTTP handler access to the keys during one request. All calls run with the
+// identity and the resource limits of the requesting client.
 type Store interface {
 	kv.Store
 	kv.CallbackWatcher
-	// Reserve reserves memory for an HTTP handler that keeps the results of several Store calls at once. bytes is the total size of
-	// these results.
+	// Reserve reserves memory for an HTTP handler that keeps the results of several Store calls at
+	// once. bytes is the total size of these results.
 	Reserve(bytes int64) error
 	// Release releases the memory that is reserved for the results of previous calls. These
 	// results must not be used any more.
 	Release()
 }
 
-// Member contains the functions of the local cluster member that HTTP handlers call, and the state that all requests share.
+// Member contains the functions of the local cluster member that HTTP handlers call, and the state
+// that all requests share.
 type Member struct {
 	Cluster func() kv.ClusterID
 	// Stopping ends when waiting requests must fail.
 	Stopping context.Context
-	// RequireLeader calls cancel if the cluster has had no leader for some seconds. Calling done stops this monitoring.
+	// RequireLeader calls cancel if the cluster has had no leader for some seconds. Calling done
+	// stops this monitoring.
 	RequireLeader func(cancel context.CancelCauseFunc) (done func())
-	// RequireProgress calls cancel if this member has been unable to follow the leader for some seconds. That happens if it lacks
-	// memory or cannot write its log. Calling done stops this monitoring.
+	// RequireProgress calls cancel if this member has been unable to follow the leader for some
+	// seconds. That happens if it lacks memory or cannot write its log. Calling done stops this
+	// monitoring.
 	RequireProgress func(cancel context.CancelCauseFunc) (done func())
 	// KeepLogin prevents the expiry of a request's login token until ctx ends.
 	KeepLogin func(ctx context.Context, r *http.Request)
 	// Elements may be nil in tests.
 	Elements ElementLimits
 
-	// These two tables hold the client IDs and the Idempotency-Key headers of recent requests. Each table has its own size limit, so
-	// that a flood of idempotency keys cannot evict the client IDs.
+	// These two tables hold the client IDs and the Idempotency-Key headers of recent requests. Each
+	// table has its own size limit, so that a flood of idempotency keys cannot evict the client
+	// IDs.
 	clients, idempotencyKeys recentClients
 }
 
@@ -124,12 +134,13 @@ type Request struct {
 	*http.Request
 	// Params contains the query parameters.
 	Params Params
-	// Name is the part of the URL path that matches the route's wildcard, such as {key...}. It is percent-decoded.
+	// Name is the part of the URL path that matches the route's wildcard, such as {key...}. It is
+	// percent-decoded.
 	Name string
 	// Store is the store for this request. It may be nil in tests of routes that do not use it.
 	Store Store
-	// Member gives HTTP handlers access to the local cluster member. All requests of a server share it. It may be nil in tests of
-	// routes that do not use it.
+	// Member gives HTTP handlers access to the local cluster member. All requests of a server share
+	// it. It may be nil in tests of routes that do not use it.
 	Member *Member
 
 	once      *onceStore // nil without a request ID
@@ -163,14 +174,14 @@ func (r *Request) end() {
 	}
 }
 
-// NewRequest wraps r in the [Request] that a route's handler receives. ctx carries the identity of the client. streams is nil if the
-// route serves no event stream.
+// NewRequest wraps r in the [Request] that a route's handler receives. ctx carries the identity of
+// the client. streams is nil if the route serves no event stream.
 func NewRequest(ctx context.Context, r *http.Request, store Store, streams *Streams) *Request {
 	return &Request{Request: r, Store: store, ctx: ctx, streams: streams}
 }
 
-// Context returns the context of the request, which contains the identity of the caller. The context has a deadline, unless the route
-// serves event streams.
+// Context returns the context of the request, which contains the identity of the caller. The
+// context has a deadline, unless the route serves event streams.
 func (r *Request) Context() context.Context { return r.ctx }
 
 // ReadBody returns the request body. It ends the context that [Request.Context] has returned
@@ -209,8 +220,9 @@ func (r *Request) errTooLarge(limit int64) error {
 	return kv.WithNextStep(err, "send a smaller body; no setting changes the limit of this route")
 }
 
-// Handle checks the parameters of a request and serves the request. It passes any error to the optional callback, and then writes the
-// error response. It returns the HTTP status of the error, or 200 without an error.
+// Handle checks the parameters of a request and serves the request. It passes any error to the
+// optional callback, and then writes the error response. It returns the HTTP status of the error,
+// or 200 without an error.
 func (route *Route) Handle(w http.ResponseWriter, r *Request, failed func(error)) (status int) {
 	err := route.serve(w, r)
 	if err == nil {
@@ -271,8 +283,8 @@ func (route *Route) serve(w http.ResponseWriter, r *Request) (err error) {
 	return route.Serve(w, r)
 }
 
-// NoRoute returns the handler for paths below [Prefix] that have no route. Its error names the valid
-// methods, or the route with the most similar path.
+// NoRoute returns the handler for paths below [Prefix] that have no route. Its error names the
+// valid methods, or the route with the most similar path.
 func NoRoute(routes []Route) http.HandlerFunc {
 	methods := map[string][]string{}
 	for _, r := range routes {
@@ -301,8 +313,9 @@ func NoRoute(routes []Route) http.HandlerFunc {
 	}
 }
 
-// ServeOtherMethod responds to a request whose path exists but does not support the request's HTTP method. The header Allow lists the
-// supported methods. The status is 200 for OPTIONS, and 405 otherwise.
+// ServeOtherMethod responds to a request whose path exists but does not support the request's HTTP
+// method. The header Allow lists the supported methods. The status is 200 for OPTIONS, and 405
+// otherwise.
 func ServeOtherMethod(w http.ResponseWriter, r *http.Request, allowed []string) {
 	listed := allowed
 	if get := slices.Index(allowed, http.MethodGet); get >= 0 {
@@ -317,8 +330,8 @@ func ServeOtherMethod(w http.ResponseWriter, r *http.Request, allowed []string) 
 	WriteJSON(w, http.StatusMethodNotAllowed, body)
 }
 
-// AddMemory adds bytes to the client's memory usage until remove is called. Use it for long-running requests. It fails if all
-// clients together would exceed their memory budget.
+// AddMemory adds bytes to the client's memory usage until remove is called. Use it for long-running
+// requests. It fails if all clients together would exceed their memory budget.
 func (r *Request) AddMemory(bytes int64) (remove func(), err error) {
 	if r.streams == nil || r.streams.AddMemory == nil {
 		return func() {}, nil

@@ -9,8 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// PastTime parses text as a time in the past. name is the parameter or field that errors mention. A time must contain its
-// time zone, because the member and the client can be in different zones.
+// PastTime parses text as a time in the past. name is the parameter or field that errors mention. A
+// time must contain its time zone, because the member and the client can be in different zones.
 func PastTime(name, text string) (pasttime.Moment, error) {
 	now := time.Now()
 	m, err := pasttime.Parse(text, now, nil)

@@ -17,15 +17,16 @@ type View struct {
 	Prefix string
 	// Read computes the body of the response from the current keys. The body must not be empty.
 	Read func(context.Context) ([]byte, error)
-	// Level is the consistency level with which the function Read reads the keys. Unless Level is [kv.Eventual], the event stream
-	// ends if the cluster has no leader.
+	// Level is the consistency level with which the function Read reads the keys. Unless Level is
+	// [kv.Eventual], the event stream ends if the cluster has no leader.
 	Level kv.ReadLevel
-	// Delay is the minimum time that an event stream waits after a change of the keys before it calls Read again.
+	// Delay is the minimum time that an event stream waits after a change of the keys before it
+	// calls Read again.
 	Delay time.Duration
 }
 
-// WantsStream reports whether the client asks for an event stream instead of a single response, either with the parameter "watch"
-// or with the header Accept.
+// WantsStream reports whether the client asks for an event stream instead of a single response,
+// either with the parameter "watch" or with the header Accept.
 func (r *Request) WantsStream() (bool, error) {
 	wanted := r.Params.Flag("watch") || AcceptsEvents(r.Request)
 	if !wanted && r.Params.Has("heartbeat") {
@@ -34,8 +35,8 @@ func (r *Request) WantsStream() (bool, error) {
 	return wanted, r.Params.Err()
 }
 
-// StreamView starts an event stream that sends the result of v.Read, first at once and then whenever this result has changed. It
-// returns when the stream has ended.
+// StreamView starts an event stream that sends the result of v.Read, first at once and then
+// whenever this result has changed. It returns when the stream has ended.
 func (r *Request) StreamView(w http.ResponseWriter, v View) error {
 	stream, err := r.NewStream(Hooks{Memory: waiterBytes + int64(len(r.URL.RawQuery))})
 	if err != nil {
@@ -69,11 +70,13 @@ func (r *Request) StreamView(w http.ResponseWriter, v View) error {
 	return nil
 }
 
-// After each call of [View.Read], an event stream pauses for restFactor times the duration of the call, but at most one second. The
-// pause limits the CPU time for a large response whose keys change often.
+// After each call of [View.Read], an event stream pauses for restFactor times the duration of the
+// call, but at most one second. The pause limits the CPU time for a large response whose keys
+// change often.
 const restFactor = 4
 
-// follow sends the result of v.Read now, and again whenever keys under v.Prefix change. It runs until an error occurs.
+// follow sends the result of v.Read now, and again whenever keys under v.Prefix change. It runs
+// until an error occurs.
 func (v *View) follow(ctx context.Context, s Store, send func([]byte) error) error {
 	for {
 		began := time.Now()
@@ -95,7 +98,8 @@ func (v *View) follow(ctx context.Context, s Store, send func([]byte) error) err
 	}
 }
 
-// read returns the result of v.Read, and a revision. The result reflects at least all changes up to this revision.
+// read returns the result of v.Read, and a revision. The result reflects at least all changes up to
+// this revision.
 func (v *View) read(ctx context.Context, s kv.KV) ([]byte, kv.Revision, error) {
 	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()

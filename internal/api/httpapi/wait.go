@@ -8,14 +8,15 @@ import (
 )
 
 const (
-	// maxWait is the longest time that a client can ask a request to block with the query parameter "wait".
+	// maxWait is the longest time that a client can ask a request to block with the query parameter
+	// "wait".
 	maxWait = time.Hour
 	// waiterBytes is the approximate memory of the goroutines of a waiting request.
 	waiterBytes = 48 << 10
 )
 
-// Wait returns the context for a request that may block for the given duration, which can be 0. The caller must call done(). The
-// context ends when:
+// Wait returns the context for a request that may block for the given duration, which can be 0. The
+// caller must call done(). The context ends when:
 //   - the duration plus [CallTimeout] has passed
 //   - the client disconnects
 //   - the member stops, or can no longer follow the leader ([kv.Status.Blocked])

@@ -21,19 +21,20 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A member sends at most redemptionRate authorization codes per second to an issuer, with bursts of up to redemptionBurst
-// codes.
+// A member sends at most redemptionRate authorization codes per second to an issuer, with bursts of
+// up to redemptionBurst codes.
 const redemptionRate, redemptionBurst = 10, 50
 
-// Attempt is one login with the authorization code flow. Only the client stores it, so any member can finish the login.
+// Attempt is one login with the authorization code flow. Only the client stores it, so any member
+// can finish the login.
 type Attempt struct {
 	Issuer, RedirectURI string
 	// Verifier is the secret of PKCE (RFC 7636).
 	Verifier string
 }
 
-// derive computes the OAuth parameter "state" or "nonce" from the secret of this login attempt. This ties the issuer's response to this
-// attempt.
+// derive computes the OAuth parameter "state" or "nonce" from the secret of this login attempt.
+// This ties the issuer's response to this attempt.
 func (a *Attempt) derive(purpose string) string {
 	mac := hmac.New(sha256.New, []byte(a.Verifier))
 	fmt.Fprintf(mac, "%q %q %q", purpose, a.Issuer, a.RedirectURI)
@@ -50,7 +51,8 @@ func (s *Service) BrowserIssuers() (names []string) {
 	return names
 }
 
-// configure returns the issuer and the OAuth configuration for a login attempt. It fills in a.Issuer.
+// configure returns the issuer and the OAuth configuration for a login attempt. It fills in
+// a.Issuer.
 func (s *Service) configure(a *Attempt, issuers []trust.Issuer) (trust.Issuer, *oauth2.Config, error) {
 	// The client may omit the issuer's name if only one issuer supports browser logins.
 	issuers = slices.DeleteFunc(issuers, func(i trust.Issuer) bool { return !i.Browser || a.Issuer != "" && a.Issuer != i.Name })
@@ -68,8 +70,9 @@ func (s *Service) configure(a *Attempt, issuers []trust.Issuer) (trust.Issuer, *
 	}, nil
 }
 
-// Start begins a login, and fills in the remaining fields of a. It returns the issuer's URL that the browser must open, and
-// the OAuth parameter "state" that the issuer sends back through the browser.
+// Start begins a login, and fills in the remaining fields of a. It returns the issuer's URL that
+// the browser must open, and the OAuth parameter "state" that the issuer sends back through the
+// browser.
 func (s *Service) Start(ctx context.Context, a *Attempt) (address, state string, err error) {
 	issuers, _, err := s.store.ReadTrust(kv.WithoutCaller(ctx))
 	if err != nil {
@@ -84,7 +87,8 @@ func (s *Service) Start(ctx context.Context, a *Attempt) (address, state string,
 	return config.AuthCodeURL(state, oauth2.S256ChallengeOption(a.Verifier), gooidc.Nonce(a.derive("nonce"))), state, nil
 }
 
-// Finish completes a browser login. query is the query string of the URL to which the issuer has redirected the browser.
+// Finish completes a browser login. query is the query string of the URL to which the issuer has
+// redirected the browser.
 func (s *Service) Finish(ctx context.Context, a Attempt, query string) (none Login, _ error) {
 	issuers, rules, err := s.store.ReadTrust(kv.WithoutCaller(ctx))
 	if err != nil {
@@ -153,7 +157,8 @@ func (s *Service) redeem(ctx context.Context, i trust.Issuer, config *oauth2.Con
 	}
 	if err != nil {
 		s.log.Warn("cannot finish a login with a browser", "issuer", i.Name, "error", err)
-		// Fetch the issuer's signing keys to test whether the issuer is reachable. If it is not, [Service.Findings] will report that.
+		// Fetch the issuer's signing keys to test whether the issuer is reachable. If it is not,
+		// [Service.Findings] will report that.
 		s.nextFetch(i)
 		return "", kv.WithNextStep(kv.Errorf(kv.Unavailable, "the issuer %s is unreachable", i.Name),
 			"try again, or use another member; the log of this member has the cause")
@@ -174,8 +179,9 @@ func (s *Service) setRejectedSecret(i trust.Issuer, secret *string) {
 	s.contactOf(i).rejectedSecret = secret
 }
 
-// hasRejectedSecret reports whether the issuer has rejected the OAuth client secret that this member currently uses. If no secret is
-// configured, it reports whether the issuer has rejected the empty secret.
+// hasRejectedSecret reports whether the issuer has rejected the OAuth client secret that this
+// member currently uses. If no secret is configured, it reports whether the issuer has rejected the
+// empty secret.
 func (s *Service) hasRejectedSecret(i trust.Issuer) bool {
 	s.mu.Lock()
 	rejected := s.contactOf(i).rejectedSecret
@@ -183,12 +189,14 @@ func (s *Service) hasRejectedSecret(i trust.Issuer) bool {
 	if rejected == nil {
 		return false
 	}
-	// Ignore an unreadable client secret file here. The periodic download of the issuer's signing keys already reports that error.
+	// Ignore an unreadable client secret file here. The periodic download of the issuer's signing
+	// keys already reports that error.
 	_, current, _ := s.clientFor(&i)
 	return current == *rejected
 }
 
-// issuerError converts the OAuth error code and description from an issuer (RFC 6749, sections 4.1.2.1 and 5.2) to a Go error.
+// issuerError converts the OAuth error code and description from an issuer (RFC 6749, sections
+// 4.1.2.1 and 5.2) to a Go error.
 func issuerError(code, description string) error {
 	text := fmt.Sprintf("the issuer reports %.50q: %.300q", code, description)
 	if code == "server_error" || code == "temporarily_unavailable" {

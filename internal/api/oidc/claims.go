@@ -23,8 +23,9 @@ func parseClaims(payload []byte) (c claims, err error) {
 	return c, err
 }
 
-// removeUnverifiedEmail deletes the JWT claim "email" if the issuer marks it as unverified, and returns the deleted address. Anybody
-// could have entered such an address. The mark is in the claim "email_verified", or in "xms_edov" for Microsoft Entra ID.
+// removeUnverifiedEmail deletes the JWT claim "email" if the issuer marks it as unverified, and
+// returns the deleted address. Anybody could have entered such an address. The mark is in the claim
+// "email_verified", or in "xms_edov" for Microsoft Entra ID.
 func (c claims) removeUnverifiedEmail() (email string) {
 	for _, name := range [...]string{"email_verified", "xms_edov"} {
 		_, stated := c[name]
@@ -38,8 +39,8 @@ func (c claims) removeUnverifiedEmail() (email string) {
 	return email
 }
 
-// values returns the text of a claim, or all texts if the claim is a list. A name of the form OBJECT.FIELD selects a field
-// of a nested object.
+// values returns the text of a claim, or all texts if the claim is a list. A name of the form
+// OBJECT.FIELD selects a field of a nested object.
 func (c claims) values(name string) (texts []string) {
 	list, isList := c[name].([]any)
 	if !isList {
@@ -57,7 +58,8 @@ func (c claims) values(name string) (texts []string) {
 		if name[at] != '.' {
 			continue
 		}
-		// The name "a.b" can mean a claim called "a.b", or the field b of the object a. The object takes precedence.
+		// The name "a.b" can mean a claim called "a.b", or the field b of the object a. The object
+		// takes precedence.
 		if inner, ok := c[name[:at]].(map[string]any); ok {
 			return claims(inner).values(name[at+1:])
 		}
@@ -72,8 +74,8 @@ func (c claims) name(i *trust.Issuer, subject, unverifiedEmail string) string {
 	const maxStated = 64
 	issuer, stated := i.Name, cmp.Or(unverifiedEmail, c.first("preferred_username"))
 	if i.Browser && c.first("email") == "" && len(stated) <= maxStated {
-		// Label the user name or email address from the JWT as "unverified". Users can choose this text freely, so it must never be
-		// used to look up a caller.
+		// Label the user name or email address from the JWT as "unverified". Users can choose this
+		// text freely, so it must never be used to look up a caller.
 		return trust.Name(issuer, subject, "", "unverified", stated)
 	}
 	for _, instance := range [...][2]string{{"pod", "kubernetes.io.pod.name"}, {"run", "run_id"}, {"job", "job_id"}} {
@@ -84,8 +86,9 @@ func (c claims) name(i *trust.Issuer, subject, unverifiedEmail string) string {
 	return trust.Name(issuer, subject, c.first("email"), "", "")
 }
 
-// fails reports whether the claims violate a condition. A condition names a claim and a pattern, and is met if any value of this
-// claim matches the pattern. A missing claim therefore always violates the condition.
+// fails reports whether the claims violate a condition. A condition names a claim and a pattern,
+// and is met if any value of this claim matches the pattern. A missing claim therefore always
+// violates the condition.
 func (c claims) fails(condition string) bool {
 	name, pattern, _ := strings.Cut(condition, "=")
 	return !slices.ContainsFunc(c.values(name), func(value string) bool { return matches(pattern, value) })
@@ -105,7 +108,8 @@ func matches(pattern, value string) bool {
 	return ok && value == ""
 }
 
-// describe returns a text for error messages. The text shows the value that the JWT has for the claim named in condition.
+// describe returns a text for error messages. The text shows the value that the JWT has for the
+// claim named in condition.
 func (c claims) describe(condition string) string {
 	name, _, _ := strings.Cut(condition, "=")
 	switch values := c.values(name); {
@@ -119,7 +123,8 @@ func (c claims) describe(condition string) string {
 	return name + " is missing"
 }
 
-// match returns the serial numbers of all rules that match the identity, and the shortest TTL among these rules.
+// match returns the serial numbers of all rules that match the identity, and the shortest TTL among
+// these rules.
 func (id *identity) match(rules []*trust.Rule) (serials []uint64, ttl time.Duration) {
 	ttl = trust.MaxTTL
 	for _, r := range rules {
@@ -135,8 +140,8 @@ func (id *identity) noRule(rules []*trust.Rule) error {
 	const maxParts = 8
 	parts := []string{"no rule matches " + id.name}
 	var described []string
-	// Quote the JWT claims that the rules test, so that an administrator can fix the rules. A browser login offers no other way to see
-	// the claims.
+	// Quote the JWT claims that the rules test, so that an administrator can fix the rules. A
+	// browser login offers no other way to see the claims.
 	for _, r := range rules {
 		for _, condition := range r.Claims {
 			if name, _, _ := strings.Cut(condition, "="); r.Issuer == id.issuer.Name && len(parts) < maxParts && !slices.Contains(described, name) {
@@ -168,22 +173,24 @@ func (id *identity) explain(rules []*trust.Rule) (lines []string) {
 	return lines
 }
 
-// ownerClaims lists public issuers, from which anybody can get a JWT. It maps each issuer to the claims that reliably identify one
-// customer. Repository and organization names are not reliable: once a name is given up, another customer can take it.
+// ownerClaims lists public issuers, from which anybody can get a JWT. It maps each issuer to the
+// claims that reliably identify one customer. Repository and organization names are not reliable:
+// once a name is given up, another customer can take it.
 var ownerClaims = map[string][]string{
 	"https://token.actions.githubusercontent.com": {"repository_id", "repository_owner_id", "enterprise_id"},
 	"https://gitlab.com":                          {"project_id", "namespace_id"},
 	"https://accounts.google.com":                 {"hd", "sub", "email"},
 }
 
-// checkConditions rejects the conditions of a login rule if they are malformed, or could match every JWT of the issuer.
+// checkConditions rejects the conditions of a login rule if they are malformed, or could match
+// every JWT of the issuer.
 //
-// Anybody can get a JWT from a public issuer such as GitHub. For these issuers, one condition must identify the customer without
-// wildcards; see ownerClaims.
+// Anybody can get a JWT from a public issuer such as GitHub. For these issuers, one condition must
+// identify the customer without wildcards; see ownerClaims.
 func checkConditions(conditions []string, issuer *trust.Issuer) error {
 	owners, selects := ownerClaims[issuer.URL], false
-	// For browser logins, require a condition that names a person or group. The JWT of a browser login has no claim for a project or
-	// repository.
+	// For browser logins, require a condition that names a person or group. The JWT of a browser
+	// login has no claim for a project or repository.
 	if owners != nil && issuer.Browser && !slices.Contains(owners, "sub") {
 		owners = []string{"sub", "email", "groups_direct"}
 	}

@@ -25,20 +25,21 @@ const (
 	//   - every retryInterval while downloads fail
 	//   - when a JWT has an unknown signing key, but at most once per minInterval
 	refreshInterval, retryInterval, minInterval = 5 * time.Minute, 15 * time.Second, time.Second
-	// recoveryTime is how long clients have to renew their JWTs after an outage of the issuer. During this time, a login with an
-	// expired JWT fails with a temporary error instead of a permanent one.
+	// recoveryTime is how long clients have to renew their JWTs after an outage of the issuer.
+	// During this time, a login with an expired JWT fails with a temporary error instead of a
+	// permanent one.
 	recoveryTime = 2 * time.Minute
 
 	maxKeys, minRSABits = 100, 2048
 )
 
-// contact contains this member's state for one OpenID Connect issuer, such as the issuer's signing keys and the result of the last
-// request for these keys. Service.mu guards the fields.
+// contact contains this member's state for one OpenID Connect issuer, such as the issuer's signing
+// keys and the result of the last request for these keys. Service.mu guards the fields.
 type contact struct {
 	issuer trust.Issuer
 	keys   []jose.JSONWebKey // issuer.Keys, decoded
-	// These fields describe downloads of the issuer's signing keys. "next" is the download that is scheduled but has not started, or
-	// nil. "last" is the most recent download.
+	// These fields describe downloads of the issuer's signing keys. "next" is the download that is
+	// scheduled but has not started, or nil. "last" is the most recent download.
 	next, last          *fetch
 	fetchedAt, failedAt time.Time
 	problem             error // of the last finished fetch
@@ -47,8 +48,8 @@ type contact struct {
 	rejectedSecret      *string // the client secret of the last code exchange, if the issuer has rejected the secret
 }
 
-// fetch is one HTTP request for the signing keys of an issuer. The field keys is set before the channel done is closed, and is nil if
-// the request has failed.
+// fetch is one HTTP request for the signing keys of an issuer. The field keys is set before the
+// channel done is closed, and is nil if the request has failed.
 type fetch struct {
 	done chan struct{}
 	keys []jose.JSONWebKey
@@ -64,8 +65,8 @@ func (f *fetch) wait(ctx context.Context) bool {
 	}
 }
 
-// contactOf returns what this member keeps in memory about a JWT issuer, such as its signing keys. It creates the entry if necessary.
-// The caller holds s.mu.
+// contactOf returns what this member keeps in memory about a JWT issuer, such as its signing keys.
+// It creates the entry if necessary. The caller holds s.mu.
 func (s *Service) contactOf(i trust.Issuer) *contact {
 	c := s.contacts[i.Name]
 	if c == nil || !c.issuer.SameAs(i) {
@@ -90,8 +91,8 @@ func (s *Service) nextFetch(i trust.Issuer) *fetch {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := s.contactOf(i)
-	// If a download of the signing keys is waiting to start, share it. A download that is already running is not shared, because it
-	// could miss a key that the issuer has just added.
+	// If a download of the signing keys is waiting to start, share it. A download that is already
+	// running is not shared, because it could miss a key that the issuer has just added.
 	if c.next != nil {
 		return c.next
 	}
@@ -111,7 +112,8 @@ func (s *Service) nextFetch(i trust.Issuer) *fetch {
 	return f
 }
 
-// refresh fetches the public signing keys of the issuer that c describes, and stores them in the cluster if they have changed.
+// refresh fetches the public signing keys of the issuer that c describes, and stores them in the
+// cluster if they have changed.
 func (s *Service) refresh(c *contact) []jose.JSONWebKey {
 	s.mu.Lock()
 	c.next, c.fetchedAt = nil, time.Now()
@@ -142,7 +144,8 @@ func (s *Service) refresh(c *contact) []jose.JSONWebKey {
 	return keys
 }
 
-// recentlyFailed reports whether an issuer is unreachable now, or was unreachable within the last recoveryTime.
+// recentlyFailed reports whether an issuer is unreachable now, or was unreachable within the last
+// recoveryTime.
 func (s *Service) recentlyFailed(ctx context.Context, i trust.Issuer) bool {
 	s.mu.Lock()
 	failedAt := s.contactOf(i).failedAt
@@ -150,8 +153,9 @@ func (s *Service) recentlyFailed(ctx context.Context, i trust.Issuer) bool {
 	return time.Since(failedAt) < recoveryTime || !s.nextFetch(i).wait(ctx)
 }
 
-// Run regularly fetches the public signing keys of the OpenID Connect issuers and stores them in the cluster, until ctx ends. The
-// cluster thus learns a new key before the issuer signs with it, and removes a key that the issuer has withdrawn.
+// Run regularly fetches the public signing keys of the OpenID Connect issuers and stores them in
+// the cluster, until ctx ends. The cluster thus learns a new key before the issuer signs with it,
+// and removes a key that the issuer has withdrawn.
 func (s *Service) Run(ctx context.Context) {
 	for pause := minInterval; retry.Sleep(ctx, pause); pause = retryInterval {
 		issuers := s.store.Issuers()
@@ -172,8 +176,8 @@ func (s *Service) Run(ctx context.Context) {
 	s.running.Wait()
 }
 
-// Status returns the number of public signing keys that are stored for a JWT issuer. It also returns the error of this member's last
-// attempt to fetch them.
+// Status returns the number of public signing keys that are stored for a JWT issuer. It also
+// returns the error of this member's last attempt to fetch them.
 func (s *Service) Status(i trust.Issuer) (keys int, problem error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -181,8 +185,8 @@ func (s *Service) Status(i trust.Issuer) (keys int, problem error) {
 	return len(c.keys), c.problem
 }
 
-// Findings returns a problem report for each OpenID Connect issuer that this member cannot reach, or that rejects this member's client
-// secret.
+// Findings returns a problem report for each OpenID Connect issuer that this member cannot reach,
+// or that rejects this member's client secret.
 func (s *Service) Findings(member string) (found []kv.Finding) {
 	for _, i := range s.store.Issuers() {
 		if _, problem := s.Status(i); problem != nil {
@@ -197,8 +201,9 @@ func (s *Service) Findings(member string) (found []kv.Finding) {
 	return found
 }
 
-// parseKeys extracts the public signing keys from a JSON Web Key Set. The second result contains the same keys as a sorted key set in
-// JSON. Keys of unknown types are ignored (RFC 7517, section 5).
+// parseKeys extracts the public signing keys from a JSON Web Key Set. The second result contains
+// the same keys as a sorted key set in JSON. Keys of unknown types are ignored (RFC 7517, section
+// 5).
 func parseKeys(data []byte) (keys []jose.JSONWebKey, stored string, err error) {
 	var set struct{ Keys []json.RawMessage }
 	if json.Unmarshal(data, &set) != nil {

@@ -1,5 +1,5 @@
-// Package oidc exchanges the JWTs of trusted OpenID Connect issuers for login tokens. It is the only package that contacts
-// an issuer. No JWT reaches the Raft log.
+// Package oidc exchanges the JWTs of trusted OpenID Connect issuers for login tokens. It is the
+// only package that contacts an issuer. No JWT reaches the Raft log.
 package oidc
 
 import (
@@ -25,8 +25,8 @@ type Service struct {
 	secretsDir string
 	log        *slog.Logger
 
-	// ctx is used to fetch the signing keys of JWT issuers. The context of a single login is not suitable, because several logins can
-	// wait for the same fetch.
+	// ctx is used to fetch the signing keys of JWT issuers. The context of a single login is not
+	// suitable, because several logins can wait for the same fetch.
 	ctx     context.Context
 	stop    context.CancelFunc
 	running sync.WaitGroup
@@ -35,8 +35,9 @@ type Service struct {
 	contacts map[string]*contact // by the name of the issuer
 }
 
-// New returns a service. The directory secretsDir can contain one file per issuer. The file is named after the issuer, and contains
-// the secret with which this member authenticates to that issuer.
+// New returns a service. The directory secretsDir can contain one file per issuer. The file is
+// named after the issuer, and contains the secret with which this member authenticates to that
+// issuer.
 func New(store wiring.Trust, secretsDir string, log *slog.Logger) *Service {
 	s := &Service{store: store, secretsDir: secretsDir, log: log, contacts: map[string]*contact{}}
 	s.ctx, s.stop = context.WithCancel(context.Background())
@@ -57,8 +58,8 @@ func refuse(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", kv.ErrLoginRefused, fmt.Sprintf(format, args...))
 }
 
-// Exchange returns a login for the JWT of a workload. If token is a valid login of the same identity, Exchange extends this
-// login instead of creating a new one.
+// Exchange returns a login for the JWT of a workload. If token is a valid login of the same
+// identity, Exchange extends this login instead of creating a new one.
 func (s *Service) Exchange(ctx context.Context, jwt, token string) (Login, error) {
 	issuers, rules, err := s.store.ReadTrust(kv.WithoutCaller(ctx))
 	if err != nil {
@@ -89,19 +90,20 @@ func (s *Service) logIn(ctx context.Context, id *identity, rules []*trust.Rule, 
 	return add(trust.TokenPrefix+rand.Text(), false)
 }
 
-// Explanation is the result of a dry run of a JWT login: the name and the permissions that the client would get.
+// Explanation is the result of a dry run of a JWT login: the name and the permissions that the
+// client would get.
 type Explanation struct {
-	// Name is the name under which the JWT would log in. It is empty if the JWT is invalid. Refused says why the login would fail. It
-	// is empty if a login rule matches the JWT.
+	// Name is the name under which the JWT would log in. It is empty if the JWT is invalid. Refused
+	// says why the login would fail. It is empty if a login rule matches the JWT.
 	Name, Refused string
-	// Details contains one line of explanation for each rule of the JWT's issuer. If the JWT is not valid, it contains one line for
-	// each issuer instead.
+	// Details contains one line of explanation for each rule of the JWT's issuer. If the JWT is not
+	// valid, it contains one line for each issuer instead.
 	Details  []string
 	Decision kv.AccessDecision
 }
 
-// Explain reports whether a client that logs in with the JWT would get the access described by q. It creates no login. It requires the
-// [kv.ManageAuth] right.
+// Explain reports whether a client that logs in with the JWT would get the access described by q.
+// It creates no login. It requires the [kv.ManageAuth] right.
 func (s *Service) Explain(ctx context.Context, jwt string, q *kv.AccessQuery) (e Explanation, err error) {
 	issuers, rules, err := s.store.ReadTrust(ctx)
 	if err != nil {
@@ -127,8 +129,8 @@ func (s *Service) Explain(ctx context.Context, jwt string, q *kv.AccessQuery) (e
 	return e, nil
 }
 
-// SetRule adds or replaces a rule that grants roles to the JWTs of an issuer. If r.TTL is 0, the rule gets the default TTL for this
-// kind of issuer.
+// SetRule adds or replaces a rule that grants roles to the JWTs of an issuer. If r.TTL is 0, the
+// rule gets the default TTL for this kind of issuer.
 func (s *Service) SetRule(ctx context.Context, r trust.Rule) error {
 	issuers, _, err := s.store.ReadTrust(ctx)
 	if err != nil {

@@ -27,16 +27,16 @@ import (
 )
 
 const (
-	// requestTimeout limits a request to an issuer. It is shorter than the default timeout of a command, so that the command
-	// reports the cause of a failure instead of its own timeout.
+	// requestTimeout limits a request to an issuer. It is shorter than the default timeout of a
+	// command, so that the command reports the cause of a failure instead of its own timeout.
 	requestTimeout   = 4 * time.Second
 	maxResponseBytes = 256 << 10
 
 	serviceAccountDir = "/var/run/secrets/kubernetes.io/serviceaccount/"
 )
 
-// SetIssuer discovers the endpoint URLs of an OpenID Connect issuer, fetches its signing keys, and stores the issuer in the cluster.
-// Later requests to the issuer go only to the stored URLs.
+// SetIssuer discovers the endpoint URLs of an OpenID Connect issuer, fetches its signing keys, and
+// stores the issuer in the cluster. Later requests to the issuer go only to the stored URLs.
 func (s *Service) SetIssuer(ctx context.Context, name string, settings trust.IssuerSettings) error {
 	return s.store.SetIssuer(ctx, func() (trust.Issuer, error) {
 		i := trust.Issuer{Name: name, IssuerSettings: settings}
@@ -81,8 +81,9 @@ func (s *Service) discover(ctx context.Context, i *trust.Issuer) error {
 	case found.IssuerURL != i.URL:
 		return fmt.Errorf("it calls itself %.200q, and the URL must be exactly that", found.IssuerURL)
 	}
-	// An issuer with an http:// URL runs on this machine. Only such an issuer may name http://localhost endpoints, so that a remote
-	// issuer cannot direct our requests to a local service.
+	// An issuer with an http:// URL runs on this machine. Only such an issuer may name
+	// http://localhost endpoints, so that a remote issuer cannot direct our requests to a local
+	// service.
 	local := strings.HasPrefix(i.URL, "http://")
 	if i.KeysURL == "" {
 		i.KeysURL, err = found.JWKSURL, checkURL(found.JWKSURL, local)
@@ -98,7 +99,8 @@ func kubernetesAPI() string {
 	return "https://" + net.JoinHostPort(os.Getenv("KUBERNETES_SERVICE_HOST"), os.Getenv("KUBERNETES_SERVICE_PORT"))
 }
 
-// checkURL accepts https URLs. If local is true, it also accepts http URLs of localhost and of loopback addresses.
+// checkURL accepts https URLs. If local is true, it also accepts http URLs of localhost and of
+// loopback addresses.
 func checkURL(text string, local bool) error {
 	u, err := url.Parse(text)
 	switch {
@@ -112,7 +114,8 @@ func checkURL(text string, local bool) error {
 	return fmt.Errorf("the address %.200q must start with https://", text)
 }
 
-// readKeys downloads the public signing keys of the OIDC issuer i and returns them. It also stores them in i.Keys, as JSON.
+// readKeys downloads the public signing keys of the OIDC issuer i and returns them. It also stores
+// them in i.Keys, as JSON.
 func (s *Service) readKeys(ctx context.Context, i *trust.Issuer) (keys []jose.JSONWebKey, err error) {
 	data, err := s.get(ctx, i, cmp.Or(i.KeysURL, kubernetesAPI()+"/openid/v1/jwks"))
 	if err == nil {
@@ -149,8 +152,9 @@ func (s *Service) get(ctx context.Context, i *trust.Issuer, address string) ([]b
 	return data, err
 }
 
-// clientFor returns an HTTP client for one request to the JWT issuer i. It also returns this member's credential for that issuer, if
-// any: the Kubernetes service account token, or the content of the issuer's file in s.secretsDir.
+// clientFor returns an HTTP client for one request to the JWT issuer i. It also returns this
+// member's credential for that issuer, if any: the Kubernetes service account token, or the content
+// of the issuer's file in s.secretsDir.
 func (s *Service) clientFor(i *trust.Issuer) (_ *http.Client, secret string, err error) {
 	transport := &http.Transport{
 		Proxy: http.ProxyFromEnvironment, TLSClientConfig: new(tls.Config), TLSHandshakeTimeout: requestTimeout,

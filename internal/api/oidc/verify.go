@@ -16,8 +16,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// algorithms lists the accepted signature algorithms. All are asymmetric, so that nobody can sign a JWT with the keys that
-// the cluster stores.
+// algorithms lists the accepted signature algorithms. All are asymmetric, so that nobody can sign a
+// JWT with the keys that the cluster stores.
 var algorithms = []jose.SignatureAlgorithm{
 	jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512, jose.ES256, jose.ES384, jose.ES512, jose.EdDSA,
 }
@@ -33,8 +33,8 @@ type identity struct {
 	issuedAt int64
 }
 
-// verify checks the issuer, the audience, the signature and the times of a JWT. Anonymous callers receive its errors, so the
-// errors do not reveal the settings of the issuers.
+// verify checks the issuer, the audience, the signature and the times of a JWT. Anonymous callers
+// receive its errors, so the errors do not reveal the settings of the issuers.
 func (s *Service) verify(ctx context.Context, issuers []trust.Issuer, text string) (*identity, error) {
 	if len(text) > trust.MaxJWTBytes {
 		return nil, refuse("the JWT has %d bytes, and the limit is %d", len(text), trust.MaxJWTBytes)
@@ -91,8 +91,8 @@ func parse(text string) (token *jwt.JSONWebToken, standard jwt.Claims, all claim
 	return token, standard, all, err
 }
 
-// findSigner returns the issuer among the candidates whose key has signed the token. There can be several candidates, because different
-// Kubernetes clusters can use the same issuer URL.
+// findSigner returns the issuer among the candidates whose key has signed the token. There can be
+// several candidates, because different Kubernetes clusters can use the same issuer URL.
 func (s *Service) findSigner(ctx context.Context, candidates []trust.Issuer, token *jwt.JSONWebToken) (none trust.Issuer, failure error) {
 	for _, i := range candidates {
 		if signedBy(token, s.storedKeys(i)) {

@@ -40,12 +40,14 @@ type OffboardRequest struct {
 	KeepBefore time.Time `json:"keep_before,omitzero" doc:"Also keep the credentials that the audit shows as unchanged since this time."`
 }
 
-// Offboarding is the response of [Offboard]. It lists the affected credentials, and what happens to each of them.
+// Offboarding is the response of [Offboard]. It lists the affected credentials, and what happens to
+// each of them.
 type Offboarding struct {
 	Steps []OffboardingStep `json:"credentials"`
 }
 
-// OffboardingStep describes what an [Offboard] request does with one credential, for example whether it revokes or keeps it.
+// OffboardingStep describes what an [Offboard] request does with one credential, for example
+// whether it revokes or keeps it.
 type OffboardingStep struct {
 	Credential string `json:"credential" doc:"user:NAME, token:NAME, rule:NAME, issuer:NAME, or an external identity."`
 	Action     string `json:"action" schema:"enum: [revoke, delete, disable-password, keep, unknown]"`
@@ -81,8 +83,8 @@ type SecretKeysChange struct {
 	Remove   bool     `json:"remove,omitempty"`
 }
 
-// HideValues removes the old and new values, and their sizes, from some of the changes. The callback selects these changes by their
-// key.
+// HideValues removes the old and new values, and their sizes, from some of the changes. The
+// callback selects these changes by their key.
 func HideValues(changes []KeyChange, hides func(key []byte) bool) {
 	for i := range changes {
 		if c := &changes[i]; c.Omitted == "" && hides(c.bytes()) {

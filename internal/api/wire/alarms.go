@@ -6,7 +6,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// ClearAlarm is the endpoint that clears an alarm, such as NOSPACE. [Status] lists the active alarms.
+// ClearAlarm is the endpoint that clears an alarm, such as NOSPACE. [Status] lists the active
+// alarms.
 var ClearAlarm = Endpoint[Alarm, ClearedAlarm]{
 	Method: http.MethodPost, Path: "/v1/cluster/clear-alarm", Right: kv.ManageCluster,
 	Summary:     "Clear an alarm of the cluster status.",

@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// In these HTTP and gRPC headers, a client says who makes a change and why. The values can be percent-encoded, because gRPC accepts
-// only ASCII.
+// In these HTTP and gRPC headers, a client says who makes a change and why. The values can be
+// percent-encoded, because gRPC accepts only ASCII.
 const (
 	AuthorHeader    = "concord-author"
 	MessageHeader   = "concord-message"
@@ -19,8 +19,8 @@ const (
 	OverrideHeader  = "concord-override-schema"
 )
 
-// AuthorHeaders returns the request headers in which a client says who makes a change and why. It returns nil if there is nothing to
-// send.
+// AuthorHeaders returns the request headers in which a client says who makes a change and why. It
+// returns nil if there is nothing to send.
 func AuthorHeaders(a *kv.Author) map[string]string {
 	if !HasStatedFields(a) {
 		return nil
@@ -47,14 +47,14 @@ func AuthorHeaders(a *kv.Author) map[string]string {
 	return h
 }
 
-// HasStatedFields reports whether the client has supplied any details about its change, such as a name or a message. It returns false
-// for nil.
+// HasStatedFields reports whether the client has supplied any details about its change, such as a
+// name or a message. It returns false for nil.
 func HasStatedFields(a *kv.Author) bool {
 	return a != nil && (a.Name != "" || a.Message != "" || a.Reverts != 0 || a.Restores != 0 || a.Continues != 0 || a.OverrideSchema)
 }
 
-// StatedAuthor reads the request headers in which a client says who makes a change and why. Invalid headers are repaired or ignored, so
-// they never make a write fail.
+// StatedAuthor reads the request headers in which a client says who makes a change and why. Invalid
+// headers are repaired or ignored, so they never make a write fail.
 func StatedAuthor(header func(name string) []string) kv.Author {
 	text := func(name string, limit int) string {
 		values := header(name)
@@ -82,7 +82,8 @@ func StatedAuthor(header func(name string) []string) kv.Author {
 	}
 }
 
-// shortened replaces invalid UTF-8 in text, and cuts the result to at most limit bytes without splitting a character.
+// shortened replaces invalid UTF-8 in text, and cuts the result to at most limit bytes without
+// splitting a character.
 func shortened(text string, limit int) string {
 	text = strings.ToValidUTF8(text, "\uFFFD")
 	if len(text) > limit {

@@ -20,8 +20,8 @@ type Backups struct {
 	Problem           string   `json:"problem" doc:"The reason why backups fail or are too old; empty if there is no problem."`
 }
 
-// maxUploadAge is the time without an upload after which backups count as overdue. The alerts use the same limit. Even an idle cluster
-// uploads every five minutes.
+// maxUploadAge is the time without an upload after which backups count as overdue. The alerts use
+// the same limit. Even an idle cluster uploads every five minutes.
 const maxUploadAge = 10 * time.Minute
 
 // fromBackups returns the state of the scheduled backups, or nil if none are configured.
@@ -75,7 +75,8 @@ func fromBackups(o *kv.Overview, now time.Time) *Backups {
 	return b
 }
 
-// storedSchedule returns the newest version of the cluster's backup schedule that any member in o reports.
+// storedSchedule returns the newest version of the cluster's backup schedule that any member in o
+// reports.
 func storedSchedule(o *kv.Overview) (newest kv.StoredBackupSchedule) {
 	for _, m := range o.Members {
 		if m.Report != nil && m.Report.Backups.Stored.Version > newest.Version {
@@ -85,8 +86,8 @@ func storedSchedule(o *kv.Overview) (newest kv.StoredBackupSchedule) {
 	return newest
 }
 
-// failedTests returns warnings about the members that have tested the backup destination and cannot use it. Members whose tests have
-// failed for the same reason share one warning.
+// failedTests returns warnings about the members that have tested the backup destination and cannot
+// use it. Members whose tests have failed for the same reason share one warning.
 func failedTests(o *kv.Overview) (notes []string) {
 	var reasons []string
 	names := map[string][]string{}
@@ -105,8 +106,8 @@ func failedTests(o *kv.Overview) (notes []string) {
 	return notes
 }
 
-// ignoredSettings returns a warning for each member whose own backup settings differ from the backup schedule that the cluster stores.
-// The stored schedule overrides these settings.
+// ignoredSettings returns a warning for each member whose own backup settings differ from the
+// backup schedule that the cluster stores. The stored schedule overrides these settings.
 func ignoredSettings(o *kv.Overview) (notes []string) {
 	stored := storedSchedule(o)
 	want := stored.Settings()
@@ -127,8 +128,9 @@ func ignoredSettings(o *kv.Overview) (notes []string) {
 	return notes
 }
 
-// backupNotes returns the backup warnings for the cluster status, or nil if b is nil. It warns if backups fail, or if a member cannot
-// use the backup storage. It also warns if the cluster's backup schedule overrides a member's local settings.
+// backupNotes returns the backup warnings for the cluster status, or nil if b is nil. It warns if
+// backups fail, or if a member cannot use the backup storage. It also warns if the cluster's backup
+// schedule overrides a member's local settings.
 func backupNotes(b *Backups, o *kv.Overview) (notes []string) {
 	if b == nil {
 		return nil
@@ -156,8 +158,9 @@ func newerBackups(o *kv.Overview) (all []kv.Finding) {
 	return kv.MergeFindings(all)
 }
 
-// otherDestination returns a warning if a member is not configured with the given backup destination, and otherwise "". Backups to this
-// destination would stop if that member became the leader.
+// otherDestination returns a warning if a member is not configured with the given backup
+// destination, and otherwise "". Backups to this destination would stop if that member became the
+// leader.
 func otherDestination(o *kv.Overview, destination string) string {
 	for i := range o.Members {
 		switch m := &o.Members[i]; {

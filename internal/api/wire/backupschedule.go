@@ -28,7 +28,8 @@ test fails. The other members test it afterwards. The cluster needs feature leve
 	}
 )
 
-// BackupSchedule contains the settings for scheduled backups that the cluster stores for all its members.
+// BackupSchedule contains the settings for scheduled backups that the cluster stores for all its
+// members.
 type BackupSchedule struct {
 	Destination    string         `json:"destination" doc:"A directory or an S3 URL; empty if the cluster stores no schedule."`
 	Recipients     []string       `json:"recipients" doc:"The public keys for which backups are encrypted."`
@@ -51,7 +52,8 @@ const (
 	TestUnknown = "unknown"
 )
 
-// BackupMember describes whether a member can use the backup destination, which is the place where backups are stored.
+// BackupMember describes whether a member can use the backup destination, which is the place where
+// backups are stored.
 type BackupMember struct {
 	Name           string `json:"name"`
 	Test           string `json:"test" schema:"enum: [passed, failed, pending, unknown]" doc:"unknown: the member does not respond."`
@@ -59,7 +61,8 @@ type BackupMember struct {
 	OwnDestination string `json:"own_destination,omitempty" doc:"The setting backup-to of the member."`
 }
 
-// BackupScheduleChange is the JSON form of a request to change some settings of the backup schedule.
+// BackupScheduleChange is the JSON form of a request to change some settings of the backup
+// schedule.
 type BackupScheduleChange struct {
 	Destination    *string   `json:"destination,omitempty" doc:"An absolute path on the members, or s3://BUCKET/PREFIX. It implies confirm."`
 	Recipients     *[]string `json:"recipients,omitempty" doc:"Public keys of age. An empty list turns the encryption off."`
@@ -79,7 +82,8 @@ func FromBackupChange(c *kv.BackupScheduleChange) BackupScheduleChange {
 		KeepForever: c.KeepForever, Confirm: c.Confirm,
 	}
 	if c.Recipients != nil {
-		// Never send JSON null for an empty list, because null would leave the recipients unchanged.
+		// Never send JSON null for an empty list, because null would leave the recipients
+		// unchanged.
 		out.Recipients = new(append([]string{}, *c.Recipients...))
 	}
 	if c.Interval != nil {
@@ -91,7 +95,8 @@ func FromBackupChange(c *kv.BackupScheduleChange) BackupScheduleChange {
 	return out
 }
 
-// ToBackupChange is the inverse of [FromBackupChange]. Check the durations with [CheckMillis] first.
+// ToBackupChange is the inverse of [FromBackupChange]. Check the durations with [CheckMillis]
+// first.
 func ToBackupChange(c *BackupScheduleChange) kv.BackupScheduleChange {
 	out := kv.BackupScheduleChange{
 		Destination: c.Destination, Recipients: c.Recipients, KeepDaily: c.KeepDaily, KeepWeekly: c.KeepWeekly,
@@ -106,8 +111,8 @@ func ToBackupChange(c *BackupScheduleChange) kv.BackupScheduleChange {
 	return out
 }
 
-// FromBackupSchedule returns the JSON form of a backup schedule. For each member in o, it includes the result of the member's test
-// of the backup destination.
+// FromBackupSchedule returns the JSON form of a backup schedule. For each member in o, it includes
+// the result of the member's test of the backup destination.
 func FromBackupSchedule(s *kv.StoredBackupSchedule, o *kv.Overview) BackupSchedule {
 	var warnings []string
 	for _, f := range newerBackups(o) {
@@ -147,8 +152,8 @@ func backupMembers(s *kv.StoredBackupSchedule, o *kv.Overview) []BackupMember {
 	return all
 }
 
-// testOf returns the result of member m's test of the backup destination. It returns nil if m has reported no result for this version
-// of the backup schedule.
+// testOf returns the result of member m's test of the backup destination. It returns nil if m has
+// reported no result for this version of the backup schedule.
 func testOf(m *kv.MemberOverview, version uint64) *kv.BackupTest {
 	if m.Report == nil || m.Report.Backups.Test == nil || m.Report.Backups.Test.Version != version {
 		return nil
@@ -156,8 +161,8 @@ func testOf(m *kv.MemberOverview, version uint64) *kv.BackupTest {
 	return m.Report.Backups.Test
 }
 
-// otherStorage returns a warning if the same backup path leads to different storage on member m and on the leader, as a local directory
-// does.
+// otherStorage returns a warning if the same backup path leads to different storage on member m and
+// on the leader, as a local directory does.
 //
 // Call it only if [testOf] returns a test result for m.
 func otherStorage(m *kv.MemberOverview, version uint64, o *kv.Overview) string {

@@ -71,7 +71,8 @@ type LeaseRules struct {
 	Protect bool `json:"protect" doc:"Only its creator or an administrator can revoke a lease without keys."`
 }
 
-// LeaseRulesChange is the request body of [ChangeLeaseRules], which changes the cluster's settings for leases.
+// LeaseRulesChange is the request body of [ChangeLeaseRules], which changes the cluster's settings
+// for leases.
 type LeaseRulesChange struct {
 	Protect *bool `json:"protect,omitempty"`
 }

@@ -141,7 +141,8 @@ type MemberChange struct {
 	Member Member `json:"member"`
 }
 
-// Autopilot contains the settings and the next action of the autopilot, which promotes, replaces and removes members.
+// Autopilot contains the settings and the next action of the autopilot, which promotes, replaces
+// and removes members.
 type Autopilot struct {
 	Enabled           bool     `json:"enabled"`
 	Voters            int      `json:"voters" doc:"The target number of voters."`
@@ -217,7 +218,8 @@ func ToReadRules(r Reads) kv.ReadRules {
 	return kv.ReadRules{LeaderReads: r.LeaderReads, History: duration(r.HistoryMillis), HistoryBytes: r.HistoryBytes}
 }
 
-// ReadsChange is a request to change the cluster's settings for reads; see [kv.ReadRules]. Nil fields change nothing.
+// ReadsChange is a request to change the cluster's settings for reads; see [kv.ReadRules]. Nil
+// fields change nothing.
 type ReadsChange struct {
 	_             struct{} `doc:"The fields have the same meaning as in the schema Reads."`
 	LeaderReads   *bool    `json:"leader_reads,omitempty"`
@@ -239,8 +241,8 @@ func ToReadChange(c *ReadsChange) kv.ReadChange {
 	return r
 }
 
-// OptionalMillis converts an optional duration to milliseconds. It rounds up so that a short duration does
-// not become 0, which has a special meaning.
+// OptionalMillis converts an optional duration to milliseconds. It rounds up so that a short
+// duration does not become 0, which has a special meaning.
 func OptionalMillis(d *time.Duration) *int64 {
 	if d == nil {
 		return nil
@@ -252,8 +254,8 @@ func OptionalMillis(d *time.Duration) *int64 {
 	return &n
 }
 
-// CheckMillis returns an error if *millis milliseconds would overflow a time.Duration. A nil pointer is valid. name is the field name
-// for the error message.
+// CheckMillis returns an error if *millis milliseconds would overflow a time.Duration. A nil
+// pointer is valid. name is the field name for the error message.
 func CheckMillis(name string, millis *int64) error {
 	if millis != nil && duration(*millis).Milliseconds() != *millis {
 		return kv.Errorf(kv.InvalidArgument, "invalid %s %d: the maximum is %d; nothing was done", name, *millis, kv.MaxTTL.Milliseconds())

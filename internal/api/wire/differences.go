@@ -55,8 +55,8 @@ func equalSettings(r *kv.MemberReport, stored bool) map[string]string {
 	return all
 }
 
-// shortValue formats the value of a setting for a message. It shortens each long element of a comma-separated list, such as a public
-// key.
+// shortValue formats the value of a setting for a message. It shortens each long element of a
+// comma-separated list, such as a public key.
 func shortValue(value string) string {
 	const limit = 80
 	if value == "" {

@@ -13,19 +13,22 @@ const reasonOther = "OTHER"
 // errorRow describes how one error is sent, and what a user can do about it.
 type errorRow struct {
 	err *kv.Error
-	// reason is a fixed string that identifies the error for programs. It is sent in the details of a gRPC status, and in JSON
-	// errors.
+	// reason is a fixed string that identifies the error for programs. It is sent in the details of
+	// a gRPC status, and in JSON errors.
 	reason string
 	grpc   grpcStatus
-	// sendMessage adds the error message to the details of every gRPC status for this error. Clients that do not know this error need
-	// the message.
+	// sendMessage adds the error message to the details of every gRPC status for this error.
+	// Clients that do not know this error need the message.
 	sendMessage bool
-	// http is the HTTP status of the error. If it is 0, the status is derived from the error's code; see codeTable.
+	// http is the HTTP status of the error. If it is 0, the status is derived from the error's
+	// code; see codeTable.
 	http int
-	// advice tells the user what to do about the error. httpAdvice replaces it for callers of the HTTP API. Neither text mentions a
-	// command of the command line, because the server can be embedded in another program.
+	// advice tells the user what to do about the error. httpAdvice replaces it for callers of the
+	// HTTP API. Neither text mentions a command of the command line, because the server can be
+	// embedded in another program.
 	advice, httpAdvice string
-	// oldMessage is the message that old servers (built from commit 97e1580) send for this error. Clients still recognize it.
+	// oldMessage is the message that old servers (built from commit 97e1580) send for this error.
+	// Clients still recognize it.
 	oldMessage string
 }
 
@@ -46,7 +49,8 @@ func rowOf(err error) *errorRow {
 // recognize looks up an error from a server in errorTable. It returns nil if the error is unknown.
 func recognize(reason string, code kv.Code, message string) *kv.Error {
 	row := findRow(func(r *errorRow) bool { return r.reason == reason })
-	// Older servers do not always send a specific reason string. Recognize their errors by code and message.
+	// Older servers do not always send a specific reason string. Recognize their errors by code and
+	// message.
 	if row == nil {
 		row = findRow(func(r *errorRow) bool {
 			rest, ok := strings.CutPrefix(message, r.err.Message)
@@ -59,7 +63,8 @@ func recognize(reason string, code kv.Code, message string) *kv.Error {
 	return row.err
 }
 
-// withCause returns an error with the given code and message. If cause is not nil, the error wraps it.
+// withCause returns an error with the given code and message. If cause is not nil, the error wraps
+// it.
 func withCause(code kv.Code, message string, cause *kv.Error) *kv.Error {
 	err := &kv.Error{Code: code, Message: message}
 	if cause != nil {
@@ -68,7 +73,8 @@ func withCause(code kv.Code, message string, cause *kv.Error) *kv.Error {
 	return err
 }
 
-// knownCode returns the code of err, or [kv.Internal] if the store has returned a code that this version does not define.
+// knownCode returns the code of err, or [kv.Internal] if the store has returned a code that this
+// version does not define.
 func knownCode(err error) kv.Code {
 	if code := kv.CodeOf(err); int(code) < len(codeTable) {
 		return code
@@ -76,8 +82,9 @@ func knownCode(err error) kv.Code {
 	return kv.Internal
 }
 
-// Advice tells the user what to do about err, in words that suit every API. The second result is the sentinel error in errorTable that
-// the advice belongs to. Without advice, the results are "" and nil.
+// Advice tells the user what to do about err, in words that suit every API. The second result is
+// the sentinel error in errorTable that the advice belongs to. Without advice, the results are ""
+// and nil.
 func Advice(err error) (advice string, cause error) {
 	row := findRow(func(r *errorRow) bool { return r.advice != "" && errors.Is(err, r.err) })
 	if row == nil {

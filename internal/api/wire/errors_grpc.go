@@ -17,12 +17,13 @@ import (
 const (
 	errorDomain = "concord"
 	etcdPrefix  = "etcdserver: "
-	// reasonStarting is the reason in the gRPC error details if the server's member is still starting. The server has not executed
-	// the request.
+	// reasonStarting is the reason in the gRPC error details if the server's member is still
+	// starting. The server has not executed the request.
 	reasonStarting = "STARTING"
 )
 
-// grpcStatus says how a Concord error is represented in gRPC. The zero value means that the error's own code and message are used.
+// grpcStatus says how a Concord error is represented in gRPC. The zero value means that the error's
+// own code and message are used.
 type grpcStatus struct {
 	status error
 	// messages contains etcd's messages that mean this error. etcd's own clients also distinguish
@@ -30,8 +31,9 @@ type grpcStatus struct {
 	messages []string
 }
 
-// The function etcd maps a Concord error to etcd's gRPC statuses. The server sends the status in the first argument. The client also
-// recognizes the alternatives, which etcd uses for the same error.
+// The function etcd maps a Concord error to etcd's gRPC statuses. The server sends the status in
+// the first argument. The client also recognizes the alternatives, which etcd uses for the same
+// error.
 func etcd(sent error, alternatives ...error) grpcStatus {
 	s := grpcStatus{status: sent}
 	for _, err := range append(alternatives, sent) {
@@ -40,17 +42,18 @@ func etcd(sent error, alternatives ...error) grpcStatus {
 	return s
 }
 
-// The function like lets an error reuse the gRPC status of another error. Clients tell the two errors apart by the reason in the status
-// details.
+// The function like lets an error reuse the gRPC status of another error. Clients tell the two
+// errors apart by the reason in the status details.
 func like(sent error) grpcStatus { return grpcStatus{status: sent} }
 
-// ownStatus returns a gRPC status with the code and the message of err. The message gets the same prefix as etcd's messages.
+// ownStatus returns a gRPC status with the code and the message of err. The message gets the same
+// prefix as etcd's messages.
 func ownStatus(err *kv.Error) error {
 	return status.Error(codeTable[err.Code].grpc, etcdPrefix+err.Message)
 }
 
-// ToStatus converts err to the gRPC status that etcd would return. The details of the status contain
-// whatever else the Go client needs to restore the error.
+// ToStatus converts err to the gRPC status that etcd would return. The details of the status
+// contain whatever else the Go client needs to restore the error.
 func ToStatus(err error) error {
 	if err == nil || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		return err // gRPC converts errors of a context itself
@@ -83,15 +86,15 @@ func (r *errorRow) toStatus(err error) error {
 	return withDetail(status.Convert(r.grpc.status), r.reason, metadata)
 }
 
-// StartingStatus returns the gRPC error with which a server rejects calls while its member is still starting. The Go client retries a
-// call that fails with this error.
+// StartingStatus returns the gRPC error with which a server rejects calls while its member is still
+// starting. The Go client retries a call that fails with this error.
 func StartingStatus(message string) error {
 	return withDetail(status.New(codes.Unavailable, message), reasonStarting, map[string]string{"message": message})
 }
 
-// BlockedStatus returns the gRPC status of a member that cannot follow the leader, because it lacks memory or cannot write its log.
-// Concord's client converts the status to [kv.ErrNoLeader]. The message must not be etcd's "no leader", or etcd's client would give up
-// its watches and leases.
+// BlockedStatus returns the gRPC status of a member that cannot follow the leader, because it lacks
+// memory or cannot write its log. Concord's client converts the status to [kv.ErrNoLeader]. The
+// message must not be etcd's "no leader", or etcd's client would give up its watches and leases.
 func BlockedStatus(message string) error {
 	return withDetail(status.New(codes.Unavailable, message), rowOf(kv.ErrNoLeader).reason, map[string]string{"message": message})
 }
@@ -107,7 +110,8 @@ func withDetail(st *status.Status, reason string, metadata map[string]string) er
 	return detailed.Err()
 }
 
-// EtcdError converts an error message of etcd to the corresponding Concord error. It returns nil for an unknown message.
+// EtcdError converts an error message of etcd to the corresponding Concord error. It returns nil
+// for an unknown message.
 func EtcdError(message string) *kv.Error {
 	if row := findRow(func(r *errorRow) bool { return slices.Contains(r.grpc.messages, message) }); row != nil {
 		return row.err
@@ -115,8 +119,8 @@ func EtcdError(message string) *kv.Error {
 	return nil
 }
 
-// FromStatus converts the gRPC status from a Concord or etcd server back to an error. It returns nil if the status has neither
-// Concord's error details nor one of etcd's known messages.
+// FromStatus converts the gRPC status from a Concord or etcd server back to an error. It returns
+// nil if the status has neither Concord's error details nor one of etcd's known messages.
 func FromStatus(st *status.Status) error {
 	info := detailOf(st)
 	message := info.GetMetadata()["message"]
@@ -142,8 +146,8 @@ func FromStatus(st *status.Status) error {
 	return withCause(known.Code, message, known)
 }
 
-// fromOwnStatus converts a gRPC status to a Concord error. It is for errors that the server has sent with their original code and
-// message, without translating them to an etcd error.
+// fromOwnStatus converts a gRPC status to a Concord error. It is for errors that the server has
+// sent with their original code and message, without translating them to an etcd error.
 func fromOwnStatus(st *status.Status, reason string) error {
 	code, message := CodeOfStatus(st.Code()), strings.TrimPrefix(st.Message(), etcdPrefix)
 	known := recognize(reason, code, message)

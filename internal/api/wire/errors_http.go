@@ -23,8 +23,9 @@ const (
 	OutcomeUnknown = "unknown"
 )
 
-// WithOutcome returns err with an explicit [Error.Outcome], which tells the client whether the failed request has changed anything. Use
-// it for a request that only reads, or for a request that has failed after it made a change. WithOutcome returns nil if err is nil.
+// WithOutcome returns err with an explicit [Error.Outcome], which tells the client whether the
+// failed request has changed anything. Use it for a request that only reads, or for a request that
+// has failed after it made a change. WithOutcome returns nil if err is nil.
 func WithOutcome(err error, outcome string) error {
 	if err == nil {
 		return nil
@@ -66,7 +67,8 @@ func ErrorOf(err error) (e Error, status int) {
 	return e, status
 }
 
-// Err converts the body of an error response back to a Go error. For that error, [kv.NextStep] returns the advice in e.Next.
+// Err converts the body of an error response back to a Go error. For that error, [kv.NextStep]
+// returns the advice in e.Next.
 func (e *Error) Err() error {
 	code := kv.Internal
 	for c := range kv.Code(len(codeTable)) {

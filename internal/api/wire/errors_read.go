@@ -7,8 +7,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// ForRead adapts err for a read-only request. It removes the statement that the outcome of a change is unknown from the message.
-// The result still matches err with [errors.Is].
+// ForRead adapts err for a read-only request. It removes the statement that the outcome of a change
+// is unknown from the message. The result still matches err with [errors.Is].
 func ForRead(err error) error {
 	if !errors.Is(err, kv.ErrUnavailable) {
 		return err

@@ -12,22 +12,25 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// ErrConditionFailed is the error of an HTTP request whose conditions do not match the current state.
+// ErrConditionFailed is the error of an HTTP request whose conditions do not match the current
+// state.
 var ErrConditionFailed = &kv.Error{Code: kv.FailedPrecondition, Message: "the condition is false"}
 
-// ErrUnsupportedMedia is the error of an HTTP request whose body has an unsupported type or content coding.
+// ErrUnsupportedMedia is the error of an HTTP request whose body has an unsupported type or content
+// coding.
 var ErrUnsupportedMedia = &kv.Error{Code: kv.InvalidArgument, Message: "the format of the request body is not supported"}
 
-// ErrOtherCluster means that an HTTP request contains the ID of another cluster. The ID can be in a header, or in the event ID at which
-// a stream resumes.
+// ErrOtherCluster means that an HTTP request contains the ID of another cluster. The ID can be in a
+// header, or in the event ID at which a stream resumes.
 var ErrOtherCluster = &kv.Error{Code: kv.FailedPrecondition, Message: "the request is for another cluster"}
 
-// ErrRequestIDReused is the error of an HTTP request whose request ID was already used for different operations.
+// ErrRequestIDReused is the error of an HTTP request whose request ID was already used for
+// different operations.
 var ErrRequestIDReused = requestid.ErrReused
 
 // errorTable has one row for each error variable of package kv. It is searched from the top with
-// errors.Is, so the row of an error must be above the rows of the errors that it wraps. Clients depend
-// on the reasons and statuses: never change them.
+// errors.Is, so the row of an error must be above the rows of the errors that it wraps. Clients
+// depend on the reasons and statuses: never change them.
 var errorTable = []errorRow{
 	// Outcome and availability.
 	{err: kv.ErrLeaderChanged, reason: "LEADER_CHANGED", grpc: etcd(rpctypes.ErrGRPCLeaderChanged)},
@@ -218,7 +221,8 @@ var errorTable = []errorRow{
 		err: kv.ErrInvalidAuthManagement, reason: "INVALID_AUTH_MANAGEMENT", grpc: etcd(rpctypes.ErrGRPCInvalidAuthMgmt),
 	},
 
-	// Errors without a counterpart in etcd. Their gRPC status consists of their own code and message.
+	// Errors without a counterpart in etcd. Their gRPC status consists of their own code and
+	// message.
 	{
 		err: kv.ErrQuarantined, reason: "QUARANTINED",
 		oldMessage: "this member's state differs from the others' and it does not serve; nothing was done, ask another member",
@@ -263,8 +267,8 @@ var errorTable = []errorRow{
 	{err: ErrUnsupportedMedia, reason: "UNSUPPORTED_MEDIA", http: http.StatusUnsupportedMediaType},
 }
 
-// codeTable maps each [kv.Code] to a default gRPC code and a default HTTP status. The defaults apply to an error that is not in
-// errorTable, or whose row in errorTable specifies no status.
+// codeTable maps each [kv.Code] to a default gRPC code and a default HTTP status. The defaults
+// apply to an error that is not in errorTable, or whose row in errorTable specifies no status.
 var codeTable = [...]struct {
 	grpc codes.Code
 	http int

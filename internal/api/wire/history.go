@@ -124,7 +124,8 @@ type Limits struct {
 
 var allSeries = []kv.Series{kv.SeriesMain, kv.SeriesBusy, kv.SeriesAdmin}
 
-// SeriesNames returns a comma-separated list that names each kind of history record in set; see [kv.Series].
+// SeriesNames returns a comma-separated list that names each kind of history record in set; see
+// [kv.Series].
 func SeriesNames(set kv.Series) string {
 	var names []string
 	for _, s := range allSeries {
@@ -147,7 +148,8 @@ func ParseSeries(names string) (set kv.Series, ok bool) {
 	return set, true
 }
 
-// named returns the element of values whose method String returns name, or the zero value if there is none.
+// named returns the element of values whose method String returns name, or the zero value if there
+// is none.
 func named[T interface{ String() string }](name string, values ...T) (zero T) {
 	for _, v := range values {
 		if v.String() == name {

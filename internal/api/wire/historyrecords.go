@@ -157,8 +157,8 @@ func toOmission(name string) kv.Omission {
 	if name == "" {
 		return 0
 	}
-	// A newer server may send a name that is unknown here. Return ValueInGap for it, because 0 would make the omitted value look like
-	// an empty value.
+	// A newer server may send a name that is unknown here. Return ValueInGap for it, because 0
+	// would make the omitted value look like an empty value.
 	return cmp.Or(named(name, kv.ValueExcluded, kv.ValuePurged, kv.ValueTooLarge), kv.ValueInGap)
 }
 
@@ -182,7 +182,8 @@ type HistoryRecord struct {
 	Admin    *AdminChange `json:"admin,omitempty"`
 }
 
-// FromRecord returns the JSON form of a history record. The argument values is false if the query asked to omit the values of keys.
+// FromRecord returns the JSON form of a history record. The argument values is false if the query
+// asked to omit the values of keys.
 func FromRecord(r *kv.HistoryRecord, values bool) HistoryRecord {
 	return HistoryRecord{
 		Revision: r.Revision, Time: r.Time, Series: r.Series.String(), Author: fromAuthor(&r.Author), Total: r.Total, Partial: r.Partial,
@@ -238,8 +239,8 @@ type HistoryPage struct {
 	Restricted bool            `json:"restricted,omitempty" doc:"The caller may not read all keys, so the list can omit changes."`
 }
 
-// FromHistoryPage returns the JSON form of a page of history records. The argument values is false if the query asked to omit the
-// values of keys.
+// FromHistoryPage returns the JSON form of a page of history records. The argument values is false
+// if the query asked to omit the values of keys.
 func FromHistoryPage(p *kv.HistoryPage, values bool) HistoryPage {
 	records := convertAll(p.Records, func(r *kv.HistoryRecord) HistoryRecord { return FromRecord(r, values) })
 	return HistoryPage{records, FromGaps(p.Gaps), p.Continue, p.Revision, p.Hidden, p.Restricted}
@@ -259,7 +260,8 @@ type PastKey struct {
 	KeyVersion
 }
 
-// OmittedKey names a key that is missing from the result of a history query, or that an undo skips, and gives the reason.
+// OmittedKey names a key that is missing from the result of a history query, or that an undo skips,
+// and gives the reason.
 type OmittedKey struct {
 	KeyName
 	Reason string `json:"reason" doc:"excluded, purged, too_large or gap. For an undo also changed, unverified, unchecked, lease_ended, ttl_ended, temporary or coordination."`
@@ -299,8 +301,8 @@ func ToPastKeys(p *PastKeys) (kv.PastRangeResult, error) {
 
 func fromNext(key []byte) string { return base64.RawURLEncoding.EncodeToString(key) }
 
-// ToNext decodes the JSON field "next" of a paginated response, which contains the key at which the next page starts. It returns nil
-// if text is empty.
+// ToNext decodes the JSON field "next" of a paginated response, which contains the key at which the
+// next page starts. It returns nil if text is empty.
 func ToNext(text string) ([]byte, error) {
 	key, err := base64.RawURLEncoding.DecodeString(text)
 	if err != nil {

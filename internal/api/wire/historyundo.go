@@ -69,7 +69,8 @@ type KeySelection struct {
 	PrefixBase64 string  `json:"prefix_base64,omitempty"`
 }
 
-// SelectKeys converts the bounds of a [kv.Range] to their JSON form: a single key, a prefix or a range.
+// SelectKeys converts the bounds of a [kv.Range] to their JSON form: a single key, a prefix or a
+// range.
 func SelectKeys(key, end []byte) (s KeySelection) {
 	switch {
 	case len(key) == 0:
@@ -84,8 +85,9 @@ func SelectKeys(key, end []byte) (s KeySelection) {
 	return s
 }
 
-// Range returns the key range that s selects; it is the inverse of [SelectKeys]. It rejects a key, end or prefix that is an empty string,
-// because this often comes from a variable that the client has not set.
+// Range returns the key range that s selects; it is the inverse of [SelectKeys]. It rejects a key,
+// end or prefix that is an empty string, because this often comes from a variable that the client
+// has not set.
 func (s *KeySelection) Range() (key, end []byte, err error) {
 	var prefix []byte
 	for _, f := range []struct {
@@ -141,8 +143,8 @@ type UndoResult struct {
 	Cautions     []string        `json:"cautions,omitempty" doc:"Effects that the changes do not show, such as jobs that run again."`
 }
 
-// FromUndo returns the JSON form of an undo plan and its result. The limit caps the number of listed changes and of listed skipped
-// keys.
+// FromUndo returns the JSON form of an undo plan and its result. The limit caps the number of
+// listed changes and of listed skipped keys.
 func FromUndo(p *history.Plan, res *history.UndoResult, limit int, maxBytes int64) UndoResult {
 	r := &p.Request
 	out := UndoResult{

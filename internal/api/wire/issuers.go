@@ -20,8 +20,9 @@ var (
 		Summary: "Start a login with the authorization code flow. The member stores nothing.",
 	}
 	FinishBrowserLogin = Endpoint[BrowserLoginEnd, ExternalLogin]{
-		// Keep this path directly below /v1. The response sets the login cookie, and browsers limit that cookie to the parent of this
-		// path. With /v1 as the parent, the cookie is valid for the whole API; see loginPath.
+		// Keep this path directly below /v1. The response sets the login cookie, and browsers limit
+		// that cookie to the parent of this path. With /v1 as the parent, the cookie is valid for
+		// the whole API; see loginPath.
 		Method: http.MethodPost, Path: "/v1/sso-finish", Public: true,
 		Summary:     "Exchange the response of the issuer for a token.",
 		Description: `With the header "` + CookieHeader + `: true", the token is only stored in the login cookie.`,
@@ -73,7 +74,8 @@ type JWTLogin struct {
 	AwaitsJWT bool `json:"awaits_jwt,omitempty" doc:"The platform will replace an expired JWT, so that error has the status 503."`
 }
 
-// ExternalLogin contains the login token that Concord has issued to a person or workload after an OpenID Connect login.
+// ExternalLogin contains the login token that Concord has issued to a person or workload after an
+// OpenID Connect login.
 type ExternalLogin struct {
 	Token     string `json:"token"`
 	Name      string `json:"name" doc:"The name of the caller in the history."`
@@ -86,22 +88,24 @@ type BrowserLoginStart struct {
 	RedirectURI string `json:"redirect_uri" doc:"The address to which the browser returns. It must be registered at the issuer."`
 }
 
-// LoginAttempt is the state of an OpenID Connect login in a browser. The client keeps it secret until the issuer has redirected the
-// browser back, and then uses it to complete the login.
+// LoginAttempt is the state of an OpenID Connect login in a browser. The client keeps it secret
+// until the issuer has redirected the browser back, and then uses it to complete the login.
 type LoginAttempt struct {
 	Issuer      string `json:"issuer"`
 	RedirectURI string `json:"redirect_uri"`
 	Verifier    string `json:"verifier"`
 }
 
-// BrowserLogin is a started OpenID Connect login. The user continues it by opening URL in a browser.
+// BrowserLogin is a started OpenID Connect login. The user continues it by opening URL in a
+// browser.
 type BrowserLogin struct {
 	URL     string       `json:"url" doc:"The address to open."`
 	State   string       `json:"state" doc:"The parameter state with which the browser returns."`
 	Attempt LoginAttempt `json:"attempt"`
 }
 
-// BrowserLoginEnd is the request that completes a [BrowserLogin]. It contains the response of the OpenID Connect issuer.
+// BrowserLoginEnd is the request that completes a [BrowserLogin]. It contains the response of the
+// OpenID Connect issuer.
 type BrowserLoginEnd struct {
 	Attempt LoginAttempt `json:"attempt"`
 	Query   string       `json:"query" doc:"The query of the address to which the browser has returned."`
@@ -119,7 +123,8 @@ type Issuer struct {
 	Problem  string `json:"problem,omitempty" doc:"The error of this member's last request for the keys."`
 }
 
-// RuleSettings describes a login rule: a JWT from Issuer gets Roles if it meets all conditions in Claims.
+// RuleSettings describes a login rule: a JWT from Issuer gets Roles if it meets all conditions in
+// Claims.
 type RuleSettings struct {
 	Issuer    string   `json:"issuer"`
 	Claims    []string `json:"claims" doc:"Conditions of the form CLAIM=PATTERN, in which * stands for any text."`
@@ -140,7 +145,8 @@ type Issuers struct {
 	Rules   []IssuerRule `json:"rules"`
 }
 
-// IssuerLogin describes an active login of a person or workload that has authenticated through an OpenID Connect issuer.
+// IssuerLogin describes an active login of a person or workload that has authenticated through an
+// OpenID Connect issuer.
 type IssuerLogin struct {
 	ID        string    `json:"id"`
 	Name      string    `json:"name" doc:"The name of the caller in the history."`

@@ -6,15 +6,16 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// GetIdentity is the endpoint that returns the name, the ID and the certificate authority of the cluster.
+// GetIdentity is the endpoint that returns the name, the ID and the certificate authority of the
+// cluster.
 var GetIdentity = Endpoint[None, Identity]{
 	Method: http.MethodGet, Path: "/v1/cluster/identity", Right: kv.AnyUser,
 	Summary:     "Get the name, the ID and the certificate authority of the cluster.",
 	Description: "The member needs no quorum.",
 }
 
-// Identity contains the data by which a client recognizes a cluster, such as its ID and its certificate authorities. Client
-// profiles, login codes and join tokens are built from this data.
+// Identity contains the data by which a client recognizes a cluster, such as its ID and its
+// certificate authorities. Client profiles, login codes and join tokens are built from this data.
 type Identity struct {
 	Cluster          string `json:"cluster_id"`
 	Name             string `json:"name" doc:"The name of the cluster; may be empty."`
@@ -25,7 +26,8 @@ type Identity struct {
 	NoJoin           string `json:"no_join,omitempty" doc:"The reason why the member accepts no join tokens."`
 }
 
-// Join is the endpoint at which a new machine exchanges a join token for the secrets that it needs to become a member.
+// Join is the endpoint at which a new machine exchanges a join token for the secrets that it needs
+// to become a member.
 var Join = Endpoint[JoinRequest, JoinResponse]{
 	Method: http.MethodPost, Path: "/v1/cluster/join", Public: true, MaxBody: 4 << 10,
 	Summary: "Exchange a join token for the keys of the cluster.",

@@ -6,8 +6,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// RotateKeys is the endpoint that replaces the cluster secret, the certificate authority, and the root token of each machine in the
-// cluster.
+// RotateKeys is the endpoint that replaces the cluster secret, the certificate authority, and the
+// root token of each machine in the cluster.
 var RotateKeys = Endpoint[KeyRotation, KeyRotationResult]{
 	Method: http.MethodPost, Path: "/v1/cluster/rotate-keys", Right: kv.ManageCluster,
 	Summary: "Make one step of the replacement of the secret, the authority and the root tokens of the machines.",

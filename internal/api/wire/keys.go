@@ -7,7 +7,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// These key endpoints use JSON bodies. The routes for raw values and streams are described in api/internal/generate/keys.yaml.
+// These key endpoints use JSON bodies. The routes for raw values and streams are described in
+// api/internal/generate/keys.yaml.
 var (
 	Txn = Endpoint[Transaction, TxnResult]{
 		Method: http.MethodPost, Path: "/v1/txn", RequestID: true, Fence: true,
@@ -34,8 +35,8 @@ type Revision struct {
 	Revision kv.Revision `json:"revision"`
 }
 
-// Key describes the JSON form of a key and its value. The server writes the same JSON without this struct, so that it can send large
-// values in parts.
+// Key describes the JSON form of a key and its value. The server writes the same JSON without this
+// struct, so that it can send large values in parts.
 type Key struct {
 	_              struct{}    `doc:"A key. Keys and values that are not valid UTF-8 use the fields with _base64."`
 	Key            *string     `json:"key,omitempty"`
@@ -49,8 +50,8 @@ type Key struct {
 	TTLMillis      int64       `json:"ttl_ms,omitempty" doc:"The remaining time of the key's own TTL."`
 }
 
-// ListItem is an element of a list of keys: either a single key, or a group of keys with a common prefix. Both cases share one
-// type, so that generated clients can read the fields without a cast.
+// ListItem is an element of a list of keys: either a single key, or a group of keys with a common
+// prefix. Both cases share one type, so that generated clients can read the fields without a cast.
 type ListItem struct {
 	_ struct{} `doc:"A key or, with delimiter, several keys with the same prefix." schema:"additionalProperties: false, dependentRequired: {key: [mod_revision], key_base64: [mod_revision], prefix: [count], prefix_base64: [count]}"`
 	*Key
@@ -70,7 +71,8 @@ type Value struct {
 	ValueBase64 *string  `json:"value_base64,omitempty"`
 }
 
-// Transaction contains conditions, the operations to execute if all of them are true, and the operations to execute otherwise.
+// Transaction contains conditions, the operations to execute if all of them are true, and the
+// operations to execute otherwise.
 type Transaction struct {
 	_    struct{}    `schema:"additionalProperties: false"`
 	If   []Condition `json:"if,omitempty" doc:"All conditions must be true."`
@@ -78,8 +80,8 @@ type Transaction struct {
 	Else []Operation `json:"else,omitempty" doc:"The operations if a condition is false."`
 }
 
-// Condition describes the expected state of a key, such as its value or version. The condition holds if the key has all given
-// properties.
+// Condition describes the expected state of a key, such as its value or version. The condition
+// holds if the key has all given properties.
 type Condition struct {
 	_              struct{}        `doc:"The key must have all these properties." schema:"additionalProperties: false"`
 	Key            *string         `json:"key,omitempty"`

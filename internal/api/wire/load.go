@@ -6,7 +6,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Load contains measurements of the load on a member. Clients compute rates from the difference between two responses.
+// Load contains measurements of the load on a member. Clients compute rates from the difference
+// between two responses.
 type Load struct {
 	_               struct{}  `doc:"Counters since the start of the member, whose names end with _total, and current values."`
 	ProcessorMillis int64     `json:"processor_ms_total" doc:"The CPU time of the process; -1 if unknown."`

@@ -6,13 +6,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// CookieHeader must be present in a request, or the member ignores the login cookie. This blocks cross-site requests: pages of other
-// sites cannot send the header, because members never allow it in a CORS preflight response.
+// CookieHeader must be present in a request, or the member ignores the login cookie. This blocks
+// cross-site requests: pages of other sites cannot send the header, because members never allow it
+// in a CORS preflight response.
 const CookieHeader = "Concord-Cookie"
 
-// loginPath must be directly below /v1, so that browsers send the login cookie to the whole API. The cookie has no Path attribute, so
-// its path defaults to the parent of loginPath (RFC 6265, section 5.1.4). This default also works if a reverse proxy adds a path
-// prefix.
+// loginPath must be directly below /v1, so that browsers send the login cookie to the whole API.
+// The cookie has no Path attribute, so its path defaults to the parent of loginPath (RFC 6265,
+// section 5.1.4). This default also works if a reverse proxy adds a path prefix.
 const loginPath = "/v1/login"
 
 // The endpoints for the login of a browser.
@@ -58,7 +59,8 @@ type Login struct {
 	Token    string   `json:"token,omitempty" input:"zero" doc:"An access token, a login code or a login token."`
 }
 
-// LoggedIn is the response to a login. It names the user or access token that the login cookie authenticates.
+// LoggedIn is the response to a login. It names the user or access token that the login cookie
+// authenticates.
 type LoggedIn struct {
 	Name string `json:"name" doc:"The user, or token: and the name of the access token. Empty after a logout."`
 }

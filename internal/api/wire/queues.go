@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Queues, job claims and failed jobs have separate path prefixes. A suffix after the name of the queue would be ambiguous, because
-// this name can contain slashes.
+// Queues, job claims and failed jobs have separate path prefixes. A suffix after the name of the
+// queue would be ambiguous, because this name can contain slashes.
 const (
 	queuePath  = "/v1/queues/{name...}"
 	claimPath  = "/v1/queue-claims/{name...}"

@@ -8,7 +8,8 @@ import (
 
 var readerID = []Param{{Name: "id", Required: true, Example: "4f1c9a", Description: "1 to 64 random letters and digits for each process."}}
 
-// These endpoints track which revision of the configuration each application uses. Applications send reports, and users list them.
+// These endpoints track which revision of the configuration each application uses. Applications
+// send reports, and users list them.
 var (
 	GetReaders = Endpoint[None, ConfigReaders]{
 		Method: http.MethodGet, Path: "/v1/readers", Right: kv.AnyUser,

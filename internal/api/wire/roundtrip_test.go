@@ -23,8 +23,8 @@ import (
 	"github.com/concord-kv/concord/server"
 )
 
-// errorVariables parses package kv, and returns its exported error variables by name. It finds the value of a
-// variable in the error table by its message, and fails for a variable without a row.
+// errorVariables parses package kv, and returns its exported error variables by name. It finds the
+// value of a variable in the error table by its message, and fails for a variable without a row.
 func errorVariables(t *testing.T) map[string]*kv.Error {
 	t.Helper()
 	files, err := filepath.Glob("../../../kv/*.go")

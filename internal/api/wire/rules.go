@@ -76,7 +76,8 @@ func FromQuotas(all []kv.Quota) Quotas {
 	return Quotas{convertAll(all, func(q *kv.Quota) Quota { return Quota(*q) })}
 }
 
-// RemovedRule is the response to the removal of a quota or schema. It names the key prefix to which the quota or schema applied.
+// RemovedRule is the response to the removal of a quota or schema. It names the key prefix to which
+// the quota or schema applied.
 type RemovedRule struct {
 	Prefix string `json:"prefix"`
 }
@@ -104,7 +105,8 @@ type PlannedWrites struct {
 	Writes []PlannedWrite `json:"writes"`
 }
 
-// PlannedWrite is a write that a client wants to check against the schemas: a put, or the deletion of one key.
+// PlannedWrite is a write that a client wants to check against the schemas: a put, or the deletion
+// of one key.
 type PlannedWrite struct {
 	_ struct{} `doc:"A put, or without a value the deletion of the key."`
 	KeyName
@@ -112,8 +114,8 @@ type PlannedWrite struct {
 	ValueBase64 []byte  `json:"value_base64,omitempty" doc:"Replaces value if the value is not valid UTF-8."`
 }
 
-// FromWrites converts ops to JSON for a schema check. It keeps only the operations that a schema can reject: puts that set a value, and
-// deletions of single keys.
+// FromWrites converts ops to JSON for a schema check. It keeps only the operations that a schema
+// can reject: puts that set a value, and deletions of single keys.
 func FromWrites(ops []kv.Op) PlannedWrites {
 	all := []PlannedWrite{}
 	for _, op := range ops {
@@ -150,7 +152,8 @@ type Violations struct {
 	Violations []Violation `json:"violations"`
 }
 
-// FromViolations returns the JSON form of schema violations, which describe writes that do not match the schema of a key prefix.
+// FromViolations returns the JSON form of schema violations, which describe writes that do not
+// match the schema of a key prefix.
 func FromViolations(all []kv.Violation) Violations {
 	return Violations{convertAll(all, func(v *kv.Violation) Violation { return Violation(*v) })}
 }

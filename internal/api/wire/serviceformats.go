@@ -19,8 +19,8 @@ const (
 	FormatText       = "text"
 )
 
-// EncodeServices encodes the services and their instances in the given format, such as [FormatHosts]. The argument single is true if
-// the client has requested one service by its name.
+// EncodeServices encodes the services and their instances in the given format, such as
+// [FormatHosts]. The argument single is true if the client has requested one service by its name.
 func EncodeServices(format string, services []service.Service, single bool) (out []byte) {
 	switch {
 	case format == FormatHosts:
@@ -37,8 +37,8 @@ func EncodeServices(format string, services []service.Service, single bool) (out
 	return out
 }
 
-// SelectInstances returns the service with only those instances that have every given tag. Unless all is
-// true, the result contains only healthy instances.
+// SelectInstances returns the service with only those instances that have every given tag. Unless
+// all is true, the result contains only healthy instances.
 func SelectInstances(s service.Service, all bool, tags []string) service.Service {
 	if !all {
 		s.Instances, s.Stopped, s.Crashed = s.Healthy(), nil, nil
@@ -53,8 +53,8 @@ func appendMassFailure(out []byte, s *service.Service) []byte {
 	return fmt.Appendf(out, "# mass failure of %s: the list contains the last healthy instances\n", s.Name)
 }
 
-// encodeHosts formats the service instances as lines for /etc/hosts. It skips instances whose address is a host name, because the
-// format needs an IP address.
+// encodeHosts formats the service instances as lines for /etc/hosts. It skips instances whose
+// address is a host name, because the format needs an IP address.
 func encodeHosts(services []service.Service) (out []byte) {
 	for _, s := range services {
 		out = appendMassFailure(out, &s)
@@ -69,8 +69,9 @@ func encodeHosts(services []service.Service) (out []byte) {
 	return out
 }
 
-// encodeText returns one line per instance: HOST:PORT and the weight. In a list of all services, each line starts
-// with the name of the service. The lines contain no free text, so that a script can copy them into a configuration file.
+// encodeText returns one line per instance: HOST:PORT and the weight. In a list of all services,
+// each line starts with the name of the service. The lines contain no free text, so that a script
+// can copy them into a configuration file.
 func encodeText(services []service.Service, single bool) (out []byte) {
 	for _, s := range services {
 		out = appendMassFailure(out, &s)
@@ -93,8 +94,8 @@ func targetGroups(services []service.Service) Targets {
 			labels := map[string]string{
 				labelPrefix + "service": s.Name, labelPrefix + "id": in.ID, labelPrefix + "state": string(in.State),
 				labelPrefix + "mass_failure": strconv.FormatBool(s.MassFailure),
-				// The list of tags starts and ends with a comma, so that a pattern such as ".*,v2,.*" also matches the first and
-				// the last tag.
+				// The list of tags starts and ends with a comma, so that a pattern such as
+				// ".*,v2,.*" also matches the first and the last tag.
 				labelPrefix + "tags": "," + strings.Join(in.Tags, ",") + ",",
 			}
 			if in.Disabled {

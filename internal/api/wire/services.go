@@ -12,8 +12,8 @@ const (
 	instancePath = "/v1/services/{instance...}"
 	instanceName = "The rest of the path: SERVICE or SERVICE/ID. The caller needs a permission for the prefix _concord/services/SERVICE/."
 
-	// maintenancePath is a separate path instead of a suffix after instancePath, because an instance ID can contain slashes, which
-	// would make a suffix ambiguous.
+	// maintenancePath is a separate path instead of a suffix after instancePath, because an
+	// instance ID can contain slashes, which would make a suffix ambiguous.
 	maintenancePath = "/v1/service-maintenance/{instance...}"
 	maintenanceName = "The rest of the path: SERVICE/ID. The caller must be permitted to read and write the prefix _concord/services/SERVICE/."
 )
@@ -150,7 +150,8 @@ var serviceTags = map[string]reflect.StructTag{
 	"service.Instance.Retained": `doc:"The instance has failed, but remains in the list because of a mass failure."`,
 	"service.Instance.Disabled": `doc:"The instance is disabled for maintenance. Its state is down. A registration cannot set this field."`,
 
-	// The following struct tags describe service.Check as its MarshalJSON method encodes it, with durations as strings.
+	// The following struct tags describe service.Check as its MarshalJSON method encodes it, with
+	// durations as strings.
 	"service.Check._":           `schema:"additionalProperties: false"`,
 	"service.Check.URL":         `json:"url" doc:"tcp://HOST:PORT, http(s)://HOST:PORT/PATH or grpc(s)://HOST:PORT/SERVICE. The short forms tcp, grpc and /PATH use the address of the instance."`,
 	"service.Check.Interval":    `json:"interval,omitempty" schema:"type: string, default: 5s"`,

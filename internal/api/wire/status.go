@@ -106,7 +106,8 @@ type Memory struct {
 	Full          bool  `json:"full" doc:"Whether writes that need memory are rejected; for a voter, by all members."`
 }
 
-// Problem describes a failed health check of a member. It contains the reason for the failure, and advice for the operator.
+// Problem describes a failed health check of a member. It contains the reason for the failure, and
+// advice for the operator.
 type Problem struct {
 	Name   string `json:"name"`
 	Reason string `json:"reason"`
@@ -114,7 +115,8 @@ type Problem struct {
 	Minor  bool   `json:"minor" doc:"Whether the member still serves linearizable reads."`
 }
 
-// FromOverview converts the cluster status o, including its health assessment, to the JSON type [Status].
+// FromOverview converts the cluster status o, including its health assessment, to the JSON type
+// [Status].
 func FromOverview(o *kv.Overview) Status {
 	h := o.Health()
 	s := Status{

@@ -9,8 +9,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The endpoints for access tokens. Every caller may list its own token and check its own access. If a
-// request concerns another token or user, the member checks that the caller has the necessary right.
+// The endpoints for access tokens. Every caller may list its own token and check its own access. If
+// a request concerns another token or user, the member checks that the caller has the necessary
+// right.
 var (
 	ListTokens = Endpoint[None, Tokens]{
 		Method: http.MethodGet, Path: "/v1/auth/tokens", Right: kv.AnyUser, Lenient: true,

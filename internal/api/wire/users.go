@@ -57,7 +57,8 @@ type Readers struct {
 	Readers []Reader `json:"readers"`
 }
 
-// Reader describes who has access to a key: a user, an access token, or a rule that grants roles to OpenID Connect logins.
+// Reader describes who has access to a key: a user, an access token, or a rule that grants roles to
+// OpenID Connect logins.
 type Reader struct {
 	Kind   string   `json:"kind" schema:"enum: [user, token, rule]"`
 	Name   string   `json:"name" doc:"The name, or the ID of a token without a name."`

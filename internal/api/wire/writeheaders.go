@@ -17,16 +17,18 @@ const (
 	FenceHeader       = "Concord-Fence"
 )
 
-// RequestIDParam is a query parameter with the same meaning as [RequestIDHeader]. It is safer with members of version 0.2.0, which do
-// not support request IDs. Such a member rejects the parameter, but would silently ignore the header.
+// RequestIDParam is a query parameter with the same meaning as [RequestIDHeader]. It is safer with
+// members of version 0.2.0, which do not support request IDs. Such a member rejects the parameter,
+// but would silently ignore the header.
 const RequestIDParam = "request-id"
 
-// httpClientMark is a prefix of client IDs that is reserved for HTTP requests. The gRPC API rejects IDs with this prefix. Otherwise, a
-// gRPC caller could fake a retry of an HTTP user's write, and would receive the saved result of that write.
+// httpClientMark is a prefix of client IDs that is reserved for HTTP requests. The gRPC API rejects
+// IDs with this prefix. Otherwise, a gRPC caller could fake a retry of an HTTP user's write, and
+// would receive the saved result of that write.
 const httpClientMark = "\xffhttp"
 
-// HTTPClientID derives the [kv.RequestID.Client] from a user and the client name that this user has chosen. All members and all
-// versions of Concord must compute the same ID.
+// HTTPClientID derives the [kv.RequestID.Client] from a user and the client name that this user has
+// chosen. All members and all versions of Concord must compute the same ID.
 func HTTPClientID(user, name string) (id [16]byte) {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%d:%s%s", len(user), user, name))
 	copy(id[copy(id[:], httpClientMark):], sum[:])

@@ -1,5 +1,5 @@
-// Package workloads diagnoses the services and job queues that applications store in the cluster. It finds failed service instances,
-// and jobs that have failed permanently.
+// Package workloads diagnoses the services and job queues that applications store in the cluster.
+// It finds failed service instances, and jobs that have failed permanently.
 package workloads
 
 import (
@@ -13,8 +13,9 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// Examine returns a problem report ([kv.Finding]) for each service with failed instances, and for each queue with jobs that have
-// failed permanently (dead letters). It reads all services, and the names of all keys.
+// Examine returns a problem report ([kv.Finding]) for each service with failed instances, and for
+// each queue with jobs that have failed permanently (dead letters). It reads all services, and the
+// names of all keys.
 func Examine(ctx context.Context, s kv.KV) (found []kv.Finding, _ error) {
 	add := func(kind, name, key, next, format string, args ...any) {
 		f := kv.NewFinding(kind, name, fmt.Sprintf(format, args...), next)
@@ -41,7 +42,8 @@ func Examine(ctx context.Context, s kv.KV) (found []kv.Finding, _ error) {
 	return found, err
 }
 
-// serviceProblem describes the failed instances of a service, or returns "". Disabled instances have not failed.
+// serviceProblem describes the failed instances of a service, or returns "". Disabled instances
+// have not failed.
 func serviceProblem(s service.Service) string {
 	all := slices.Concat(s.Instances, s.Crashed)
 	down := slices.DeleteFunc(slices.Clone(all), func(in service.Instance) bool { return in.State != service.Down || in.Disabled })

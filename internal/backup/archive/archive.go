@@ -1,5 +1,6 @@
 // Package archive compresses and encrypts backups, and detects these formats when a backup is read.
-// The result is a standard zstd frame inside a standard age file, so the programs age and zstd can read it.
+// The result is a standard zstd frame inside a standard age file, so the programs age and zstd can
+// read it.
 package archive
 
 import (
@@ -27,7 +28,8 @@ var (
 	ErrWrongIdentity = errors.New("the backup is encrypted for another key")
 )
 
-// Recipients are the public keys with which a backup is encrypted. Any one of the matching private keys can decrypt the backup.
+// Recipients are the public keys with which a backup is encrypted. Any one of the matching private
+// keys can decrypt the backup.
 type Recipients []age.Recipient
 
 // Fingerprint returns a short hash of the public keys in r. It is 0 only if r is empty.
@@ -51,7 +53,8 @@ func (r Recipients) Texts() (keys []string) {
 // Identities are private keys.
 type Identities []age.Identity
 
-// ParseRecipients parses public keys. Its errors do not quote the input, because a user may have passed a private key by mistake.
+// ParseRecipients parses public keys. Its errors do not quote the input, because a user may have
+// passed a private key by mistake.
 func ParseRecipients(keys []string) (all Recipients, err error) {
 	for _, key := range keys {
 		if strings.Contains(strings.ToUpper(key), "AGE-SECRET-KEY-") {
@@ -91,8 +94,9 @@ func ReadIdentities(r io.Reader) (Identities, error) {
 	return identities, nil
 }
 
-// Write compresses the data that the callback produces, and writes it to w. If public keys are given, it also encrypts the data for
-// them. It uses one goroutine and about 5 MiB of memory. After an error, the output is incomplete and unreadable.
+// Write compresses the data that the callback produces, and writes it to w. If public keys are
+// given, it also encrypts the data for them. It uses one goroutine and about 5 MiB of memory. After
+// an error, the output is incomplete and unreadable.
 func Write(w io.Writer, to Recipients, write func(io.Writer) error) error {
 	if len(to) == 0 {
 		return compress(w, write)
@@ -125,11 +129,12 @@ const (
 	gzipMagic = "\x1f\x8b"
 )
 
-// maxWindow limits the window size in bytes, and thus the memory use, of zstd decompression. The zstd command has the same default
-// limit.
+// maxWindow limits the window size in bytes, and thus the memory use, of zstd decompression. The
+// zstd command has the same default limit.
 const maxWindow = 128 << 20
 
-// Open returns the content of r, which can be encrypted with age, compressed with zstd or gzip, or neither.
+// Open returns the content of r, which can be encrypted with age, compressed with zstd or gzip, or
+// neither.
 func Open(r io.Reader, keys Identities) (io.Reader, error) {
 	in := bufio.NewReaderSize(r, 64<<10)
 	armored := startsWith(in, armor.Header)

@@ -15,7 +15,8 @@ import (
 	"github.com/minio/minio-go/v7/pkg/s3utils"
 )
 
-// attempts is the maximum number of times that an S3 request is sent if it fails because of throttling, a server error or a timeout.
+// attempts is the maximum number of times that an S3 request is sent if it fails because of
+// throttling, a server error or a timeout.
 const attempts = 4
 
 // bucket stores objects in S3.
@@ -34,8 +35,8 @@ func AtAWS(s Store) (isBucket, atAWS bool) {
 	return isBucket, isBucket && strings.HasSuffix(strings.TrimSuffix(b.core.EndpointURL().Hostname(), ".cn"), ".amazonaws.com")
 }
 
-// openBucket returns the store for path, which has the form BUCKET/PREFIX. Its errors do not quote the URL, because the URL could
-// contain a password.
+// openBucket returns the store for path, which has the form BUCKET/PREFIX. Its errors do not quote
+// the URL, because the URL could contain a password.
 func openBucket(path string, o Options) (*bucket, error) {
 	name, prefix, _ := strings.Cut(path, "/")
 	if strings.Contains(name, ":") || strings.ContainsAny(path, "@?") {
@@ -93,11 +94,12 @@ func namesOnlyServer(u *url.URL) bool {
 
 func (b *bucket) String() string { return strings.TrimSuffix("s3://"+b.name+"/"+b.prefix, "/") }
 
-// maxErrorBytes limits the length of an error message, because a server or a proxy can return a whole HTML page as the error.
+// maxErrorBytes limits the length of an error message, because a server or a proxy can return a
+// whole HTML page as the error.
 const maxErrorBytes = 600
 
-// explain converts an error of the S3 client to one short line. It removes the credentials, which some servers repeat in their
-// response.
+// explain converts an error of the S3 client to one short line. It removes the credentials, which
+// some servers repeat in their response.
 func (b *bucket) explain(err error) error {
 	if err == nil {
 		return nil

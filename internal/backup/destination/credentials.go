@@ -21,19 +21,22 @@ import (
 )
 
 const (
-	// credentialsAge is how long credentials are cached. They are then read again, because the credentials file may have been replaced.
+	// credentialsAge is how long credentials are cached. They are then read again, because the
+	// credentials file may have been replaced.
 	credentialsAge = time.Minute
-	// roleTimeout limits a request for the credentials of the machine's IAM role. The limit is necessary because such a request
-	// receives no response on a machine outside of a cloud.
+	// roleTimeout limits a request for the credentials of the machine's IAM role. The limit is
+	// necessary because such a request receives no response on a machine outside of a cloud.
 	roleTimeout = 5 * time.Second
-	// maxSecrets is how many secrets are remembered so that they can be removed from error messages. This is enough for two sets of
-	// credentials: each has three values, stored both plain and URL-encoded.
+	// maxSecrets is how many secrets are remembered so that they can be removed from error
+	// messages. This is enough for two sets of credentials: each has three values, stored both
+	// plain and URL-encoded.
 	maxSecrets = 12
 )
 
-// credentialSource looks for S3 credentials in the same order as the AWS tools: in environment variables, in the shared credentials
-// file, and from the IAM role of the pod, container or instance. It does not use credentials.Chain, because that would hide all errors
-// and send anonymous requests.
+// credentialSource looks for S3 credentials in the same order as the AWS tools: in environment
+// variables, in the shared credentials file, and from the IAM role of the pod, container or
+// instance. It does not use credentials.Chain, because that would hide all errors and send
+// anonymous requests.
 type credentialSource struct {
 	file, region string
 	transport    *http.Transport
@@ -66,8 +69,8 @@ func (c *credentialSource) RetrieveWithCredContext(cc *credentials.CredContext) 
 	}
 	for _, secret := range []string{v.SessionToken, v.SecretAccessKey, v.AccessKeyID} {
 		for _, form := range []string{secret, url.QueryEscape(secret)} {
-			// Do not redact values with fewer than 8 characters. They are too short to be real secrets, and replacing them would make
-			// error messages unreadable.
+			// Do not redact values with fewer than 8 characters. They are too short to be real
+			// secrets, and replacing them would make error messages unreadable.
 			if len(form) >= 8 && !slices.Contains(c.secrets, form) {
 				c.secrets = append(c.secrets, form)
 			}
@@ -102,8 +105,8 @@ func (c *credentialSource) find(cc *credentials.CredContext) (credentials.Value,
 		return v, errors.New("only one of AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY is set; set both")
 	}
 	v, err := fromFile("", cc)
-	// If the user has selected or configured an AWS credentials file, report the error from that file instead of falling back to the
-	// machine's IAM role.
+	// If the user has selected or configured an AWS credentials file, report the error from that
+	// file instead of falling back to the machine's IAM role.
 	fileSelected := os.Getenv("AWS_PROFILE") != "" || os.Getenv("AWS_SHARED_CREDENTIALS_FILE") != ""
 	if err == nil || fileSelected || hasDefaultProfile() {
 		return v, err
@@ -116,8 +119,9 @@ func (c *credentialSource) find(cc *credentials.CredContext) (credentials.Value,
 	return v, nil
 }
 
-// hasDefaultProfile reports whether the default profile in the AWS configuration files contains settings for credentials, even invalid
-// ones. A profile with only a region does not count, because that is common on a machine that uses an IAM role.
+// hasDefaultProfile reports whether the default profile in the AWS configuration files contains
+// settings for credentials, even invalid ones. A profile with only a region does not count, because
+// that is common on a machine that uses an IAM role.
 func hasDefaultProfile() bool {
 	inHome := func(name string) string {
 		if home, err := os.UserHomeDir(); err == nil {
@@ -133,8 +137,9 @@ func hasDefaultProfile() bool {
 		hasDefaultSetting(cmp.Or(os.Getenv("AWS_CONFIG_FILE"), inHome("config")), isCredential)
 }
 
-// hasDefaultSetting reports whether the default profile in an AWS configuration file has a setting for which match(name) is true. It
-// also returns true if the file exists but cannot be read or parsed.
+// hasDefaultSetting reports whether the default profile in an AWS configuration file has a setting
+// for which match(name) is true. It also returns true if the file exists but cannot be read or
+// parsed.
 func hasDefaultSetting(path string, match func(name string) bool) bool {
 	if _, err := os.Stat(path); err != nil { // also if a service has no access to the home directory
 		return false
@@ -145,8 +150,8 @@ func hasDefaultSetting(path string, match func(name string) bool) bool {
 		slices.ContainsFunc(append(file.Section("default").KeyStrings(), file.Section("profile default").KeyStrings()...), match)
 }
 
-// fromFile reads S3 credentials from a file in the format of ~/.aws/credentials. If name is empty, it reads the default files of the AWS
-// tools.
+// fromFile reads S3 credentials from a file in the format of ~/.aws/credentials. If name is empty,
+// it reads the default files of the AWS tools.
 func fromFile(name string, cc *credentials.CredContext) (credentials.Value, error) {
 	v, err := (&credentials.FileAWSCredentials{Filename: name}).RetrieveWithCredContext(cc)
 	if _, unreadable := errors.AsType[*fs.PathError](err); unreadable {

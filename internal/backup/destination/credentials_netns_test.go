@@ -17,8 +17,9 @@ import (
 	"github.com/concord-kv/concord/test/harness/fakes3"
 )
 
-// TestNetnsCredentials tests the search for credentials. It runs in a network namespace that has only
-// loopback, without the variables of the caller, and all services of AWS are mocks on loopback.
+// TestNetnsCredentials tests the search for credentials. It runs in a network namespace that has
+// only loopback, without the variables of the caller, and all services of AWS are mocks on
+// loopback.
 func TestNetnsCredentials(t *testing.T) {
 	if !cluster.Isolated() {
 		must(t, cluster.RunIsolated("-test.run=^TestNetnsCredentials$", "-test.v"))
@@ -27,8 +28,8 @@ func TestNetnsCredentials(t *testing.T) {
 	testCredentials(t)
 }
 
-// startRoleServer starts a mock of the instance metadata service, the container service and STS. The first
-// credentials of the instance have expired.
+// startRoleServer starts a mock of the instance metadata service, the container service and STS.
+// The first credentials of the instance have expired.
 func startRoleServer(t *testing.T) (url string) {
 	var issued atomic.Int64
 	respond := func(w http.ResponseWriter, key string, valid time.Duration) {

@@ -1,5 +1,5 @@
-// Package destination stores the files of scheduled backups in a directory or in an S3 bucket. It calls these files objects, as S3
-// does.
+// Package destination stores the files of scheduled backups in a directory or in an S3 bucket. It
+// calls these files objects, as S3 does.
 package destination
 
 import (
@@ -12,15 +12,16 @@ import (
 	"strings"
 )
 
-// Store contains named objects. Names are relative, with slashes. All methods are safe for concurrent use,
-// and their errors contain no credentials.
+// Store contains named objects. Names are relative, with slashes. All methods are safe for
+// concurrent use, and their errors contain no credentials.
 type Store interface {
-	// Put creates an object, whose content the callback writes. The object appears under its name only when it is complete and durable.
+	// Put creates an object, whose content the callback writes. The object appears under its name
+	// only when it is complete and durable.
 	Put(ctx context.Context, name string, write func(io.Writer) error) error
 	// Get opens an object.
 	Get(ctx context.Context, name string) (io.ReadCloser, error)
-	// List returns the objects below dir in any order, and never a partial list. It includes only names that sort after the last
-	// argument. dir must be empty or end with a slash.
+	// List returns the objects below dir in any order, and never a partial list. It includes only
+	// names that sort after the last argument. dir must be empty or end with a slash.
 	List(ctx context.Context, dir, after string) ([]Object, error)
 	// Delete removes an object. A missing object is no error.
 	Delete(ctx context.Context, name string) error
@@ -42,16 +43,19 @@ type Options struct {
 	// Endpoint is the URL of an S3 server.
 	Endpoint string
 	Region   string
-	// CAFile is the path of a PEM file with authorities to trust for the S3 server, besides those of the system.
+	// CAFile is the path of a PEM file with authorities to trust for the S3 server, besides those
+	// of the system.
 	CAFile string
-	// CredentialsFile has the format of ~/.aws/credentials. If it is set, no other credentials are used.
+	// CredentialsFile has the format of ~/.aws/credentials. If it is set, no other credentials are
+	// used.
 	CredentialsFile string
-	// CheckSpace checks the free disk space while a backup is written to a directory. An error aborts the write. If CheckSpace is nil, the
-	// space is not checked.
+	// CheckSpace checks the free disk space while a backup is written to a directory. An error
+	// aborts the write. If CheckSpace is nil, the space is not checked.
 	CheckSpace func(dir string) error
 }
 
-// IsURL reports whether location starts with a URL scheme. A Windows drive letter, such as "C:", does not count as a scheme.
+// IsURL reports whether location starts with a URL scheme. A Windows drive letter, such as "C:",
+// does not count as a scheme.
 func IsURL(location string) bool {
 	found, _ := regexp.MatchString(`^([A-Za-z][A-Za-z0-9+.-]+://|[sS]3:)`, location)
 	return found
@@ -73,8 +77,8 @@ func Open(location string, o Options) (Store, error) {
 	return openBucket(path, o)
 }
 
-// checkLocal rejects a relative path that does not exist and that looks like a remote location or an unexpanded home directory, such
-// as HOST:/PATH or ~/backups.
+// checkLocal rejects a relative path that does not exist and that looks like a remote location or
+// an unexpanded home directory, such as HOST:/PATH or ~/backups.
 func checkLocal(location string) error {
 	foreign, _ := regexp.MatchString(`^(~|[^/\\]{2,}:|\\\\|(?i:s3|gs|https?);?//)`, location)
 	if !foreign || filepath.IsAbs(location) {

@@ -37,7 +37,8 @@ func wantError(t *testing.T, err error, text string) {
 	}
 }
 
-// open opens a prefix of the server. The credentials file prevents the search for other credentials.
+// open opens a prefix of the server. The credentials file prevents the search for other
+// credentials.
 func open(t *testing.T, server *fakes3.Server, prefix string, o Options) Store {
 	t.Helper()
 	o.Endpoint, o.Region = server.URL, "test"

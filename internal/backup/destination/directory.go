@@ -14,8 +14,9 @@ import (
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 )
 
-// directory is a [Store] that keeps each object in a file that only the owner can read. If the root directory has the mode groupDir,
-// its group can also read the files, so that members with different user IDs can share the directory.
+// directory is a [Store] that keeps each object in a file that only the owner can read. If the root
+// directory has the mode groupDir, its group can also read the files, so that members with
+// different user IDs can share the directory.
 type directory struct {
 	root       string
 	checkSpace func(dir string) error
@@ -48,7 +49,8 @@ func (d *directory) Put(ctx context.Context, name string, write func(io.Writer) 
 // groupDir is the mode of a directory that a group shares. New files in it belong to this group.
 const groupDir = fs.ModeSetgid | 0o770
 
-// makeDirs creates the parent directories of the named backup file. It returns the permissions that this file must have.
+// makeDirs creates the parent directories of the named backup file. It returns the permissions that
+// this file must have.
 func (d *directory) makeDirs(name string) (access atomicfile.Access, err error) {
 	isShared := func(dir string) bool {
 		info, err := os.Stat(dir)
@@ -67,16 +69,18 @@ func (d *directory) makeDirs(name string) (access atomicfile.Access, err error) 
 			return access, err
 		}
 		if err := os.Chmod(dir, groupDir); err != nil {
-			// The directory cannot be shared with its Unix group, so continue without sharing it. Each member regularly tests its
-			// access to the backups, and will report any resulting problem.
+			// The directory cannot be shared with its Unix group, so continue without sharing it.
+			// Each member regularly tests its access to the backups, and will report any resulting
+			// problem.
 			return access, vfs.OS().MkdirAll(filepath.Dir(d.path(name)))
 		}
 	}
 	return atomicfile.Access{Mode: new(fs.FileMode(0o640))}, nil
 }
 
-// syncBytes is the number of bytes after which the writer syncs the file and checks the free space. It syncs in small steps because
-// one large sync at the end would delay the syncs of a Raft log on the same disk.
+// syncBytes is the number of bytes after which the writer syncs the file and checks the free space.
+// It syncs in small steps because one large sync at the end would delay the syncs of a Raft log on
+// the same disk.
 const syncBytes = 4 << 20
 
 type fileWriter struct {
@@ -108,8 +112,8 @@ func (d *directory) Get(_ context.Context, name string) (io.ReadCloser, error) {
 	return os.Open(d.path(name))
 }
 
-// maxDepth is the number of directory levels between the destination directory and a backup file. List searches no deeper, so that it
-// stays fast even with a wrong destination, such as /.
+// maxDepth is the number of directory levels between the destination directory and a backup file.
+// List searches no deeper, so that it stays fast even with a wrong destination, such as /.
 const maxDepth = 2
 
 // readDir returns the entries of dir, except the files whose names do not sort after the last
@@ -181,7 +185,8 @@ func (d *directory) Delete(_ context.Context, name string) error {
 	return nil
 }
 
-// IsPrivate reports whether dir is inside a private temporary directory that systemd has mounted for this service (PrivateTmp).
+// IsPrivate reports whether dir is inside a private temporary directory that systemd has mounted
+// for this service (PrivateTmp).
 func IsPrivate(dir string) bool {
 	mounts, _ := os.ReadFile("/proc/self/mountinfo") // only Linux has it
 	if resolved, err := filepath.EvalSymlinks(dir); err == nil {
@@ -190,8 +195,9 @@ func IsPrivate(dir string) bool {
 	return isPrivate(dir, string(mounts))
 }
 
-// isPrivate implements [IsPrivate]. mounts is the content of /proc/self/mountinfo; see proc_pid_mountinfo(5). The mount with the
-// longest mount point that contains dir decides the result.
+// isPrivate implements [IsPrivate]. mounts is the content of /proc/self/mountinfo; see
+// proc_pid_mountinfo(5). The mount with the longest mount point that contains dir decides the
+// result.
 func isPrivate(dir, mounts string) (private bool) {
 	longest := 0
 	for line := range strings.Lines(mounts) {

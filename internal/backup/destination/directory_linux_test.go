@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// TestDirectoryOfAGroup checks that members with different user IDs can share a directory, but only if its mode says so.
+// TestDirectoryOfAGroup checks that members with different user IDs can share a directory, but only
+// if its mode says so.
 func TestDirectoryOfAGroup(t *testing.T) {
 	for _, c := range []struct{ root, dirs, file fs.FileMode }{
 		{fs.ModeSetgid | 0o775, groupDir, 0o640},

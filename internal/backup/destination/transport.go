@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/internal/text/textfile"
 )
 
-// stallTimeout is how long a request may transfer no data before it fails. There is no limit on the total time, so that a slow
-// connection can transfer large objects. Tests change this variable.
+// stallTimeout is how long a request may transfer no data before it fails. There is no limit on the
+// total time, so that a slow connection can transfer large objects. Tests change this variable.
 var stallTimeout = 15 * time.Second
 
 func newTransport(caFile string) (*http.Transport, error) {
@@ -51,7 +51,8 @@ func newTransport(caFile string) (*http.Transport, error) {
 
 // stallConn is a connection that times out when no data flows in either direction.
 //
-// A write also extends the read deadline, because the HTTP client already waits for the response during a long upload.
+// A write also extends the read deadline, because the HTTP client already waits for the response
+// during a long upload.
 type stallConn struct {
 	net.Conn
 	timeout time.Duration

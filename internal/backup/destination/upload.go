@@ -14,12 +14,14 @@ import (
 )
 
 const (
-	// partSize is the size of each part of a multipart upload, and thus of the upload's buffer. With S3's limit of 10,000 parts, an
-	// object can have 78 GiB.
+	// partSize is the size of each part of a multipart upload, and thus of the upload's buffer.
+	// With S3's limit of 10,000 parts, an object can have 78 GiB.
 	partSize = 8 << 20
-	// smallObject is the object size up to which an upload uses a small buffer, instead of allocating partSize bytes.
+	// smallObject is the object size up to which an upload uses a small buffer, instead of
+	// allocating partSize bytes.
 	smallObject = 256 << 10
-	// abortTimeout is the time limit for aborting a failed S3 multipart upload, which deletes the parts that were already sent.
+	// abortTimeout is the time limit for aborting a failed S3 multipart upload, which deletes the
+	// parts that were already sent.
 	abortTimeout = 2 * time.Second
 )
 
@@ -37,11 +39,11 @@ func (b *bucket) Put(ctx context.Context, name string, write func(io.Writer) err
 	return err
 }
 
-// upload writes one object to an S3 bucket. A small object needs one request. A large one is sent in parts, and each part is retried
-// separately.
+// upload writes one object to an S3 bucket. A small object needs one request. A large one is sent
+// in parts, and each part is retried separately.
 //
-// This is cheaper than minio.Client.PutObject. If the size is unknown, PutObject needs three requests and a part-sized buffer even for
-// a small object.
+// This is cheaper than minio.Client.PutObject. If the size is unknown, PutObject needs three
+// requests and a part-sized buffer even for a small object.
 type upload struct {
 	ctx    context.Context
 	bucket *bucket
@@ -68,7 +70,8 @@ func (u *upload) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// checksums returns the values of the headers Content-MD5 and X-Amz-Content-Sha256. Buckets with S3 Object Lock require Content-MD5.
+// checksums returns the values of the headers Content-MD5 and X-Amz-Content-Sha256. Buckets with S3
+// Object Lock require Content-MD5.
 func (u *upload) checksums() (md5Base64, sha256Hex string) {
 	m, s := md5.Sum(u.buffer), sha256.Sum256(u.buffer)
 	return base64.StdEncoding.EncodeToString(m[:]), hex.EncodeToString(s[:])

@@ -20,7 +20,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// ConsulRequest selects keys of a running Consul. Source: developer.hashicorp.com/consul/api-docs/kv.
+// ConsulRequest selects keys of a running Consul. Source:
+// developer.hashicorp.com/consul/api-docs/kv.
 type ConsulRequest struct {
 	// Address is the URL of an agent.
 	Address       *url.URL
@@ -28,7 +29,8 @@ type ConsulRequest struct {
 	Transport     http.RoundTripper
 }
 
-// ConsulURL parses the address of a Consul agent. With secure=true, an address without a scheme uses HTTPS.
+// ConsulURL parses the address of a Consul agent. With secure=true, an address without a scheme
+// uses HTTPS.
 func ConsulURL(address string, secure bool) (_ *url.URL, ok bool) {
 	if ip, err := netip.ParseAddr(address); err == nil && ip.Is6() {
 		address = "[" + address + "]"
@@ -46,7 +48,8 @@ func ConsulURL(address string, secure bool) (_ *url.URL, ok bool) {
 	if !isHTTP || u.Hostname() == "" || hasParameters {
 		return nil, false
 	}
-	// Default to the agent's port. An address with https:// usually leads to a proxy, so it keeps port 443.
+	// Default to the agent's port. An address with https:// usually leads to a proxy, so it keeps
+	// port 443.
 	if u.Port() == "" && u.Scheme == "http" {
 		u.Host = net.JoinHostPort(u.Hostname(), "8500")
 	}
@@ -56,14 +59,17 @@ func ConsulURL(address string, secure bool) (_ *url.URL, ok bool) {
 	return u, true
 }
 
-// Consul is a [Source] that holds in memory a copy of Consul's keys, as they were at one Consul index (Consul's equivalent of a revision).
+// Consul is a [Source] that holds in memory a copy of Consul's keys, as they were at one Consul
+// index (Consul's equivalent of a revision).
 type Consul struct {
-	// Flagged lists the keys that have Consul flags, and Locked lists the keys that a Consul session has locked. The values of these
-	// keys are copied, but the flags and the locks are not.
+	// Flagged lists the keys that have Consul flags, and Locked lists the keys that a Consul
+	// session has locked. The values of these keys are copied, but the flags and the locks are not.
 	Flagged, Locked []string
-	// Reserved lists the Consul keys that are not copied, because they start with [kv.ReservedPrefix].
+	// Reserved lists the Consul keys that are not copied, because they start with
+	// [kv.ReservedPrefix].
 	Reserved []string
-	// Filtered is true if Consul has omitted keys that the token cannot read. Before version 1.11, it does not report this.
+	// Filtered is true if Consul has omitted keys that the token cannot read. Before version 1.11,
+	// it does not report this.
 	Filtered bool
 
 	index kv.Revision
@@ -183,5 +189,6 @@ func (c *Consul) Page(_ context.Context, r kv.Range) (kv.RangeResult, error) {
 	return kv.RangeResult{Header: kv.Header{Revision: c.index}, KVs: keys[:n:n], More: n < len(keys)}, nil
 }
 
-// Leases returns nothing, because a session of Consul is not a lease: its client cannot renew it in Concord.
+// Leases returns nothing, because a session of Consul is not a lease: its client cannot renew it in
+// Concord.
 func (c *Consul) Leases(context.Context) ([]kv.LeaseResult, error) { return nil, nil }

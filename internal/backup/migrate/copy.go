@@ -21,8 +21,8 @@ type Plan struct {
 	// Delete enables the deletion of keys that exist only in the target store. Keys that Concord
 	// reserves for its own data are not deleted.
 	Delete bool
-	// KeepLeased prevents the deletion of target keys that have a lease, such as the locks of running clients. Set it if the source
-	// store has no leases.
+	// KeepLeased prevents the deletion of target keys that have a lease, such as the locks of
+	// running clients. Set it if the source store has no leases.
 	KeepLeased bool
 	// OnExtra, if not nil, receives each key that exists only in the target store.
 	OnExtra func(key []byte, deleted bool)
@@ -38,8 +38,8 @@ type Summary struct {
 	// changed in the target. Unchanged counts the keys that were already equal. Orphans counts the
 	// keys that were copied without a lease, because their lease is missing in the source file.
 	Keys, Written, Unchanged, Orphans int64
-	// Of the keys that existed only in the target, Deleted counts those that the copy has deleted, and Extra counts those that it has
-	// kept.
+	// Of the keys that existed only in the target, Deleted counts those that the copy has deleted,
+	// and Extra counts those that it has kept.
 	Deleted, Extra int64
 	// Leases is the number of source leases that now exist in the target. Granted
 	// counts those that the copy created there.
@@ -97,8 +97,8 @@ func (c *Copier) Run(ctx context.Context) error {
 		if !c.hasQuota(ctx) {
 			return c.merge(ctx, mergePass{extraKeys: true, sourceKeys: true})
 		}
-		// Free space first: this pass only deletes keys and writes values that have become smaller. Otherwise the old and the new data
-		// together could exceed the target's quota.
+		// Free space first: this pass only deletes keys and writes values that have become smaller.
+		// Otherwise the old and the new data together could exceed the target's quota.
 		if err := c.merge(ctx, mergePass{extraKeys: true}); err != nil {
 			return err
 		}
@@ -121,15 +121,17 @@ func (c *Copier) hasQuota(ctx context.Context) bool {
 
 // mergePass selects the work of one call of merge.
 type mergePass struct {
-	// extraKeys enables the handling of keys that exist in the target store but not in the source. They are deleted or only counted;
-	// see handleExtra.
+	// extraKeys enables the handling of keys that exist in the target store but not in the source.
+	// They are deleted or only counted; see handleExtra.
 	extraKeys bool
-	// sourceKeys makes merge copy all keys of the source store. If it is false, merge copies a key only to free space in the target:
-	// the key must have a shorter value than before, and no lease.
+	// sourceKeys makes merge copy all keys of the source store. If it is false, merge copies a key
+	// only to free space in the target: the key must have a shorter value than before, and no
+	// lease.
 	sourceKeys bool
 }
 
-// merge compares the source store with the target store in key order, and writes the differences to the target.
+// merge compares the source store with the target store in key order, and writes the differences to
+// the target.
 func (c *Copier) merge(ctx context.Context, pass mergePass) error {
 	from := newCursor(pager.ReaderFunc(c.plan.From.Page), c.key, c.end)
 	to := newCursor(pager.ReaderFunc(func(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
@@ -178,8 +180,8 @@ func (c *Copier) merge(ctx context.Context, pass mergePass) error {
 	}
 }
 
-// copyKey writes a source key to the target store, unless the target already has the same value and lease. The argument t is the
-// target's version of the key, if one exists.
+// copyKey writes a source key to the target store, unless the target already has the same value and
+// lease. The argument t is the target's version of the key, if one exists.
 func (c *Copier) copyKey(ctx context.Context, s, t *kv.KeyValue, exists bool) error {
 	c.sum.Keys++
 	lease, err := c.leases.ensure(ctx, s.Lease)
@@ -223,7 +225,8 @@ func (c *Copier) handleExtra(ctx context.Context, t *kv.KeyValue) error {
 	return c.add(ctx, kv.Op{Kind: kv.OpDelete, Key: t.Key})
 }
 
-// batchOps and batchBytes limit each transaction that the Copier writes to the target store. They are low enough for every server.
+// batchOps and batchBytes limit each transaction that the Copier writes to the target store. They
+// are low enough for every server.
 const (
 	batchOps   = 100
 	batchBytes = 1 << 20

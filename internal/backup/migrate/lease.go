@@ -14,8 +14,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// errLeaseEnded means that a lease in the source store has expired or was revoked during the migration. The lease's keys no longer
-// exist there.
+// errLeaseEnded means that a lease in the source store has expired or was revoked during the
+// migration. The lease's keys no longer exist there.
 var errLeaseEnded = errors.New("the lease has ended")
 
 // leases copies leases to the target store, and keeps their IDs.
@@ -28,23 +28,24 @@ type leases struct {
 	known   map[kv.LeaseID]kv.LeaseResult // leases of the source
 	inUse   map[kv.LeaseID]copied         // leases that exist in the target
 	granted int64
-	// renewing contains the leases that the Copier keeps alive in the target. During Follow, a lease is removed from the map when it
-	// expires or is revoked in the source.
+	// renewing contains the leases that the Copier keeps alive in the target. During Follow, a
+	// lease is removed from the map when it expires or is revoked in the source.
 	renewing map[kv.LeaseID]renewal
 }
 
-// copied describes a source lease that also exists in the target store. granted is true if the Copier has created it there.
+// copied describes a source lease that also exists in the target store. granted is true if the
+// Copier has created it there.
 type copied struct{ granted bool }
 
-// renewal records when a copied lease will expire in the target store. If the lease disappears before that time, a client must have
-// revoked it.
+// renewal records when a copied lease will expire in the target store. If the lease disappears
+// before that time, a client must have revoked it.
 type renewal struct {
 	deadline time.Time
 	expired  bool // stays true after a new grant, which does not restore the keys
 }
 
-// noteRenewal records that a lease was granted or renewed in the target store, and reports whether the lease has ever expired there. The
-// caller holds l.mu.
+// noteRenewal records that a lease was granted or renewed in the target store, and reports whether
+// the lease has ever expired there. The caller holds l.mu.
 func (l *leases) noteRenewal(id kv.LeaseID, sent time.Time, wasMissing bool) (expired bool) {
 	before, ok := l.renewing[id]
 	expiredNow := ok && wasMissing && !time.Now().Before(before.deadline)
@@ -97,12 +98,12 @@ func (l *leases) grantAll(ctx context.Context) error {
 	return group.Wait()
 }
 
-// expiryPause is the wait between two attempts to create a lease in the target store, while an expired lease with the same ID has not
-// been deleted there yet.
+// expiryPause is the wait between two attempts to create a lease in the target store, while an
+// expired lease with the same ID has not been deleted there yet.
 const expiryPause = 50 * time.Millisecond
 
-// ensure creates the lease in the target store if it is missing there. It returns the lease ID to use for the copied keys, or
-// errLeaseEnded if the lease has ended on the source server.
+// ensure creates the lease in the target store if it is missing there. It returns the lease ID to
+// use for the copied keys, or errLeaseEnded if the lease has ended on the source server.
 func (l *leases) ensure(ctx context.Context, id kv.LeaseID) (kv.LeaseID, error) {
 	if id == 0 {
 		return 0, nil
@@ -116,8 +117,8 @@ func (l *leases) ensure(ctx context.Context, id kv.LeaseID) (kv.LeaseID, error) 
 	}
 	if !known {
 		source, running := l.from.(*storeSource)
-		// If the source is a database file rather than a running server, a key's lease can be missing from it. Copy such a key without
-		// a lease.
+		// If the source is a database file rather than a running server, a key's lease can be
+		// missing from it. Copy such a key without a lease.
 		if !running {
 			return 0, nil
 		}
@@ -131,7 +132,8 @@ func (l *leases) ensure(ctx context.Context, id kv.LeaseID) (kv.LeaseID, error) 
 		}
 	}
 	sent := time.Now()
-	// Grant the full TTL, not the remaining time. A shorter TTL would also apply to every later renewal.
+	// Grant the full TTL, not the remaining time. A shorter TTL would also apply to every later
+	// renewal.
 	_, err := l.to.Grant(ctx, kv.Grant{ID: id, TTL: lease.TTL})
 	fresh := err == nil
 	if errors.Is(err, kv.ErrLeaseExists) {
@@ -161,16 +163,17 @@ func (l *leases) forget(id kv.LeaseID) {
 	delete(l.inUse, id)
 }
 
-// wasGranted reports whether this migration had to create the lease in the target store. If so, the caller must copy all of the lease's
-// keys: the lease may have just expired in the target, which deletes the keys that were already copied.
+// wasGranted reports whether this migration had to create the lease in the target store. If so, the
+// caller must copy all of the lease's keys: the lease may have just expired in the target, which
+// deletes the keys that were already copied.
 func (l *leases) wasGranted(id kv.LeaseID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.inUse[id].granted
 }
 
-// keepAliveDuring renews the copied leases in the target store while the callback runs. If a source store is given, it renews only the
-// leases that still exist there.
+// keepAliveDuring renews the copied leases in the target store while the callback runs. If a source
+// store is given, it renews only the leases that still exist there.
 func (l *leases) keepAliveDuring(ctx context.Context, source kv.Leaser, work func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -199,7 +202,8 @@ func (l *leases) keepAliveDuring(ctx context.Context, source kv.Leaser, work fun
 
 const minPause = 500 * time.Millisecond
 
-// pause returns the time between lease renewals. It is a third of the shortest TTL, but at most 1 minute.
+// pause returns the time between lease renewals. It is a third of the shortest TTL, but at most 1
+// minute.
 func (l *leases) pause() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -236,7 +240,8 @@ func (l *leases) renew(ctx context.Context, source kv.Leaser) error {
 	return group.Wait()
 }
 
-// renewOne renews a lease in the target store. It does nothing if the lease has not been copied to the target.
+// renewOne renews a lease in the target store. It does nothing if the lease has not been copied to
+// the target.
 func (l *leases) renewOne(ctx context.Context, id kv.LeaseID) error {
 	l.mu.Lock()
 	_, used := l.inUse[id]

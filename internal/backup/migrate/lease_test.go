@@ -30,7 +30,8 @@ func (o *observedTarget) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error
 	return o.Store.Txn(ctx, t)
 }
 
-// copyLeasedKey copies a key with the lease 7, which has a TTL of 9 s. before runs when the key has been read.
+// copyLeasedKey copies a key with the lease 7, which has a TTL of 9 s. before runs when the key has
+// been read.
 func copyLeasedKey(t *testing.T, to kv.Store, isFile bool, before func(from kv.Store)) error {
 	from := model()
 	_, granted := from.Grant(t.Context(), kv.Grant{ID: 7, TTL: 9 * time.Second})
@@ -54,7 +55,8 @@ func (f slowProgress) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// The first copy renews each lease, even if it ends in the source, because its keys may not be written yet.
+// The first copy renews each lease, even if it ends in the source, because its keys may not be
+// written yet.
 func TestSlowCopyRenewsNewLeases(t *testing.T) {
 	for _, isFile := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -79,7 +81,8 @@ func TestKeyOfEarlierCopyExpiresAfterItWasRead(t *testing.T) {
 	})
 }
 
-// A lease that is missing before the end of its TTL was revoked by a program that has moved to the target.
+// A lease that is missing before the end of its TTL was revoked by a program that has moved to the
+// target.
 func TestCopyReportsExpiredLease(t *testing.T) {
 	for delay, fails := range map[time.Duration]bool{0: false, 10 * time.Second: true} {
 		synctest.Test(t, func(t *testing.T) {

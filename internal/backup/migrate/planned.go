@@ -8,11 +8,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// step describes what the Copier is writing: all keys during Run, or the changes of one source revision during Follow.
+// step describes what the Copier is writing: all keys during Run, or the changes of one source
+// revision during Follow.
 type step struct {
-	// source provides the keys of the source store, as they were at the revision that is being copied.
+	// source provides the keys of the source store, as they were at the revision that is being
+	// copied.
 	source Source
-	// deletes reports whether this step of the copy deletes the given key. It is called for keys that exist only in the target store.
+	// deletes reports whether this step of the copy deletes the given key. It is called for keys
+	// that exist only in the target store.
 	deletes func(*kv.KeyValue) bool
 }
 
@@ -22,8 +25,8 @@ func (p *Plan) deletes(k *kv.KeyValue) bool {
 	return p.Delete && bytes.HasPrefix(k.Key, p.Prefix) && !exempt
 }
 
-// leavesKeys reports whether any key will be left in the given range of the target store after the Copier's pending writes. The range
-// must be a single key or a prefix.
+// leavesKeys reports whether any key will be left in the given range of the target store after the
+// Copier's pending writes. The range must be a single key or a prefix.
 func (c *Copier) leavesKeys(ctx context.Context, key, end []byte) (bool, error) {
 	if kv.OverlapsPrefix(key, end, string(c.plan.Prefix)) {
 		first, last := key, end

@@ -19,7 +19,8 @@ type Source interface {
 	Revision() kv.Revision
 	// Count returns the number of keys in a range.
 	Count(ctx context.Context, key, end []byte) (int64, error)
-	// Page returns the first r.Limit keys of a range. All calls read at the same revision, [Source.Revision].
+	// Page returns the first r.Limit keys of a range. All calls read at the same revision,
+	// [Source.Revision].
 	Page(ctx context.Context, r kv.Range) (kv.RangeResult, error)
 	// Leases returns the current leases, ordered by ID.
 	Leases(ctx context.Context) ([]kv.LeaseResult, error)
@@ -92,8 +93,9 @@ func (f fileSource) bounds(key, end []byte) (from, to int) {
 	return bounds(f.Search, f.Len(), key, end)
 }
 
-// bounds returns the indexes [from, to) of the key range from key to end in a sorted list of n keys. The function search must return
-// the index of the first key that is not less than its argument.
+// bounds returns the indexes [from, to) of the key range from key to end in a sorted list of n
+// keys. The function search must return the index of the first key that is not less than its
+// argument.
 func bounds(search func(key []byte) int, n int, key, end []byte) (from, to int) {
 	from = search(key)
 	to = n

@@ -15,25 +15,26 @@ import (
 const (
 	// objectsPerPage is the number of names that one request to S3 returns.
 	objectsPerPage = 1000
-	// While the cluster has no new log entries to back up, the interval between checks of the stored backups is idleChecks times as
-	// long.
+	// While the cluster has no new log entries to back up, the interval between checks of the
+	// stored backups is idleChecks times as long.
 	idleChecks = 3
 )
 
-// checkState is the state of a periodic check on the leader. The check verifies that the current data could be restored from the stored
-// backups.
+// checkState is the state of a periodic check on the leader. The check verifies that the current
+// data could be restored from the stored backups.
 type checkState struct {
 	last  time.Time
 	sizes map[string]int64 // of the objects that a restore needs, by name
 	// lastFullRequest is the time of the last call of requestFull.
 	lastFullRequest time.Time
-	// pause delays a requested full backup. It grows with repeated requests, so that a storage that keeps losing files does not cause
-	// constant full backups.
+	// pause delays a requested full backup. It grows with repeated requests, so that a storage that
+	// keeps losing files does not cause constant full backups.
 	pause time.Duration
 }
 
-// list lets a new leader continue the backups of its predecessor. It lists the stored backups to find the point from which to upload
-// further log entries. If there is no such point, it requests a full backup.
+// list lets a new leader continue the backups of its predecessor. It lists the stored backups to
+// find the point from which to upload further log entries. If there is no such point, it requests a
+// full backup.
 func (t *term) list(ctx context.Context) error {
 	branches, err := series.ListRecent(ctx, t.Store, t.cluster, math.MaxInt)
 	if err != nil {
@@ -74,10 +75,11 @@ func (t *term) list(ctx context.Context) error {
 	return nil
 }
 
-// checkDue reports whether the leader should check the stored backups before it uploads more log entries.
+// checkDue reports whether the leader should check the stored backups before it uploads more log
+// entries.
 func (t *term) checkDue() bool {
-	// A check lists all backup files, which takes one storage request per page. Allow one upload interval per page, so that checks
-	// cause about as many requests as uploads.
+	// A check lists all backup files, which takes one storage request per page. Allow one upload
+	// interval per page, so that checks cause about as many requests as uploads.
 	period := t.UploadInterval * time.Duration(1+len(t.checks.sizes)/objectsPerPage)
 	if applied, _ := t.member.Indexes(); applied == t.uploaded.Last && !t.report.fails(uploading) {
 		period *= idleChecks
@@ -85,7 +87,8 @@ func (t *term) checkDue() bool {
 	return t.complete() && !t.full.running && time.Since(t.checks.last) >= period-t.UploadInterval/2
 }
 
-// check lists the stored backups, to verify that the last uploaded state can still be restored. If not, it requests a new full backup.
+// check lists the stored backups, to verify that the last uploaded state can still be restored. If
+// not, it requests a new full backup.
 func (t *term) check(ctx context.Context) error {
 	began := time.Now()
 	branches, err := series.ListRecent(ctx, t.Store, t.cluster, t.branch)
@@ -99,11 +102,12 @@ func (t *term) check(ctx context.Context) error {
 	t.checks.last = began
 	s := branches.Get(t.branch)
 	latest := branches.Latest()
-	// Check whether a copy of this cluster has stored backups in the same place. Its backups would form a separate series (a branch)
-	// with a higher number; see [series.Branches].
+	// Check whether a copy of this cluster has stored backups in the same place. Its backups would
+	// form a separate series (a branch) with a higher number; see [series.Branches].
 	hasCopy := latest.Branch > t.branch
-	// Check whether the copy of this cluster has stopped storing backups here. Only then does this cluster start a new series of
-	// backups (a branch). Two running clusters would take turns starting new branches forever.
+	// Check whether the copy of this cluster has stopped storing backups here. Only then does this
+	// cluster start a new series of backups (a branch). Two running clusters would take turns
+	// starting new branches forever.
 	copyStopped := hasCopy && time.Since(latest.Newest().To).Abs() > t.maxSilence()
 	diverged := diverges(t.member, s, now.Index)
 	if diverged {
@@ -126,7 +130,8 @@ func (t *term) check(ctx context.Context) error {
 	return nil
 }
 
-// defect returns an error if a backup file that a restore needs is missing, damaged, or encrypted with outdated keys.
+// defect returns an error if a backup file that a restore needs is missing, damaged, or encrypted
+// with outdated keys.
 func (t *term) defect(s *series.Series) error {
 	name := t.verified.Name()
 	if !slices.ContainsFunc(s.Fulls, func(o series.Object) bool { return o.Verified && o.Name() == name }) {
@@ -155,8 +160,9 @@ func (t *term) defect(s *series.Series) error {
 	return nil
 }
 
-// startBranch makes the leader write all further backups under a new branch number (see [series.Branches]), so that a restore never
-// combines backups from two Raft logs that have diverged.
+// startBranch makes the leader write all further backups under a new branch number (see
+// [series.Branches]), so that a restore never combines backups from two Raft logs that have
+// diverged.
 func (t *term) startBranch(branches series.Branches) {
 	t.branch = max(t.branch, branches.Latest().Branch) + 1
 	t.linked = false
@@ -165,8 +171,8 @@ func (t *term) startBranch(branches series.Branches) {
 		"or such a copy has used the destination", t.Store))
 }
 
-// requestFull schedules a full backup. Call it when the stored backups can no longer restore the current state. The cause is shown in
-// the member's status.
+// requestFull schedules a full backup. Call it when the stored backups can no longer restore the
+// current state. The cause is shown in the member's status.
 func (t *term) requestFull(cause error) {
 	c := &t.checks
 	c.pause = backoff.Next(c.pause, t.firstPause(), t.maxPause())

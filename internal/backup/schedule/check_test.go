@@ -29,8 +29,8 @@ func withUploads(t *testing.T, test func(*testing.T, *fixture)) {
 	})
 }
 
-// checkRepair waits until the member reports cause without any age, while it cannot write. Then it lets the member
-// write, and restores the current state.
+// checkRepair waits until the member reports cause without any age, while it cannot write. Then it
+// lets the member write, and restores the current state.
 func (f *fixture) checkRepair(cause string) {
 	f.t.Helper()
 	f.until("the status has the cause and no ages", func() bool {
@@ -90,7 +90,8 @@ func TestLostObjectsAreReplaced(t *testing.T) {
 	}
 }
 
-// TestOtherHistory simulates a cluster that was started from an old copy of its disks, or of its running machine.
+// TestOtherHistory simulates a cluster that was started from an old copy of its disks, or of its
+// running machine.
 func TestOtherHistory(t *testing.T) {
 	for name, c := range map[string]struct {
 		ahead   uint64
@@ -120,7 +121,8 @@ func TestOtherHistory(t *testing.T) {
 	}
 }
 
-// TestRunningCopy checks that a cluster continues its own branch while a copy of it uses the next one.
+// TestRunningCopy checks that a cluster continues its own branch while a copy of it uses the next
+// one.
 func TestRunningCopy(t *testing.T) {
 	withUploads(t, func(t *testing.T, f *fixture) {
 		foreign := f.series().Fulls[0]

@@ -81,7 +81,8 @@ type fixture struct {
 	wrap  func(Member) Member
 }
 
-// withFixture runs a test in virtual time. The tests depend on what happens within one tick, which a busy machine would skip.
+// withFixture runs a test in virtual time. The tests depend on what happens within one tick, which
+// a busy machine would skip.
 func withFixture(t *testing.T, members int, test func(*testing.T, *fixture)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -93,7 +94,8 @@ func withFixture(t *testing.T, members int, test func(*testing.T, *fixture)) {
 	})
 }
 
-// until waits for a condition. It checks the condition only while the members wait, so it sees no half of a step.
+// until waits for a condition. It checks the condition only while the members wait, so it sees no
+// half of a step.
 func (f *fixture) until(what string, ok func() bool) {
 	f.t.Helper()
 	poll.Until(f.t, what, func() bool {
@@ -154,9 +156,9 @@ func (f *fixture) status(i int) wire.Backups {
 	return wire.Backups{VerifiedAgeMillis: -1}
 }
 
-// await waits until the destination can restore all writes so far, and returns a time after them. The leader
-// verifies each upload by reading it back, and repeats it if the file is gone. await also waits for this verification,
-// so that a test can then delete or change the file.
+// await waits until the destination can restore all writes so far, and returns a time after them.
+// The leader verifies each upload by reading it back, and repeats it if the file is gone. await
+// also waits for this verification, so that a test can then delete or change the file.
 func (f *fixture) await() time.Time {
 	f.t.Helper()
 	index := uint64(f.leader().Status().Applied)

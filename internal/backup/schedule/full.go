@@ -17,8 +17,9 @@ import (
 // fullState tracks whether a full backup is running, and when to retry after a failure.
 type fullState struct {
 	running bool
-	// failed is the full backup that the last attempt could not store, or zero. The next attempt reuses its snapshot. Otherwise, each
-	// retry to a broken destination would create a new snapshot.
+	// failed is the full backup that the last attempt could not store, or zero. The next attempt
+	// reuses its snapshot. Otherwise, each retry to a broken destination would create a new
+	// snapshot.
 	failed series.Object
 	pause  time.Duration
 	next   time.Time // no attempt starts earlier
@@ -35,8 +36,8 @@ func (t *term) fullDue() bool {
 	return hasGap || intervalPassed || uploadsTooLarge
 }
 
-// startFull creates a full backup on another goroutine. If the previous attempt has failed and its snapshot is still recent enough,
-// startFull reuses that snapshot.
+// startFull creates a full backup on another goroutine. If the previous attempt has failed and its
+// snapshot is still recent enough, startFull reuses that snapshot.
 func (t *term) startFull(ctx context.Context) {
 	o := t.full.failed
 	// A further snapshot would let the member truncate the log entries that await their upload.
@@ -58,7 +59,8 @@ func (t *term) startFull(ctx context.Context) {
 	})
 }
 
-// finishFull records the success or failure of the full backup o. logBytes is the value that t.logBytes had when this backup started.
+// finishFull records the success or failure of the full backup o. logBytes is the value that
+// t.logBytes had when this backup started.
 func (t *term) finishFull(ctx context.Context, o series.Object, logBytes int64, err error) {
 	if err != nil {
 		pause := backoff.Next(t.full.pause, t.firstPause(), t.maxPause())
@@ -68,8 +70,8 @@ func (t *term) finishFull(ctx context.Context, o series.Object, logBytes int64, 
 		t.verified = o
 		t.logBytes -= logBytes
 		t.checks.sizes[o.Name()] = o.Size
-		// Reset the times of the periodic tasks that check the backup destination and delete expired backups, so that both run right
-		// after this full backup.
+		// Reset the times of the periodic tasks that check the backup destination and delete
+		// expired backups, so that both run right after this full backup.
 		t.checks.last = time.Time{}
 		t.inspection.next = time.Time{}
 		t.Logger.Info("stored and verified a full backup", "destination", t.Store.String(), "object", o.Name(), "bytes", o.Size)
@@ -82,7 +84,8 @@ func (t *term) finishFull(ctx context.Context, o series.Object, logBytes int64, 
 
 // createFull uploads a snapshot as a full backup. For the first attempt, set only o.Branch.
 //
-// After an error, pass the returned Object to retry with the same snapshot. It is zero if the snapshot cannot be reused.
+// After an error, pass the returned Object to retry with the same snapshot. It is zero if the
+// snapshot cannot be reused.
 func (t *term) createFull(ctx context.Context, o series.Object) (_ series.Object, err error) {
 	if !o.Full {
 		o, err = t.takeSnapshot(ctx, o.Branch)
@@ -106,7 +109,8 @@ func (t *term) createFull(ctx context.Context, o series.Object) (_ series.Object
 	if err != nil {
 		return o, err
 	}
-	// The checksum file marks the backup as verified, so it is written only after put has read the backup back.
+	// The checksum file marks the backup as verified, so it is written only after put has read the
+	// backup back.
 	err = t.Store.Put(ctx, o.Name()+series.ChecksumSuffix, func(w io.Writer) error {
 		_, err := fmt.Fprintf(w, "%x  %s\n", sum, path.Base(o.Name())) // the format of sha256sum
 		return err

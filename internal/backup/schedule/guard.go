@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// guardedStore wraps the backup storage. It refuses to write, delete or list files if the backup settings have changed, or if the
-// backup directory seems to be the wrong one.
+// guardedStore wraps the backup storage. It refuses to write, delete or list files if the backup
+// settings have changed, or if the backup directory seems to be the wrong one.
 type guardedStore struct {
 	destination.Store
 	host   Host
@@ -20,7 +20,8 @@ type guardedStore struct {
 
 func (g *guardedStore) check(ctx context.Context) error {
 	if now, _ := g.host.AppliedSchedule(); !sameVersion(&now, &g.stored) {
-		// Refuse to write, because the backup settings have changed and the encryption keys may be outdated.
+		// Refuse to write, because the backup settings have changed and the encryption keys may be
+		// outdated.
 		return errReplaced
 	}
 	if g.stored.Marker == "" {
@@ -30,7 +31,8 @@ func (g *guardedStore) check(ctx context.Context) error {
 	name := markerDir(kv.ClusterID(cluster)) + g.stored.Marker
 	file, err := g.Get(ctx, name)
 	if errors.Is(err, fs.ErrNotExist) {
-		// The file that identifies the backup directory is missing, so this may be the wrong directory; see markerText.
+		// The file that identifies the backup directory is missing, so this may be the wrong
+		// directory; see markerText.
 		return &markerError{store: g.Store, name: name}
 	}
 	if err != nil {
@@ -53,8 +55,9 @@ func (g *guardedStore) Delete(ctx context.Context, name string) error {
 	return g.Store.Delete(ctx, name)
 }
 
-// List, like Put and Delete, fails if the backup directory lacks the file that identifies it; see markerText. Without this check, an
-// unmounted directory would look empty, and the leader would consider its backups lost.
+// List, like Put and Delete, fails if the backup directory lacks the file that identifies it; see
+// markerText. Without this check, an unmounted directory would look empty, and the leader would
+// consider its backups lost.
 func (g *guardedStore) List(ctx context.Context, dir, after string) ([]destination.Object, error) {
 	if err := g.check(ctx); err != nil {
 		return nil, err

@@ -12,12 +12,14 @@ import (
 	"github.com/concord-kv/concord/internal/backup/series"
 )
 
-// inspectionState is the state of the inspection, a slow background task of the leader. The inspection verifies the full backup that
-// an earlier leader has stored, and deletes expired objects.
+// inspectionState is the state of the inspection, a slow background task of the leader. The
+// inspection verifies the full backup that an earlier leader has stored, and deletes expired
+// objects.
 type inspectionState struct {
 	running bool
 	next    time.Time
-	// inherited is a full backup from an earlier leader whose checksum this leader has yet to verify. It is zero if there is none.
+	// inherited is a full backup from an earlier leader whose checksum this leader has yet to
+	// verify. It is zero if there is none.
 	inherited series.Object
 }
 
@@ -27,8 +29,9 @@ type damagedError struct {
 	object series.Object
 }
 
-// revokeChecksum marks a full backup as unverified if the given error reports it as damaged. To do so, it deletes the backup's checksum
-// file. Otherwise the retention policy could keep the damaged backup and delete an intact one.
+// revokeChecksum marks a full backup as unverified if the given error reports it as damaged. To do
+// so, it deletes the backup's checksum file. Otherwise the retention policy could keep the damaged
+// backup and delete an intact one.
 func (t *term) revokeChecksum(ctx context.Context, cause error) {
 	damaged, ok := errors.AsType[*damagedError](cause)
 	if !ok || !damaged.object.Full {
@@ -39,8 +42,8 @@ func (t *term) revokeChecksum(ctx context.Context, cause error) {
 	}
 }
 
-// startInspection deletes expired backups in a new goroutine. If the current full backup was made by an earlier leader, the goroutine
-// first verifies the checksum of this backup.
+// startInspection deletes expired backups in a new goroutine. If the current full backup was made
+// by an earlier leader, the goroutine first verifies the checksum of this backup.
 func (t *term) startInspection(ctx context.Context) {
 	t.inspection.running = true
 	t.inspection.next = time.Now().Add(t.inspectAfter())
@@ -53,8 +56,9 @@ func (t *term) startInspection(ctx context.Context) {
 			err = t.compareChecksum(ctx, base)
 			t.revokeChecksum(ctx, err)
 		}
-		// Delete expired backups only if the checksum comparison of the previous leader's full backup has not failed. If that backup is
-		// damaged or unreadable, a restore may still need the older ones.
+		// Delete expired backups only if the checksum comparison of the previous leader's full
+		// backup has not failed. If that backup is damaged or unreadable, a restore may still need
+		// the older ones.
 		compared := err == nil
 		retention, known := t.retention(ctx)
 		if compared && retention != nil {
@@ -95,8 +99,9 @@ func (t *term) compareChecksum(ctx context.Context, o series.Object) error {
 	return err
 }
 
-// deleteExpired deletes the expired backups of one branch, that is, of one version of the Raft log (see [series.Branches]). It leaves
-// other branches alone, because another copy of this cluster may still need them.
+// deleteExpired deletes the expired backups of one branch, that is, of one version of the Raft log
+// (see [series.Branches]). It leaves other branches alone, because another copy of this cluster may
+// still need them.
 func (t *term) deleteExpired(ctx context.Context, branch int, retention series.Retention) error {
 	branches, err := series.List(ctx, t.Store, t.cluster)
 	if err != nil {

@@ -11,15 +11,16 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// monitor tests whether this member can use the backup destination. It runs on every member, so that a problem is reported before the
-// member becomes the leader.
+// monitor tests whether this member can use the backup destination. It runs on every member, so
+// that a problem is reported before the member becomes the leader.
 type monitor struct {
 	*Runner
 	stored kv.StoredBackupSchedule
 }
 
-// run regularly tests the backup destination until ctx ends. Most tests only list files. A test also writes to the destination in these
-// cases: at the start, once per hour, after a failed test, and after this member has reconnected to a leader.
+// run regularly tests the backup destination until ctx ends. Most tests only list files. A test
+// also writes to the destination in these cases: at the start, once per hour, after a failed test,
+// and after this member has reconnected to a leader.
 func (m *monitor) run(ctx context.Context, cfg Config) {
 	isDirectory := !destination.IsURL(cfg.Store.String())
 	marker := m.stored.Marker
@@ -64,8 +65,9 @@ func (m *monitor) run(ctx context.Context, cfg Config) {
 	}
 }
 
-// attempt tests the backup destination once. If the test takes longer than patience, attempt reports that the destination does not
-// respond. It still waits for the test to end, so that blocked tests do not accumulate.
+// attempt tests the backup destination once. If the test takes longer than patience, attempt
+// reports that the destination does not respond. It still waits for the test to end, so that
+// blocked tests do not accumulate.
 func (m *monitor) attempt(ctx context.Context, p probe, patience time.Duration) (markers []string, err error) {
 	done := make(chan struct{})
 	go func() {

@@ -15,11 +15,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// peers caches the backup settings of all members. These settings can differ if the cluster has no shared backup schedule. The leader
-// then uses encryption and retention that are at least as strong as those of any member.
+// peers caches the backup settings of all members. These settings can differ if the cluster has no
+// shared backup schedule. The leader then uses encryption and retention that are at least as strong
+// as those of any member.
 type peers struct {
-	// The field "removed" holds the settings of a backup schedule that was deleted. New backups must still have at least the encryption
-	// and the retention of that schedule.
+	// The field "removed" holds the settings of a backup schedule that was deleted. New backups
+	// must still have at least the encryption and the retention of that schedule.
 	removed kv.BackupSchedule
 	host    Host
 	started time.Time
@@ -39,13 +40,13 @@ type peer struct {
 	settings *kv.BackupSchedule // nil if they are unknown
 }
 
-// follow periodically requests the backup settings of all members until ctx ends. It also runs on followers, so that a new leader knows the
-// settings of a leader that has failed.
+// follow periodically requests the backup settings of all members until ctx ends. It also runs on
+// followers, so that a new leader knows the settings of a leader that has failed.
 func (p *peers) follow(ctx context.Context, interval time.Duration) {
 	for ok := true; ok; ok = sleep(ctx, interval) {
 		p.refresh(ctx)
-		// If this member has just started, ask again soon for any missing backup settings. Members often start together, so the others
-		// may not have been ready.
+		// If this member has just started, ask again soon for any missing backup settings. Members
+		// often start together, so the others may not have been ready.
 		justStarted := time.Since(p.started) < interval
 		if justStarted && len(p.unknown()) > 0 && sleep(ctx, p.patience) {
 			p.refresh(ctx)
@@ -53,7 +54,8 @@ func (p *peers) follow(ctx context.Context, interval time.Duration) {
 	}
 }
 
-// refresh requests the backup settings of all members. For a member that does not respond, p keeps the last known settings.
+// refresh requests the backup settings of all members. For a member that does not respond, p keeps
+// the last known settings.
 func (p *peers) refresh(ctx context.Context) {
 	o, err := p.host.Reports(ctx)
 	p.mu.Lock()
@@ -99,7 +101,8 @@ func (p *peers) unknown() (names []string) {
 	return names
 }
 
-// scheduled returns the backup settings of the members that have a backup destination. It omits members whose settings are unknown.
+// scheduled returns the backup settings of the members that have a backup destination. It omits
+// members whose settings are unknown.
 func (p *peers) scheduled() (all []kv.BackupSchedule) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -111,8 +114,9 @@ func (p *peers) scheduled() (all []kv.BackupSchedule) {
 	return all
 }
 
-// inherited merges this member's backup settings with those of the other members. The longest retention wins. If this member has no
-// encryption keys, the result uses those of the first member that has any.
+// inherited merges this member's backup settings with those of the other members. The longest
+// retention wins. If this member has no encryption keys, the result uses those of the first member
+// that has any.
 func (p *peers) inherited(own kv.BackupSchedule) kv.BackupSchedule {
 	for _, s := range p.scheduled() {
 		if own.Destination == "" {
@@ -137,13 +141,14 @@ func strongest(own, s kv.BackupSchedule) kv.BackupSchedule {
 	return own
 }
 
-// recipients returns the encryption recipients (public keys) of the first member that has any in its backup settings.
+// recipients returns the encryption recipients (public keys) of the first member that has any in
+// its backup settings.
 func (p *peers) recipients() (archive.Recipients, error) {
 	return archive.ParseRecipients(p.inherited(kv.BackupSchedule{}).Recipients)
 }
 
-// retention returns the longest backup retention that any member has configured. known is false while the backup settings of a member are
-// unknown.
+// retention returns the longest backup retention that any member has configured. known is false
+// while the backup settings of a member are unknown.
 func (s *scheduler) retention(ctx context.Context) (_ *series.Retention, known bool) {
 	if s.peers == nil || s.Retention == nil {
 		return s.Retention, true
@@ -155,8 +160,8 @@ func (s *scheduler) retention(ctx context.Context) (_ *series.Retention, known b
 	return retentionOf(new(s.peers.inherited(kv.BackupSchedule{}))), true
 }
 
-// borrowRecipients takes the public keys for backup encryption from another member, if this leader has none. It returns false if ctx
-// ends or the leadership is lost.
+// borrowRecipients takes the public keys for backup encryption from another member, if this leader
+// has none. It returns false if ctx ends or the leadership is lost.
 func (t *term) borrowRecipients(ctx context.Context) bool {
 	for t.borrows {
 		t.peers.refresh(ctx)
@@ -174,8 +179,8 @@ func (t *term) borrowRecipients(ctx context.Context) bool {
 				err = errors.New("the cluster was restored from encrypted backups, but no member has a recipient; " +
 					"set --backup-recipient, or store a schedule with --no-encryption")
 			case mayExist:
-				// A member that has not responded yet may have the encryption keys. Continue without keys only if the newest stored
-				// backup is unencrypted too.
+				// A member that has not responded yet may have the encryption keys. Continue
+				// without keys only if the newest stored backup is unencrypted too.
 				err = t.checkPlain(ctx, unknown)
 			}
 			t.result(ctx, encrypting, err)
@@ -192,8 +197,8 @@ func (t *term) borrowRecipients(ctx context.Context) bool {
 	return true
 }
 
-// checkPlain returns an error if the newest stored backup is encrypted. Call it before making an unencrypted backup, so that encryption
-// is not turned off by accident.
+// checkPlain returns an error if the newest stored backup is encrypted. Call it before making an
+// unencrypted backup, so that encryption is not turned off by accident.
 func (t *term) checkPlain(ctx context.Context, unknown []string) error {
 	branches, err := series.ListRecent(ctx, t.Store, t.cluster, math.MaxInt)
 	if err == nil && branches.Latest().Newest().Keys != 0 {
@@ -203,8 +208,9 @@ func (t *term) checkPlain(ctx context.Context, unknown []string) error {
 	return err
 }
 
-// recipientsChanged reports whether the public keys that encrypt backups have changed since borrowRecipients copied them from another
-// member. It returns false if this member has its own keys.
+// recipientsChanged reports whether the public keys that encrypt backups have changed since
+// borrowRecipients copied them from another member. It returns false if this member has its own
+// keys.
 func (s *scheduler) recipientsChanged() bool {
 	if !s.borrows {
 		return false

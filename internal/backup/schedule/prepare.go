@@ -12,15 +12,17 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// prepareTimeout is the time limit for testing a backup destination. The test runs before a backup schedule is stored.
+// prepareTimeout is the time limit for testing a backup destination. The test runs before a backup
+// schedule is stored.
 const prepareTimeout = 20 * time.Second
 
-// Prepare applies the change c to the backup schedule old, tests the backup destination, and returns the new schedule.
+// Prepare applies the change c to the backup schedule old, tests the backup destination, and
+// returns the new schedule.
 func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.BackupScheduleChange) (kv.StoredBackupSchedule, error) {
 	next := old
 	confirmed := c.Confirm || c.Destination != nil
-	// Check whether the backup schedule was removed while the cluster was below feature level 4. Such a removal left no trace of the
-	// interval, encryption and retention settings.
+	// Check whether the backup schedule was removed while the cluster was below feature level 4.
+	// Such a removal left no trace of the interval, encryption and retention settings.
 	removedWithoutTrace := old.Destination == "" && old.Version > 0 && old.Interval == 0
 	switch {
 	case c.Destination != nil && !destination.IsURL(*c.Destination) && !filepath.IsAbs(*c.Destination):
@@ -35,8 +37,9 @@ func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.
 			"an earlier schedule was removed below feature level 4, so its encryption and retention are unknown; nothing was changed"),
 			"specify the recipients or no encryption, and all four periods of the retention")
 	case old.Destination == "":
-		// The cluster has no stored backup schedule, so each member has used its local backup settings. Base the new schedule on these
-		// settings, so that encryption and retention do not become weaker.
+		// The cluster has no stored backup schedule, so each member has used its local backup
+		// settings. Base the new schedule on these settings, so that encryption and retention do
+		// not become weaker.
 		p := &peers{host: r.Host}
 		p.refresh(ctx)
 		next.BackupSchedule = p.inherited(r.Own)
@@ -88,7 +91,8 @@ func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.
 	return next, next.Check()
 }
 
-// statesProtection reports whether c explicitly states all settings that protect backups: their encryption and their retention.
+// statesProtection reports whether c explicitly states all settings that protect backups: their
+// encryption and their retention.
 func statesProtection(c *kv.BackupScheduleChange) bool {
 	statesCalendar := c.KeepDaily != nil && c.KeepWeekly != nil && c.KeepMonthly != nil
 	statesAllPeriods := c.KeepAll != nil && statesCalendar
@@ -97,8 +101,9 @@ func statesProtection(c *kv.BackupScheduleChange) bool {
 	return c.Recipients != nil && statesRetention
 }
 
-// wouldEndEncryption reports whether new backups would no longer be encrypted with the same keys as earlier ones. This can happen by
-// accident, because a restore also brings back old backup settings.
+// wouldEndEncryption reports whether new backups would no longer be encrypted with the same keys as
+// earlier ones. This can happen by accident, because a restore also brings back old backup
+// settings.
 func (r *Runner) wouldEndEncryption(ctx context.Context, old kv.StoredBackupSchedule, next *Config) bool {
 	hasOtherKeys := func(store destination.Store) bool {
 		ctx, cancel := context.WithTimeout(ctx, prepareTimeout/3)

@@ -18,15 +18,18 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// markerText is the content of a marker file, whose random name identifies a backup directory. Members that see the same file know that
-// they share the directory. Equal paths on different hosts would not prove this.
+// markerText is the content of a marker file, whose random name identifies a backup directory.
+// Members that see the same file know that they share the directory. Equal paths on different hosts
+// would not prove this.
 const markerText = "The members of a Concord cluster recognize this storage by the name of this file. Do not delete it.\n"
 
-// maxMarkers limits how many marker files a member reports after it has tested the backup storage. Members compare these files to see
-// whether they share the storage. Each member creates at most one.
+// maxMarkers limits how many marker files a member reports after it has tested the backup storage.
+// Members compare these files to see whether they share the storage. Each member creates at most
+// one.
 const maxMarkers = 32
 
-// probeGrace is how long a member that stops waits for a test of the backup destination to finish its writes.
+// probeGrace is how long a member that stops waits for a test of the backup destination to finish
+// its writes.
 const probeGrace = 500 * time.Millisecond
 
 func markerDir(cluster kv.ClusterID) string { return cluster.String() + "/storage/" }
@@ -35,20 +38,21 @@ func markerDir(cluster kv.ClusterID) string { return cluster.String() + "/storag
 type probe struct {
 	store   destination.Store
 	cluster kv.ClusterID
-	// object is the name of the temporary object that this probe writes to test the backup destination. Probes that can run at the same
-	// time use different names.
+	// object is the name of the temporary object that this probe writes to test the backup
+	// destination. Probes that can run at the same time use different names.
 	object string
-	// marker is the name of a file that must exist in the backup destination, or "" for none. The file shows that the members share the
-	// same storage; see markerText.
+	// marker is the name of a file that must exist in the backup destination, or "" for none. The
+	// file shows that the members share the same storage; see markerText.
 	marker string
-	// onlyMarkers makes the probe skip its test write, and check only the marker files that identify the backup destination; see
-	// markerText.
+	// onlyMarkers makes the probe skip its test write, and check only the marker files that
+	// identify the backup destination; see markerText.
 	onlyMarkers bool
-	// mayDelete is false if the backup schedule never deletes backups. The test of the backup destination then accepts credentials that
-	// cannot delete objects.
+	// mayDelete is false if the backup schedule never deletes backups. The test of the backup
+	// destination then accepts credentials that cannot delete objects.
 	mayDelete bool
-	// If renew is true, the test of the backup destination rewrites the marker file that identifies this destination; see markerText.
-	// Otherwise, an external cleanup job could delete the file because of its age.
+	// If renew is true, the test of the backup destination rewrites the marker file that identifies
+	// this destination; see markerText. Otherwise, an external cleanup job could delete the file
+	// because of its age.
 	renew bool
 }
 
@@ -60,15 +64,16 @@ func (r *Runner) probe(cfg *Config, marker, purpose string) probe {
 	}
 }
 
-// run tests the backup destination. It returns the sorted names of the marker files found there, by which members recognize the
-// destination.
+// run tests the backup destination. It returns the sorted names of the marker files found there, by
+// which members recognize the destination.
 func (p probe) run(ctx context.Context) ([]string, error) {
 	type result struct {
 		markers []string
 		err     error
 	}
 	done := make(chan result, 1)
-	// Test the backup destination in a goroutine, because a hung file server can block a call forever.
+	// Test the backup destination in a goroutine, because a hung file server can block a call
+	// forever.
 	go func() {
 		if !destination.IsURL(p.store.String()) && destination.IsPrivate(p.store.String()) {
 			done <- result{err: fmt.Errorf("%v is in a private temporary directory, which systemd deletes when the service stops", p.store)}
@@ -179,8 +184,8 @@ func (p probe) roundTrip(ctx context.Context) error {
 	return err
 }
 
-// markerError means that a directory is not the cluster's backup storage. The cluster recognizes its storage by a marker file, and this
-// directory lacks that file.
+// markerError means that a directory is not the cluster's backup storage. The cluster recognizes
+// its storage by a marker file, and this directory lacks that file.
 type markerError struct {
 	store destination.Store
 	name  string

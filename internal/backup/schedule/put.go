@@ -12,8 +12,9 @@ import (
 	"github.com/concord-kv/concord/internal/backup/destination"
 )
 
-// put stores the callback's output as a compressed and encrypted backup object. It returns the object's size and SHA-256 checksum. To
-// verify the upload, put reads the object back. If the checksum differs, put deletes the object and returns an error.
+// put stores the callback's output as a compressed and encrypted backup object. It returns the
+// object's size and SHA-256 checksum. To verify the upload, put reads the object back. If the
+// checksum differs, put deletes the object and returns an error.
 func (s *scheduler) put(ctx context.Context, name string, write func(io.Writer) error) (size int64, sum []byte, err error) {
 	written := sha256.New()
 	err = s.Store.Put(ctx, name, func(w io.Writer) error { return archive.Write(io.MultiWriter(w, written), s.Recipients, write) })

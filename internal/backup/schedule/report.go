@@ -9,8 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// task identifies one activity of the scheduler, such as uploads or full backups. The failure of each task is reported and cleared
-// separately.
+// task identifies one activity of the scheduler, such as uploads or full backups. The failure of
+// each task is reported and cleared separately.
 type task int
 
 const (
@@ -26,8 +26,8 @@ const (
 // logInterval is the time after which a lasting failure is logged again.
 const logInterval = 10 * time.Minute
 
-// report logs the successes and failures of the scheduler's tasks, and publishes them in the member's status. Only one goroutine uses
-// it.
+// report logs the successes and failures of the scheduler's tasks, and publishes them in the
+// member's status. Only one goroutine uses it.
 type report struct {
 	member   Member
 	log      *slog.Logger
@@ -68,7 +68,8 @@ func (r *report) result(t task, err error) {
 	r.failures[t] = strings.ReplaceAll(err.Error(), "\n", "; ")
 }
 
-// incomplete logs why the stored backups are not sufficient to restore the current state, and records this cause for the member's status.
+// incomplete logs why the stored backups are not sufficient to restore the current state, and
+// records this cause for the member's status.
 func (r *report) incomplete(cause error) {
 	r.log.Warn("the destination cannot restore the current state; creating a full backup", "cause", cause)
 	r.failures[restoring] = cause.Error() + "; the leader creates a new full backup"

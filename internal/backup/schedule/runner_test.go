@@ -51,7 +51,8 @@ func (f *fixture) startRunner(i int, own kv.BackupSchedule, storage destination.
 	f.t.Cleanup(f.stop[i])
 }
 
-// settings returns the settings of a member that stores a full backup per second, and keeps only the last one.
+// settings returns the settings of a member that stores a full backup per second, and keeps only
+// the last one.
 func (f *fixture) settings(recipients ...string) kv.BackupSchedule {
 	return kv.BackupSchedule{Destination: f.store.String(), Recipients: recipients, Interval: time.Second}
 }
@@ -80,7 +81,8 @@ func (f *fixture) change(i int, c kv.BackupScheduleChange) error {
 	return f.Node(i).Capabilities().BackupScheduler.ChangeBackupSchedule(f.t.Context(), c)
 }
 
-// awaitNotes waits until the notes of the status contain all texts. Without texts, no note may mention backups.
+// awaitNotes waits until the notes of the status contain all texts. Without texts, no note may
+// mention backups.
 func (f *fixture) awaitNotes(texts ...string) {
 	f.t.Helper()
 	var notes string
@@ -213,13 +215,15 @@ func TestStoredSchedule(t *testing.T) {
 		f.work()
 		f.checkEmpty(local)
 
-		// The schedule takes precedence over the settings of a member that returns with the right storage.
+		// The schedule takes precedence over the settings of a member that returns with the right
+		// storage.
 		f.startRunner(2, f.settings(), f.store.Store)
 		f.await()
 		f.awaitNotes("the stored backup schedule overrides backup-interval, backup-keep-all")
 		f.startRunner(2, none, f.store.Store)
 
-		// A failed mount causes no gap, and a change of another field neither accepts it nor ends the encryption.
+		// A failed mount causes no gap, and a change of another field neither accepts it nor ends
+		// the encryption.
 		before := f.await()
 		remount := f.unmount()
 		last := f.work()
@@ -334,7 +338,8 @@ func TestUnknownProtectionMustBeStated(t *testing.T) {
 	}
 }
 
-// slowParent is a context that ends without telling its children. Every context is in this state for a moment.
+// slowParent is a context that ends without telling its children. Every context is in this state
+// for a moment.
 type slowParent struct{ context.Context }
 
 func (slowParent) Value(any) any                { return nil }

@@ -1,8 +1,9 @@
-// Package schedule creates the scheduled backups of a cluster. The leader stores full backups, uploads the log entries between them,
-// and deletes expired backups.
+// Package schedule creates the scheduled backups of a cluster. The leader stores full backups,
+// uploads the log entries between them, and deletes expired backups.
 //
-// Slow backup storage cannot delay the member. This package only reads existing snapshots and log files, and never delays their
-// deletion. If a log entry is deleted before its upload, the leader makes a new full backup.
+// Slow backup storage cannot delay the member. This package only reads existing snapshots and log
+// files, and never delays their deletion. If a log entry is deleted before its upload, the leader
+// makes a new full backup.
 package schedule
 
 import (
@@ -24,7 +25,8 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// Member is what the backup scheduler needs from a running member. All methods are safe for concurrent use.
+// Member is what the backup scheduler needs from a running member. All methods are safe for
+// concurrent use.
 type Member interface {
 	// Snapshot returns a snapshot that includes at least all entries that were applied before the
 	// call.
@@ -32,14 +34,17 @@ type Member interface {
 	// SendTo writes the snapshot file with the given log index to w and verifies the file. It
 	// returns [snapshot.ErrNotFound] if a newer snapshot has replaced the file.
 	SendTo(index uint64, w io.Writer) error
-	// Leads returns the cluster ID and the current Raft term. The returned term is 0 if the member is not the leader.
+	// Leads returns the cluster ID and the current Raft term. The returned term is 0 if the member
+	// is not the leader.
 	Leads() (cluster, term uint64)
-	// KnowsLeader reports whether the member is the leader or has recently heard from it. It does not wait.
+	// KnowsLeader reports whether the member is the leader or has recently heard from it. It does
+	// not wait.
 	KnowsLeader() bool
-	// Indexes returns the index of the last applied entry and of the newest snapshot. It does not wait.
+	// Indexes returns the index of the last applied entry and of the newest snapshot. It does not
+	// wait.
 	Indexes() (applied, newestSnapshot uint64)
-	// StateHash returns the index and the hash of a state that contains all acknowledged writes. It fails
-	// without a quorum, and if the data of the member differs from that of the cluster.
+	// StateHash returns the index and the hash of a state that contains all acknowledged writes. It
+	// fails without a quorum, and if the data of the member differs from that of the cluster.
 	StateHash(ctx context.Context) (index, hash uint64, err error)
 	// Entries returns log entries; see [wal.Log.Entries].
 	Entries(lo, hi uint64, maxBytes int64) ([]wal.Entry, error)
@@ -62,8 +67,8 @@ type Config struct {
 	// Retention is nil if nothing is ever deleted.
 	Retention *series.Retention
 	Logger    *slog.Logger
-	// UploadInterval is the time between two uploads of log entries; 0 means 10s. Tests set it. All other
-	// waits are proportional to it.
+	// UploadInterval is the time between two uploads of log entries; 0 means 10s. Tests set it. All
+	// other waits are proportional to it.
 	UploadInterval time.Duration
 
 	// Set by [Runner].
@@ -73,60 +78,67 @@ type Config struct {
 
 // The comments of the following durations state their values for the default UploadInterval.
 
-// tick returns how often the leader checks for due backup work, normally once per second. At the same interval, each member records its
-// log index and state hash as a [series.Mark].
+// tick returns how often the leader checks for due backup work, normally once per second. At the
+// same interval, each member records its log index and state hash as a [series.Mark].
 func (c *Config) tick() time.Duration { return c.UploadInterval / 10 }
 
-// firstPause returns the delay before the first retry of a failed backup task. With the default UploadInterval, it is 5 seconds.
+// firstPause returns the delay before the first retry of a failed backup task. With the default
+// UploadInterval, it is 5 seconds.
 func (c *Config) firstPause() time.Duration { return c.UploadInterval / 2 }
 
-// maxPause returns the longest delay between two retries of a failing backup task. With the default UploadInterval, it is 1 minute.
+// maxPause returns the longest delay between two retries of a failing backup task. With the default
+// UploadInterval, it is 1 minute.
 func (c *Config) maxPause() time.Duration { return c.UploadInterval * 6 }
 
 // patience is the time without progress after which the destination counts as hung: 30 seconds.
 func (c *Config) patience() time.Duration { return c.UploadInterval * 3 }
 
-// idleInterval is the time between two uploads to the backup destination while the cluster has no new log entries: 5 minutes.
+// idleInterval is the time between two uploads to the backup destination while the cluster has no
+// new log entries: 5 minutes.
 func (c *Config) idleInterval() time.Duration { return c.UploadInterval * 30 }
 
-// maxSilence returns the time without uploads after which another copy of this cluster, sharing the backup destination, is assumed to
-// have stopped. The default is 10 minutes; see [series.MaxSilence].
+// maxSilence returns the time without uploads after which another copy of this cluster, sharing the
+// backup destination, is assumed to have stopped. The default is 10 minutes; see
+// [series.MaxSilence].
 func (c *Config) maxSilence() time.Duration {
 	return c.UploadInterval * (series.MaxSilence / defaultUploadInterval)
 }
 
-// snapshotAge returns how old a snapshot may be if it is reused to retry a failed full backup. With the default UploadInterval, the
-// limit is 10 minutes.
+// snapshotAge returns how old a snapshot may be if it is reused to retry a failed full backup. With
+// the default UploadInterval, the limit is 10 minutes.
 func (c *Config) snapshotAge() time.Duration { return c.UploadInterval * 60 }
 
-// inspectAfter returns the interval of two maintenance tasks: deleting expired backups, and testing that the backup destination is
-// writable. By default, it is one hour.
+// inspectAfter returns the interval of two maintenance tasks: deleting expired backups, and testing
+// that the backup destination is writable. By default, it is one hour.
 func (c *Config) inspectAfter() time.Duration { return c.UploadInterval * 360 }
 
 const (
 	defaultUploadInterval = 10 * time.Second
-	// quorumTimeout limits how long [scheduler.mark] waits for a quorum to confirm the current state.
+	// quorumTimeout limits how long [scheduler.mark] waits for a quorum to confirm the current
+	// state.
 	quorumTimeout = 5 * time.Second
-	// lastUploadTimeout limits how long a member that stops may take to upload its remaining log entries to the backup destination.
+	// lastUploadTimeout limits how long a member that stops may take to upload its remaining log
+	// entries to the backup destination.
 	lastUploadTimeout = 3 * time.Second
-	// stopTimeout limits how long Run waits for its goroutines after ctx has ended. The limit is necessary because a call to an
-	// unresponsive file server can block forever.
+	// stopTimeout limits how long Run waits for its goroutines after ctx has ended. The limit is
+	// necessary because a call to an unresponsive file server can block forever.
 	stopTimeout = lastUploadTimeout + 3*time.Second
 )
 
-// scheduler creates backups whenever the member is the leader. It is used only until the backup schedule changes.
+// scheduler creates backups whenever the member is the leader. It is used only until the backup
+// schedule changes.
 type scheduler struct {
 	Config
-	// borrows is true if this member has no public keys of its own for encrypting backups. It then copies the keys of other members at
-	// the start of each Raft term; see borrowRecipients.
+	// borrows is true if this member has no public keys of its own for encrypting backups. It then
+	// copies the keys of other members at the start of each Raft term; see borrowRecipients.
 	borrows bool
 	keys    uint32 // the fingerprint of the recipients
 	member  Member
 	report  *report
 }
 
-// Run creates backups whenever member is the leader, until ctx ends. It reports all errors to the log and
-// to the member, and tries again.
+// Run creates backups whenever member is the leader, until ctx ends. It reports all errors to the
+// log and to the member, and tries again.
 func Run(ctx context.Context, member Member, cfg Config) {
 	cfg.UploadInterval = cmp.Or(cfg.UploadInterval, defaultUploadInterval)
 	cfg.marks = cmp.Or(cfg.marks, new(markList))
@@ -166,18 +178,19 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	return ctx.Err() == nil
 }
 
-// recordMarks records the current log index and state hash with their time, as a [series.Mark], once per tick until ctx ends.
+// recordMarks records the current log index and state hash with their time, as a [series.Mark],
+// once per tick until ctx ends.
 func (s *scheduler) recordMarks(ctx context.Context) {
 	var current time.Time // until this time, the last mark had all writes
 	for s.wait(ctx) {
 		now := time.Now()
 		applied, _ := s.member.Indexes()
-		// The member counts as connected if it knows a leader and was up to date within the last three ticks. Only then does an
-		// unchanged applied index mean that the cluster is idle.
+		// The member counts as connected if it knows a leader and was up to date within the last
+		// three ticks. Only then does an unchanged applied index mean that the cluster is idle.
 		connected := now.Sub(current) < 3*s.tick() && s.member.KnowsLeader()
 		if connected {
-			// If no entry was applied since the last restore point, extend that point to the current time. This saves a linearizable
-			// read.
+			// If no entry was applied since the last restore point, extend that point to the
+			// current time. This saves a linearizable read.
 			extended := s.marks.extend(applied, now)
 			if extended {
 				current = now
@@ -191,8 +204,8 @@ func (s *scheduler) recordMarks(ctx context.Context) {
 	}
 }
 
-// mark records the current state as a restore point ([series.Mark]), and returns it. The state includes all acknowledged writes, so
-// mark needs a quorum.
+// mark records the current state as a restore point ([series.Mark]), and returns it. The state
+// includes all acknowledged writes, so mark needs a quorum.
 func (s *scheduler) mark(ctx context.Context) (series.Mark, error) {
 	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()

@@ -61,8 +61,8 @@ func TestRestoreBeforeDeletion(t *testing.T) {
 	})
 }
 
-// TestOutageAndNewLeader kills the leader while the destination is down. Its successor uploads the missing
-// entries with their times, and needs no full backup.
+// TestOutageAndNewLeader kills the leader while the destination is down. Its successor uploads the
+// missing entries with their times, and needs no full backup.
 func TestOutageAndNewLeader(t *testing.T) {
 	withFixture(t, 3, func(t *testing.T, f *fixture) {
 		f.run(0, 1, 2)
@@ -134,7 +134,8 @@ func TestUnknownTimes(t *testing.T) {
 	}
 }
 
-// TestHangingDestination checks that the member writes and removes its log although an upload waits.
+// TestHangingDestination checks that the member writes and removes its log although an upload
+// waits.
 func TestHangingDestination(t *testing.T) {
 	withFixture(t, 1, func(t *testing.T, f *fixture) {
 		f.run(0)
@@ -205,8 +206,8 @@ func TestLastUploadBeforeStop(t *testing.T) {
 	})
 }
 
-// TestRestoredClusterKeepsProductionBackups runs a restored cluster with the same destination and the
-// shortest retention.
+// TestRestoredClusterKeepsProductionBackups runs a restored cluster with the same destination and
+// the shortest retention.
 func TestRestoredClusterKeepsProductionBackups(t *testing.T) {
 	withFixture(t, 1, func(t *testing.T, f *fixture) {
 		f.run(0)
@@ -254,8 +255,8 @@ func TestDestinationLosesItsObjects(t *testing.T) {
 	})
 }
 
-// TestDamage changes, truncates and deletes each object. A restore must return the newest state, or name
-// the last time that it can restore.
+// TestDamage changes, truncates and deletes each object. A restore must return the newest state, or
+// name the last time that it can restore.
 func TestDamage(t *testing.T) {
 	withFixture(t, 1, func(t *testing.T, f *fixture) {
 		f.run(0)

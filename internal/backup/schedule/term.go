@@ -14,24 +14,27 @@ import (
 )
 
 const (
-	// readBytes limits how many bytes of entries are read at a time while the Raft log is copied to the backup destination.
+	// readBytes limits how many bytes of entries are read at a time while the Raft log is copied to
+	// the backup destination.
 	readBytes = 256 << 10
-	// To keep restores fast, a new full backup starts once the log backups have outgrown the last full backup. They must also exceed
-	// minLogBytes.
+	// To keep restores fast, a new full backup starts once the log backups have outgrown the last
+	// full backup. They must also exceed minLogBytes.
 	minLogBytes = 64 << 20
-	// maxResults is the capacity of the channel term.results. It has room for the results of all background tasks: two from a full
-	// backup, and one from the task that verifies and deletes old backups.
+	// maxResults is the capacity of the channel term.results. It has room for the results of all
+	// background tasks: two from a full backup, and one from the task that verifies and deletes old
+	// backups.
 	maxResults = 3
 )
 
-// term is the state of the leader's backups during one Raft term. Only the goroutine of [scheduler.lead] may change its fields.
+// term is the state of the leader's backups during one Raft term. Only the goroutine of
+// [scheduler.lead] may change its fields.
 type term struct {
 	// Set by lead, then read only.
 	*scheduler
 	cluster kv.ClusterID
 	number  uint64
-	// Background tasks must not change this struct directly. They send a function to this channel, and the goroutine that owns the
-	// struct runs it.
+	// Background tasks must not change this struct directly. They send a function to this channel,
+	// and the goroutine that owns the struct runs it.
 	results chan func()
 	group   sync.WaitGroup
 
@@ -49,11 +52,12 @@ type term struct {
 	inspection inspectionState
 }
 
-// complete reports whether the stored backups can restore the cluster up to the last uploaded log entry.
+// complete reports whether the stored backups can restore the cluster up to the last uploaded log
+// entry.
 func (t *term) complete() bool { return t.verified.Full && t.verified.Last >= t.needed }
 
-// publish updates the times of the last verified backup and the last log upload in the member's status. The times advance only while
-// the stored backups are sufficient for a restore.
+// publish updates the times of the last verified backup and the last log upload in the member's
+// status. The times advance only while the stored backups are sufficient for a restore.
 func (t *term) publish() {
 	s := &t.report.stats
 	switch {
@@ -75,16 +79,16 @@ func (t *term) leads() bool {
 	return number == t.number
 }
 
-// receive collects the results of background work, such as a full backup. Each result arrives on t.results as a function that updates
-// t.
+// receive collects the results of background work, such as a full backup. Each result arrives on
+// t.results as a function that updates t.
 func (t *term) receive() {
 	for len(t.results) > 0 {
 		(<-t.results)()
 	}
 }
 
-// result records the outcome of a backup task in the member's status. It ignores the error of a task that may just have been
-// interrupted, by a leader change or a new backup schedule.
+// result records the outcome of a backup task in the member's status. It ignores the error of a
+// task that may just have been interrupted, by a leader change or a new backup schedule.
 func (t *term) result(ctx context.Context, task task, err error) {
 	if err == nil || !t.interrupted(ctx, err) {
 		t.report.result(task, err)
@@ -92,8 +96,9 @@ func (t *term) result(ctx context.Context, task task, err error) {
 	t.publish()
 }
 
-// interrupted reports whether a backup task that returned err may have been interrupted instead of having failed. This is so if ctx has
-// ended, this member is no longer the leader, or the backup schedule was replaced.
+// interrupted reports whether a backup task that returned err may have been interrupted instead of
+// having failed. This is so if ctx has ended, this member is no longer the leader, or the backup
+// schedule was replaced.
 func (t *term) interrupted(ctx context.Context, err error) bool {
 	return ctx.Err() != nil || !t.leads() || errors.Is(err, errReplaced)
 }
@@ -104,15 +109,16 @@ func (t *term) step(ctx context.Context) {
 	fullWasDue := t.listed && t.fullDue()
 	// Upload log entries early if the Raft log may soon discard them.
 	_, snapshot := t.member.Indexes()
-	// Check whether compaction may discard log entries before they are uploaded. This can happen if a snapshot already covers them, or
-	// if a full backup is about to trigger a snapshot.
+	// Check whether compaction may discard log entries before they are uploaded. This can happen if
+	// a snapshot already covers them, or if a full backup is about to trigger a snapshot.
 	entriesAtRisk := snapshot > t.uploaded.Last || fullWasDue
 	urgent := entriesAtRisk && t.linked && !t.report.fails(uploading)
 	if urgent || !time.Now().Before(t.nextUpload) {
 		t.upload(ctx)
 	}
-	// Start a full backup only if it was already due before the log upload above, so that pending log entries are uploaded first. Do
-	// not wait if the stored backups are insufficient for a restore.
+	// Start a full backup only if it was already due before the log upload above, so that pending
+	// log entries are uploaded first. Do not wait if the stored backups are insufficient for a
+	// restore.
 	mayStartFull := fullWasDue || !t.complete()
 	if t.listed && mayStartFull && t.fullDue() {
 		t.startFull(ctx)
@@ -122,7 +128,8 @@ func (t *term) step(ctx context.Context) {
 	}
 }
 
-// upload uploads the new log entries to the backup destination. Before that, it lists and checks the stored backups if this is due.
+// upload uploads the new log entries to the backup destination. Before that, it lists and checks
+// the stored backups if this is due.
 func (t *term) upload(ctx context.Context) {
 	began := time.Now()
 	failedBefore := t.report.fails(uploading)
@@ -164,8 +171,9 @@ func entrySum(member Member, index uint64) uint32 {
 	return series.EntrySum(&entries[0])
 }
 
-// uploadLog backs up the log entries that were applied since the last upload. If there are none, it still makes an empty upload once
-// per idleInterval. The empty upload proves that the backup storage works, and that the backup is up to date.
+// uploadLog backs up the log entries that were applied since the last upload. If there are none, it
+// still makes an empty upload once per idleInterval. The empty upload proves that the backup
+// storage works, and that the backup is up to date.
 func (t *term) uploadLog(ctx context.Context) error {
 	applied, _ := t.member.Indexes()
 	if applied == t.uploaded.Last && time.Since(t.uploaded.To).Abs() < t.idleInterval() && !t.report.fails(uploading) {

@@ -12,8 +12,8 @@ import (
 	"github.com/concord-kv/concord/internal/backup/archive"
 )
 
-// ErrUnreadable means that the destination has failed to deliver an object, for example because of a network error. It does not mean
-// that the object is damaged.
+// ErrUnreadable means that the destination has failed to deliver an object, for example because of
+// a network error. It does not mean that the object is damaged.
 var ErrUnreadable = errors.New("cannot read")
 
 // opener opens the stored bytes of an object.
@@ -23,7 +23,8 @@ func (r *Reader) opener(ctx context.Context, o Object) opener {
 	return func() (io.ReadCloser, error) { return r.Store.Get(ctx, o.Name()) }
 }
 
-// read passes the decrypted and decompressed content of a backup file to the callback. Its errors name the file.
+// read passes the decrypted and decompressed content of a backup file to the callback. Its errors
+// name the file.
 func (r *Reader) read(o Object, open opener, use func(content io.Reader) error) error {
 	body, err := open()
 	if err != nil {
@@ -47,8 +48,9 @@ func (r *Reader) read(o Object, open opener, use func(content io.Reader) error) 
 	return fmt.Errorf("%v/%s is damaged: %w", r.Store, o.Name(), err)
 }
 
-// recordingReader reads an object from the backup storage, and remembers the error if a read fails. This lets the caller tell a failed
-// read from a damaged object, which the decoders report in the same way.
+// recordingReader reads an object from the backup storage, and remembers the error if a read fails.
+// This lets the caller tell a failed read from a damaged object, which the decoders report in the
+// same way.
 type recordingReader struct {
 	in       io.Reader
 	progress io.Writer
@@ -66,15 +68,16 @@ func (r *recordingReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// A restore downloads many backup objects with log entries, and most of them are small. To hide the latency of the backup storage, it
-// downloads up to prefetchObjects objects at the same time, if each has at most prefetchBytes bytes.
+// A restore downloads many backup objects with log entries, and most of them are small. To hide the
+// latency of the backup storage, it downloads up to prefetchObjects objects at the same time, if
+// each has at most prefetchBytes bytes.
 const (
 	prefetchObjects = 16
 	prefetchBytes   = 1 << 20
 )
 
-// prefetch yields the given backup files in order, each with a function that opens it. It downloads the next few files in the
-// background.
+// prefetch yields the given backup files in order, each with a function that opens it. It downloads
+// the next few files in the background.
 func (r *Reader) prefetch(ctx context.Context, objects []Object) iter.Seq2[Object, opener] {
 	return func(yield func(Object, opener) bool) {
 		var group sync.WaitGroup
@@ -96,8 +99,9 @@ func (r *Reader) prefetch(ctx context.Context, objects []Object) iter.Seq2[Objec
 	}
 }
 
-// download prefetches a small backup object into memory. It returns a function that opens the object. If the object is large or the
-// prefetch has failed, that function reads from the backup storage instead.
+// download prefetches a small backup object into memory. It returns a function that opens the
+// object. If the object is large or the prefetch has failed, that function reads from the backup
+// storage instead.
 func (r *Reader) download(ctx context.Context, o Object) opener {
 	open := r.opener(ctx, o)
 	if o.Size > prefetchBytes {

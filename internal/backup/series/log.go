@@ -20,7 +20,8 @@ import (
 //	mark   = index u64, state hash u64, Unix time in milliseconds i64
 //	entry  = length u32, type u8, term u64, data, checksum u32; see [EntrySum]
 //
-// The marks are at the start and each entry has a checksum, so the part before any damage is usable.
+// The marks are at the start and each entry has a checksum, so the part before any damage is
+// usable.
 const (
 	logMagic      = "concord\x00log\x00"
 	logVersion    = 1
@@ -29,7 +30,8 @@ const (
 	entryPrelude  = 13
 	maxEntryBytes = 1 << 30
 
-	// MaxMarks is the maximum number of [Mark] values (log indexes with their times) in one upload of log entries.
+	// MaxMarks is the maximum number of [Mark] values (log indexes with their times) in one upload
+	// of log entries.
 	MaxMarks = 1 << 15
 )
 
@@ -40,22 +42,24 @@ var (
 	errVersion = errors.New("a newer version of Concord wrote it; use that version")
 )
 
-// Mark is a point in the backups to which the cluster can be restored. It has a log index, and the state hash at that index. Writes
-// that started after Mark.Time are not part of this state.
+// Mark is a point in the backups to which the cluster can be restored. It has a log index, and the
+// state hash at that index. Writes that started after Mark.Time are not part of this state.
 type Mark struct {
 	Index, Hash uint64
 	Time        time.Time
 }
 
-// EntrySum returns the checksum of a log entry. The checksum covers the index, the term, the type and the data.
+// EntrySum returns the checksum of a log entry. The checksum covers the index, the term, the type
+// and the data.
 func EntrySum(e *wal.Entry) uint32 {
 	const odd = 0x9e3779b97f4a7c15 // a multiplication by an odd number loses no bit
 	position := (e.Index*odd+e.Term)*odd + uint64(e.Type)
 	return crc32.Update(uint32(position^position>>32), castagnoli, e.Data)
 }
 
-// WriteLog writes a backup of the log entries o.First to o.Last to w. The header stores the given marks, which map log indexes to
-// times. read(lo, hi) must return the entries in [lo, hi). It may stop early, but must return at least the first one.
+// WriteLog writes a backup of the log entries o.First to o.Last to w. The header stores the given
+// marks, which map log indexes to times. read(lo, hi) must return the entries in [lo, hi). It may
+// stop early, but must return at least the first one.
 func WriteLog(w io.Writer, o Object, marks []Mark, read func(lo, hi uint64) ([]wal.Entry, error)) error {
 	b := le.AppendUint32([]byte(logMagic), logVersion)
 	b = le.AppendUint64(b, uint64(o.Cluster))
@@ -100,8 +104,8 @@ type logReader struct {
 	buffer bytes.Buffer
 }
 
-// newLogReader returns a reader for a Raft log backup. It reads the file header, and checks it against the indexes, times and cluster
-// ID that o has from the file name.
+// newLogReader returns a reader for a Raft log backup. It reads the file header, and checks it
+// against the indexes, times and cluster ID that o has from the file name.
 func newLogReader(in io.Reader, o Object) (*logReader, error) {
 	r := &logReader{in: bufio.NewReader(in), next: o.First}
 	b, err := r.fill(logPrelude)
@@ -138,8 +142,8 @@ func newLogReader(in io.Reader, o Object) (*logReader, error) {
 	return r, nil
 }
 
-// fill reads n more bytes into the buffer, and returns the whole buffer. The buffer grows only as the bytes arrive, so a
-// damaged length cannot cause a large allocation.
+// fill reads n more bytes into the buffer, and returns the whole buffer. The buffer grows only as
+// the bytes arrive, so a damaged length cannot cause a large allocation.
 func (r *logReader) fill(n int) ([]byte, error) {
 	_, err := io.CopyN(&r.buffer, r.in, int64(n))
 	if err == io.EOF {
@@ -148,7 +152,8 @@ func (r *logReader) fill(n int) ([]byte, error) {
 	return r.buffer.Bytes(), err
 }
 
-// entry reads the next Raft log entry from the backup file. The entry's Data is valid until the next call.
+// entry reads the next Raft log entry from the backup file. The entry's Data is valid until the
+// next call.
 func (r *logReader) entry() (e wal.Entry, err error) {
 	r.buffer.Reset()
 	b, err := r.fill(entryPrelude)
@@ -171,8 +176,8 @@ func (r *logReader) entry() (e wal.Entry, err error) {
 	return e, nil
 }
 
-// end reads the backup file to its end, which makes the decryption and the decompression verify their checksums. It returns an error if
-// any data follows the last log entry.
+// end reads the backup file to its end, which makes the decryption and the decompression verify
+// their checksums. It returns an error if any data follows the last log entry.
 func (r *logReader) end() error {
 	switch _, err := r.in.ReadByte(); err {
 	case io.EOF:

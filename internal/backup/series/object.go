@@ -1,5 +1,6 @@
-// Package series defines the objects that scheduled backups store for one cluster: their names, the format
-// of uploaded log entries, the periods that they cover and their retention. It also rebuilds a state from them.
+// Package series defines the objects that scheduled backups store for one cluster: their names, the
+// format of uploaded log entries, the periods that they cover and their retention. It also rebuilds
+// a state from them.
 //
 // The names in a destination are:
 //
@@ -7,10 +8,10 @@
 //	CLUSTER/full/bBRANCH-LAST-TERM-TIME-SUM-KEYS.backup.zst.sha256   its checksum, written after the comparison
 //	CLUSTER/log/bBRANCH-LAST-FIRST-TERM-FROM-TO-SUM-KEYS.log.zst     the log entries FIRST to LAST; see log.go
 //
-// Encrypted objects end with .zst.age. Times are in UTC, and numbers except BRANCH are hexadecimal. TERM is the
-// term of the leader that wrote the object, so two leaders never use the same name. Their objects can overlap.
-// SUM is the checksum of the entry LAST, or 0 if it is unknown. With it, a leader detects the objects of another
-// log; see [Branches]. KEYS identifies the recipients.
+// Encrypted objects end with .zst.age. Times are in UTC, and numbers except BRANCH are hexadecimal.
+// TERM is the term of the leader that wrote the object, so two leaders never use the same name.
+// Their objects can overlap. SUM is the checksum of the entry LAST, or 0 if it is unknown. With it,
+// a leader detects the objects of another log; see [Branches]. KEYS identifies the recipients.
 package series
 
 import (
@@ -26,19 +27,23 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Object describes one file at the backup destination. The file contains either a full backup or a range of Raft log entries.
+// Object describes one file at the backup destination. The file contains either a full backup or a
+// range of Raft log entries.
 type Object struct {
 	Cluster kv.ClusterID
 	Branch  int
 	Full    bool
-	// First and Last are the indexes of the first and the last log entry in the object. An upload from an idle cluster has no entries:
-	// First is then Last+1. For a full backup, only Last is set.
+	// First and Last are the indexes of the first and the last log entry in the object. An upload
+	// from an idle cluster has no entries: First is then Last+1. For a full backup, only Last is
+	// set.
 	First, Last uint64
 	Term        uint64
-	// This backup file can restore the cluster to times between From and To. Both have millisecond precision.
+	// This backup file can restore the cluster to times between From and To. Both have millisecond
+	// precision.
 	From, To time.Time
 	Sum      uint32
-	// Keys is the fingerprint of the public keys with which this backup file is encrypted, or 0 for an unencrypted file.
+	// Keys is the fingerprint of the public keys with which this backup file is encrypted, or 0 for
+	// an unencrypted file.
 	Keys uint32
 
 	Size     int64
@@ -65,8 +70,8 @@ func (o Object) Name() string {
 		o.Cluster, o.position(), o.First, o.Term, o.From.UTC().Format(timeLayout), to, o.Sum, o.Keys, suffix)
 }
 
-// position returns the start of the backup file's name. It consists of o.Branch and the last log index, both padded with zeros, so that
-// the names sort by these two numbers.
+// position returns the start of the backup file's name. It consists of o.Branch and the last log
+// index, both padded with zeros, so that the names sort by these two numbers.
 func (o Object) position() string { return fmt.Sprintf("b%04d-%016x", o.Branch, o.Last) }
 
 // IsFullName reports whether name, without directories, is that of a full backup.
@@ -81,8 +86,8 @@ func parseName(name string) (o Object, ok bool) {
 	if len(path) != 3 {
 		return o, false
 	}
-	// Parse errors can be ignored here. The check below rebuilds the name from the parsed fields, and an invalid field makes the result
-	// differ from the input.
+	// Parse errors can be ignored here. The check below rebuilds the name from the parsed fields,
+	// and an invalid field makes the result differ from the input.
 	number := func(text string) uint64 {
 		text, _, _ = strings.Cut(text, ".")
 		n, _ := strconv.ParseUint(text, 16, 63)
@@ -115,25 +120,27 @@ func parseName(name string) (o Object, ok bool) {
 	return o, o.Full || validRange
 }
 
-// Series contains the backups of one Raft log: full backups, and uploaded log entries. A cluster begins a new Series when it starts
-// from an old copy of its data; see [Branches].
+// Series contains the backups of one Raft log: full backups, and uploaded log entries. A cluster
+// begins a new Series when it starts from an old copy of its data; see [Branches].
 type Series struct {
 	Cluster kv.ClusterID
 	Branch  int
-	// Fulls lists the full backups, and Logs the backups of log entries. Both are sorted by their last Raft index ([Object.Last]), and
-	// then by time.
+	// Fulls lists the full backups, and Logs the backups of log entries. Both are sorted by their
+	// last Raft index ([Object.Last]), and then by time.
 	Fulls, Logs []Object
 
 	leftovers []leftover
 }
 
-// leftover is a useless file in the backup destination: an incompletely written object, or a checksum file whose backup is missing.
+// leftover is a useless file in the backup destination: an incompletely written object, or a
+// checksum file whose backup is missing.
 type leftover struct {
 	name string
 	term uint64
 }
 
-// ListAll returns the backups in a store, grouped by cluster. The cluster with the newest backup is last.
+// ListAll returns the backups in a store, grouped by cluster. The cluster with the newest backup is
+// last.
 func ListAll(ctx context.Context, store destination.Store) (all []Branches, err error) {
 	objects, err := store.List(ctx, "", "")
 	if err != nil {
@@ -160,8 +167,9 @@ func List(ctx context.Context, store destination.Store, cluster kv.ClusterID) (B
 	return group(objects)[cluster], nil
 }
 
-// ListRecent is like [List], but omits the log backups that precede the newest verified full backup. The parameter branch selects a
-// version of the Raft log (see [Branches]); math.MaxInt means the latest.
+// ListRecent is like [List], but omits the log backups that precede the newest verified full
+// backup. The parameter branch selects a version of the Raft log (see [Branches]); math.MaxInt
+// means the latest.
 func ListRecent(ctx context.Context, store destination.Store, cluster kv.ClusterID, branch int) (Branches, error) {
 	fulls, err := store.List(ctx, cluster.String()+"/full/", "")
 	if err != nil {
@@ -178,7 +186,8 @@ func ListRecent(ctx context.Context, store destination.Store, cluster kv.Cluster
 	return group(append(fulls, logs...))[cluster], nil
 }
 
-// group groups the listed objects by cluster and by branch number; see [Branches]. It ignores objects whose names are not those of backups.
+// group groups the listed objects by cluster and by branch number; see [Branches]. It ignores
+// objects whose names are not those of backups.
 func group(objects []destination.Object) map[kv.ClusterID]Branches {
 	exists := make(map[string]bool, len(objects))
 	for _, listed := range objects {
@@ -226,7 +235,8 @@ func compare(a, b Object) int {
 // Empty reports whether s has no objects.
 func (s *Series) Empty() bool { return len(s.Fulls)+len(s.Logs) == 0 }
 
-// Newest returns the backup object that contains the latest cluster state, or the zero value if s is empty.
+// Newest returns the backup object that contains the latest cluster state, or the zero value if s
+// is empty.
 func (s *Series) Newest() (newest Object) {
 	for _, list := range [][]Object{s.Fulls, s.Logs} {
 		if len(list) > 0 && compare(list[len(list)-1], newest) > 0 {

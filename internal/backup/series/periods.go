@@ -9,8 +9,8 @@ import (
 // chain finds the uploads that continue a state.
 type chain struct {
 	logs []Object
-	// minFirst[i] is the lowest Raft index in logs[i:]. It allows a binary search by first index, although the files are sorted by last
-	// index.
+	// minFirst[i] is the lowest Raft index in logs[i:]. It allows a binary search by first index,
+	// although the files are sorted by last index.
 	minFirst []uint64
 }
 
@@ -25,8 +25,8 @@ func (s *Series) chain() chain {
 	return c
 }
 
-// next returns the Raft log backup that continues the given backup without a gap. If there are several, it returns the one with the
-// highest last index.
+// next returns the Raft log backup that continues the given backup without a gap. If there are
+// several, it returns the one with the highest last index.
 func (c chain) next(from Object) (Object, bool) {
 	i := sort.Search(len(c.logs), func(i int) bool { return c.minFirst[i] > from.Last+1 }) - 1
 	if i < 0 || compare(c.logs[i], from) <= 0 {
@@ -35,8 +35,8 @@ func (c chain) next(from Object) (Object, bool) {
 	return c.logs[i], true
 }
 
-// follow returns the log backups to replay, in order, to get from the given backup to the given log index. The list ends early if one
-// is missing.
+// follow returns the log backups to replay, in order, to get from the given backup to the given log
+// index. The list ends early if one is missing.
 func (c chain) follow(from Object, last uint64) (logs []Object) {
 	for from.Last < last {
 		next, ok := c.next(from)
@@ -52,13 +52,14 @@ func (c chain) follow(from Object, last uint64) (logs []Object) {
 // noLimit is greater than all log indexes.
 const noLimit = 1 << 63
 
-// Chain returns the given backup file, followed by the Raft log backups that continue from it without a gap.
+// Chain returns the given backup file, followed by the Raft log backups that continue from it
+// without a gap.
 func (s *Series) Chain(base Object) []Object {
 	return append([]Object{base}, s.chain().follow(base, noLimit)...)
 }
 
-// End returns the last file that a restore can reach from the given backup, which may be that backup itself. It also returns how many
-// bytes of log files the restore must replay.
+// End returns the last file that a restore can reach from the given backup, which may be that
+// backup itself. It also returns how many bytes of log files the restore must replay.
 func (s *Series) End(base Object) (end Object, size int64) {
 	end = base
 	for _, upload := range s.chain().follow(base, noLimit) {
@@ -68,19 +69,21 @@ func (s *Series) End(base Object) (end Object, size int64) {
 	return end, size
 }
 
-// Period is a span of time in which the cluster can be restored to any point in time. A full backup without subsequent uploads of log
-// entries is a period whose From and To are equal.
+// Period is a span of time in which the cluster can be restored to any point in time. A full backup
+// without subsequent uploads of log entries is a period whose From and To are equal.
 type Period struct {
 	From, To time.Time
 	Fulls    int   // the number of full backups
 	Size     int64 // of all objects
-	// Encrypted is true if at least one backup file of the period is encrypted. Plain is true if at least one is unencrypted.
+	// Encrypted is true if at least one backup file of the period is encrypted. Plain is true if at
+	// least one is unencrypted.
 	Encrypted, Plain bool
 
 	end Object // the last object
 }
 
-// Periods returns the time spans that the backups can restore, in log order. It looks only at file names.
+// Periods returns the time spans that the backups can restore, in log order. It looks only at file
+// names.
 //
 // afterGap lists the log backups that cannot be replayed because earlier entries are missing.
 func (s *Series) Periods() (periods []Period, afterGap []Object) {

@@ -15,38 +15,45 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Reader rebuilds past states of a cluster from the full backups and uploaded log entries in Series, which must not be empty.
+// Reader rebuilds past states of a cluster from the full backups and uploaded log entries in
+// Series, which must not be empty.
 type Reader struct {
 	Store  destination.Store
 	Series *Series
 	Keys   archive.Identities
-	// Progress, if not nil, receives a copy of all bytes that are read from the destination, for a progress display.
+	// Progress, if not nil, receives a copy of all bytes that are read from the destination, for a
+	// progress display.
 	Progress io.Writer
 }
 
-// Rebuilt is a past state of the cluster that a [Reader] has rebuilt from backups. The caller must close it.
+// Rebuilt is a past state of the cluster that a [Reader] has rebuilt from backups. The caller must
+// close it.
 type Rebuilt struct {
 	*backup.State
 	Time time.Time
-	// UnknownUntil is set if the rebuilt state may lack writes from before the requested time. The backups show only that these writes
-	// happened sometime between Rebuilt.Time and UnknownUntil. It is normally zero.
+	// UnknownUntil is set if the rebuilt state may lack writes from before the requested time. The
+	// backups show only that these writes happened sometime between Rebuilt.Time and UnknownUntil.
+	// It is normally zero.
 	UnknownUntil time.Time
-	// Ambiguous is true if the clock of a member was wrong, with the result that more than one state matches the requested time.
+	// Ambiguous is true if the clock of a member was wrong, with the result that more than one
+	// state matches the requested time.
 	Ambiguous bool
-	// Skipped contains an error for each newer full backup that could not be loaded. The state was instead rebuilt from an older backup
-	// and the log entries after it.
+	// Skipped contains an error for each newer full backup that could not be loaded. The state was
+	// instead rebuilt from an older backup and the log entries after it.
 	Skipped []error
-	// Locked is the number of older full backups that [Reader.Verify] has skipped. A backup is skipped if Reader.Keys cannot decrypt
-	// it, or cannot decrypt the log entries after it.
+	// Locked is the number of older full backups that [Reader.Verify] has skipped. A backup is
+	// skipped if Reader.Keys cannot decrypt it, or cannot decrypt the log entries after it.
 	Locked int
 }
 
 // LimitError means that a state cannot be restored.
 type LimitError struct {
 	Cause error
-	// Last is the nearest restorable time at or before the requested time. It is zero if there is none.
+	// Last is the nearest restorable time at or before the requested time. It is zero if there is
+	// none.
 	Last time.Time
-	// First is the earliest time that can be restored. It is set only if the requested time is too early; Last is then zero.
+	// First is the earliest time that can be restored. It is set only if the requested time is too
+	// early; Last is then zero.
 	First time.Time
 
 	newestIntact bool // a verification has found damage, but the newest state can be restored
@@ -67,7 +74,8 @@ func (e *LimitError) Error() string {
 	return e.Cause.Error() + "; no earlier time can be restored"
 }
 
-// Time formats Last, or First if Last is zero, with milliseconds and in the local time zone. The result is empty if both are zero.
+// Time formats Last, or First if Last is zero, with milliseconds and in the local time zone. The
+// result is empty if both are zero.
 func (e *LimitError) Time() string {
 	for _, t := range []time.Time{e.Last, e.First} {
 		if !t.IsZero() {
@@ -77,7 +85,8 @@ func (e *LimitError) Time() string {
 	return ""
 }
 
-// tooEarly returns the error for a request to restore a state that is older than the first full backup.
+// tooEarly returns the error for a request to restore a state that is older than the first full
+// backup.
 func (r *Reader) tooEarly(cause string) error {
 	limit := &LimitError{Cause: errors.New(cause)}
 	if len(r.Series.Fulls) > 0 {
@@ -88,11 +97,12 @@ func (r *Reader) tooEarly(cause string) error {
 
 var errMisplaced = errors.New("its content belongs to another name")
 
-// tolerance is how far past the end of a backup the requested restore time may be. It lets users round the time up to a whole second.
+// tolerance is how far past the end of a backup the requested restore time may be. It lets users
+// round the time up to a whole second.
 const tolerance = time.Second
 
-// Rebuild returns the last state at or before the time at, or the newest state if at is zero. While it applies log entries, it
-// verifies the state hash at each [Mark].
+// Rebuild returns the last state at or before the time at, or the newest state if at is zero. While
+// it applies log entries, it verifies the state hash at each [Mark].
 func (r *Reader) Rebuild(ctx context.Context, at time.Time) (*Rebuilt, error) {
 	target, ok := r.target(ctx, at)
 	if !ok {
@@ -104,8 +114,9 @@ func (r *Reader) Rebuild(ctx context.Context, at time.Time) (*Rebuilt, error) {
 	}
 	var skipped []error
 	for _, base := range slices.Backward(r.Series.Fulls) {
-		// The full backup base is too late if its timestamp is after the requested time. Its timestamp does not matter if base ends
-		// before the log index target.First, because all its entries are then needed.
+		// The full backup base is too late if its timestamp is after the requested time. Its
+		// timestamp does not matter if base ends before the log index target.First, because all its
+		// entries are then needed.
 		tooLate := base.Last >= target.First && !at.IsZero() && base.To.After(at)
 		if base.Last > stop.Index || tooLate {
 			continue
@@ -141,8 +152,8 @@ func (r *Reader) Rebuild(ctx context.Context, at time.Time) (*Rebuilt, error) {
 	return nil, &LimitError{Cause: skipped[0]}
 }
 
-// NewestReadable rebuilds the newest cluster state that the readable backups allow, or returns nil. If it had to fall back to an older
-// state, it returns both that state and an error.
+// NewestReadable rebuilds the newest cluster state that the readable backups allow, or returns nil.
+// If it had to fall back to an older state, it returns both that state and an error.
 func (r Reader) NewestReadable(ctx context.Context) (_ *Rebuilt, first error) {
 	for !r.Series.Empty() {
 		b, err := r.Rebuild(ctx, time.Time{})
@@ -153,8 +164,8 @@ func (r Reader) NewestReadable(ctx context.Context) (_ *Rebuilt, first error) {
 		if err == nil {
 			return b, first
 		}
-		// The rebuild may have failed because a decryption key is missing. Try again without the backups that are encrypted with the
-		// same keys as the newest full backup.
+		// The rebuild may have failed because a decryption key is missing. Try again without the
+		// backups that are encrypted with the same keys as the newest full backup.
 		rest := *r.Series
 		failedKeys := rest.Newest().Keys
 		if len(rest.Fulls) > 0 {
@@ -172,12 +183,12 @@ func firstError(errs []error) error {
 	return errs[slices.IndexFunc(errs, func(err error) bool { return err != nil })]
 }
 
-// findStop returns the log position at which a restore to the given time must stop. If it fails, it returns its best estimate of the
-// position along with the error.
+// findStop returns the log position at which a restore to the given time must stop. If it fails, it
+// returns its best estimate of the position along with the error.
 func (r *Reader) findStop(ctx context.Context, target moment, at time.Time) (stop Mark, err error) {
 	stop = Mark{Index: target.Last, Time: target.To}
-	// A log backup lists several restore points, so pick the last one up to the requested time. A full backup lists none, so stop keeps
-	// a state hash of 0.
+	// A log backup lists several restore points, so pick the last one up to the requested time. A
+	// full backup lists none, so stop keeps a state hash of 0.
 	if !target.Full {
 		var marks []Mark
 		marks, err = r.marks(ctx, target.Object)
@@ -191,8 +202,8 @@ func (r *Reader) findStop(ctx context.Context, target moment, at time.Time) (sto
 	if err != nil || at.Sub(target.To) <= tolerance || target.Last == r.Series.Newest().Last {
 		return stop, err
 	}
-	// Check that the log entry after target.Last was backed up too. The backup file ends before the requested time, so without that
-	// entry the restore could silently miss a write.
+	// Check that the log entry after target.Last was backed up too. The backup file ends before the
+	// requested time, so without that entry the restore could silently miss a write.
 	logs := r.Series.chain().follow(target.Object, target.Last+1)
 	if len(logs) == 0 || logs[len(logs)-1].Last == target.Last {
 		return stop, r.gap(target.Last)
@@ -211,20 +222,21 @@ func (r *Reader) marks(ctx context.Context, upload Object) (marks []Mark, err er
 	return marks, err
 }
 
-// maxMarkAge is the maximum time between a [Mark] (a restore point) and the time that the user wants to restore. With an older Mark,
-// the restore may be inexact. Members normally record a Mark every second.
+// maxMarkAge is the maximum time between a [Mark] (a restore point) and the time that the user
+// wants to restore. With an older Mark, the restore may be inexact. Members normally record a Mark
+// every second.
 const maxMarkAge = 2 * time.Second
 
-// unknownUntil checks whether the requested time lies in a period whose changes have no exact timestamps. It returns the end of that
-// period, or zero if there is none.
+// unknownUntil checks whether the requested time lies in a period whose changes have no exact
+// timestamps. It returns the end of that period, or zero if there is none.
 //
 // Such a period occurs, for example, while the member that makes the backups is disconnected.
 func (r *Reader) unknownUntil(ctx context.Context, target Object, stop Mark, at time.Time) time.Time {
 	if at.IsZero() || at.Sub(stop.Time) <= maxMarkAge {
 		return time.Time{}
 	}
-	// Find the earliest backed-up state after the requested time. Compare times instead of relying on the log order, because a member's
-	// clock may have been ahead.
+	// Find the earliest backed-up state after the requested time. Compare times instead of relying
+	// on the log order, because a member's clock may have been ahead.
 	var next moment
 	for _, m := range r.timeline(ctx, r.Series.Chain(target), at) {
 		if m.index < stop.Index || !m.time.After(at) {
@@ -268,8 +280,8 @@ func (r *Reader) load(ctx context.Context, base Object) (*Rebuilt, error) {
 	})
 }
 
-// advance replays backed-up log entries up to stop.Index, and verifies the state hashes on the way. Even after an error, b.Time is the
-// time of the last verified state.
+// advance replays backed-up log entries up to stop.Index, and verifies the state hashes on the way.
+// Even after an error, b.Time is the time of the last verified state.
 func (r *Reader) advance(ctx context.Context, b *Rebuilt, base Object, stop Mark) error {
 	if err := r.replay(ctx, b, r.Series.chain().follow(base, stop.Index), stop.Index); err != nil {
 		return err
@@ -292,8 +304,8 @@ func (r *Reader) replay(ctx context.Context, b *Rebuilt, logs []Object, last uin
 	return nil
 }
 
-// applyLog applies the log entries in the uploaded object o to b, up to the log index last. It skips the entries that b has already
-// applied.
+// applyLog applies the log entries in the uploaded object o to b, up to the log index last. It
+// skips the entries that b has already applied.
 func (b *Rebuilt) applyLog(content io.Reader, o Object, last uint64) error {
 	log, err := newLogReader(content, o)
 	if err != nil {
@@ -320,8 +332,8 @@ func (b *Rebuilt) applyLog(content io.Reader, o Object, last uint64) error {
 			b.Time = m.Time
 		}
 	}
-	// If the caller needs the entries only up to a given index, do not verify the rest of the file. A restore must succeed even if the
-	// file is damaged after that index; see [LimitError].
+	// If the caller needs the entries only up to a given index, do not verify the rest of the file.
+	// A restore must succeed even if the file is damaged after that index; see [LimitError].
 	if last < noLimit {
 		return nil
 	}

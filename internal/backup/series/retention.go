@@ -7,16 +7,18 @@ import (
 
 // Retention selects the backups that a cluster keeps in the backup destination.
 type Retention struct {
-	// All is the period for which every full backup and every uploaded log entry is kept. The cluster can be restored to any moment in
-	// this period.
+	// All is the period for which every full backup and every uploaded log entry is kept. The
+	// cluster can be restored to any moment in this period.
 	All time.Duration
-	// Daily, Weekly and Monthly keep one backup per day, ISO week and month, in UTC. For example, Daily = 7 keeps the last verified
-	// backup of each of the last 7 days. Periods without a backup are not counted.
+	// Daily, Weekly and Monthly keep one backup per day, ISO week and month, in UTC. For example,
+	// Daily = 7 keeps the last verified backup of each of the last 7 days. Periods without a backup
+	// are not counted.
 	Daily, Weekly, Monthly int
 }
 
-// Expired returns the names of the backup objects that the retention policy r no longer keeps. Delete them in this order, so that an
-// interruption is safe. Pass the interval between full backups, and the leader's Raft term.
+// Expired returns the names of the backup objects that the retention policy r no longer keeps.
+// Delete them in this order, so that an interruption is safe. Pass the interval between full
+// backups, and the leader's Raft term.
 //
 // The current time is not used. So if new backups keep failing, the old ones do not expire.
 func (s *Series) Expired(r Retention, interval time.Duration, term uint64) (names []string) {
@@ -42,8 +44,8 @@ func (s *Series) Expired(r Retention, interval time.Duration, term uint64) (name
 		}
 		names = append(names, o.Name())
 	}
-	// Delete the newest expired log backups first. An interrupted deletion then leaves no hole in the log that follows an old full
-	// backup.
+	// Delete the newest expired log backups first. An interrupted deletion then leaves no hole in
+	// the log that follows an old full backup.
 	for _, o := range slices.Backward(s.Logs) {
 		if compare(o, base) < 0 {
 			names = append(names, o.Name())
@@ -52,19 +54,21 @@ func (s *Series) Expired(r Retention, interval time.Duration, term uint64) (name
 	return names
 }
 
-// oldestBase returns the oldest full backup that is needed to cover the given retention period. The backups must be sorted, newest
-// first.
+// oldestBase returns the oldest full backup that is needed to cover the given retention period. The
+// backups must be sorted, newest first.
 func oldestBase(verified []Object, all, interval time.Duration) Object {
 	i := 0
 	for ; all > 0 && i+1 < len(verified); i++ {
-		// Count a long pause between two backups as only two backup intervals. One outage or clock jump could otherwise use up the
-		// whole retention period, and all older backups would expire.
+		// Count a long pause between two backups as only two backup intervals. One outage or clock
+		// jump could otherwise use up the whole retention period, and all older backups would
+		// expire.
 		all -= min(max(verified[i].To.Sub(verified[i+1].To), 0), 2*interval)
 	}
 	return verified[i]
 }
 
-// calendar returns the names of the full backups that r keeps as daily, weekly or monthly backups. verified must be sorted, newest first.
+// calendar returns the names of the full backups that r keeps as daily, weekly or monthly backups.
+// verified must be sorted, newest first.
 func (r Retention) calendar(verified []Object) map[string]bool {
 	kept := map[string]bool{}
 	keep := func(count int, unit func(t time.Time) (year, number int)) {

@@ -23,7 +23,8 @@ func logAt(first, last uint64, at time.Duration) Object {
 	return Object{Cluster: 1, First: first, Last: last, Term: 2, From: start.Add(at), To: start.Add(at)}
 }
 
-// seriesOf returns the series that a list of the objects and of further names gives, without the deleted names.
+// seriesOf returns the series that a list of the objects and of further names gives, without the
+// deleted names.
 func seriesOf(objects []Object, further, deleted []string) *Series {
 	names := slices.Clone(further)
 	for _, o := range objects {
@@ -72,7 +73,8 @@ func TestTargetIgnoresWrongClocks(t *testing.T) {
 	}
 }
 
-// uploadsWith stores one upload for each list of marks, after a full backup at index 1. It omits the entries.
+// uploadsWith stores one upload for each list of marks, after a full backup at index 1. It omits
+// the entries.
 func uploadsWith(t *testing.T, uploads ...[]Mark) *Reader {
 	store, err := destination.Open(t.TempDir(), destination.Options{})
 	if err != nil {
@@ -148,7 +150,8 @@ func TestTimeAfterAClockThatWasAhead(t *testing.T) {
 	}
 }
 
-// TestTargetWithRandomClocks knows the true time of each upload. A few uploads in a row have a wrong clock, and uploads pause.
+// TestTargetWithRandomClocks knows the true time of each upload. A few uploads in a row have a
+// wrong clock, and uploads pause.
 func TestTargetWithRandomClocks(t *testing.T) {
 	for seed := range uint64(300) {
 		random := rand.New(rand.NewPCG(seed, 0))

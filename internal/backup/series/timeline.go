@@ -7,15 +7,16 @@ import (
 	"time"
 )
 
-// moment is a state of the cluster that can be restored from a backup object. Its time comes from the clock of the member that recorded the
-// state, and can be wrong.
+// moment is a state of the cluster that can be restored from a backup object. Its time comes from
+// the clock of the member that recorded the state, and can be wrong.
 type moment struct {
 	Object
-	// index is the Raft log index of this state. If the backup file was not downloaded, it is the index of the file's last entry.
+	// index is the Raft log index of this state. If the backup file was not downloaded, it is the
+	// index of the file's last entry.
 	index uint64
 	time  time.Time
-	// ambiguous is true if the requested time matches more than one position in the log, because a clock was wrong. Only
-	// [Reader.target] sets it.
+	// ambiguous is true if the requested time matches more than one position in the log, because a
+	// clock was wrong. Only [Reader.target] sets it.
 	ambiguous bool
 }
 
@@ -25,8 +26,8 @@ func (r *Reader) timeline(ctx context.Context, objects []Object, at time.Time) (
 		spans := !o.From.After(at) && o.To.After(at)
 		clockWasSetBack := o.From.After(o.To)
 		var marks []Mark
-		// Download the timestamps inside the backup file only if the file may span the requested time. For other files, the time range
-		// in the file name is enough.
+		// Download the timestamps inside the backup file only if the file may span the requested
+		// time. For other files, the time range in the file name is enough.
 		if spans || clockWasSetBack {
 			marks, _ = r.marks(ctx, o) // findStop reports the error if the state needs this upload
 		}
@@ -45,15 +46,16 @@ func (r *Reader) timeline(ctx context.Context, objects []Object, at time.Time) (
 	return moments
 }
 
-// maxClockSkew is the largest difference between the clocks of two members that counts as normal. A larger difference means that one
-// clock was wrong.
+// maxClockSkew is the largest difference between the clocks of two members that counts as normal. A
+// larger difference means that one clock was wrong.
 const maxClockSkew = time.Minute
 
-// withoutClocksAhead removes the restore points whose timestamps come from a clock that was ahead. It detects them by a forward jump in
-// time, followed by a backward jump of at most the same size. For example, from 10:00, 15:00, 15:01, 10:02 it removes 15:00 and 15:01.
+// withoutClocksAhead removes the restore points whose timestamps come from a clock that was ahead.
+// It detects them by a forward jump in time, followed by a backward jump of at most the same size.
+// For example, from 10:00, 15:00, 15:01, 10:02 it removes 15:00 and 15:01.
 func withoutClocksAhead(moments []moment) (kept []moment) {
-	// rising contains the indexes of the elements of kept whose times form a rising sequence. For 10:00, 5:00, 10:02, it omits 5:00, so
-	// that 10:02 does not look like a jump forward.
+	// rising contains the indexes of the elements of kept whose times form a rising sequence. For
+	// 10:00, 5:00, 10:02, it omits 5:00, so that 10:02 does not look like a jump forward.
 	var rising []int
 	for _, m := range moments {
 		first := len(rising) // becomes the first element of rising whose time is clearly later than that of m
@@ -76,7 +78,8 @@ func withoutClocksAhead(moments []moment) (kept []moment) {
 	return kept
 }
 
-// target returns the restore point that was current at the given time. The zero time selects the newest restore point.
+// target returns the restore point that was current at the given time. The zero time selects the
+// newest restore point.
 func (r *Reader) target(ctx context.Context, at time.Time) (target moment, ok bool) {
 	if at.IsZero() {
 		newest := r.Series.Newest()
@@ -93,19 +96,19 @@ func (r *Reader) target(ctx context.Context, at time.Time) (target moment, ok bo
 	return target, ok
 }
 
-// passedEarlier reports whether the clock had already passed the requested time at a log position before the target. If so, the clock
-// was set back in between.
+// passedEarlier reports whether the clock had already passed the requested time at a log position
+// before the target. If so, the clock was set back in between.
 func passedEarlier(moments []moment, target moment, at time.Time) bool {
-	// Ignore timestamps that are later than the end of the backups. Otherwise, a clock that was once a year ahead would make every
-	// restore time in that year look ambiguous.
+	// Ignore timestamps that are later than the end of the backups. Otherwise, a clock that was
+	// once a year ahead would make every restore time in that year look ambiguous.
 	end := moments[len(moments)-1].time
 	return slices.ContainsFunc(moments, func(m moment) bool {
 		return m.index < target.index && m.time.Sub(at) > maxClockSkew && !m.time.After(end)
 	})
 }
 
-// lastPass finds the last time that the clock passed the time "at", and returns the backed-up state that was current then. A clock that
-// is set back can pass the same time twice.
+// lastPass finds the last time that the clock passed the time "at", and returns the backed-up state
+// that was current then. A clock that is set back can pass the same time twice.
 func lastPass(moments []moment, at time.Time) (target moment, ok bool) {
 	for i, m := range moments {
 		if m.time.After(at) {
@@ -118,8 +121,8 @@ func lastPass(moments []moment, at time.Time) (target moment, ok bool) {
 				continue
 			}
 		}
-		// Skip the state m if the clock jumps back before it and forward after it. Its timestamp is then too early, so it may really be
-		// newer than the requested time.
+		// Skip the state m if the clock jumps back before it and forward after it. Its timestamp is
+		// then too early, so it may really be newer than the requested time.
 		jumps := until.Sub(m.time) > MaxSilence
 		wasBehind := ok && target.time.Sub(m.time) > maxClockSkew
 		if !jumps || !wasBehind {
@@ -130,8 +133,9 @@ func lastPass(moments []moment, at time.Time) (target moment, ok bool) {
 	return target, ok
 }
 
-// hasRival reports whether the requested restore time is ambiguous: besides target, another state in the backups matches it. This can
-// happen after a clock has jumped backward, because the same time then occurs twice.
+// hasRival reports whether the requested restore time is ambiguous: besides target, another state
+// in the backups matches it. This can happen after a clock has jumped backward, because the same
+// time then occurs twice.
 func hasRival(moments []moment, target moment, at time.Time) bool {
 	var jumps, jumpsBeforeTarget int
 	var fitting []int // the number of backward jumps before each moment that fits

@@ -10,10 +10,11 @@ import (
 	"github.com/concord-kv/concord/internal/backup/archive"
 )
 
-// Verify loads each full backup, replays the log uploads that follow it, and returns the newest state.
+// Verify loads each full backup, replays the log uploads that follow it, and returns the newest
+// state.
 //
-// The error reports each damaged full backup, and the first damaged upload after each full backup. It also reports missing entries
-// before the newest upload.
+// The error reports each damaged full backup, and the first damaged upload after each full backup.
+// It also reports missing entries before the newest upload.
 //
 // r.Keys must decrypt the newest full backup. Older backups that need other keys are skipped.
 func (r *Reader) Verify(ctx context.Context) (*Rebuilt, error) {
@@ -46,8 +47,9 @@ func (r *Reader) Verify(ctx context.Context) (*Rebuilt, error) {
 			}
 			b.Close()
 		}
-		// These errors suggest that the decryption key is missing, but a damaged encryption header causes them too. Before skipping an
-		// older backup, the code below therefore checks the key identifiers in its file names.
+		// These errors suggest that the decryption key is missing, but a damaged encryption header
+		// causes them too. Before skipping an older backup, the code below therefore checks the key
+		// identifiers in its file names.
 		lacksKey := errors.Is(err, archive.ErrNoIdentity) || errors.Is(err, archive.ErrWrongIdentity)
 		switch {
 		case lacksKey && !isLast && slices.ContainsFunc(append(logs, base), hasOtherKeys):
@@ -64,8 +66,9 @@ func (r *Reader) Verify(ctx context.Context) (*Rebuilt, error) {
 	return nil, r.withLastTime(ctx, errors.Join(errs...))
 }
 
-// withLastTime extends the error of a failed backup verification. It adds the latest point in time to which the cluster can still be
-// restored. A trial restore finds that time, because a restore may not need the damaged file at all.
+// withLastTime extends the error of a failed backup verification. It adds the latest point in time
+// to which the cluster can still be restored. A trial restore finds that time, because a restore
+// may not need the damaged file at all.
 func (r *Reader) withLastTime(ctx context.Context, cause error) error {
 	b, err := r.Rebuild(ctx, time.Time{})
 	if err == nil {

@@ -70,7 +70,8 @@ func newAuthStatusCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-// changeAuth connects to the cluster, lets the callback make a change, and prints the given success message.
+// changeAuth connects to the cluster, lets the callback make a change, and prints the given success
+// message.
 func changeAuth(ctx context.Context, env *cmdutil.Env, done string, change func(context.Context, *client.Client) (kv.Header, error)) error {
 	return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
 		h, err := change(ctx, c)

@@ -58,7 +58,8 @@ func runCan(ctx context.Context, env *cmdutil.Env, flags *cmdutil.RangeFlags, ar
 			return err
 		}
 	}
-	// Also check for "eyJhbGci", the encoded start of a typical JWT header, so that a truncated JWT is recognized too.
+	// Also check for "eyJhbGci", the encoded start of a typical JWT header, so that a truncated JWT
+	// is recognized too.
 	if trust.IsJWT(who) || strings.HasPrefix(who, "eyJhbGci") {
 		return runCanJWT(ctx, env, who, p)
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/concord-kv/concord/internal/layout/trust"
 )
 
-// confirmTrustChange shows who will lose access through a change, and asks for confirmation on a terminal. The callback returns the
-// text to show, or "" if nobody loses access.
+// confirmTrustChange shows who will lose access through a change, and asks for confirmation on a
+// terminal. The callback returns the text to show, or "" if nobody loses access.
 func confirmTrustChange(ctx context.Context, env *cmdutil.Env, c *client.Client, describe func(old client.Issuers) string) error {
 	old, err := c.Issuers(ctx)
 	if err != nil {
@@ -26,8 +26,8 @@ func confirmTrustChange(ctx context.Context, env *cmdutil.Env, c *client.Client,
 	return env.Confirm(ctx, text)
 }
 
-// endingRules describes login rules that are being deleted, so that the user can add them again later. The callback selects the rules.
-// Each line has the name, claims and roles of one rule.
+// endingRules describes login rules that are being deleted, so that the user can add them again
+// later. The callback selects the rules. Each line has the name, claims and roles of one rule.
 func endingRules(all client.Issuers, selects func(client.IssuerRule) bool) (lines string) {
 	for _, r := range all.Rules {
 		if selects(r) {
@@ -38,7 +38,8 @@ func endingRules(all client.Issuers, selects func(client.IssuerRule) bool) (line
 	return lines
 }
 
-// deletion returns the confirmation text for deleting an issuer or a rule, or "" if no rule is affected. kind is "issuer" or "rule".
+// deletion returns the confirmation text for deleting an issuer or a rule, or "" if no rule is
+// affected. kind is "issuer" or "rule".
 func deletion(old client.Issuers, kind, name string) string {
 	rules := endingRules(old, func(r client.IssuerRule) bool {
 		return kind == "issuer" && r.Issuer == name || kind == "rule" && r.Name == name

@@ -30,8 +30,8 @@ func NewLogoutCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-// withOwnToken creates a client, and calls f with the client and the token that the client uses. It reads the credentials only once,
-// because they can come from a pipe.
+// withOwnToken creates a client, and calls f with the client and the token that the client uses. It
+// reads the credentials only once, because they can come from a pipe.
 func withOwnToken(env *cmdutil.Env, f func(c *client.Client, token string) error) error {
 	cfg, err := env.ClientConfig()
 	if err != nil {
@@ -98,8 +98,8 @@ func newLoginListCommand(std cmdutil.Streams) *cobra.Command {
 var errWho = clierr.Usagef("WHO must be the ID of a login, an email address or oidc:ISSUER:SUBJECT; " +
 	"for the token of a login, use 'concord token revoke -'")
 
-// isWho reports whether text is valid as the argument that selects whose logins a command affects. It rejects secrets. It also rejects an
-// empty text, because that would select all logins.
+// isWho reports whether text is valid as the argument that selects whose logins a command affects.
+// It rejects secrets. It also rejects an empty text, because that would select all logins.
 func isWho(text string) bool { return text != "" && !trust.IsSecret(text) }
 
 func printLogins(w io.Writer, all []client.IssuerLogin) error {
@@ -156,8 +156,8 @@ func endLogins(ctx context.Context, env *cmdutil.Env, c *client.Client, who, own
 	return env.PrintValue(all, count+" ended")
 }
 
-// ownLast returns the IDs of the given logins in the order in which to revoke them. The caller's own login is last, because without it the
-// caller could not revoke the others.
+// ownLast returns the IDs of the given logins in the order in which to revoke them. The caller's
+// own login is last, because without it the caller could not revoke the others.
 func ownLast(logins []client.IssuerLogin, own string) []string {
 	var others, last []string
 	for _, l := range logins {

@@ -120,8 +120,8 @@ func printSteps(w io.Writer, steps []client.OffboardingStep) error {
 	return output.PrintTable(w, []string{"CREDENTIAL", "ACTION", "REASON"}, rows)
 }
 
-// noteDescendants prints the credentials that a user or token has created and that remain valid after its
-// removal. It ignores errors, because the removal has already succeeded.
+// noteDescendants prints the credentials that a user or token has created and that remain valid
+// after its removal. It ignores errors, because the removal has already succeeded.
 func noteDescendants(ctx context.Context, env *cmdutil.Env, c *client.Client, who string) {
 	steps, _ := c.Offboard(ctx, client.OffboardRequest{Who: who, DryRun: true})
 	var names []string

@@ -102,7 +102,8 @@ func newRoleDelCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-// confirmRoleDeletion prints the users, tokens and issuer rules that have the role, and asks the user to confirm its deletion.
+// confirmRoleDeletion prints the users, tokens and issuer rules that have the role, and asks the
+// user to confirm its deletion.
 func confirmRoleDeletion(ctx context.Context, env *cmdutil.Env, c *client.Client, role string) error {
 	var holders []string
 	add := func(name string, roles []string) {
@@ -192,8 +193,8 @@ func warnAboutKeptAccess(ctx context.Context, env *cmdutil.Env, c *client.Client
 	}
 }
 
-// warnAboutPatterns prints a warning for each permission whose key contains *, which is not a wildcard. The mistake is likely because
-// commands display the prefix app/ as app/*.
+// warnAboutPatterns prints a warning for each permission whose key contains *, which is not a
+// wildcard. The mistake is likely because commands display the prefix app/ as app/*.
 func warnAboutPatterns(env *cmdutil.Env, permissions ...kv.Permission) {
 	for _, p := range permissions {
 		if before, _, found := bytes.Cut(p.Key, []byte("*")); found {

@@ -74,7 +74,8 @@ func newTokenCreateCommand(std cmdutil.Streams) *cobra.Command {
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, _ []string) error { return runTokenCreate(ctx, env, &opts) })
 }
 
-// request converts the flags to a request for a new access token. The caller must set the token's ID in the request.
+// request converts the flags to a request for a new access token. The caller must set the token's
+// ID in the request.
 func (o *tokenOptions) request() (r kv.NewAccessToken, err error) {
 	access := map[string]kv.Access{
 		"read": kv.ReadAccess, "write": kv.WriteAccess, "all": kv.ReadWriteAccess, kv.ReadWriteAccess.String(): kv.ReadWriteAccess,
@@ -136,8 +137,8 @@ func runTokenCreate(ctx context.Context, env *cmdutil.Env, opts *tokenOptions) e
 		return fmt.Errorf("generate a secret: %w", err)
 	}
 	return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
-		// Build the code that the user pastes into 'concord login'. Do this before creating the token, so that an error leaves no
-		// unused token in the cluster.
+		// Build the code that the user pastes into 'concord login'. Do this before creating the
+		// token, so that an error leaves no unused token in the cluster.
 		if opts.login {
 			if secret, err = loginCode(ctx, c, secret); err != nil {
 				return err
@@ -163,7 +164,8 @@ func runTokenCreate(ctx context.Context, env *cmdutil.Env, opts *tokenOptions) e
 	})
 }
 
-// loginCode returns the text that a user pastes into 'concord login'. It encodes the access token and how to reach the cluster.
+// loginCode returns the text that a user pastes into 'concord login'. It encodes the access token
+// and how to reach the cluster.
 func loginCode(ctx context.Context, c *client.Client, token string) (string, error) {
 	id, err := cmdutil.Identity(ctx, c)
 	if err != nil {
@@ -211,7 +213,8 @@ func newTokenListCommand(std cmdutil.Streams) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			// The error is ignored: only administrators may list expired tokens, and older members do not support the request.
+			// The error is ignored: only administrators may list expired tokens, and older members
+			// do not support the request.
 			expired, _ := c.ExpiredTokens(ctx)
 			if env.Format == "json" {
 				return output.PrintJSON(env.Out, struct {
@@ -295,7 +298,8 @@ func newTokenRevokeCommand(std cmdutil.Streams) *cobra.Command {
 		}
 		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
 			t, err := c.RevokeTokenByName(ctx, token)
-			// Return the error without its details, because they quote the text from standard input, which can be a secret.
+			// Return the error without its details, because they quote the text from standard
+			// input, which can be a secret.
 			if args[0] == "-" && errors.Is(err, kv.ErrTokenNotFound) {
 				return kv.ErrTokenNotFound
 			}
@@ -374,8 +378,9 @@ func readArgument(std cmdutil.Streams, arg string) (string, error) {
 	return arg, nil
 }
 
-// parseTokenArgument parses a command-line argument that identifies an access token. A name or ID is returned unchanged. If arg
-// contains the secret token itself, the result is the token's ID, which is a hash of the secret.
+// parseTokenArgument parses a command-line argument that identifies an access token. A name or ID
+// is returned unchanged. If arg contains the secret token itself, the result is the token's ID,
+// which is a hash of the secret.
 func parseTokenArgument(arg string) (name string, isSecret bool, err error) {
 	if strings.HasPrefix(arg, invitation.LoginPrefix) {
 		code, err := invitation.ParseLogin(arg)

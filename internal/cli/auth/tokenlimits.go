@@ -65,7 +65,8 @@ func newTokenResumeCommand(std cmdutil.Streams) *cobra.Command {
 	return changeTokenCommand(std, cmd, func() (kv.TokenChange, error) { return kv.TokenChange{Suspended: new(false)}, nil })
 }
 
-// changeTokenCommand sets up a command that changes one access token. The callback returns the change to make.
+// changeTokenCommand sets up a command that changes one access token. The callback returns the
+// change to make.
 func changeTokenCommand(std cmdutil.Streams, cmd *cobra.Command, describe func() (kv.TokenChange, error)) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	cmd.Args, cmd.Annotations = cobra.ExactArgs(1), cmdutil.Properties(cmdutil.Writes)

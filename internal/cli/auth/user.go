@@ -140,7 +140,8 @@ func newUserRevokeCommand(std cmdutil.Streams) *cobra.Command {
 	return userRoleCommand(env, cmd, "role %[2]s revoked from user %[1]s", (*client.Client).RevokeRole)
 }
 
-// userRoleCommand sets up a command with the arguments USER and ROLE. On success, the command prints fmt.Sprintf(done, USER, ROLE).
+// userRoleCommand sets up a command with the arguments USER and ROLE. On success, the command
+// prints fmt.Sprintf(done, USER, ROLE).
 func userRoleCommand(
 	env *cmdutil.Env, cmd *cobra.Command, done string,
 	change func(c *client.Client, ctx context.Context, user, role string) (kv.Header, error),

@@ -88,8 +88,9 @@ func runBackupCreate(ctx context.Context, env *cmdutil.Env, opts createOptions, 
 	return nil
 }
 
-// archiveWriter writes a compressed or encrypted backup. It cannot decrypt the file that it has written. It therefore verifies the backup
-// before encrypting it, and checks the written file only by its SHA-256 checksum.
+// archiveWriter writes a compressed or encrypted backup. It cannot decrypt the file that it has
+// written. It therefore verifies the backup before encrypting it, and checks the written file only
+// by its SHA-256 checksum.
 type archiveWriter struct {
 	recipients archive.Recipients
 	source     func(io.Writer) error

@@ -211,8 +211,8 @@ func runImport(ctx context.Context, env *cmdutil.Env, o *importOptions) error {
 }
 
 func checkDifferentClusters(ctx context.Context, source, target *client.Client, key []byte) error {
-	// Read a key only to make the target client switch to a working endpoint, which the Status calls below would not do. The source
-	// client has done so in an earlier read.
+	// Read a key only to make the target client switch to a working endpoint, which the Status
+	// calls below would not do. The source client has done so in an earlier read.
 	if _, err := target.Range(ctx, kv.Range{Key: key, CountOnly: true}); err != nil {
 		return err
 	}

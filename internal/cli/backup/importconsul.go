@@ -58,8 +58,8 @@ func newImportConsulCommand(std cmdutil.Streams) *cobra.Command {
 		if err := cmdutil.CheckKey("value of --prefix", opts.prefix); err != nil {
 			return err
 		}
-		// Reject a leading slash if --delete is set, because the wrong keys could be deleted. The slash may be an accident: "$APP/web/"
-		// becomes "/web/" if APP is unset.
+		// Reject a leading slash if --delete is set, because the wrong keys could be deleted. The
+		// slash may be an accident: "$APP/web/" becomes "/web/" if APP is unset.
 		if prefix, slash := strings.CutPrefix(opts.prefix, "/"); slash && opts.delete {
 			return clierr.Usage(fmt.Errorf("--prefix is %q, but the keys of Consul do not start with /; nothing was done", opts.prefix),
 				"Check that the variable in the command is set, or omit the slash. To use --delete for all keys, omit --prefix.")
@@ -86,8 +86,8 @@ func newImportConsulCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-// onlyInConcord contains the keys that exist in Concord but not in Consul, divided into those that the import keeps and those that it
-// deletes.
+// onlyInConcord contains the keys that exist in Concord but not in Consul, divided into those that
+// the import keeps and those that it deletes.
 type onlyInConcord struct{ kept, deleted []string }
 
 func (o *onlyInConcord) add(key []byte, deleted bool) {

@@ -39,8 +39,9 @@ If the test of another member fails, the schedule is stored, and the exit code i
 After a restore, a recovery or a copy, the schedule is paused until you specify --confirm or a
 destination. The format value prints only the destination.`
 
-// testTimeout is the default of --timeout: how long the command waits for the members to test the backup destination. It exceeds the 30s
-// after which a member reports that the destination does not respond.
+// testTimeout is the default of --timeout: how long the command waits for the members to test the
+// backup destination. It exceeds the 30s after which a member reports that the destination does not
+// respond.
 const testTimeout = 40 * time.Second
 
 type scheduleOptions struct {
@@ -101,7 +102,8 @@ func (o *scheduleOptions) change(f *pflag.FlagSet, args []string) (c kv.BackupSc
 	if o.plain || len(recipients) > 0 {
 		c.Recipients = new(recipients.Texts())
 	}
-	// The order of the map does not matter: if both flags are invalid, either error may be reported.
+	// The order of the map does not matter: if both flags are invalid, either error may be
+	// reported.
 	for flag, field := range map[string]**time.Duration{"interval": &c.Interval, "keep-all": &c.KeepAll} {
 		if text := f.Lookup(flag).Value.String(); f.Changed(flag) {
 			d, err := duration.Parse(text)

@@ -19,8 +19,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Machine describes the host on which 'concord init --start' restores a backup. After the restore, that command creates an access token
-// with the role root for this host.
+// Machine describes the host on which 'concord init --start' restores a backup. After the restore,
+// that command creates an access token with the role root for this host.
 type Machine struct {
 	// Secrets and Authorities contain the fingerprints of the keys that were found in KeysDir. They
 	// are nil if the machine has created new keys.
@@ -28,27 +28,29 @@ type Machine struct {
 	KeysDir              string
 	// ReplaceSecret durably replaces the secrets from KeysDir by a new one.
 	ReplaceSecret func() error
-	// Token is the root token found in KeysDir, or "". If the backup contains this token, KeysDir belongs to the backed-up cluster.
+	// Token is the root token found in KeysDir, or "". If the backup contains this token, KeysDir
+	// belongs to the backed-up cluster.
 	Token string
-	// Pod is true for a restore in a Kubernetes pod. A pod does not generate a root token. It registers the token from its Kubernetes
-	// Secret in the cluster instead.
+	// Pod is true for a restore in a Kubernetes pod. A pod does not generate a root token. It
+	// registers the token from its Kubernetes Secret in the cluster instead.
 	Pod bool
 }
 
 // rootTokenFile is the file in the data directory that receives a new root token.
 const rootTokenFile = "root.token"
 
-// accessReport collects the text that tells the operator which credentials and permissions are valid again after a restore from a backup.
+// accessReport collects the text that tells the operator which credentials and permissions are
+// valid again after a restore from a backup.
 type accessReport struct {
 	strings.Builder
 	rootToken string // empty if the operator needs no new one
 }
 
-// loadWithoutEndedAccess loads the backup s and verifies its state hash. It then removes the credentials and permissions that have
-// expired or were revoked since the backup.
+// loadWithoutEndedAccess loads the backup s and verifies its state hash. It then removes the
+// credentials and permissions that have expired or were revoked since the backup.
 func (o *Options) loadWithoutEndedAccess(s *Selected, report *accessReport) (*backup.State, error) {
-	// Read the newest backups to learn which credentials have been revoked. Do this before loading the backup that is being restored,
-	// so that only one backup is in memory at a time.
+	// Read the newest backups to learn which credentials have been revoked. Do this before loading
+	// the backup that is being restored, so that only one backup is in memory at a time.
 	var others []laterState
 	for _, r := range slices.Concat(s.earlier, s.copies, s.later) {
 		others = append(others, readNewest(r, report))
@@ -74,13 +76,15 @@ func (o *Options) loadWithoutEndedAccess(s *Selected, report *accessReport) (*ba
 
 // settleAccess decides which credentials and permissions are valid in the restored cluster.
 //
-// The caller passes one laterState for each backup reader in s, in this order: s.earlier, s.copies, s.later, s.following.
+// The caller passes one laterState for each backup reader in s, in this order: s.earlier, s.copies,
+// s.later, s.following.
 func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterState, report *accessReport) error {
 	ending := backup.Ending{
 		Now: time.Now(), KeepCredentials: o.keepAccess, Encrypted: s.hasKey || s.recipients != 0, Recipients: s.recipients,
 	}
-	// Print a warning for each time that the cluster was restarted from an old copy of its data. Such a restart can make revoked
-	// credentials valid again. They cannot be removed automatically, because they look newly created.
+	// Print a warning for each time that the cluster was restarted from an old copy of its data.
+	// Such a restart can make revoked credentials valid again. They cannot be removed
+	// automatically, because they look newly created.
 	for _, r := range s.earlier {
 		fmt.Fprintf(report, "warning: the cluster continued with an old copy of its data, which can lack the last revocations before %s\n",
 			FormatTime(r.Series.Newest().To))
@@ -106,15 +110,16 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 		}
 	}
 	for _, l := range later {
-		// With --newest-access, do not search the backup l for revoked credentials. The restore uses the credentials of the newest
-		// backup, and any that are too new to be in l would look revoked.
+		// With --newest-access, do not search the backup l for revoked credentials. The restore
+		// uses the credentials of the newest backup, and any that are too new to be in l would look
+		// revoked.
 		if o.newestAccess {
 			l.access = l.access.WithoutCredentials()
 		}
 		ending.Later = append(ending.Later, l.access)
 	}
-	// Revoke the root tokens of the backed-up cluster's machines, unless this machine has one of that cluster's tokens or is a
-	// Kubernetes pod.
+	// Revoke the root tokens of the backed-up cluster's machines, unless this machine has one of
+	// that cluster's tokens or is a Kubernetes pod.
 	ending.Machines = o.Machine != nil && !o.Machine.Pod && !state.HasToken(o.Machine.Token)
 	ended, err := state.EndAccess(ending)
 	if err != nil { // a quota or an alarm must not prevent a restore
@@ -143,8 +148,8 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 	return report.addRootToken(state, ended.Root)
 }
 
-// lackingAccess returns one line of text for each credential or permission that exists in a newer backup, but not in the backup being
-// restored.
+// lackingAccess returns one line of text for each credential or permission that exists in a newer
+// backup, but not in the backup being restored.
 func lackingAccess(state *backup.State, later []laterState, now time.Time) (lines []string) {
 	for _, l := range later {
 		lines = append(lines, state.Lacks(l.access, now)...)
@@ -164,8 +169,8 @@ func takeNewestAccess(state *backup.State, own backup.Access, later []laterState
 			newest = l.access
 			continue
 		}
-		// Take the credentials of the newer cluster l, but also keep those that l never had. They were not revoked: l was just restored
-		// from a backup that predates them.
+		// Take the credentials of the newer cluster l, but also keep those that l never had. They
+		// were not revoked: l was just restored from a backup that predates them.
 		var kept []string
 		newest, kept = l.access.WithUnseen(newest, own, *l.first)
 		report.list(fmt.Sprintf("This access is in no backup of the later cluster %v, and remains. End it again if you ended it there:",
@@ -174,8 +179,9 @@ func takeNewestAccess(state *backup.State, own backup.Access, later []laterState
 	return state.TakeAccess(newest)
 }
 
-// continuation selects the backups that continue the history of the state being restored. They show which credentials were revoked
-// since. It also returns the time up to which all revocations are known.
+// continuation selects the backups that continue the history of the state being restored. They show
+// which credentials were revoked since. It also returns the time up to which all revocations are
+// known.
 func (s *Selected) continuation(state *backup.State, own backup.Access, newest []laterState, notes io.Writer) (
 	later []laterState, known time.Time,
 ) {
@@ -187,7 +193,8 @@ func (s *Selected) continuation(state *backup.State, own backup.Access, newest [
 			complete = complete && l.readable
 			continue
 		}
-		// Use another cluster's backups only if that cluster was restored from this one, directly or indirectly.
+		// Use another cluster's backups only if that cluster was restored from this one, directly
+		// or indirectly.
 		if l.access.Restored {
 			continues := func(earlier laterState) bool { return l.access.Continues(earlier.access) }
 			if !l.access.Continues(own) && !slices.ContainsFunc(later, continues) {
@@ -204,8 +211,9 @@ func (s *Selected) continuation(state *backup.State, own backup.Access, newest [
 	return later, known
 }
 
-// laterState holds the newest readable users, roles and tokens from a series of backups. A restore compares them with the state that it
-// restores, to find credentials that were revoked in the meantime.
+// laterState holds the newest readable users, roles and tokens from a series of backups. A restore
+// compares them with the state that it restores, to find credentials that were revoked in the
+// meantime.
 type laterState struct {
 	cluster  kv.ClusterID
 	readable bool // the other fields are set
@@ -213,18 +221,20 @@ type laterState struct {
 	index    kv.Index
 	time     time.Time
 	complete bool // the series has no newer state
-	// first holds the credentials and permissions in the cluster's oldest full backup, or nil if that is unreadable. It is set only
-	// with --newest-access, and only for clusters newer than the one being restored.
+	// first holds the credentials and permissions in the cluster's oldest full backup, or nil if
+	// that is unreadable. It is set only with --newest-access, and only for clusters newer than the
+	// one being restored.
 	first *backup.Access
 }
 
-// readFirst returns the credentials and permissions in the oldest full backup, or nil if it cannot be read.
+// readFirst returns the credentials and permissions in the oldest full backup, or nil if it cannot
+// be read.
 func readFirst(r series.Reader) *backup.Access {
 	if len(r.Series.Fulls) == 0 {
 		return nil
 	}
-	// Load the oldest full backup. An error is not fatal: at worst, some valid credentials are not restored, and the user gets a list
-	// of those.
+	// Load the oldest full backup. An error is not fatal: at worst, some valid credentials are not
+	// restored, and the user gets a list of those.
 	b, err := r.Rebuild(context.Background(), r.Series.Fulls[0].To)
 	if err != nil {
 		return nil
@@ -253,15 +263,16 @@ func readNewest(r series.Reader, warnings io.Writer) laterState {
 	return l
 }
 
-// list adds the title and the indented lines to the text that is printed after a restore. If there are no lines, it adds nothing.
+// list adds the title and the indented lines to the text that is printed after a restore. If there
+// are no lines, it adds nothing.
 func (r *accessReport) list(title string, lines []string) {
 	if len(lines) > 0 {
 		fmt.Fprintf(r, "%s\n  %s\n", title, strings.Join(lines, "\n  "))
 	}
 }
 
-// listCredentials adds the restored credentials to the report, so that the operator can review them. Some may have been revoked after
-// the last backup was made.
+// listCredentials adds the restored credentials to the report, so that the operator can review
+// them. Some may have been revoked after the last backup was made.
 func (r *accessReport) listCredentials(state *backup.State, known time.Time) {
 	since := "the backup"
 	if !known.IsZero() {
@@ -282,8 +293,8 @@ func (r *accessReport) addRootToken(state *backup.State, needed bool) error {
 	return state.AddRootToken(id)
 }
 
-// finish prints the collected notes about the restored credentials. If the restore has created a root token, finish saves it in the
-// restored data directory dir.
+// finish prints the collected notes about the restored credentials. If the restore has created a
+// root token, finish saves it in the restored data directory dir.
 func (r *accessReport) finish(stderr io.Writer, dir string) error {
 	fmt.Fprint(stderr, r.String())
 	if r.rootToken == "" {
@@ -312,8 +323,9 @@ func (m *Machine) checkKeys(state *backup.State, notes io.Writer) error {
 	if len(m.Secrets) > 1 || len(m.Authorities) > 1 {
 		fmt.Fprintln(notes, "warning: a replacement of the keys was incomplete, so old keys still work; run 'concord cluster rotate-keys' again")
 	}
-	// Warn whenever the restore reuses an existing cluster secret and CA key, because they may have been rotated since. The backup
-	// cannot rule this out: it lacks later rotations, and those made at an old feature level.
+	// Warn whenever the restore reuses an existing cluster secret and CA key, because they may have
+	// been rotated since. The backup cannot rule this out: it lacks later rotations, and those made
+	// at an old feature level.
 	if m.Secrets != nil {
 		fmt.Fprintln(notes, "Using the saved keys. If a removed machine has them, run 'concord cluster rotate-keys --now'.")
 	}

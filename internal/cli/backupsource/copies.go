@@ -17,11 +17,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// headSize is the number of bytes at the start of a file that are needed to detect its format. It is the size of a tar header.
+// headSize is the number of bytes at the start of a file that are needed to detect its format. It
+// is the size of a tar header.
 const headSize = 512
 
-// packedFormat recognizes an archive by the first bytes of its file. It returns the format, such as "zip" or "tar", or "" if none
-// matches.
+// packedFormat recognizes an archive by the first bytes of its file. It returns the format, such as
+// "zip" or "tar", or "" if none matches.
 func packedFormat(head []byte) string {
 	for _, format := range []struct {
 		name, magic string
@@ -34,7 +35,8 @@ func packedFormat(head []byte) string {
 	return ""
 }
 
-// checkCopy detects a copy of a backup destination in which files or directories were renamed. Its error explains how to repair the names.
+// checkCopy detects a copy of a backup destination in which files or directories were renamed. Its
+// error explains how to repair the names.
 func (o *Options) checkCopy(ctx context.Context, store destination.Store) error {
 	objects, _ := store.List(ctx, "", "") // only for a better message
 	for _, object := range objects {
@@ -50,7 +52,8 @@ func (o *Options) checkCopy(ctx context.Context, store destination.Store) error 
 	return nil
 }
 
-// checkClusterDir checks that a full backup is stored in ID/full/, where ID is the ID of the backup's cluster.
+// checkClusterDir checks that a full backup is stored in ID/full/, where ID is the ID of the
+// backup's cluster.
 func (o *Options) checkClusterDir(ctx context.Context, store destination.Store, object string) error {
 	file := filepath.ToSlash(store.String()) + "/" + object
 	dir := file[:strings.LastIndex(file, "/full/")]

@@ -30,8 +30,8 @@ func (o *Options) open(location string) (destination.Store, error) {
 	})
 }
 
-// AnyBranch means that --cluster-id selects no particular branch of a cluster's backups, because it has no suffix .BRANCH. See
-// [series.Branches].
+// AnyBranch means that --cluster-id selects no particular branch of a cluster's backups, because it
+// has no suffix .BRANCH. See [series.Branches].
 const AnyBranch = -1
 
 // parseCluster parses --cluster-id, which is CLUSTER or CLUSTER.BRANCH.
@@ -50,8 +50,8 @@ func (o *Options) parseCluster() (id kv.ClusterID, branch int, err error) {
 
 // List returns the backups at a location, grouped by cluster.
 //
-// With --cluster-id=ID or --cluster-id=ID.BRANCH, it returns only that cluster's backups. The integer result is BRANCH, or [AnyBranch]
-// if the user gave none.
+// With --cluster-id=ID or --cluster-id=ID.BRANCH, it returns only that cluster's backups. The
+// integer result is BRANCH, or [AnyBranch] if the user gave none.
 func (o *Options) List(ctx context.Context, location string) (_ destination.Store, _ []series.Branches, branch int, err error) {
 	store, err := o.open(location)
 	if err != nil {
@@ -79,8 +79,8 @@ func (o *Options) List(ctx context.Context, location string) (_ destination.Stor
 	return nil, nil, 0, kv.Errorf(kv.NotFound, "%v has no backups of cluster %s, but of %s", store, o.cluster, describeClusters(all))
 }
 
-// noBackups returns the error for a location in which no backups were found. If the location is a subdirectory of a backup destination,
-// the error names that destination.
+// noBackups returns the error for a location in which no backups were found. If the location is a
+// subdirectory of a backup destination, the error names that destination.
 func (o *Options) noBackups(ctx context.Context, location string, store destination.Store) error {
 	if err := o.checkCopy(ctx, store); err != nil {
 		return err
@@ -109,8 +109,8 @@ func (o *Options) noBackups(ctx context.Context, location string, store destinat
 		"Specify the destination of the schedule, the value of --backup-to, or a file that 'concord backup create' wrote.")
 }
 
-// Label returns the value of --cluster-id that selects the backup series s. This is the cluster ID, followed by a branch number if the
-// cluster has several series. b lists all series of the cluster.
+// Label returns the value of --cluster-id that selects the backup series s. This is the cluster ID,
+// followed by a branch number if the cluster has several series. b lists all series of the cluster.
 func Label(b series.Branches, s *series.Series) string {
 	if len(b) > 1 {
 		return s.ID()
@@ -128,8 +128,8 @@ func describeClusters(all []series.Branches) string {
 	return strings.Join(texts, ", ")
 }
 
-// OpenSeries opens the sequence of backups from which the given time can be restored. It prints the age of the newest backup file. The
-// caller must call End on the returned progress display.
+// OpenSeries opens the sequence of backups from which the given time can be restored. It prints the
+// age of the newest backup file. The caller must call End on the returned progress display.
 func (o *Options) OpenSeries(
 	ctx context.Context, std cmdutil.Streams, task, location string, at time.Time,
 ) (*series.Reader, *output.Progress, error) {

@@ -30,7 +30,8 @@ func (o *Options) AddRestoreFlags(flags *pflag.FlagSet) {
 		"number that is added to the revision of the backup (default: the revision becomes the Unix time in microseconds)")
 }
 
-// Selection returns, in command-line syntax, those flags that the user has set and that affect the restored data.
+// Selection returns, in command-line syntax, those flags that the user has set and that affect the
+// restored data.
 func (o *Options) Selection() string {
 	var words []string
 	for _, name := range []string{"cluster-id", "at", "bump-revision"} {
@@ -47,8 +48,8 @@ func (o *Options) Selection() string {
 	return strings.Join(words, " ")
 }
 
-// Restore calls [Options.RestoreContext] on behalf of a CLI command. During the restore, a signal such as SIGINT ends the process at
-// once.
+// Restore calls [Options.RestoreContext] on behalf of a CLI command. During the restore, a signal
+// such as SIGINT ends the process at once.
 func (o *Options) Restore(std cmdutil.Streams, location, dir string, self kv.Member) (backup.Restored, error) {
 	defer childprocess.ExitOnSignal(nil)() // the next restore removes an incomplete one
 	return o.RestoreContext(context.Background(), std, location, dir, self)
@@ -91,31 +92,35 @@ func (o *Options) RestoreContext(
 	return restored, report.finish(std.Err, dir)
 }
 
-// Selected is the cluster state that the user has selected in a backup file or destination. Its data is not read until Load is called.
+// Selected is the cluster state that the user has selected in a backup file or destination. Its
+// data is not read until Load is called.
 type Selected struct {
 	// Load reads the state into memory. The caller must close the result.
 	Load  func() (*backup.State, error)
 	Close func() error
-	// Summary is a text with the time and revision of the selected state. It is set by a call of Load, and stays empty if the source is
-	// a single backup file.
+	// Summary is a text with the time and revision of the selected state. It is set by a call of
+	// Load, and stays empty if the source is a single backup file.
 	Summary string
 
 	hasKey     bool      // a single backup is read with a key
 	recipients uint32    // the fingerprint of the encryption keys of the newest object in a destination
 	time       time.Time // of the state after Load; zero for a single backup
-	// These fields read backups whose Raft log has diverged from the one being restored; see [series.Branches].
+	// These fields read backups whose Raft log has diverged from the one being restored; see
+	// [series.Branches].
 	//   - earlier: backups from before the cluster was restarted from old data
 	//   - copies: backups of clones that ran at the same time as the cluster
 	earlier, copies []series.Reader
-	// The field "later" gives access to the backups of the same cluster that are newer than the state being restored.
+	// The field "later" gives access to the backups of the same cluster that are newer than the
+	// state being restored.
 	later []series.Reader
-	// The field "following" reads the backups of clusters that started after the selected cluster had ended, such as a cluster restored
-	// from its backup. The newest cluster comes last.
+	// The field "following" reads the backups of clusters that started after the selected cluster
+	// had ended, such as a cluster restored from its backup. The newest cluster comes last.
 	following []series.Reader
 }
 
-// Select opens a backup location (a file, bucket or directory), and finds the state that the user has requested with flags such as
-// --at. The argument task is the verb to use in progress and error messages, such as "restore".
+// Select opens a backup location (a file, bucket or directory), and finds the state that the user
+// has requested with flags such as --at. The argument task is the verb to use in progress and error
+// messages, such as "restore".
 func (o *Options) Select(ctx context.Context, std cmdutil.Streams, task, location string) (*Selected, error) {
 	if !IsDestination(location) {
 		f, err := o.OpenBackup(std, task, location)
@@ -152,8 +157,8 @@ func (o *Options) Select(ctx context.Context, std cmdutil.Streams, task, locatio
 	return s, nil
 }
 
-// selectOthers adds to s the backups other than the one being restored. They can show which credentials and permissions have changed
-// since that backup.
+// selectOthers adds to s the backups other than the one being restored. They can show which
+// credentials and permissions have changed since that backup.
 func (o *Options) selectOthers(s *Selected, r *series.Reader, at time.Time) {
 	readerOf := func(branch *series.Series) series.Reader {
 		return series.Reader{Store: r.Store, Series: branch, Keys: r.Keys, Progress: r.Progress}

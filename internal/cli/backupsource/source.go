@@ -1,5 +1,5 @@
-// Package backupsource reads the backup that a command line selects: a single file, or the cluster state at one point in time from a bucket
-// or directory with scheduled backups.
+// Package backupsource reads the backup that a command line selects: a single file, or the cluster
+// state at one point in time from a bucket or directory with scheduled backups.
 package backupsource
 
 import (
@@ -26,11 +26,14 @@ import (
 	"github.com/concord-kv/concord/internal/text/pasttime"
 )
 
-// Options contains the flags of the commands that read backups from a file, a directory or a bucket.
+// Options contains the flags of the commands that read backups from a file, a directory or a
+// bucket.
 type Options struct {
-	// Settings contains the defaults for S3. Flags and CONCORD_ environment variables take precedence over them.
+	// Settings contains the defaults for S3. Flags and CONCORD_ environment variables take
+	// precedence over them.
 	Settings destination.Options
-	// Machine describes the machine on which 'concord init --start' restores a backup. It is nil for all other commands.
+	// Machine describes the machine on which 'concord init --start' restores a backup. It is nil
+	// for all other commands.
 	Machine *Machine
 
 	bump         int64
@@ -46,7 +49,8 @@ type Options struct {
 	flags        *pflag.FlagSet // set by AddStateFlags
 }
 
-// AddStoreFlags adds the flags for accessing a backup destination. They have the same environment variables as in 'concord serve'.
+// AddStoreFlags adds the flags for accessing a backup destination. They have the same environment
+// variables as in 'concord serve'.
 func (o *Options) AddStoreFlags(flags *pflag.FlagSet) {
 	flags.StringVar(&o.cluster, "cluster-id", "", "cluster whose backups are used, if the destination contains several clusters")
 	flags.StringVar(&o.s3.Endpoint, "s3-endpoint", "", "URL of the S3 server (CONCORD_BACKUP_S3_ENDPOINT or AWS_ENDPOINT_URL; default: AWS)")
@@ -56,8 +60,8 @@ func (o *Options) AddStoreFlags(flags *pflag.FlagSet) {
 		"file in the format of ~/.aws/credentials (CONCORD_BACKUP_S3_CREDENTIALS; default: the credentials of the AWS tools)")
 }
 
-// AddStateFlags adds the flags that select a cluster state in the backups and decrypt it, such as --at and --identity. It also adds the
-// flags of [Options.AddStoreFlags].
+// AddStateFlags adds the flags that select a cluster state in the backups and decrypt it, such as
+// --at and --identity. It also adds the flags of [Options.AddStoreFlags].
 func (o *Options) AddStateFlags(flags *pflag.FlagSet) {
 	o.flags = flags
 	o.AddStoreFlags(flags)
@@ -142,7 +146,8 @@ type File struct {
 	Close func() error
 }
 
-// OpenBackup opens a single backup file. task is the verb that describes the operation in error messages and in the progress display.
+// OpenBackup opens a single backup file. task is the verb that describes the operation in error
+// messages and in the progress display.
 func (o *Options) OpenBackup(std cmdutil.Streams, task, name string) (*File, error) {
 	if o.changed("at") || o.cluster != "" {
 		if _, err := os.Stat(name); err != nil && name != "-" {
@@ -172,7 +177,8 @@ func (h *fileHead) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Read passes the decrypted and decompressed content of the file to the callback. Its errors tell the user what is wrong with the file.
+// Read passes the decrypted and decompressed content of the file to the callback. Its errors tell
+// the user what is wrong with the file.
 func (f *File) Read(use func(content io.Reader) error) error {
 	var head, contentHead fileHead
 	content, err := archive.Open(io.TeeReader(f.in, io.MultiWriter(f.count, &head)), f.keys)
@@ -194,7 +200,8 @@ func (f *File) Read(use func(content io.Reader) error) error {
 		return clierr.WithHint(fmt.Errorf("%s is an archive in the format %s", f.Name, packedFormat(contentHead)),
 			"Unpack it first, and specify the resulting file or directory.")
 	case damage != nil:
-		// Remove the prefix "snapshot: " from the message, because the name of a Go package means nothing to the user.
+		// Remove the prefix "snapshot: " from the message, because the name of a Go package means
+		// nothing to the user.
 		return clierr.WithHint(errors.New(strings.TrimPrefix(damage.Error(), "snapshot: ")), hint)
 	case errors.Is(err, archive.ErrNoIdentity), errors.Is(err, archive.ErrWrongIdentity):
 		return Explain(fmt.Errorf("%s: %w", f.Name, err))
@@ -202,7 +209,8 @@ func (f *File) Read(use func(content io.Reader) error) error {
 	return clierr.WithHint(fmt.Errorf("%s is damaged or has an unknown format: %w", f.Name, err), hint)
 }
 
-// Explain adds a hint for the user to an error from reading a backup. It returns errors without a known hint unchanged.
+// Explain adds a hint for the user to an error from reading a backup. It returns errors without a
+// known hint unchanged.
 func Explain(err error) error {
 	limit, limited := errors.AsType[*series.LimitError](err)
 	switch {
@@ -216,8 +224,8 @@ func Explain(err error) error {
 	return err
 }
 
-// WarnAboutTimes prints a warning if the rebuilt state may not match the time in --at, because a clock was set back or the
-// times of some changes are unknown.
+// WarnAboutTimes prints a warning if the rebuilt state may not match the time in --at, because a
+// clock was set back or the times of some changes are unknown.
 func WarnAboutTimes(stderr io.Writer, b *series.Rebuilt) {
 	if b.Ambiguous {
 		fmt.Fprintln(stderr, "warning: the clock of a member was set back, so another state fits --at too; check the data of this one")
@@ -229,8 +237,8 @@ func WarnAboutTimes(stderr io.Writer, b *series.Rebuilt) {
 	}
 }
 
-// FormatTime formats t in the local time zone. It rounds up to a whole second, so that a user who passes the result to --at gets all
-// changes up to t.
+// FormatTime formats t in the local time zone. It rounds up to a whole second, so that a user who
+// passes the result to --at gets all changes up to t.
 func FormatTime(t time.Time) string {
 	return pasttime.Format(t.Add(time.Second - time.Millisecond).Local())
 }

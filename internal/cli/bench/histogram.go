@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// precisionBits sets the resolution of the histogram. Each power of two is divided into 2^7 = 128 buckets. The error of a recorded
-// latency is therefore below 1 %.
+// precisionBits sets the resolution of the histogram. Each power of two is divided into 2^7 = 128
+// buckets. The error of a recorded latency is therefore below 1 %.
 const precisionBits = 7
 
-// Histogram counts latencies. Its size does not depend on their number. The zero value is empty, and its methods
-// are safe for concurrent use.
+// Histogram counts latencies. Its size does not depend on their number. The zero value is empty,
+// and its methods are safe for concurrent use.
 type Histogram struct {
 	buckets [(64 - precisionBits) << precisionBits]atomic.Int64
 }
@@ -50,7 +50,8 @@ func (h *Histogram) CountUpTo(d time.Duration) (n int64) {
 	return n
 }
 
-// Quantile returns the q-quantile of the latencies, for example the median for 0.5. It returns 0 if h is empty.
+// Quantile returns the q-quantile of the latencies, for example the median for 0.5. It returns 0 if
+// h is empty.
 func (h *Histogram) Quantile(q float64) time.Duration {
 	rank := max(1, int64(math.Ceil(q*float64(h.Count()))))
 	for i := range h.buckets {

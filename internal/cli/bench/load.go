@@ -1,5 +1,5 @@
-// Package bench puts a load on a store and measures its throughput and latency. The command 'concord bench' and the
-// programs in test/bench use it.
+// Package bench puts a load on a store and measures its throughput and latency. The command
+// 'concord bench' and the programs in test/bench use it.
 package bench
 
 import (
@@ -10,16 +10,17 @@ import (
 	"time"
 )
 
-// Call makes one request and checks its response. client is a number below [Load.Clients]; two calls with the same
-// number never run at the same time. n numbers the calls of a run, from 0.
+// Call makes one request and checks its response. client is a number below [Load.Clients]; two
+// calls with the same number never run at the same time. n numbers the calls of a run, from 0.
 type Call func(ctx context.Context, client int, n int64) error
 
 // Load describes how often a [Call] is made.
 type Load struct {
 	// Clients is the maximum number of concurrent calls.
 	Clients int
-	// Rate is the number of calls per second of all clients together. If it is 0, each client makes its next call at once. Otherwise the
-	// latency of a call is measured from its scheduled time, so it includes the wait for a free client.
+	// Rate is the number of calls per second of all clients together. If it is 0, each client makes
+	// its next call at once. Otherwise the latency of a call is measured from its scheduled time,
+	// so it includes the wait for a free client.
 	Rate     float64
 	Duration time.Duration
 }
@@ -28,7 +29,8 @@ type Load struct {
 type Result struct {
 	Latency Histogram
 	Elapsed time.Duration
-	// Missed is the number of scheduled calls that had not started by the end of the benchmark, because all clients were busy.
+	// Missed is the number of scheduled calls that had not started by the end of the benchmark,
+	// because all clients were busy.
 	Missed int64
 }
 
@@ -42,8 +44,8 @@ func (r *Result) Add(other *Result) {
 // Rate returns the number of calls per second.
 func (r *Result) Rate() float64 { return float64(r.Latency.Count()) / r.Elapsed.Seconds() }
 
-// Run makes calls until the duration has passed, a call fails or ctx ends. It lets the calls in progress complete, so
-// that none takes effect after Run has returned.
+// Run makes calls until the duration has passed, a call fails or ctx ends. It lets the calls in
+// progress complete, so that none takes effect after Run has returned.
 func (l Load) Run(ctx context.Context, call Call) (*Result, error) {
 	running, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -76,8 +78,8 @@ func (l Load) Run(ctx context.Context, call Call) (*Result, error) {
 	return r, context.Cause(running)
 }
 
-// atRate starts l.Rate calls per second, for l.Duration. It returns how many calls it could not start in that time because all clients
-// were busy.
+// atRate starts l.Rate calls per second, for l.Duration. It returns how many calls it could not
+// start in that time because all clients were busy.
 func (l Load) atRate(ctx context.Context, start time.Time, measure func(client int, n int64, due time.Time)) (missed int64) {
 	due := func(n int64) time.Time { return start.Add(time.Duration(float64(n) / l.Rate * float64(time.Second))) }
 	total := max(1, int64(l.Rate*l.Duration.Seconds()))
@@ -119,8 +121,8 @@ func (l Load) atRate(ctx context.Context, start time.Time, measure func(client i
 	return 0
 }
 
-// ForEach calls do for the numbers from 0 to n-1, in up to workers goroutines. It starts no further call after an
-// error or the end of ctx, and returns the first cause.
+// ForEach calls do for the numbers from 0 to n-1, in up to workers goroutines. It starts no further
+// call after an error or the end of ctx, and returns the first cause.
 func ForEach(ctx context.Context, n, workers int, do func(i int) error) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)

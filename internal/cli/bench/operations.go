@@ -16,7 +16,8 @@ import (
 // Operation is a kind of request that can be measured.
 type Operation struct {
 	Name, Help string
-	// prepare returns the call to measure, and an optional cleanup function. The caller must run the cleanup even after an error.
+	// prepare returns the call to measure, and an optional cleanup function. The caller must run
+	// the cleanup even after an error.
 	prepare func(ctx context.Context, d *Data, clients int) (call Call, end func() error, err error)
 }
 
@@ -40,11 +41,13 @@ const RangeKeys = 100
 // setupWorkers is the number of concurrent calls that create or remove data.
 const setupWorkers = 64
 
-// Data describes what a benchmark works on: the connections to one cluster, the keys and their value.
+// Data describes what a benchmark works on: the connections to one cluster, the keys and their
+// value.
 type Data struct {
 	// Stores contains connections to the same cluster. The clients are distributed over them.
 	Stores []kv.Store
-	// Prefix is the common prefix of all keys of the benchmark. No other client may use keys with this prefix.
+	// Prefix is the common prefix of all keys of the benchmark. No other client may use keys with
+	// this prefix.
 	Prefix string
 	Keys   int
 	Value  []byte
@@ -59,7 +62,8 @@ func (d *Data) Key(n int) []byte { return fmt.Appendf(nil, "%s%08d", d.Prefix, n
 
 func (d *Data) store(client int) kv.Store { return d.Stores[client%len(d.Stores)] }
 
-// These errors mean that the setup or the cleanup of a benchmark has failed, not the measurement itself. [Data.With] wraps them.
+// These errors mean that the setup or the cleanup of a benchmark has failed, not the measurement
+// itself. [Data.With] wraps them.
 var (
 	ErrPreparation  = errors.New("the preparation has failed")
 	ErrLeasesRemain = fmt.Errorf("the leases were not revoked, and expire after %.0f hours", leaseTTL.Hours())
@@ -93,8 +97,8 @@ func (d *Data) Delete(ctx context.Context) error {
 	})
 }
 
-// awaitRateLimit repeats a call while the cluster's rate limit rejects it. Otherwise the cleanup would fail after a benchmark
-// that has exhausted the rate limit.
+// awaitRateLimit repeats a call while the cluster's rate limit rejects it. Otherwise the cleanup
+// would fail after a benchmark that has exhausted the rate limit.
 func awaitRateLimit(ctx context.Context, call func() error) error {
 	var pause retry.Backoff
 	for {
@@ -104,7 +108,8 @@ func awaitRateLimit(ctx context.Context, call func() error) error {
 	}
 }
 
-// fill writes all keys once, and waits until the keys can be read through every connection in d.Stores.
+// fill writes all keys once, and waits until the keys can be read through every connection in
+// d.Stores.
 func (d *Data) fill(ctx context.Context) error {
 	if d.filled {
 		return nil
@@ -169,7 +174,8 @@ func (d *Data) txn(ctx context.Context, s kv.Store, n int) error {
 	return err
 }
 
-// leaseTTL is the TTL of the benchmark's leases. It is long, so that no lease expires between two requests, even at a low request rate.
+// leaseTTL is the TTL of the benchmark's leases. It is long, so that no lease expires between two
+// requests, even at a low request rate.
 const leaseTTL = 24 * time.Hour
 
 func prepareLeases(ctx context.Context, d *Data, clients int) (Call, func() error, error) {

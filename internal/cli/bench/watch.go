@@ -15,7 +15,8 @@ import (
 // eventTimeout is the time within which all watches must receive the event of a put.
 const eventTimeout = 30 * time.Second
 
-// watches is the state of the benchmark "watch". Each client writes its own key, and each watch covers the keys of all clients.
+// watches is the state of the benchmark "watch". Each client writes its own key, and each watch
+// covers the keys of all clients.
 type watches struct {
 	*Data
 	prefix  string
@@ -27,7 +28,8 @@ type watches struct {
 type writer struct {
 	// events counts the watch events for this writer's key, summed over all watches.
 	events atomic.Int64
-	// delivered receives a value when every watcher has received the event for this writer's latest put.
+	// delivered receives a value when every watcher has received the event for this writer's latest
+	// put.
 	delivered chan struct{}
 }
 

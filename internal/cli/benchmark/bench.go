@@ -149,7 +149,8 @@ type target struct {
 	clients []*client.Client
 }
 
-// connect opens the benchmark's connections to a cluster, and checks that the user may write keys under --prefix.
+// connect opens the benchmark's connections to a cluster, and checks that the user may write keys
+// under --prefix.
 func (o *options) connect(ctx context.Context, cfg client.Config) (_ *target, err error) {
 	t := &target{name: strings.Join(cfg.Endpoints, ","), Data: bench.Data{
 		Prefix: o.prefix + strings.ToLower(rand.Text()[:10]) + "/", Keys: o.keys, Watches: o.watches, Value: make([]byte, o.value),
@@ -209,8 +210,8 @@ func (o *options) configs(env *cmdutil.Env) ([]client.Config, error) {
 	return []client.Config{first, second}, err
 }
 
-// withCompareHint adapts the advice in an error from the benchmark's second cluster. The advice must name the flags for that cluster,
-// such as --compare instead of --endpoints.
+// withCompareHint adapts the advice in an error from the benchmark's second cluster. The advice
+// must name the flags for that cluster, such as --compare instead of --endpoints.
 func withCompareHint(err error) error {
 	if code := kv.CodeOf(err); code == kv.PermissionDenied || code == kv.Unauthenticated {
 		return clierr.WithHint(err, "With --compare-user, specify a user of the second cluster that may read and write the keys of --prefix.")
@@ -218,8 +219,8 @@ func withCompareHint(err error) error {
 	return clierr.WithHint(err, strings.ReplaceAll(clierr.HintFor(err), "--endpoints", "--compare"))
 }
 
-// run runs the benchmark. It prints the results only after it has deleted the keys, because a write to a closed pipe would end
-// the process before the cleanup.
+// run runs the benchmark. It prints the results only after it has deleted the keys, because a write
+// to a closed pipe would end the process before the cleanup.
 func run(ctx context.Context, env *cmdutil.Env, opts *options, operations []bench.Operation) error {
 	out, err := measure(ctx, env, opts, operations)
 	if out == nil {
@@ -228,8 +229,8 @@ func run(ctx context.Context, env *cmdutil.Env, opts *options, operations []benc
 	return bench.JoinErrors(out.print(&env.Printer), err)
 }
 
-// measure benchmarks the given operations, and then deletes the keys that the benchmark has written. If only this cleanup fails,
-// measure returns both the report and the error.
+// measure benchmarks the given operations, and then deletes the keys that the benchmark has
+// written. If only this cleanup fails, measure returns both the report and the error.
 func measure(ctx context.Context, env *cmdutil.Env, opts *options, operations []bench.Operation) (_ *report, err error) {
 	configs, err := opts.configs(env)
 	if err != nil {
@@ -269,7 +270,8 @@ func measure(ctx context.Context, env *cmdutil.Env, opts *options, operations []
 	return out, nil
 }
 
-// alternate measures one operation repeatedly, on each cluster in turn. rounds[i][j] is the result of cluster i in repetition j.
+// alternate measures one operation repeatedly, on each cluster in turn. rounds[i][j] is the result
+// of cluster i in repetition j.
 func (o *options) alternate(ctx context.Context, targets []*target, op bench.Operation, p *progress) (rounds [][]*bench.Result, _ error) {
 	rounds = make([][]*bench.Result, len(targets))
 	for round := range o.rounds {

@@ -18,7 +18,8 @@ const (
 	labelWidth = 22
 )
 
-// progress draws a progress bar on a terminal. The bar covers several benchmark runs of equal duration.
+// progress draws a progress bar on a terminal. The bar covers several benchmark runs of equal
+// duration.
 type progress struct {
 	runs     int
 	duration time.Duration

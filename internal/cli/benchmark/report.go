@@ -28,13 +28,14 @@ type report struct {
 type operationReport struct {
 	Name     string          `json:"name"`
 	Clusters []clusterReport `json:"clusters"`
-	// The ratios compare two clusters. For each repetition of the benchmark, the result of the first cluster is divided by that of the
-	// second.
+	// The ratios compare two clusters. For each repetition of the benchmark, the result of the
+	// first cluster is divided by that of the second.
 	RateRatio *bench.Spread `json:"calls_per_second_ratio,omitempty"`
 	P99Ratio  *bench.Spread `json:"p99_ratio,omitempty"`
 }
 
-// clusterReport contains the benchmark results of one operation on one cluster, combined over all repetitions.
+// clusterReport contains the benchmark results of one operation on one cluster, combined over all
+// repetitions.
 type clusterReport struct {
 	Endpoints string   `json:"endpoints"`
 	Calls     int64    `json:"calls"`
@@ -47,8 +48,8 @@ type clusterReport struct {
 	Histogram []bucket `json:"histogram"`
 }
 
-// bucket is a bucket of a latency histogram. It counts the calls whose latency is above UpTo of the previous
-// bucket, and at most its own UpTo.
+// bucket is a bucket of a latency histogram. It counts the calls whose latency is above UpTo of the
+// previous bucket, and at most its own UpTo.
 type bucket struct {
 	UpTo  float64 `json:"up_to_ms"`
 	Calls int64   `json:"calls"`
@@ -93,8 +94,8 @@ func (r *report) add(name string, targets []*target, rounds [][]*bench.Result) {
 	r.Operations = append(r.Operations, op)
 }
 
-// buckets converts h to buckets with the bounds 10, 20, 50, 100 µs and so on. The buckets cover the range from
-// the fastest call to the slowest.
+// buckets converts h to buckets with the bounds 10, 20, 50, 100 µs and so on. The buckets cover the
+// range from the fastest call to the slowest.
 func buckets(h *bench.Histogram) (all []bucket) {
 	total, counted := h.Count(), int64(0)
 	for decade := 10 * time.Microsecond; counted < total; decade *= 10 {

@@ -1,4 +1,5 @@
-// Package clierr reports the error of a command: its message, a hint with the next step, and the exit code.
+// Package clierr reports the error of a command: its message, a hint with the next step, and the
+// exit code.
 package clierr
 
 import (
@@ -87,7 +88,8 @@ func ExitCode(err error) int {
 // ErrConflict means that the condition of a write, such as --if-rev, is not met.
 var ErrConflict = errors.New("the condition is not met; nothing was written")
 
-// usageError is an error about a flag, an argument or a setting. If its field hint is empty, the user is told to see --help.
+// usageError is an error about a flag, an argument or a setting. If its field hint is empty, the
+// user is told to see --help.
 type usageError struct {
 	err  error
 	hint string
@@ -96,7 +98,8 @@ type usageError struct {
 func (e *usageError) Error() string { return e.err.Error() }
 func (e *usageError) Unwrap() error { return e.err }
 
-// Usage marks err as an error about a flag, an argument or a setting. hint is the next step for the user.
+// Usage marks err as an error about a flag, an argument or a setting. hint is the next step for the
+// user.
 func Usage(err error, hint string) error { return &usageError{err, hint} }
 
 // IsUsage reports whether err is an error of [Usage] or [Usagef].
@@ -142,8 +145,8 @@ func (e *hintedError) Unwrap() error { return e.err }
 // errorText returns the message of err as one line.
 func errorText(err error) string {
 	text := err.Error()
-	// trim removes the cause from the end of an error message that contains advice: "PROBLEM; ADVICE: key not found" becomes "PROBLEM;
-	// ADVICE".
+	// trim removes the cause from the end of an error message that contains advice: "PROBLEM;
+	// ADVICE: key not found" becomes "PROBLEM; ADVICE".
 	trim := func(cause error) {
 		rest, ok := strings.CutSuffix(text, ": "+cause.Error())
 		if ok && errors.Is(err, cause) && strings.Contains(rest, "; ") {

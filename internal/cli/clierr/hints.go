@@ -17,7 +17,8 @@ import (
 // HintFor returns advice that tells the user what to do about err, or "" if there is none.
 func HintFor(err error) string {
 	if hinted, ok := errors.AsType[*hintedError](err); ok {
-		// Put the hint about the quota first, because repeating the command cannot succeed while the quota is exceeded.
+		// Put the hint about the quota first, because repeating the command cannot succeed while
+		// the quota is exceeded.
 		if errors.Is(err, kv.ErrQuotaExceeded) {
 			return findHint(err).text + " " + hinted.hint
 		}
@@ -43,8 +44,8 @@ func HintFor(err error) string {
 	if !ok {
 		return h.text
 	}
-	// If none of the profile's addresses was reachable, give a general hint. A hint about one address could mislead, because that
-	// address may now belong to another server.
+	// If none of the profile's addresses was reachable, give a general hint. A hint about one
+	// address could mislead, because that address may now belong to another server.
 	if h.profile == "" && errors.Is(err, client.ErrUnreachable) {
 		h.profile = noMemberProfileHint
 	}
@@ -62,7 +63,8 @@ func findHint(err error) hint {
 	return hint{}
 }
 
-// ProfileError adds the name of a profile to err. [HintFor] then returns the hints that are meant for commands that use a profile.
+// ProfileError adds the name of a profile to err. [HintFor] then returns the hints that are meant
+// for commands that use a profile.
 func ProfileError(name string, err error) error { return &profileError{name, err} }
 
 type profileError struct {

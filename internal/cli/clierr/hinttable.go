@@ -13,13 +13,14 @@ import (
 
 // A hint is advice that is printed after a matching error.
 type hint struct {
-	// The hint applies to an error that matches the field "is" according to [errors.Is], and whose code equals the field "code". A
-	// field with the zero value is not checked.
+	// The hint applies to an error that matches the field "is" according to [errors.Is], and whose
+	// code equals the field "code". A field with the zero value is not checked.
 	is   error
 	code kv.Code
 	text string
-	// profile is an alternative hint text for users who connect with a saved profile. The normal text may recommend flags that would
-	// disable their profile. The word PROFILE is replaced by the profile's name.
+	// profile is an alternative hint text for users who connect with a saved profile. The normal
+	// text may recommend flags that would disable their profile. The word PROFILE is replaced by
+	// the profile's name.
 	profile string
 	// If the field "always" is true, the hint is printed even if the error already contains advice.
 	always bool
@@ -39,10 +40,11 @@ const (
 		"and --token-file FILE or --user NAME, or save another profile with 'concord login'."
 )
 
-// hints lists the hints in the order of their priority: the first one that matches an error is used.
+// hints lists the hints in the order of their priority: the first one that matches an error is
+// used.
 var hints = []hint{
-	// Keep this entry first. A PermissionDenied error can wrap a cause that has its own hint, such as an unknown user. Whatever the
-	// cause is, the right advice is to use other credentials.
+	// Keep this entry first. A PermissionDenied error can wrap a cause that has its own hint, such
+	// as an unknown user. Whatever the cause is, the right advice is to use other credentials.
 	{code: kv.PermissionDenied, text: credentialsHint, profile: credentialsProfileHint},
 
 	// Errors of the store.
@@ -101,7 +103,8 @@ var hints = []hint{
 			"Otherwise use a later time or revision, or a backup; 'concord cluster history' shows what the history contains.",
 	},
 	{is: kv.ErrUnsupported, code: kv.FailedPrecondition, always: true, text: "'concord cluster status' lists the versions."},
-	// This hint is worded cautiously, because a member that runs an old version is only one possible cause of the error.
+	// This hint is worded cautiously, because a member that runs an old version is only one
+	// possible cause of the error.
 	{is: kv.ErrUnsupported, code: kv.Unsupported, text: "If an old member is the cause, 'concord cluster status' lists the versions."},
 	{is: ErrConflict, text: "'concord get KEY -o json' prints the current value and its mod_revision."},
 
@@ -122,7 +125,8 @@ var hints = []hint{
 	{is: syscall.EADDRNOTAVAIL, text: "This machine does not have this address. " +
 		"Specify an address of this machine, or 0.0.0.0 for all addresses."},
 
-	// Connection errors. Each endpoint can fail for a different reason, so the most specific reasons are listed first.
+	// Connection errors. Each endpoint can fail for a different reason, so the most specific
+	// reasons are listed first.
 	{
 		is: client.ErrOtherCluster, text: noMemberHint,
 		profile: "If the cluster was restored from a backup, run 'concord login --refresh --profile PROFILE'.",

@@ -84,8 +84,8 @@ func valueIfSet[T any](cmd *cobra.Command, flag string, value T) *T {
 	return &value
 }
 
-// printAutopilot prints the status of the autopilot. If the command has just changed the settings, it omits the planned membership changes,
-// because they still reflect the old settings.
+// printAutopilot prints the status of the autopilot. If the command has just changed the settings,
+// it omits the planned membership changes, because they still reflect the old settings.
 func printAutopilot(printer *cmdutil.Printer, a *kv.AutopilotStatus, changed bool) error {
 	state := "off"
 	if a.Enabled {

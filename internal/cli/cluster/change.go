@@ -19,8 +19,8 @@ import (
 // memberChange is a client method that changes one member, which is identified by its name or ID.
 type memberChange func(c *client.Client, ctx context.Context, member string) (kv.Member, error)
 
-// changeMember calls change and prints the member. done is the format string of the success message; its
-// argument is the name of the member.
+// changeMember calls change and prints the member. done is the format string of the success
+// message; its argument is the name of the member.
 func changeMember(ctx context.Context, env *cmdutil.Env, change memberChange, member, done string) error {
 	return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
 		m, err := change(c, ctx, member)
@@ -137,8 +137,9 @@ func newClusterLeaveCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-// leaveWithProfile implements 'concord cluster leave' with a profile. A profile contains the addresses of all members, so the function
-// looks up the given member by name or ID, and sends the request only to that member.
+// leaveWithProfile implements 'concord cluster leave' with a profile. A profile contains the
+// addresses of all members, so the function looks up the given member by name or ID, and sends the
+// request only to that member.
 func leaveWithProfile(ctx context.Context, env *cmdutil.Env, member string) error {
 	if member == "" {
 		return clierr.Usage(errors.New("missing argument MEMBER: the profile contains several members"),

@@ -137,7 +137,8 @@ func (o *doctorOptions) print(w io.Writer, d *kv.Diagnosis) error {
 	return output.PrintTable(w, rows[0], rows[1:])
 }
 
-// describeTimes returns when, how often and how long a problem has occurred, or "" if the cluster has not recorded these times yet.
+// describeTimes returns when, how often and how long a problem has occurred, or "" if the cluster
+// has not recorded these times yet.
 func describeTimes(f kv.Finding) string {
 	if f.Began == 0 {
 		return ""

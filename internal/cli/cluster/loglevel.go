@@ -54,7 +54,8 @@ func NewLogLevelCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-// logLevel returns the log level of one member. If the last argument is not nil, logLevel first sets that level.
+// logLevel returns the log level of one member. If the last argument is not nil, logLevel first
+// sets that level.
 func logLevel(ctx context.Context, env *cmdutil.Env, to *slog.Level) (wire.LogLevel, error) {
 	level, err := cmdutil.Call(ctx, env, func(c *client.Client, ctx context.Context) (slog.Level, error) {
 		if to == nil {
@@ -65,8 +66,8 @@ func logLevel(ctx context.Context, env *cmdutil.Env, to *slog.Level) (wire.LogLe
 	return wire.FromLogLevel(level), err
 }
 
-// allLogLevels prints the log level of every endpoint. If the given level is not nil, it first sets each endpoint to that level. It
-// continues with the other endpoints if one fails.
+// allLogLevels prints the log level of every endpoint. If the given level is not nil, it first sets
+// each endpoint to that level. It continues with the other endpoints if one fails.
 func allLogLevels(ctx context.Context, env *cmdutil.Env, to *slog.Level) error {
 	levels, errs := []endpointLogLevel{}, []error(nil)
 	for endpoint := range strings.SplitSeq(env.Endpoints, ",") {

@@ -81,7 +81,8 @@ func (a *jsonAlarm) label() string {
 	return a.Member
 }
 
-// alarms returns the active alarms in two forms: as they are, and prepared for output, with the member names added.
+// alarms returns the active alarms in two forms: as they are, and prepared for output, with the
+// member names added.
 func alarms(ctx context.Context, c *client.Client) (list []kv.Alarm, described []jsonAlarm, err error) {
 	list, err = c.Alarms(ctx)
 	if err != nil || len(list) == 0 {

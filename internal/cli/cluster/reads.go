@@ -56,7 +56,8 @@ func newClusterRetentionCommand(std cmdutil.Streams) *cobra.Command {
 	}, "time", "size")
 }
 
-// readRulesCommand turns cmd into a command that shows or changes the cluster's read settings, such as how long old revisions are kept.
+// readRulesCommand turns cmd into a command that shows or changes the cluster's read settings, such
+// as how long old revisions are kept.
 func readRulesCommand(std cmdutil.Streams, cmd *cobra.Command, timeFlag, sizeFlag string) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	var history time.Duration

@@ -169,8 +169,8 @@ func (r *recoveryResult) text(dir string) string {
 // startText tells the user how to start the recovered member.
 func (r *recoveryResult) startText(name, dir string) string {
 	if r.Member.ClusterName != "" {
-		// Give only general advice. The exact start command is unknown, because it depends on settings and key files outside the data
-		// directory.
+		// Give only general advice. The exact start command is unknown, because it depends on
+		// settings and key files outside the data directory.
 		return "as before, with the same settings: start its service, " +
 			"or repeat its 'concord init --start', 'concord join' or 'concord serve'."
 	}

@@ -54,7 +54,8 @@ func runRemove(ctx context.Context, env *cmdutil.Env, member string) error {
 		return err
 	}
 	defer c.Close()
-	// Fetch the member list and the [wire.Identity] now. After the removal, the client may have no endpoint left to ask.
+	// Fetch the member list and the [wire.Identity] now. After the removal, the client may have no
+	// endpoint left to ask.
 	members, err := c.ClusterMembers(ctx)
 	if err != nil && kv.CodeOf(err) != kv.Unavailable { // without a quorum, the removal below fails with its own explanation
 		return err
@@ -95,8 +96,8 @@ func runRemove(ctx context.Context, env *cmdutil.Env, member string) error {
 	return nil
 }
 
-// confirmRevocation prints the tokens that the removal of a member revokes, and asks the user for confirmation. The
-// parameter member is a name or an ID.
+// confirmRevocation prints the tokens that the removal of a member revokes, and asks the user for
+// confirmation. The parameter member is a name or an ID.
 func confirmRevocation(ctx context.Context, env *cmdutil.Env, c *client.Client, members []kv.Member, member string) error {
 	at := slices.IndexFunc(members, func(m kv.Member) bool { return m.Name == member || m.ID.String() == member })
 	if at < 0 {
@@ -116,8 +117,8 @@ func (r *removal) note(format string, args ...any) {
 	r.Notes = append(r.Notes, fmt.Sprintf(format, args...))
 }
 
-// lockOut revokes the tokens of a removed machine. It warns the operator that the machine still has the data and the secrets of the
-// cluster.
+// lockOut revokes the tokens of a removed machine. It warns the operator that the machine still has
+// the data and the secrets of the cluster.
 func (r *removal) lockOut(ctx context.Context, cfg client.Config, machine string, members []kv.Member) {
 	if err := r.revoke(ctx, cfg, machine, members); err != nil {
 		r.note("Tokens of %s may still be valid: %v. Run 'concord token revoke --machine %s' with the role root.",
@@ -168,7 +169,8 @@ func (r *removal) revoke(ctx context.Context, cfg client.Config, machine string,
 	return err
 }
 
-// describeRemaining warns about access tokens that are still valid and that the removed host may know.
+// describeRemaining warns about access tokens that are still valid and that the removed host may
+// know.
 func (r *removal) describeRemaining(machine string, found bool, tokens []kv.AccessToken) {
 	names := func(keep func(*kv.AccessToken) bool) string {
 		return cmdutil.NameList(cmdutil.TokenNames(cmdutil.FilterTokens(tokens, keep)))
@@ -176,8 +178,8 @@ func (r *removal) describeRemaining(machine string, found bool, tokens []kv.Acce
 	if list := names(func(t *kv.AccessToken) bool { return t.Origin == machine && t.Machine == "" }); list != "" {
 		r.note("Tokens that %s has created remain valid: %s", machine, list)
 	}
-	// If no root token names the removed machine, ask the user whether it was the cluster's first machine. The root token of the first
-	// machine records no machine name.
+	// If no root token names the removed machine, ask the user whether it was the cluster's first
+	// machine. The root token of the first machine records no machine name.
 	if !found && names((*kv.AccessToken).OfFirstMachine) != "" {
 		r.note("The token root does not record its machine. If %s was the first machine, run 'concord token revoke root'.", machine)
 	}
@@ -186,7 +188,8 @@ func (r *removal) describeRemaining(machine string, found bool, tokens []kv.Acce
 	}
 }
 
-// hasUnknownCreator reports whether the token grants access, but cannot be traced to the host that created it.
+// hasUnknownCreator reports whether the token grants access, but cannot be traced to the host that
+// created it.
 func hasUnknownCreator(t *kv.AccessToken) bool {
 	hasRights := len(t.Roles)+len(t.Permissions) > 0
 	// It is unknown which host has created the token if either:

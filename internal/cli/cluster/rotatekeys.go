@@ -25,7 +25,8 @@ import (
 
 const (
 	rotationPoll = 250 * time.Millisecond
-	// rotationPatience is the time after which the command prints why it is still waiting. Members normally load a secret within a second.
+	// rotationPatience is the time after which the command prints why it is still waiting. Members
+	// normally load a secret within a second.
 	rotationPatience = 5 * time.Second
 )
 
@@ -103,8 +104,9 @@ func (r *keyRotation) run(ctx context.Context) (err error) {
 	}
 }
 
-// trustResponses makes new connections also trust the CA certificates that the cluster has sent most recently. A key rotation replaces
-// the CA, so the certificate from --tls-ca is no longer enough.
+// trustResponses makes new connections also trust the CA certificates that the cluster has sent
+// most recently. A key rotation replaces the CA, so the certificate from --tls-ca is no longer
+// enough.
 func (r *keyRotation) trustResponses() {
 	if load := r.cfg.LoadTLS; load != nil {
 		r.cfg.LoadTLS = func() *tls.Config {
@@ -118,8 +120,8 @@ func (r *keyRotation) trustResponses() {
 	}
 }
 
-// withClient calls f with a new client, to force a new TLS handshake. During the handshake, the cluster's new CA certificates are added
-// to the user's connection profile.
+// withClient calls f with a new client, to force a new TLS handshake. During the handshake, the
+// cluster's new CA certificates are added to the user's connection profile.
 func (r *keyRotation) withClient(ctx context.Context, f func(context.Context, *client.Client) error) error {
 	c, err := client.New(r.cfg)
 	if err != nil {
@@ -152,7 +154,8 @@ func (r *keyRotation) confirm(ctx context.Context, c *client.Client) error {
 	return r.env.Confirm(ctx, text)
 }
 
-// step sends the rotation request until the cluster has completed one more step of the key rotation, or the time limit has passed.
+// step sends the rotation request until the cluster has completed one more step of the key
+// rotation, or the time limit has passed.
 func (r *keyRotation) step(ctx context.Context) (result kv.KeyRotationResult, err error) {
 	started, announced := time.Now(), false
 	for {
@@ -189,7 +192,8 @@ func (r *keyRotation) step(ctx context.Context) (result kv.KeyRotationResult, er
 type rotationSummary struct {
 	wire.KeyRotationResult
 	Skipped []string `json:"skipped,omitempty"`
-	// Created lists the tokens that were created by former members and are still valid, by member name.
+	// Created lists the tokens that were created by former members and are still valid, by member
+	// name.
 	Created map[string][]string `json:"tokens_of_removed_machines,omitempty"`
 	Unknown []string            `json:"tokens_of_unknown_creators,omitempty"`
 	Root    []string            `json:"other_root_tokens,omitempty"`
@@ -264,8 +268,9 @@ func (s *rotationSummary) listRules(rules []client.IssuerRule) []string {
 		strings.Join(s.Rules, ", ")}
 }
 
-// listTokens lists the access tokens that the operator should review after a rotation of the cluster's secrets. The rotation does not
-// revoke these tokens, so an attacker may still hold them. listTokens saves their names in s, and returns the lines to print.
+// listTokens lists the access tokens that the operator should review after a rotation of the
+// cluster's secrets. The rotation does not revoke these tokens, so an attacker may still hold them.
+// listTokens saves their names in s, and returns the lines to print.
 func (s *rotationSummary) listTokens(tokens []kv.AccessToken) (lines []string) {
 	s.Created = map[string][]string{}
 	var machines []string

@@ -224,7 +224,8 @@ func (t *top) runInteractive(ctx context.Context) error {
 	return t.updateLoop(ctx, out, keys)
 }
 
-// readKeys sends each pressed key to the channel until ctx is canceled. The cancellation does not interrupt a blocked read.
+// readKeys sends each pressed key to the channel until ctx is canceled. The cancellation does not
+// interrupt a blocked read.
 func readKeys(ctx context.Context, in io.Reader, keys chan<- byte) {
 	var b [1]byte
 	for {

@@ -12,7 +12,8 @@ import (
 // topView contains the cluster state and request rates for one screen of 'concord top'.
 type topView struct {
 	Time time.Time `json:"time"`
-	// IntervalMillis is the time since the previous status sample. For the first sample, it is 0, and so are all rates.
+	// IntervalMillis is the time since the previous status sample. For the first sample, it is 0,
+	// and so are all rates.
 	IntervalMillis int64                `json:"interval_ms"`
 	Cluster        string               `json:"cluster_id"`
 	Term           uint64               `json:"term"`
@@ -36,7 +37,8 @@ type topMember struct {
 	WriteRate    float64 `json:"writes_per_s"`
 	ReadRate     float64 `json:"reads_per_s"`
 	FailRate     float64 `json:"failed_per_s"`
-	// Write, Read and Log are the latencies of write requests, read requests and Raft log writes during the measured interval.
+	// Write, Read and Log are the latencies of write requests, read requests and Raft log writes
+	// during the measured interval.
 	Write topTimes `json:"write"`
 	Read  topTimes `json:"read"`
 	Log   topTimes `json:"log_write"`
@@ -155,8 +157,8 @@ func quantiles(now, before *client.Latencies) topTimes {
 	return timesOf(&d)
 }
 
-// topOrder is a way to sort the members in 'concord top'. The member with the highest value comes first, and names break ties. A nil
-// function sorts only by name.
+// topOrder is a way to sort the members in 'concord top'. The member with the highest value comes
+// first, and names break ties. A nil function sorts only by name.
 type topOrder struct {
 	name  string
 	value func(*topMember) float64

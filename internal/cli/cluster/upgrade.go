@@ -11,11 +11,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// upgradeAdvice describes the next step of a rolling upgrade. The client computes the advice, so that a new concord binary can check a
-// cluster that still runs an older version.
+// upgradeAdvice describes the next step of a rolling upgrade. The client computes the advice, so
+// that a new concord binary can check a cluster that still runs an older version.
 type upgradeAdvice struct {
-	// CanReplace is true if any one member can be stopped now without an interruption of the service.
-	// Otherwise, Reason contains the cause.
+	// CanReplace is true if any one member can be stopped now without an interruption of the
+	// service. Otherwise, Reason contains the cause.
 	CanReplace bool   `json:"can_replace"`
 	Reason     string `json:"reason"`
 	// ClusterLevel is the feature level that the cluster uses. ProgramLevel is the feature level of
@@ -28,8 +28,8 @@ type upgradeAdvice struct {
 	canRaise bool // all members support ProgramLevel
 }
 
-// A member counts as caught up if its replication lags behind the leader by at most maxLagAge in time and by at most maxLagEntries log
-// entries. A small lag is normal while clients write.
+// A member counts as caught up if its replication lags behind the leader by at most maxLagAge in
+// time and by at most maxLagEntries log entries. A small lag is normal while clients write.
 const (
 	maxLagAge     = time.Second
 	maxLagEntries = 1000
@@ -49,15 +49,16 @@ func adviseUpgrade(s *client.ClusterStatus, programLevel uint32) upgradeAdvice {
 	return a
 }
 
-// hasOtherVersion reports whether any responding member runs a Concord version other than the given one. Feature levels are ignored,
-// because an upgraded cluster can keep its old level until it needs a newer feature.
+// hasOtherVersion reports whether any responding member runs a Concord version other than the given
+// one. Feature levels are ignored, because an upgraded cluster can keep its old level until it
+// needs a newer feature.
 func hasOtherVersion(s *client.ClusterStatus, version string) bool {
 	return slices.ContainsFunc(s.Members, func(m client.MemberStatus) bool { return m.Report != nil && m.Version != version })
 }
 
-// reasonNotToReplace returns the reason why stopping a member is unsafe now, or "". All voters and running learners
-// must be healthy, even if the cluster tolerates two failures: an unhealthy member may be the first
-// sign of a fault in the new version.
+// reasonNotToReplace returns the reason why stopping a member is unsafe now, or "". All voters and
+// running learners must be healthy, even if the cluster tolerates two failures: an unhealthy member
+// may be the first sign of a fault in the new version.
 func reasonNotToReplace(s *client.ClusterStatus) string {
 	if !s.Health.Serving {
 		return "the cluster has no leader"
@@ -83,15 +84,16 @@ func reasonNotToReplace(s *client.ClusterStatus) string {
 	return ofLearner
 }
 
-// memberProblem returns the reason why the cluster cannot rely on m while another member is stopped, or "".
+// memberProblem returns the reason why the cluster cannot rely on m while another member is
+// stopped, or "".
 func memberProblem(s *client.ClusterStatus, m *client.MemberStatus) string {
 	switch {
 	case m.Report == nil:
 		return "does not respond"
 	case m.Fault != "":
 		return m.Fault
-	// Check directly whether the member is in contact with the leader. An empty m.Fault does not prove this, because a leader that runs
-	// an older version never sets it.
+	// Check directly whether the member is in contact with the leader. An empty m.Fault does not
+	// prove this, because a leader that runs an older version never sets it.
 	case !m.Connected || m.Unacknowledged || m.Term != s.Term:
 		return "is not connected to the leader"
 	case m.LagEntries > maxLagEntries || m.LagMillis > maxLagAge.Milliseconds():

@@ -9,8 +9,9 @@ import (
 	"github.com/concord-kv/concord/internal/cli/output"
 )
 
-// addPlacement adds notes and zones to a table with one row per member, and returns the new header. In the column ROLE, it marks the
-// members that are demoted or never vote. If any member has a zone, it inserts the column ZONE after ROLE.
+// addPlacement adds notes and zones to a table with one row per member, and returns the new header.
+// In the column ROLE, it marks the members that are demoted or never vote. If any member has a
+// zone, it inserts the column ZONE after ROLE.
 func addPlacement(header []string, rows [][]string, members []client.MemberInfo) []string {
 	role := slices.Index(header, "ROLE")
 	hasZones := slices.ContainsFunc(members, func(m client.MemberInfo) bool { return m.Zone != "" })

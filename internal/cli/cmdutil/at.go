@@ -43,8 +43,8 @@ func (p PastTime) Type() string { return "time" }
 // LocalTime returns t in the local time zone, with the name of the zone.
 func LocalTime(t time.Time) string { return pasttime.Format(t.Local()) }
 
-// Revision returns the revision that was current at the time p. If the cluster's history is disabled or does not cover p, the result
-// can be from a few seconds before p.
+// Revision returns the revision that was current at the time p. If the cluster's history is
+// disabled or does not cover p, the result can be from a few seconds before p.
 func (p PastTime) Revision(ctx context.Context, c *client.Client) (kv.Revision, error) {
 	rev, err := c.RevisionAtTime(ctx, p.Time)
 	if errors.Is(err, kv.ErrHistoryDisabled) || errors.Is(err, kv.ErrHistoryGap) || kv.CodeOf(err) == kv.Unsupported {
@@ -56,8 +56,8 @@ func (p PastTime) Revision(ctx context.Context, c *client.Client) (kv.Revision, 
 	return rev, nil
 }
 
-// EndOfSecond extends a time in whole seconds to the end of that second: 14:05:07 becomes 14:05:07.999. It does not change the zero
-// time, or a time with a fraction.
+// EndOfSecond extends a time in whole seconds to the end of that second: 14:05:07 becomes
+// 14:05:07.999. It does not change the zero time, or a time with a fraction.
 func (p PastTime) EndOfSecond() time.Time {
 	if p.IsZero() || p.Nanosecond() != 0 {
 		return p.Time
@@ -65,8 +65,9 @@ func (p PastTime) EndOfSecond() time.Time {
 	return p.Add(time.Second - time.Millisecond)
 }
 
-// NoteSameSecond prints a note if keys changed after the time p, but within the same second. This can surprise users: a change at
-// 12:00:00.5 is displayed as 12:00:00, yet a read at 12:00:00 does not see it. rev is the revision at the time p.
+// NoteSameSecond prints a note if keys changed after the time p, but within the same second. This
+// can surprise users: a change at 12:00:00.5 is displayed as 12:00:00, yet a read at 12:00:00 does
+// not see it. rev is the revision at the time p.
 func (p PastTime) NoteSameSecond(ctx context.Context, c *client.Client, stderr io.Writer, rev kv.Revision) {
 	if p.EndOfSecond().Equal(p.Time) {
 		return
@@ -76,14 +77,15 @@ func (p PastTime) NoteSameSecond(ctx context.Context, c *client.Client, stderr i
 	}
 }
 
-// AddStateFlags adds the flags --rev and --at, which select the state that a command reads. The command must
-// connect with [Env.WithState].
+// AddStateFlags adds the flags --rev and --at, which select the state that a command reads. The
+// command must connect with [Env.WithState].
 func (env *Env) AddStateFlags(flags *pflag.FlagSet, rev *flagvalue.NonNegative) {
 	flags.Var(rev, "rev", "read at this revision; 0 means the latest revision")
 	flags.Var(&env.at, "at", "read the state at this time: "+TimeFormats)
 }
 
-// WithState is like WithClient, for commands that can read past values. It converts the flag --at, if set, to a revision in *rev.
+// WithState is like WithClient, for commands that can read past values. It converts the flag --at,
+// if set, to a revision in *rev.
 func (env *Env) WithState(ctx context.Context, rev *kv.Revision, f func(context.Context, *State) error) error {
 	if !env.at.IsZero() && *rev != 0 {
 		return clierr.Usagef("--rev and --at cannot be combined")
@@ -102,7 +104,8 @@ func (env *Env) WithState(ctx context.Context, rev *kv.Revision, f func(context.
 		} else if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
 			return err
 		}
-		// Report the keys whose value at the requested revision is unknown. Reads through s have skipped them without an error.
+		// Report the keys whose value at the requested revision is unknown. Reads through s have
+		// skipped them without an error.
 		unknown, gaps := s.Missing()
 		if len(unknown) > 1 {
 			PrintUnknown(env.Err, unknown)
@@ -117,7 +120,8 @@ func (env *Env) WithState(ctx context.Context, rev *kv.Revision, f func(context.
 	})
 }
 
-// State reads keys at the current or a past revision. If the revision is compacted, State reads the keys from the cluster's history.
+// State reads keys at the current or a past revision. If the revision is compacted, State reads the
+// keys from the cluster's history.
 type State struct {
 	*history.Reader
 	client *client.Client
@@ -128,7 +132,8 @@ func (s *State) Schemas() kv.SchemaAdmin { return s.client }
 
 // Children is like [client.Client.Children].
 func (s *State) Children(ctx context.Context, r kv.ChildrenRequest) (kv.ChildrenResult, error) {
-	// Read a past revision through s instead of s.client, because s falls back to the on-disk history if the revision is compacted.
+	// Read a past revision through s instead of s.client, because s falls back to the on-disk
+	// history if the revision is compacted.
 	if r.Revision != 0 {
 		return kv.Children(ctx, s, r)
 	}
@@ -156,7 +161,8 @@ func PrintGaps(stderr io.Writer, gaps []kv.HistoryGap) {
 	}
 }
 
-// PrintUnknown prints the keys whose value at a past revision could not be determined, each with the reason.
+// PrintUnknown prints the keys whose value at a past revision could not be determined, each with
+// the reason.
 func PrintUnknown(stderr io.Writer, keys []kv.UnknownKey) {
 	for _, k := range keys {
 		fmt.Fprintf(stderr, "unknown: %s, because %s\n", output.Printable(k.Key), history.Reason(k.Reason.String()).Explain())

@@ -17,7 +17,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// authorName returns the name that the client sends as the author of its changes: the value of [envvar.Author], or else USER@HOST.
+// authorName returns the name that the client sends as the author of its changes: the value of
+// [envvar.Author], or else USER@HOST.
 func authorName() string {
 	if name := os.Getenv(envvar.Author); name != "" {
 		return name
@@ -33,8 +34,8 @@ func authorName() string {
 	return strings.TrimSuffix(name+"@"+host, "@")
 }
 
-// CommandLine returns a concord command line with args, which a hint can suggest to the user. It contains the connection flags of the
-// running command, except for secrets.
+// CommandLine returns a concord command line with args, which a hint can suggest to the user. It
+// contains the connection flags of the running command, except for secrets.
 func (env *Env) CommandLine(args ...string) string {
 	if env.command != nil {
 		env.command.Flags().Visit(func(f *pflag.Flag) {
@@ -61,7 +62,8 @@ func (env *Env) CommandLine(args ...string) string {
 	return line
 }
 
-// quoteArgument is like ShellQuote, but writes unprintable bytes as escapes, which bash and zsh accept.
+// quoteArgument is like ShellQuote, but writes unprintable bytes as escapes, which bash and zsh
+// accept.
 func quoteArgument(arg string) string {
 	if output.ReplaceUnprintable(arg) == arg && strings.ToValidUTF8(arg, "") == arg {
 		return output.ShellQuote(arg)
@@ -80,8 +82,8 @@ func quoteArgument(arg string) string {
 // hintTimeout is the time limit for a request whose result is needed only to print a hint.
 const hintTimeout = 2 * time.Second
 
-// historyStatus returns the status of the cluster's change history, for use in a hint to the user. It returns the zero value if s does not
-// support a history or does not respond.
+// historyStatus returns the status of the cluster's change history, for use in a hint to the user.
+// It returns the zero value if s does not support a history or does not respond.
 func historyStatus(ctx context.Context, s kv.KV) kv.HistoryStatus {
 	h, ok := s.(kv.History)
 	if !ok {
@@ -96,7 +98,8 @@ func historyStatus(ctx context.Context, s kv.KV) kv.HistoryStatus {
 	return status
 }
 
-// HintUndo prints the command that reverts a revision, if standard error is a terminal and the history is on.
+// HintUndo prints the command that reverts a revision, if standard error is a terminal and the
+// history is on.
 func (env *Env) HintUndo(ctx context.Context, s kv.KV, rev kv.Revision) {
 	if !output.IsTerminal(env.Err) {
 		return
@@ -110,8 +113,8 @@ func (env *Env) HintUndo(ctx context.Context, s kv.KV, rev kv.Revision) {
 	}
 }
 
-// HintPurge prints a hint that old values remain on disk after a compaction, and that 'concord purge' removes them. It prints nothing if
-// the cluster's change history is disabled.
+// HintPurge prints a hint that old values remain on disk after a compaction, and that 'concord
+// purge' removes them. It prints nothing if the cluster's change history is disabled.
 func (env *Env) HintPurge(ctx context.Context, s kv.KV) {
 	if historyStatus(ctx, s).Enabled {
 		fmt.Fprintln(env.Err, "The journal on disk keeps the old values. To remove those of a key, run 'concord purge KEY'.")

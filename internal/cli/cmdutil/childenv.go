@@ -16,8 +16,8 @@ import (
 	"github.com/concord-kv/concord/internal/sys/envvar"
 )
 
-// ConnectionVariables returns environment variables that pass this command's connection settings to a child process. The secrets in
-// --token and --user NAME:PASSWORD are never passed.
+// ConnectionVariables returns environment variables that pass this command's connection settings to
+// a child process. The secrets in --token and --user NAME:PASSWORD are never passed.
 func (env *Env) ConnectionVariables() (variables []string) {
 	set := func(name, value string) { variables = append(variables, name+"="+value) }
 	if p, _ := env.Profile(); p != nil {
@@ -29,8 +29,9 @@ func (env *Env) ConnectionVariables() (variables []string) {
 		set(envvar.Profile, p.Path)
 		return append(variables, env.callerVariables(p)...)
 	}
-	// If only flags configure the connection, pass the endpoints to the child process even if they are the default. Without a variable
-	// such as CONCORD_ENDPOINTS, the child would use a saved connection profile instead.
+	// If only flags configure the connection, pass the endpoints to the child process even if they
+	// are the default. Without a variable such as CONCORD_ENDPOINTS, the child would use a saved
+	// connection profile instead.
 	onlyFlags := env.changed(connectionFlags...) && ConnectionVariable() == ""
 	if onlyFlags || env.Endpoints != cmp.Or(os.Getenv(envvar.Endpoints), DefaultEndpoint) {
 		set(envvar.Endpoints, env.Endpoints)
@@ -44,8 +45,8 @@ func (env *Env) ConnectionVariables() (variables []string) {
 			set(f.env, absolute(*f.to))
 		}
 	}
-	// Pass the credentials from the flags to the child process as environment variables. Clear the other credential variables that
-	// would take precedence over them.
+	// Pass the credentials from the flags to the child process as environment variables. Clear the
+	// other credential variables that would take precedence over them.
 	switch c := env.credentials; {
 	case c.tokenFile != "":
 		set(envvar.Token, "")
@@ -59,16 +60,18 @@ func (env *Env) ConnectionVariables() (variables []string) {
 	return variables
 }
 
-// membersVariable is the environment variable that passes member addresses to a child process. Its value is ENDPOINTS;LEARNED: the
-// configured addresses, and those learned from the cluster. Learned addresses must stay out of CONCORD_ENDPOINTS, because commands such
-// as defrag act on every address there.
+// membersVariable is the environment variable that passes member addresses to a child process. Its
+// value is ENDPOINTS;LEARNED: the configured addresses, and those learned from the cluster. Learned
+// addresses must stay out of CONCORD_ENDPOINTS, because commands such as defrag act on every
+// address there.
 var membersVariable = envvar.LockMembers
 
-// learnWait limits how long a command waits to discover the members' addresses, which it passes to a child process.
+// learnWait limits how long a command waits to discover the members' addresses, which it passes to
+// a child process.
 const learnWait = 300 * time.Millisecond
 
-// MembersVariable returns an environment variable for a child process, as NAME=VALUE. The value contains the member addresses that the
-// client c has discovered.
+// MembersVariable returns an environment variable for a child process, as NAME=VALUE. The value
+// contains the member addresses that the client c has discovered.
 func (env *Env) MembersVariable(ctx context.Context, c *client.Client) string {
 	wait := learnWait
 	if len(c.Endpoints()) > 1 { // the child already survives the failure of a member
@@ -79,8 +82,9 @@ func (env *Env) MembersVariable(ctx context.Context, c *client.Client) string {
 	return membersVariable + "=" + env.Endpoints + ";" + strings.Join(c.LearnedEndpoints(ctx), ",")
 }
 
-// inheritMembers adds the member addresses that a parent concord command has discovered to env.Endpoints. It does so only if the parent
-// was configured with the same endpoints; see membersVariable.
+// inheritMembers adds the member addresses that a parent concord command has discovered to
+// env.Endpoints. It does so only if the parent was configured with the same endpoints; see
+// membersVariable.
 func (env *Env) inheritMembers(cmd *cobra.Command) {
 	learned, same := strings.CutPrefix(os.Getenv(membersVariable), env.Endpoints+";")
 	if same && learned != "" && Has(cmd, AnyMember) {
@@ -88,8 +92,9 @@ func (env *Env) inheritMembers(cmd *cobra.Command) {
 	}
 }
 
-// callerVariables returns an environment variable that keeps a child process from using the credentials in the profile p when flags
-// such as --user override them. It returns nil if no such flag is set.
+// callerVariables returns an environment variable that keeps a child process from using the
+// credentials in the profile p when flags such as --user override them. It returns nil if no such
+// flag is set.
 func (env *Env) callerVariables(p *profile.Profile) []string {
 	if !env.changed(credentialFlags...) && !env.changed("tls-cert", "tls-key") {
 		return nil // the child inherits the variable of this process
@@ -120,8 +125,8 @@ func absolute(path string) string {
 	return path
 }
 
-// ProfileVariables returns environment variables that keep a child process from using the connection profile of another cluster. It
-// returns nil if there are no profiles.
+// ProfileVariables returns environment variables that keep a child process from using the
+// connection profile of another cluster. It returns nil if there are no profiles.
 func (env *Env) ProfileVariables() []string {
 	if p, _ := env.Profile(); p == nil && len(profile.Names()) == 0 {
 		return nil

@@ -10,7 +10,8 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 )
 
-// DataDirCommand sets up a command that works on a data directory. The user names the directory with an argument or with --data-dir.
+// DataDirCommand sets up a command that works on a data directory. The user names the directory
+// with an argument or with --data-dir.
 func DataDirCommand(printer *Printer, cmd *cobra.Command, run func(dir string) error) *cobra.Command {
 	var dir string
 	cmd.Args = cobra.MaximumNArgs(1)
@@ -47,7 +48,8 @@ func NewGroup(use, short, long string, cmds ...*cobra.Command) *cobra.Command {
 	return group
 }
 
-// NormalizeFlagName returns the current name of a flag. It is the normalization function of all commands.
+// NormalizeFlagName returns the current name of a flag. It is the normalization function of all
+// commands.
 func NormalizeFlagName(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 	if current := RenamedFlags[name]; current != "" {
 		name = current

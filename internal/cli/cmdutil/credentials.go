@@ -38,8 +38,8 @@ func (env *Env) addCredentialFlags(flags *pflag.FlagSet) {
 		"log in with the JWT of a pod or a CI job: file:PATH, env:VARIABLE or github:AUDIENCE (CONCORD_JWT_SOURCE)")
 }
 
-// credentialVariables returns the first of these variables that is set: CONCORD_TOKEN, CONCORD_TOKEN_FILE, CONCORD_JWT_SOURCE,
-// CONCORD_USER.
+// credentialVariables returns the first of these variables that is set: CONCORD_TOKEN,
+// CONCORD_TOKEN_FILE, CONCORD_JWT_SOURCE, CONCORD_USER.
 func credentialVariables() credentials {
 	if token := os.Getenv(envvar.Token); token != "" {
 		return credentials{token: token}
@@ -53,7 +53,8 @@ func credentialVariables() credentials {
 	return credentials{user: os.Getenv(envvar.User)}
 }
 
-// resolve returns the credentials that c specifies: a user (NAME or NAME:PASSWORD), a token, or a JWT source. At most one of them is set.
+// resolve returns the credentials that c specifies: a user (NAME or NAME:PASSWORD), a token, or a
+// JWT source. At most one of them is set.
 func (c credentials) resolve() (user, token, jwtSource string, err error) {
 	switch {
 	case c.user != "" && c.token != "":
@@ -86,8 +87,8 @@ func (env *Env) setCredentials(cfg *client.Config) error {
 	return err
 }
 
-// ReadPassword splits a NAME:PASSWORD argument. For a plain NAME, it reads the password from the given environment variable, or prompts
-// for it. The suffix is shown after the name in the prompt.
+// ReadPassword splits a NAME:PASSWORD argument. For a plain NAME, it reads the password from the
+// given environment variable, or prompts for it. The suffix is shown after the name in the prompt.
 func (std Streams) ReadPassword(user, variable, suffix string) (name, password string, err error) {
 	name, password, found := strings.Cut(user, ":")
 	if found {
@@ -105,14 +106,14 @@ func (std Streams) ReadPassword(user, variable, suffix string) (name, password s
 	return name, password, err
 }
 
-// tokenLoader returns the function for [client.Config.LoadToken], which reads the token file again. It returns nil unless path is a regular
-// file, because a pipe cannot be read twice.
+// tokenLoader returns the function for [client.Config.LoadToken], which reads the token file again.
+// It returns nil unless path is a regular file, because a pipe cannot be read twice.
 func (env *Env) tokenLoader(path string) func() string {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 		return nil
 	}
-	// Do not use OpenInput, which exits the process if a signal arrives during the read. This process may hold a lock that it must
-	// release first.
+	// Do not use OpenInput, which exits the process if a signal arrives during the read. This
+	// process may hold a lock that it must release first.
 	open := func(path string) (io.Reader, func() error, error) {
 		f, err := os.Open(path)
 		return f, f.Close, err
@@ -149,7 +150,8 @@ func readTokenFile(path string, open func(string) (io.Reader, func() error, erro
 	return ReadFirstLine(f, "token file "+path+" is empty")
 }
 
-// ReadFirstLine returns the first line that is neither blank nor a comment. If there is none, it fails with the given message.
+// ReadFirstLine returns the first line that is neither blank nor a comment. If there is none, it
+// fails with the given message.
 func ReadFirstLine(r io.Reader, empty string) (string, error) {
 	line, err := textfile.FirstLine(r, textfile.Content)
 	if err != nil {
@@ -177,8 +179,8 @@ func ParseAccessToken(secret string) (kv.TokenID, error) {
 	return id, err
 }
 
-// ReadSecret prompts for a line that the terminal does not display. Without a terminal, it returns the first
-// line of standard input.
+// ReadSecret prompts for a line that the terminal does not display. Without a terminal, it returns
+// the first line of standard input.
 func (std Streams) ReadSecret(prompt string) (string, error) {
 	if terminal := output.Terminal(std.In); terminal != nil {
 		return promptPassword(terminal, std.Err, prompt)
@@ -224,8 +226,8 @@ func missingPassword(text string) error {
 			"'concord user add NAME --no-password' adds a user without a password.")
 }
 
-// promptPassword reads a password from the terminal without echoing it. If a signal arrives meanwhile, it restores the terminal
-// settings and ends the process.
+// promptPassword reads a password from the terminal without echoing it. If a signal arrives
+// meanwhile, it restores the terminal settings and ends the process.
 func promptPassword(terminal *os.File, out io.Writer, prompt string) (string, error) {
 	fd := int(terminal.Fd())
 	state, err := term.GetState(fd)

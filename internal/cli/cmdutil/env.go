@@ -1,4 +1,5 @@
-// Package cmdutil contains what the commands share: streams, common flags and arguments, and the connection to the cluster.
+// Package cmdutil contains what the commands share: streams, common flags and arguments, and the
+// connection to the cluster.
 package cmdutil
 
 import (
@@ -41,10 +42,12 @@ type Env struct {
 	at          PastTime // see AddStateFlags
 }
 
-// NewEnv returns an [Env] for one CLI command. Use [Env.Command] to register the flags that configure it.
+// NewEnv returns an [Env] for one CLI command. Use [Env.Command] to register the flags that
+// configure it.
 func NewEnv(std Streams) *Env { return &Env{Printer: Printer{Streams: std}} }
 
-// Command adds the connection flags and the flag --output to cmd, makes cmd call run, and returns cmd.
+// Command adds the connection flags and the flag --output to cmd, makes cmd call run, and returns
+// cmd.
 func (env *Env) Command(cmd *cobra.Command, formats []string, run func(ctx context.Context, args []string) error) *cobra.Command {
 	env.AddConnectionFlags(cmd)
 	env.AddOutputFlag(cmd, formats...)
@@ -52,8 +55,8 @@ func (env *Env) Command(cmd *cobra.Command, formats []string, run func(ctx conte
 	return cmd
 }
 
-// AddConnectionFlags adds the flags for connecting to a cluster, such as --endpoints. If the first argument of cmd is a key or prefix,
-// it also enables shell completion for that argument.
+// AddConnectionFlags adds the flags for connecting to a cluster, such as --endpoints. If the first
+// argument of cmd is a key or prefix, it also enables shell completion for that argument.
 func (env *Env) AddConnectionFlags(cmd *cobra.Command) {
 	endpoints := os.Getenv(envvar.Endpoints)
 	if endpoints == "" {
@@ -154,7 +157,8 @@ func (env *Env) WithClient(ctx context.Context, f func(context.Context, *client.
 	return f(env.Paced(ctx), c)
 }
 
-// Paced returns a context with which calls wait when they reach a rate limit, instead of failing. The reason for the wait is printed.
+// Paced returns a context with which calls wait when they reach a rate limit, instead of failing.
+// The reason for the wait is printed.
 func (env *Env) Paced(ctx context.Context) context.Context {
 	return retry.PacedWithReport(ctx, func(err error) { fmt.Fprintf(env.Err, "waiting: %s\n", output.ReplaceUnprintable(err.Error())) })
 }

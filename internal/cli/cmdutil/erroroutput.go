@@ -13,14 +13,15 @@ import (
 	"github.com/concord-kv/concord/internal/cli/output"
 )
 
-// daemonWait is how long to wait for the end of a program's error output after the program has exited. The limit is needed because a daemon
-// that the program has started can keep the pipe open.
+// daemonWait is how long to wait for the end of a program's error output after the program has
+// exited. The limit is needed because a daemon that the program has started can keep the pipe open.
 const daemonWait = time.Second
 
-// CaptureErrors records the last few kilobytes that cmd writes to standard error, while still passing them on. To get them, call the
-// returned function once, after the program has exited.
+// CaptureErrors records the last few kilobytes that cmd writes to standard error, while still
+// passing them on. To get them, call the returned function once, after the program has exited.
 func CaptureErrors(cmd *exec.Cmd) (end func() string, err error) {
-	// Capture nothing if standard error is a terminal. Capturing would make the program see a pipe instead of the terminal.
+	// Capture nothing if standard error is a terminal. Capturing would make the program see a pipe
+	// instead of the terminal.
 	if output.IsTerminal(cmd.Stderr) {
 		return func() string { return "" }, nil
 	}
@@ -42,8 +43,8 @@ type errorOutput struct {
 	tail []byte
 }
 
-// copy copies a child process's error output from the pipe r to w, and keeps the last bytes in e.tail. If a write to w fails, copy
-// closes the pipe, so that the child's writes fail too.
+// copy copies a child process's error output from the pipe r to w, and keeps the last bytes in
+// e.tail. If a write to w fails, copy closes the pipe, so that the child's writes fail too.
 func (e *errorOutput) copy(w io.Writer, r *os.File) {
 	defer close(e.copied)
 	defer r.Close()

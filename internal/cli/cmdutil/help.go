@@ -45,8 +45,9 @@ func FlagGroup(f *pflag.Flag) string {
 	return commandFlags
 }
 
-// UsageFunc returns a cobra usage function that prints a command's flags in groups, and refers to related help topics. For a command
-// with subcommands, the returned function just calls standard(cmd).
+// UsageFunc returns a cobra usage function that prints a command's flags in groups, and refers to
+// related help topics. For a command with subcommands, the returned function just calls
+// standard(cmd).
 func UsageFunc(standard func(*cobra.Command) error) func(*cobra.Command) error {
 	return func(cmd *cobra.Command) error {
 		if cmd.HasAvailableSubCommands() {
@@ -83,15 +84,18 @@ func UsageFunc(standard func(*cobra.Command) error) func(*cobra.Command) error {
 // ExitCodesReference is the last line of the help of a command.
 const ExitCodesReference = "'concord help exit-codes' lists the exit codes.\n"
 
-// IsConnectionFlag reports whether f is one of the flags that 'concord help connection' describes. It returns false if f is nil.
+// IsConnectionFlag reports whether f is one of the flags that 'concord help connection' describes.
+// It returns false if f is nil.
 func IsConnectionFlag(f *pflag.Flag) bool {
 	return f != nil && slices.Contains(f.Annotations[groupKey], clientFlags)
 }
 
-// ShowFlag lists a connection flag among the command's own flags in the help of cmd. Use it if the flag has a special meaning for cmd.
+// ShowFlag lists a connection flag among the command's own flags in the help of cmd. Use it if the
+// flag has a special meaning for cmd.
 func ShowFlag(cmd *cobra.Command, name string) { SetFlagGroup(commandFlags, cmd.Flag(name)) }
 
-// HelpTopics returns the pages of 'concord help TOPIC', which describe subjects that many commands share.
+// HelpTopics returns the pages of 'concord help TOPIC', which describe subjects that many commands
+// share.
 func HelpTopics() []*cobra.Command {
 	var connecting cobra.Command
 	NewEnv(Streams{}).AddConnectionFlags(&connecting)

@@ -10,8 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// readHiddenLine reads a line that the terminal does not display. Unlike term.ReadPassword, it returns at Ctrl-D. It also disables the echo
-// again after Ctrl-Z and fg, because the shell changes the terminal settings in the meantime.
+// readHiddenLine reads a line that the terminal does not display. Unlike term.ReadPassword, it
+// returns at Ctrl-D. It also disables the echo again after Ctrl-Z and fg, because the shell changes
+// the terminal settings in the meantime.
 func readHiddenLine(fd int) ([]byte, error) {
 	previous, err := unix.IoctlGetTermios(fd, unix.TCGETS)
 	if err != nil {

@@ -17,8 +17,9 @@ func Identity(ctx context.Context, c *client.Client) (id wire.Identity, err erro
 	return id, err
 }
 
-// Target returns the data with which a join token or login code identifies the cluster: its ID, the hash of its CA's public key, and
-// its endpoints. Target also returns the member list. Pass the result of [Identity] as id.
+// Target returns the data with which a join token or login code identifies the cluster: its ID, the
+// hash of its CA's public key, and its endpoints. Target also returns the member list. Pass the
+// result of [Identity] as id.
 func Target(ctx context.Context, c *client.Client, id *wire.Identity) (t invitation.Target, members []kv.Member, err error) {
 	cluster, err := strconv.ParseUint(id.Cluster, 16, 64)
 	pin, pinErr := hex.DecodeString(id.Pin)
@@ -31,8 +32,9 @@ func Target(ctx context.Context, c *client.Client, id *wire.Identity) (t invitat
 	return invitation.Target{Cluster: kv.ClusterID(cluster), Pin: [len(t.Pin)]byte(pin), Endpoints: endpoints}, members, err
 }
 
-// Interleave returns the first address of each member, then all second addresses, and so on. With this order, as many members as possible
-// remain if the list is truncated to fit into a join token or login code.
+// Interleave returns the first address of each member, then all second addresses, and so on. With
+// this order, as many members as possible remain if the list is truncated to fit into a join token
+// or login code.
 func Interleave(members []kv.Member, addrsOf func(kv.Member) []string) (all []string) {
 	for rank, more := 0, true; more; rank++ {
 		more = false

@@ -59,8 +59,8 @@ func (f *RangeFlags) Range(args []string) (key, end []byte, err error) {
 	return KeyRange([]byte(args[0]), end, f.Prefix, f.FromKey)
 }
 
-// RangeToDelete is like [RangeFlags.Range], but rejects an empty prefix unless the user gave --all. An unset shell variable could
-// otherwise delete all keys.
+// RangeToDelete is like [RangeFlags.Range], but rejects an empty prefix unless the user gave --all.
+// An unset shell variable could otherwise delete all keys.
 func (f *RangeFlags) RangeToDelete(args []string, all bool) (key, end []byte, err error) {
 	switch {
 	case f.Prefix && args[0] == "" && !all:
@@ -149,8 +149,9 @@ func CheckKey(what, key string) error {
 	)
 }
 
-// CheckNoPattern returns an error if a slash-separated segment of prefix ends with *. The * is not a wildcard, so a quota or schema with
-// such a prefix would apply only to keys that contain this character.
+// CheckNoPattern returns an error if a slash-separated segment of prefix ends with *. The * is not
+// a wildcard, so a quota or schema with such a prefix would apply only to keys that contain this
+// character.
 func CheckNoPattern(prefix string) error {
 	if !strings.Contains(prefix+"/", "*/") {
 		return nil

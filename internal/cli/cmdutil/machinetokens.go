@@ -16,7 +16,8 @@ func FilterTokens(all []kv.AccessToken, keep func(*kv.AccessToken) bool) []kv.Ac
 	return slices.DeleteFunc(slices.Clone(all), func(t kv.AccessToken) bool { return !keep(&t) })
 }
 
-// TokenNames returns the name of each token, or its ID if it has no name. 'concord token revoke' accepts both as an argument.
+// TokenNames returns the name of each token, or its ID if it has no name. 'concord token revoke'
+// accepts both as an argument.
 func TokenNames(tokens []kv.AccessToken) []string {
 	names := make([]string, len(tokens))
 	for i, t := range tokens {
@@ -28,7 +29,8 @@ func TokenNames(tokens []kv.AccessToken) []string {
 // NameList returns names for a message.
 func NameList(names []string) string { return output.ReplaceUnprintable(strings.Join(names, ", ")) }
 
-// CredentialsOf returns the unused join tokens that a machine has created, followed by its root tokens.
+// CredentialsOf returns the unused join tokens that a machine has created, followed by its root
+// tokens.
 func CredentialsOf(machine string, all []kv.AccessToken) []kv.AccessToken {
 	own := FilterTokens(all, func(t *kv.AccessToken) bool { return machine != "" && t.MachineName() == machine })
 	joins := FilterTokens(all, func(t *kv.AccessToken) bool {
@@ -37,8 +39,8 @@ func CredentialsOf(machine string, all []kv.AccessToken) []kv.AccessToken {
 	return append(joins, own...)
 }
 
-// RevokeTokens revokes tokens. The caller's own token, whose secret is callerToken, is revoked last.
-// RevokeTokens continues after an error, and returns the first error.
+// RevokeTokens revokes tokens. The caller's own token, whose secret is callerToken, is revoked
+// last. RevokeTokens continues after an error, and returns the first error.
 func RevokeTokens(ctx context.Context, store kv.AccessTokenStore, tokens []kv.AccessToken, callerToken string) (
 	revoked, remaining []kv.AccessToken, failure error,
 ) {

@@ -8,11 +8,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// PrefixReader reads all keys with a prefix in pages, at one revision. It omits the reserved keys, unless the
-// prefix selects them.
+// PrefixReader reads all keys with a prefix in pages, at one revision. It omits the reserved keys,
+// unless the prefix selects them.
 type PrefixReader struct {
 	Prefix []byte
-	// Revision is the store revision at which the keys are read. If it is 0, the first read sets it to the current revision.
+	// Revision is the store revision at which the keys are read. If it is 0, the first read sets it
+	// to the current revision.
 	Revision kv.Revision
 	Level    kv.ReadLevel
 	KeysOnly bool

@@ -24,8 +24,8 @@ type Printer struct {
 // NewPrinter returns the Printer for a new command that does not connect to a cluster.
 func NewPrinter(std Streams) *Printer { return &Printer{Streams: std} }
 
-// PrintValue prints its first argument as JSON if the output format is json or jsonl. Otherwise it prints its second argument as a line
-// of text.
+// PrintValue prints its first argument as JSON if the output format is json or jsonl. Otherwise it
+// prints its second argument as a line of text.
 func (printer *Printer) PrintValue(result any, value string) error {
 	switch printer.Format {
 	case "json":
@@ -37,8 +37,8 @@ func (printer *Printer) PrintValue(result any, value string) error {
 	return err
 }
 
-// PrintNames fetches a list of names with the given function, and prints one name per line. JSON output puts the list in the given
-// field, as in {"users": [...], "revision": 7}.
+// PrintNames fetches a list of names with the given function, and prints one name per line. JSON
+// output puts the list in the given field, as in {"users": [...], "revision": 7}.
 func (env *Env) PrintNames(
 	ctx context.Context, field string, list func(context.Context, *client.Client) ([]string, kv.Header, error),
 ) error {
@@ -59,8 +59,8 @@ func (env *Env) PrintNames(
 	})
 }
 
-// ResultFormats lists the output formats for commands that print a single result. TableFormats lists those for commands that print a
-// list.
+// ResultFormats lists the output formats for commands that print a single result. TableFormats
+// lists those for commands that print a list.
 var (
 	ResultFormats = []string{"value", "json"}
 	TableFormats  = []string{"table", "json", "jsonl", "value"}

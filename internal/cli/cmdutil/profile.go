@@ -15,8 +15,8 @@ import (
 	"github.com/concord-kv/concord/internal/sys/envvar"
 )
 
-// These flags and variables describe a connection. If one of them is set, a command does not use the default profile; it uses only a
-// profile that the user names explicitly.
+// These flags and variables describe a connection. If one of them is set, a command does not use
+// the default profile; it uses only a profile that the user names explicitly.
 var (
 	credentialFlags     = []string{"user", "token", "token-file", "jwt-source"}
 	securityFlags       = append([]string{"tls-ca", "tls-cert", "tls-key", "tls-server-name"}, credentialFlags...)
@@ -32,7 +32,8 @@ func ClientVariables() []string {
 	return append([]string{envvar.Password, envvar.Profile, envvar.ProfileDir, envvar.ProfileCaller}, connectionVariables...)
 }
 
-// profileChoice holds the value of the flag --profile, and caches the profile that [Env.Profile] has loaded.
+// profileChoice holds the value of the flag --profile, and caches the profile that [Env.Profile]
+// has loaded.
 type profileChoice struct {
 	flag     string
 	selected bool
@@ -40,7 +41,8 @@ type profileChoice struct {
 	err      error
 }
 
-// profileAnnotation is the key of the cobra annotation that stores the name of the profile that a command uses.
+// profileAnnotation is the key of the cobra annotation that stores the name of the profile that a
+// command uses.
 const profileAnnotation = "profile"
 
 func (env *Env) changed(flags ...string) bool {
@@ -53,11 +55,11 @@ func (env *Env) HasSecurityFlags() bool { return env.changed(securityFlags...) }
 // HasEndpointsFlag reports whether the command line contains --endpoints.
 func (env *Env) HasEndpointsFlag() bool { return env.changed("endpoints") }
 
-// ConnectionVariable looks for an environment variable that configures the connection. It returns the name of the first one that is
-// set, or "".
+// ConnectionVariable looks for an environment variable that configures the connection. It returns
+// the name of the first one that is set, or "".
 //
-// An empty value counts as set. It can come from a script that has failed to compute its endpoints. Such a script must not fall back to
-// the cluster of the default profile.
+// An empty value counts as set. It can come from a script that has failed to compute its endpoints.
+// Such a script must not fall back to the cluster of the default profile.
 func ConnectionVariable() string {
 	for _, name := range connectionVariables {
 		if _, set := os.LookupEnv(name); set {
@@ -67,8 +69,8 @@ func ConnectionVariable() string {
 	return ""
 }
 
-// Profile returns the profile that the command uses, or nil. The first call replaces [Env.Endpoints] with those of the
-// profile, unless --endpoints is set.
+// Profile returns the profile that the command uses, or nil. The first call replaces
+// [Env.Endpoints] with those of the profile, unless --endpoints is set.
 func (env *Env) Profile() (*profile.Profile, error) {
 	c := &env.profile
 	if c.selected || env.flags == nil {
@@ -93,7 +95,8 @@ func (env *Env) Profile() (*profile.Profile, error) {
 	return c.loaded, c.err
 }
 
-// followProfile makes a client read its token and its endpoints again after a failure, if they come from the profile.
+// followProfile makes a client read its token and its endpoints again after a failure, if they come
+// from the profile.
 func (env *Env) followProfile(cfg *client.Config) {
 	first := env.profile.loaded.Original()
 	if cfg.Token == first.Token && cfg.LoadToken == nil {
@@ -130,8 +133,8 @@ func (env *Env) profileName() (string, error) {
 	return profile.Default()
 }
 
-// selectProfile is a hook that selects the profile before cmd runs. It ignores an error, because the command
-// reports that error when it connects.
+// selectProfile is a hook that selects the profile before cmd runs. It ignores an error, because
+// the command reports that error when it connects.
 func (env *Env) selectProfile(cmd *cobra.Command, _ []string) {
 	if p, _ := env.Profile(); p != nil {
 		if cmd.Annotations == nil {
@@ -146,8 +149,8 @@ func completeProfile(*cobra.Command, []string, string) ([]string, cobra.ShellCom
 	return profile.Names(), cobra.ShellCompDirectiveDefault
 }
 
-// OverrideProfile returns a copy of p in which the connection flags replace the corresponding fields.
-// password is the password from --user NAME:PASSWORD, or nil.
+// OverrideProfile returns a copy of p in which the connection flags replace the corresponding
+// fields. password is the password from --user NAME:PASSWORD, or nil.
 func (env *Env) OverrideProfile(p profile.Profile) (_ *profile.Profile, password *string, err error) {
 	if env.HasEndpointsFlag() {
 		p.Endpoints = splitEndpoints(env.Endpoints)
@@ -177,7 +180,8 @@ func (env *Env) OverrideProfile(p profile.Profile) (_ *profile.Profile, password
 	return &p, password, nil
 }
 
-// ProfileOfFlags builds a profile from the connection flags and variables. The name and the ID of the cluster are not set in it.
+// ProfileOfFlags builds a profile from the connection flags and variables. The name and the ID of
+// the cluster are not set in it.
 func (env *Env) ProfileOfFlags() (p *profile.Profile, password *string, err error) {
 	t := env.clientTLS
 	base := profile.Profile{Endpoints: splitEndpoints(env.Endpoints), ServerName: t.serverName, Cert: absolute(t.cert), Key: absolute(t.key)}
@@ -203,8 +207,8 @@ func readAuthorities(path string) (string, error) {
 	return certs.ReadCertificates(path)
 }
 
-// ProfileConfig returns the configuration of a client for p. If p has a user and password is nil, the password
-// is read from CONCORD_PASSWORD or the terminal.
+// ProfileConfig returns the configuration of a client for p. If p has a user and password is nil,
+// the password is read from CONCORD_PASSWORD or the terminal.
 func (env *Env) ProfileConfig(p *profile.Profile, password *string) (cfg client.Config, err error) {
 	if cfg, err = env.baseConfig(p.Endpoints); err != nil {
 		return cfg, err

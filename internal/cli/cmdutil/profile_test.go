@@ -53,7 +53,8 @@ func TestProfileAndChildVariables(t *testing.T) {
 	}
 }
 
-// brokenMembers records which addresses a client dials. Its listeners close each connection, so the client tries all its endpoints.
+// brokenMembers records which addresses a client dials. Its listeners close each connection, so the
+// client tries all its endpoints.
 type brokenMembers struct {
 	mu        sync.Mutex
 	contacted []string

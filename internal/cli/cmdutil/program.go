@@ -13,7 +13,8 @@ import (
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 )
 
-// WriteTemporary writes a value to a new file that only this user can read. For pattern, see [os.CreateTemp].
+// WriteTemporary writes a value to a new file that only this user can read. For pattern, see
+// [os.CreateTemp].
 func WriteTemporary(pattern string, value []byte) (path string, err error) {
 	f, err := os.CreateTemp("", pattern)
 	if err != nil {
@@ -53,8 +54,8 @@ func ProgramArgs(cmd *cobra.Command, args []string) (name string, program []stri
 	return args[0], program, nil
 }
 
-// ProgramResult returns an error that makes this process exit with the same code as its child process, or nil for code 0. Pass it the
-// results of [childprocess.Run].
+// ProgramResult returns an error that makes this process exit with the same code as its child
+// process, or nil for code 0. Pass it the results of [childprocess.Run].
 func ProgramResult(ctx context.Context, std Streams, program string, status childprocess.Status, err error) error {
 	if err != nil && ctx.Err() == nil {
 		fmt.Fprintf(std.Err, "concord: start %s: %v\n", program, err)

@@ -14,10 +14,11 @@ import (
 )
 
 const (
-	// quorumTimeout limits the read that shows whether the cluster has a quorum. It is longer than an election.
+	// quorumTimeout limits the read that shows whether the cluster has a quorum. It is longer than
+	// an election.
 	quorumTimeout = 4 * time.Second
-	// secondReadAfter is how long a quorum check waits before it sends its read again. By then, the client may have switched from a
-	// member without a leader to a healthy one.
+	// secondReadAfter is how long a quorum check waits before it sends its read again. By then, the
+	// client may have switched from a member without a leader to a healthy one.
 	secondReadAfter = quorumTimeout - time.Second
 	// quorumInterval is the time between two quorum checks of a command that watches keys.
 	quorumInterval = 3 * time.Second
@@ -32,9 +33,9 @@ func CheckConnection(ctx context.Context, s kv.KV, key []byte) error {
 	return err
 }
 
-// CheckQuorum tests for a quorum with a linearizable read of key, which the caller must be permitted to read. It returns
-// [kv.ErrNoLeader] if no endpoint can serve the read. Two more specific errors are returned unchanged: [client.ErrOtherCluster] and
-// [kv.ErrTokenSuspended].
+// CheckQuorum tests for a quorum with a linearizable read of key, which the caller must be
+// permitted to read. It returns [kv.ErrNoLeader] if no endpoint can serve the read. Two more
+// specific errors are returned unchanged: [client.ErrOtherCluster] and [kv.ErrTokenSuspended].
 func CheckQuorum(ctx context.Context, s kv.KV, key []byte) error {
 	ctx, cancel := context.WithTimeout(retry.Unpaced(ctx), quorumTimeout)
 	defer cancel()
@@ -54,8 +55,9 @@ func CheckQuorum(ctx context.Context, s kv.KV, key []byte) error {
 	return kv.ErrNoLeader
 }
 
-// ReportOutages calls [CheckQuorum] periodically until stop is called, and prints one warning per outage and cause. A watch alone cannot
-// detect an outage, because it retries silently, and a member that is cut off from the majority still sends progress notifications.
+// ReportOutages calls [CheckQuorum] periodically until stop is called, and prints one warning per
+// outage and cause. A watch alone cannot detect an outage, because it retries silently, and a
+// member that is cut off from the majority still sends progress notifications.
 func ReportOutages(ctx context.Context, w io.Writer, s kv.KV, key []byte) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup

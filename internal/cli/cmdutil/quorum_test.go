@@ -52,7 +52,8 @@ func TestCheckQuorum(t *testing.T) {
 	}
 }
 
-// restoredCluster is stopped for ten seconds, and then has another cluster ID than the client expects.
+// restoredCluster is stopped for ten seconds, and then has another cluster ID than the client
+// expects.
 type restoredCluster struct {
 	kv.KV
 	stopped time.Time

@@ -14,7 +14,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// RemoveRuleCommand returns the command 'concord quota rm' or 'concord schema rm'. noun is "quota" or "schema".
+// RemoveRuleCommand returns the command 'concord quota rm' or 'concord schema rm'. noun is "quota"
+// or "schema".
 func RemoveRuleCommand(std Streams, noun string, remove func(*client.Client, context.Context, string) error) *cobra.Command {
 	env := NewEnv(std)
 	return env.Command(&cobra.Command{
@@ -42,16 +43,16 @@ func PrintViolations(w io.Writer, all []kv.Violation) {
 	}
 }
 
-// WarnOfViolations prints a warning if the given writes violate a schema that is not enforced. Enforced schemas need no warning,
-// because the cluster rejects the writes.
+// WarnOfViolations prints a warning if the given writes violate a schema that is not enforced.
+// Enforced schemas need no warning, because the cluster rejects the writes.
 func (env *Env) WarnOfViolations(ctx context.Context, s kv.KV, writes []kv.Op) {
 	if all := Violations(ctx, s, writes); len(all) > 0 && all[0].Warn {
 		PrintViolations(env.Err, all)
 	}
 }
 
-// Violations asks the cluster which schema rules the writes would violate. The result is only for messages: it is empty if the server does
-// not support this check, as with etcd and older members.
+// Violations asks the cluster which schema rules the writes would violate. The result is only for
+// messages: it is empty if the server does not support this check, as with etcd and older members.
 func Violations(ctx context.Context, s kv.KV, writes []kv.Op) (all []kv.Violation) {
 	if admin, ok := s.(kv.SchemaAdmin); ok {
 		ctx, cancel := context.WithTimeout(ctx, hintTimeout)

@@ -53,7 +53,8 @@ type applyOptions struct {
 	wait                        time.Duration
 	undoIf                      []string
 	schemaFile                  string
-	// schema is the content of schemaFile, and oldSchema is the schema that the cluster currently stores. Both can be nil.
+	// schema is the content of schemaFile, and oldSchema is the schema that the cluster currently
+	// stores. Both can be nil.
 	schema, oldSchema *kv.Schema
 }
 
@@ -107,8 +108,8 @@ func NewApplyCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-// noFileArguments rejects positional arguments. They usually occur because the shell has expanded a pattern
-// such as *.yaml to several files.
+// noFileArguments rejects positional arguments. They usually occur because the shell has expanded a
+// pattern such as *.yaml to several files.
 func noFileArguments(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
@@ -163,15 +164,16 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 		if o.check || o.dryRun {
 			return o.judgePlan(ctx, env, s, p)
 		}
-		// Even if no key changes, check that the applications have accepted the configuration. Otherwise, a CI pipeline that failed
-		// because of a rejected configuration would pass when it is simply run again.
+		// Even if no key changes, check that the applications have accepted the configuration.
+		// Otherwise, a CI pipeline that failed because of a rejected configuration would pass when
+		// it is simply run again.
 		readers, err := startRollout(ctx, env, s, o, p)
 		return cmp.Or(err, readers.await(ctx, p, 0))
 	})
 }
 
-// judgePlan implements --check and --dry-run. With --check, it returns an error if the keys differ from the files. With --dry-run, it
-// returns an error if the cluster would reject the plan.
+// judgePlan implements --check and --dry-run. With --check, it returns an error if the keys differ
+// from the files. With --dry-run, it returns an error if the cluster would reject the plan.
 func (o *applyOptions) judgePlan(ctx context.Context, env *cmdutil.Env, c *client.Client, p *apply.Plan) error {
 	differs := len(p.Changes) > 0 || len(p.Retained) > 0
 	if o.check && differs {
@@ -196,8 +198,8 @@ func (o *applyOptions) judgePlan(ctx context.Context, env *cmdutil.Env, c *clien
 	return checkRoom(ctx, c, p)
 }
 
-// checkRoom returns an error if the changes in p exceed the request size limit, a quota, or the cluster's free space. The server-side
-// dry run ([rehearse]) does not check these limits.
+// checkRoom returns an error if the changes in p exceed the request size limit, a quota, or the
+// cluster's free space. The server-side dry run ([rehearse]) does not check these limits.
 func checkRoom(ctx context.Context, c *client.Client, p *apply.Plan) error {
 	limits, err := c.RequestLimits(ctx)
 	if cannotAsk(err) { // rehearse has already printed a note that no member has checked the change
@@ -269,14 +271,15 @@ type jsonChange struct {
 	OldBase64 string  `json:"old_base64,omitempty"`
 	New       *string `json:"new,omitempty"`
 	NewBase64 string  `json:"new_base64,omitempty"`
-	// Temporary is true if the existing key has a lease or a TTL. Applying the configuration makes such a key permanent.
+	// Temporary is true if the existing key has a lease or a TTL. Applying the configuration makes
+	// such a key permanent.
 	Temporary bool `json:"temporary,omitempty"`
 	// Hidden is true if the values are omitted.
 	Hidden bool `json:"hidden,omitempty"`
 }
 
-// printChanges prints the keys that the plan p creates, updates or deletes. revision is the revision at which the plan was written, or
-// 0 if nothing was written.
+// printChanges prints the keys that the plan p creates, updates or deletes. revision is the
+// revision at which the plan was written, or 0 if nothing was written.
 func printChanges(printer *cmdutil.Printer, p *apply.Plan, revision kv.Revision) error {
 	if printer.Format != "json" {
 		for _, c := range p.Changes {
@@ -309,7 +312,8 @@ func printChanges(printer *cmdutil.Printer, p *apply.Plan, revision kv.Revision)
 }
 
 func changeText(printer *cmdutil.Printer, c apply.Change) (text string) {
-	// Do not print the text of a new schema: its many lines would make the changed settings hard to find.
+	// Do not print the text of a new schema: its many lines would make the changed settings hard to
+	// find.
 	if c.Old == nil && schemakey.Is([]byte(c.Key)) {
 		return "+ " + output.Printable([]byte(c.Key)) + ": a new schema\n"
 	}

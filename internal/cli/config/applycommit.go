@@ -69,8 +69,8 @@ func cannotWrite(err error) bool {
 	return kv.CodeOf(err) == kv.PermissionDenied || errors.Is(err, kv.ErrNoSpace) || apply.IsTooLarge(err)
 }
 
-// commitChecked commits the changes of 'concord apply'. If another client has written related keys since the schema check, it repeats
-// the check and retries.
+// commitChecked commits the changes of 'concord apply'. If another client has written related keys
+// since the schema check, it repeats the check and retries.
 func commitChecked(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions, file *configfile.File,
 	shown *apply.Plan,
 ) (revision kv.Revision, err error) {
@@ -92,8 +92,8 @@ func commitChecked(ctx context.Context, env *cmdutil.Env, c *client.Client, o *a
 		case apply.IsTooLarge(err):
 			reason = "it has too many keys"
 		}
-		// As a last resort, commit the plan without its dependence on the keys that the schema check has read. Concurrent writes to
-		// those keys then go unnoticed.
+		// As a last resort, commit the plan without its dependence on the keys that the schema
+		// check has read. Concurrent writes to those keys then go unnoticed.
 		if reason == "" || !p.DropDependence() {
 			return revision, err
 		}
@@ -104,8 +104,8 @@ func commitChecked(ctx context.Context, env *cmdutil.Env, c *client.Client, o *a
 	}
 }
 
-// checkAgain plans the changes again from the current keys, and validates them against the schemas. It fails if the changes differ from
-// the plan that was shown to the user.
+// checkAgain plans the changes again from the current keys, and validates them against the schemas.
+// It fails if the changes differ from the plan that was shown to the user.
 func checkAgain(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions, file *configfile.File,
 	shown *apply.Plan,
 ) (*apply.Plan, error) {

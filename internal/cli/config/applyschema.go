@@ -14,7 +14,8 @@ import (
 // schemaKeyLevel is the feature level from which a transaction can change a schema.
 const schemaKeyLevel = 4
 
-// loadSchema reads and compiles the --schema file. If the prefix already has a schema, the new one inherits its options.
+// loadSchema reads and compiles the --schema file. If the prefix already has a schema, the new one
+// inherits its options.
 func (o *applyOptions) loadSchema(ctx context.Context, env *cmdutil.Env, c *client.Client) error {
 	if o.schemaFile == "" {
 		return nil
@@ -44,8 +45,8 @@ func (o *applyOptions) prepareSchema(ctx context.Context, c *client.Client, p *a
 	if !p.SchemaLacksKey {
 		return nil
 	}
-	// Set the old schema again, so that the cluster also stores it as a key (see package schemakey). 'concord undo' needs that key to
-	// restore the schema.
+	// Set the old schema again, so that the cluster also stores it as a key (see package
+	// schemakey). 'concord undo' needs that key to restore the schema.
 	if err := c.SetSchema(ctx, *o.oldSchema); err != nil {
 		return fmt.Errorf("record the old schema: %w", err)
 	}

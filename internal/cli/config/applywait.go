@@ -20,17 +20,18 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// rollout waits until the applications have accepted or rejected a change of their configuration. It implements the flags --wait and
-// --undo-if. A nil rollout does not wait.
+// rollout waits until the applications have accepted or rejected a change of their configuration.
+// It implements the flags --wait and --undo-if. A nil rollout does not wait.
 type rollout struct {
 	env    *cmdutil.Env
 	client *client.Client
 	*applyOptions
-	// readers lists the applications that read the configuration. It is fetched just before the change is written, and updated
-	// afterwards. An application that disappears stays in the list, because the change may have made it exit.
+	// readers lists the applications that read the configuration. It is fetched just before the
+	// change is written, and updated afterwards. An application that disappears stays in the list,
+	// because the change may have made it exit.
 	readers []seenReader
-	// unproven is true if an application named in --undo-if has not accepted the old configuration. An undo might then restore a
-	// configuration that does not work.
+	// unproven is true if an application named in --undo-if has not accepted the old configuration.
+	// An undo might then restore a configuration that does not work.
 	unproven bool
 }
 
@@ -46,7 +47,8 @@ func (r *seenReader) label() string {
 	return fmt.Sprintf("%s (%s)", name, r.Instance)
 }
 
-// newRollout looks up the applications that read the configuration. It fails if --undo-if is set but matches none of them.
+// newRollout looks up the applications that read the configuration. It fails if --undo-if is set
+// but matches none of them.
 func newRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions) (*rollout, error) {
 	r := &rollout{env: env, client: c, applyOptions: o}
 	if err := r.refresh(ctx); err != nil {
@@ -59,8 +61,8 @@ func newRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *appl
 	return r, nil
 }
 
-// startRollout finds the applications that must accept the new configuration. Call it before writing that configuration. It returns nil
-// without --wait.
+// startRollout finds the applications that must accept the new configuration. Call it before
+// writing that configuration. It returns nil without --wait.
 func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions, p *apply.Plan) (*rollout, error) {
 	if o.wait == 0 {
 		return nil, nil
@@ -71,8 +73,8 @@ func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *ap
 	}
 	limited, cancel := context.WithTimeout(ctx, r.wait)
 	defer cancel()
-	// Wait until the applications have accepted or rejected the current configuration. It is what --undo-if would restore if our change
-	// fails.
+	// Wait until the applications have accepted or rejected the current configuration. It is what
+	// --undo-if would restore if our change fails.
 	behind := func(reader seenReader) bool {
 		return !reader.gone && r.selects(reader) && p.AwaitsJudgement(&reader.ConfigReader)
 	}
@@ -84,8 +86,8 @@ func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *ap
 	}
 	r.readers = slices.DeleteFunc(r.readers, func(reader seenReader) bool { return reader.gone })
 	r.unproven = slices.ContainsFunc(r.readers, func(s seenReader) bool { return behind(s) || r.selects(s) && s.Rejected != 0 })
-	// Pause briefly if the applications have not accepted the current configuration. The client that wrote it may be about to undo it,
-	// and our write would make that undo fail.
+	// Pause briefly if the applications have not accepted the current configuration. The client
+	// that wrote it may be about to undo it, and our write would make that undo fail.
 	if r.unproven {
 		retry.Sleep(ctx, 8*pollReaders)
 	}
@@ -125,19 +127,22 @@ func (r *rollout) refresh(ctx context.Context) error {
 	return nil
 }
 
-// verdicts summarizes which programs have accepted a configuration change, have rejected it, or have not responded yet.
+// verdicts summarizes which programs have accepted a configuration change, have rejected it, or
+// have not responded yet.
 type verdicts struct {
 	accepted, pending int
 	problems          []string
 	undo              bool
-	// The set "used" contains the configuration keys whose values at least one application runs with. The set "overridden" contains the
-	// keys that at least one application overrides.
+	// The set "used" contains the configuration keys whose values at least one application runs
+	// with. The set "overridden" contains the keys that at least one application overrides.
 	used, overridden map[string]bool
-	// untested lists the changed keys whose new value no application has used, because other keys override them. The list is sorted.
+	// untested lists the changed keys whose new value no application has used, because other keys
+	// override them. The list is sorted.
 	untested []string
 }
 
-// addRunning records, for each configuration key in versions, whether a running application uses the key's value or overrides it.
+// addRunning records, for each configuration key in versions, whether a running application uses
+// the key's value or overrides it.
 func (v *verdicts) addRunning(reader *seenReader, versions map[string]kv.Revision) {
 	overridden := report.Overridden(&reader.ConfigReader)
 	usesAny := false
@@ -151,13 +156,15 @@ func (v *verdicts) addRunning(reader *seenReader, versions map[string]kv.Revisio
 			usesAny = true
 		}
 	}
-	// An application counts as having accepted the configuration only if it uses at least one of the values instead of overriding it.
+	// An application counts as having accepted the configuration only if it uses at least one of
+	// the values instead of overriding it.
 	if usesAny {
 		v.accepted++
 	}
 }
 
-// final reports whether 'concord apply' can stop waiting for the applications to accept or reject the new configuration.
+// final reports whether 'concord apply' can stop waiting for the applications to accept or reject
+// the new configuration.
 func (v *verdicts) final() bool {
 	hasVerdict := v.accepted+len(v.problems)+len(v.untested) > 0
 	decided := v.pending == 0 && hasVerdict
@@ -177,8 +184,9 @@ func (r *rollout) judgePlan(p *apply.Plan, written kv.Revision) verdicts {
 	return v
 }
 
-// overrideNotes returns a note for each application that overrides some of the keys in p. An application can read several prefixes, and
-// keys under a later prefix override those under an earlier one.
+// overrideNotes returns a note for each application that overrides some of the keys in p. An
+// application can read several prefixes, and keys under a later prefix override those under an
+// earlier one.
 func (r *rollout) overrideNotes(p *apply.Plan, written kv.Revision) (notes []string) {
 	changed, unchanged := p.Versions(written)
 	isForeign := func(key string) bool { return changed[key] == 0 && unchanged[key] == 0 }
@@ -208,8 +216,9 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 		case reader.Rejected >= needed:
 			problem = fmt.Sprintf("has rejected revision %d: %s", reader.Rejected, reader.Reason)
 			v.undo = v.undo || needed == int64(written) && r.selects(reader)
-		// The application has accepted the change. Rejected must be 0: if the application has rejected a revision below
-		// reader.Revision, then reader.Revision is left over from a previous cluster.
+		// The application has accepted the change. Rejected must be 0: if the application has
+		// rejected a revision below reader.Revision, then reader.Revision is left over from a
+		// previous cluster.
 		case reader.Revision >= needed && reader.Rejected == 0:
 			v.addRunning(&reader, versions)
 			continue
@@ -228,8 +237,8 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 	return v
 }
 
-// hasSuccessor reports whether an application that has disappeared is running again on the same host. Its configuration must be at
-// least as new as the given revision.
+// hasSuccessor reports whether an application that has disappeared is running again on the same
+// host. Its configuration must be at least as new as the given revision.
 func (r *rollout) hasSuccessor(gone seenReader, revision int64) bool {
 	host, _, _ := strings.Cut(gone.Instance, ",")
 	return slices.ContainsFunc(r.readers, func(s seenReader) bool {
@@ -237,8 +246,8 @@ func (r *rollout) hasSuccessor(gone seenReader, revision int64) bool {
 	})
 }
 
-// await waits until the applications have accepted or rejected the new configuration in p. The argument "written" is the revision at
-// which p was committed, or 0 if p changed nothing.
+// await waits until the applications have accepted or rejected the new configuration in p. The
+// argument "written" is the revision at which p was committed, or 0 if p changed nothing.
 func (r *rollout) await(ctx context.Context, p *apply.Plan, written kv.Revision) error {
 	if r == nil {
 		return nil

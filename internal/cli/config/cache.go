@@ -15,8 +15,8 @@ import (
 
 const cacheUsage = "save the last good values in this file, and start with them if the cluster is unavailable or has invalid values"
 
-// openCache opens the --cache file, or returns nil if path is empty. The last argument is the command's output file or directory, which
-// must not overwrite the cache.
+// openCache opens the --cache file, or returns nil if path is empty. The last argument is the
+// command's output file or directory, which must not overwrite the cache.
 func openCache(env *cmdutil.Env, s kv.Store, path, subject, written string) (*lastgood.Cache, error) {
 	if path == "" {
 		return nil, nil
@@ -38,8 +38,8 @@ func openCache(env *cmdutil.Env, s kv.Store, path, subject, written string) (*la
 	return cache, nil
 }
 
-// checkSeparate returns an error if a command's output could overwrite or delete the cache file at path. The argument "written" is the
-// file or directory that the command writes.
+// checkSeparate returns an error if a command's output could overwrite or delete the cache file at
+// path. The argument "written" is the file or directory that the command writes.
 func checkSeparate(path, written string) error {
 	cache, _, err := atomicfile.Output{Path: path}.Target()
 	if err != nil {
@@ -50,6 +50,7 @@ func checkSeparate(path, written string) error {
 	if parent, _ := os.Stat(filepath.Dir(cache)); file == cache || os.SameFile(dir, parent) {
 		return fmt.Errorf("use %s as the cache: the command replaces %s", path, written)
 	}
-	// Reject a cache file in any directory that 'concord run --files' manages, because that command would delete it.
+	// Reject a cache file in any directory that 'concord run --files' manages, because that command
+	// would delete it.
 	return keyfiles.CheckOutside(cache)
 }

@@ -88,8 +88,9 @@ func NewDumpCommand(std cmdutil.Streams) *cobra.Command {
 	return cmd
 }
 
-// readAhead is the total number of bytes that 'concord dump' buffers before it prints. Without this buffer, a slow reader of the output
-// could delay the dump until the cluster has compacted the revision that is being dumped.
+// readAhead is the total number of bytes that 'concord dump' buffers before it prints. Without this
+// buffer, a slow reader of the output could delay the dump until the cluster has compacted the
+// revision that is being dumped.
 const readAhead = 16 << 20
 
 func dumpLines(ctx context.Context, std cmdutil.Streams, r *cmdutil.PrefixReader) error {
@@ -116,7 +117,8 @@ func dumpLines(ctx context.Context, std cmdutil.Streams, r *cmdutil.PrefixReader
 	}
 }
 
-// dumpEntries reads configuration keys from r. It writes them to the directory dir, or to standard output if dir is empty.
+// dumpEntries reads configuration keys from r. It writes them to the directory dir, or to standard
+// output if dir is empty.
 func dumpEntries(ctx context.Context, printer *cmdutil.Printer, s *cmdutil.State, r *cmdutil.PrefixReader, dir string, typed bool) error {
 	var entries []configfile.Entry
 	var omitted []string
@@ -131,8 +133,8 @@ func dumpEntries(ctx context.Context, printer *cmdutil.Printer, s *cmdutil.State
 		}
 		for i := range res.KVs {
 			k := &res.KVs[i]
-			// A key is adoptable if 'concord apply' can manage it after a dump into a directory. This includes the empty keys ending in
-			// "/" with which Consul marks folders.
+			// A key is adoptable if 'concord apply' can manage it after a dump into a directory.
+			// This includes the empty keys ending in "/" with which Consul marks folders.
 			adoptable := dir != "" && keyclass.Of(k) == "" && len(k.Key) > len(r.Prefix)
 			if !adoptable && !keyclass.IsSetting(string(r.Prefix), k) {
 				omitted = append(omitted, output.Printable(k.Key))
@@ -228,7 +230,8 @@ func printFile(printer *cmdutil.Printer, entries []configfile.Entry, typed bool)
 	return err
 }
 
-// namelessError reports that a key cannot be dumped to a file. The key equals --prefix, so its file name would be empty.
+// namelessError reports that a key cannot be dumped to a file. The key equals --prefix, so its file
+// name would be empty.
 func namelessError(k *kv.KeyValue) error {
 	return clierr.WithHint(fmt.Errorf("the key %s is equal to the prefix, so its file would have no name", output.Printable(k.Key)),
 		"Use a shorter --prefix, or the format jsonl.")

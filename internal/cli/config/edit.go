@@ -96,8 +96,8 @@ func runEdit(ctx context.Context, env *cmdutil.Env, s kv.Store, key string) erro
 	return errors.Join(cmdutil.PrintPut(printer, res), os.Remove(path))
 }
 
-// editFile runs the editor and returns the new text. Many editors add a line end to the last line, and
-// some add a byte-order mark; editFile removes both if the old text does not have them.
+// editFile runs the editor and returns the new text. Many editors add a line end to the last line,
+// and some add a byte-order mark; editFile removes both if the old text does not have them.
 func editFile(ctx context.Context, env *cmdutil.Env, path, old string) (string, error) {
 	editor := cmp.Or(os.Getenv("VISUAL"), os.Getenv("EDITOR"))
 	var cmd *exec.Cmd
@@ -106,8 +106,8 @@ func editFile(ctx context.Context, env *cmdutil.Env, path, old string) (string, 
 		words := strings.Fields(cmp.Or(editor, "notepad"))
 		cmd = exec.Command(words[0], append(words[1:], path)...)
 	default:
-		// Use a shell, because the editor variable can contain flags. The trap keeps Ctrl-C from ending the shell,
-		// so only the editor reacts.
+		// Use a shell, because the editor variable can contain flags. The trap keeps Ctrl-C from
+		// ending the shell, so only the editor reacts.
 		cmd = exec.Command("sh", "-c", "trap : INT QUIT; "+cmp.Or(editor, "vi")+` "$1"`, "sh", path)
 	}
 	cmd.Env = append(os.Environ(), env.ProfileVariables()...)
@@ -142,8 +142,9 @@ func editFile(ctx context.Context, env *cmdutil.Env, path, old string) (string, 
 	return text, nil
 }
 
-// checkDocument returns an error if the edited value has invalid syntax for format, such as JSON. The caller passes the format of the value
-// before the edit. If format is empty, every value is accepted.
+// checkDocument returns an error if the edited value has invalid syntax for format, such as JSON.
+// The caller passes the format of the value before the edit. If format is empty, every value is
+// accepted.
 func checkDocument(format configfile.Format, value string) error {
 	if format == "" {
 		return nil

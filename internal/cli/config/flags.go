@@ -13,7 +13,8 @@ import (
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 )
 
-// layers is the value of a string flag that can be repeated. If the same string is given twice, only its last occurrence is kept.
+// layers is the value of a string flag that can be repeated. If the same string is given twice,
+// only its last occurrence is kept.
 type layers []string
 
 func (l *layers) Set(value string) error {
@@ -56,7 +57,8 @@ func (f *accessFlags) parse() (a atomicfile.Access, err error) {
 	return a, nil
 }
 
-// ownerID converts the name of an operating system user or group to its UID or GID. It returns nil for an empty name.
+// ownerID converts the name of an operating system user or group to its UID or GID. It returns nil
+// for an empty name.
 func ownerID[T any](name string, lookup func(string) (T, error), id func(T) string) (*int, error) {
 	if name == "" {
 		return nil, nil

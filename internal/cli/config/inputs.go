@@ -84,7 +84,8 @@ func (in *inputs) read(std cmdutil.Streams, prune bool) (*configfile.File, error
 		if values > 0 {
 			continue
 		}
-		// Reject an empty input if it is a pipe, or if --prune is set. The command that generates the input may have failed.
+		// Reject an empty input if it is a pipe, or if --prune is set. The command that generates
+		// the input may have failed.
 		if len(documents) == 0 && len(in.files) > 1 && (prune || isPipe(path)) {
 			return nil, clierr.Usage(fmt.Errorf("%s contains no values; nothing was done", path),
 				"Check the command that writes this input. If the layer is meant to be empty, write a comment into its file.")
@@ -117,8 +118,8 @@ func isPipe(path string) bool {
 	return path == "-" || err == nil && info.Mode()&(fs.ModeNamedPipe|fs.ModeSocket) != 0
 }
 
-// selectDocuments returns the only document of a file, or the documents that --document selects. It records
-// in matched which values of --document have selected a document.
+// selectDocuments returns the only document of a file, or the documents that --document selects. It
+// records in matched which values of --document have selected a document.
 func (in *inputs) selectDocuments(
 	std cmdutil.Streams, path string, all []configfile.Document, matched map[string]bool,
 ) ([]configfile.Document, error) {
@@ -143,7 +144,8 @@ func (in *inputs) selectDocuments(
 		"Nothing was written. --document base selects those without a profile; add others with --document NAME=VALUE or --document NUMBER.")
 }
 
-// warnOfSelection warns if --document picks other documents from a multi-document file than Spring Boot would.
+// warnOfSelection warns if --document picks other documents from a multi-document file than Spring
+// Boot would.
 func (in *inputs) warnOfSelection(std cmdutil.Streams, path string, all, selected []configfile.Document) {
 	used := map[int]bool{} // by line
 	for _, d := range selected {
@@ -157,7 +159,8 @@ func (in *inputs) warnOfSelection(std cmdutil.Streams, path string, all, selecte
 		for _, s := range in.documents {
 			named, matches = append(named, configfile.Selector(s).Named(d)...), matches || configfile.Selector(s).Matches(d)
 		}
-		// Look for a Spring profile expression such as "prod | qa", which --document does not evaluate.
+		// Look for a Spring profile expression such as "prod | qa", which --document does not
+		// evaluate.
 		switch i := slices.IndexFunc(named, func(e configfile.Entry) bool { return strings.ContainsAny(string(e.Value), "!&|") }); {
 		case len(all) == 1 && len(named) > 0 && !matches:
 			fmt.Fprintf(std.Err, "warning: %s: %s: this document is used although it contains %q, because the file has no other\n",
@@ -196,7 +199,8 @@ func (in *inputs) readDocuments(std cmdutil.Streams, path string) ([]configfile.
 	case info.Size() > configfile.MaxBytes:
 		return nil, clierr.Usagef("%s has %d bytes; the maximum is %d", path, info.Size(), int64(configfile.MaxBytes))
 	default:
-		// With several inputs, --format applies only to the files whose extension does not indicate a format.
+		// With several inputs, --format applies only to the files whose extension does not indicate
+		// a format.
 		named, err := configfile.FormatOf(path)
 		if err != nil && format == "" {
 			return nil, clierr.Usage(err, "If the file has one of these formats, rename it or specify --format.\n"+

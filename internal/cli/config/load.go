@@ -112,8 +112,8 @@ func runLoad(ctx context.Context, printer *cmdutil.Printer, s kv.Store, in io.Re
 	return printLoad(printer, &sum)
 }
 
-// skipEndedLeases returns a function that reports whether to skip a key because its lease no longer exists. The lock keys in a backup are
-// an example. The function prints each skipped key.
+// skipEndedLeases returns a function that reports whether to skip a key because its lease no longer
+// exists. The lock keys in a backup are an example. The function prints each skipped key.
 func skipEndedLeases(s kv.Leaser, stderr io.Writer) func(context.Context, *kv.Op) bool {
 	ended := map[kv.LeaseID]bool{0: false}
 	return func(ctx context.Context, op *kv.Op) bool {

@@ -19,8 +19,9 @@ import (
 
 const reportUsage = "tell 'concord readers' and 'concord apply --wait' under this name which changes are accepted"
 
-// newLoop returns the loop that applies configuration changes. The loop reports its status to the cluster under the given name, which
-// comes from --report. The caller must close the loop's Reporter.
+// newLoop returns the loop that applies configuration changes. The loop reports its status to the
+// cluster under the given name, which comes from --report. The caller must close the loop's
+// Reporter.
 func newLoop(ctx context.Context, env *cmdutil.Env, c *client.Client, keys *keymirror.Tracker, command, name string) *reload.Loop {
 	l := &reload.Loop{Changed: keys.Changed(), Print: func(problem string) { fmt.Fprintf(env.Err, "concord %s: %s\n", command, problem) }}
 	l.Reporter = report.Start(ctx, c, name, func(err error) { l.Print("cannot report the state of the configuration: " + err.Error()) })

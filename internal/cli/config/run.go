@@ -155,8 +155,8 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 		fmt.Fprintln(env.Err,
 			"note: the environment variables of a running program do not change; use --files, or omit --signal to restart the program")
 	}
-	// Warn if the --check command contains {} without --files, because {} is then not replaced by a directory. This is not an error:
-	// the user may mean an empty JSON object.
+	// Warn if the --check command contains {} without --files, because {} is then not replaced by a
+	// directory. This is not an error: the user may mean an empty JSON object.
 	if o.files == "" && strings.Contains(o.checkCommand, "{}") {
 		fmt.Fprintln(env.Err, "note: {} stands for a directory only with --files; the command of --check receives it unchanged")
 	}
@@ -202,8 +202,8 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 	})
 }
 
-// runner implements 'concord run'. It starts a child process, and passes it the keys under the selected prefixes as environment
-// variables or files.
+// runner implements 'concord run'. It starts a child process, and passes it the keys under the
+// selected prefixes as environment variables or files.
 type runner struct {
 	profile []string // variables that select the cluster of this command
 	std     cmdutil.Streams
@@ -222,15 +222,16 @@ type runner struct {
 	entries []configfile.Entry
 	// previous is the configuration to fall back to if the child process fails, or nil.
 	previous []configfile.Entry
-	// mayUseCache is true during the first start of the child process. If that start fails, the runner may fall back to the
-	// configuration saved in the --cache file.
+	// mayUseCache is true during the first start of the child process. If that start fails, the
+	// runner may fall back to the configuration saved in the --cache file.
 	mayUseCache bool
-	// These fields hold the last configuration with which the child process has failed, and the resulting error.
+	// These fields hold the last configuration with which the child process has failed, and the
+	// resulting error.
 	failed   map[string]string
 	failure  error
 	restarts bool // the running process must end for new values
-	// wasChanged is true once the child process has received a configuration change. An exit soon after a change counts as a failure,
-	// even with the exit code 0.
+	// wasChanged is true once the child process has received a configuration change. An exit soon
+	// after a change counts as a failure, even with the exit code 0.
 	wasChanged bool
 	loop       *reload.Loop
 	// revision and cluster are the revision and the cluster ID at which the keys were last read.
@@ -238,15 +239,16 @@ type runner struct {
 	cluster  kv.ClusterID
 	// emptyPrefixes had no keys at the last read.
 	emptyPrefixes []string
-	// nameless lists the keys that are exactly equal to a --prefix. Stripping the prefix leaves no name for their environment variable
-	// or file.
+	// nameless lists the keys that are exactly equal to a --prefix. Stripping the prefix leaves no
+	// name for their environment variable or file.
 	nameless []string
-	// overridden lists the keys that had no effect at the last read, because a later --prefix supplied a different value for the same
-	// setting.
+	// overridden lists the keys that had no effect at the last read, because a later --prefix
+	// supplied a different value for the same setting.
 	overridden []kv.KeyValue
 }
 
-// notePrefixes prints a note for each value of --prefix that is probably a mistake, for example because no key starts with it.
+// notePrefixes prints a note for each value of --prefix that is probably a mistake, for example
+// because no key starts with it.
 func (r *runner) notePrefixes() {
 	for _, prefix := range r.emptyPrefixes {
 		fmt.Fprintf(r.std.Err, "note: no keys start with %s\n", output.Printable([]byte(prefix)))
@@ -263,8 +265,8 @@ func (r *runner) notePrefixes() {
 	}
 }
 
-// received returns the configuration as the child process sees it: a map from the name of each environment variable or file to its
-// value.
+// received returns the configuration as the child process sees it: a map from the name of each
+// environment variable or file to its value.
 func (r *runner) received(entries []configfile.Entry) map[string]string {
 	values := map[string]string{}
 	for _, e := range entries {
@@ -273,8 +275,8 @@ func (r *runner) received(entries []configfile.Entry) map[string]string {
 	return values
 }
 
-// environment converts the configuration entries to a sorted list of environment variables. With --files, it returns no variables, and
-// only checks that each key can be used as a file name.
+// environment converts the configuration entries to a sorted list of environment variables. With
+// --files, it returns no variables, and only checks that each key can be used as a file name.
 func (r *runner) environment(entries []configfile.Entry) ([]string, error) {
 	if r.files != "" {
 		names, err := r.dir.Names(entries)
@@ -318,7 +320,8 @@ func (r *runner) prepareFiles(entries []configfile.Entry, revision kv.Revision) 
 	case r.files == "":
 		return nil
 	case r.signal != "":
-		// Switch to the new files now. With --signal, the child process keeps running, and reloads them when it gets the signal.
+		// Switch to the new files now. With --signal, the child process keeps running, and reloads
+		// them when it gets the signal.
 		return r.dir.Switch(entries, revision)
 	}
 	// Do not restart the child process for files that would not fit on the disk.

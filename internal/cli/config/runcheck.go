@@ -15,8 +15,8 @@ import (
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 )
 
-// loadFirst loads the configuration for the first start of the child process. It reads from the cluster, and falls back to the cache
-// file.
+// loadFirst loads the configuration for the first start of the child process. It reads from the
+// cluster, and falls back to the cache file.
 func (r *runner) loadFirst(ctx context.Context) error {
 	limited, cancel := r.cache.Limit(ctx)
 	defer cancel()
@@ -34,7 +34,8 @@ func (r *runner) loadFirst(ctx context.Context) error {
 	return r.loadCached(ctx, err)
 }
 
-// loadOld switches back to an older configuration after the child process has failed. It returns an error if there is none.
+// loadOld switches back to an older configuration after the child process has failed. It returns an
+// error if there is none.
 func (r *runner) loadOld(ctx context.Context, cause error) error {
 	previous, mayUseCache := r.previous, r.mayUseCache
 	r.previous, r.mayUseCache = nil, false
@@ -44,7 +45,8 @@ func (r *runner) loadOld(ctx context.Context, cause error) error {
 		r.entries = previous
 		return nil
 	case mayUseCache:
-		// The child failed at its first start, so only the cache file can hold an older configuration.
+		// The child failed at its first start, so only the cache file can hold an older
+		// configuration.
 		return r.loadCached(ctx, cause)
 	}
 	return cause
@@ -63,8 +65,9 @@ func (r *runner) loadCached(ctx context.Context, cause error) error {
 	})
 }
 
-// runCheck validates a configuration before the child process receives it. The entries must be valid as environment variables or files.
-// If --check names a command, that command must also succeed.
+// runCheck validates a configuration before the child process receives it. The entries must be
+// valid as environment variables or files. If --check names a command, that command must also
+// succeed.
 func (r *runner) runCheck(ctx context.Context, entries []configfile.Entry) error {
 	variables, err := r.environment(entries)
 	if err != nil || r.checkCommand == "" {
@@ -79,7 +82,8 @@ func (r *runner) runCheck(ctx context.Context, entries []configfile.Entry) error
 			return fmt.Errorf("create the directory for --check: %w", err)
 		}
 		defer os.RemoveAll(private)
-		// Let other users enter this directory, but not list it. The --check command may run as another user; see --owner and --mode.
+		// Let other users enter this directory, but not list it. The --check command may run as
+		// another user; see --owner and --mode.
 		if err := os.Chmod(private, 0o711); err != nil {
 			return fmt.Errorf("create the directory for --check: %w", err)
 		}

@@ -26,7 +26,8 @@ func (r *runner) read(ctx context.Context) (entries []configfile.Entry, snapshot
 	return entries, snapshot, err
 }
 
-// entriesOf reads and merges the configuration entries under each --prefix. It returns an error if there are none.
+// entriesOf reads and merges the configuration entries under each --prefix. It returns an error if
+// there are none.
 func (r *runner) entriesOf(ctx context.Context, s *keymirror.Snapshot) ([]configfile.Entry, error) {
 	var all []configfile.Layer
 	stored := map[string]kv.KeyValue{}
@@ -72,8 +73,8 @@ func (r *runner) entriesOf(ctx context.Context, s *keymirror.Snapshot) ([]config
 	return entries, err
 }
 
-// findOverridden returns the keys whose values the child process does not receive, because a later --prefix overrides them. The
-// argument "stored" maps each Entry.Source to its key in the store.
+// findOverridden returns the keys whose values the child process does not receive, because a later
+// --prefix overrides them. The argument "stored" maps each Entry.Source to its key in the store.
 func (r *runner) findOverridden(all []configfile.Layer, merged []configfile.Entry, stored map[string]kv.KeyValue) (keys []kv.KeyValue) {
 	received := r.received(merged)
 	for _, layer := range all {
@@ -92,11 +93,12 @@ func namelessText(key string) string {
 		output.Printable([]byte(key)))
 }
 
-// merge combines the configuration entries from all --prefix flags. If two entries conflict, the later prefix wins.
+// merge combines the configuration entries from all --prefix flags. If two entries conflict, the
+// later prefix wins.
 func (r *runner) merge(all []configfile.Layer) (entries []configfile.Entry, err error) {
 	if r.files != "" {
-		// With --files, each key becomes a file. Merge therefore treats keys such as "tls" and "tls/cert" as a conflict: "tls" cannot
-		// be both a file and a directory.
+		// With --files, each key becomes a file. Merge therefore treats keys such as "tls" and
+		// "tls/cert" as a conflict: "tls" cannot be both a file and a directory.
 		entries, _, err = configfile.Merge(all...)
 		return entries, err
 	}

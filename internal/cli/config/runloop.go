@@ -20,12 +20,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// defaultSettle applies if --settle is not set. A configuration counts as good after the child process has run with it for this long.
-// It is then cached, and reported to the cluster as accepted.
+// defaultSettle applies if --settle is not set. A configuration counts as good after the child
+// process has run with it for this long. It is then cached, and reported to the cluster as
+// accepted.
 const defaultSettle = 3 * time.Second
 
-// The reasons that this process reports to the cluster when it rejects a configuration change. They are fixed texts, because the actual
-// errors can contain key names and values.
+// The reasons that this process reports to the cluster when it rejects a configuration change. They
+// are fixed texts, because the actual errors can contain key names and values.
 const (
 	reasonKeys    = "the keys are missing, or cannot be variables or files"
 	reasonCheck   = "the values fail --check"
@@ -65,8 +66,8 @@ func (r *runner) run(ctx context.Context) error {
 		if err == nil {
 			again, err = r.runOnce(ctx, env)
 		} else {
-			// Writing the files has failed, perhaps because the disk is full. Each retry restarts the child process, so allow only one
-			// retry per configuration.
+			// Writing the files has failed, perhaps because the disk is full. Each retry restarts
+			// the child process, so allow only one retry per configuration.
 			if values := r.received(r.entries); !maps.Equal(values, unwritten) {
 				unwritten = values
 				r.keys.SetChanged()
@@ -80,7 +81,8 @@ func (r *runner) run(ctx context.Context) error {
 	}
 }
 
-// runOnce starts the program once and waits for its end. again is true if the caller must restart the program.
+// runOnce starts the program once and waits for its end. again is true if the caller must restart
+// the program.
 func (r *runner) runOnce(ctx context.Context, env []string) (again bool, _ error) {
 	entries := r.entries
 	status, failure, err := r.supervise(ctx, env)
@@ -131,8 +133,8 @@ func (r *runner) runOnce(ctx context.Context, env []string) (again bool, _ error
 	return false, clierr.Exit(status.Code)
 }
 
-// supervise runs the child process, and follows configuration changes in the meantime. It stops the child if a change requires a
-// restart, or if the child does not become ready.
+// supervise runs the child process, and follows configuration changes in the meantime. It stops the
+// child if a change requires a restart, or if the child does not become ready.
 func (r *runner) supervise(ctx context.Context, env []string) (_ childprocess.Status, notReady, _ error) {
 	running, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
@@ -172,8 +174,8 @@ func (r *runner) restartWithOld(ctx context.Context, cause error) error {
 	return r.returnToOld(ctx, cause)
 }
 
-// returnToOld goes back to the old configuration after the child process has failed. The given error is sent to the cluster, so it must
-// not contain configuration values.
+// returnToOld goes back to the old configuration after the child process has failed. The given
+// error is sent to the cluster, so it must not contain configuration values.
 func (r *runner) returnToOld(ctx context.Context, cause error) error {
 	// Remember the bad configuration, so that it is not tried again until a key changes.
 	r.failed, r.failure = r.received(r.entries), cause
@@ -185,7 +187,8 @@ func (r *runner) returnToOld(ctx context.Context, cause error) error {
 	return nil
 }
 
-// update reads the configuration from the store. If it has changed and is valid, update passes it to the child process.
+// update reads the configuration from the store. If it has changed and is valid, update passes it
+// to the child process.
 func (r *runner) update(ctx context.Context) (result reload.Result) {
 	entries, snapshot, err := r.read(ctx)
 	if err != nil && kv.CodeOf(err) == kv.Unavailable { // cmdutil.ReportOutages reports it

@@ -67,8 +67,8 @@ func newSchemaSetCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-// loadSchemaFile reads a schema document from the file at path, and compiles it. s supplies the schema's other fields, such as its key
-// prefix.
+// loadSchemaFile reads a schema document from the file at path, and compiles it. s supplies the
+// schema's other fields, such as its key prefix.
 func loadSchemaFile(std cmdutil.Streams, path string, s kv.Schema) (_ *compiledSchema, err error) {
 	if !strings.HasSuffix(s.Prefix, "/") {
 		return nil, clierr.Usagef("the prefix of a schema must end with a slash, as in app/")
@@ -136,8 +136,8 @@ func withoutValidator(ctx context.Context, c *client.Client) (names []string) {
 	return names
 }
 
-// rehearseSchema checks, without storing the schema, whether a member would accept it from this caller and for this prefix. It returns the
-// error with which the member would refuse.
+// rehearseSchema checks, without storing the schema, whether a member would accept it from this
+// caller and for this prefix. It returns the error with which the member would refuse.
 func rehearseSchema(ctx context.Context, notes io.Writer, c *client.Client, s *kv.Schema) error {
 	level, err := c.Level(ctx)
 	if err == nil && level.Current < schemaKeyLevel {
@@ -148,8 +148,8 @@ func rehearseSchema(ctx context.Context, notes io.Writer, c *client.Client, s *k
 	return err
 }
 
-// setSchema stores the schema, and then validates the existing keys against it. In the opposite order, an invalid write between the two
-// actions would remain undetected.
+// setSchema stores the schema, and then validates the existing keys against it. In the opposite
+// order, an invalid write between the two actions would remain undetected.
 func setSchema(ctx context.Context, env *cmdutil.Env, c *client.Client, s *compiledSchema, dryRun bool) error {
 	var err error
 	result := "OK"
@@ -252,7 +252,8 @@ func listSchemas(ctx context.Context, env *cmdutil.Env, c *client.Client) error 
 	return output.PrintTable(env.Out, []string{"PREFIX", "MODE", "STATE"}, rows)
 }
 
-// stateOf validates the keys below prefix against their schema. It returns "valid", "invalid", "empty" or "unknown".
+// stateOf validates the keys below prefix against their schema. It returns "valid", "invalid",
+// "empty" or "unknown".
 func stateOf(ctx context.Context, c *client.Client, prefix string) (string, error) {
 	stored, err := c.Schema(ctx, prefix)
 	s, invalid := compileSchema(stored)

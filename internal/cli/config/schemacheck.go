@@ -20,7 +20,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// compiledSchema is a schema together with its parsed rules, ready to validate a whole configuration.
+// compiledSchema is a schema together with its parsed rules, ready to validate a whole
+// configuration.
 type compiledSchema struct {
 	kv.Schema
 	rules *keyschema.Schema
@@ -31,7 +32,8 @@ func compileSchema(s kv.Schema) (*compiledSchema, error) {
 	return &compiledSchema{s, rules}, err
 }
 
-// readKeys returns the configuration keys below the schema's prefix. The map is indexed by the key without that prefix.
+// readKeys returns the configuration keys below the schema's prefix. The map is indexed by the key
+// without that prefix.
 func (s *compiledSchema) readKeys(ctx context.Context, store kv.KV) (map[string]keyschema.Key, error) {
 	values := map[string]keyschema.Key{}
 	for page, err := range pager.Pages(ctx, store, pager.Prefix(s.Prefix)) {
@@ -73,7 +75,8 @@ func (s *compiledSchema) violations(d keyschema.Document) (all []kv.Violation) {
 	return all
 }
 
-// planCheck checks whether the keys would match their schemas after 'concord apply' has written its planned changes.
+// planCheck checks whether the keys would match their schemas after 'concord apply' has written its
+// planned changes.
 type planCheck struct {
 	notes  io.Writer
 	client *client.Client
@@ -84,8 +87,9 @@ type planCheck struct {
 	own    map[string]bool // the keys in the files, and those that the plan deletes
 }
 
-// checkSchemas validates the planned changes p against the schemas, and prints the violations. It returns an error if a violation
-// forbids the changes. It also adds conditions to p, so that the commit fails if a validated key changes in the meantime.
+// checkSchemas validates the planned changes p against the schemas, and prints the violations. It
+// returns an error if a violation forbids the changes. It also adds conditions to p, so that the
+// commit fails if a validated key changes in the meantime.
 func checkSchemas(ctx context.Context, notes io.Writer, c *client.Client, o *applyOptions, file *configfile.File, p *apply.Plan) error {
 	schemas, err := c.Schemas(ctx)
 	if errors.Is(err, client.ErrOnlyHTTP2) {
@@ -131,8 +135,9 @@ func reportViolations(notes io.Writer, all []kv.Violation) error {
 	return nil
 }
 
-// rehearse asks a member for a dry run of the writes, because only a member knows the caller's permissions. It returns the schema
-// violations that would block the writes. Any other reason for a refusal is returned as an error.
+// rehearse asks a member for a dry run of the writes, because only a member knows the caller's
+// permissions. It returns the schema violations that would block the writes. Any other reason for a
+// refusal is returned as an error.
 func rehearse(ctx context.Context, notes io.Writer, c *client.Client, writes []kv.Op) ([]kv.Violation, error) {
 	violations, err := c.CheckWrites(ctx, writes)
 	cannotCheck := apply.IsTooLarge(err) || cannotAsk(err) // CheckWrites has a lower size limit than a transaction
@@ -146,8 +151,8 @@ func rehearse(ctx context.Context, notes io.Writer, c *client.Client, writes []k
 	return slices.DeleteFunc(violations, func(v kv.Violation) bool { return v.Warn || kv.AuthorOf(ctx).OverrideSchema }), nil
 }
 
-// cannotAsk reports whether err means that an HTTP API call is not available. Either the member does not support the call, or its
-// address accepts only HTTP/2.
+// cannotAsk reports whether err means that an HTTP API call is not available. Either the member
+// does not support the call, or its address accepts only HTTP/2.
 func cannotAsk(err error) bool {
 	return errors.Is(err, client.ErrOnlyHTTP2) || kv.CodeOf(err) == kv.Unsupported
 }
@@ -172,12 +177,13 @@ func (c *planCheck) violations(ctx context.Context, stored kv.Schema) (_ []kv.Vi
 	} else if err != nil {
 		return nil, err
 	}
-	// Collect the schema violations to tolerate: those that already exist in keys that this command does not touch.
+	// Collect the schema violations to tolerate: those that already exist in keys that this command
+	// does not touch.
 	tolerated := map[kv.Violation]bool{}
 	for _, v := range s.violations(keyschema.Document{Keys: values}) {
 		_, exists := values[v.Key[len(prefix):]]
-		// If Schema.Strict is set, even an existing violation is not tolerated, because the cluster then validates all keys under the
-		// prefix on each write.
+		// If Schema.Strict is set, even an existing violation is not tolerated, because the cluster
+		// then validates all keys under the prefix on each write.
 		tolerated[v] = !s.Strict && !c.own[v.Key] && (exists || !strings.HasPrefix(v.Key+"/", c.prefix))
 	}
 	replacesAll := (c.prune || len(values) == 0) && strings.HasPrefix(prefix, c.prefix)
@@ -198,7 +204,8 @@ func (c *planCheck) violations(ctx context.Context, stored kv.Schema) (_ []kv.Vi
 	return all, nil
 }
 
-// document returns the keys from the input files that start with prefix, in the form that a schema validates.
+// document returns the keys from the input files that start with prefix, in the form that a schema
+// validates.
 func (c *planCheck) document(prefix string) keyschema.Document {
 	d := keyschema.Document{Keys: map[string]keyschema.Key{}}
 	created := map[string]bool{}
@@ -243,7 +250,8 @@ func (c *planCheck) singleViolations(s *compiledSchema) []kv.Violation {
 	return all
 }
 
-// deleteKeys removes from values the keys that the plan deletes. It returns the schema violations that these deletions cause.
+// deleteKeys removes from values the keys that the plan deletes. It returns the schema violations
+// that these deletions cause.
 func (c *planCheck) deleteKeys(s *compiledSchema, values map[string]keyschema.Key) (all []kv.Violation) {
 	for _, change := range c.plan.Changes {
 		if name, ok := strings.CutPrefix(change.Key, s.Prefix); ok && change.New == nil {

@@ -23,8 +23,8 @@ type shellCommand struct {
 	timeout    time.Duration // 0 means no limit
 }
 
-// run runs the shell command through the given callback, and returns nil if the exit code is 0. The callback must stop the command when
-// the callback's context ends.
+// run runs the shell command through the given callback, and returns nil if the exit code is 0. The
+// callback must stop the command when the callback's context ends.
 func (c shellCommand) run(ctx context.Context, execute func(context.Context, *exec.Cmd) (childprocess.Status, error)) error {
 	name, args := cmdutil.ShellCommand(c.text)
 	cmd := exec.Command(name, args...)

@@ -177,8 +177,8 @@ func newRenderer(env *cmdutil.Env, o *templateOptions, source, file string) (*re
 		fmt.Fprintf(env.Err, "note: the lines of %s end with CRLF or CR, but those of the output end with LF; "+
 			"for CRLF, end a line with {{ \"\\r\" }}\n", source)
 	}
-	// The placeholder {} for the file name works only in --check. It is not replaced in --reload, where {} could be JSON, as in "curl
-	// -d {}".
+	// The placeholder {} for the file name works only in --check. It is not replaced in --reload,
+	// where {} could be JSON, as in "curl -d {}".
 	if strings.Contains(o.reload, "{}") {
 		fmt.Fprintln(env.Err, "note: {} stands for the file only in --check; the command of --reload receives it unchanged")
 	}
@@ -186,7 +186,8 @@ func newRenderer(env *cmdutil.Env, o *templateOptions, source, file string) (*re
 	return r, nil
 }
 
-// render returns the output of the template, and prints the warnings that the previous output did not have.
+// render returns the output of the template, and prints the warnings that the previous output did
+// not have.
 func (r *renderer) render(ctx context.Context, snapshot *keymirror.Snapshot) ([]byte, error) {
 	text, err := r.template.Render(ctx, snapshot)
 	for _, warning := range r.template.Warnings() {
@@ -234,7 +235,8 @@ func (r *renderer) run(ctx context.Context, s *client.Client) error {
 // update renders the template with keys from the cluster, and writes the output file.
 func (r *renderer) update(ctx context.Context, read func(use func(*keymirror.Snapshot) error) error) (rejected bool, err error) {
 	defer r.awaitTurn(ctx)()
-	// If the update fails, fall back to the cached keys. This is allowed only at startup, until the first update has succeeded.
+	// If the update fails, fall back to the cached keys. This is allowed only at startup, until the
+	// first update has succeeded.
 	fallback := r.cache
 	if r.started {
 		fallback = nil
@@ -276,8 +278,9 @@ func (r *renderer) update(ctx context.Context, read func(use func(*keymirror.Sna
 	return rejected, err
 }
 
-// follow updates the file whenever the keys change, until ctx ends. It returns an error only if its first reads show that the credentials
-// are wrong. After later errors it keeps trying, because an operator can correct the cause.
+// follow updates the file whenever the keys change, until ctx ends. It returns an error only if its
+// first reads show that the credentials are wrong. After later errors it keeps trying, because an
+// operator can correct the cause.
 func (r *renderer) follow(ctx context.Context, s *client.Client) error {
 	keys := keymirror.NewTracker(s)
 	keys.Review = r.cache.Review
@@ -294,8 +297,8 @@ func (r *renderer) follow(ctx context.Context, s *client.Client) error {
 	loop.Quiet, loop.MaxQuiet, r.usesCached = r.wait, r.maxWait, loop.AlsoReads
 	loop.Update = func(ctx context.Context) (result reload.Result) {
 		result, failure = r.attempt(ctx, keys)
-		// After the first successful read, start the background check that warns about cluster outages. Before that, each failed read
-		// reports its own error.
+		// After the first successful read, start the background check that warns about cluster
+		// outages. Before that, each failed read reports its own error.
 		if result.Keys != nil && stopReports == nil {
 			if named := keymirror.NewSnapshot(s); result.Reason != "" && r.report != "" {
 				r.template.ReadNamed(ctx, named)
@@ -315,7 +318,8 @@ func (r *renderer) follow(ctx context.Context, s *client.Client) error {
 	return loop.Run(ctx)
 }
 
-// attempt updates the output file, and runs the command of --reload. err is the error of the update, not of the reload.
+// attempt updates the output file, and runs the command of --reload. err is the error of the
+// update, not of the reload.
 func (r *renderer) attempt(ctx context.Context, keys *keymirror.Tracker) (result reload.Result, err error) {
 	result.Repeat, err = r.update(ctx, func(use func(*keymirror.Snapshot) error) error {
 		err := keys.Read(ctx, func(s *keymirror.Snapshot) error {
@@ -338,7 +342,8 @@ func (r *renderer) attempt(ctx context.Context, keys *keymirror.Tracker) (result
 	case err != nil:
 		problem = fmt.Errorf("%s is not changed: %w", r.file.Path, err)
 	}
-	// Run a pending --reload command even if this update has failed. The application may not have loaded the last good output file yet.
+	// Run a pending --reload command even if this update has failed. The application may not have
+	// loaded the last good output file yet.
 	if failure := r.reloadAndSave(ctx); failure != nil {
 		problem, result.Repeat, result.Reason = errors.Join(problem, failure), true, cmp.Or(result.Reason, "the command of --reload has failed")
 	}
@@ -351,8 +356,8 @@ func (r *renderer) attempt(ctx context.Context, keys *keymirror.Tracker) (result
 	return result, err
 }
 
-// withoutTemporaryName returns the message of err, with the path of a temporary file replaced by "the new file". Repeated failures then
-// have the same message.
+// withoutTemporaryName returns the message of err, with the path of a temporary file replaced by
+// "the new file". Repeated failures then have the same message.
 func withoutTemporaryName(err error) string {
 	if path := (*fs.PathError)(nil); errors.As(err, &path) && strings.HasSuffix(path.Path, ".tmp") {
 		return strings.ReplaceAll(err.Error(), path.Path, "the new file")

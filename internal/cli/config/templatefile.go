@@ -16,15 +16,16 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// reloadMarker returns the path of a marker file that exists while a reload is pending. If this process dies between replacing the
-// output file and reloading, the marker tells the next run to reload.
+// reloadMarker returns the path of a marker file that exists while a reload is pending. If this
+// process dies between replacing the output file and reloading, the marker tells the next run to
+// reload.
 func (r *renderer) reloadMarker() (string, error) {
 	target, _, err := r.file.Target()
 	return keyfiles.Marker(target, "reload"), err
 }
 
-// claim reserves the output file for this command. Several 'concord template' processes can share the file only if they have the same
-// template, flags and environment variables.
+// claim reserves the output file for this command. Several 'concord template' processes can share
+// the file only if they have the same template, flags and environment variables.
 func (r *renderer) claim() error {
 	target, _, err := r.file.Target()
 	if err == nil {
@@ -42,13 +43,14 @@ func (r *renderer) claim() error {
 		return fmt.Errorf("%s is %w: a running 'concord template' writes it with another template, other flags or other environment variables",
 			r.file.Path, err)
 	}
-	// Ignore other errors from locking the output file. The file may already be up to date. If it must be written, that write reports
-	// the problem.
+	// Ignore other errors from locking the output file. The file may already be up to date. If it
+	// must be written, that write reports the problem.
 	return nil
 }
 
-// awaitTurn locks the output file against other processes; see [keyfiles.FileClaim.AwaitTurn]. Take this lock before reading the keys
-// for [renderer.install]. Otherwise a slow process could overwrite the file with old values.
+// awaitTurn locks the output file against other processes; see [keyfiles.FileClaim.AwaitTurn]. Take
+// this lock before reading the keys for [renderer.install]. Otherwise a slow process could
+// overwrite the file with old values.
 func (r *renderer) awaitTurn(ctx context.Context) (end func()) {
 	_ = r.claim() // the directory can be new; install reports an error
 	limited, cancel := context.WithTimeout(ctx, 2*time.Second)
@@ -62,8 +64,8 @@ func (r *renderer) awaitTurn(ctx context.Context) (end func()) {
 	return r.reserved.AwaitTurn(ctx)
 }
 
-// install replaces the output file with the rendered template, if the two differ. The new content must first pass the user's --check
-// command, if there is one.
+// install replaces the output file with the rendered template, if the two differ. The new content
+// must first pass the user's --check command, if there is one.
 func (r *renderer) install(ctx context.Context, output []byte, revision kv.Revision) error {
 	marker, err := r.reloadMarker()
 	if err := cmp.Or(err, r.claim()); err != nil {
@@ -84,8 +86,9 @@ func (r *renderer) install(ctx context.Context, output []byte, revision kv.Revis
 		return f.Close()
 	})
 	if err == nil && !changed && r.cache != nil && (!r.started || !bytes.Equal(output, r.accepted)) {
-		// Run the user's --check command on the existing output file, which another process may have written without a check. The
-		// template's keys may be cached only after the check has passed.
+		// Run the user's --check command on the existing output file, which another process may
+		// have written without a check. The template's keys may be cached only after the check has
+		// passed.
 		var target string
 		if target, _, err = r.file.Target(); err == nil {
 			err = r.runCheck(ctx, target)
@@ -105,7 +108,8 @@ func (r *renderer) install(ctx context.Context, output []byte, revision kv.Revis
 	return nil
 }
 
-// hasOther reports whether the file has content that differs from output. An existing file that cannot be read counts as different.
+// hasOther reports whether the file has content that differs from output. An existing file that
+// cannot be read counts as different.
 func (r *renderer) hasOther(output []byte) bool {
 	content, err := os.ReadFile(r.file.Path)
 	if err != nil {
@@ -114,13 +118,14 @@ func (r *renderer) hasOther(output []byte) bool {
 	return len(content) > 0 && !bytes.Equal(content, output)
 }
 
-// reloadAndSave runs a pending --reload command, and then saves the template's keys in the cache file.
+// reloadAndSave runs a pending --reload command, and then saves the template's keys in the cache
+// file.
 func (r *renderer) reloadAndSave(ctx context.Context) error {
 	if err := r.reloadIfPending(ctx); err != nil {
 		return err
 	}
-	// Save the keys that the template has read in the cache file, unless another process has overwritten the rendered output in the
-	// meantime.
+	// Save the keys that the template has read in the cache file, unless another process has
+	// overwritten the rendered output in the meantime.
 	if r.cache != nil && r.unsaved != nil && !r.hasOther(r.accepted) {
 		r.cache.Save(r.unsaved)
 	}
@@ -128,7 +133,8 @@ func (r *renderer) reloadAndSave(ctx context.Context) error {
 	return nil
 }
 
-// reloadIfPending runs the command given with --reload if the output file was replaced, and the command has not succeeded since.
+// reloadIfPending runs the command given with --reload if the output file was replaced, and the
+// command has not succeeded since.
 func (r *renderer) reloadIfPending(ctx context.Context) error {
 	marker, err := r.reloadMarker()
 	if err == nil {
@@ -147,8 +153,9 @@ func (r *renderer) reloadIfPending(ctx context.Context) error {
 	return nil
 }
 
-// preview prints the rendered template instead of writing the output file. It then runs the user's --check command on a temporary copy.
-// That copy is next to the output file, so that relative paths in it resolve as usual.
+// preview prints the rendered template instead of writing the output file. It then runs the user's
+// --check command on a temporary copy. That copy is next to the output file, so that relative paths
+// in it resolve as usual.
 func (r *renderer) preview(ctx context.Context, output []byte) error {
 	if _, err := r.env.Out.Write(output); err != nil || r.check == "" {
 		return err
@@ -177,18 +184,21 @@ func (r *renderer) runCheck(ctx context.Context, path string) error {
 	if r.check == "" {
 		return nil
 	}
-	// Also return the error of ctx, because a check command that handles a signal can exit with 0 before it is complete.
+	// Also return the error of ctx, because a check command that handles a signal can exit with 0
+	// before it is complete.
 	return cmp.Or(r.runCommand(ctx, "--check", withPath(r.check, path)), ctx.Err())
 }
 
-// runCommand runs the shell command that the user gave in --check or --reload. Its output goes to standard error, because --dry-run
-// uses standard output for the rendered template. If the command starts a daemon, the daemon keeps running.
+// runCommand runs the shell command that the user gave in --check or --reload. Its output goes to
+// standard error, because --dry-run uses standard output for the rendered template. If the command
+// starts a daemon, the daemon keeps running.
 func (r *renderer) runCommand(ctx context.Context, flag, command string) error {
 	c := shellCommand{flag: flag, text: command, variables: r.env.ConnectionVariables(), out: r.env.Err, timeout: r.runTimeout}
 	return c.run(context.WithoutCancel(ctx), func(limited context.Context, cmd *exec.Cmd) (childprocess.Status, error) {
 		status, err := childprocess.Run(limited, cmd, childprocess.Options{Interrupted: ctx})
-		// If Ctrl-C has killed the user's --reload command, raise the same signal in this process. After a --check command, this
-		// process must keep running to delete the temporary file that was checked.
+		// If Ctrl-C has killed the user's --reload command, raise the same signal in this process.
+		// After a --check command, this process must keep running to delete the temporary file that
+		// was checked.
 		if flag == "--reload" {
 			status.Raise()
 		}

@@ -12,8 +12,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// variableName converts a key to the name of an environment variable, for example "db/port" to "DB_PORT". Only ASCII letters and digits
-// are kept; every other character becomes _.
+// variableName converts a key to the name of an environment variable, for example "db/port" to
+// "DB_PORT". Only ASCII letters and digits are kept; every other character becomes _.
 func variableName(key string) string {
 	return strings.Map(func(r rune) rune {
 		switch {
@@ -26,7 +26,8 @@ func variableName(key string) string {
 	}, key)
 }
 
-// warnOfVariables prints a warning about keys that cannot become environment variables, and would thus keep 'concord run' from starting.
+// warnOfVariables prints a warning about keys that cannot become environment variables, and would
+// thus keep 'concord run' from starting.
 func warnOfVariables(w io.Writer, entries []configfile.Entry) {
 	first := map[string]*configfile.Entry{}
 	var conflicts []string
@@ -47,8 +48,9 @@ func warnOfVariables(w io.Writer, entries []configfile.Entry) {
 // maxCompared limits the number of stored keys whose names [similarKeys] reads.
 const maxCompared = 10_000
 
-// similarKeys finds stored keys that would get the same environment variable name as one of the entries. It skips keys that are part of
-// the plan p. Errors are ignored, because the result is used only for a warning.
+// similarKeys finds stored keys that would get the same environment variable name as one of the
+// entries. It skips keys that are part of the plan p. Errors are ignored, because the result is
+// used only for a warning.
 func similarKeys(ctx context.Context, s kv.KV, prefix string, entries []configfile.Entry, p *apply.Plan) (similar []configfile.Entry) {
 	if prefix == "" || len(p.Changes) == 0 { // 'concord run' needs a prefix
 		return nil

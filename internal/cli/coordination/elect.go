@@ -135,7 +135,8 @@ type electResult struct {
 	Value string `json:"value"`
 }
 
-// watchElection prints each new leader until ctx ends or limit leaders were printed; 0 means no limit.
+// watchElection prints each new leader until ctx ends or limit leaders were printed; 0 means no
+// limit.
 func watchElection(ctx context.Context, printer *cmdutil.Printer, e *coord.Election, name string, limit int64) error {
 	var printed *coord.Leader
 	for leader, err := range e.Observe(ctx) {

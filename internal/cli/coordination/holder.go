@@ -26,7 +26,8 @@ type programOptions struct {
 	onLost string
 }
 
-// minLockTTL is the shortest TTL of a lock. It leaves enough time to stop the program before the lease expires.
+// minLockTTL is the shortest TTL of a lock. It leaves enough time to stop the program before the
+// lease expires.
 const minLockTTL = time.Second
 
 func (o *programOptions) add(flags *pflag.FlagSet, what string) {
@@ -58,14 +59,16 @@ type holder struct {
 	options *programOptions
 	kept    string // for messages; default "the lock is held"
 	quiet   bool   // a skipped run is not reported
-	// notStarted, if not nil, is called before the release of the lock if the program was not started.
+	// notStarted, if not nil, is called before the release of the lock if the program was not
+	// started.
 	notStarted func()
-	// succeeded, if not nil, is called before the release if the program has exited with 0 by itself.
+	// succeeded, if not nil, is called before the release if the program has exited with 0 by
+	// itself.
 	succeeded func()
 }
 
-// run runs the program, and releases the lock after the whole process group of the program has ended.
-// It returns an error that wraps [coord.ErrLost] if the lock was lost.
+// run runs the program, and releases the lock after the whole process group of the program has
+// ended. It returns an error that wraps [coord.ErrLost] if the lock was lost.
 func (h *holder) run(ctx context.Context, cmd *exec.Cmd) error {
 	status, err := h.runCommand(cmd, childprocess.Options{Interrupted: ctx, Reloads: true})
 	if err != nil && h.notStarted != nil {
@@ -82,7 +85,8 @@ func (h *holder) run(ctx context.Context, cmd *exec.Cmd) error {
 	return cmdutil.ProgramResult(ctx, h.env.Streams, cmd.Args[0], status, err)
 }
 
-// runCommand runs cmd, and waits until its whole process group has ended. If the lock is lost first, it terminates the processes.
+// runCommand runs cmd, and waits until its whole process group has ended. If the lock is lost
+// first, it terminates the processes.
 func (h *holder) runCommand(cmd *exec.Cmd, o childprocess.Options) (childprocess.Status, error) {
 	program := cmd.Args[0]
 	if err := checkInterpreter(cmd.Path); err != nil && cmd.Err == nil {
@@ -97,8 +101,8 @@ func (h *holder) runCommand(cmd *exec.Cmd, o childprocess.Options) (childprocess
 	return childprocess.Run(h.lock.Context(), cmd, o)
 }
 
-// awaitLoss gives the lock up to a second to notice that its lease has expired, for example after this process was suspended. Call it
-// before checking whether the lock was lost.
+// awaitLoss gives the lock up to a second to notice that its lease has expired, for example after
+// this process was suspended. Call it before checking whether the lock was lost.
 func (h *holder) awaitLoss() {
 	if time.Now().After(h.lock.Lease().Deadline()) {
 		select {
@@ -111,7 +115,8 @@ func (h *holder) awaitLoss() {
 // killTime returns when to kill the user's program if the lease cannot be renewed.
 func (h *holder) killTime() time.Time {
 	deadline, expires := h.lock.Lease().Deadline(), h.lock.Lease().Expires()
-	// Leave a safety margin. The program must be gone when the lease expires, because another client can then take the lock.
+	// Leave a safety margin. The program must be gone when the lease expires, because another
+	// client can then take the lock.
 	return deadline.Add(expires.Sub(deadline) * 3 / 4)
 }
 
@@ -131,7 +136,8 @@ func (h *holder) untilInterrupted(ctx context.Context, result any, value string)
 // releaseTimeout limits the release of a lock. After a timeout, the lock expires with its lease.
 const releaseTimeout = 5 * time.Second
 
-// end releases the lock. If the lock was lost, end runs the command of --on-lost and returns an error.
+// end releases the lock. If the lock was lost, end runs the command of --on-lost and returns an
+// error.
 func (h *holder) end(ctx context.Context) error {
 	lost := context.Cause(h.lock.Context())
 	if lost != nil {

@@ -218,11 +218,12 @@ func acquireLock(
 
 var errHeldByParent = fmt.Errorf("%w, which has started this command and waits for its end", coord.ErrHeld)
 
-// explainDelay is how long a command waits silently for a lock. After that, it tells the user why it is waiting.
+// explainDelay is how long a command waits silently for a lock. After that, it tells the user why
+// it is waiting.
 const explainDelay = time.Second
 
-// explainWait prints the holder of a lock for which the command waits. It returns errHeldByParent if a parent process of this command holds
-// the lock, because the wait would then never end.
+// explainWait prints the holder of a lock for which the command waits. It returns errHeldByParent
+// if a parent process of this command holds the lock, because the wait would then never end.
 func explainWait(ctx context.Context, std cmdutil.Streams, s kv.Store, opts *lockOptions, name string) error {
 	limitedScript := opts.wait > 0 && !output.IsTerminal(std.Err)
 	silent := opts.quiet || opts.try || limitedScript

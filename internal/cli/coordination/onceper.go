@@ -19,10 +19,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// oncePerSchedule decides whether the user's command is due. 'concord lock --once-per' runs that command at most once per period.
+// oncePerSchedule decides whether the user's command is due. 'concord lock --once-per' runs that
+// command at most once per period.
 type oncePerSchedule struct {
-	// key is the store key that records when the user's command last ran. It must not start with the lock's name and a slash. Clients
-	// of etcd would treat such a key as a holder of the lock.
+	// key is the store key that records when the user's command last ran. It must not start with
+	// the lock's name and a slash. Clients of etcd would treat such a key as a holder of the lock.
 	key    string
 	lock   string
 	period time.Duration
@@ -34,25 +35,25 @@ func newOncePerSchedule(name string, period time.Duration) oncePerSchedule {
 
 // lastRun records when a command with --once-per last ran. It is stored under oncePerSchedule.key.
 type lastRun struct {
-	// Started comes from the local clock, so that it agrees with cron. The cluster's own clock is unsuitable, because it stops while
-	// there is no leader.
+	// Started comes from the local clock, so that it agrees with cron. The cluster's own clock is
+	// unsuitable, because it stops while there is no leader.
 	Started time.Time `json:"started"`
-	// Period is the start of the --once-per interval to which this run belongs. A run may begin slightly early, so Period can be later
-	// than the field Started.
+	// Period is the start of the --once-per interval to which this run belongs. A run may begin
+	// slightly early, so Period can be later than the field Started.
 	Period time.Time `json:"period"`
 	Host   string    `json:"host,omitempty"`
 	// Unfinished is set until the run has succeeded, if an outer command can start it again.
 	Unfinished cmdutil.StartID `json:"unfinished,omitempty"`
 }
 
-// maxEarly limits how much sooner than one full period --once-per allows the next run. It must be at least an hour, because daylight
-// saving time can shorten a day to 23 hours.
+// maxEarly limits how much sooner than one full period --once-per allows the next run. It must be
+// at least an hour, because daylight saving time can shorten a day to 23 hours.
 const maxEarly = 2 * time.Hour
 
 // earliest returns the time from which --once-per allows the next run.
 func (s oncePerSchedule) earliest(last lastRun) time.Time {
-	// Allow the next run slightly before the period ends. Otherwise a cron job that fires a moment too soon would be skipped for a
-	// whole period.
+	// Allow the next run slightly before the period ends. Otherwise a cron job that fires a moment
+	// too soon would be skipped for a whole period.
 	return last.Period.Add(s.period - min(s.period/10, maxEarly))
 }
 
@@ -60,13 +61,15 @@ func (s oncePerSchedule) earliest(last lastRun) time.Time {
 func (s oncePerSchedule) next(last lastRun, now time.Time) lastRun {
 	run := lastRun{Started: now, Period: now}
 	if due := last.Period.Add(s.period); due.After(now) {
-		// This run starts shortly before it is due. Begin its period at the due time anyway, so that the schedule does not drift.
+		// This run starts shortly before it is due. Begin its period at the due time anyway, so
+		// that the schedule does not drift.
 		run.Period = due
 	}
 	return run
 }
 
-// isDue reports whether the command of 'lock --once-per' may run now. It also returns the stored record of the command's last run.
+// isDue reports whether the command of 'lock --once-per' may run now. It also returns the stored
+// record of the command's last run.
 func (s oncePerSchedule) isDue(ctx context.Context, store kv.KV) (last lastRun, due bool, err error) {
 	k, err := kv.Get(ctx, store, s.key, kv.Strong)
 	switch {
@@ -81,17 +84,19 @@ func (s oncePerSchedule) isDue(ctx context.Context, store kv.KV) (last lastRun, 
 	return last, !time.Now().Before(s.earliest(last)), nil
 }
 
-// startTime is how long the user's command may take to start under 'lock --once-per'. Other clients wait this long before they assume
-// that it has started.
+// startTime is how long the user's command may take to start under 'lock --once-per'. Other clients
+// wait this long before they assume that it has started.
 const startTime = time.Second
 
-// mayBeDue reports whether it is time to run the scheduled command again. The caller need not hold the lock.
+// mayBeDue reports whether it is time to run the scheduled command again. The caller need not hold
+// the lock.
 func (s oncePerSchedule) mayBeDue(ctx context.Context, store kv.Store) (last lastRun, due bool, err error) {
 	if last, due, err = s.isDue(ctx, store); due || err != nil {
 		return last, due, err
 	}
-	// Check whether another client holds the lock. It may have recorded a run of a command that then fails to start. In that case it
-	// withdraws the record, so wait briefly before reading the record again.
+	// Check whether another client holds the lock. It may have recorded a run of a command that
+	// then fails to start. In that case it withdraws the record, so wait briefly before reading the
+	// record again.
 	holders, err := store.Range(ctx, kv.Range{Key: []byte(s.lock + "/"), End: kv.Prefix([]byte(s.lock + "/")), CountOnly: true})
 	if err != nil {
 		return last, false, err
@@ -104,8 +109,8 @@ func (s oncePerSchedule) mayBeDue(ctx context.Context, store kv.Store) (last las
 
 // store saves in the cluster when the --once-per command last ran.
 func (s oncePerSchedule) store(ctx context.Context, fenced kv.KV, run lastRun) (err error) {
-	// Store the record of the run with a TTL, so that it expires when its period ends. Otherwise a record from a machine whose clock is
-	// a year ahead would block all runs for a year.
+	// Store the record of the run with a TTL, so that it expires when its period ends. Otherwise a
+	// record from a machine whose clock is a year ahead would block all runs for a year.
 	if ttl := time.Until(run.Period.Add(s.period)); run.Period.IsZero() || ttl < time.Millisecond {
 		_, err = kv.Delete(ctx, fenced, s.key)
 	} else {
@@ -125,7 +130,8 @@ func (s oncePerSchedule) markFinished(ctx context.Context, fenced kv.KV, run las
 	return s.store(ctx, fenced, run)
 }
 
-// acquireWhileDue waits for the lock, but gives up once another machine has started the command in this --once-per period.
+// acquireWhileDue waits for the lock, but gives up once another machine has started the command in
+// this --once-per period.
 func (s oncePerSchedule) acquireWhileDue(
 	ctx context.Context, store kv.Store, acquire func(context.Context) error,
 ) (last lastRun, due bool, err error) {
@@ -136,8 +142,9 @@ func (s oncePerSchedule) acquireWhileDue(
 		for retry.Sleep(waiting, min(startTime, s.period/10)) {
 			// Errors are ignored here, because the call of acquire below reports them.
 			if run, stillDue, err := s.mayBeDue(waiting, store); err == nil && !stillDue {
-				// Stop waiting for the lock, because another host has started this period's run. If that run lasted into the next
-				// period, we would get the lock then and repeat the command at once.
+				// Stop waiting for the lock, because another host has started this period's run. If
+				// that run lasted into the next period, we would get the lock then and repeat the
+				// command at once.
 				last, due = run, false
 				cancel()
 			}
@@ -152,8 +159,9 @@ func (s oncePerSchedule) acquireWhileDue(
 	return last, due, err
 }
 
-// runIfDue implements the flag --once-per: it runs the user's program, unless the program has already run in the current period. The
-// function "acquire" must take the lock and store it in h.lock.
+// runIfDue implements the flag --once-per: it runs the user's program, unless the program has
+// already run in the current period. The function "acquire" must take the lock and store it in
+// h.lock.
 func (h *holder) runIfDue(
 	ctx context.Context, s kv.Store, plan oncePerSchedule, acquire func(context.Context) error, program []string,
 ) error {
@@ -170,7 +178,8 @@ func (h *holder) runIfDue(
 	if h.lock != nil {
 		err = errors.Join(err, h.end(ctx))
 	}
-	// The outer command would take the exit code 0 for the result of the run that it has interrupted.
+	// The outer command would take the exit code 0 for the result of the run that it has
+	// interrupted.
 	if err == nil && cmdutil.InheritedStartID().Repeats(last.Unfinished) {
 		err = kv.Errorf(kv.FailedPrecondition, "%s: the program was interrupted or has failed, and --once-per permits no restart", h.what)
 		return clierr.WithHint(err, "'concord del "+output.ShellQuote(plan.key)+"' permits another run. "+
@@ -184,11 +193,13 @@ func (h *holder) runIfDue(
 	return err
 }
 
-// recordAndRun stores the start time of the user's command in the cluster, and then runs the command. The time is stored first, so that
-// a crash cannot lead to a second run in the same --once-per period.
+// recordAndRun stores the start time of the user's command in the cluster, and then runs the
+// command. The time is stored first, so that a crash cannot lead to a second run in the same
+// --once-per period.
 func (h *holder) recordAndRun(ctx context.Context, fenced kv.KV, plan oncePerSchedule, last lastRun, program []string) error {
 	uninterrupted := context.WithoutCancel(ctx)
-	// If the user's command fails to start, undo the record of this run, so that another machine can try.
+	// If the user's command fails to start, undo the record of this run, so that another machine
+	// can try.
 	h.notStarted = func() {
 		limited, cancel := context.WithTimeout(uninterrupted, releaseTimeout)
 		defer cancel()

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// countRuns returns how many of the starts, which are times after an arbitrary moment, run the program.
+// countRuns returns how many of the starts, which are times after an arbitrary moment, run the
+// program.
 func countRuns(period time.Duration, starts []time.Duration) (runs int) {
 	s, last := newOncePerSchedule("report", period), lastRun{}
 	for _, start := range starts {

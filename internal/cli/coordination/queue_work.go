@@ -66,10 +66,12 @@ type worker struct {
 	finishJob       bool
 
 	client *client.Client
-	// This context is canceled by a signal or by stop(). After that, the worker starts no child process for further jobs.
+	// This context is canceled by a signal or by stop(). After that, the worker starts no child
+	// process for further jobs.
 	stopping context.Context
 	stop     context.CancelFunc
-	// endWork interrupts [coord.Queue.Work], which then returns quickly. The current job does not count as failed.
+	// endWork interrupts [coord.Queue.Work], which then returns quickly. The current job does not
+	// count as failed.
 	endWork context.CancelFunc
 	lastJob atomic.Pointer[coord.Job]
 	emptied atomic.Bool // --until-empty has stopped the worker
@@ -166,8 +168,8 @@ func (w *worker) stopWhenEmpty(ctx context.Context, q *coord.Queue) {
 
 // isDenied reports whether the client lacks the permission to delete jobs.
 func (w *worker) isDenied(ctx context.Context) bool {
-	// Test the permission to delete jobs without deleting any. The Failure branch of a transaction without comparisons never runs, but
-	// the store still checks its permissions.
+	// Test the permission to delete jobs without deleting any. The Failure branch of a transaction
+	// without comparisons never runs, but the store still checks its permissions.
 	_, err := w.client.Txn(ctx, kv.Txn{Failure: []kv.Op{{Kind: kv.OpDelete, Key: []byte(w.name + queuekey.Jobs)}}})
 	return errors.Is(err, kv.ErrPermissionDenied)
 }
@@ -237,11 +239,12 @@ func (w *worker) runJob(_ context.Context, j *coord.Job) error {
 	return jobFailure(status.Code, errorOutput)
 }
 
-// maxCause limits the error text of a failed job, in characters. The text is the last line of the job's standard error, and appears in
-// the worker's log. The queue may shorten it further.
+// maxCause limits the error text of a failed job, in characters. The text is the last line of the
+// job's standard error, and appears in the worker's log. The queue may shorten it further.
 const maxCause = 500
 
-// jobFailure returns the reason of a failed attempt, with the last line that the program has written to its standard error.
+// jobFailure returns the reason of a failed attempt, with the last line that the program has
+// written to its standard error.
 func jobFailure(code int, errorOutput string) error {
 	text := strings.TrimSpace(errorOutput)
 	if text == "" {
@@ -252,7 +255,8 @@ func jobFailure(code int, errorOutput string) error {
 
 const exitCannotExecute = 126
 
-// stopWith stops the queue worker, and saves the outcome of the current job's process. The job does not count as failed.
+// stopWith stops the queue worker, and saves the outcome of the current job's process. The job does
+// not count as failed.
 func (w *worker) stopWith(status childprocess.Status, startErr error) error {
 	w.stop()
 	w.endWork()

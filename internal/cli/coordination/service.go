@@ -56,8 +56,8 @@ func (o *instanceOptions) add(flags *pflag.FlagSet, stderr io.Writer) {
 	flagvalue.WarnIfReplaced(flags.Lookup("port"), stderr)
 }
 
-// parse returns the instance that the flags describe. If --address is not set, the address is empty; see
-// [completeInstance].
+// parse returns the instance that the flags describe. If --address is not set, the address is
+// empty; see [completeInstance].
 func (o *instanceOptions) parse(flags *pflag.FlagSet, name string) (in service.Instance, err error) {
 	in = o.instance
 	in.Service = name
@@ -94,8 +94,8 @@ func (o *instanceOptions) parse(flags *pflag.FlagSet, name string) (in service.I
 	return in, err
 }
 
-// completeInstance fills in the defaults of a service instance. It contacts a member, so that a command fails early if no member
-// responds.
+// completeInstance fills in the defaults of a service instance. It contacts a member, so that a
+// command fails early if no member responds.
 func completeInstance(ctx context.Context, stderr io.Writer, c *client.Client, in service.Instance) (service.Instance, error) {
 	members, err := c.Members(ctx)
 	if err != nil {
@@ -104,8 +104,8 @@ func completeInstance(ctx context.Context, stderr io.Writer, c *client.Client, i
 	return withAddress(ctx, stderr, c, in, members)
 }
 
-// withAddress validates a service instance and fills in its defaults. The default address is the IP address from which this machine
-// connects to the cluster.
+// withAddress validates a service instance and fills in its defaults. The default address is the IP
+// address from which this machine connects to the cluster.
 func withAddress(ctx context.Context, stderr io.Writer, c *client.Client, in service.Instance, all []kv.Member) (service.Instance, error) {
 	if in.Address == "" {
 		addrs := c.Endpoints()
@@ -126,8 +126,8 @@ func withAddress(ctx context.Context, stderr io.Writer, c *client.Client, in ser
 	return in, err
 }
 
-// sourceAddress returns the IP address from which this machine connects to the members at addrs. It falls back to 127.0.0.1, for
-// example if the whole cluster runs on this machine.
+// sourceAddress returns the IP address from which this machine connects to the members at addrs. It
+// falls back to 127.0.0.1, for example if the whole cluster runs on this machine.
 func sourceAddress(ctx context.Context, addrs []string) string {
 	d := net.Dialer{Timeout: time.Second}
 	for _, addr := range addrs {

@@ -45,7 +45,8 @@ func (o *checkOptions) add(flags *pflag.FlagSet) {
 	flags.StringVar(&c.ServerName, "check-server-name", "", "name that the health check expects in the TLS certificate (default: the host)")
 }
 
-// parse builds a service's health check from the command-line flags. It returns nil if the flags describe no health check.
+// parse builds a service's health check from the command-line flags. It returns nil if the flags
+// describe no health check.
 func (o *checkOptions) parse() (*service.Check, error) {
 	c := o.check
 	for _, header := range o.headers {
@@ -76,8 +77,8 @@ func (o *checkOptions) parse() (*service.Check, error) {
 	return nil, nil
 }
 
-// maxCheckFile limits the size of a file that a --check-* flag names. It leaves extra room for UTF-16, and for text around a
-// certificate.
+// maxCheckFile limits the size of a file that a --check-* flag names. It leaves extra room for
+// UTF-16, and for text around a certificate.
 const maxCheckFile = 8 * service.MaxValue
 
 func readCheckFile(flag, path string) (string, error) {
@@ -108,8 +109,8 @@ func warnOfUnusedPath(w io.Writer, c *service.Check) {
 	}
 }
 
-// warnOfLoopback warns about a health check with a loopback address. The cluster's members run the check, so each would test its own
-// machine. The instance must already be validated.
+// warnOfLoopback warns about a health check with a loopback address. The cluster's members run the
+// check, so each would test its own machine. The instance must already be validated.
 func warnOfLoopback(w io.Writer, in service.Instance, members []kv.Member) {
 	if in.Check == nil {
 		return
@@ -120,8 +121,8 @@ func warnOfLoopback(w io.Writer, in service.Instance, members []kv.Member) {
 	}
 }
 
-// onSeveralMachines reports whether the members run on more than one machine. It assumes so if it finds a pair of members that share no
-// address. It ignores loopback addresses.
+// onSeveralMachines reports whether the members run on more than one machine. It assumes so if it
+// finds a pair of members that share no address. It ignores loopback addresses.
 func onSeveralMachines(members []kv.Member) bool {
 	var first []string
 	for _, m := range target.HostsOf(members) {

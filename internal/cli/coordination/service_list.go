@@ -112,8 +112,8 @@ func printServices(printer *cmdutil.Printer, services []service.Service, opts *s
 	return err
 }
 
-// explainInstance describes why a service instance is in its current state. If known, it adds the last line that the instance has
-// printed, and the start time of the failure.
+// explainInstance describes why a service instance is in its current state. If known, it adds the
+// last line that the instance has printed, and the start time of the failure.
 func explainInstance(in *service.Instance) string {
 	text, lines := in.Reason, strings.TrimSpace(in.Output)
 	if lines != "" {

@@ -91,12 +91,12 @@ func newServiceRunCommand(std cmdutil.Streams) *cobra.Command {
 	return cmd
 }
 
-// leaderWait is a short timeout for requests to the cluster. It keeps a cluster without a leader from blocking this command, for
-// example before it starts the child process.
+// leaderWait is a short timeout for requests to the cluster. It keeps a cluster without a leader
+// from blocking this command, for example before it starts the child process.
 const leaderWait = 2 * time.Second
 
-// prepare sets s.instance and checks that the cluster would accept its registration. It succeeds even if the cluster is unavailable.
-// The service must start anyway, and can be registered later.
+// prepare sets s.instance and checks that the cluster would accept its registration. It succeeds
+// even if the cluster is unavailable. The service must start anyway, and can be registered later.
 func (s *serviceProcess) prepare(ctx context.Context) error {
 	limited, cancel := context.WithTimeout(ctx, leaderWait)
 	defer cancel()
@@ -121,7 +121,8 @@ func (s *serviceProcess) prepare(ctx context.Context) error {
 	return nil
 }
 
-// awaitCluster waits until the cluster has a leader or ctx ends, and then sets the final address of the service instance.
+// awaitCluster waits until the cluster has a leader or ctx ends, and then sets the final address of
+// the service instance.
 func (s *serviceProcess) awaitCluster(ctx context.Context) error {
 	s.report("the cluster is unavailable; the program starts, and is registered later")
 	for reported := false; ; reported = true {
@@ -130,8 +131,8 @@ func (s *serviceProcess) awaitCluster(ctx context.Context) error {
 		case ctx.Err() != nil:
 			return nil
 		case err == nil:
-			// Choose the service's final address, now that the member list shows which network to use. Until now, the default was a
-			// guess, such as 127.0.0.1.
+			// Choose the service's final address, now that the member list shows which network to
+			// use. Until now, the default was a guess, such as 127.0.0.1.
 			s.provisional = false
 			s.instance, err = withAddress(ctx, s.std.Err, s.client, s.requested, members)
 			return err
@@ -144,8 +145,8 @@ func (s *serviceProcess) awaitCluster(ctx context.Context) error {
 	}
 }
 
-// knownMembers asks any reachable member for the addresses of all members. It returns nil if no member responds. It works even if the
-// cluster has no leader.
+// knownMembers asks any reachable member for the addresses of all members. It returns nil if no
+// member responds. It works even if the cluster has no leader.
 func knownMembers(ctx context.Context, c *client.Client) (members []kv.Member) {
 	ctx, cancel := context.WithTimeout(ctx, leaderWait)
 	defer cancel()
@@ -165,13 +166,14 @@ type serviceProcess struct {
 
 	noPortCheck bool
 
-	// The field requested is the service instance as given by the command-line flags. The field instance is a copy with the defaults
-	// filled in.
+	// The field requested is the service instance as given by the command-line flags. The field
+	// instance is a copy with the defaults filled in.
 	requested, instance service.Instance
-	// provisional is true while the default address of the service instance is only a guess, because the cluster has not been reachable
-	// yet.
+	// provisional is true while the default address of the service instance is only a guess,
+	// because the cluster has not been reachable yet.
 	provisional bool
-	// announced is the host and port of the service instance, as passed to the child process in environment variables.
+	// announced is the host and port of the service instance, as passed to the child process in
+	// environment variables.
 	announced string
 }
 
@@ -183,13 +185,13 @@ func (s *serviceProcess) run(ctx context.Context, program []string, drain time.D
 	if err != nil {
 		return err
 	}
-	// Run the child process with a context that outlives ctx. SIGHUP can cancel ctx, but for many programs it means "reload", not
-	// "stop".
+	// Run the child process with a context that outlives ctx. SIGHUP can cancel ctx, but for many
+	// programs it means "reload", not "stop".
 	running, fail := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer fail(nil)
 	registering, stop := context.WithCancel(running)
-	// Check whether another process already listens on the service's port. If so, keepRegistered waits before it registers the service.
-	// With --no-port-check, assume that the port is in use.
+	// Check whether another process already listens on the service's port. If so, keepRegistered
+	// waits before it registers the service. With --no-port-check, assume that the port is in use.
 	portInUse, ended := s.noPortCheck || accepts(ctx, s.announced), make(chan bool)
 	if portInUse && !s.noPortCheck {
 		s.report("warning: another process already listens at %s, so the instance can be listed before its program is ready; "+
@@ -234,8 +236,8 @@ func (s *serviceProcess) run(ctx context.Context, program []string, drain time.D
 	return cmdutil.ProgramResult(ctx, s.std, program[0], status, err)
 }
 
-// reportCrash records in the cluster that the program has crashed. The deregistered instance then remains listed as down, so that the crash
-// does not look like a planned stop.
+// reportCrash records in the cluster that the program has crashed. The deregistered instance then
+// remains listed as down, so that the crash does not look like a planned stop.
 func (s *serviceProcess) reportCrash(ctx context.Context, code int, errorOutput string) {
 	if s.provisional {
 		return
@@ -257,12 +259,12 @@ func (s *serviceProcess) command(program []string) *exec.Cmd {
 	return cmd
 }
 
-// listensElsewhere reports whether the service's address has changed, but the child process listens only on the old one. The service
-// can then never be registered.
+// listensElsewhere reports whether the service's address has changed, but the child process listens
+// only on the old one. The service can then never be registered.
 func (s *serviceProcess) listensElsewhere(ctx context.Context) bool {
 	final := s.instance.HostPort()
-	// Dial s.announced before the final address. In the opposite order, a child process that starts listening on both between the two
-	// dials would seem to listen only on s.announced.
+	// Dial s.announced before the final address. In the opposite order, a child process that starts
+	// listening on both between the two dials would seem to listen only on s.announced.
 	return s.announced != final && accepts(ctx, s.announced) && !accepts(ctx, final) && ctx.Err() == nil
 }
 
@@ -279,18 +281,21 @@ const (
 	portPoll = 25 * time.Millisecond
 	// portHint is the delay before the warning that the service's port accepts no connections.
 	portHint = 5 * time.Second
-	// bindTime is how long to wait before registering a service whose port another process already uses. It gives the child process
-	// time to fail to bind the port, before we would replace the other process's registration.
+	// bindTime is how long to wait before registering a service whose port another process already
+	// uses. It gives the child process time to fail to bind the port, before we would replace the
+	// other process's registration.
 	bindTime = 500 * time.Millisecond
-	// takeoverTime is how long to wait for another process that is registered as the same service instance. If it is still there
-	// afterwards, we assume that it shares the port, and register anyway.
+	// takeoverTime is how long to wait for another process that is registered as the same service
+	// instance. If it is still there afterwards, we assume that it shares the port, and register
+	// anyway.
 	takeoverTime = 10 * time.Second
-	// registerGrace is how long a running registration request may continue after this command was told to stop.
+	// registerGrace is how long a running registration request may continue after this command was
+	// told to stop.
 	registerGrace = 5 * time.Second
 )
 
-// keepRegistered registers the instance when its port accepts connections, and deregisters the instance when ctx
-// ends. It returns an error only if a retry cannot succeed.
+// keepRegistered registers the instance when its port accepts connections, and deregisters the
+// instance when ctx ends. It returns an error only if a retry cannot succeed.
 func (s *serviceProcess) keepRegistered(ctx context.Context, portInUse bool) (registered bool, err error) {
 	if s.provisional {
 		if err := s.awaitCluster(ctx); err != nil || ctx.Err() != nil {
@@ -319,8 +324,9 @@ func (s *serviceProcess) keepRegistered(ctx context.Context, portInUse bool) (re
 			}
 			continue
 		}
-		// Let the request that registers the service continue for registerGrace after ctx is canceled. An aborted request might still
-		// succeed on the server, and leave a registration that this process cannot remove.
+		// Let the request that registers the service continue for registerGrace after ctx is
+		// canceled. An aborted request might still succeed on the server, and leave a registration
+		// that this process cannot remove.
 		registering, cancel := retry.WithGrace(ctx, registerGrace)
 		r, err := register(registering, s.std, s.client, s.instance, s.ttl)
 		cancel()
@@ -343,8 +349,9 @@ func (s *serviceProcess) keepRegistered(ctx context.Context, portInUse bool) (re
 	return false, nil
 }
 
-// awaitOtherProcess waits up to takeoverTime for another process to give up its registration as this service instance. Registering at
-// once would replace that registration, although our child process may yet fail because the port is in use.
+// awaitOtherProcess waits up to takeoverTime for another process to give up its registration as
+// this service instance. Registering at once would replace that registration, although our child
+// process may yet fail because the port is in use.
 func (s *serviceProcess) awaitOtherProcess(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, takeoverTime)
 	defer cancel()
@@ -358,8 +365,8 @@ func (s *serviceProcess) awaitOtherProcess(ctx context.Context) {
 	}
 }
 
-// canRetry reports whether to retry the registration of a service instance after err. An expired lease is no obstacle, because each
-// attempt creates a new lease.
+// canRetry reports whether to retry the registration of a service instance after err. An expired
+// lease is no obstacle, because each attempt creates a new lease.
 func canRetry(err error) bool {
 	return retry.TemporaryOrFull(err) || errors.Is(err, kv.ErrLeaseNotFound)
 }

@@ -35,7 +35,8 @@ func (l tagList) GetSlice() []string          { return *l.tags }
 func (l tagList) Append(tag string) error     { return l.Replace(append(*l.tags, tag)) }
 func (l tagList) Replace(tags []string) error { *l.tags = tags; return nil }
 
-// splitTags splits text at each comma that is outside of brackets, double quotes and backticks, and does not follow a backslash.
+// splitTags splits text at each comma that is outside of brackets, double quotes and backticks, and
+// does not follow a backslash.
 func splitTags(text string) (tags []string, _ error) {
 	if text == "" {
 		return nil, nil
@@ -68,8 +69,8 @@ func splitTags(text string) (tags []string, _ error) {
 	return append(tags, unquoteTag(text[start:])), nil
 }
 
-// unquoteTag replaces each `\,` in a service tag by a comma. It also removes CSV-style double quotes around the tag, for consistency
-// with other flags that take a list.
+// unquoteTag replaces each `\,` in a service tag by a comma. It also removes CSV-style double
+// quotes around the tag, for consistency with other flags that take a list.
 func unquoteTag(tag string) string {
 	if end := len(tag) - 1; end > 0 && tag[0] == '"' && tag[end] == '"' && !strings.Contains(strings.ReplaceAll(tag[1:end], `""`, ""), `"`) {
 		tag = strings.ReplaceAll(tag[1:end], `""`, `"`)

@@ -35,7 +35,8 @@ const (
 	DefaultMemoryLimit = "75%"
 )
 
-// Check validates the settings. It also computes the memory limit (l.memory) and the rate limit (l.rate and l.burst) from them.
+// Check validates the settings. It also computes the memory limit (l.memory) and the rate limit
+// (l.rate and l.burst) from them.
 func (l *Limits) Check() error {
 	for flag, n := range map[string]int{
 		"--max-connections": l.Connections, "--max-connections-per-address": l.PerAddress,
@@ -74,8 +75,8 @@ func (l *Limits) checkRate() error {
 	return nil
 }
 
-// checkMemory converts the value of --memory-limit to bytes, and stores it in l.memory. For a percentage, it reads the amount of
-// available memory from the given root file system.
+// checkMemory converts the value of --memory-limit to bytes, and stores it in l.memory. For a
+// percentage, it reads the amount of available memory from the given root file system.
 func (l *Limits) checkMemory(root fs.FS) error {
 	l.memory = 0
 	if l.Memory == "off" || l.Memory == "0" || l.Memory == "" {
@@ -103,7 +104,8 @@ func (l *Limits) checkMemory(root fs.FS) error {
 	return nil
 }
 
-// Large requests (64 KiB or more) that are in progress may together use at most 1/inFlightShare of the memory limit.
+// Large requests (64 KiB or more) that are in progress may together use at most 1/inFlightShare of
+// the memory limit.
 const inFlightShare = 4
 
 // Options returns the options for concord.Open.

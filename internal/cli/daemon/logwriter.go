@@ -1,5 +1,5 @@
-// Package daemon prepares a process that runs for a long time: its log output, the tuning of the
-// Go runtime, and the options of the operating system. [Member.Run] runs a member in such a process.
+// Package daemon prepares a process that runs for a long time: its log output, the tuning of the Go
+// runtime, and the options of the operating system. [Member.Run] runs a member in such a process.
 package daemon
 
 import (
@@ -34,7 +34,8 @@ type LogWriter struct {
 	torn bool // the output ends with an incomplete line; only the running goroutine uses this field
 }
 
-// NewLogWriter returns a writer that queues log lines for out, so that a blocked output cannot stop a member.
+// NewLogWriter returns a writer that queues log lines for out, so that a blocked output cannot stop
+// a member.
 func NewLogWriter(out io.Writer) *LogWriter {
 	return &LogWriter{out: out, report: func(w io.Writer) slog.Handler { return slog.NewTextHandler(w, nil) }}
 }
@@ -114,8 +115,9 @@ func (w *LogWriter) Wait(timeout time.Duration) {
 	}
 }
 
-// MemberOutput returns the standard streams for a server process. Writing to them never blocks or kills the process, even if the output
-// is stalled or closed. flush waits up to a second per stream for the last lines.
+// MemberOutput returns the standard streams for a server process. Writing to them never blocks or
+// kills the process, even if the output is stalled or closed. flush waits up to a second per stream
+// for the last lines.
 func MemberOutput() (std cmdutil.Streams, flush func()) {
 	ignoreOutputSignals()
 	out, errs := NewLogWriter(os.Stdout), NewLogWriter(crashSafeStderr())
@@ -135,8 +137,8 @@ var LogFormats = map[string]HandlerFunc{
 	"json": func(w io.Writer, o *slog.HandlerOptions) slog.Handler { return slog.NewJSONHandler(w, o) },
 }
 
-// NewMemberLogger returns a logger that writes to all outputs. If an output is a [LogWriter], its warnings about dropped log lines also
-// use the given format.
+// NewMemberLogger returns a logger that writes to all outputs. If an output is a [LogWriter], its
+// warnings about dropped log lines also use the given format.
 func NewMemberLogger(format HandlerFunc, opts *slog.HandlerOptions, outputs ...io.Writer) *slog.Logger {
 	for _, out := range outputs {
 		if w, ok := out.(*LogWriter); ok {
@@ -148,8 +150,8 @@ func NewMemberLogger(format HandlerFunc, opts *slog.HandlerOptions, outputs ...i
 	return slog.New(format(io.MultiWriter(outputs...), opts))
 }
 
-// NewLogger returns a logger that writes to standard error. The parameter level is the value of --log-level, and name is the value of
-// --log-format.
+// NewLogger returns a logger that writes to standard error. The parameter level is the value of
+// --log-level, and name is the value of --log-format.
 func NewLogger(std cmdutil.Streams, level, name string) (*slog.Logger, *slog.LevelVar, error) {
 	l := new(slog.LevelVar)
 	if err := l.UnmarshalText([]byte(level)); err != nil {

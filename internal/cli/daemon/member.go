@@ -27,16 +27,20 @@ type Member struct {
 	Server  server.Config   // with open listeners and a logger
 	Limits  Limits          // after Check
 	Traces  *tracing.Config // nil means no traces
-	// Cluster returns the object that handles requests to change the membership. If Cluster is nil, the node handles them.
+	// Cluster returns the object that handles requests to change the membership. If Cluster is nil,
+	// the node handles them.
 	Cluster func(*concord.Node) kv.Cluster
-	// Serving is called before the first request is served. The tasks that it returns run until the server stops.
+	// Serving is called before the first request is served. The tasks that it returns run until the
+	// server stops.
 	Serving func(*concord.Node) []Task
-	// SharesProcess is true if the member runs inside an application. Run then changes no setting of the Go runtime or of OpenTelemetry.
+	// SharesProcess is true if the member runs inside an application. Run then changes no setting
+	// of the Go runtime or of OpenTelemetry.
 	SharesProcess bool
 }
 
-// Run opens the member, and serves clients until ctx ends or the member stops. It reports the state to sd,
-// and closes the listeners for clients. wasReady is true if the member was ready at any time.
+// Run opens the member, and serves clients until ctx ends or the member stops. It reports the state
+// to sd, and closes the listeners for clients. wasReady is true if the member was ready at any
+// time.
 func (m Member) Run(ctx context.Context, sd *Systemd) (wasReady bool, err error) {
 	defer closeListeners(m.Server)
 	m.Options = slices.Concat(m.Options, m.Limits.Options())
@@ -77,8 +81,8 @@ func (m Member) Run(ctx context.Context, sd *Systemd) (wasReady bool, err error)
 	return wasReady, err
 }
 
-// startTraces enables tracing for the member and its server, if a trace collector is configured. Call the returned function at
-// shutdown, to send the remaining spans.
+// startTraces enables tracing for the member and its server, if a trace collector is configured.
+// Call the returned function at shutdown, to send the remaining spans.
 func (m *Member) startTraces(ctx context.Context) (flush func(), err error) {
 	if m.Traces == nil || !m.Traces.Enabled() {
 		return func() {}, nil
@@ -99,12 +103,12 @@ func (m *Member) startTraces(ctx context.Context) (flush func(), err error) {
 	}, nil
 }
 
-// ReleaseVariable is the environment variable with the DNS domain of the pods of a Helm release; see
-// [member.WithRelease]. 'concord pod run' sets it.
+// ReleaseVariable is the environment variable with the DNS domain of the pods of a Helm release;
+// see [member.WithRelease]. 'concord pod run' sets it.
 const ReleaseVariable = "POD_RELEASE_DOMAIN"
 
-// open starts the member and waits until it is ready. Meanwhile, the health endpoints and the systemd status show what the member is
-// waiting for.
+// open starts the member and waits until it is ready. Meanwhile, the health endpoints and the
+// systemd status show what the member is waiting for.
 func (m *Member) open(ctx context.Context, sd *Systemd) (*concord.Node, error) {
 	starting := server.NewStarting(m.Server)
 	defer starting.Stop()
@@ -122,8 +126,8 @@ func (m *Member) open(ctx context.Context, sd *Systemd) (*concord.Node, error) {
 	return node, nil
 }
 
-// ServeNotReady reports "not ready" to health checks and to systemd until ctx ends. It includes the given reason, and logs it. It
-// closes the listeners before it returns.
+// ServeNotReady reports "not ready" to health checks and to systemd until ctx ends. It includes the
+// given reason, and logs it. It closes the listeners before it returns.
 func ServeNotReady(ctx context.Context, sd *Systemd, cfg server.Config, reason string) {
 	defer closeListeners(cfg)
 	health := server.NewStarting(cfg)
@@ -143,8 +147,8 @@ func closeListeners(cfg server.Config) {
 // Task is a function that runs at the same time as a server, until ctx ends.
 type Task func(ctx context.Context, srv *server.Server) error
 
-// ServeClients serves client requests until ctx ends or the node fails, and then closes the node. The given [kv.Cluster] handles the
-// requests for membership changes.
+// ServeClients serves client requests until ctx ends or the node fails, and then closes the node.
+// The given [kv.Cluster] handles the requests for membership changes.
 func ServeClients(ctx context.Context, node *concord.Node, cluster kv.Cluster, cfg server.Config, tasks ...Task) error {
 	srv, err := server.New(node, cluster, cfg)
 	if err != nil {
@@ -173,10 +177,11 @@ func ServeClients(ctx context.Context, node *concord.Node, cluster kv.Cluster, c
 	return errors.Join(err, node.Close())
 }
 
-// WaitUntilReady waits until node has applied all committed entries. Before that, its state can be outdated; for example,
-// authentication can still be off.
+// WaitUntilReady waits until node has applied all committed entries. Before that, its state can be
+// outdated; for example, authentication can still be off.
 func WaitUntilReady(ctx context.Context, node *concord.Node) {
-	// Give up after five seconds, as etcd does, so that the member can serve requests that need no quorum.
+	// Give up after five seconds, as etcd does, so that the member can serve requests that need no
+	// quorum.
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	_ = node.Ready(ctx) // ServeClients handles a failure of node

@@ -40,7 +40,8 @@ func TuneRuntime() {
 }
 
 const (
-	// heapLimitInterval is the time between two updates of Go's heap limit. It shrinks to minHeapLimitInterval as memory runs out.
+	// heapLimitInterval is the time between two updates of Go's heap limit. It shrinks to
+	// minHeapLimitInterval as memory runs out.
 	heapLimitInterval    = time.Second
 	minHeapLimitInterval = 10 * time.Millisecond
 	// maxStateGrowth is the fastest expected growth of the stored data, in bytes per second.
@@ -53,8 +54,8 @@ const (
 	heapLimitStep = 64
 )
 
-// AdjustHeapLimit keeps tuning Go's soft memory limit and GOGC until ctx ends. The heap and the stored data (stateBytes) should
-// together fit into the given limit.
+// AdjustHeapLimit keeps tuning Go's soft memory limit and GOGC until ctx ends. The heap and the
+// stored data (stateBytes) should together fit into the given limit.
 func AdjustHeapLimit(ctx context.Context, limit int64, stateBytes func() int64) {
 	if limit <= 0 || os.Getenv("GOMEMLIMIT") != "" {
 		return
@@ -80,12 +81,13 @@ func AdjustHeapLimit(ctx context.Context, limit int64, stateBytes func() int64) 
 	}
 }
 
-// limitHeapForStart limits the Go heap while a member starts, to leave memory for the stored data. Call the returned function when the
-// member has started.
+// limitHeapForStart limits the Go heap while a member starts, to leave memory for the stored data.
+// Call the returned function when the member has started.
 func limitHeapForStart(ctx context.Context, limit int64) (end func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var adjusting sync.WaitGroup
-	// The size of the data is unknown until the snapshot and the log are read. Assume 5/6 of the memory limit.
+	// The size of the data is unknown until the snapshot and the log are read. Assume 5/6 of the
+	// memory limit.
 	adjusting.Go(func() { AdjustHeapLimit(ctx, limit, func() int64 { return limit - limit/6 }) })
 	return func() {
 		cancel()
@@ -93,8 +95,8 @@ func limitHeapForStart(ctx context.Context, limit int64) (end func()) {
 	}
 }
 
-// nextHeapLimit returns the delay until the next update of Go's heap limit. The delay shrinks with margin, the number of bytes by which
-// the process can grow before it is 25% over its memory limit.
+// nextHeapLimit returns the delay until the next update of Go's heap limit. The delay shrinks with
+// margin, the number of bytes by which the process can grow before it is 25% over its memory limit.
 func nextHeapLimit(margin int64) time.Duration {
 	return max(time.Duration(min(max(margin, 0), maxStateGrowth))*heapLimitInterval/maxStateGrowth, minHeapLimitInterval)
 }
@@ -107,18 +109,21 @@ func runtimeBytes() int64 {
 	return int64(samples[0].Value.Uint64() - samples[1].Value.Uint64())
 }
 
-// minGarbage is the number of bytes that can always be allocated between two garbage collections. More frequent collections would be
-// costly, because each collection shrinks the stacks of idle goroutines, which must then grow again.
+// minGarbage is the number of bytes that can always be allocated between two garbage collections.
+// More frequent collections would be costly, because each collection shrinks the stacks of idle
+// goroutines, which must then grow again.
 const minGarbage = 30 << 20
 
-// gcPercentFor returns the lowest GOGC value that keeps garbage collection cheap. Its arguments are, in bytes:
+// gcPercentFor returns the lowest GOGC value that keeps garbage collection cheap. Its arguments
+// are, in bytes:
 //   - the heap in use
 //   - the part of the heap that the collector must scan, which excludes large response buffers
 //   - the allocations of the last second
 func gcPercentFor(inUse, scanned, allocated uint64) int {
 	for _, percent := range [...]uint64{25, 50, 100, 150, 200} {
-		// Accept this percentage if it allows enough garbage between two collections. The goal is one second's worth of allocations. A
-		// collection's cost grows with the scanned bytes, so the goal is clamped to 1 to 2.5 times that size.
+		// Accept this percentage if it allows enough garbage between two collections. The goal is
+		// one second's worth of allocations. A collection's cost grows with the scanned bytes, so
+		// the goal is clamped to 1 to 2.5 times that size.
 		if inUse*percent/100 >= max(min(allocated, scanned*5/2), scanned, minGarbage) {
 			return int(percent)
 		}
@@ -181,8 +186,8 @@ func AvailableMemory(root fs.FS) int64 {
 			}
 			base, files = "sys/fs/cgroup/memory", []string{"memory.limit_in_bytes"}
 		}
-		// Read the limits of the cgroup and of all its parents. In a container, the cgroup's directory
-		// may not exist; the limits are then at the root of the cgroup file system.
+		// Read the limits of the cgroup and of all its parents. In a container, the cgroup's
+		// directory may not exist; the limits are then at the root of the cgroup file system.
 		for dir := path.Clean("/" + group); ; dir = path.Dir(dir) {
 			for _, file := range files {
 				addLimit(path.Join(base, dir, file))

@@ -12,12 +12,12 @@ import (
 // ignoreOutputSignals does nothing, because writing output causes no signals on this system.
 func ignoreOutputSignals() {}
 
-// crashSafeStderr returns plain os.Stderr. Unlike the Unix version, it cannot keep a panic from hanging while standard error is
-// blocked.
+// crashSafeStderr returns plain os.Stderr. Unlike the Unix version, it cannot keep a panic from
+// hanging while standard error is blocked.
 func crashSafeStderr() io.Writer { return os.Stderr }
 
-// ReuseSocket returns an error if --socket-reuse-port (port) or --socket-reuse-address (address) is set. This operating system supports
-// neither.
+// ReuseSocket returns an error if --socket-reuse-port (port) or --socket-reuse-address (address) is
+// set. This operating system supports neither.
 func ReuseSocket(_ uintptr, port, address bool) error {
 	if port || address {
 		return errors.New("--socket-reuse-port and --socket-reuse-address are not supported on this system")

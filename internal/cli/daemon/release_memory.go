@@ -37,14 +37,16 @@ func ReleaseIdleMemory(ctx context.Context) {
 	}
 }
 
-// idleDetector detects when a busy process becomes idle. It watches the counter of allocated bytes. atLastCall is the counter's value
-// at the previous check. atLastEnd is its value at the end of the last busy period.
+// idleDetector detects when a busy process becomes idle. It watches the counter of allocated bytes.
+// atLastCall is the counter's value at the previous check. atLastEnd is its value at the end of the
+// last busy period.
 type idleDetector struct{ atLastCall, atLastEnd uint64 }
 
 // loadEnded reports whether the process has become idle after allocating a lot of memory.
 func (d *idleDetector) loadEnded(allocated, live uint64) bool {
-	// The load has ended if the process has allocated little since the last call, but a lot since the previous load ended. The second
-	// threshold grows with the live heap, because collecting a large heap is expensive.
+	// The load has ended if the process has allocated little since the last call, but a lot since
+	// the previous load ended. The second threshold grows with the live heap, because collecting a
+	// large heap is expensive.
 	ended := allocated-d.atLastCall < idleBytes && allocated-d.atLastEnd >= max(minReleaseBytes, live)
 	d.atLastCall = allocated
 	if ended {

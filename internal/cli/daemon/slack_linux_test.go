@@ -15,7 +15,8 @@ import (
 
 const inChild = "CONCORD_TEST_SLACK"
 
-// printSlackOfOlderThread prints the slack of a thread that, like the monitor thread of Go, has started before IncreaseTimerSlack.
+// printSlackOfOlderThread prints the slack of a thread that, like the monitor thread of Go, has
+// started before IncreaseTimerSlack.
 func printSlackOfOlderThread() {
 	slack := make(chan time.Duration)
 	tuned := make(chan struct{})

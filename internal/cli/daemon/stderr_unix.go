@@ -24,8 +24,8 @@ type stderrGuard struct {
 
 // crashSafeStderr returns a writer for standard error. It is not safe for concurrent use.
 //
-// While a write is blocked, the writer redirects standard error to /dev/null. A panic would otherwise hang when it prints its stack
-// trace; see [stderrGuard].
+// While a write is blocked, the writer redirects standard error to /dev/null. A panic would
+// otherwise hang when it prints its stack trace; see [stderrGuard].
 func crashSafeStderr() io.Writer {
 	discard, err := unix.Open(os.DevNull, unix.O_WRONLY|unix.O_CLOEXEC, 0)
 	if err != nil {

@@ -72,7 +72,8 @@ func (m runningMember) Live(ctx context.Context) error {
 }
 
 const (
-	// startExtension is the extra start time that a member repeatedly requests from systemd until the member is ready.
+	// startExtension is the extra start time that a member repeatedly requests from systemd until
+	// the member is ready.
 	startExtension = time.Minute
 	// reportInterval is the time between two reports to systemd once the member is ready.
 	reportInterval = 10 * time.Second
@@ -85,8 +86,8 @@ func (s *Systemd) Start(ctx context.Context, log *slog.Logger) (stop func()) {
 	hangup, restore := make(chan os.Signal, 1), func() {}
 	if !term.IsTerminal(int(os.Stdin.Fd())) { // a closed terminal still ends the process
 		signal.Notify(hangup, syscall.SIGHUP)
-		// From here on, SIGHUP reloads the settings. So disable the handler that makes 'concord init --start' and 'concord join' exit
-		// on SIGHUP.
+		// From here on, SIGHUP reloads the settings. So disable the handler that makes 'concord
+		// init --start' and 'concord join' exit on SIGHUP.
 		restore = childprocess.ReleaseHangup()
 	}
 	go func() {
@@ -160,8 +161,8 @@ func (s *Systemd) handleReload(log *slog.Logger) {
 	}
 }
 
-// operatorChecks lists the /readyz checks that only an operator can fix. The member tells systemd that it is ready even if they fail,
-// so that 'systemctl start' does not hang.
+// operatorChecks lists the /readyz checks that only an operator can fix. The member tells systemd
+// that it is ready even if they fail, so that 'systemctl start' does not hang.
 var operatorChecks = []string{"memory", "disk_space"}
 
 func failedCheck(err error, names ...string) bool {
@@ -169,11 +170,12 @@ func failedCheck(err error, names ...string) bool {
 	return ok && slices.Contains(names, failed.Check)
 }
 
-// Ready returns nil if the member is ready. Otherwise the error says why not, for example which members are missing for a quorum.
+// Ready returns nil if the member is ready. Otherwise the error says why not, for example which
+// members are missing for a quorum.
 func (m runningMember) Ready(ctx context.Context) error {
 	err := m.Server.Ready(ctx)
-	// In etcd-compatible mode, /readyz fails on a learner. Use the node's own readiness check instead. Otherwise 'systemctl start' would
-	// never return for a learner that is never promoted.
+	// In etcd-compatible mode, /readyz fails on a learner. Use the node's own readiness check
+	// instead. Otherwise 'systemctl start' would never return for a learner that is never promoted.
 	if failedCheck(err, pages.LearnerCheck) {
 		ctx, cancel := context.WithTimeout(ctx, progressTimeout)
 		defer cancel()

@@ -18,8 +18,8 @@ type fixedChecks struct{ live, ready error }
 func (c fixedChecks) Live(context.Context) error  { return c.live }
 func (c fixedChecks) Ready(context.Context) error { return c.ready }
 
-// TestWatchdogRequiresProgress checks that only a member that makes progress reports to the watchdog,
-// even if it is not ready.
+// TestWatchdogRequiresProgress checks that only a member that makes progress reports to the
+// watchdog, even if it is not ready.
 func TestWatchdogRequiresProgress(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "notify")

@@ -30,8 +30,8 @@ import (
 const (
 	// etcdQuota is etcd's default quota in bytes.
 	etcdQuota = 2 << 30
-	// etcdKeyBytes is the maximum size of a key with 'concord etcd'. The real etcd has no such limit; it limits only the size of the
-	// request.
+	// etcdKeyBytes is the maximum size of a key with 'concord etcd'. The real etcd has no such
+	// limit; it limits only the size of the request.
 	etcdKeyBytes = 64 << 10
 	// etcdDepth is the maximum nesting of transactions.
 	etcdDepth = 256
@@ -76,7 +76,8 @@ func (v etcdValues) slowRequest() time.Duration {
 	return max(cmp.Or(v.duration("warning-unary-request-duration"), unset), 1) // a negative value logs all requests
 }
 
-// perMillion is the maximum of --distributed-tracing-sampling-rate. That flag says how many out of one million spans are sampled.
+// perMillion is the maximum of --distributed-tracing-sampling-rate. That flag says how many out of
+// one million spans are sampled.
 const perMillion = 1_000_000
 
 func (v etcdValues) tracing() tracing.Config {
@@ -114,7 +115,8 @@ func (v etcdValues) serverConfig(log *slog.Logger) server.Config {
 	}
 }
 
-// listOrAll returns the list, or "*" if it is empty, because an empty list permits everything in etcd.
+// listOrAll returns the list, or "*" if it is empty, because an empty list permits everything in
+// etcd.
 func listOrAll(list []string) []string {
 	if len(list) == 0 {
 		return []string{"*"}

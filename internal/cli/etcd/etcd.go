@@ -28,8 +28,8 @@ import (
 // etcdVersion is the version of etcd whose flags are supported.
 const etcdVersion = "3.7.3"
 
-// CommandArgs returns args without the executable's name. If that name is etcd, the result starts with "etcd", so that the subcommand
-// 'concord etcd' runs.
+// CommandArgs returns args without the executable's name. If that name is etcd, the result starts
+// with "etcd", so that the subcommand 'concord etcd' runs.
 func CommandArgs(args []string) []string {
 	if len(args) > 0 && filepath.Base(args[0]) == "etcd" {
 		return append([]string{"etcd"}, args[1:]...)
@@ -146,8 +146,8 @@ func (v etcdValues) readEnv(env map[string]string) (notes []startupWarning, err 
 // etcdFileSections maps each section of etcd's settings file to the prefix of its flag names.
 var etcdFileSections = map[string]string{"client-transport-security": "", "peer-transport-security": "peer-", "socket-options": "socket-"}
 
-// sectionKeys translates nested settings of etcd's settings file to flag names. The caller adds the prefix for the enclosing section,
-// as in "peer-" + "cert-allowed-cn".
+// sectionKeys translates nested settings of etcd's settings file to flag names. The caller adds the
+// prefix for the enclosing section, as in "peer-" + "cert-allowed-cn".
 var sectionKeys = map[string]string{
 	"allowed-cn": "cert-allowed-cn", "allowed-hostname": "cert-allowed-hostname",
 	"skip-client-san-verification": "skip-client-san-verification",

@@ -292,7 +292,8 @@ func TestEtcdSettings(t *testing.T) {
 	}
 }
 
-// TestQuotedEtcdVariable checks that quotes, a line end and ~ do not become part of a directory name.
+// TestQuotedEtcdVariable checks that quotes, a line end and ~ do not become part of a directory
+// name.
 func TestQuotedEtcdVariable(t *testing.T) {
 	for value, want := range map[string]string{
 		`"data"`: "remove the quotes", "“data”": "remove the quotes", "data\r": "line ends", "~/data": "complete path",

@@ -385,7 +385,8 @@ func (v etcdValues) addTo(fs *flag.FlagSet) {
 	}
 }
 
-// commandLine returns the sorted names of etcd's flags, without those that are valid only in a configuration file.
+// commandLine returns the sorted names of etcd's flags, without those that are valid only in a
+// configuration file.
 func (v etcdValues) commandLine() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(v)), func(name string) bool {
 		return slices.ContainsFunc(etcdFileOnlyFlags, func(f etcdFlag) bool { return f.name == name })

@@ -81,14 +81,16 @@ func runEtcd(
 func (v etcdValues) logReady(node *concord.Node, log *slog.Logger) daemon.Task {
 	return func(ctx context.Context, _ *server.Server) error {
 		if node.Ready(ctx) == nil {
-			// Tools such as Testcontainers wait for this message or for this status in the log of etcd.
+			// Tools such as Testcontainers wait for this message or for this status in the log of
+			// etcd.
 			log.Info("ready to serve client requests", "urls", v.text("listen-client-urls"), "status", "SERVING")
 		}
 		return nil
 	}
 }
 
-// memberOptions returns the options for concord.Open: those from nodeOptions, plus the option for TLS between members, if configured.
+// memberOptions returns the options for concord.Open: those from nodeOptions, plus the option for
+// TLS between members, if configured.
 func (v etcdValues) memberOptions(log *slog.Logger, started bool) ([]concord.Option, error) {
 	opts, err := v.nodeOptions(log, started)
 	if err != nil {
@@ -108,7 +110,8 @@ func etcdLimits() (l daemon.Limits, err error) {
 	return l, l.Check()
 }
 
-// etcdCluster wraps a Node, and provides the values of etcd's flags --strict-reconfig-check and --max-learners.
+// etcdCluster wraps a Node, and provides the values of etcd's flags --strict-reconfig-check and
+// --max-learners.
 type etcdCluster struct {
 	*concord.Node
 	values etcdValues
@@ -199,7 +202,8 @@ type peerListener struct {
 	listeners *etcdListeners
 }
 
-// Again implements [concord.PeerListener]. It opens the listeners for peer connections again after the member has closed them.
+// Again implements [concord.PeerListener]. It opens the listeners for peer connections again after
+// the member has closed them.
 func (p peerListener) Again() (net.Listener, error) {
 	if err := p.listeners.openPeers(); err != nil {
 		return nil, err

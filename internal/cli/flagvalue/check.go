@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/internal/config/keyfiles"
 )
 
-// Policy defines what a command does if the user explicitly sets a flag to "" or 0. Without a check, such a flag would look as if it
-// were not set.
+// Policy defines what a command does if the user explicitly sets a flag to "" or 0. Without a
+// check, such a flag would look as if it were not set.
 type Policy string
 
 // The policies.
@@ -27,24 +27,27 @@ const (
 // The annotations of a flag.
 const onEmpty, onZero, wasEmpty, writtenPath = "concord-on-empty", "concord-on-zero", "concord-was-empty", "concord-written-path"
 
-// OnEmpty sets the [Policy] that applies if one of the named flags has an empty value. The default is [Reject], because an empty value
-// usually comes from an unset shell variable.
+// OnEmpty sets the [Policy] that applies if one of the named flags has an empty value. The default
+// is [Reject], because an empty value usually comes from an unset shell variable.
 func OnEmpty(flags *pflag.FlagSet, p Policy, names ...string) {
 	annotate(flags, onEmpty, string(p), names)
 }
 
-// OnZero sets the [Policy] that applies if one of the named flags is set to the number or duration 0. The default is [Accept].
+// OnZero sets the [Policy] that applies if one of the named flags is set to the number or
+// duration 0. The default is [Accept].
 func OnZero(flags *pflag.FlagSet, p Policy, names ...string) {
 	annotate(flags, onZero, string(p), names)
 }
 
-// MarkEmpty records that a settings file has an empty value for a flag. [Check] then prints a warning.
+// MarkEmpty records that a settings file has an empty value for a flag. [Check] then prints a
+// warning.
 func MarkEmpty(flags *pflag.FlagSet, name string) {
 	OnEmpty(flags, Warn, name)
 	annotate(flags, wasEmpty, "true", []string{name})
 }
 
-// WritesPath marks the named flags as output paths. Their values are then validated with [CheckPath].
+// WritesPath marks the named flags as output paths. Their values are then validated with
+// [CheckPath].
 func WritesPath(flags *pflag.FlagSet, names ...string) { annotate(flags, writtenPath, "true", names) }
 
 func annotate(flags *pflag.FlagSet, key, value string, names []string) {
@@ -55,8 +58,9 @@ func annotate(flags *pflag.FlagSet, key, value string, names []string) {
 	}
 }
 
-// Prepare replaces pflag's implementations of list flags and integer flags with stricter ones. Call it before the command line is parsed.
-// Otherwise a list flag would silently drop an empty value, and an integer flag would read 010 as the octal number 8.
+// Prepare replaces pflag's implementations of list flags and integer flags with stricter ones. Call
+// it before the command line is parsed. Otherwise a list flag would silently drop an empty value,
+// and an integer flag would read 010 as the octal number 8.
 func Prepare(flags *pflag.FlagSet) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		if l, ok := f.Value.(list); ok {
@@ -77,8 +81,8 @@ func (d decimal) Set(text string) error {
 	return d.Value.Set(text)
 }
 
-// WarnIfReplaced prints a warning if a second value replaces the first. Use it for a flag that users may repeat in
-// the belief that all values apply.
+// WarnIfReplaced prints a warning if a second value replaces the first. Use it for a flag that
+// users may repeat in the belief that all values apply.
 func WarnIfReplaced(f *pflag.Flag, warnings io.Writer) { f.Value = lastValue{f.Value, f, warnings} }
 
 type lastValue struct {
@@ -111,8 +115,8 @@ func (l recordingList) Set(text string) error {
 	return l.list.Set(text)
 }
 
-// Check applies each flag's [Policy] for empty and zero values to the flags that the user has set. If Check is called again, it does not
-// repeat its warnings.
+// Check applies each flag's [Policy] for empty and zero values to the flags that the user has set.
+// If Check is called again, it does not repeat its warnings.
 func Check(flags *pflag.FlagSet, warnings io.Writer) (err error) {
 	flags.VisitAll(func(f *pflag.Flag) { err = cmp.Or(err, check(f, warnings)) })
 	return err
@@ -145,8 +149,8 @@ func check(f *pflag.Flag, warnings io.Writer) error {
 	return nil
 }
 
-// CheckPath returns a usage error if path is in a directory that 'concord run --files' manages, because that command deletes all other
-// files in its directory.
+// CheckPath returns a usage error if path is in a directory that 'concord run --files' manages,
+// because that command deletes all other files in its directory.
 func CheckPath(path string) error {
 	if err := keyfiles.CheckOutside(path); err != nil {
 		return clierr.Usage(err, "Specify another path.")

@@ -25,7 +25,8 @@ A line with the field gap names missing records. --since applies only without a 
 
 Reads, failed logins and denied requests are not in the history.`
 
-// auditBlock is the number of table rows that 'concord audit' buffers in order to align their columns.
+// auditBlock is the number of table rows that 'concord audit' buffers in order to align their
+// columns.
 const auditBlock = 10_000
 
 // NewAuditCommand returns the command 'concord audit'.

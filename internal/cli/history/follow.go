@@ -26,7 +26,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// followInterval is how long a command that follows the change history waits before it polls for new records again.
+// followInterval is how long a command that follows the change history waits before it polls for
+// new records again.
 const followInterval = 500 * time.Millisecond
 
 type followOptions struct {
@@ -65,8 +66,8 @@ func (o *followOptions) start() (p history.Position, _ error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return p, o.save(p) // a wrong path must fail before the first record
 	} else if err == nil && len(text) == 0 {
-		// Reject an empty position file, because its content may have been lost. The user must decide where to resume reading the
-		// history.
+		// Reject an empty position file, because its content may have been lost. The user must
+		// decide where to resume reading the history.
 		return p, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the position file %s is empty", o.file),
 			"to start with the oldest record or at --since, delete the file")
 	} else if err == nil {
@@ -93,7 +94,8 @@ func (o *followOptions) run(ctx context.Context, env *cmdutil.Env, q kv.HistoryQ
 	if err != nil {
 		return err
 	}
-	// Ignore --since when resuming from a known position. Otherwise "--since 1h" would skip records after a pause of more than an hour.
+	// Ignore --since when resuming from a known position. Otherwise "--since 1h" would skip records
+	// after a pause of more than an hour.
 	if at != (history.Position{}) {
 		q.Since = time.Time{}
 	}

@@ -1,4 +1,5 @@
-// Package history contains the commands that show, revert and remove the recorded changes of a cluster.
+// Package history contains the commands that show, revert and remove the recorded changes of a
+// cluster.
 package history
 
 import (
@@ -58,10 +59,12 @@ func NewHistoryCommand(std cmdutil.Streams) *cobra.Command {
 
 const routineText = "routine traffic of locks, queues, services, TTL renewals and " + kv.ReservedPrefix
 
-// shownKeys is the maximum number of keys that the text output lists for one revision. With --rev, all keys are listed.
+// shownKeys is the maximum number of keys that the text output lists for one revision. With --rev,
+// all keys are listed.
 const shownKeys = 20
 
-// recordList contains the flags that select which records of the cluster's change history a command lists.
+// recordList contains the flags that select which records of the cluster's change history a command
+// lists.
 type recordList struct {
 	env             *cmdutil.Env
 	flags           *pflag.FlagSet
@@ -70,9 +73,11 @@ type recordList struct {
 	limit, revision flagvalue.NonNegative
 	author, series  string
 	all             bool
-	// omitted is a callback that prints a note such as "5 more keys". It is called if the history record r has too many keys to show.
+	// omitted is a callback that prints a note such as "5 more keys". It is called if the history
+	// record r has too many keys to show.
 	omitted func(r *kv.HistoryRecord, text string)
-	// beforeNotes, if set, is called after the last record and before any notes are printed. It flushes buffered output.
+	// beforeNotes, if set, is called after the last record and before any notes are printed. It
+	// flushes buffered output.
 	beforeNotes func() error
 }
 
@@ -126,7 +131,8 @@ func selectKeys(flags *cmdutil.RangeFlags, args []string) (key, end []byte, err 
 	return key, end, err
 }
 
-// print prints the history records that match q, as JSON or as text. The callback prints the text form.
+// print prints the history records that match q, as JSON or as text. The callback prints the text
+// form.
 func (l *recordList) print(ctx context.Context, q kv.HistoryQuery, text func(r *kv.HistoryRecord, continued bool) error) error {
 	var all kv.HistoryPage
 	records := []wire.HistoryRecord{}
@@ -162,7 +168,8 @@ func (l *recordList) print(ctx context.Context, q kv.HistoryQuery, text func(r *
 		if l.revision == 0 && len(r.Changes) > room {
 			r.Changes = r.Changes[:room]
 		}
-		// A large record arrives in several parts. The flag "continued" is false only for the first part.
+		// A large record arrives in several parts. The flag "continued" is false only for the first
+		// part.
 		return text(r, continued)
 	}
 	var found recordCount
@@ -214,18 +221,19 @@ func printOmissions(stderr io.Writer, all *kv.HistoryPage, more bool) {
 	}
 }
 
-// printReserved tells the user how many keys were left out of the output because they start with [kv.ReservedPrefix].
+// printReserved tells the user how many keys were left out of the output because they start with
+// [kv.ReservedPrefix].
 func printReserved(stderr io.Writer, hidden int) {
 	if hidden > 0 {
 		fmt.Fprintf(stderr, "note: omitted %s below %s; --prefix %[2]s selects such keys\n", output.Count(hidden, "key"), kv.ReservedPrefix)
 	}
 }
 
-// noMatchError returns the error for a history query that found nothing. It is NotFound, or [kv.ErrHistoryGap] if a missing part of the
-// history could contain a match.
+// noMatchError returns the error for a history query that found nothing. It is NotFound, or
+// [kv.ErrHistoryGap] if a missing part of the history could contain a match.
 func noMatchError(q *kv.HistoryQuery, all *kv.HistoryPage) error {
-	// A query is bounded if it names specific revisions or times. Other queries do not treat expired records as missing, because it is
-	// normal for old history to be deleted.
+	// A query is bounded if it names specific revisions or times. Other queries do not treat
+	// expired records as missing, because it is normal for old history to be deleted.
 	bounded := len(q.Revisions) > 0 || !q.Since.IsZero() || !q.Until.IsZero()
 	err := kv.Errorf(kv.NotFound, "the history contains no matching change")
 	switch {
@@ -258,7 +266,8 @@ func (l *recordList) read(
 		if !q.Audit {
 			l.env.LoadSecretKeys(ctx, c)
 		}
-		// Tell the caller at which revision the history was read, and which revisions are missing from it.
+		// Tell the caller at which revision the history was read, and which revisions are missing
+		// from it.
 		all.Revision, all.Gaps = max(all.Revision, page.Revision), mergeGaps(all.Gaps, page.Gaps)
 		all.Hidden, all.Restricted = all.Hidden+page.Hidden, page.Restricted
 		for i := range page.Records {

@@ -32,8 +32,8 @@ restore them. Values that are already recorded remain until 'concord purge' remo
 
 The size and the gaps are those of the member that responds. The format value prints on or off.`
 
-// age is a flag value for the maximum age of history records. It requires a unit: reading "30" as 30 seconds would delete nearly the
-// whole history.
+// age is a flag value for the maximum age of history records. It requires a unit: reading "30" as
+// 30 seconds would delete nearly the whole history.
 type age time.Duration
 
 func (a *age) Set(text string) error {
@@ -99,7 +99,8 @@ func NewSettingsCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-// change returns the change of the history settings that the flags request, or nil if they request none.
+// change returns the change of the history settings that the flags request, or nil if they request
+// none.
 func (o *settingsOptions) change(flags *pflag.FlagSet) (*kv.HistoryChange, error) {
 	c := &kv.HistoryChange{AddExclude: o.exclude, RemoveExclude: o.include}
 	switch {
@@ -152,8 +153,8 @@ func changeSettings(ctx context.Context, env *cmdutil.Env, c *client.Client, cha
 	return err
 }
 
-// removalText describes the history records that the change c deletes by lowering the maximum age or size. It
-// returns "" if c deletes nothing.
+// removalText describes the history records that the change c deletes by lowering the maximum age
+// or size. It returns "" if c deletes nothing.
 func removalText(before *kv.HistoryStatus, c *kv.HistoryChange) string {
 	var parts []string
 	if c.MaxAge != nil && *c.MaxAge < before.MaxAge {

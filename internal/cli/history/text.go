@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// recordHead returns the heading of a history record in the text output: its revision, time and author, and the author's message if there
-// is one.
+// recordHead returns the heading of a history record in the text output: its revision, time and
+// author, and the author's message if there is one.
 func recordHead(r *kv.HistoryRecord) string {
 	text := fmt.Sprintf("revision %d  %s  %s  %s\n", r.Revision, cmdutil.LocalTime(r.Time), authorText(&r.Author), sourceText(&r.Author))
 	if note := noteText(&r.Author); note != "" {
@@ -46,8 +46,8 @@ func sourceText(a *kv.Author) string {
 	return text
 }
 
-// noteText returns a one-line note about a change, such as: undo of revision 7: "wrong port". The result is empty if the change has no
-// message and refers to no other revision.
+// noteText returns a one-line note about a change, such as: undo of revision 7: "wrong port". The
+// result is empty if the change has no message and refers to no other revision.
 func noteText(a *kv.Author) string {
 	var parts []string
 	if a.Reverts != 0 {
@@ -71,8 +71,8 @@ func changeText(p *cmdutil.Printer, c *kv.KeyChange) string {
 	return first + lifetimeNote(c) + "\n" + rest
 }
 
-// lifetimeNote describes a key's lease or TTL for the output of 'concord history', such as " (with TTL 30s)". It returns "" if there is
-// nothing to say.
+// lifetimeNote describes a key's lease or TTL for the output of 'concord history', such as " (with
+// TTL 30s)". It returns "" if there is nothing to say.
 func lifetimeNote(c *kv.KeyChange) string {
 	var parts []string
 	// Label special keys, such as those of a lock or a queue.
@@ -134,7 +134,8 @@ func differenceText(p *cmdutil.Printer, c history.Change) string {
 	return text
 }
 
-// valueOf returns the value of k. The result is nil only if the key does not exist; an empty value is an empty slice.
+// valueOf returns the value of k. The result is nil only if the key does not exist; an empty value
+// is an empty slice.
 func valueOf(k *kv.KeyValue) []byte {
 	switch {
 	case k == nil:

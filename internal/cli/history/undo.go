@@ -42,8 +42,8 @@ the command changes nothing, unless --partial is set. An undo is an ordinary cha
 command prints how to revert it.
 See 'concord manual guides/history'.`
 
-// shownChanges limits the output of 'concord undo' to this many changes and this many skipped keys. The limit does not apply with
-// --dry-run.
+// shownChanges limits the output of 'concord undo' to this many changes and this many skipped keys.
+// The limit does not apply with --dry-run.
 const shownChanges = 100
 
 type undoOptions struct {
@@ -170,7 +170,8 @@ func runUndo(ctx context.Context, env *cmdutil.Env, c *client.Client, o *undoOpt
 	return err
 }
 
-// planHint adds advice for the user to an error of [history.PlanUndo], such as a command to run instead.
+// planHint adds advice for the user to an error of [history.PlanUndo], such as a command to run
+// instead.
 func planHint(ctx context.Context, env *cmdutil.Env, c *client.Client, r *history.UndoRequest, err error) error {
 	if doubt, ok := errors.AsType[*history.LastChangeError](err); ok {
 		hint := "Specify the revision, as in 'concord undo REV'. To list the changes, run: " + env.CommandLine("history")
@@ -203,8 +204,9 @@ func lastSettingsChange(ctx context.Context, c *client.Client) kv.Revision {
 	return 0
 }
 
-// otherSources returns advice for an undo that failed because the member's history lacks the old values. The advice points to another
-// member, to revisions that are not yet compacted, or to a backup.
+// otherSources returns advice for an undo that failed because the member's history lacks the old
+// values. The advice points to another member, to revisions that are not yet compacted, or to a
+// backup.
 func otherSources(ctx context.Context, env *cmdutil.Env, c *client.Client, r *history.UndoRequest) string {
 	q := kv.HistoryQuery{Key: r.Key, End: r.End, Revisions: r.Revisions, NoChanges: true, Limit: history.MaxRevisions}
 	if r.To != 0 {
@@ -225,7 +227,8 @@ func otherSources(ctx context.Context, env *cmdutil.Env, c *client.Client, r *hi
 	return "A backup can contain the missing values."
 }
 
-// printLaterChange prints who has last changed the first of the conflicting keys, if the cluster's change history records this.
+// printLaterChange prints who has last changed the first of the conflicting keys, if the cluster's
+// change history records this.
 func printLaterChange(ctx context.Context, env *cmdutil.Env, c *client.Client, p *history.Plan) {
 	i := slices.IndexFunc(p.Skipped, func(s history.Skipped) bool { return s.Reason == history.Changed })
 	if i < 0 {
@@ -305,8 +308,8 @@ func commit(ctx context.Context, env *cmdutil.Env, o *undoOptions, p *history.Pl
 	return res, err
 }
 
-// resumeArgs returns the arguments of a command that repeats this undo. They name explicit revisions, so that their meaning does not depend
-// on the current time or on later changes.
+// resumeArgs returns the arguments of a command that repeats this undo. They name explicit
+// revisions, so that their meaning does not depend on the current time or on later changes.
 func (o *undoOptions) resumeArgs(r *history.UndoRequest) []string {
 	args := append(undoArgs(r.Revisions), o.keyArgs()...)
 	if r.To != 0 {

@@ -57,8 +57,8 @@ type usageTable struct {
 	quotas []kv.Quota
 }
 
-// of returns the usage counters for the direct child of t.prefix that contains the key. For the prefix "a/", the key "a/b/c" is counted
-// under "a/b/".
+// of returns the usage counters for the direct child of t.prefix that contains the key. For the
+// prefix "a/", the key "a/b/c" is counted under "a/b/".
 func (t *usageTable) of(key []byte) *usage {
 	name := string(key)
 	if i := strings.IndexByte(name[len(t.prefix):], '/'); i >= 0 {
@@ -71,8 +71,8 @@ func (t *usageTable) of(key []byte) *usage {
 }
 
 const (
-	// keyOverhead and versionOverhead estimate the store's memory overhead in bytes, for each key and for each stored version of its
-	// value; see internal/state/mvcc.
+	// keyOverhead and versionOverhead estimate the store's memory overhead in bytes, for each key
+	// and for each stored version of its value; see internal/state/mvcc.
 	keyOverhead, versionOverhead = 40, 40
 	// historyProgress is the interval between progress notifications while a watch reads the
 	// history.

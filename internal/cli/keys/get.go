@@ -130,7 +130,8 @@ func printRange(ctx context.Context, env *cmdutil.Env, r kv.Range, single bool) 
 	})
 }
 
-// suggestPrefix adds the hint "use --prefix" to notFound if there are keys below the missing key, such as "app/port" below "app".
+// suggestPrefix adds the hint "use --prefix" to notFound if there are keys below the missing key,
+// such as "app/port" below "app".
 func suggestPrefix(ctx context.Context, std cmdutil.Streams, s kv.KV, r kv.Range, notFound error) error {
 	prefix := string(r.Key)
 	if !strings.HasSuffix(prefix, "/") {

@@ -15,8 +15,8 @@ import (
 // rangeFlags are the flags of 'concord get' that cannot be combined with --keys.
 var rangeFlags = []string{"prefix", "from-key", "to", "limit", "sort", "order", "count", "consistency", "keys-only"}
 
-// getKeys prints several keys from one revision, in the order of the arguments. If a key does not exist, it
-// prints the other keys and returns an error with the code NotFound.
+// getKeys prints several keys from one revision, in the order of the arguments. If a key does not
+// exist, it prints the other keys and returns an error with the code NotFound.
 func getKeys(ctx context.Context, env *cmdutil.Env, flags *pflag.FlagSet, revision kv.Revision, keys []string) error {
 	for _, name := range rangeFlags {
 		if flags.Changed(name) {

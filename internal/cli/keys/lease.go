@@ -137,7 +137,8 @@ func newLeaseRevokeCommand(std cmdutil.Streams) *cobra.Command {
 		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
 	return leaseCommand(env, cmd, func(ctx context.Context, c *client.Client, id kv.LeaseID) error {
-		// Ignore an error: a caller without the permission to read the keys may still be allowed to revoke the lease.
+		// Ignore an error: a caller without the permission to read the keys may still be allowed to
+		// revoke the lease.
 		if res, err := c.TimeToLive(ctx, id, true); err == nil && len(res.Keys) > 0 {
 			fmt.Fprintf(env.Err, "keys to delete: %d, from %s to %s\n", len(res.Keys), output.Printable(res.Keys[0]),
 				output.Printable(res.Keys[len(res.Keys)-1]))

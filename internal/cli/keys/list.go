@@ -76,9 +76,11 @@ func NewListCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-// ResolveLevelFlag rewrites the arguments of 'concord ls'. Its flag --level has two meanings, which the flag parser cannot tell apart.
+// ResolveLevelFlag rewrites the arguments of 'concord ls'. Its flag --level has two meanings, which
+// the flag parser cannot tell apart.
 //
-// "--level" and "--level=true" mean --one-level, and are renamed. "--level eventual" means --consistency, and stays unchanged.
+// "--level" and "--level=true" mean --one-level, and are renamed. "--level eventual" means
+// --consistency, and stays unchanged.
 func ResolveLevelFlag(args []string) []string {
 	args = slices.Clone(args)
 	for i, arg := range args {
@@ -101,8 +103,8 @@ func ResolveLevelFlag(args []string) []string {
 	return args
 }
 
-// listRange prints the keys in r, which all start with prefix. It hides the keys under [kv.ReservedPrefix], unless prefix itself starts
-// with kv.ReservedPrefix.
+// listRange prints the keys in r, which all start with prefix. It hides the keys under
+// [kv.ReservedPrefix], unless prefix itself starts with kv.ReservedPrefix.
 func listRange(ctx context.Context, env *cmdutil.Env, r kv.Range, prefix []byte) error {
 	reserved := []byte(kv.ReservedPrefix)
 	if !bytes.HasPrefix(reserved, prefix) || len(prefix) == len(reserved) {
@@ -136,7 +138,8 @@ func listRange(ctx context.Context, env *cmdutil.Env, r kv.Range, prefix []byte)
 type jsonChild struct {
 	Key       *string `json:"key,omitempty"`
 	KeyBase64 string  `json:"key_base64,omitempty"`
-	// Keys is the number of keys with this prefix. It is omitted if this entry of the listing is a single key instead of a prefix.
+	// Keys is the number of keys with this prefix. It is omitted if this entry of the listing is a
+	// single key instead of a prefix.
 	Keys int64 `json:"keys,omitempty"`
 }
 

@@ -123,7 +123,8 @@ func followChanges(ctx context.Context, env *cmdutil.Env, opts *watchOptions, c 
 	return nil
 }
 
-// watchFiltered is like [client.Client.WatchFiltered], but also waits for a cluster that is unavailable at the start.
+// watchFiltered is like [client.Client.WatchFiltered], but also waits for a cluster that is
+// unavailable at the start.
 func watchFiltered(ctx context.Context, c *client.Client, w client.FilteredWatch) iter.Seq2[kv.WatchBatch, error] {
 	return func(yield func(kv.WatchBatch, error) bool) {
 		var pause retry.Backoff
@@ -153,8 +154,8 @@ func handleEvent(ctx context.Context, env *cmdutil.Env, command string, rev kv.R
 
 type jsonEvent struct {
 	Type string `json:"type"`
-	// Change says how the key relates to the watch's filter: it matched at the start ("initial"), begins to match ("enter"), still
-	// matches ("change"), or no longer matches ("leave").
+	// Change says how the key relates to the watch's filter: it matched at the start ("initial"),
+	// begins to match ("enter"), still matches ("change"), or no longer matches ("leave").
 	Change   string               `json:"change,omitempty"`
 	Revision int64                `json:"revision"`
 	KV       output.JSONKeyValue  `json:"kv"`

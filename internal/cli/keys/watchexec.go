@@ -31,7 +31,8 @@ environment contains:
 If the command fails, the watch prints the exit code and continues. It also prints an error, and
 skips the change, if the key contains a zero byte, which no variable can contain.`
 
-// maxEnvValue is the maximum length of a value in the environment. Linux limits a variable to 128 KiB.
+// maxEnvValue is the maximum length of a value in the environment. Linux limits a variable to 128
+// KiB.
 const maxEnvValue = 64 << 10
 
 func runForEvent(ctx context.Context, env *cmdutil.Env, command string, rev kv.Revision, ev *kv.Event) error {
@@ -71,8 +72,9 @@ func runForEvent(ctx context.Context, env *cmdutil.Env, command string, rev kv.R
 	return nil
 }
 
-// eventEnv returns the environment variables that describe an event to the user's command. It includes empty variables too, so that the
-// command cannot inherit unrelated values for them from 'concord watch'.
+// eventEnv returns the environment variables that describe an event to the user's command. It
+// includes empty variables too, so that the command cannot inherit unrelated values for them from
+// 'concord watch'.
 func eventEnv(rev kv.Revision, ev *kv.Event) []string {
 	var prev []byte
 	if ev.Prev != nil {
@@ -85,7 +87,8 @@ func eventEnv(rev kv.Revision, ev *kv.Event) []string {
 	}
 }
 
-// isEnvKey reports whether an environment variable can contain key. Windows accepts only Unicode text.
+// isEnvKey reports whether an environment variable can contain key. Windows accepts only Unicode
+// text.
 func isEnvKey(key []byte) bool {
 	return !bytes.ContainsRune(key, 0) && (runtime.GOOS != "windows" || utf8.Valid(key))
 }

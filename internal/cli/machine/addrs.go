@@ -16,11 +16,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// changeableFlags are the flags that may differ when 'concord init --start' or 'concord join' is repeated on a machine.
+// changeableFlags are the flags that may differ when 'concord init --start' or 'concord join' is
+// repeated on a machine.
 var changeableFlags = []string{"client-addr", "host", "peer-addr", "zone", "never-vote"}
 
-// saveChangedAddrs writes new values of the changeableFlags to the settings file. It returns a function that restores the old values,
-// or nil if nothing has changed.
+// saveChangedAddrs writes new values of the changeableFlags to the settings file. It returns a
+// function that restores the old values, or nil if nothing has changed.
 func (m *machine) saveChangedAddrs(cluster string) (undo func() error, err error) {
 	saved := m.settings.File
 	var changes setup.Settings
@@ -42,8 +43,8 @@ func (m *machine) saveChangedAddrs(cluster string) (undo func() error, err error
 	return m.ChangeAddrs(cluster, changes, from, to)
 }
 
-// undoAddrs restores the member's previous addresses after it has failed to start with new ones. It returns the error to show to the
-// user.
+// undoAddrs restores the member's previous addresses after it has failed to start with new ones. It
+// returns the error to show to the user.
 func undoAddrs(undo func() error, cause error) error {
 	if err := undo(); err != nil {
 		return errors.Join(cause, fmt.Errorf("restore the previous addresses: %w", err))
@@ -59,7 +60,8 @@ func (m *machine) checkChangedAddrs(saved map[string]string) error {
 		}
 		addr := m.flagText(flag)
 		if host, port, _ := net.SplitHostPort(addr); m.Service && port == portOf(cmp.Or(saved[flag], standard)) {
-			// The member's systemd service may still be listening on this port, so test only the host.
+			// The member's systemd service may still be listening on this port, so test only the
+			// host.
 			addr = net.JoinHostPort(host, "0")
 		}
 		l, err := listen("--"+flag, addr)

@@ -26,8 +26,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// initOptions contains the flags of 'concord init' when it runs without --start. The fields hosts and lifetime configure the new
-// certificates. The other flags only affect the commands that are printed for the user.
+// initOptions contains the flags of 'concord init' when it runs without --start. The fields hosts
+// and lifetime configure the new certificates. The other flags only affect the commands that are
+// printed for the user.
 type initOptions struct {
 	hosts                         []string
 	lifetime                      time.Duration
@@ -163,8 +164,9 @@ func (o *initOptions) check(dir string) error {
 	return nil
 }
 
-// certificateHosts returns the host names for which the members' TLS certificate is valid. It always includes localhost, so that health
-// checks and operators can connect on a member's own machine.
+// certificateHosts returns the host names for which the members' TLS certificate is valid. It
+// always includes localhost, so that health checks and operators can connect on a member's own
+// machine.
 func (o *initOptions) certificateHosts() []string {
 	all := slices.Clone(o.hosts)
 	for _, own := range []string{"localhost", "127.0.0.1"} {
@@ -259,8 +261,8 @@ func (o *initOptions) nextSteps(dir string) string {
 	return b.String()
 }
 
-// peerAddrs returns the peer addresses of the hosts in --host. Members use them to find each other without multicast. If --host is not
-// set, the other members are unknown, and the result is empty.
+// peerAddrs returns the peer addresses of the hosts in --host. Members use them to find each other
+// without multicast. If --host is not set, the other members are unknown, and the result is empty.
 func (o *initOptions) peerAddrs() (all []string) {
 	if o.defaultHost {
 		return nil

@@ -31,7 +31,8 @@ const recommendedMembers = 3
 // maxClusterName is the maximum length of the name of a new cluster, in bytes.
 const maxClusterName = 50
 
-// runInitStart implements 'concord init --start'. dir is empty if systemd runs the member, and file is the value of --restore.
+// runInitStart implements 'concord init --start'. dir is empty if systemd runs the member, and file
+// is the value of --restore.
 func runInitStart(ctx context.Context, std cmdutil.Streams, flags *pflag.FlagSet, dir, file string, source *backupsource.Options) error {
 	if flags.Changed("ttl") || flags.Changed("bootstrap-expect") {
 		return clierr.Usage(errors.New("--start cannot be combined with --ttl or --bootstrap-expect"),
@@ -54,8 +55,8 @@ func runInitStart(ctx context.Context, std cmdutil.Streams, flags *pflag.FlagSet
 	return m.start(ctx, state, func(ctx context.Context, member *started) error { return m.reportFirst(ctx, state, member) })
 }
 
-// createCluster creates the setup state and the data directory of the first member. old is the machine's previous setup
-// state, if a backup is restored.
+// createCluster creates the setup state and the data directory of the first member. old is the
+// machine's previous setup state, if a backup is restored.
 func (m *machine) createCluster(ctx context.Context, old *setup.State, r request) (*setup.State, error) {
 	hasKeys, err := m.HasKeys()
 	if err != nil {
@@ -104,8 +105,9 @@ func (m *machine) firstKeys(saved bool, cluster string) (setup.Keys, error) {
 	return setup.NewKeys(cluster, 1)
 }
 
-// createData initializes the data directory of a new one-member cluster, enables authentication, and saves the cluster ID. For this, it
-// runs the member briefly without opening a port. After an interruption, createData can be called again.
+// createData initializes the data directory of a new one-member cluster, enables authentication,
+// and saves the cluster ID. For this, it runs the member briefly without opening a port. After an
+// interruption, createData can be called again.
 func (m *machine) createData(ctx context.Context, state *setup.State) (err error) {
 	dir := m.DataDir(state.Pending.DataDir, state.Cluster, state.Pending.Member)
 	if err := m.MakeDir(filepath.Dir(dir)); err != nil {
@@ -167,8 +169,8 @@ func (m *machine) restore(dir string, state *setup.State) error {
 	return err
 }
 
-// enableAuth enables authentication, and registers the given token with the role root. It also works on a restored cluster that already
-// has users and tokens.
+// enableAuth enables authentication, and registers the given token with the role root. It also
+// works on a restored cluster that already has users and tokens.
 func enableAuth(ctx context.Context, node *concord.Node, token, member string) error {
 	id, err := kv.ParseSecretToken(token)
 	if err = cmp.Or(err, node.Ready(ctx)); err != nil {
@@ -177,11 +179,11 @@ func enableAuth(ctx context.Context, node *concord.Node, token, member string) e
 	if _, err := node.Bootstrap(ctx, id); err != nil {
 		return err
 	}
-	// Name the token after the member. In a restored cluster that name may be taken, so fall back to a name that includes the token's
-	// ID.
+	// Name the token after the member. In a restored cluster that name may be taken, so fall back
+	// to a name that includes the token's ID.
 	for _, name := range []string{kv.MachineTokenPrefix + member, kv.MachineTokenPrefix + member + "-" + id.String()} {
-		// Both iterations use the same token ID, so at most one token is created. If the ID exists, CreateToken only records which
-		// machine the token belongs to.
+		// Both iterations use the same token ID, so at most one token is created. If the ID exists,
+		// CreateToken only records which machine the token belongs to.
 		_, _, err := node.CreateToken(ctx, kv.NewAccessToken{ID: id, Name: name, Roles: []string{kv.RootName}, Machine: member})
 		if err != nil && !errors.Is(err, kv.ErrTokenExists) {
 			return err
@@ -194,8 +196,8 @@ func enableAuth(ctx context.Context, node *concord.Node, token, member string) e
 	return err
 }
 
-// reportFirst prints the state of the cluster, and the command with which other machines join. It prints a join token only on a terminal,
-// because other output is often saved in a log.
+// reportFirst prints the state of the cluster, and the command with which other machines join. It
+// prints a join token only on a terminal, because other output is often saved in a log.
 func (m *machine) reportFirst(ctx context.Context, state *setup.State, member *started) error {
 	out, health, missing := m.std.Out, member.status.Health, recommendedMembers-len(member.status.Members)
 	if health.Voters > 1 {
@@ -224,7 +226,8 @@ func (m *machine) reportFirst(ctx context.Context, state *setup.State, member *s
 	return err
 }
 
-// consoleText returns the lines that explain how to open the web console, or "" if the member has none.
+// consoleText returns the lines that explain how to open the web console, or "" if the member has
+// none.
 func (m *machine) consoleText(member *started) string {
 	if member.settings.Web.NoConsole || len(member.self.ClientAddrs) == 0 {
 		return ""
@@ -233,7 +236,8 @@ func (m *machine) consoleText(member *started) string {
 		"To log in there, paste the output of: %s\n", member.self.ClientAddrs[0], m.command("token create --role root --ttl 12h"))
 }
 
-// command returns the shell command with which the user can run concord with args, using the client settings of this machine.
+// command returns the shell command with which the user can run concord with args, using the client
+// settings of this machine.
 func (m *machine) command(args string) string {
 	if m.Service {
 		return "sudo concord " + args

@@ -67,8 +67,8 @@ func machinesText(n int, adjective string) string {
 	return fmt.Sprintf("%d %smachines", n, adjective)
 }
 
-// invite creates a join token that can be used the given number of times. The token is generated locally. The cluster stores only
-// hashes of it, one per use.
+// invite creates a join token that can be used the given number of times. The token is generated
+// locally. The cluster stores only hashes of it, one per use.
 func invite(ctx context.Context, c *client.Client, uses int, ttl time.Duration) (token invitation.Token, err error) {
 	id, err := cmdutil.Identity(ctx, c)
 	if err != nil {
@@ -102,8 +102,9 @@ func invite(ctx context.Context, c *client.Client, uses int, ttl time.Duration) 
 	return token, nil
 }
 
-// otherEndpoints returns additional client addresses of a member. It combines the host of each peer address with the client port. A
-// joining machine needs these addresses if it can reach only the peer network.
+// otherEndpoints returns additional client addresses of a member. It combines the host of each peer
+// address with the client port. A joining machine needs these addresses if it can reach only the
+// peer network.
 func otherEndpoints(clientAddrs, peerAddrs []string) (others []string) {
 	for _, peer := range peerAddrs {
 		if host, _, err := net.SplitHostPort(peer); err == nil && !settings.IsLoopback(host) && len(clientAddrs) > 0 {

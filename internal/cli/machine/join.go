@@ -92,7 +92,8 @@ func (m *machine) join(ctx context.Context, token *invitation.Token) error {
 	})
 }
 
-// receiveKeys exchanges the join token for the cluster's keys, and saves the keys in the machine's setup state.
+// receiveKeys exchanges the join token for the cluster's keys, and saves the keys in the machine's
+// setup state.
 func (m *machine) receiveKeys(ctx context.Context, token *invitation.Token) (*setup.State, error) {
 	if hasKeys, err := m.HasKeys(); err != nil {
 		return nil, err
@@ -120,8 +121,8 @@ func (m *machine) receiveKeys(ctx context.Context, token *invitation.Token) (*se
 	return state, m.saveKeys(state, pending, token)
 }
 
-// renewKeys uses a new join token to fetch the cluster's current cryptographic keys and a root token. It is for a machine that has
-// already joined.
+// renewKeys uses a new join token to fetch the cluster's current cryptographic keys and a root
+// token. It is for a machine that has already joined.
 func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invitation.Token) error {
 	p, saved := &plan{Member: m.settings}, m.settings.File
 	p.DataDir = saved["data-dir"]
@@ -139,8 +140,8 @@ func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invi
 			return clierr.WithHint(err, "This machine needs a new root token. Stop its member, and repeat the command.")
 		}
 	}
-	// If no new cluster secret and certificate authority were received, keep the old ones. This member must be able to start even if
-	// all other members are down.
+	// If no new cluster secret and certificate authority were received, keep the old ones. This
+	// member must be able to start even if all other members are down.
 	if err != nil {
 		if ctx.Err() == nil {
 			fmt.Fprintf(m.std.Err, "Note: this machine keeps its previous keys and its profile, because it has received no new ones: %s\n",
@@ -150,7 +151,8 @@ func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invi
 	}
 	// Update only the setting "join", so that the operator's edits to other settings survive.
 	pending.Settings = slices.DeleteFunc(pending.Settings, func(s setup.Setting) bool { return s.Name != "join" })
-	// Copy these saved settings to pending.Settings. If 'concord join' is interrupted, checkFlags needs them in the next run.
+	// Copy these saved settings to pending.Settings. If 'concord join' is interrupted, checkFlags
+	// needs them in the next run.
 	for _, name := range []string{"cluster", "name", "data-dir"} {
 		if saved[name] != "" {
 			pending.Settings = pending.Settings.Set(name, saved[name])
@@ -170,7 +172,8 @@ func (m *machine) rejectsProfile(ctx context.Context, state *setup.State) bool {
 	return kv.CodeOf(err) == kv.Unauthenticated
 }
 
-// redeem spends one use of the join token to join the cluster. It returns the cluster's response, and the data to save on this machine.
+// redeem spends one use of the join token to join the cluster. It returns the cluster's response,
+// and the data to save on this machine.
 func (m *machine) redeem(ctx context.Context, p *plan, token *invitation.Token) (*setup.Joined, *setup.Pending, error) {
 	rootToken := kv.NewSecretToken()
 	joiner := setup.Joiner{
@@ -187,8 +190,8 @@ func (m *machine) redeem(ctx context.Context, p *plan, token *invitation.Token) 
 	return r, m.pending(p, keys, rootToken, r), nil
 }
 
-// saveKeys validates the cluster secret and the certificate authority that this machine has received for its join token. It then saves
-// them in the setup state.
+// saveKeys validates the cluster secret and the certificate authority that this machine has
+// received for its join token. It then saves them in the setup state.
 func (m *machine) saveKeys(state *setup.State, pending *setup.Pending, token *invitation.Token) error {
 	state.Pending, state.JoinToken = pending, tokenDigest(token)
 	err := cmp.Or(pending.Keys.Check(), profile.CheckName(state.Cluster)) // the name becomes a part of paths
@@ -207,7 +210,8 @@ func tokenDigest(token *invitation.Token) string {
 	return hex.EncodeToString(sum[:8])
 }
 
-// noteOtherAddress prints a note if this machine could reach a member only at an address that the member does not advertise to clients.
+// noteOtherAddress prints a note if this machine could reach a member only at an address that the
+// member does not advertise to clients.
 func (m *machine) noteOtherAddress(r *setup.Joined) {
 	for _, other := range r.Members {
 		if slices.Contains(otherEndpoints(other.ClientAddrs, other.PeerAddrs), r.Endpoint) {

@@ -1,4 +1,5 @@
-// Package machine contains the commands that make a machine a member: init, join and cluster invite.
+// Package machine contains the commands that make a machine a member: init, join and cluster
+// invite.
 package machine
 
 import (
@@ -27,17 +28,20 @@ const (
 	zoneUsage         = "failure domain of this member, such as a data center; the autopilot spreads the voters over the zones"
 )
 
-// machine is the local computer, which 'concord init --start' or 'concord join' sets up as a cluster member.
+// machine is the local computer, which 'concord init --start' or 'concord join' sets up as a
+// cluster member.
 type machine struct {
 	setup.Layout
 	std cmdutil.Streams
-	// flags contains the command-line flags. Those named in machineFlags override the member's settings.
+	// flags contains the command-line flags. Those named in machineFlags override the member's
+	// settings.
 	flags  *pflag.FlagSet
 	source *backupsource.Options // the flags for --restore
-	// settings contains the member's settings from the flags, the environment and the settings file. They are loaded again only after the
-	// settings file was edited.
+	// settings contains the member's settings from the flags, the environment and the settings
+	// file. They are loaded again only after the settings file was edited.
 	settings settings.Member
-	// unchanged is true if 'concord join' had nothing to do: the member was already running and ready, and was not restarted.
+	// unchanged is true if 'concord join' had nothing to do: the member was already running and
+	// ready, and was not restarted.
 	unchanged bool
 }
 
@@ -47,8 +51,9 @@ var machineFlags = map[string]string{
 	"client-addr": "client-addr", "peer-addr": "peer-addr", "data-dir": "data-dir", "zone": "zone", "never-vote": "never-vote",
 }
 
-// newMachine prepares the setup of a member on this computer. The member's files go into dir or, if dir is empty, into the directories
-// of the systemd service. withDir is an example command line for error messages.
+// newMachine prepares the setup of a member on this computer. The member's files go into dir or, if
+// dir is empty, into the directories of the systemd service. withDir is an example command line for
+// error messages.
 func newMachine(std cmdutil.Streams, flags *pflag.FlagSet, dir, withDir string) (m *machine, err error) {
 	m = &machine{std: std, flags: flags}
 	if dir != "" {
@@ -62,8 +67,8 @@ func newMachine(std cmdutil.Streams, flags *pflag.FlagSet, dir, withDir string) 
 	return m, nil
 }
 
-// readSettings loads m.settings from the flags, the environment variables and the settings file. The flags take precedence. A missing
-// settings file is an error only if needsFile is true.
+// readSettings loads m.settings from the flags, the environment variables and the settings file.
+// The flags take precedence. A missing settings file is an error only if needsFile is true.
 func (m *machine) readSettings(needsFile bool) (err error) {
 	s, flags := settings.Default(), pflag.NewFlagSet("", pflag.ContinueOnError)
 	s.AddFlags(flags)
@@ -95,8 +100,8 @@ func (m *machine) flagText(name string) string {
 // plan contains the checked settings of a new member.
 type plan struct {
 	settings.Member
-	// listeners keep the new member's ports reserved. If a second 'concord join' runs at the same time, it finds the ports taken and
-	// fails before it has spent its join token.
+	// listeners keep the new member's ports reserved. If a second 'concord join' runs at the same
+	// time, it finds the ports taken and fails before it has spent its join token.
 	listeners []net.Listener
 }
 
@@ -106,8 +111,8 @@ func (p *plan) close() {
 	}
 }
 
-// plan validates the settings of a new member and reserves its ports. It makes only the checks that need no other machine, and changes no
-// files. The caller must close the result.
+// plan validates the settings of a new member and reserves its ports. It makes only the checks that
+// need no other machine, and changes no files. The caller must close the result.
 func (m *machine) plan(ctx context.Context) (p *plan, err error) {
 	p = &plan{Member: m.settings}
 	if err := m.completeSettings(&p.Member); err != nil {
@@ -132,7 +137,8 @@ func (m *machine) plan(ctx context.Context) (p *plan, err error) {
 	return p, nil
 }
 
-// completeSettings sets the defaults of a new member in s, and checks the settings that the member will have.
+// completeSettings sets the defaults of a new member in s, and checks the settings that the member
+// will have.
 func (m *machine) completeSettings(s *settings.Member) (err error) {
 	for _, path := range []string{s.Cluster.SecretFile, s.Auth.RootTokenFile, s.TLS.Cert, s.TLS.ClientCA, s.TLS.Authority} {
 		if _, err := os.Stat(m.Resolve(path)); path != "" && err == nil && !settings.IsInside(m.Resolve(path), m.KeysDir()) {
@@ -161,8 +167,8 @@ func (m *machine) completeSettings(s *settings.Member) (err error) {
 	return s.CheckBeforeSetup(m.KeysDir())
 }
 
-// pending collects the data that the setup still has to write to the member's files. Pass the cluster's response to the join request,
-// or nil for the first member.
+// pending collects the data that the setup still has to write to the member's files. Pass the
+// cluster's response to the join request, or nil for the first member.
 func (m *machine) pending(p *plan, keys setup.Keys, token string, joined *setup.Joined) *setup.Pending {
 	changes := setup.Settings{}.Set("env", "prod").Set("cluster", p.Cluster.Name).Set("name", p.Name)
 	changes = append(changes, m.KeySettings()...).Set("tls-hosts", p.TLS.Hosts...).Set("client-addr", p.ClientAddr)
@@ -178,7 +184,8 @@ func (m *machine) pending(p *plan, keys setup.Keys, token string, joined *setup.
 	if p.Placement.NeverVote {
 		changes = changes.Set("never-vote", "true")
 	}
-	// Remove old settings that could do harm. For example, root-token-file could bring back a revoked token after a restore.
+	// Remove old settings that could do harm. For example, root-token-file could bring back a
+	// revoked token after a restore.
 	for _, name := range []string{"root-token-file", "tls-cert", "tls-key", "tls-client-ca", "bootstrap-expect", "expect"} {
 		// Without a value, Set removes the setting.
 		changes = changes.Set(name)
@@ -194,8 +201,9 @@ func (m *machine) pending(p *plan, keys setup.Keys, token string, joined *setup.
 	return &setup.Pending{Keys: keys, Settings: changes, Member: p.Name, DataDir: p.DataDir, Token: token, Endpoints: unique(endpoints)}
 }
 
-// localEndpoint returns the address at which a client on this machine reaches the listen address. For a listener on all interfaces it uses
-// 127.0.0.1, which remains valid if the machine's IP addresses change.
+// localEndpoint returns the address at which a client on this machine reaches the listen address.
+// For a listener on all interfaces it uses 127.0.0.1, which remains valid if the machine's IP
+// addresses change.
 func localEndpoint(listen string) string {
 	host, port, _ := net.SplitHostPort(listen) // the address was checked
 	if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {

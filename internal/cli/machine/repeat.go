@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// checkFlags is for a machine that is already set up. It returns an error if --cluster, --name or --data-dir differs from the saved
-// setting.
+// checkFlags is for a machine that is already set up. It returns an error if --cluster, --name or
+// --data-dir differs from the saved setting.
 func (m *machine) checkFlags(state *setup.State) error {
 	saved := m.savedSettings(state)
 	for _, flag := range []string{"cluster", "name", "data-dir"} {
@@ -35,7 +35,8 @@ func (m *machine) checkFlags(state *setup.State) error {
 	return nil
 }
 
-// copyAdvice returns instructions for the operator on how to turn a cloned machine into a new member.
+// copyAdvice returns instructions for the operator on how to turn a cloned machine into a new
+// member.
 func (m *machine) copyAdvice(state *setup.State) string {
 	dataDir := m.DataDir(m.savedDataDir(state), state.Cluster, m.savedSettings(state)["name"])
 	return fmt.Sprintf("To make a copy a new member, stop its member, delete %s, %s, %s, %s and %s, "+
@@ -43,20 +44,21 @@ func (m *machine) copyAdvice(state *setup.State) string {
 		dataDir, m.SettingsFile(), m.StateFile(), m.KeysDir(), m.ProfileFile(state.Cluster))
 }
 
-// checkNoCopy returns an error if this machine is a clone of a member's machine. Pass the error with which the cluster refused the join
-// request.
+// checkNoCopy returns an error if this machine is a clone of a member's machine. Pass the error
+// with which the cluster refused the join request.
 func (m *machine) checkNoCopy(state *setup.State, refusal error) error {
 	name := m.savedSettings(state)["name"]
 	if !errors.Is(refusal, kv.ErrMemberExists) || backup.InUse(m.DataDir(m.savedDataDir(state), state.Cluster, name)) {
 		return nil
 	}
-	// The cluster already has this member, but it is not running here. So it must be running on another machine.
+	// The cluster already has this member, but it is not running here. So it must be running on
+	// another machine.
 	return clierr.WithHint(kv.Errorf(kv.Exists, "the member %s runs on another machine, so this machine is a copy; nothing was changed", name),
 		m.copyAdvice(state))
 }
 
-// savedSettings returns the settings in the member's settings file. If the setup of the machine is incomplete, it returns the settings
-// that [setup.Layout.Finish] will write.
+// savedSettings returns the settings in the member's settings file. If the setup of the machine is
+// incomplete, it returns the settings that [setup.Layout.Finish] will write.
 func (m *machine) savedSettings(state *setup.State) map[string]string {
 	if state.Phase() == setup.Complete {
 		return m.settings.File
@@ -68,8 +70,8 @@ func (m *machine) savedSettings(state *setup.State) map[string]string {
 	return saved
 }
 
-// checkStopped returns an error if another process already runs this member in the foreground. It accepts a running systemd service,
-// because the command restarts the service.
+// checkStopped returns an error if another process already runs this member in the foreground. It
+// accepts a running systemd service, because the command restarts the service.
 func (m *machine) checkStopped(state *setup.State) error {
 	if dir := m.savedDataDir(state); m.Service || dir == "" || !backup.InUse(m.Resolve(dir)) {
 		return nil
@@ -78,8 +80,8 @@ func (m *machine) checkStopped(state *setup.State) error {
 		"'"+m.command("cluster status")+"' shows its state; to restart it or to change its addresses, stop it and repeat the command")
 }
 
-// checkRestored returns an error if this machine has already restored the backup, but has since lost the data. Restoring the backup
-// again would create a second cluster.
+// checkRestored returns an error if this machine has already restored the backup, but has since
+// lost the data. Restoring the backup again would create a second cluster.
 func (m *machine) checkRestored(state *setup.State) error {
 	if m.CheckNoData(m.savedDataDir(state)) != nil {
 		return nil
@@ -88,8 +90,8 @@ func (m *machine) checkRestored(state *setup.State) error {
 		"if other members run, repeat the command without --restore to join them; to restore again, delete "+m.StateFile())
 }
 
-// savedDataDir returns the data directory setting of the existing member. It ignores --data-dir, because that flag
-// cannot move an existing member.
+// savedDataDir returns the data directory setting of the existing member. It ignores --data-dir,
+// because that flag cannot move an existing member.
 func (m *machine) savedDataDir(state *setup.State) string {
 	if state.Phase() == setup.Complete && !m.flags.Changed("data-dir") {
 		return m.settings.DataDir // can come from a variable

@@ -23,15 +23,18 @@ import (
 )
 
 const (
-	// startTimeout is how long a command waits for the member that it has started as a system service to become ready.
+	// startTimeout is how long a command waits for the member that it has started as a system
+	// service to become ready.
 	startTimeout = time.Minute
-	// voteTimeout is how long a command waits for the autopilot to promote the new member to a voter.
+	// voteTimeout is how long a command waits for the autopilot to promote the new member to a
+	// voter.
 	voteTimeout   = 20 * time.Second
 	pollInterval  = 100 * time.Millisecond
 	statusTimeout = 3 * time.Second
 	// memoryInterval is the time between two calls of checkMemory.
 	memoryInterval = 5 * time.Second
-	// renewProfile is the advice for the user if the machine's connection profile is missing or invalid.
+	// renewProfile is the advice for the user if the machine's connection profile is missing or
+	// invalid.
 	renewProfile = "stop the member and run 'concord join' with a new token of 'concord cluster invite'"
 )
 
@@ -46,8 +49,8 @@ type started struct {
 // reportFunc prints the result of a command.
 type reportFunc func(context.Context, *started) error
 
-// start writes the member's remaining files and starts the member. It calls report() when the member is ready. Without a systemd
-// service, it blocks until ctx ends.
+// start writes the member's remaining files and starts the member. It calls report() when the
+// member is ready. Without a systemd service, it blocks until ctx ends.
 func (m *machine) start(ctx context.Context, state *setup.State, report reportFunc) error {
 	edited := state.Phase() == setup.NeedsFiles
 	if edited {
@@ -80,8 +83,9 @@ func (m *machine) start(ctx context.Context, state *setup.State, report reportFu
 	return err
 }
 
-// runService starts the systemd service, and waits until it is ready. It returns true and an error if the service has failed. It
-// returns false and an error if the service is not ready yet, but keeps trying.
+// runService starts the systemd service, and waits until it is ready. It returns true and an error
+// if the service has failed. It returns false and an error if the service is not ready yet, but
+// keeps trying.
 func (m *machine) runService(ctx context.Context, state *setup.State, restart bool, report reportFunc) (failed bool, _ error) {
 	if err := setup.StartService(ctx, restart); err != nil {
 		return true, err
@@ -90,8 +94,8 @@ func (m *machine) runService(ctx context.Context, state *setup.State, restart bo
 	return errors.Is(err, setup.ErrServiceFailed), err
 }
 
-// runForeground runs the member in this process until ctx ends. failed is true if the member has stopped with an error before it began to
-// serve clients.
+// runForeground runs the member in this process until ctx ends. failed is true if the member has
+// stopped with an error before it began to serve clients.
 func (m *machine) runForeground(ctx context.Context, state *setup.State, s *settings.Member, report reportFunc) (failed bool, _ error) {
 	if err := os.Chdir(m.Dir); err != nil {
 		return true, err
@@ -177,8 +181,8 @@ func (m *machine) statusFromOthers(ctx context.Context, state *setup.State, s *s
 	return c.ClusterStatus(ctx)
 }
 
-// serviceIsReady reports whether the systemd service already runs a working member. It tests this by connecting with the client profile
-// of this machine.
+// serviceIsReady reports whether the systemd service already runs a working member. It tests this
+// by connecting with the client profile of this machine.
 func (m *machine) serviceIsReady(ctx context.Context, state *setup.State) bool {
 	if !m.Service || state.Phase() != setup.Complete {
 		return false
@@ -191,7 +195,8 @@ func (m *machine) serviceIsReady(ctx context.Context, state *setup.State) bool {
 	return (&started{client: c}).update(ctx) == nil
 }
 
-// await waits until the started member is ready. It then calls the function report, which prints the result of the command.
+// await waits until the started member is ready. It then calls the function report, which prints
+// the result of the command.
 func (m *machine) await(ctx context.Context, state *setup.State, s *settings.Member, report reportFunc) error {
 	c, err := m.connect(state, s)
 	if err != nil {
@@ -245,7 +250,8 @@ func notReady(s *settings.Member, cause error) error {
 		addrs, startTimeout, cause), next)
 }
 
-// update fetches the cluster status from the newly started member. It returns an error unless that member is ready.
+// update fetches the cluster status from the newly started member. It returns an error unless that
+// member is ready.
 func (m *started) update(ctx context.Context) error {
 	status, err := m.client.ClusterStatus(ctx)
 	if err != nil {
@@ -254,7 +260,8 @@ func (m *started) update(ctx context.Context) error {
 	return m.accept(status)
 }
 
-// accept returns an error unless status shows that the newly started member is ready. On success, it saves status in m.
+// accept returns an error unless status shows that the newly started member is ready. On success,
+// it saves status in m.
 func (m *started) accept(status client.ClusterStatus) error {
 	at := slices.IndexFunc(status.Members, func(o client.MemberStatus) bool { return o.ID == status.Asked })
 	if at < 0 || !status.Health.Serving || len(status.Members[at].PeerAddrs) == 0 || status.Members[at].Report == nil {
@@ -270,8 +277,8 @@ func (m *started) accept(status client.ClusterStatus) error {
 	return nil
 }
 
-// statusError returns the error for a member that is not ready. If one of the members reports a conflict with a second cluster, the error
-// describes that conflict. Otherwise its text is reason.
+// statusError returns the error for a member that is not ready. If one of the members reports a
+// conflict with a second cluster, the error describes that conflict. Otherwise its text is reason.
 func statusError(reason string, members ...client.MemberStatus) error {
 	for _, m := range members {
 		if m.Report == nil {
@@ -286,7 +293,8 @@ func statusError(reason string, members ...client.MemberStatus) error {
 	return errors.New(reason)
 }
 
-// getsVote reports whether the member is a learner that the autopilot will promote to a voter, even if no further machine joins.
+// getsVote reports whether the member is a learner that the autopilot will promote to a voter, even
+// if no further machine joins.
 func (m *started) getsVote(ctx context.Context) bool {
 	if !m.self.Learner || m.self.NeverVote || m.self.Demoted {
 		return false
@@ -304,11 +312,11 @@ func (m *started) getsVote(ctx context.Context) bool {
 	return err != nil || pilot.Enabled && (replaces || voters < pilot.Voters && learners > voters%2)
 }
 
-// awaitsLinks reports whether the voters seem to be still testing their connections to each other, as happens just after a learner is
-// promoted.
+// awaitsLinks reports whether the voters seem to be still testing their connections to each other,
+// as happens just after a learner is promoted.
 func (m *started) awaitsLinks() bool {
 	isAbsent := func(o client.MemberStatus) bool { return !o.Learner && !o.Answered }
-	// If all voters respond, but the cluster survives fewer failures than their number allows, assume that some connections between
-	// them are not tested yet.
+	// If all voters respond, but the cluster survives fewer failures than their number allows,
+	// assume that some connections between them are not tested yet.
 	return m.status.Health.Survives < (m.status.Health.Voters-1)/2 && !slices.ContainsFunc(m.status.Members, isAbsent)
 }

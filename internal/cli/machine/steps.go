@@ -17,12 +17,13 @@ import (
 // request contains the command-line arguments that determine which setup steps a command runs.
 type request struct {
 	token *invitation.Token // nil for 'init --start'
-	// The field "backup" is the value of --restore. The field "selection" holds the flags, such as --at, that choose which state to
-	// restore.
+	// The field "backup" is the value of --restore. The field "selection" holds the flags, such as
+	// --at, that choose which state to restore.
 	backup, selection string
 }
 
-// step is one setup action that 'concord init --start' or 'concord join' performs before it starts the member.
+// step is one setup action that 'concord init --start' or 'concord join' performs before it starts
+// the member.
 type step string
 
 const (
@@ -35,8 +36,8 @@ const (
 	renewKeys     step = "renew keys"     // leads back to NeedsFiles if the cluster responds
 )
 
-// steps returns the setup steps that are needed in the given state. It fails if the command is not allowed in this state. It reads no
-// files.
+// steps returns the setup steps that are needed in the given state. It fails if the command is not
+// allowed in this state. It reads no files.
 func (r request) steps(l setup.Layout, state *setup.State) ([]step, error) {
 	if r.token != nil {
 		return r.joinSteps(l, state)
@@ -55,8 +56,8 @@ func (r request) steps(l setup.Layout, state *setup.State) ([]step, error) {
 		flags := strings.TrimSpace(fmt.Sprintf("--restore %q %s", state.Backup, state.Selection))
 		return nil, kv.WithNextStep(kv.Errorf(kv.Exists, "an interrupted command had %s; nothing was changed", flags),
 			"repeat that command, or delete "+l.StateFile()+" and the data directory")
-	// Create the data only if the setup state file says that this step is still due. A missing data directory may instead mean a lost
-	// disk, and new data would then start a second cluster.
+	// Create the data only if the setup state file says that this step is still due. A missing data
+	// directory may instead mean a lost disk, and new data would then start a second cluster.
 	case phase == setup.NeedsData:
 		return []step{checkFlags, checkStopped, createData}, nil
 	case phase == setup.Complete && r.backup != "":
@@ -79,7 +80,8 @@ func (r request) joinSteps(l setup.Layout, state *setup.State) ([]step, error) {
 	return []step{checkFlags, checkStopped}, nil
 }
 
-// followRestore updates state.ClusterID from the join token if the cluster was restored from a backup and now has a new ID.
+// followRestore updates state.ClusterID from the join token if the cluster was restored from a
+// backup and now has a new ID.
 func (m *machine) followRestore(state *setup.State, token *invitation.Token) {
 	if token == nil || state.Phase() != setup.Complete || state.ClusterID == token.Cluster.String() || m.readSettings(true) != nil {
 		return
@@ -88,15 +90,15 @@ func (m *machine) followRestore(state *setup.State, token *invitation.Token) {
 	authorities, _ := certs.ParseCertificates(keys.Authorities)
 	sameKeys := slices.ContainsFunc(authorities, func(c *x509.Certificate) bool { return certs.PinOf(c) == certs.Pin(token.Pin) })
 	stored := backup.ClusterOf(m.DataDir(m.savedDataDir(state), state.Cluster, m.savedSettings(state)["name"]))
-	// Accept the join token's cluster ID if the data directory stores the same ID. If it stores none, accept the ID if the token
-	// matches this machine's CA certificate.
+	// Accept the join token's cluster ID if the data directory stores the same ID. If it stores
+	// none, accept the ID if the token matches this machine's CA certificate.
 	if stored == token.Cluster || stored == 0 && sameKeys {
 		state.ClusterID = token.Cluster.String()
 	}
 }
 
-// prepare runs the setup steps that must precede the start of the member. The request r determines the steps. The returned state is in
-// the phase [setup.NeedsFiles] or [setup.Complete].
+// prepare runs the setup steps that must precede the start of the member. The request r determines
+// the steps. The returned state is in the phase [setup.NeedsFiles] or [setup.Complete].
 func (m *machine) prepare(ctx context.Context, r request) (*setup.State, error) {
 	state, err := m.LoadState()
 	if err != nil {

@@ -24,7 +24,8 @@ type JSONKeyValue struct {
 	TTLMillis int64 `json:"ttl_ms,omitempty"`
 }
 
-// ToJSONKeyValue converts k, which was read at the time now. It omits the value unless values is true.
+// ToJSONKeyValue converts k, which was read at the time now. It omits the value unless values is
+// true.
 func ToJSONKeyValue(k *kv.KeyValue, now kv.Time, values bool) JSONKeyValue {
 	out := JSONKeyValue{
 		CreateRevision: int64(k.CreateRevision), ModRevision: int64(k.ModRevision), Version: k.Version,

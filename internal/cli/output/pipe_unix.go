@@ -10,7 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// IsBrokenPipe reports whether w is a pipe whose read end is closed, as after head has exited in "| head".
+// IsBrokenPipe reports whether w is a pipe whose read end is closed, as after head has exited in "|
+// head".
 func IsBrokenPipe(w io.Writer) bool {
 	f, ok := w.(*os.File)
 	if !ok {

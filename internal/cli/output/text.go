@@ -1,4 +1,5 @@
-// Package output formats the results of commands: JSON, tables, differences, and text that is safe for a terminal.
+// Package output formats the results of commands: JSON, tables, differences, and text that is safe
+// for a terminal.
 package output
 
 import (
@@ -11,7 +12,8 @@ import (
 	"unicode/utf8"
 )
 
-// PrintTable writes header and rows as aligned columns. It modifies rows in place, by passing each cell through [ReplaceUnprintable].
+// PrintTable writes header and rows as aligned columns. It modifies rows in place, by passing each
+// cell through [ReplaceUnprintable].
 func PrintTable(w io.Writer, header []string, rows [][]string) error {
 	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
 	fmt.Fprintln(tw, strings.Join(header, "\t"))
@@ -37,7 +39,8 @@ func OneLine[T string | []byte](text T) string {
 // unprintable characters.
 func Printable(b []byte) string { return printablePart(b, len(b)) }
 
-// printablePart is like Printable, but b may be only a part of a value. size is the length of the whole value in bytes.
+// printablePart is like Printable, but b may be only a part of a value. size is the length of the
+// whole value in bytes.
 func printablePart(b []byte, size int) string {
 	const limit = 80
 	text, suffix := string(b), ""

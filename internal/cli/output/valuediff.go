@@ -50,7 +50,8 @@ func ValueDiff(key string, before, after []byte) string {
 	return b.String()
 }
 
-// ChangeSign returns the sign with which a [ValueDiff] starts. It shows whether the key was created, changed or deleted.
+// ChangeSign returns the sign with which a [ValueDiff] starts. It shows whether the key was
+// created, changed or deleted.
 func ChangeSign(before, after []byte) string {
 	switch {
 	case before == nil:
@@ -61,7 +62,8 @@ func ChangeSign(before, after []byte) string {
 	return "~ "
 }
 
-// orQuotes is like printablePart, and also quotes a value that is empty, looks empty, or starts or ends with a space.
+// orQuotes is like printablePart, and also quotes a value that is empty, looks empty, or starts or
+// ends with a space.
 func orQuotes(value []byte, size int) string {
 	text := printablePart(value, size)
 	if text == string(value) && (text == "" || text == `""` || text != strings.TrimSpace(text)) {

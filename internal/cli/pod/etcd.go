@@ -21,8 +21,9 @@ const emptyPath = "/empty"
 
 func isModeEtcd() bool { return !exists(keysDir + "/secret") }
 
-// recoverInPlace turns the stopped member into a single-member cluster, in its existing data directory. It is for the Helm chart's
-// "etcd" mode, in which the operator must add the other pods by hand.
+// recoverInPlace turns the stopped member into a single-member cluster, in its existing data
+// directory. It is for the Helm chart's "etcd" mode, in which the operator must add the other pods
+// by hand.
 func (p pod) recoverInPlace(ctx context.Context, std cmdutil.Streams) error {
 	if !hasData(dataDir(0)) {
 		return errNoData
@@ -41,8 +42,9 @@ func (p pod) recoverInPlace(ctx context.Context, std cmdutil.Streams) error {
 	return nil
 }
 
-// checkOthersAreEmpty returns an error unless the pods of all other members report that they have no data. A member with data could
-// form a second cluster beside the one that this pod recovers. A pod that does not respond counts as having data.
+// checkOthersAreEmpty returns an error unless the pods of all other members report that they have
+// no data. A member with data could form a second cluster beside the one that this pod recovers. A
+// pod that does not respond counts as having data.
 func (p pod) checkOthersAreEmpty(ctx context.Context) error {
 	state, found, err := backup.LoadDirectory(dataDir(0))
 	if err != nil {

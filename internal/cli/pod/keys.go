@@ -26,8 +26,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// After a key rotation, the Kubernetes Secret with the cryptographic keys contains these two files. The file "version" holds the
-// version of the keys. The file "former-tokens" holds the hashes of the earlier root tokens.
+// After a key rotation, the Kubernetes Secret with the cryptographic keys contains these two files.
+// The file "version" holds the version of the keys. The file "former-tokens" holds the hashes of
+// the earlier root tokens.
 const versionName, formerName = "version", "former-tokens"
 
 type keysOptions struct {
@@ -92,8 +93,9 @@ func createDirectory(dir string, files map[string][]byte) error {
 	return err
 }
 
-// createObjects stores the cluster's cryptographic keys in Kubernetes secrets, and then publishes their version in a config map.
-// Because of this order, the current keys stay in use if an earlier step fails.
+// createObjects stores the cluster's cryptographic keys in Kubernetes secrets, and then publishes
+// their version in a config map. Because of this order, the current keys stay in use if an earlier
+// step fails.
 func (o *keysOptions) createObjects(ctx context.Context, api *kubeAPI, secret, tls map[string][]byte) error {
 	var public object[string]
 	if o.public != "" {
@@ -114,20 +116,21 @@ func (o *keysOptions) createObjects(ctx context.Context, api *kubeAPI, secret, t
 	return o.publish(ctx, api, public, authority)
 }
 
-// versionIn reads the version number of the cluster's cryptographic keys from a Kubernetes Secret or ConfigMap. It returns 0 if there
-// is none.
+// versionIn reads the version number of the cluster's cryptographic keys from a Kubernetes Secret
+// or ConfigMap. It returns 0 if there is none.
 func versionIn[T string | []byte](o object[T]) int64 {
 	version, _ := strconv.ParseInt(strings.TrimSpace(string(o.Data[versionName])), 10, 64)
 	return version
 }
 
-// readSecret reads a Kubernetes secret, and checks that it contains the given version of the cluster's cryptographic keys.
+// readSecret reads a Kubernetes secret, and checks that it contains the given version of the
+// cluster's cryptographic keys.
 func readSecret(ctx context.Context, api *kubeAPI, name string, version int) (secret object[[]byte], _ error) {
 	if err := api.call(ctx, http.MethodGet, "secrets/"+name, nil, &secret); err != nil {
 		return secret, err
 	}
-	// Check the version stored inside the secret, because its name is ambiguous. "x-v2" can be version 2 of the Helm release "x", or
-	// version 1 of the release "x-v2".
+	// Check the version stored inside the secret, because its name is ambiguous. "x-v2" can be
+	// version 2 of the Helm release "x", or version 1 of the release "x-v2".
 	return secret, checkKeys(versionIn(secret), int64(version), 0)
 }
 
@@ -143,15 +146,17 @@ func (o *keysOptions) createSecret(ctx context.Context, api *kubeAPI, files map[
 		if err != nil {
 			return clierr.WithHint(err, "The new keys need the previous secret, to revoke its token. Raise keys.version by exactly 1.")
 		}
-		// Ignore a parse error. A malformed token has never worked, so it does not have to be revoked.
+		// Ignore a parse error. A malformed token has never worked, so it does not have to be
+		// revoked.
 		id, _ := kv.ParseSecretToken(cmp.Or(textfile.Lines(old.Data["root.token"])...))
 		files[formerName], files[versionName] = fmt.Appendf(old.Data[formerName], "%x\n", id[:]), fmt.Appendln(nil, o.version)
 	}
 	return api.create(ctx, "secrets", o.secret, named(o.secret, files))
 }
 
-// createAuthority creates the Kubernetes secret with the certificate authority unless it exists, and returns the CA certificate in that
-// secret. It returns "" if the chart does not manage a certificate authority.
+// createAuthority creates the Kubernetes secret with the certificate authority unless it exists,
+// and returns the CA certificate in that secret. It returns "" if the chart does not manage a
+// certificate authority.
 func (o *keysOptions) createAuthority(ctx context.Context, api *kubeAPI, files map[string][]byte) (string, error) {
 	if o.tls == "" {
 		return "", nil
@@ -164,8 +169,8 @@ func (o *keysOptions) createAuthority(ctx context.Context, api *kubeAPI, files m
 	return string(stored.Data["ca.crt"]), err
 }
 
-// publish writes the CA certificate and the version of the cluster's cryptographic keys to a Kubernetes ConfigMap. Pass the existing
-// ConfigMap, or the zero value if there is none.
+// publish writes the CA certificate and the version of the cluster's cryptographic keys to a
+// Kubernetes ConfigMap. Pass the existing ConfigMap, or the zero value if there is none.
 func (o *keysOptions) publish(ctx context.Context, api *kubeAPI, public object[string], authority string) error {
 	if o.public == "" || authority == "" && o.version == 1 {
 		return nil
@@ -190,12 +195,13 @@ func (o *keysOptions) publish(ctx context.Context, api *kubeAPI, public object[s
 	return nil
 }
 
-// formedVariable names the environment variable that tells a pod that the cluster already exists. Without it, scaling down to one pod
-// with an empty disk would create a new, empty cluster.
+// formedVariable names the environment variable that tells a pod that the cluster already exists.
+// Without it, scaling down to one pod with an empty disk would create a new, empty cluster.
 const formedVariable = "POD_CLUSTER_FORMED"
 
-// recordFormation waits until the cluster exists, and records this fact in a Kubernetes ConfigMap. From then on, a pod with an empty
-// disk does not form a new cluster; see formedVariable. The ConfigMap survives 'helm uninstall', as the volumes and secrets do.
+// recordFormation waits until the cluster exists, and records this fact in a Kubernetes ConfigMap.
+// From then on, a pod with an empty disk does not form a new cluster; see formedVariable. The
+// ConfigMap survives 'helm uninstall', as the volumes and secrets do.
 func (o *keysOptions) recordFormation(ctx context.Context, api *kubeAPI, name string) error {
 	for end := time.Now().Add(time.Hour); !o.formed && !memberResponds(o.service); {
 		if !retry.Sleep(ctx, time.Second) || time.Now().After(end) {

@@ -17,8 +17,8 @@ import (
 	"github.com/concord-kv/concord/internal/setup/certs"
 )
 
-// kubeAPI calls the API server with the service account of the pod. It does not use client-go, because that library would
-// double the size of the program.
+// kubeAPI calls the API server with the service account of the pod. It does not use client-go,
+// because that library would double the size of the program.
 type kubeAPI struct {
 	base, token string
 	client      *http.Client
@@ -49,7 +49,8 @@ func newAPI(log io.Writer) (*kubeAPI, error) {
 	}, cmp.Or(tokenErr, namespaceErr, err)
 }
 
-// call sends an HTTP request to the API server. Its JSON body is request, and the result is decoded into response. Both can be nil.
+// call sends an HTTP request to the API server. Its JSON body is request, and the result is decoded
+// into response. Both can be nil.
 func (a *kubeAPI) call(ctx context.Context, method, path string, request, response any) error {
 	var body []byte
 	if request != nil {

@@ -25,8 +25,8 @@ import (
 	"github.com/concord-kv/concord/internal/text/textfile"
 )
 
-// direct is the HTTP client for requests to other pods. It uses no proxy, and does not reuse connections, because a
-// pod can be replaced at any time.
+// direct is the HTTP client for requests to other pods. It uses no proxy, and does not reuse
+// connections, because a pod can be replaced at any time.
 var direct = &http.Client{Timeout: 2 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 
 // get returns the body of a successful response, or "".
@@ -43,9 +43,11 @@ func get(url string) string {
 	return string(body)
 }
 
-// memberResponds reports whether a member is running at addr, which may be a client, probe or peer address.
+// memberResponds reports whether a member is running at addr, which may be a client, probe or peer
+// address.
 func memberResponds(addr string) bool {
-	// Send a real request. Just connecting would prove nothing, because a sidecar proxy accepts every connection.
+	// Send a real request. Just connecting would prove nothing, because a sidecar proxy accepts
+	// every connection.
 	resp, err := direct.Get("https://" + addr + "/livez")
 	if err == nil {
 		_ = resp.Body.Close() // not needed
@@ -53,11 +55,13 @@ func memberResponds(addr string) bool {
 	_, hasCertificate := errors.AsType[*tls.CertificateVerificationError](err)
 	failure, isNetwork := errors.AsType[*net.OpError](err)
 	sendsAlert := isNetwork && failure.Op == "remote error" // of TLS: the peer port refuses the protocol HTTP
-	// Ignore an empty response to /livez. It comes from the pod's supervisor process, which answers while the member is stopped.
+	// Ignore an empty response to /livez. It comes from the pod's supervisor process, which answers
+	// while the member is stopped.
 	return err == nil || hasCertificate || sendsAlert || get("http://"+addr+"/livez") != ""
 }
 
-// eachPod calls f for all IP addresses of the headless service at the same time, and returns the results by address.
+// eachPod calls f for all IP addresses of the headless service at the same time, and returns the
+// results by address.
 func eachPod[T any](ctx context.Context, p pod, f func(ip string) T) (map[string]T, error) {
 	ips, err := net.DefaultResolver.LookupHost(ctx, p.domain)
 	results := map[string]T{}
@@ -81,7 +85,8 @@ func (p pod) ask(ctx context.Context, port, path string) ([]string, error) {
 	return slices.DeleteFunc(slices.Collect(maps.Values(bodies)), func(body string) bool { return body == "" }), err
 }
 
-// podsWhere returns the sorted IP addresses of the pods for which f is true, and the number of all pods.
+// podsWhere returns the sorted IP addresses of the pods for which f is true, and the number of all
+// pods.
 func (p pod) podsWhere(ctx context.Context, f func(ip string) bool) (ips []string, all int, _ error) {
 	results, err := eachPod(ctx, p, f)
 	for _, ip := range slices.Sorted(maps.Keys(results)) {
@@ -92,12 +97,13 @@ func (p pod) podsWhere(ctx context.Context, f func(ip string) bool) (ips []strin
 	return ips, len(results), err
 }
 
-// announce returns a signed message that tells another pod our generation. The generation is a number that grows with each restore or
-// recovery.
+// announce returns a signed message that tells another pod our generation. The generation is a
+// number that grows with each restore or recovery.
 func (p pod) announce(generation int64, nonce string) (string, error) {
 	data, err := os.ReadFile(keysDir + "/secret")
 	mac := hmac.New(sha256.New, []byte(cmp.Or(textfile.Lines(data)...)))
-	// Signing the nonce prevents replays. Signing the domain prevents reuse in another installation with the same secret.
+	// Signing the nonce prevents replays. Signing the domain prevents reuse in another installation
+	// with the same secret.
 	fmt.Fprintln(mac, "concord pod generation", p.domain, generation, nonce)
 	return fmt.Sprintf("%d %x", generation, mac.Sum(nil)), err
 }
@@ -116,8 +122,8 @@ func (p pod) serveGeneration(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprint(w, text)
 }
 
-// generationOf asks the pod at ip for its generation, the number that identifies the latest restore or recovery of its cluster. It returns
-// -1 if there is no valid response.
+// generationOf asks the pod at ip for its generation, the number that identifies the latest restore
+// or recovery of its cluster. It returns -1 if there is no valid response.
 func (p pod) generationOf(ip string) int64 {
 	nonce := rand.Text()
 	body := get("http://" + net.JoinHostPort(ip, generationPort) + "/?" + nonce)
@@ -129,8 +135,8 @@ func (p pod) generationOf(ip string) int64 {
 	return generation
 }
 
-// newestGeneration asks all pods for their generation, and returns the highest one, or 0. A generation is a number that identifies the
-// cluster's latest restore or recovery.
+// newestGeneration asks all pods for their generation, and returns the highest one, or 0. A
+// generation is a number that identifies the cluster's latest restore or recovery.
 func (p pod) newestGeneration(ctx context.Context) (newest int64) {
 	generations, _ := eachPod(ctx, p, p.generationOf) // without DNS, the members cannot find each other either
 	for _, generation := range generations {

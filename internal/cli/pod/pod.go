@@ -1,7 +1,9 @@
-// Package pod contains the commands for the pods of the Helm chart. Only 'concord pod keys' uses the Kubernetes API.
+// Package pod contains the commands for the pods of the Helm chart. Only 'concord pod keys' uses
+// the Kubernetes API.
 //
-// Each restore or recovery creates a new cluster, called a generation. A generation has its own cluster name and data directories, so
-// old members cannot connect and old data is kept. Each pod asks the other pods for their generation, and joins the newest one.
+// Each restore or recovery creates a new cluster, called a generation. A generation has its own
+// cluster name and data directories, so old members cannot connect and old data is kept. Each pod
+// asks the other pods for their generation, and joins the newest one.
 package pod
 
 import (
@@ -31,8 +33,8 @@ const (
 	generationPort = "2382"
 )
 
-// These files are in the pod's data volume. The process that supervises the member locks runLock while the member runs. Other commands
-// lock pauseLock to ask that process to stop the member.
+// These files are in the pod's data volume. The process that supervises the member locks runLock
+// while the member runs. Other commands lock pauseLock to ask that process to stop the member.
 const (
 	generationFile = volume + "/generation"
 	keysFile       = volume + "/keys-version"
@@ -63,8 +65,8 @@ func findPod() (p pod, err error) {
 	return p, nil
 }
 
-// splitName splits a pod name into its StatefulSet and its number: "concord-2" gives "concord" and 2. A name of another form gives ""
-// and -1.
+// splitName splits a pod name into its StatefulSet and its number: "concord-2" gives "concord"
+// and 2. A name of another form gives "" and -1.
 func splitName(name string) (set string, number int) {
 	i := strings.LastIndexByte(name, '-')
 	number, err := strconv.Atoi(name[i+1:])
@@ -96,8 +98,9 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// suffix returns the text that is appended to the cluster name and to the data directory after a restore or recovery. The parameter
-// generation is the number that identifies this restore or recovery.
+// suffix returns the text that is appended to the cluster name and to the data directory after a
+// restore or recovery. The parameter generation is the number that identifies this restore or
+// recovery.
 func suffix(generation int64) string {
 	if generation == 0 {
 		return ""

@@ -117,8 +117,8 @@ func (p pod) recover(ctx context.Context, std cmdutil.Streams, from, dir string)
 	return nil
 }
 
-// startGeneration starts a new generation of the cluster, which is the result of a restore or recovery. It calls create to write the
-// new data, and then waits until the other pods have joined.
+// startGeneration starts a new generation of the cluster, which is the result of a restore or
+// recovery. It calls create to write the new data, and then waits until the other pods have joined.
 func (p pod) startGeneration(ctx context.Context, std cmdutil.Streams, create func(current, next string) error) error {
 	if isModeEtcd() {
 		return clierr.Usage(errors.New("this command needs the mode serve"),
@@ -131,8 +131,8 @@ func (p pod) startGeneration(ctx context.Context, std cmdutil.Streams, create fu
 	if err := p.checkOthersCanFollow(ctx); err != nil {
 		return err
 	}
-	// Stop this pod's member while the restored or recovered data is written, to free memory. If the write fails, the member restarts
-	// with its old data.
+	// Stop this pod's member while the restored or recovered data is written, to free memory. If
+	// the write fails, the member restarts with its old data.
 	if err := whilePaused(ctx, func() error { return p.createGeneration(ctx, create) }); err != nil {
 		return err
 	}
@@ -141,8 +141,8 @@ func (p pod) startGeneration(ctx context.Context, std cmdutil.Streams, create fu
 
 const generationPortHint = "Network policies and a service mesh must permit the TCP port " + generationPort + " between the pods."
 
-// checkOthersCanFollow checks that all running pods can switch to the restored or recovered cluster. A pod that does not notice the new
-// cluster would keep running the old one.
+// checkOthersCanFollow checks that all running pods can switch to the restored or recovered
+// cluster. A pod that does not notice the new cluster would keep running the old one.
 func (p pod) checkOthersCanFollow(ctx context.Context) error {
 	cutOff, _, err := p.podsWhere(ctx, func(ip string) bool {
 		responds := func(port string) bool { return memberResponds(net.JoinHostPort(ip, port)) }
@@ -160,7 +160,8 @@ func (p pod) checkOthersCanFollow(ctx context.Context) error {
 		strings.Join(cutOff, ", "), generationPort), generationPortHint+" All pods must have the same keys.")
 }
 
-// awaitOthers waits until every pod of the headless service is a ready member of the same restored or recovered cluster as this pod.
+// awaitOthers waits until every pod of the headless service is a ready member of the same restored
+// or recovered cluster as this pod.
 func (p pod) awaitOthers(ctx context.Context, std cmdutil.Streams) error {
 	generation, err := readNumber(generationFile)
 	if err != nil {
@@ -188,7 +189,8 @@ func (p pod) awaitOthers(ctx context.Context, std cmdutil.Streams) error {
 		"Do not repeat the command: a pod joins as soon as it reaches this one. See 'kubectl get pods -o wide'. "+generationPortHint)
 }
 
-// whilePaused makes the supervisor stop the member, and calls do. The member can start again after do has returned.
+// whilePaused makes the supervisor stop the member, and calls do. The member can start again after
+// do has returned.
 func whilePaused(ctx context.Context, do func() error) error {
 	for _, path := range []string{pauseLock, runLock} {
 		lock, err := awaitLock(ctx, path)
@@ -205,8 +207,8 @@ func (p pod) createGeneration(ctx context.Context, create func(current, next str
 	if err != nil {
 		return err
 	}
-	// Each restore or recovery gets a higher number, its generation. Use the current time for it, so that it also exceeds the
-	// generations of unreachable pods.
+	// Each restore or recovery gets a higher number, its generation. Use the current time for it,
+	// so that it also exceeds the generations of unreachable pods.
 	now, _ := strconv.ParseInt(time.Now().UTC().Format("20060102150405"), 10, 64)
 	next := max(now, current+1, p.newestGeneration(ctx)+1)
 	if err := cmp.Or(create(dataDir(current), dataDir(next)), ctx.Err()); err != nil {

@@ -31,8 +31,9 @@ import (
 )
 
 const (
-	// drainTime is how long a pod keeps accepting connections after the signal to stop. New connections still arrive, because
-	// Kubernetes sends the signal before it removes the pod from the Service.
+	// drainTime is how long a pod keeps accepting connections after the signal to stop. New
+	// connections still arrive, because Kubernetes sends the signal before it removes the pod from
+	// the Service.
 	drainTime = 3 * time.Second
 	// restartPause is the time between a failure of the member and its next start.
 	restartPause = 10 * time.Second
@@ -54,8 +55,8 @@ func newRunCommand(std cmdutil.Streams) *cobra.Command {
 	}
 }
 
-// supervisor is the first process of a container. It keeps running when the member stops, so that an operator can repair
-// the volume with 'kubectl exec'.
+// supervisor is the first process of a container. It keeps running when the member stops, so that
+// an operator can repair the volume with 'kubectl exec'.
 type supervisor struct {
 	pod
 	std  cmdutil.Streams
@@ -88,8 +89,8 @@ func (s *supervisor) run(ctx context.Context) error {
 	return nil
 }
 
-// waitWhile waits as long as the callback returns a reason why the member cannot start. Meanwhile, the Kubernetes probes see the pod as
-// live, but not ready.
+// waitWhile waits as long as the callback returns a reason why the member cannot start. Meanwhile,
+// the Kubernetes probes see the pod as live, but not ready.
 func (s *supervisor) waitWhile(ctx context.Context, obstacle func(context.Context) string) {
 	stop, _ := serve(probePort, func(w http.ResponseWriter, r *http.Request) { // without the port, Kubernetes restarts the container
 		if r.URL.Path != "/livez" {
@@ -120,7 +121,8 @@ func (s *supervisor) obstacle(ctx context.Context) string {
 			return "this pod has no data, and waits for the pod " + s.set + "-0"
 		}
 	default:
-		// Wait until the Kubernetes headless service resolves. A pod without data needs DNS to find an existing cluster.
+		// Wait until the Kubernetes headless service resolves. A pod without data needs DNS to find
+		// an existing cluster.
 		if _, err := net.DefaultResolver.LookupHost(ctx, s.domain); err != nil {
 			return "this pod has no data, and waits until DNS resolves " + s.domain
 		}
@@ -136,7 +138,8 @@ func paused() bool {
 	return err != nil && exists(pauseLock)
 }
 
-// runMember runs the member as a child process until it exits. It returns nil if the supervisor itself has stopped the member.
+// runMember runs the member as a child process until it exits. It returns nil if the supervisor
+// itself has stopped the member.
 func (s *supervisor) runMember(ctx context.Context) error {
 	newest := s.newestGeneration(ctx)
 	lock, err := awaitLock(ctx, runLock)
@@ -183,12 +186,12 @@ func (s *supervisor) runMember(ctx context.Context) error {
 	return cmp.Or(err, clierr.Exit(0))
 }
 
-// expectVariable names the environment variable with the number of replicas that was configured in the Helm chart. After 'kubectl
-// scale', the real number of pods can differ from it.
+// expectVariable names the environment variable with the number of replicas that was configured in
+// the Helm chart. After 'kubectl scale', the real number of pods can differ from it.
 var expectVariable = envvar.OfSetting("bootstrap-expect")
 
-// moreFlags returns additional command-line flags for the member. They depend on the data in the pod's volume, and on the mounted TLS
-// files.
+// moreFlags returns additional command-line flags for the member. They depend on the data in the
+// pod's volume, and on the mounted TLS files.
 func (s *supervisor) moreFlags(generation int64) (flags []string) {
 	if generation != 0 {
 		flags = append(flags, "--cluster="+s.set+suffix(generation), "--data-dir="+dataDir(generation))
@@ -218,13 +221,16 @@ func awaitLock(ctx context.Context, path string) (io.Closer, error) {
 	}
 }
 
-// These environment variables let a pod detect outdated cryptographic keys. They are unset if the user provides the keys.
+// These environment variables let a pod detect outdated cryptographic keys. They are unset if the
+// user provides the keys.
 //   - POD_KEYS_VERSION is the Helm value keys.version.
-//   - POD_NEWEST_KEYS_VERSION is the newest version ever published. It survives the loss of all volumes.
+//   - POD_NEWEST_KEYS_VERSION is the newest version ever published. It survives the loss of all
+//     volumes.
 const wantedKeysVariable, newestKeysVariable = "POD_KEYS_VERSION", "POD_NEWEST_KEYS_VERSION"
 
-// checkKeysVersion returns an error if the pod's Kubernetes secret contains outdated cryptographic keys, for example after a Helm
-// rollback. The job 'concord pod keys' checks this too, but a failure of that job does not stop pods from mounting the secret.
+// checkKeysVersion returns an error if the pod's Kubernetes secret contains outdated cryptographic
+// keys, for example after a Helm rollback. The job 'concord pod keys' checks this too, but a
+// failure of that job does not stop pods from mounting the secret.
 func checkKeysVersion() error {
 	used, err := readNumber(keysFile)
 	given, unreadable := readNumber(keysDir + "/" + versionName)
@@ -239,8 +245,8 @@ func checkKeysVersion() error {
 	return writeNumber(keysFile, given)
 }
 
-// checkKeys checks the version number of the cryptographic keys in a Kubernetes secret. It rejects keys that are outdated or belong to
-// another Helm release.
+// checkKeys checks the version number of the cryptographic keys in a Kubernetes secret. It rejects
+// keys that are outdated or belong to another Helm release.
 func checkKeys(given, wanted, newest int64) error {
 	// A secret without a version number has version 1.
 	given = max(given, 1)
@@ -256,8 +262,9 @@ func checkKeys(given, wanted, newest int64) error {
 	return nil
 }
 
-// revokeFormerTokens revokes the root tokens that became obsolete when the cluster's cryptographic keys were replaced. It runs after
-// each start, because restoring a backup can bring these tokens back.
+// revokeFormerTokens revokes the root tokens that became obsolete when the cluster's cryptographic
+// keys were replaced. It runs after each start, because restoring a backup can bring these tokens
+// back.
 func (s *supervisor) revokeFormerTokens(ctx context.Context) {
 	data, _ := os.ReadFile(keysDir + "/" + formerName) // the first keys have no such file
 	env := cmdutil.NewEnv(s.std)

@@ -47,12 +47,13 @@ func (p pod) shrink(ctx context.Context, std cmdutil.Streams, c *client.Client, 
 		set, number := splitName(m.Name)
 		return set == p.set && number >= replicas
 	}
-	// Process the learners before the voters. Otherwise the cluster could replace a removed voter by promoting a learner that must also be
-	// removed.
+	// Process the learners before the voters. Otherwise the cluster could replace a removed voter
+	// by promoting a learner that must also be removed.
 	slices.SortStableFunc(members, func(a, b kv.Member) int { return cmp.Compare(fmt.Sprint(b.Learner), fmt.Sprint(a.Learner)) })
 	remaining := len(members)
 	for _, m := range members {
-		// Promote this pod's member first, because all current voters may have to be removed, and a cluster cannot remove its last voter.
+		// Promote this pod's member first, because all current voters may have to be removed, and a
+		// cluster cannot remove its last voter.
 		if m.Learner && m.Name == p.name {
 			if _, err := c.ClusterPromote(ctx, m.ID.String()); err != nil {
 				return fmt.Errorf("promote %s: %w", m.Name, err)

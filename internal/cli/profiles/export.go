@@ -67,8 +67,8 @@ func newExportCommand(std cmdutil.Streams) *cobra.Command {
 	return cmd
 }
 
-// respondingEndpoint returns the endpoint that responds first, because curl accepts only one. If none responds,
-// it returns the first one.
+// respondingEndpoint returns the endpoint that responds first, because curl accepts only one. If
+// none responds, it returns the first one.
 func respondingEndpoint(ctx context.Context, p *profile.Profile) string {
 	secure, err := p.TLS()
 	if err != nil || len(p.Endpoints) == 1 {
@@ -96,11 +96,12 @@ func respondingEndpoint(ctx context.Context, p *profile.Profile) string {
 	return <-responded
 }
 
-// authorityFile returns the path of the file that receives the exported CA certificates of a profile. path is the file of the profile.
+// authorityFile returns the path of the file that receives the exported CA certificates of a
+// profile. path is the file of the profile.
 func authorityFile(path string) string { return strings.TrimSuffix(path, ".json") + ".ca.pem" }
 
-// etcdctlVariables returns shell commands that set the ETCDCTL_ variables for p. The commands unset the variables that p does not need, so
-// that no value from another profile remains.
+// etcdctlVariables returns shell commands that set the ETCDCTL_ variables for p. The commands unset
+// the variables that p does not need, so that no value from another profile remains.
 func etcdctlVariables(p *profile.Profile, authorities string) (string, error) {
 	secure, err := p.TLS()
 	endpoints := make([]string, len(p.Endpoints))
@@ -128,7 +129,8 @@ func etcdctlVariables(p *profile.Profile, authorities string) (string, error) {
 	return b.String(), err
 }
 
-// curlEscapes escapes the special characters of a quoted parameter in a curl configuration file; see --config in curl(1).
+// curlEscapes escapes the special characters of a quoted parameter in a curl configuration file;
+// see --config in curl(1).
 var curlEscapes = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\t", `\t`, "\n", `\n`, "\r", `\r`, "\v", `\v`)
 
 func curlConfig(p *profile.Profile, authorities string) (string, error) {

@@ -1,5 +1,5 @@
-// Package profiles contains the commands that save, list and export profiles. A profile is a saved set of settings for connecting to a
-// cluster.
+// Package profiles contains the commands that save, list and export profiles. A profile is a saved
+// set of settings for connecting to a cluster.
 package profiles
 
 import (
@@ -83,7 +83,8 @@ func NewLoginCommand(std cmdutil.Streams) *cobra.Command {
 	return cmd
 }
 
-// saveLogin asks the cluster for its name, ID and CA certificates, adds them to the profile p, and saves p.
+// saveLogin asks the cluster for its name, ID and CA certificates, adds them to the profile p, and
+// saves p.
 func saveLogin(ctx context.Context, env *cmdutil.Env, p *profile.Profile, cfg client.Config, name string, yes bool) error {
 	c, err := client.New(cfg)
 	if err != nil {
@@ -127,8 +128,8 @@ func saveLogin(ctx context.Context, env *cmdutil.Env, p *profile.Profile, cfg cl
 	return nil
 }
 
-// connection builds an incomplete profile from the connection flags or from a login code. The caller connects with cfg, and asks the
-// cluster for the missing fields of the profile.
+// connection builds an incomplete profile from the connection flags or from a login code. The
+// caller connects with cfg, and asks the cluster for the missing fields of the profile.
 func connection(env *cmdutil.Env) (p *profile.Profile, cfg client.Config, err error) {
 	if env.HasSecurityFlags() {
 		p, password, err := env.ProfileOfFlags()
@@ -188,23 +189,23 @@ func describe(ctx context.Context, c *client.Client, p *profile.Profile) error {
 		return err
 	}
 	p.Cluster, p.ClusterID = id.Name, id.Cluster
-	// Save the cluster's CA certificates only if we know that we connect directly to the members. A proxy in between could use a
-	// different CA.
+	// Save the cluster's CA certificates only if we know that we connect directly to the members. A
+	// proxy in between could use a different CA.
 	if id.Authorities != "" && (p.ServerName == certs.MemberName || p.Authorities != "" && strings.Contains(id.Authorities, p.Authorities)) {
 		p.Authorities, p.ServerName = id.Authorities, certs.MemberName
 	}
 	return nil
 }
 
-// replacedProfile returns the existing profile that saving p would overwrite, or nil if there is none. It returns an error if that
-// profile belongs to another cluster.
+// replacedProfile returns the existing profile that saving p would overwrite, or nil if there is
+// none. It returns an error if that profile belongs to another cluster.
 func replacedProfile(p *profile.Profile) (*profile.Profile, error) {
 	old, err := profile.Load(p.Path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	// Overwrite the old profile only if it is for the same cluster. For logins through a browser, the same cluster name and CA are
-	// enough, because a restore changes the cluster ID.
+	// Overwrite the old profile only if it is for the same cluster. For logins through a browser,
+	// the same cluster name and CA are enough, because a restore changes the cluster ID.
 	if err != nil || old.ID() == p.ID() || fromBrowser(p) && fromBrowser(old) && old.Authorities != "" && old.Authorities == p.Authorities &&
 		old.Cluster == p.Cluster {
 		return old, err
@@ -213,8 +214,8 @@ func replacedProfile(p *profile.Profile) (*profile.Profile, error) {
 		"choose another name with --profile, or remove the old profile with 'concord profile rm "+output.ShellQuote(p.Name)+"'")
 }
 
-// confirmCredentials asks the user before the credentials in a saved profile are overwritten. The profile may hold the only copy of a
-// token.
+// confirmCredentials asks the user before the credentials in a saved profile are overwritten. The
+// profile may hold the only copy of a token.
 func confirmCredentials(ctx context.Context, env *cmdutil.Env, old, p *profile.Profile, yes bool) error {
 	if old.Token == p.Token && old.User == p.User && (old.Cert == p.Cert || p.Token+p.User != "") || old.Token+old.User+old.Cert == "" {
 		return nil
@@ -243,8 +244,9 @@ func confirmCredentials(ctx context.Context, env *cmdutil.Env, old, p *profile.P
 		"To keep both, choose another name with --profile.", caller, p.Name))
 }
 
-// describeToken asks the cluster of the profile p for the token's name, and whether the token is valid. It authenticates with the token
-// itself. If the cluster does not respond, the token counts as valid.
+// describeToken asks the cluster of the profile p for the token's name, and whether the token is
+// valid. It authenticates with the token itself. If the cluster does not respond, the token counts
+// as valid.
 func describeToken(ctx context.Context, env *cmdutil.Env, p profile.Profile, token string, id kv.TokenID) (name string, valid bool) {
 	c, err := connectWithToken(env, p, token)
 	if err != nil {
@@ -255,7 +257,8 @@ func describeToken(ctx context.Context, env *cmdutil.Env, p profile.Profile, tok
 	return name, !errors.Is(err, kv.ErrInvalidAuthToken)
 }
 
-// connectWithToken returns a client for the cluster of p that uses the given token, which can be empty, instead of p's credentials.
+// connectWithToken returns a client for the cluster of p that uses the given token, which can be
+// empty, instead of p's credentials.
 func connectWithToken(env *cmdutil.Env, p profile.Profile, token string) (*client.Client, error) {
 	p.User, p.Token, p.JWTSource = "", token, ""
 	cfg, err := env.ProfileConfig(&p, nil)

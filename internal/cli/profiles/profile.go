@@ -43,7 +43,8 @@ func load(name string) (p *profile.Profile, err error) {
 	return profile.Load(name)
 }
 
-// addProfileFlag adds the flag --profile to cmd. Users can pass it instead of the positional argument NAME.
+// addProfileFlag adds the flag --profile to cmd. Users can pass it instead of the positional
+// argument NAME.
 func addProfileFlag(cmd *cobra.Command) {
 	cmd.Flags().String("profile", "", "name or path of the profile; the same as NAME")
 	_ = cmd.RegisterFlagCompletionFunc("profile", func(cmd *cobra.Command, _ []string, text string) ([]string, cobra.ShellCompDirective) {
@@ -51,8 +52,8 @@ func addProfileFlag(cmd *cobra.Command) {
 	}) // fails only for unknown flags
 }
 
-// loadSelected loads the profile that the user has named with --profile or with the argument NAME, or else the default profile. names
-// contains that argument, if it was given.
+// loadSelected loads the profile that the user has named with --profile or with the argument NAME,
+// or else the default profile. names contains that argument, if it was given.
 func loadSelected(cmd *cobra.Command, names []string) (*profile.Profile, error) {
 	flag := cmd.Flags().Lookup("profile").Value.String()
 	switch {
@@ -82,7 +83,8 @@ type summary struct {
 	Endpoints  []string `json:"endpoints,omitempty"`
 	Caller     string   `json:"caller,omitempty"`
 	ServerName string   `json:"server_name,omitempty"`
-	// Authorities contains the name and the expiry date of each certificate authority that the profile trusts.
+	// Authorities contains the name and the expiry date of each certificate authority that the
+	// profile trusts.
 	Authorities []string `json:"authorities,omitempty"`
 	Cert        string   `json:"tls_cert,omitempty"`
 	Error       string   `json:"error,omitempty"`

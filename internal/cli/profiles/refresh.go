@@ -16,11 +16,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// probeTimeout is the time limit for testing an address in a profile. If no member advertises the address and it does not respond within
-// this time, a refresh removes it from the profile.
+// probeTimeout is the time limit for testing an address in a profile. If no member advertises the
+// address and it does not respond within this time, a refresh removes it from the profile.
 const probeTimeout = 3 * time.Second
 
-// runRefresh connects to the cluster of the named client profile, and saves the cluster's current addresses and ID in the profile.
+// runRefresh connects to the cluster of the named client profile, and saves the cluster's current
+// addresses and ID in the profile.
 func runRefresh(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, name string, yes bool) error {
 	old, err := load(name)
 	if err != nil {
@@ -51,8 +52,8 @@ func runRefresh(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, name str
 	if err := confirmCredentials(ctx, env, old, p, yes); err != nil {
 		return err
 	}
-	// Remove the outdated endpoints from the profile. An endpoint stays if a member of this cluster advertises it or responds at it
-	// (for example, at a public address).
+	// Remove the outdated endpoints from the profile. An endpoint stays if a member of this cluster
+	// advertises it or responds at it (for example, at a public address).
 	cfg.ClusterID = p.ID()
 	advertised := advertisedAddrs(cfg, p, members)
 	p.Endpoints = slices.DeleteFunc(slices.Clone(p.Endpoints), func(addr string) bool {
@@ -70,13 +71,14 @@ func runRefresh(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, name str
 	return err
 }
 
-// findCluster connects to the cluster of the client profile p, updates p, and returns the members. It finds the cluster even if a
-// restore or recovery has changed its ID. If it has to log in again, it stores the new token in cfg and p.
+// findCluster connects to the cluster of the client profile p, updates p, and returns the members.
+// It finds the cluster even if a restore or recovery has changed its ID. If it has to log in again,
+// it stores the new token in cfg and p.
 func findCluster(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, cfg *client.Config, p *profile.Profile) (
 	[]client.MemberStatus, error,
 ) {
-	// First look for the cluster whose ID is saved in the profile. It may still run, even if a restored copy with another ID has taken
-	// over one of its addresses.
+	// First look for the cluster whose ID is saved in the profile. It may still run, even if a
+	// restored copy with another ID has taken over one of its addresses.
 	members, err := update(ctx, *cfg, p)
 	hasOtherID := errors.Is(err, client.ErrOtherCluster)
 	if hasOtherID {
@@ -88,7 +90,8 @@ func findCluster(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, cfg *cl
 	case fromBrowser(p) && !sso.enabled && !output.IsTerminal(env.In): // a script must not wait for a browser
 		return nil, clierr.WithHint(err, "The login has ended. To log in with a browser although there is no terminal, add --sso.")
 	case fromBrowser(p) || sso.enabled:
-		// The token is no longer valid, for example after a restore. Log in again through the browser.
+		// The token is no longer valid, for example after a restore. Log in again through the
+		// browser.
 		cfg.Token = ""
 		login, err := sso.logIn(ctx, env, *cfg)
 		if err != nil {
@@ -104,7 +107,8 @@ func findCluster(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, cfg *cl
 	return members, err
 }
 
-// update requests the cluster's name, ID and CA certificates, and stores them in p. It returns the members of the cluster.
+// update requests the cluster's name, ID and CA certificates, and stores them in p. It returns the
+// members of the cluster.
 func update(ctx context.Context, cfg client.Config, p *profile.Profile) ([]client.MemberStatus, error) {
 	c, err := client.New(cfg)
 	if err != nil {
@@ -114,8 +118,8 @@ func update(ctx context.Context, cfg client.Config, p *profile.Profile) ([]clien
 	if err := describe(ctx, c, p); err != nil {
 		return nil, err
 	}
-	// ClusterStatus below asks a single member, whose state can be outdated. So call Members first: if there is a quorum, this
-	// linearizable read makes the member catch up.
+	// ClusterStatus below asks a single member, whose state can be outdated. So call Members first:
+	// if there is a quorum, this linearizable read makes the member catch up.
 	limited, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	_, _ = c.Members(limited)
@@ -128,7 +132,8 @@ func update(ctx context.Context, cfg client.Config, p *profile.Profile) ([]clien
 
 func advertisedAddrs(cfg client.Config, p *profile.Profile, members []client.MemberStatus) (advertised []string) {
 	scheme := ""
-	// Keep the prefix "https://". In a profile without TLS settings, it is the only thing that turns TLS on.
+	// Keep the prefix "https://". In a profile without TLS settings, it is the only thing that
+	// turns TLS on.
 	if cfg.LoadTLS == nil && strings.HasPrefix(p.Endpoints[0], "https://") {
 		scheme = "https://"
 	}
@@ -142,8 +147,8 @@ func advertisedAddrs(cfg client.Config, p *profile.Profile, members []client.Mem
 	return advertised
 }
 
-// leadsToMember reports whether one of the members responds at addr. It checks who responds, because a removed
-// member also responds until it stops.
+// leadsToMember reports whether one of the members responds at addr. It checks who responds,
+// because a removed member also responds until it stops.
 func leadsToMember(ctx context.Context, cfg client.Config, addr string, members []client.MemberStatus) bool {
 	cfg.Endpoints, cfg.Timeout = []string{addr}, probeTimeout
 	c, err := client.New(cfg)

@@ -47,7 +47,8 @@ func (o *ssoOptions) addFlags(cmd *cobra.Command) {
 
 func fromBrowser(p *profile.Profile) bool { return strings.HasPrefix(p.Token, trust.TokenPrefix) }
 
-// target returns the cluster to log in to, as a profile without credentials. It uses the existing profile, or else the connection flags.
+// target returns the cluster to log in to, as a profile without credentials. It uses the existing
+// profile, or else the connection flags.
 func target(ctx context.Context, env *cmdutil.Env) (*profile.Profile, error) {
 	p, err := env.Profile()
 	name, _ := profile.Default() // empty if there are several profiles
@@ -68,8 +69,8 @@ func target(ctx context.Context, env *cmdutil.Env) (*profile.Profile, error) {
 	return p, err
 }
 
-// trustsEndpoints reports whether --endpoints leads to the cluster of the named profile. As proof, the server must have a certificate
-// from the profile's private CA.
+// trustsEndpoints reports whether --endpoints leads to the cluster of the named profile. As proof,
+// the server must have a certificate from the profile's private CA.
 func trustsEndpoints(ctx context.Context, env *cmdutil.Env, name string) bool {
 	saved, err := profile.Load(name)
 	if err != nil || env.HasSecurityFlags() || saved.ServerName != certs.MemberName {
@@ -93,8 +94,9 @@ func trustsEndpoints(ctx context.Context, env *cmdutil.Env, name string) bool {
 	return err == nil
 }
 
-// endReplacedLogin ends the browser login of the old profile, if any, which p has replaced. Otherwise the old token would stay valid
-// even after 'concord logout', which ends only the login of p.
+// endReplacedLogin ends the browser login of the old profile, if any, which p has replaced.
+// Otherwise the old token would stay valid even after 'concord logout', which ends only the login
+// of p.
 func endReplacedLogin(ctx context.Context, env *cmdutil.Env, old, p *profile.Profile) {
 	if old == nil || !fromBrowser(old) || old.Token == p.Token {
 		return
@@ -130,8 +132,8 @@ func (o *ssoOptions) run(ctx context.Context, env *cmdutil.Env, name string, yes
 	if err != nil {
 		return err
 	}
-	// Skip the check of the cluster ID if the cluster has its own certificate authority. That authority already identifies the cluster,
-	// and the ID changes when a backup is restored.
+	// Skip the check of the cluster ID if the cluster has its own certificate authority. That
+	// authority already identifies the cluster, and the ID changes when a backup is restored.
 	if p.Authorities != "" && p.ServerName == certs.MemberName {
 		cfg.ClusterID = 0
 	}
@@ -146,7 +148,8 @@ func (o *ssoOptions) run(ctx context.Context, env *cmdutil.Env, name string, yes
 	return err
 }
 
-// logIn lets the user log in with a browser. cfg describes the connection to the cluster, and contains no credentials.
+// logIn lets the user log in with a browser. cfg describes the connection to the cluster, and
+// contains no credentials.
 func (o *ssoOptions) logIn(ctx context.Context, env *cmdutil.Env, cfg client.Config) (login client.ExternalLogin, _ error) {
 	c, err := client.New(cfg)
 	if err != nil {
@@ -159,7 +162,8 @@ func (o *ssoOptions) logIn(ctx context.Context, env *cmdutil.Env, cfg client.Con
 	}
 	defer listener.Close()
 	login, err = c.BrowserLogin(ctx, o.issuer, "http://"+listener.Addr().String()+"/callback", func(address, state string) (string, error) {
-		// Open only web addresses. For other schemes, the system could start a program other than the browser.
+		// Open only web addresses. For other schemes, the system could start a program other than
+		// the browser.
 		if !strings.HasPrefix(address, "https://") && !strings.HasPrefix(address, "http://") {
 			return "", kv.Errorf(kv.FailedPrecondition, "the member has sent the invalid address %.100q", address)
 		}
@@ -167,8 +171,8 @@ func (o *ssoOptions) logIn(ctx context.Context, env *cmdutil.Env, cfg client.Con
 		openBrowser(address)
 		return awaitBrowser(ctx, listener, state)
 	})
-	// ErrUnavailable can also mean that TLS is required: a member with TLS closes a connection without TLS, and its TLS alert
-	// does not always reach the client.
+	// ErrUnavailable can also mean that TLS is required: a member with TLS closes a connection
+	// without TLS, and its TLS alert does not always reach the client.
 	mayNeedTLS := errors.Is(err, client.ErrOtherProtocol) || errors.Is(err, kv.ErrUnavailable)
 	switch {
 	case kv.CodeOf(err) == kv.InvalidArgument:
@@ -181,8 +185,8 @@ func (o *ssoOptions) logIn(ctx context.Context, env *cmdutil.Env, cfg client.Con
 	return login, err
 }
 
-// openBrowser tries to open address in a web browser. It ignores errors, because the address is also printed, so the user can open it
-// by hand.
+// openBrowser tries to open address in a web browser. It ignores errors, because the address is
+// also printed, so the user can open it by hand.
 func openBrowser(address string) {
 	opener := map[string]string{"darwin": "open", "windows": "rundll32 url.dll,FileProtocolHandler"}[runtime.GOOS]
 	words := append(strings.Fields(cmp.Or(strings.TrimSpace(os.Getenv("BROWSER")), opener, "xdg-open")), address)
@@ -191,8 +195,9 @@ func openBrowser(address string) {
 	}
 }
 
-// awaitBrowser waits for the browser's redirect, and returns its URL query. It accepts only a request whose
-// parameter "state" equals state, so that other web pages and programs cannot end the wait.
+// awaitBrowser waits for the browser's redirect, and returns its URL query. It accepts only a
+// request whose parameter "state" equals state, so that other web pages and programs cannot end the
+// wait.
 func awaitBrowser(ctx context.Context, listener net.Listener, state string) (string, error) {
 	queries := make(chan string, 1)
 	server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -13,12 +13,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// probeTimeout is the time limit for a request that tests a member of the cluster being recovered. A member without a leader responds only
-// after three election timeouts.
+// probeTimeout is the time limit for a request that tests a member of the cluster being recovered.
+// A member without a leader responds only after three election timeouts.
 const probeTimeout = 5 * time.Second
 
-// probeMembers returns the state of each member of a cluster. It tries both the peer addresses and the client addresses, because either can
-// fail: a peer address can require the cluster secret, and a client address can be unreachable from this machine.
+// probeMembers returns the state of each member of a cluster. It tries both the peer addresses and
+// the client addresses, because either can fail: a peer address can require the cluster secret, and
+// a client address can be unreachable from this machine.
 func probeMembers(ctx context.Context, cfg member.ClusterConfig, cluster kv.ClusterID, members []kv.Member) ([]member.PeerState, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -51,13 +52,14 @@ func probeMembers(ctx context.Context, cfg member.ClusterConfig, cluster kv.Clus
 	return states, failed
 }
 
-// probeClientAddr finds out whether the member at endpoint is running and has a leader. It uses a request that needs no credentials,
-// and succeeds only with a quorum.
+// probeClientAddr finds out whether the member at endpoint is running and has a leader. It uses a
+// request that needs no credentials, and succeeds only with a quorum.
 func probeClientAddr(ctx context.Context, cluster kv.ClusterID, endpoint string) member.PeerState {
 	cfg := client.Config{Endpoints: []string{endpoint}, ClusterID: cluster, ConnectTimeout: 2 * time.Second}
 	if strings.HasPrefix(endpoint, "https://") {
-		// The certificate cannot be verified, because the data directory does not contain the certificate authority.
-		// This is safe: the request contains no secret, and a forged response can only prevent the recovery.
+		// The certificate cannot be verified, because the data directory does not contain the
+		// certificate authority. This is safe: the request contains no secret, and a forged
+		// response can only prevent the recovery.
 		cfg.TLS = &tls.Config{InsecureSkipVerify: true}
 	}
 	c, err := client.New(cfg)

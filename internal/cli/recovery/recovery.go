@@ -1,4 +1,5 @@
-// Package recovery forms a new cluster from the data directory of one member. It first checks that the old cluster has no leader.
+// Package recovery forms a new cluster from the data directory of one member. It first checks that
+// the old cluster has no leader.
 package recovery
 
 import (
@@ -20,7 +21,8 @@ type Options struct {
 	Confirmed    bool // change the directory; otherwise only inspect it
 	Force        bool // recover although the old cluster may have a leader
 	KeepRevision bool // do not raise the revision of an undamaged directory
-	// Secret or SecretFile gives the cluster secret, with which Run asks the other members for their leader. Both are optional.
+	// Secret or SecretFile gives the cluster secret, with which Run asks the other members for
+	// their leader. Both are optional.
 	Secret, SecretFile string
 	// Settings are those of the member, or nil; see [CompareBackups].
 	Settings *settings.Member
@@ -34,8 +36,8 @@ type Result struct {
 	states  []member.PeerState // the state of each member in Salvaged.Others before the recovery
 }
 
-// InState returns the sorted names of those members in r.Others that are in the given state. A member without a name is listed by its
-// ID.
+// InState returns the sorted names of those members in r.Others that are in the given state. A
+// member without a name is listed by its ID.
 func (r *Result) InState(state member.PeerState) []string {
 	names := []string{}
 	for i, s := range r.states {
@@ -65,7 +67,8 @@ func (r *Result) checkOldCluster() error {
 	return nil
 }
 
-// Run inspects the data directory of a stopped member. With opts.Confirmed, it also makes this member a cluster of its own.
+// Run inspects the data directory of a stopped member. With opts.Confirmed, it also makes this
+// member a cluster of its own.
 func Run(ctx context.Context, dir string, opts Options) (r Result, err error) {
 	if r.Salvaged, err = backup.Inspect(dir); err != nil {
 		return r, err

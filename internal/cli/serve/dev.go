@@ -249,7 +249,8 @@ Press Ctrl-C to %[6]s.
 		cmp.Or(dns, "off"), console)
 }
 
-// programName returns what the user must type to run Concord from the current directory, such as "concord" or "go run ./cmd/concord".
+// programName returns what the user must type to run Concord from the current directory, such as
+// "concord" or "go run ./cmd/concord".
 func programName() string {
 	if _, err := exec.LookPath("concord"); err == nil {
 		return "concord"

@@ -30,8 +30,8 @@ func NewServeCommand(std cmdutil.Streams) *cobra.Command {
 			"  concord serve --name n1 --data-dir d1 --client-addr 127.0.0.1:2379 \\\n" +
 			"    --peers n1=127.0.0.1:2380,n2=127.0.0.1:2480,n3=127.0.0.1:2580",
 		Args: cobra.NoArgs,
-		// --config and --backup-to accept only one value each. Other flags may be repeated, because users of the Helm chart override a
-		// setting by passing its flag again.
+		// --config and --backup-to accept only one value each. Other flags may be repeated, because
+		// users of the Helm chart override a setting by passing its flag again.
 		Annotations: cmdutil.Properties(cmdutil.RunsMembers, cmdutil.SingleValue("config", "backup-to")),
 	}
 	s.AddFlags(cmd.Flags())

@@ -22,8 +22,8 @@ type Program struct {
 	Options []concord.Option
 }
 
-// ServeProgram is like [Serve] for a member inside an application. It handles no signals, and sends nothing to systemd. The settings
-// must come from [ForProgram].
+// ServeProgram is like [Serve] for a member inside an application. It handles no signals, and sends
+// nothing to systemd. The settings must come from [ForProgram].
 func ServeProgram(ctx context.Context, s Member, program Program) (err error) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -66,8 +66,9 @@ func (a *application) forgetStart() {
 	a.err = nil
 }
 
-// after returns a task that runs enableAuth, and then the application's main function. The order matters: once the application has
-// created a user or a token, authentication cannot be enabled automatically.
+// after returns a task that runs enableAuth, and then the application's main function. The order
+// matters: once the application has created a user or a token, authentication cannot be enabled
+// automatically.
 func (a *application) after(enableAuth daemon.Task, node *concord.Node) daemon.Task {
 	a.node = node
 	return func(ctx context.Context, srv *server.Server) error {
@@ -101,8 +102,8 @@ func (a *application) run(ctx context.Context, node *concord.Node) {
 	}
 }
 
-// hasEnded reports whether the member has ended, or is ending. It finds out by calling the member. Checking node.Done is not enough,
-// because calls start to fail before that channel is closed.
+// hasEnded reports whether the member has ended, or is ending. It finds out by calling the member.
+// Checking node.Done is not enough, because calls start to fail before that channel is closed.
 func hasEnded(ctx context.Context, node *concord.Node) bool {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()

@@ -99,8 +99,8 @@ func (f *authBootstrap) step(ctx context.Context) (done bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	// Check whether the root token works. The result of Bootstrap is not enough: an earlier call whose response was lost may already
-	// have installed the token.
+	// Check whether the root token works. The result of Bootstrap is not enough: an earlier call
+	// whose response was lost may already have installed the token.
 	_, unknown := f.node.TokenCaller(ctx, id)
 	if unknown == nil {
 		f.markUsed(id)

@@ -21,8 +21,8 @@ import (
 // Shared lists the settings that a joining machine receives from the cluster.
 var Shared = []string{"heartbeat-interval", "election-timeout"}
 
-// joinKeys returns what a new machine needs to join the cluster: the current cluster secrets, the certificate authority and the shared
-// settings.
+// joinKeys returns what a new machine needs to join the cluster: the current cluster secrets, the
+// certificate authority and the shared settings.
 func (s *Member) joinKeys() (server.JoinKeys, error) {
 	keys := server.JoinKeys{Cluster: s.Cluster.Name, Secrets: s.Cluster.Secret, Settings: map[string]string{
 		Shared[0]: s.Timing.Heartbeat.String(), Shared[1]: s.Timing.ElectionTimeout.String(),
@@ -38,16 +38,16 @@ func (s *Member) joinKeys() (server.JoinKeys, error) {
 		err = file.ReadSecret(s.Env)
 		keys.Secrets = file.Secret
 	}
-	// Refuse joins during an emergency rotation of the cluster's cryptographic keys. Check this last, because a rotation may have
-	// started while the code above was reading them.
+	// Refuse joins during an emergency rotation of the cluster's cryptographic keys. Check this
+	// last, because a rotation may have started while the code above was reading them.
 	if s.TLS.keys != nil && s.TLS.keys.Closed() {
 		keys.Refusal = "it replaces its keys; first complete 'concord cluster rotate-keys'"
 	}
 	return keys, err
 }
 
-// joinRefusal returns why this member's settings do not allow it to give the cluster keys to a joining machine. It returns "" if they
-// allow it.
+// joinRefusal returns why this member's settings do not allow it to give the cluster keys to a
+// joining machine. It returns "" if they allow it.
 func (s *Member) joinRefusal() string {
 	switch {
 	case s.TLS.Cert != "":
@@ -62,7 +62,8 @@ func (s *Member) joinRefusal() string {
 	return ""
 }
 
-// HostName returns this machine's host name up to the first dot. A member that is started with --cluster uses it as its default name.
+// HostName returns this machine's host name up to the first dot. A member that is started with
+// --cluster uses it as its default name.
 func HostName() (string, error) {
 	host, err := os.Hostname()
 	host, _, _ = strings.Cut(host, ".")
@@ -72,11 +73,12 @@ func HostName() (string, error) {
 	return host, nil
 }
 
-// maxMachineAddrs is the maximum number of network interface addresses that the member puts into its certificate.
+// maxMachineAddrs is the maximum number of network interface addresses that the member puts into
+// its certificate.
 const maxMachineAddrs = 64
 
-// certificateHosts returns a function that lists the current names and addresses of the member. It includes
-// the addresses that the member has advertised at its start.
+// certificateHosts returns a function that lists the current names and addresses of the member. It
+// includes the addresses that the member has advertised at its start.
 func (s *Member) certificateHosts() func() []string {
 	fixed := append([]string{"localhost", "127.0.0.1", "::1"}, s.TLS.Hosts...)
 	advertised, _ := discovery.Advertise(s.ClientAddr) // the start of the member reports the error
@@ -109,8 +111,8 @@ func machineAddrs() (all []netip.Addr) {
 	return all
 }
 
-// JoinedPeerAddrs returns the peer addresses that a member with the setting "join-only" advertises. They are not saved, because they
-// can change.
+// JoinedPeerAddrs returns the peer addresses that a member with the setting "join-only" advertises.
+// They are not saved, because they can change.
 func (s *Member) JoinedPeerAddrs(seeds []string) (addrs []string) {
 	switch { // the start of the member reports errors
 	case len(s.Cluster.Advertise) > 0:
@@ -120,14 +122,16 @@ func (s *Member) JoinedPeerAddrs(seeds []string) (addrs []string) {
 		// Use the local address that leads to seeds[0], the member that 'concord join' contacted.
 		addrs, _ = discovery.AdvertiseTo(s.Peers.Addr, seeds[0])
 	default:
-		// The cluster's first member has not joined through another member, so it advertises its addresses in all networks.
+		// The cluster's first member has not joined through another member, so it advertises its
+		// addresses in all networks.
 		addrs, _ = discovery.AdvertiseAll(s.Peers.Addr)
 	}
 	return addrs
 }
 
-// reachesNetwork reports whether addrs contains a non-loopback address. Check this before advertising addrs. A member that starts
-// before the network is up would otherwise be stuck with loopback addresses.
+// reachesNetwork reports whether addrs contains a non-loopback address. Check this before
+// advertising addrs. A member that starts before the network is up would otherwise be stuck with
+// loopback addresses.
 func reachesNetwork(addrs []string) bool {
 	return slices.ContainsFunc(addrs, func(addr string) bool {
 		host, _, _ := net.SplitHostPort(addr)
@@ -138,8 +142,9 @@ func reachesNetwork(addrs []string) bool {
 // lookupTimeout limits the time for which the start of a member waits for DNS.
 const lookupTimeout = 2 * time.Second
 
-// defaultAdvertise returns the addresses to advertise to clients if --client-advertise is not set. With --tls-cert, it prefers
-// addresses that the certificate covers, because clients reject all others.
+// defaultAdvertise returns the addresses to advertise to clients if --client-advertise is not set.
+// With --tls-cert, it prefers addresses that the certificate covers, because clients reject all
+// others.
 func (s *Member) defaultAdvertise(ctx context.Context, listen net.Addr, secure *tls.Config, log *slog.Logger) []string {
 	addrs, err := discovery.Advertise(listen.String())
 	if s.Cluster.JoinOnly && len(s.Cluster.Join) > 0 {
@@ -178,15 +183,16 @@ func (s *Member) defaultAdvertise(ctx context.Context, listen net.Addr, secure *
 	return addrs
 }
 
-// ownMachine contains the host name and the IP addresses at which clients can reach a listener of this machine.
+// ownMachine contains the host name and the IP addresses at which clients can reach a listener of
+// this machine.
 type ownMachine struct {
 	host   string // empty if the listener has only some addresses of the machine
 	addrs  []netip.Addr
 	lookup func(name string) []netip.Addr
 }
 
-// certified returns the addresses in addrs for which cert is valid. If there are none, it returns a name in cert that belongs to this
-// machine.
+// certified returns the addresses in addrs for which cert is valid. If there are none, it returns a
+// name in cert that belongs to this machine.
 func (m *ownMachine) certified(addrs []string, cert *x509.Certificate) (out []string) {
 	var port string
 	for _, addr := range addrs {
@@ -199,7 +205,8 @@ func (m *ownMachine) certified(addrs []string, cert *x509.Certificate) (out []st
 	if len(out) > 0 || port == "" {
 		return out
 	}
-	// Find this machine's name in the certificate. A certificate that all members share also lists the other machines.
+	// Find this machine's name in the certificate. A certificate that all members share also lists
+	// the other machines.
 	short, _, _ := strings.Cut(m.host, ".")
 	isHost := func(name string) bool {
 		label, _, _ := strings.Cut(name, ".")
@@ -215,10 +222,12 @@ func (m *ownMachine) certified(addrs []string, cert *x509.Certificate) (out []st
 		}
 	}
 	for _, name := range append(likely, others...) {
-		// Skip a DNS name that also resolves to another machine, because it names a group of machines.
+		// Skip a DNS name that also resolves to another machine, because it names a group of
+		// machines.
 		foreign := func(ip netip.Addr) bool {
-			// An address belongs to another machine if it is not in m.addrs. A loopback address is accepted for a loopback-only
-			// listener, and for this machine's host name, which Debian resolves to 127.0.1.1.
+			// An address belongs to another machine if it is not in m.addrs. A loopback address is
+			// accepted for a loopback-only listener, and for this machine's host name, which Debian
+			// resolves to 127.0.1.1.
 			return !slices.Contains(m.addrs, ip.Unmap()) && !(ip.IsLoopback() && (isHost(name) || m.isLocal()))
 		}
 		if found := m.lookup(name); len(found) > 0 && !slices.ContainsFunc(found, foreign) {

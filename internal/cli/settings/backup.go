@@ -20,8 +20,8 @@ import (
 	"github.com/concord-kv/concord/server"
 )
 
-// backupSettings configures scheduled backups. If a backup schedule is stored in the cluster, it overrides all
-// these settings except those for S3.
+// backupSettings configures scheduled backups. If a backup schedule is stored in the cluster, it
+// overrides all these settings except those for S3.
 type backupSettings struct {
 	To          string   `set:"backup-to" usage:"store backups in this directory, which all members share, or in s3://BUCKET/PREFIX; a schedule of 'concord backup schedule' takes precedence"`
 	Interval    string   `set:"backup-interval" usage:"time between two full backups; changes are uploaded every 10s"`
@@ -56,13 +56,15 @@ func (s *backupSettings) check(dataDir string) error {
 	return err
 }
 
-// IsInside reports whether an absolute path is dir or is below it, after symbolic links are resolved.
+// IsInside reports whether an absolute path is dir or is below it, after symbolic links are
+// resolved.
 func IsInside(path, dir string) bool {
 	below, err := filepath.Rel(resolveLinks(dir), resolveLinks(path))
 	return err == nil && filepath.IsLocal(below)
 }
 
-// resolveLinks resolves the symbolic links in an absolute path. Trailing path elements that do not exist stay as they are.
+// resolveLinks resolves the symbolic links in an absolute path. Trailing path elements that do not
+// exist stay as they are.
 func resolveLinks(path string) string {
 	if resolved, err := filepath.EvalSymlinks(path); err == nil {
 		return resolved
@@ -74,8 +76,8 @@ func resolveLinks(path string) string {
 	return filepath.Join(resolveLinks(parent), filepath.Base(path))
 }
 
-// schedule returns the backup settings in a form that can be compared between members. Its errors omit keys and URLs, which can contain
-// secrets.
+// schedule returns the backup settings in a form that can be compared between members. Its errors
+// omit keys and URLs, which can contain secrets.
 func (s *backupSettings) schedule(dataDir string) (out kv.BackupSchedule, err error) {
 	if s.To == "" {
 		return out, nil
@@ -105,7 +107,8 @@ func (s *backupSettings) StoreOptions() destination.Options {
 	return destination.Options{Endpoint: s.Endpoint, Region: s.Region, CAFile: s.CA, CredentialsFile: s.Credentials}
 }
 
-// open opens the backup destination at location, using the member's S3 settings. It rejects a location inside dataDir.
+// open opens the backup destination at location, using the member's S3 settings. It rejects a
+// location inside dataDir.
 func (s *backupSettings) open(location, dataDir string, checkSpace func(dir string) error) (destination.Store, error) {
 	options := s.StoreOptions()
 	options.CheckSpace = checkSpace
@@ -117,8 +120,8 @@ func (s *backupSettings) open(location, dataDir string, checkSpace func(dir stri
 	return store, err
 }
 
-// parseWithUnit parses a duration, and rejects a number without a unit. A user could expect such a number to mean days instead of seconds,
-// as it does in --backup-keep-daily 7.
+// parseWithUnit parses a duration, and rejects a number without a unit. A user could expect such a
+// number to mean days instead of seconds, as it does in --backup-keep-daily 7.
 func parseWithUnit(text string) (time.Duration, error) {
 	d, err := duration.Parse(text)
 	if err != nil || d < 0 {
@@ -127,8 +130,8 @@ func parseWithUnit(text string) (time.Duration, error) {
 	return d, nil
 }
 
-// task returns the function that creates the scheduled backups of node. As a side effect, task makes node accept requests that change the
-// backup schedule.
+// task returns the function that creates the scheduled backups of node. As a side effect, task
+// makes node accept requests that change the backup schedule.
 func (s *backupSettings) task(node *concord.Node, log *slog.Logger) daemon.Task {
 	host := backups.HostOf(node)
 	own, err := s.schedule(host.Dir)

@@ -103,8 +103,8 @@ func CheckClusterName(name string) error {
 	return nil
 }
 
-// ReadSecret loads the cluster secret from c.SecretFile into c.Secret, if a file is configured. env is the value of --env; "prod"
-// enables stricter security checks.
+// ReadSecret loads the cluster secret from c.SecretFile into c.Secret, if a file is configured. env
+// is the value of --env; "prod" enables stricter security checks.
 func (c *Cluster) ReadSecret(env string) error {
 	isHidden := c.secretInCode || os.Getenv(envvar.Secret) == c.Secret
 	switch {

@@ -19,8 +19,9 @@ import (
 	"github.com/concord-kv/concord/internal/sys/posix"
 )
 
-// ForProgram returns the checked settings of a member that runs inside an application. values contains the settings from the code of
-// the application, by name. Like flags, they take precedence over the environment and the settings file.
+// ForProgram returns the checked settings of a member that runs inside an application. values
+// contains the settings from the code of the application, by name. Like flags, they take precedence
+// over the environment and the settings file.
 func ForProgram(values map[string]string) (Member, error) {
 	s := Default()
 	s.embedded = true
@@ -77,8 +78,9 @@ func emptyVariables(s *Member) (names []string) {
 	return names
 }
 
-// checkSingleMember detects incomplete cluster settings, such as a cluster secret without --cluster or --peers. Without this error,
-// each process of the application would silently run its own separate store.
+// checkSingleMember detects incomplete cluster settings, such as a cluster secret without --cluster
+// or --peers. Without this error, each process of the application would silently run its own
+// separate store.
 func (s *Member) checkSingleMember() error {
 	if s.Cluster.Name != "" || len(s.Peers.All) > 0 {
 		return nil
@@ -94,7 +96,8 @@ func (s *Member) checkSingleMember() error {
 	return nil
 }
 
-// makePathsAbsolute resolves all relative paths in the settings, because the application can change its working directory later.
+// makePathsAbsolute resolves all relative paths in the settings, because the application can change
+// its working directory later.
 func (s *Member) makePathsAbsolute() {
 	if !destination.IsURL(s.Backups.To) {
 		s.Backups.To = posix.AbsPath(s.Backups.To)
@@ -115,7 +118,8 @@ func (s *Member) makePathsAbsolute() {
 	s.Auth.Token = strings.Join(tokenOptions, ",")
 }
 
-// Locate returns the name and the data directory with which the member would start. It opens no port.
+// Locate returns the name and the data directory with which the member would start. It opens no
+// port.
 func (s Member) Locate() (name, dir string, err error) {
 	s.Cluster.findPorts = false
 	if err := s.findMember(slog.New(slog.DiscardHandler)); err != nil {

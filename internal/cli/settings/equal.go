@@ -7,8 +7,9 @@ import (
 	"strings"
 )
 
-// equal returns the settings that must be the same on all members; see [kv.MemberReport.Settings]. The values are normalized, so that
-// they can be compared as strings. They contain no secrets. For the backup settings, see [kv.BackupSchedule.Settings].
+// equal returns the settings that must be the same on all members; see [kv.MemberReport.Settings].
+// The values are normalized, so that they can be compared as strings. They contain no secrets. For
+// the backup settings, see [kv.BackupSchedule.Settings].
 func (s *Member) equal() map[string]string {
 	all := map[string]string{
 		"env":                s.Env,
@@ -31,8 +32,8 @@ func (s *Member) equal() map[string]string {
 	return all
 }
 
-// tokenFormat returns the kind and the signature method of --auth-token. It omits the paths of the key files, because
-// they may differ between members.
+// tokenFormat returns the kind and the signature method of --auth-token. It omits the paths of the
+// key files, because they may differ between members.
 func (s *authSettings) tokenFormat() string {
 	options := strings.Split(s.Token, ",")
 	if options[0] != "jwt" {

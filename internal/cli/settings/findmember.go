@@ -19,8 +19,9 @@ import (
 	"github.com/concord-kv/concord/internal/sys/posix"
 )
 
-// findMember selects the member's name and data directory if neither --name nor --data-dir is set. It looks for existing data below
-// s.DataDir, so that a member keeps its data when its host name or ports change.
+// findMember selects the member's name and data directory if neither --name nor --data-dir is set.
+// It looks for existing data below s.DataDir, so that a member keeps its data when its host name or
+// ports change.
 func (s *Member) findMember(log *slog.Logger) error {
 	if !s.Cluster.findMember {
 		return s.findPortsOfNamedMember()
@@ -34,8 +35,9 @@ func (s *Member) findMember(log *slog.Logger) error {
 		return err
 	}
 	isRemoved := func(m backup.FoundMember) bool { return m.Removed }
-	// Skip the data directories of removed members, unless --leave-on-stop is set. With that flag, a member is removed whenever it
-	// stops. If it restarted in an empty directory, it could form a second cluster.
+	// Skip the data directories of removed members, unless --leave-on-stop is set. With that flag,
+	// a member is removed whenever it stops. If it restarted in an empty directory, it could form a
+	// second cluster.
 	if !s.Cluster.LeaveOnStop {
 		members = slices.DeleteFunc(members, isRemoved)
 	}
@@ -65,8 +67,8 @@ func (s *Member) findMember(log *slog.Logger) error {
 	return nil
 }
 
-// checkStrayData keeps a member from starting empty by mistake. Before the first start, it returns an error if the member's data seems
-// to be in the wrong directory, for example after a restore.
+// checkStrayData keeps a member from starting empty by mistake. Before the first start, it returns
+// an error if the member's data seems to be in the wrong directory, for example after a restore.
 func (s *Member) checkStrayData() error {
 	if s.dataBase == "" {
 		return nil
@@ -116,7 +118,8 @@ func (s *Member) findPorts(host string, members, stopped []backup.FoundMember) e
 			choices = append(choices, choice{backup.FoundMember{Dir: filepath.Join(s.DataDir, name), Name: name}, port})
 		}
 	}
-	// Run the first member whose ports are free. The ports act as a lock, so two processes cannot pick the same member and ports.
+	// Run the first member whose ports are free. The ports act as a lock, so two processes cannot
+	// pick the same member and ports.
 	for _, c := range choices {
 		err := s.listenLocal(c.port)
 		if !posix.IsError(err, syscall.EADDRINUSE) {
@@ -130,14 +133,14 @@ func (s *Member) findPorts(host string, members, stopped []backup.FoundMember) e
 var errNoLocalPorts = clierr.Usagef("all ports for %d members on this machine are in use (2380, 2480, …): "+
 	"specify --peer-addr, --client-addr and --data-dir", maxLocalMembers)
 
-// findPortsOfNamedMember listens on the first free client and peer ports, for a member whose name is already known. It does nothing
-// unless ports are chosen automatically.
+// findPortsOfNamedMember listens on the first free client and peer ports, for a member whose name
+// is already known. It does nothing unless ports are chosen automatically.
 func (s *Member) findPortsOfNamedMember() error {
 	if !s.Cluster.findPorts {
 		return nil
 	}
-	// Take the first free pair of ports. A restarted member thus gets its old pair back, as long as the other local members still hold
-	// theirs.
+	// Take the first free pair of ports. A restarted member thus gets its old pair back, as long as
+	// the other local members still hold theirs.
 	for pair := range maxLocalMembers {
 		if err := s.listenLocal(pair); !posix.IsError(err, syscall.EADDRINUSE) {
 			return err
@@ -146,8 +149,8 @@ func (s *Member) findPortsOfNamedMember() error {
 	return errNoLocalPorts
 }
 
-// localPort numbers the members that run on one machine, so that each gets its own client port and peer port. It returns 0 for the
-// member named HOST, 1 for HOST-2, and so on.
+// localPort numbers the members that run on one machine, so that each gets its own client port and
+// peer port. It returns 0 for the member named HOST, 1 for HOST-2, and so on.
 func localPort(host, name string) int {
 	number := strings.TrimPrefix(name, host)
 	number = number[strings.LastIndex(number, "-")+1:]
@@ -157,8 +160,8 @@ func localPort(host, name string) int {
 	return 0
 }
 
-// listenLocal listens on the client and peer ports with the given index. Index 0 means the ports 2379 and 2380. After an error, neither
-// port is open.
+// listenLocal listens on the client and peer ports with the given index. Index 0 means the ports
+// 2379 and 2380. After an error, neither port is open.
 func (s *Member) listenLocal(pair int) error {
 	peerPort := 2380 + pair*localPortStep
 	clientPort := peerPort - 1

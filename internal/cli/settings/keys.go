@@ -19,8 +19,8 @@ import (
 	"github.com/concord-kv/concord/server"
 )
 
-// openKeys makes the member use the cluster secret and the certificate authority from the latest key rotation. It affects only members that
-// 'concord init --start' or 'concord join' has set up.
+// openKeys makes the member use the cluster secret and the certificate authority from the latest
+// key rotation. It affects only members that 'concord init --start' or 'concord join' has set up.
 func (s *Member) openKeys() (err error) {
 	dir := s.installedKeysDir()
 	if dir == "" {
@@ -70,7 +70,8 @@ func (s *Member) secretFile() string {
 	return s.Cluster.SecretFile
 }
 
-// authorityDir returns the directory that currently contains the files of the certificate authority, or "" if there is none.
+// authorityDir returns the directory that currently contains the files of the certificate
+// authority, or "" if there is none.
 func (s *tlsSettings) authorityDir() string {
 	if s.keys != nil {
 		return s.keys.Dir()
@@ -78,7 +79,8 @@ func (s *tlsSettings) authorityDir() string {
 	return s.Authority
 }
 
-// attachKeys makes the member report which cluster secret and certificate authority it uses, and take part in key rotations.
+// attachKeys makes the member report which cluster secret and certificate authority it uses, and
+// take part in key rotations.
 func (s *Member) attachKeys(node *concord.Node, p *memberProcess) daemon.Task {
 	cfg := rotation.Config{
 		Cluster: s.Cluster.Name, Name: node.Name(), Files: s.TLS.keys, Refusal: s.joinRefusal(),

@@ -1,4 +1,5 @@
-// Package settings reads the settings of a member from flags, variables and a file, and runs a member with them.
+// Package settings reads the settings of a member from flags, variables and a file, and runs a
+// member with them.
 package settings
 
 import (
@@ -97,7 +98,8 @@ type logSettings struct {
 	configured func() (string, error) // reads the level again; see configuredLogLevel
 }
 
-// Default returns the settings that a member uses if no flag, environment variable or settings file changes them.
+// Default returns the settings that a member uses if no flag, environment variable or settings file
+// changes them.
 func Default() Member {
 	return Member{
 		Env:      "dev",
@@ -122,10 +124,11 @@ func (s *Member) AddFlags(flags *pflag.FlagSet) {
 	setSettingsGroup(flags, cmdutil.TelemetryFlags, &s.Log, &s.Metrics, &s.Traces)
 }
 
-// SetValueRules defines how [flagvalue.Check] treats empty values, zeros and paths in the flags of [Member.AddFlags].
+// SetValueRules defines how [flagvalue.Check] treats empty values, zeros and paths in the flags of
+// [Member.AddFlags].
 func SetValueRules(flags *pflag.FlagSet) {
-	// By default, only warn about an empty or zero flag value. Earlier releases accepted such values, and existing command lines must
-	// keep working.
+	// By default, only warn about an empty or zero flag value. Earlier releases accepted such
+	// values, and existing command lines must keep working.
 	flags.VisitAll(func(f *pflag.Flag) { flagvalue.OnEmpty(flags, flagvalue.Warn, f.Name) })
 	flagvalue.OnEmpty(flags, flagvalue.Reject, "data-dir", "name", "cluster", "peers", "backup-to", "backup-recipient")
 	flagvalue.OnZero(flags, flagvalue.Warn, "bootstrap-expect", "dns-rate", "max-connections", "max-connections-per-address", "max-streams",
@@ -133,8 +136,8 @@ func SetValueRules(flags *pflag.FlagSet) {
 	flagvalue.WritesPath(flags, "data-dir", "backup-to")
 }
 
-// Load reads settings from the environment and from the settings file. Command-line flags take precedence. path names the settings
-// file, or is "" if there is none.
+// Load reads settings from the environment and from the settings file. Command-line flags take
+// precedence. path names the settings file, or is "" if there is none.
 func (s *Member) Load(flags *pflag.FlagSet, path string) (err error) {
 	s.Log.configured, s.path = configuredLogLevel(flags, path), path
 	s.File, err = loadSettings(flags, s, path)
@@ -182,8 +185,8 @@ func (s *Member) Check() error {
 	return s.checkAddrs()
 }
 
-// CheckBeforeSetup validates the settings of a member whose files are not written yet. It assumes that the cluster secret and the
-// certificate authority will be in keysDir.
+// CheckBeforeSetup validates the settings of a member whose files are not written yet. It assumes
+// that the cluster secret and the certificate authority will be in keysDir.
 func (s Member) CheckBeforeSetup(keysDir string) error {
 	s.Env, s.Auth.RootTokenFile, s.Cluster.SecretFile, s.Cluster.secretPending = "prod", "", "", true
 	s.TLS.Cert, s.TLS.Key, s.TLS.ClientCA, s.TLS.Authority = "", "", "", keysDir
@@ -300,7 +303,8 @@ func (s *Member) nodeOptions(log *slog.Logger) ([]concord.Option, error) {
 	return append(opts, concord.Peers(s.Peers.Addr, members)), nil
 }
 
-// OfflineOptions returns the options for concord.Open that open the data of a single member for changes, without listening on any port.
+// OfflineOptions returns the options for concord.Open that open the data of a single member for
+// changes, without listening on any port.
 func (s Member) OfflineOptions() ([]concord.Option, error) {
 	s.Cluster, s.Services = Cluster{}, Services{DNSAddr: "off"}
 	opts, err := s.nodeOptions(slog.New(slog.DiscardHandler))

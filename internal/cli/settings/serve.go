@@ -57,19 +57,21 @@ func (p *memberProcess) prepare(s *Member) (err error) {
 	return nil
 }
 
-// serve runs the member until ctx ends or the member stops. If the member can continue with a new member ID, serve starts it again.
+// serve runs the member until ctx ends or the member stops. If the member can continue with a new
+// member ID, serve starts it again.
 func (p *memberProcess) serve(ctx context.Context, s Member) error {
 	for {
 		again, err := p.run(ctx, s)
 		if !again {
-			// After data loss, the member must be started with --rejoin. 'concord join' and 'concord init' lack this flag, so tell the
-			// user how to set it in the settings file.
+			// After data loss, the member must be started with --rejoin. 'concord join' and
+			// 'concord init' lack this flag, so tell the user how to set it in the settings file.
 			if s.path != "" && kv.CodeOf(err) == kv.DataLoss && s.Cluster.Name != "" {
 				err = kv.WithNextStep(err, "for --rejoin, add 'rejoin: true' to "+s.path+", and remove the line after the start")
 			}
 			return p.waitAfterRemoval(ctx, s, err)
 		}
-		// Warn that this member was removed. Skip the warning for ErrRemovedWhileAbsent, which concord.Open has already logged.
+		// Warn that this member was removed. Skip the warning for ErrRemovedWhileAbsent, which
+		// concord.Open has already logged.
 		if errors.Is(err, concord.ErrRemoved) && !errors.Is(err, concord.ErrRemovedWhileAbsent) {
 			p.log.Warn("the cluster removed this member while it was stopped; joining as a new member", "error", err)
 		}
@@ -86,8 +88,8 @@ type memberProcess struct {
 	app     *application // nil unless the member is embedded
 }
 
-// run runs a member until ctx ends or the member fails. It returns true if the caller must start over, with another data directory or
-// as a new member.
+// run runs a member until ctx ends or the member fails. It returns true if the caller must start
+// over, with another data directory or as a new member.
 func (p *memberProcess) run(ctx context.Context, s Member) (again bool, err error) {
 	if err := s.findMember(p.log); err != nil {
 		return false, err
@@ -174,7 +176,8 @@ func (s *Member) serverConfig(p *memberProcess) (cfg server.Config, err error) {
 	return cfg, nil
 }
 
-// reportClientAddr prints the client address. It logs the address instead if stderr is nil or the log format is json.
+// reportClientAddr prints the client address. It logs the address instead if stderr is nil or the
+// log format is json.
 func (s *Member) reportClientAddr(stderr io.Writer, log *slog.Logger, name string, addr net.Addr) {
 	if dir, err := filepath.Abs(s.DataDir); err == nil {
 		s.DataDir = dir // the default depends on the current directory

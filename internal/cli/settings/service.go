@@ -11,7 +11,8 @@ import (
 // DefaultDNSAddr is the default of --dns-addr.
 const DefaultDNSAddr = "127.0.0.1:8600"
 
-// Services contains the settings for service discovery: the member's DNS server, and the health checks of registered services.
+// Services contains the settings for service discovery: the member's DNS server, and the health
+// checks of registered services.
 type Services struct {
 	DNSAddr    string        `set:"dns-addr" usage:"address of the DNS server for UDP and TCP, or off; if the port is in use, the member runs without a DNS server"`
 	DNSDomains []string      `set:"dns-domain" usage:"domains of the DNS server, for example concord,consul (default concord)"`

@@ -61,8 +61,9 @@ func eachSetting(settings any, visit func(name, usage string, field reflect.Valu
 	}
 }
 
-// loadSettings fills in the settings that the command line omits, from environment variables or else from the settings file at path. An
-// empty path means no file. It returns the values found in the file.
+// loadSettings fills in the settings that the command line omits, from environment variables or
+// else from the settings file at path. An empty path means no file. It returns the values found in
+// the file.
 func loadSettings(flags *pflag.FlagSet, settings any, path string) (map[string]string, error) {
 	names := settingKeys(settings)
 	if err := checkEnv(os.Environ(), names); err != nil {
@@ -133,8 +134,9 @@ func findSetting(name string, values map[string]string, path string) (value, sou
 	return "", ""
 }
 
-// CheckLiteral rejects a setting's value that contains unprocessed shell syntax, such as quotes or ~. This mistake is common in Docker
-// environment files. The second argument says where the value was set.
+// CheckLiteral rejects a setting's value that contains unprocessed shell syntax, such as quotes or
+// ~. This mistake is common in Docker environment files. The second argument says where the value
+// was set.
 func CheckLiteral(value, source string) error {
 	first, size := utf8.DecodeRuneInString(value)
 	last, _ := utf8.DecodeLastRuneInString(value[size:])
@@ -168,11 +170,13 @@ func unknownSetting(text, unknown string, names map[string]bool) error {
 	return clierr.Usage(errors.New(text), hint)
 }
 
-// otherVariables matches the CONCORD_ environment variables that are allowed although they are not settings.
+// otherVariables matches the CONCORD_ environment variables that are allowed although they are not
+// settings.
 var otherVariables = regexp.MustCompile(`^CONCORD_(` + strings.Join([]string{
 	// This prefix is reserved for clients.
 	`CLIENT_TLS_[A-Z_]+`,
-	// Kubernetes sets the following variables for a Service named concord; see kubernetes.io, "Service", environment variables.
+	// Kubernetes sets the following variables for a Service named concord; see kubernetes.io,
+	// "Service", environment variables.
 	`([A-Z0-9_]+_)?SERVICE_(HOST|PORT)(_[A-Z0-9_]+)?`,
 	`([A-Z0-9_]+_)?PORT(_[0-9]+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?`,
 }, "|") + `)$`)

@@ -65,8 +65,9 @@ func (s *tlsSettings) check(hasPeers bool) error {
 // enabled reports whether clients use TLS.
 func (s *tlsSettings) enabled() bool { return s.Cert != "" || s.Authority != "" }
 
-// server returns the TLS configuration for the client port, or nil if TLS is not configured. With --tls-authority, the member signs its own
-// certificate, and hosts returns the names that this certificate must contain.
+// server returns the TLS configuration for the client port, or nil if TLS is not configured. With
+// --tls-authority, the member signs its own certificate, and hosts returns the names that this
+// certificate must contain.
 func (s *tlsSettings) server(log *slog.Logger, hosts func() []string) (*tls.Config, error) {
 	if !s.enabled() {
 		return nil, nil

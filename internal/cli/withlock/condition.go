@@ -84,7 +84,8 @@ func (c *Condition) Store(s kv.Store) (kv.Store, error) {
 	return lockedStore{s, kv.Compare{Key: []byte(key), Target: kv.CompareCreate, Number: token}}, nil
 }
 
-// lockedStore is a store that changes keys only while a lock is held. It adds a comparison for the lock to each transaction.
+// lockedStore is a store that changes keys only while a lock is held. It adds a comparison for the
+// lock to each transaction.
 type lockedStore struct {
 	kv.Store
 	held kv.Compare

@@ -20,15 +20,16 @@ type Client interface {
 // Store writes the [Record] of this process to disk. It is called by one goroutine at a
 // time.
 type Store interface {
-	// SaveRecord replaces this process's stored bootstrap state with r, and blocks until r is durable. If it fails, the process sends
-	// no more bootstrap messages.
+	// SaveRecord replaces this process's stored bootstrap state with r, and blocks until r is
+	// durable. If it fails, the process sends no more bootstrap messages.
 	SaveRecord(r Record) error
 }
 
 // Config configures a Bootstrapper. Settings, Record, Client and Store are required.
 type Config struct {
 	Settings
-	// Record is the bootstrap state that Store saved last. For a new process, it has only a random ID.
+	// Record is the bootstrap state that Store saved last. For a new process, it has only a random
+	// ID.
 	Record Record
 	Client Client
 	Store  Store
@@ -42,8 +43,8 @@ type Config struct {
 	OnDuplicate func(*DuplicateCluster)
 	// Leaderless reports whether the cluster of this process has no leader. Optional.
 	Leaderless func() bool
-	// SeedsPending reports whether a query to a seed (an initial address at which to look for members) is still in progress; see
-	// [Input.SeedsPending]. It may be nil.
+	// SeedsPending reports whether a query to a seed (an initial address at which to look for
+	// members) is still in progress; see [Input.SeedsPending]. It may be nil.
 	SeedsPending func() bool
 	// OnWaiting is called with the reason why the bootstrap is not complete, each time that the
 	// reason changes. It must not call the Bootstrapper. Optional.
@@ -70,7 +71,8 @@ type Bootstrapper struct {
 	loggedAvailable int    // number of available processes in the last log message
 }
 
-// New returns a Bootstrapper. It is ready at once to answer the bootstrap queries of other processes.
+// New returns a Bootstrapper. It is ready at once to answer the bootstrap queries of other
+// processes.
 func New(cfg Config) (*Bootstrapper, error) {
 	m, err := NewMachine(cfg.Settings, cfg.Record, rand.Uint64)
 	if err != nil {
@@ -97,8 +99,9 @@ func New(cfg Config) (*Bootstrapper, error) {
 	return b, nil
 }
 
-// AddAddrs adds addresses at which to look for other members. It does nothing if [Config].Peers already lists the members. It may be
-// called at any time. Duplicates, addresses of other clusters and this process's own address are harmless.
+// AddAddrs adds addresses at which to look for other members. It does nothing if [Config].Peers
+// already lists the members. It may be called at any time. Duplicates, addresses of other clusters
+// and this process's own address are harmless.
 func (b *Bootstrapper) AddAddrs(addrs ...string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -148,7 +151,8 @@ func (b *Bootstrapper) HandleQuery(query []byte) ([]byte, error) {
 	return b.encodeStatus(), nil
 }
 
-// encodeStatus encodes the bootstrap status of this process, to be sent to another process. mu must be held.
+// encodeStatus encodes the bootstrap status of this process, to be sent to another process. mu must
+// be held.
 func (b *Bootstrapper) encodeStatus() []byte {
 	s := b.machine.Status()
 	s.Leaderless = b.cfg.Leaderless != nil && b.cfg.Leaderless()
@@ -199,8 +203,8 @@ func (b *Bootstrapper) WatchDuplicates(ctx context.Context) error {
 	return nil
 }
 
-// runQueries calls query() in a separate goroutine for each target, including targets that are added later. It stops these goroutines
-// when wait() returns.
+// runQueries calls query() in a separate goroutine for each target, including targets that are
+// added later. It stops these goroutines when wait() returns.
 func (b *Bootstrapper) runQueries(ctx context.Context, wait func(context.Context), query func(context.Context, *target)) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -219,15 +223,16 @@ func (b *Bootstrapper) runQueries(ctx context.Context, wait func(context.Context
 	wg.Wait()
 }
 
-// announceResult tells the other members that the cluster is formed. A member that misses the message finds out with its next query.
+// announceResult tells the other members that the cluster is formed. A member that misses the
+// message finds out with its next query.
 func (b *Bootstrapper) announceResult(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 5*b.cfg.Interval)
 	defer cancel()
 	b.runQueries(ctx, func(context.Context) {}, b.query)
 }
 
-// step passes an event to the bootstrap state machine. It saves the machine's durable state if that has changed, and then executes the
-// returned actions. mu must be held.
+// step passes an event to the bootstrap state machine. It saves the machine's durable state if that
+// has changed, and then executes the returned actions. mu must be held.
 func (b *Bootstrapper) step(in Input) {
 	if b.storeErr != nil {
 		return
@@ -246,8 +251,9 @@ func (b *Bootstrapper) step(in Input) {
 	}
 	out := b.machine.Step(in)
 	if out.Save != nil {
-		// Save the bootstrap record before sending it to other processes. The record says which new cluster this process has agreed to
-		// join. If a crash erased that promise, the process could become a member of two clusters.
+		// Save the bootstrap record before sending it to other processes. The record says which new
+		// cluster this process has agreed to join. If a crash erased that promise, the process
+		// could become a member of two clusters.
 		err := b.cfg.Store.SaveRecord(*out.Save)
 		switch {
 		case err != nil:

@@ -19,26 +19,32 @@ type Settings struct {
 	// Peers is the member list: the addresses of every member by name, including this process. All
 	// members must use the same names. Nil means that there is no list.
 	Peers map[string][]string
-	// Expect is the number of processes that form a new cluster if there is no member list. All processes must use the same value.
-	// If twice as many processes start with empty data directories, they can split into two groups that each form a cluster.
+	// Expect is the number of processes that form a new cluster if there is no member list. All
+	// processes must use the same value. If twice as many processes start with empty data
+	// directories, they can split into two groups that each form a cluster.
 	Expect int
 	// Addrs are the peer addresses of this process. They are ignored if there is a member list.
 	Addrs []string
 	// ClientAddrs are the client addresses of this process.
 	ClientAddrs []string
-	// Keep is true if an operator has decided that this process keeps its data if a second cluster with the same name is found.
+	// Keep is true if an operator has decided that this process keeps its data if a second cluster
+	// with the same name is found.
 	Keep bool
-	// Lineage contains the current ID and all previous IDs of the cluster. A cluster that shares one of these IDs is not reported as a
-	// [DuplicateCluster], because other code detects clusters that have split.
+	// Lineage contains the current ID and all previous IDs of the cluster. A cluster that shares
+	// one of these IDs is not reported as a [DuplicateCluster], because other code detects clusters
+	// that have split.
 	Lineage []uint64
-	// History is true if this process wants a new cluster to record the history of its key changes; see [Proposal.History].
+	// History is true if this process wants a new cluster to record the history of its key changes;
+	// see [Proposal.History].
 	History bool
-	// Level is the highest feature level that this process accepts for a new cluster; see [Proposal.Level].
+	// Level is the highest feature level that this process accepts for a new cluster; see
+	// [Proposal.Level].
 	Level uint32
-	// JoinOnly is true if this process must not help to form a new cluster: it neither makes nor accepts proposals for one. It only waits
-	// until it finds an existing cluster.
+	// JoinOnly is true if this process must not help to form a new cluster: it neither makes nor
+	// accepts proposals for one. It only waits until it finds an existing cluster.
 	JoinOnly bool
-	// WasMember is true if this process has been a member, and has discarded its data to join again; see [Status.WasMember].
+	// WasMember is true if this process has been a member, and has discarded its data to join
+	// again; see [Status.WasMember].
 	WasMember bool
 	Timeouts
 }
@@ -46,13 +52,15 @@ type Settings struct {
 // Timeouts limit how long a process waits for other processes. Zero means the default, a
 // negative value means no wait.
 type Timeouts struct {
-	// Search is how long a process looks for an existing cluster before it proposes to form a new one. It applies only if no member
-	// list is configured. Default: 3 s if [Settings].Expect is 1, otherwise 500 ms.
+	// Search is how long a process looks for an existing cluster before it proposes to form a new
+	// one. It applies only if no member list is configured. Default: 3 s if [Settings].Expect is 1,
+	// otherwise 500 ms.
 	Search time.Duration
-	// Stragglers is how long a process waits for the remaining members in [Settings].Peers after a majority of these members has
-	// responded; default 2 s.
+	// Stragglers is how long a process waits for the remaining members in [Settings].Peers after a
+	// majority of these members has responded; default 2 s.
 	Stragglers time.Duration
-	// Lost is the time without a response after which another process counts as unreachable; default 5 s.
+	// Lost is the time without a response after which another process counts as unreachable;
+	// default 5 s.
 	Lost time.Duration
 }
 
@@ -103,13 +111,15 @@ func (s *Settings) check() error {
 	return nil
 }
 
-// ClusterExistsError reports that the cluster was already formed without this process. The process can still join it, either as the
-// existing member with its name or as a new member.
+// ClusterExistsError reports that the cluster was already formed without this process. The process
+// can still join it, either as the existing member with its name or as a new member.
 type ClusterExistsError struct {
-	// Name is the name of one process in the cluster that was already formed. Cluster is the ID of that cluster.
+	// Name is the name of one process in the cluster that was already formed. Cluster is the ID of
+	// that cluster.
 	Name    string
 	Cluster uint64
-	// Addrs contains the peer addresses of the existing cluster. The addresses of the process named in this error come first.
+	// Addrs contains the peer addresses of the existing cluster. The addresses of the process named
+	// in this error come first.
 	Addrs []string
 }
 
@@ -119,8 +129,9 @@ func (e *ClusterExistsError) Error() string {
 		"add this member to that cluster instead of bootstrapping a new one", e.Name, e.Cluster)
 }
 
-// DuplicateCluster describes a second cluster that has the same name as this one. It can result from restoring a backup on several
-// machines. It can also result from starting too many processes: with [Settings].Expect 3, six processes can form two clusters.
+// DuplicateCluster describes a second cluster that has the same name as this one. It can result
+// from restoring a backup on several machines. It can also result from starting too many processes:
+// with [Settings].Expect 3, six processes can form two clusters.
 type DuplicateCluster struct {
 	// Cluster is the ID of our cluster, and Other is the ID of the second cluster.
 	Cluster, Other uint64
@@ -130,7 +141,8 @@ type DuplicateCluster struct {
 	Addrs []string
 	// OtherAddrs are the peer addresses of the process in the second cluster.
 	OtherAddrs []string
-	// OtherKeep is true if an operator has decided that the other cluster with the same name keeps its data.
+	// OtherKeep is true if an operator has decided that the other cluster with the same name keeps
+	// its data.
 	OtherKeep bool
 }
 
@@ -144,21 +156,24 @@ type Input struct {
 	// IsResponse is true if Received is the response to a query of this process. This proves that
 	// messages pass in both directions.
 	IsResponse bool
-	// Target is the name under which [Settings].Peers lists the process that has responded. It is empty if Peers is not configured.
+	// Target is the name under which [Settings].Peers lists the process that has responded. It is
+	// empty if Peers is not configured.
 	Target string
-	// Delayed is true if this process was suspended, or if its query to another process has timed out. An existing cluster may then
-	// have gone unnoticed, so the process extends its search for one; see maxDelays.
+	// Delayed is true if this process was suspended, or if its query to another process has timed
+	// out. An existing cluster may then have gone unnoticed, so the process extends its search for
+	// one; see maxDelays.
 	Delayed bool
-	// SeedsPending is true while this process waits for a response from a seed, an address configured for finding other members. The
-	// seed may belong to an existing cluster, so the process does not form a one-member cluster yet.
+	// SeedsPending is true while this process waits for a response from a seed, an address
+	// configured for finding other members. The seed may belong to an existing cluster, so the
+	// process does not form a one-member cluster yet.
 	SeedsPending bool
 }
 
 // Output lists the actions that the caller of [Machine.Step] must execute, in the order
 // of the fields.
 type Output struct {
-	// Save is this process's new bootstrap state, or nil if the state is unchanged. The caller must make it durable before sending any
-	// message, including the response to a received query.
+	// Save is this process's new bootstrap state, or nil if the state is unchanged. The caller must
+	// make it durable before sending any message, including the response to a received query.
 	Save *Record
 	// QueryAll means that the caller must query all other processes immediately.
 	QueryAll bool
@@ -184,13 +199,14 @@ type Machine struct {
 	// startedAt is when this process started. proposedAt is when it proposed a cluster. enoughSince
 	// is when it had found enough other processes to propose a cluster.
 	startedAt, proposedAt, enoughSince time.Duration
-	// proposerSeenAt is when this process last had a sign of life from the proposer, that is, the peer whose proposal for a new cluster
-	// it has accepted.
+	// proposerSeenAt is when this process last had a sign of life from the proposer, that is, the
+	// peer whose proposal for a new cluster it has accepted.
 	proposerSeenAt time.Duration
-	// The flag "started" is set by the first call of Step. The flag "enough" is true while this process could propose a cluster with
-	// the peers that it has found.
+	// The flag "started" is set by the first call of Step. The flag "enough" is true while this
+	// process could propose a cluster with the peers that it has found.
 	started, enough bool
-	// delays counts how often this process has delayed forming a cluster, to search longer for an existing one; see [Input.Delayed].
+	// delays counts how often this process has delayed forming a cluster, to search longer for an
+	// existing one; see [Input.Delayed].
 	delays int
 	// delayedAt is when the search for an existing cluster was last extended.
 	delayedAt time.Duration
@@ -226,14 +242,17 @@ func NewMachine(set Settings, rec Record, random func() uint64) (*Machine, error
 	return &Machine{settings: set, names: slices.Sorted(maps.Keys(set.Peers)), random: random, rec: rec, peers: map[string]*peer{}}, nil
 }
 
-// maxDelays limits how many times a process repeats its search for an existing cluster. The process searches again whenever a query
-// times out; see [Input.Delayed]. Without a limit, one unreachable address would block the bootstrap forever.
+// maxDelays limits how many times a process repeats its search for an existing cluster. The process
+// searches again whenever a query times out; see [Input.Delayed]. Without a limit, one unreachable
+// address would block the bootstrap forever.
 const maxDelays = 3
 
-// anyCluster is the value of [Status].Joins while a process with [Settings].JoinOnly is still looking for a cluster to join.
+// anyCluster is the value of [Status].Joins while a process with [Settings].JoinOnly is still
+// looking for a cluster to join.
 const anyCluster = 1<<64 - 1
 
-// Status returns this process's state in the bootstrap protocol. The process sends it to its peers, both in queries and in responses.
+// Status returns this process's state in the bootstrap protocol. The process sends it to its peers,
+// both in queries and in responses.
 func (m *Machine) Status() *Status {
 	s := &Status{
 		Version: version, ClusterName: m.settings.ClusterName, Name: m.settings.Name, Names: m.names, Expect: m.settings.Expect,
@@ -301,8 +320,8 @@ func (m *Machine) Step(in Input) (out Output) {
 	return out
 }
 
-// advance makes at most one change to the persistent bootstrap state m.rec, and reports whether it has made one. After a change, the
-// caller increments the sequence number m.rec.Seq.
+// advance makes at most one change to the persistent bootstrap state m.rec, and reports whether it
+// has made one. After a change, the caller increments the sequence number m.rec.Seq.
 func (m *Machine) advance(out *Output) bool {
 	if m.rec.Phase != Formed && m.checkExistingCluster(out) {
 		return false

@@ -20,13 +20,15 @@ import (
 // This is the quorum-based termination protocol of Skeen ("A Quorum-Based Commit
 // Protocol", 1982). The quorum is all members except one.
 
-// abandon withdraws this process for good from a stalled attempt to form a cluster. It reports whether it did so.
+// abandon withdraws this process for good from a stalled attempt to form a cluster. It reports
+// whether it did so.
 func (m *Machine) abandon() bool {
 	if len(m.rec.Abandoned) >= maxAbandoned {
 		return false
 	}
 	var proposal *Proposal
-	// Abandon the proposal for a new cluster that this process has accepted, if its proposer has been replaced by a new process.
+	// Abandon the proposal for a new cluster that this process has accepted, if its proposer has
+	// been replaced by a new process.
 	if own := m.rec.Proposal; m.rec.Phase == Promised && !m.rec.hasAbandoned(own) && m.proposerReplaced(own) {
 		proposal = own
 	}
@@ -47,8 +49,8 @@ func (m *Machine) abandon() bool {
 	return true
 }
 
-// proposerReplaced reports whether the process that proposed the new cluster p has stopped responding, and another process now responds
-// under the same member name.
+// proposerReplaced reports whether the process that proposed the new cluster p has stopped
+// responding, and another process now responds under the same member name.
 func (m *Machine) proposerReplaced(p *Proposal) bool {
 	o := m.findMember(p.member(p.Proposer))
 	if o == nil || o.status == nil {
@@ -69,8 +71,8 @@ func (m *Machine) knownFormed(p *Proposal) bool {
 	return false
 }
 
-// abandonedByAll reports whether all members of the proposed cluster p have withdrawn from it or joined another cluster. The proposer
-// does not count.
+// abandonedByAll reports whether all members of the proposed cluster p have withdrawn from it or
+// joined another cluster. The proposer does not count.
 func (m *Machine) abandonedByAll(p *Proposal) bool {
 	for i := range p.Members {
 		x := &p.Members[i]

@@ -10,8 +10,8 @@ import (
 
 const maxPeers = 3 * MaxMembers
 
-// key returns the key under which m.peers stores a peer. It is the peer's name if the member names are configured in advance, and
-// otherwise the peer's ID.
+// key returns the key under which m.peers stores a peer. It is the peer's name if the member names
+// are configured in advance, and otherwise the peer's ID.
 func (m *Machine) key(id uint64, name string) string {
 	if m.names != nil {
 		return name
@@ -72,8 +72,8 @@ func (m *Machine) receive(in Input, out *Output) {
 	m.checkPeerConflicts(key, o)
 }
 
-// isDuplicateCluster reports whether the status s comes from a separate cluster with the same name; see [DuplicateCluster]. Call it
-// only after this process has joined a cluster (phase Formed).
+// isDuplicateCluster reports whether the status s comes from a separate cluster with the same name;
+// see [DuplicateCluster]. Call it only after this process has joined a cluster (phase Formed).
 func (m *Machine) isDuplicateCluster(s *Status) bool {
 	if s.Record.Phase != Formed || s.Leaderless {
 		return false
@@ -158,7 +158,8 @@ func (m *Machine) checkPeerConflicts(key string, o *peer) {
 				"use an empty directory for one of these two members", x.name)
 		case x.name != o.name:
 		case overlap(x.status.PeerAddrs, o.status.PeerAddrs):
-			// The same name at the same address is no conflict: a new process has replaced the old one.
+			// The same name at the same address is no conflict: a new process has replaced the old
+			// one.
 			if o.responded {
 				delete(m.peers, k)
 			}
@@ -174,7 +175,8 @@ func overlap(a, b []string) bool {
 	return slices.ContainsFunc(a, func(addr string) bool { return slices.Contains(b, addr) })
 }
 
-// reachable reports whether o has responded to a query recently, which proves that messages pass in both directions.
+// reachable reports whether o has responded to a query recently, which proves that messages pass in
+// both directions.
 func (m *Machine) reachable(o *peer) bool {
 	return o.responded && m.now-o.respondedAt <= m.settings.Lost
 }
@@ -188,7 +190,8 @@ func (o *peer) inPhase(phase Phase) bool { return o.status != nil && o.status.Re
 // nameConflict reports whether another process has recently used the name of this process.
 func (m *Machine) nameConflict() bool { return m.conflictSeen && m.now-m.conflictAt <= m.settings.Lost }
 
-// candidates returns the status of each peer that is available to form a new cluster, ordered by ID.
+// candidates returns the status of each peer that is available to form a new cluster, ordered by
+// ID.
 func (m *Machine) candidates() []*Status {
 	var list []*Status
 	for _, o := range m.peers { // any order: sorted below

@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// checkExistingCluster sets out.Err if the peers have formed a cluster without this process. It reports whether it is safe to end the
-// bootstrap with that error now.
+// checkExistingCluster sets out.Err if the peers have formed a cluster without this process. It
+// reports whether it is safe to end the bootstrap with that error now.
 func (m *Machine) checkExistingCluster(out *Output) bool {
 	for _, key := range slices.Sorted(maps.Keys(m.peers)) {
 		o := m.peers[key]
@@ -24,7 +24,8 @@ func (m *Machine) checkExistingCluster(out *Output) bool {
 			continue // the proposer is the only member of its cluster
 		}
 		exists := &ClusterExistsError{Name: o.name, Cluster: p.Cluster, Addrs: append(slices.Clone(o.status.PeerAddrs), p.memberAddrs()...)}
-		// This process has promised to join another cluster. It must wait for the outcome, or it could end up in two clusters.
+		// This process has promised to join another cluster. It must wait for the outcome, or it
+		// could end up in two clusters.
 		if m.rec.Phase == Promised {
 			o.problem = fmt.Errorf("%w; this member already takes part in another attempt to form a cluster, and must wait until that attempt ends",
 				exists)
@@ -32,8 +33,8 @@ func (m *Machine) checkExistingCluster(out *Output) bool {
 		}
 		out.Err = exists
 	}
-	// Do not end the bootstrap while this process's own proposal for a cluster is undecided. The proposal could still succeed, and the
-	// process could end up in two clusters.
+	// Do not end the bootstrap while this process's own proposal for a cluster is undecided. The
+	// proposal could still succeed, and the process could end up in two clusters.
 	return out.Err != nil && m.rec.Phase != Proposed
 }
 
@@ -73,8 +74,8 @@ func (m *Machine) promise() bool {
 	return true
 }
 
-// matchesSettings reports whether the proposed cluster p agrees with the settings of this process. Call it only if p lists this process
-// as a member.
+// matchesSettings reports whether the proposed cluster p agrees with the settings of this process.
+// Call it only if p lists this process as a member.
 func (m *Machine) matchesSettings(p *Proposal) bool {
 	me := p.member(m.rec.ID)
 	if me.Placeholder || me.Name != m.settings.Name {
@@ -136,8 +137,8 @@ func (m *Machine) propose() bool {
 	return true
 }
 
-// seesFormerMember reports whether a peer is waiting to rejoin its old cluster. If so, do not form a new cluster: the peer would join
-// it, and show its clients an empty store.
+// seesFormerMember reports whether a peer is waiting to rejoin its old cluster. If so, do not form
+// a new cluster: the peer would join it, and show its clients an empty store.
 func (m *Machine) seesFormerMember() bool {
 	for _, o := range m.peers { // any order: one match is enough
 		if o.inPhase(Free) && o.status.WasMember && m.seenRecently(o) {
@@ -163,8 +164,8 @@ func (m *Machine) ready(available int) bool {
 	return allAvailable || majorityHasWaited
 }
 
-// resolvePromise checks whether the cluster that this process has promised to join was formed or has failed. It returns false while the
-// outcome is unknown.
+// resolvePromise checks whether the cluster that this process has promised to join was formed or
+// has failed. It returns false while the outcome is unknown.
 func (m *Machine) resolvePromise() bool {
 	p := m.rec.Proposal
 	for _, o := range m.peers { // any order: one match is enough
@@ -183,45 +184,50 @@ func (m *Machine) resolvePromise() bool {
 		m.becomeFree()
 		return true
 	}
-	// Keep waiting for the proposed cluster, without a timeout. It may already exist, so giving up could put this process into two
-	// clusters.
+	// Keep waiting for the proposed cluster, without a timeout. It may already exist, so giving up
+	// could put this process into two clusters.
 	m.reportLostProposer(p)
 	return false
 }
 
-// becomeFree returns this process to the phase Free: it drops the proposal that it has accepted or made.
+// becomeFree returns this process to the phase Free: it drops the proposal that it has accepted or
+// made.
 func (m *Machine) becomeFree() {
 	m.rec.Phase = Free
 	m.rec.Proposal = nil
 }
 
-// provesSuccess reports whether the last status message of the peer o proves that the cluster proposed in p was formed.
+// provesSuccess reports whether the last status message of the peer o proves that the cluster
+// proposed in p was formed.
 func (m *Machine) provesSuccess(o *peer, p *Proposal) bool {
 	if o.status == nil || !o.status.Record.isFormedIn(p.Cluster) {
 		return false
 	}
-	// If this process has abandoned the proposal, ignore the proposer's report that the cluster was formed. All other members may have
-	// abandoned the proposal too, leaving the proposer alone in its cluster.
+	// If this process has abandoned the proposal, ignore the proposer's report that the cluster was
+	// formed. All other members may have abandoned the proposal too, leaving the proposer alone in
+	// its cluster.
 	ignored := m.rec.hasAbandoned(p) && o.status.Record.ID == p.Proposer
 	return !ignored
 }
 
-// provesFailure reports whether the last status message from the process o shows that the proposed cluster p can never be formed.
+// provesFailure reports whether the last status message from the process o shows that the proposed
+// cluster p can never be formed.
 func (m *Machine) provesFailure(o *peer, p *Proposal) bool {
 	if o.status == nil {
 		return false
 	}
 	r := &o.status.Record
 	if m.names != nil && r.Phase == Formed && slices.Equal(r.Proposal.memberNames(), m.names) {
-		// The proposal p cannot succeed, because a majority of the configured member list has already formed another cluster.
+		// The proposal p cannot succeed, because a majority of the configured member list has
+		// already formed another cluster.
 		return true
 	}
 	proposerHasWithdrawn := r.ID == p.Proposer && r.newerThan(p.Seq) && !r.Proposal.equal(p)
 	return proposerHasWithdrawn
 }
 
-// reportLostProposer records a problem for the operator if the process that proposed the cluster p has lost its data or does not
-// respond.
+// reportLostProposer records a problem for the operator if the process that proposed the cluster p
+// has lost its data or does not respond.
 func (m *Machine) reportLostProposer(p *Proposal) {
 	const nextStep = "If its data directory is permanently lost, restart this member with a new data directory: it has no data yet"
 	x := p.member(p.Proposer)
@@ -270,8 +276,8 @@ func (m *Machine) resolveProposal(out *Output) bool {
 	return true
 }
 
-// ownProposalValid reports whether the cluster p, which this process has proposed, matches the current settings. The process may have
-// restarted with other settings since it made the proposal.
+// ownProposalValid reports whether the cluster p, which this process has proposed, matches the
+// current settings. The process may have restarted with other settings since it made the proposal.
 func (m *Machine) ownProposalValid(p *Proposal) bool {
 	if !m.matchesSettings(p) {
 		return false

@@ -16,14 +16,15 @@ type Member struct {
 	// PeerAddrs and ClientAddrs are the addresses for members and for clients.
 	PeerAddrs   []string `json:"peer_addrs,omitempty"`
 	ClientAddrs []string `json:"client_addrs,omitempty"`
-	// Placeholder is true if this member was unreachable when the cluster was proposed. An ID is reserved for it, which it receives
-	// when it joins under this name.
+	// Placeholder is true if this member was unreachable when the cluster was proposed. An ID is
+	// reserved for it, which it receives when it joins under this name.
 	Placeholder bool `json:"placeholder,omitempty"`
 }
 
 // Proposal describes a cluster that a process proposes to form, with itself as one of the members.
 type Proposal struct {
-	// Cluster is the ID that the proposed cluster will have. Each [Proposal] has its own random ID, which is never 0.
+	// Cluster is the ID that the proposed cluster will have. Each [Proposal] has its own random ID,
+	// which is never 0.
 	Cluster uint64 `json:"cluster,string"`
 	// Proposer is the ID of the member that made the proposal. Seq is the sequence number of the
 	// proposer's [Record] at the time of the proposal.
@@ -31,11 +32,12 @@ type Proposal struct {
 	Seq      uint64 `json:"seq"`
 	// Members are all members, ordered by ID.
 	Members []Member `json:"members"`
-	// History is true if the new cluster records key changes from the start. The proposer sets it only if all reachable members have
-	// enabled [Settings.History]. Old releases (feature level 1) never set it.
+	// History is true if the new cluster records key changes from the start. The proposer sets it
+	// only if all reachable members have enabled [Settings.History]. Old releases (feature level 1)
+	// never set it.
 	History bool `json:"history,omitempty"`
-	// Level is the feature level for the new cluster: the highest one that all responding members accept. The cluster starts at a
-	// higher level if [Proposal.History] requires one.
+	// Level is the feature level for the new cluster: the highest one that all responding members
+	// accept. The cluster starts at a higher level if [Proposal.History] requires one.
 	Level uint32 `json:"level,omitempty"`
 }
 
@@ -64,7 +66,8 @@ func (p *Proposal) memberNames() []string {
 	return names
 }
 
-// memberAddrs returns the peer addresses of the proposed members, except those that did not respond to the proposer (placeholders).
+// memberAddrs returns the peer addresses of the proposed members, except those that did not respond
+// to the proposer (placeholders).
 func (p *Proposal) memberAddrs() []string {
 	var addrs []string
 	for _, m := range p.Members {
@@ -101,10 +104,12 @@ type Record struct {
 	ID uint64 `json:"id,string"`
 	// Seq is a sequence number. Every change of this Record increments it.
 	Seq uint64 `json:"seq,omitempty"`
-	// Phase says how far this process has come in forming a cluster. Proposal is the proposed cluster; it is nil in the phase Free.
+	// Phase says how far this process has come in forming a cluster. Proposal is the proposed
+	// cluster; it is nil in the phase Free.
 	Phase    Phase     `json:"phase,omitempty"`
 	Proposal *Proposal `json:"proposal,omitempty"`
-	// Abandoned lists the IDs of proposed clusters from which this process has permanently withdrawn.
+	// Abandoned lists the IDs of proposed clusters from which this process has permanently
+	// withdrawn.
 	Abandoned []uint64 `json:"renounced,omitempty"`
 }
 
@@ -114,17 +119,19 @@ func (r *Record) isFormedIn(cluster uint64) bool {
 	return r.Phase == Formed && r.Proposal.Cluster == cluster
 }
 
-// newerThan reports whether the record has changed since it had the sequence number seq. It is always true in the final phase, Formed.
+// newerThan reports whether the record has changed since it had the sequence number seq. It is
+// always true in the final phase, Formed.
 func (r *Record) newerThan(seq uint64) bool { return r.Seq > seq || r.Phase == Formed }
 
 // Status is the only message of the bootstrap protocol. It contains the state of the sender.
 type Status struct {
-	// Version is the version of the message, currently 2. Messages with other versions are rejected.
+	// Version is the version of the message, currently 2. Messages with other versions are
+	// rejected.
 	Version int `json:"version"`
 	// ClusterName is the cluster name; it may be empty.
 	ClusterName string `json:"group,omitempty"`
-	// Name is the name of the sender. If the sender is configured with a list of peers, Names contains their sorted names. Otherwise,
-	// Expect is the cluster size that the sender expects.
+	// Name is the name of the sender. If the sender is configured with a list of peers, Names
+	// contains their sorted names. Otherwise, Expect is the cluster size that the sender expects.
 	Name   string   `json:"name"`
 	Names  []string `json:"names,omitempty"`
 	Expect int      `json:"expect,omitempty"`
@@ -133,32 +140,36 @@ type Status struct {
 	Available int `json:"free,omitempty"`
 	// Joins is the ID of the existing cluster that the sender of this status message tries to join.
 	Joins uint64 `json:"joins,omitempty,string"`
-	// WasMember is true if the sender has been a member of a cluster with this name, and waits to join it again.
+	// WasMember is true if the sender has been a member of a cluster with this name, and waits to
+	// join it again.
 	WasMember bool `json:"was_member,omitempty"`
 	// PeerAddrs and ClientAddrs are the addresses of the sender.
 	PeerAddrs   []string `json:"peer_addrs,omitempty"`
 	ClientAddrs []string `json:"client_addrs,omitempty"`
-	// Keep is true if an operator has decided that the sender keeps its data if a second cluster with the same name is found.
+	// Keep is true if an operator has decided that the sender keeps its data if a second cluster
+	// with the same name is found.
 	Keep bool `json:"keep,omitempty"`
-	// Lineage contains the current and the previous IDs of the sender's cluster; see [Settings.Lineage]. Older versions of Concord do
-	// not send it.
+	// Lineage contains the current and the previous IDs of the sender's cluster; see
+	// [Settings.Lineage]. Older versions of Concord do not send it.
 	Lineage []uint64 `json:"lineage,omitempty"`
 	// History is true if the sender wants a new cluster to record the history of its key changes.
 	History bool `json:"history,omitempty"`
-	// Level is the highest feature level that the sender accepts for a new cluster. Versions of Concord below feature level 3 do not
-	// send it.
+	// Level is the highest feature level that the sender accepts for a new cluster. Versions of
+	// Concord below feature level 3 do not send it.
 	Level uint32 `json:"level,omitempty"`
-	// Leaderless is true if the cluster of the sender cannot accept writes, because it has no leader.
+	// Leaderless is true if the cluster of the sender cannot accept writes, because it has no
+	// leader.
 	Leaderless bool `json:"leaderless,omitempty"`
 	// Record is the durable record of the sender.
 	Record Record `json:"record"`
 }
 
-// version is the protocol version that is sent in each [Status] message. Version 1 could form a cluster only from a fixed list of
-// members, all of which had to respond.
+// version is the protocol version that is sent in each [Status] message. Version 1 could form a
+// cluster only from a fixed list of members, all of which had to respond.
 const version = 2
 
-// The limits of received messages. With these limits, a Status always fits into one call of the transport.
+// The limits of received messages. With these limits, a Status always fits into one call of the
+// transport.
 const (
 	// MaxMembers is the maximum number of members of a new cluster.
 	MaxMembers    = 100
@@ -177,7 +188,8 @@ func (e *VersionError) Error() string {
 		"run the same Concord version on all members until the cluster exists", e.Version, version)
 }
 
-// errBadMessage is wrapped by every error about an invalid bootstrap message or an invalid bootstrap state ([Record]).
+// errBadMessage is wrapped by every error about an invalid bootstrap message or an invalid
+// bootstrap state ([Record]).
 var errBadMessage = errors.New("bootstrap: received an invalid message from another member")
 
 func (s *Status) encode() []byte {
@@ -216,7 +228,8 @@ func (s *Status) check() error {
 	return s.Record.Check()
 }
 
-// hasValidSettings reports whether s has a valid cluster name, and either a valid member list or a valid cluster size.
+// hasValidSettings reports whether s has a valid cluster name, and either a valid member list or a
+// valid cluster size.
 func (s *Status) hasValidSettings() bool {
 	if len(s.ClusterName) > maxStringSize {
 		return false
@@ -231,7 +244,8 @@ func (s *Status) hasValidSettings() bool {
 	return slices.IsSorted(s.Names) && unique
 }
 
-// validMember reports whether the name and the addresses of a process are within the limits of a message.
+// validMember reports whether the name and the addresses of a process are within the limits of a
+// message.
 func validMember(name string, peerAddrs, clientAddrs []string) bool {
 	return validStrings([]string{name}, 1) && validStrings(peerAddrs, maxAddrs) && validStrings(clientAddrs, maxAddrs)
 }
@@ -241,8 +255,9 @@ func validStrings(list []string, limit int) bool {
 	return len(list) <= limit && !slices.ContainsFunc(list, func(t string) bool { return t == "" || len(t) > maxStringSize })
 }
 
-// MemberRecord returns the bootstrap state ([Record]) for a member that did not help to form its cluster. Such a member has joined
-// later, or was restored from a backup. A Bootstrapper in this state only responds to queries.
+// MemberRecord returns the bootstrap state ([Record]) for a member that did not help to form its
+// cluster. Such a member has joined later, or was restored from a backup. A Bootstrapper in this
+// state only responds to queries.
 func MemberRecord(cluster, id uint64, name string) Record {
 	return Record{ID: id, Phase: Formed, Proposal: &Proposal{Cluster: cluster, Proposer: id, Members: []Member{{ID: id, Name: name}}}}
 }

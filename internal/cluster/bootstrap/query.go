@@ -37,8 +37,8 @@ func (t *target) queryNow() {
 	}
 }
 
-// queryLoop queries the process t periodically until ctx ends. If t was found by discovery and does not respond, the delay between two
-// queries grows, up to eight times [Config].Interval.
+// queryLoop queries the process t periodically until ctx ends. If t was found by discovery and does
+// not respond, the delay between two queries grows, up to eight times [Config].Interval.
 func (b *Bootstrapper) queryLoop(ctx context.Context, t *target) {
 	pause := b.cfg.Interval
 	timer := time.NewTimer(0)
@@ -62,12 +62,13 @@ func (b *Bootstrapper) queryLoop(ctx context.Context, t *target) {
 	}
 }
 
-// forgetAfter is the time after which a member no longer queries a discovered address that does not respond. Without this limit, the
-// addresses of replaced members would fill Bootstrapper.targets. If the process returns later, discovery adds its address again.
+// forgetAfter is the time after which a member no longer queries a discovered address that does not
+// respond. Without this limit, the addresses of replaced members would fill Bootstrapper.targets.
+// If the process returns later, discovery adds its address again.
 const forgetAfter = 24 * time.Hour
 
-// slowQueryLoop queries the process t about once per minute, until ctx ends. If t was found by discovery, the loop also ends when t has
-// been silent for longer than forgetAfter.
+// slowQueryLoop queries the process t about once per minute, until ctx ends. If t was found by
+// discovery, the loop also ends when t has been silent for longer than forgetAfter.
 func (b *Bootstrapper) slowQueryLoop(ctx context.Context, t *target) {
 	responded := time.Now()
 	for {
@@ -195,7 +196,8 @@ func (b *Bootstrapper) waitingReason(problems map[string]error) string {
 	return reason
 }
 
-// logInterval limits how often problems with the same process are logged. Without it, two alternating errors would flood the log.
+// logInterval limits how often problems with the same process are logged. Without it, two
+// alternating errors would flood the log.
 const logInterval = 5 * time.Second
 
 type loggedProblem struct {
@@ -204,8 +206,8 @@ type loggedProblem struct {
 	at    time.Time
 }
 
-// logProblem logs err as the reason why the bootstrap waits for the named member. It does not log the same reason twice in a row. mu
-// must be held.
+// logProblem logs err as the reason why the bootstrap waits for the named member. It does not log
+// the same reason twice in a row. mu must be held.
 func (b *Bootstrapper) logProblem(name string, err error, level slog.Level) {
 	last, now := b.logged[name], time.Now()
 	text := err.Error()

@@ -17,16 +17,17 @@ import (
 //   - If the machine has a default route, only the source addresses of that route are
 //     returned. Addresses of bridges and tunnels are often the same on every machine, and
 //     two members must not have the same address.
-//   - If that route leads through the NAT of a hypervisor, which gives all its virtual machines the same
-//     address, the addresses of the other Ethernet interfaces are returned instead, if there are any.
+//   - If that route leads through the NAT of a hypervisor, which gives all its virtual machines the
+//     same address, the addresses of the other Ethernet interfaces are returned instead, if there
+//     are any.
 //   - Addresses of container bridges, such as docker0, are returned only if there are no others.
 //   - Loopback addresses are returned only if there are no others.
 func Advertise(addr string) ([]string, error) {
 	return advertise(addr, hostNetwork{interfaces: reachableInterfaces, outgoing: outgoing})
 }
 
-// AdvertiseAll is like [Advertise], but appends the addresses of the other networks of this machine. A member uses it if it does not
-// know in which network the other members will run.
+// AdvertiseAll is like [Advertise], but appends the addresses of the other networks of this
+// machine. A member uses it if it does not know in which network the other members will run.
 func AdvertiseAll(addr string) ([]string, error) {
 	all, err := Advertise(addr)
 	noRoute := func() []netip.Addr { return nil }
@@ -39,8 +40,8 @@ func AdvertiseAll(addr string) ([]string, error) {
 	return all, err
 }
 
-// AdvertiseTo is like [Advertise], but uses the route to peer, which is IP:PORT, instead of the default route.
-// It uses the default route if there is no route to peer.
+// AdvertiseTo is like [Advertise], but uses the route to peer, which is IP:PORT, instead of the
+// default route. It uses the default route if there is no route to peer.
 func AdvertiseTo(addr, peer string) ([]string, error) {
 	if source := sourceAddrs(peer); len(source) > 0 && !source[0].IsLoopback() {
 		routeToPeer := func() []netip.Addr { return source }
@@ -52,8 +53,8 @@ func AdvertiseTo(addr, peer string) ([]string, error) {
 	return Advertise(addr)
 }
 
-// isContainerDevice reports whether the named network interface was created for containers or virtual machines, such as docker0. Such
-// interfaces often have the same IP address on every host.
+// isContainerDevice reports whether the named network interface was created for containers or
+// virtual machines, such as docker0. Such interfaces often have the same IP address on every host.
 func isContainerDevice(name string) bool {
 	const prefixes = "docker podman nerdctl cni cbr virbr lxcbr lxdbr incusbr mpqemubr vmnet flannel cilium_ kube- nodelocaldns"
 	network, ok := strings.CutPrefix(name, "br-") // Docker appends 12 digits of the ID of the network
@@ -166,12 +167,13 @@ func interfaces() ([]iface, error) {
 	return out, nil
 }
 
-// outgoing returns the source addresses that this machine uses for packets to the internet. It looks up the routes to two addresses
-// that are reserved for documentation (RFC 5737, RFC 3849), and sends no packet.
+// outgoing returns the source addresses that this machine uses for packets to the internet. It
+// looks up the routes to two addresses that are reserved for documentation (RFC 5737, RFC 3849),
+// and sends no packet.
 func outgoing() []netip.Addr { return sourceAddrs("198.51.100.1:9", "[2001:db8::1]:9") }
 
-// sourceAddrs returns the source addresses of packets to the destinations, which are IP:PORT. To find
-// them, it connects UDP sockets, which sends no packet.
+// sourceAddrs returns the source addresses of packets to the destinations, which are IP:PORT. To
+// find them, it connects UDP sockets, which sends no packet.
 func sourceAddrs(destinations ...string) []netip.Addr {
 	var out []netip.Addr
 	for _, dest := range destinations {

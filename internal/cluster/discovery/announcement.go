@@ -30,8 +30,8 @@ const (
 	maxAnnouncementSize = 1024
 )
 
-// Announcement is the information that a process publishes about itself. It is no proof of identity: anyone with the cluster secret can
-// forge it.
+// Announcement is the information that a process publishes about itself. It is no proof of
+// identity: anyone with the cluster secret can forge it.
 //
 // Do not rename the fields, because members also exchange announcements as JSON.
 type Announcement struct {
@@ -48,7 +48,8 @@ type Announcement struct {
 	GossipAddr string
 	// Incarnation counts the starts of the process. A higher value means a newer announcement.
 	Incarnation uint64
-	// Stamp counts how often this announcement has changed since the process started. This package fills in the field.
+	// Stamp counts how often this announcement has changed since the process started. This package
+	// fills in the field.
 	Stamp uint64
 	// Version is the Concord version.
 	Version string

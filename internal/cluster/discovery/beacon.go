@@ -21,11 +21,11 @@ import (
 const (
 	beaconMagic  = "CNCD"
 	beaconFormat = 1
-	// beaconNameOffset is where the cluster name field starts in a beacon packet. The first byte of this field is the length of the
-	// name.
+	// beaconNameOffset is where the cluster name field starts in a beacon packet. The first byte of
+	// this field is the length of the name.
 	beaconNameOffset = len(beaconMagic) + 2 + 8
-	// maxBeaconSize is the maximum size of a beacon in bytes. With 48 bytes of IPv6 and UDP headers, a
-	// beacon fits into one packet on every network.
+	// maxBeaconSize is the maximum size of a beacon in bytes. With 48 bytes of IPv6 and UDP
+	// headers, a beacon fits into one packet on every network.
 	maxBeaconSize = beaconNameOffset + 1 + MaxName + 24 + maxAnnouncementSize + 16
 )
 

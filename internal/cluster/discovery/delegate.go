@@ -42,8 +42,8 @@ func (d delegate) LocalState(bool) []byte {
 	return out
 }
 
-// MergeRemoteState learns about other processes from a gossip peer. b is the result of that peer's LocalState: an encoded list of
-// [Announcement] values.
+// MergeRemoteState learns about other processes from a gossip peer. b is the result of that peer's
+// LocalState: an encoded list of [Announcement] values.
 func (d delegate) MergeRemoteState(b []byte, _ bool) {
 	for _, relayed := range decodeState(b) {
 		d.g.receive(relayed)
@@ -52,8 +52,9 @@ func (d delegate) MergeRemoteState(b []byte, _ bool) {
 
 const maxRelayedSize = maxAnnouncementSize + binary.MaxVarintLen64
 
-// appendRelayed appends the announcement of another process to b, together with its age (a uvarint, in milliseconds). The age is the
-// time since anyone last heard directly from that process. It lets an old announcement expire even if processes keep forwarding it.
+// appendRelayed appends the announcement of another process to b, together with its age (a uvarint,
+// in milliseconds). The age is the time since anyone last heard directly from that process. It lets
+// an old announcement expire even if processes keep forwarding it.
 func appendRelayed(b []byte, a Announcement, age time.Duration) []byte {
 	return a.append(binary.AppendUvarint(b, uint64(max(age.Milliseconds(), 0))))
 }
@@ -103,7 +104,8 @@ type gossipBroadcast struct {
 	data []byte
 }
 
-// Name returns the ID of the announced process. memberlist replaces a queued broadcast when a new one has the same name.
+// Name returns the ID of the announced process. memberlist replaces a queued broadcast when a new
+// one has the same name.
 func (m gossipBroadcast) Name() string                          { return fmt.Sprintf("%016x", m.id) }
 func (m gossipBroadcast) Invalidates(memberlist.Broadcast) bool { return false }
 func (m gossipBroadcast) Message() []byte                       { return m.data }

@@ -40,9 +40,11 @@ type Config struct {
 	// Stamp. Discovery calls it before each transmission, from one goroutine at a time. Self must
 	// not call methods of Discovery.
 	Self func() Announcement
-	// Handler is notified when discovery finds another process or detects a [Conflict]. It may be nil.
+	// Handler is notified when discovery finds another process or detects a [Conflict]. It may be
+	// nil.
 	Handler Handler
-	// BeaconKey encrypts and decrypts the multicast packets with which processes find each other. If it is nil, multicast is off.
+	// BeaconKey encrypts and decrypts the multicast packets with which processes find each other.
+	// If it is nil, multicast is off.
 	BeaconKey cipher.AEAD
 	// GossipKeys are the gossip keys, 32 bytes each. The first one encrypts, and all of them
 	// decrypt. If there are none, gossip is off. See [Discovery.SetGossipKeys].
@@ -51,18 +53,19 @@ type Config struct {
 	Multicast Multicast
 	// Gossip configures the gossip address.
 	Gossip Gossip
-	// Seeds configures discovery through known peer addresses. It works only if [Config.Identify] is set.
+	// Seeds configures discovery through known peer addresses. It works only if [Config.Identify]
+	// is set.
 	Seeds Seeds
-	// Identify asks the process at peerAddr to describe itself, over an authenticated connection. It is called concurrently, with a
-	// timeout of 5 s, and must return when ctx ends.
+	// Identify asks the process at peerAddr to describe itself, over an authenticated connection.
+	// It is called concurrently, with a timeout of 5 s, and must return when ctx ends.
 	Identify func(ctx context.Context, peerAddr string) (Announcement, error)
 	// Logger receives a message when a failure starts, changes or ends. The default discards all
 	// messages.
 	Logger *slog.Logger
 }
 
-// Multicast configures how processes find each other with UDP multicast packets. The zero value uses the default multicast groups and
-// port on every active network interface.
+// Multicast configures how processes find each other with UDP multicast packets. The zero value
+// uses the default multicast groups and port on every active network interface.
 type Multicast struct {
 	// Off disables multicast.
 	Off bool
@@ -120,8 +123,9 @@ const (
 	DefaultGossipPort = 7946
 	// DefaultMulticastPort is the UDP port of beacons.
 	DefaultMulticastPort = 2384
-	// DefaultIPv4 is the IPv4 multicast group. It is in the organization-local scope for private use (RFC 2365, section 6.2). Packets
-	// are sent to it with a time to live of 1, so they stay on the local network.
+	// DefaultIPv4 is the IPv4 multicast group. It is in the organization-local scope for private
+	// use (RFC 2365, section 6.2). Packets are sent to it with a time to live of 1, so they stay on
+	// the local network.
 	DefaultIPv4 = "239.192.67.78"
 	// DefaultIPv6 is the IPv6 multicast group: link-local, and transient, so that it needs no
 	// registration (RFC 4291, section 2.7).
@@ -155,15 +159,16 @@ type Process struct {
 	// From is the address of the sender, or the seed address that was queried. It is empty if
 	// another process has relayed the announcement.
 	From string
-	// LastSeen is when the process was last observed by any discovery method, such as multicast or gossip.
+	// LastSeen is when the process was last observed by any discovery method, such as multicast or
+	// gossip.
 	LastSeen time.Time
 }
 
 // Conflict describes two processes that cannot be members of the same cluster.
 type Conflict struct {
 	Kind ConflictKind
-	// A and B are what the two conflicting processes publish about themselves. If the local process is one of the two, A describes the
-	// local process.
+	// A and B are what the two conflicting processes publish about themselves. If the local process
+	// is one of the two, A describes the local process.
 	A, B Announcement
 }
 
@@ -171,11 +176,11 @@ type Conflict struct {
 type ConflictKind string
 
 const (
-	// TwoClusters means that the two processes of a [Conflict] have the same cluster name and secret, but belong to different clusters.
-	// Clusters cannot be merged.
+	// TwoClusters means that the two processes of a [Conflict] have the same cluster name and
+	// secret, but belong to different clusters. Clusters cannot be merged.
 	TwoClusters ConflictKind = "two clusters with the same name and secret"
-	// DuplicateID means that the process in [Conflict.B] has the same ID as this process. The two processes run on the same data
-	// directory, or on copies of it.
+	// DuplicateID means that the process in [Conflict.B] has the same ID as this process. The two
+	// processes run on the same data directory, or on copies of it.
 	DuplicateID ConflictKind = "two processes with the same ID"
 )
 
@@ -238,7 +243,8 @@ func New(cfg Config) (*Discovery, error) {
 	return newDiscovery(cfg, multicastSources, gossipSources, seedSources)
 }
 
-// newDiscovery creates a Discovery. Each function argument sets up one way to find other processes, such as multicast.
+// newDiscovery creates a Discovery. Each function argument sets up one way to find other processes,
+// such as multicast.
 func newDiscovery(cfg Config, kinds ...func(*Discovery) ([]source, error)) (*Discovery, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
@@ -255,8 +261,9 @@ func newDiscovery(cfg Config, kinds ...func(*Discovery) ([]source, error)) (*Dis
 	return d, nil
 }
 
-// Run searches for processes until ctx ends. It returns nil after all its goroutines have ended. This takes up to 0.3 s, because
-// gossip first tells the other processes that this one is leaving. Run may be called once.
+// Run searches for processes until ctx ends. It returns nil after all its goroutines have ended.
+// This takes up to 0.3 s, because gossip first tells the other processes that this one is leaving.
+// Run may be called once.
 func (d *Discovery) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	for _, s := range d.sources {
@@ -267,7 +274,8 @@ func (d *Discovery) Run(ctx context.Context) error {
 	return nil
 }
 
-// The minimum and maximum delay before a failed discovery method, such as gossip, is restarted. Each failure doubles the delay.
+// The minimum and maximum delay before a failed discovery method, such as gossip, is restarted.
+// Each failure doubles the delay.
 const (
 	firstRetry = time.Second
 	lastRetry  = 30 * time.Second
@@ -310,7 +318,8 @@ func (d *Discovery) Processes() []Process { return d.registry.listProcesses() }
 // minutes, ordered by cluster name and address.
 func (d *Discovery) Foreign() []ForeignProcess { return d.registry.listForeign() }
 
-// Problems returns the current failures of multicast, gossip and seed queries, sorted by [Problem.Source] and [Problem.Target].
+// Problems returns the current failures of multicast, gossip and seed queries, sorted by
+// [Problem.Source] and [Problem.Target].
 func (d *Discovery) Problems() []Problem { return d.problems.list() }
 
 // GossipAddr returns the gossip address of this process, as IP:PORT; empty if it does not gossip.

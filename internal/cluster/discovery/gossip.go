@@ -21,10 +21,11 @@ import (
 
 // Timing and limits of gossip.
 const (
-	// joinInterval is the time between two attempts to contact a discovered process that is not a gossip peer yet.
+	// joinInterval is the time between two attempts to contact a discovered process that is not a
+	// gossip peer yet.
 	joinInterval = time.Second
-	// addrCheckInterval is the time between two checks that the gossip address still belongs to this
-	// machine. A process that has no cluster yet uses joinInterval instead.
+	// addrCheckInterval is the time between two checks that the gossip address still belongs to
+	// this machine. A process that has no cluster yet uses joinInterval instead.
 	addrCheckInterval = 10 * time.Second
 	// leaveTimeout limits how long this process waits while it notifies other processes that it is
 	// leaving. The time is enough for one or two gossip rounds of 200 ms. Processes that miss the
@@ -37,7 +38,8 @@ const (
 	maxJoins = 8
 )
 
-// anyIPv4 is the address with which memberlist listens on all addresses, including IPv6 if available.
+// anyIPv4 is the address with which memberlist listens on all addresses, including IPv6 if
+// available.
 const anyIPv4 = "0.0.0.0"
 
 // gossip distributes announcements with hashicorp/memberlist, an implementation of SWIM (Das,
@@ -228,7 +230,8 @@ func (g *gossip) reachableAddrs(port int) ([]netip.AddrPort, error) {
 // config returns the memberlist configuration for a local network.
 func (g *gossip) config(id uint64, addr netip.AddrPort, transport *boundedTransport) *memberlist.Config {
 	cfg := memberlist.DefaultLANConfig()
-	// The random suffix lets this process rejoin with a new address. memberlist rejects a new address for a name that is in use.
+	// The random suffix lets this process rejoin with a new address. memberlist rejects a new
+	// address for a name that is in use.
 	cfg.Name = fmt.Sprintf("%016x-%08x", id, rand.Uint32())
 	cfg.Keyring = g.keys // shared by all sessions, updated by SetGossipKeys
 	cfg.Transport = transport
@@ -262,7 +265,8 @@ func (l debugWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// addrCheckIsDue reports whether it is time to check the gossip address again, given the time since the last check.
+// addrCheckIsDue reports whether it is time to check the gossip address again, given the time since
+// the last check.
 func (g *gossip) addrCheckIsDue(since time.Duration) bool {
 	if since >= addrCheckInterval {
 		return true

@@ -45,8 +45,8 @@ func (p *fakePeers) identify(_ context.Context, addr string) (Announcement, erro
 	return self(), nil
 }
 
-// withGossip sets a gossip key and seed addresses. Each test needs its own key. Otherwise, a process
-// could join another test that reuses the port of a stopped process.
+// withGossip sets a gossip key and seed addresses. Each test needs its own key. Otherwise, a
+// process could join another test that reuses the port of a stopped process.
 func withGossip(p *fakePeers, key byte, seeds ...string) func(*Config) {
 	return func(c *Config) {
 		c.GossipKeys = [][]byte{append(make([]byte, 31), key)}

@@ -34,8 +34,8 @@ type interfaceConn struct {
 	list func() ([]iface, error)
 	note func(target string, err error)
 
-	// joined contains the network interfaces on which the socket has joined the multicast group. Only one goroutine uses this field:
-	// the caller of the methods updateInterfaces and send.
+	// joined contains the network interfaces on which the socket has joined the multicast group.
+	// Only one goroutine uses this field: the caller of the methods updateInterfaces and send.
 	joined []iface
 }
 
@@ -97,8 +97,8 @@ func (s *interfaceConn) updateInterfaces() (added bool) {
 	return added
 }
 
-// usableInterfaces returns the network interfaces on which this process should join the multicast group. The loopback interface comes
-// first.
+// usableInterfaces returns the network interfaces on which this process should join the multicast
+// group. The loopback interface comes first.
 func usableInterfaces(list []iface, v4 bool) []iface {
 	var loopback, out []iface
 	for _, i := range list {
@@ -106,8 +106,8 @@ func usableInterfaces(list []iface, v4 bool) []iface {
 		switch {
 		case !hasAddr || i.Flags&net.FlagUp == 0:
 		case i.Flags&net.FlagLoopback != 0:
-			// IPv4 multicast works on the loopback interface, even though net.FlagMulticast is not set. IPv6 multicast is not needed on
-			// this interface.
+			// IPv4 multicast works on the loopback interface, even though net.FlagMulticast is not
+			// set. IPv6 multicast is not needed on this interface.
 			if v4 {
 				loopback = append(loopback, i)
 			}

@@ -36,8 +36,8 @@ func (d *Discovery) SetGossipKeys(keys [][]byte) error {
 	return setKeys(d.keyring, keys)
 }
 
-// setKeys replaces all keys of the gossip keyring, and makes keys[0] the encryption key. At most one packet is lost during the change.
-// Calls must not be concurrent.
+// setKeys replaces all keys of the gossip keyring, and makes keys[0] the encryption key. At most
+// one packet is lost during the change. Calls must not be concurrent.
 func setKeys(ring *memberlist.Keyring, keys [][]byte) error {
 	wanted := func(k []byte) bool {
 		return slices.ContainsFunc(keys, func(other []byte) bool { return bytes.Equal(k, other) })
@@ -50,8 +50,8 @@ func setKeys(ring *memberlist.Keyring, keys [][]byte) error {
 	if err := ring.UseKey(keys[0]); err != nil {
 		return err
 	}
-	// Always remove the last key. Removing any other key is a data race: memberlist shifts a slice that other goroutines may be
-	// reading.
+	// Always remove the last key. Removing any other key is a data race: memberlist shifts a slice
+	// that other goroutines may be reading.
 	for slices.ContainsFunc(ring.GetKeys(), func(k []byte) bool { return !wanted(k) }) {
 		all := ring.GetKeys()
 		if err := ring.RemoveKey(all[len(all)-1]); err != nil {

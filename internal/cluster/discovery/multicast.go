@@ -16,16 +16,19 @@ import (
 const (
 	// intervalWaiting is the beacon interval of a process that has no cluster yet.
 	intervalWaiting = time.Second
-	// intervalInCluster is the time between a process's multicast announcements (beacons) once it belongs to a cluster.
+	// intervalInCluster is the time between a process's multicast announcements (beacons) once it
+	// belongs to a cluster.
 	intervalInCluster = 10 * time.Second
-	// startQueries is the number of multicast queries that a process sends when it starts. It sends several because packets can be
-	// lost.
+	// startQueries is the number of multicast queries that a process sends when it starts. It sends
+	// several because packets can be lost.
 	startQueries       = 3
 	startQueryInterval = 150 * time.Millisecond
-	// replyInterval is the minimum time between two replies to multicast queries. Replies go to the whole group, so one reply serves
-	// several queries, and a forged query cannot aim replies at a victim.
+	// replyInterval is the minimum time between two replies to multicast queries. Replies go to the
+	// whole group, so one reply serves several queries, and a forged query cannot aim replies at a
+	// victim.
 	replyInterval = 100 * time.Millisecond
-	// foreignReplyInterval replaces replyInterval for queries from processes that lack the cluster secret.
+	// foreignReplyInterval replaces replyInterval for queries from processes that lack the cluster
+	// secret.
 	foreignReplyInterval = time.Second
 	// interfaceCheckInterval is the minimum time between two searches for new network interfaces.
 	interfaceCheckInterval = time.Second
@@ -33,7 +36,8 @@ const (
 
 // groupConn sends and receives packets of a multicast group on all network interfaces.
 type groupConn interface {
-	// updateInterfaces joins the multicast group on each new network interface. It reports whether there was a new interface.
+	// updateInterfaces joins the multicast group on each new network interface. It reports whether
+	// there was a new interface.
 	updateInterfaces() bool
 	send(packet []byte)
 	receive(buf []byte) (n int, from netip.AddrPort, err error)
@@ -52,8 +56,8 @@ type multicast struct {
 	queried, foreignQueried chan struct{} // a beacon requested a response
 }
 
-// multicastSources sets up discovery by multicast, once for IPv4 and once for IPv6. It returns nil if multicast is off or
-// Config.BeaconKey is missing. A [Scan] needs no BeaconKey.
+// multicastSources sets up discovery by multicast, once for IPv4 and once for IPv6. It returns nil
+// if multicast is off or Config.BeaconKey is missing. A [Scan] needs no BeaconKey.
 func multicastSources(d *Discovery) ([]source, error) {
 	cfg := d.cfg.Multicast
 	scanning := d.cfg.Self == nil
@@ -160,7 +164,8 @@ func (m *multicast) sendLoop(ctx context.Context, r groupConn) {
 	}
 }
 
-// interval returns the time until this process sends its next multicast discovery packet. sent is the number of such packets so far.
+// interval returns the time until this process sends its next multicast discovery packet. sent is
+// the number of such packets so far.
 func (m *multicast) interval(sent int) time.Duration {
 	switch {
 	case sent < startQueries:
@@ -226,16 +231,16 @@ func (m *multicast) handlePacket(packet []byte, from netip.AddrPort) {
 	m.requestResponse(p, m.queried)
 }
 
-// requestResponse wakes sendLoop to answer the multicast packet p. It does nothing if p is not a query, or if this process has nothing
-// to announce.
+// requestResponse wakes sendLoop to answer the multicast packet p. It does nothing if p is not a
+// query, or if this process has nothing to announce.
 func (m *multicast) requestResponse(p beacon, wake chan<- struct{}) {
 	if _, announces := m.registry.current(); announces && p.kind != beaconAnnounce {
 		signal(wake)
 	}
 }
 
-// reportForeign records that the multicast packet p comes from a process of another cluster. It ignores packets from processes that
-// only search the network with [Scan].
+// reportForeign records that the multicast packet p comes from a process of another cluster. It
+// ignores packets from processes that only search the network with [Scan].
 func (m *multicast) reportForeign(p beacon, reason ForeignReason, from netip.AddrPort) {
 	if p.cluster != "" && p.kind != beaconAnonymousQuery {
 		id := binary.LittleEndian.AppendUint64(nil, p.instance)

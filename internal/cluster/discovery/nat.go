@@ -9,8 +9,9 @@ import (
 	"strings"
 )
 
-// hypervisorNAT lists the default NAT networks of known hypervisors. The map key is the gateway address. The value is the IP address
-// that every virtual machine in such a network gets. Other machines cannot connect to that address.
+// hypervisorNAT lists the default NAT networks of known hypervisors. The map key is the gateway
+// address. The value is the IP address that every virtual machine in such a network gets. Other
+// machines cannot connect to that address.
 var hypervisorNAT = map[string]string{
 	"10.0.2.2":    "10.0.2.15",    // VirtualBox, and so Vagrant; QEMU
 	"192.168.5.2": "192.168.5.15", // Lima
@@ -22,8 +23,8 @@ func reachableInterfaces() ([]iface, error) {
 	return withoutHypervisorNAT(list, defaultGateway()), err
 }
 
-// withoutHypervisorNAT returns the interfaces at which other machines can reach this virtual machine. It returns the whole list if it
-// finds none, or if there is no hypervisor NAT.
+// withoutHypervisorNAT returns the interfaces at which other machines can reach this virtual
+// machine. It returns the whole list if it finds none, or if there is no hypervisor NAT.
 func withoutHypervisorNAT(list []iface, gateway netip.Addr) []iface {
 	guest, err := netip.ParseAddr(hypervisorNAT[gateway.String()])
 	isNAT := func(i iface) bool { return slices.Contains(i.addrs, guest) }
@@ -31,8 +32,8 @@ func withoutHypervisorNAT(list []iface, gateway netip.Addr) []iface {
 		return list
 	}
 	shared := slices.DeleteFunc(slices.Clone(list), func(i iface) bool {
-		// Keep only Ethernet interfaces, which are recognized by their names. This excludes the bridges of containers, whose address
-		// is the same on every machine.
+		// Keep only Ethernet interfaces, which are recognized by their names. This excludes the
+		// bridges of containers, whose address is the same on every machine.
 		ethernet := strings.HasPrefix(i.Name, "eth") || strings.HasPrefix(i.Name, "en") || strings.HasPrefix(i.Name, "lima")
 		return isNAT(i) || !ethernet || !slices.ContainsFunc(i.addrs, netip.Addr.IsGlobalUnicast)
 	})

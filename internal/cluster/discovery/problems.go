@@ -82,13 +82,15 @@ func (p *problems) report(source, target string, err error) {
 	p.logger.Log(context.Background(), level, "discovery: source failed", append(args, "error", err)...)
 }
 
-// isPermanent reports whether err is a failure that will not end by itself, such as a rejected certificate.
+// isPermanent reports whether err is a failure that will not end by itself, such as a rejected
+// certificate.
 func isPermanent(err error) bool {
 	var lasting interface{ Permanent() bool }
 	return errors.As(err, &lasting) && lasting.Permanent()
 }
 
-// retain deletes the recorded failures of a discovery source whose target (an address or name) is no longer in use.
+// retain deletes the recorded failures of a discovery source whose target (an address or name) is
+// no longer in use.
 func (p *problems) retain(source string, inUse func(target string) bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

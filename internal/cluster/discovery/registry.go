@@ -15,14 +15,16 @@ const (
 	// maxProcesses is the maximum number of processes in the registry. If it is full, a new process
 	// replaces the one with the oldest LastSeen.
 	maxProcesses = 256
-	// maxForeign limits how many processes of other clusters are remembered and logged. Further ones are ignored.
+	// maxForeign limits how many processes of other clusters are remembered and logged. Further
+	// ones are ignored.
 	maxForeign = 64
 	// expireAfter is how long the registry remembers a process after discovery has last seen it.
 	expireAfter = 10 * time.Minute
 )
 
-// registry stores what is known about this process, and about the other processes found by multicast, by gossip or at seed addresses.
-// It queues changes in registry.pending, until registry.dispatch passes them to the [Handler].
+// registry stores what is known about this process, and about the other processes found by
+// multicast, by gossip or at seed addresses. It queues changes in registry.pending, until
+// registry.dispatch passes them to the [Handler].
 type registry struct {
 	// Set by newRegistry, then read only.
 	cluster  string
@@ -33,8 +35,8 @@ type registry struct {
 	// error if the announcement is invalid, and nil if it is valid.
 	reportInvalid func(error)
 	// The onSelfChange callbacks run when the announcement of this process may have changed. The
-	// onNewer callbacks run when another process has a new announcement. All callbacks are set before
-	// Run, run without a lock, and must not block.
+	// onNewer callbacks run when another process has a new announcement. All callbacks are set
+	// before Run, run without a lock, and must not block.
 	onSelfChange []func()
 	onNewer      []func(Announcement, time.Duration)
 
@@ -63,7 +65,8 @@ type (
 	}
 )
 
-// pendingEvents contains the discovered processes and conflicts that registry.dispatch has yet to report to the [Handler].
+// pendingEvents contains the discovered processes and conflicts that registry.dispatch has yet to
+// report to the [Handler].
 type pendingEvents struct {
 	processes map[uint64]bool
 	foreign   map[foreignKey]bool
@@ -83,8 +86,8 @@ func newRegistry(cfg Config, reportInvalid func(error)) *registry {
 	}
 }
 
-// current returns the announcement of this process. If its content has changed, current increments its version number, Stamp. ok is
-// false during a [Scan], which announces nothing.
+// current returns the announcement of this process. If its content has changed, current increments
+// its version number, Stamp. ok is false during a [Scan], which announces nothing.
 func (r *registry) current() (a Announcement, ok bool) {
 	if r.readSelf == nil {
 		return a, false
@@ -120,7 +123,8 @@ func (r *registry) current() (a Announcement, ok bool) {
 // waitsForCluster reports whether this process is not yet part of a cluster.
 func (r *registry) waitsForCluster() bool {
 	a, ok := r.current()
-	// A process that only scans the network has no announcement of its own, and belongs to no cluster.
+	// A process that only scans the network has no announcement of its own, and belongs to no
+	// cluster.
 	return !ok || a.ClusterID == 0
 }
 
@@ -148,8 +152,8 @@ func (r *registry) gossipAddr() string {
 
 // observe stores the announcement of another process, and reports whether it is new.
 //
-// The argument "from" is the address of that process, or empty if a third process has relayed the announcement. The argument "age" is
-// the time since anyone last heard from the process directly.
+// The argument "from" is the address of that process, or empty if a third process has relayed the
+// announcement. The argument "age" is the time since anyone last heard from the process directly.
 func (r *registry) observe(a Announcement, source, from string, age time.Duration) bool {
 	validAge := age >= 0 && age < expireAfter
 	if a.Cluster != r.cluster || a.ID == 0 || !validAge {
@@ -160,11 +164,12 @@ func (r *registry) observe(a Announcement, source, from string, age time.Duratio
 	s := Process{Announcement: a, Source: source, From: from, LastSeen: now.Add(-age)}
 	r.mu.Lock()
 	if announces && a.ID == self.ID {
-		// An announcement with our own ID is normally an echo of one that we sent. It contradicts our current announcement if its
-		// content differs although it is not older.
+		// An announcement with our own ID is normally an echo of one that we sent. It contradicts
+		// our current announcement if its content differs although it is not older.
 		contradicts := !self.newer(a) && !a.SameContent(self)
 		if a.newer(self) || contradicts {
-			// The announcement has our ID, but we never sent it. So a second process is using our data directory, or a copy of it.
+			// The announcement has our ID, but we never sent it. So a second process is using our
+			// data directory, or a copy of it.
 			r.addConflict(Conflict{Kind: DuplicateID, A: self, B: a})
 		}
 		r.mu.Unlock()
@@ -213,7 +218,8 @@ func (r *registry) add(s Process) {
 	r.pending.processes[s.ID] = true
 }
 
-// remove forgets a discovered process, and all [TwoClusters] conflicts that involve it. The caller holds r.mu.
+// remove forgets a discovered process, and all [TwoClusters] conflicts that involve it. The caller
+// holds r.mu.
 func (r *registry) remove(id uint64) {
 	delete(r.processes, id)
 	delete(r.pending.processes, id)
@@ -234,8 +240,8 @@ func (r *registry) removeExpired(now time.Time) {
 	maps.DeleteFunc(r.foreign, func(_ foreignKey, s ForeignProcess) bool { return now.Sub(s.LastSeen) >= expireAfter })
 }
 
-// detectConflicts compares the cluster ID in a received announcement with those of this process and all known processes. It records a
-// conflict if two non-zero IDs differ. mu must be held.
+// detectConflicts compares the cluster ID in a received announcement with those of this process and
+// all known processes. It records a conflict if two non-zero IDs differ. mu must be held.
 func (r *registry) detectConflicts(self, a Announcement) {
 	excludes := func(x Announcement) bool {
 		return x.ClusterID != 0 && a.ClusterID != 0 && x.ClusterID != a.ClusterID
@@ -252,7 +258,8 @@ func (r *registry) detectConflicts(self, a Announcement) {
 	}
 }
 
-// addConflict records that two processes cannot be members of the same cluster, unless this is already known. mu must be held.
+// addConflict records that two processes cannot be members of the same cluster, unless this is
+// already known. mu must be held.
 func (r *registry) addConflict(c Conflict) {
 	key := conflictKey{kind: c.Kind, a: min(c.A.ID, c.B.ID), b: max(c.A.ID, c.B.ID)}
 	if c.Kind == DuplicateID {
@@ -283,8 +290,8 @@ func (r *registry) addForeign(s ForeignProcess, host string) {
 	r.wakeDispatch()
 }
 
-// gossipTargets returns the gossip addresses of the known processes whose IDs are not in "connected". As a side effect, it sets
-// LastSeen of each connected process to the current time.
+// gossipTargets returns the gossip addresses of the known processes whose IDs are not in
+// "connected". As a side effect, it sets LastSeen of each connected process to the current time.
 func (r *registry) gossipTargets(connected map[uint64]bool) (addrs []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -309,7 +316,8 @@ func gossipAddrs(p *Process) []string {
 	if !queriedAsSeed || from.Addr() == announced.Addr() {
 		return []string{p.GossipAddr}
 	}
-	// The announced address may be unreachable from here. Also try the IP address at which the process has answered a query.
+	// The announced address may be unreachable from here. Also try the IP address at which the
+	// process has answered a query.
 	return []string{p.GossipAddr, netip.AddrPortFrom(from.Addr(), announced.Port()).String()}
 }
 
@@ -381,8 +389,8 @@ func (r *registry) takePending() (found []Process, conflicts []Conflict, foreign
 	return found, conflicts, foreign
 }
 
-// listConflicts returns the known pairs of processes that cannot be members of the same cluster. They are sorted by the kind of
-// conflict, then by process IDs.
+// listConflicts returns the known pairs of processes that cannot be members of the same cluster.
+// They are sorted by the kind of conflict, then by process IDs.
 func (r *registry) listConflicts() []Conflict {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -70,7 +70,8 @@ func seedSources(d *Discovery) ([]source, error) {
 	return []source{s}, nil
 }
 
-// SeedsPending reports whether this process is still resolving or contacting its seed addresses for the first time.
+// SeedsPending reports whether this process is still resolving or contacting its seed addresses for
+// the first time.
 func (d *Discovery) SeedsPending() bool {
 	return slices.ContainsFunc(d.sources, func(from source) bool {
 		s, ok := from.(*seeds)
@@ -182,8 +183,8 @@ type seedRound struct {
 	found   map[string]bool // as IP:PORT
 }
 
-// report records the outcome of querying a seed address, resolving a DNS name, or reading the file of seed addresses. A nil err means
-// success.
+// report records the outcome of querying a seed address, resolving a DNS name, or reading the file
+// of seed addresses. A nil err means success.
 func (r *seedRound) report(ctx context.Context, target string, err error) {
 	if ctx.Err() != nil {
 		return // canceled, not failed
@@ -199,8 +200,8 @@ func (r *seedRound) reportLookup(ctx context.Context, target string, err error) 
 	r.mu.Lock()
 	isQueried := r.found[target]
 	r.mu.Unlock()
-	// Do not report the lookup if target is an IP:PORT that is queried directly. Such a lookup always succeeds, which would make an
-	// unreachable address look healthy.
+	// Do not report the lookup if target is an IP:PORT that is queried directly. Such a lookup
+	// always succeeds, which would make an unreachable address look healthy.
 	if !isQueried {
 		r.report(ctx, target, err)
 	}

@@ -22,7 +22,8 @@ type link struct {
 	ends    [2]conn
 }
 
-// conn is one end of a simulated TCP connection (see link), and implements net.Conn. link.mu guards its fields.
+// conn is one end of a simulated TCP connection (see link), and implements net.Conn. link.mu guards
+// its fields.
 type conn struct {
 	link     *link
 	peer     *conn
@@ -42,7 +43,8 @@ type packet struct {
 	arrival time.Time
 }
 
-// newLink returns a simulated connection between two addresses. The first address is the side that dials. n.mu must be held.
+// newLink returns a simulated connection between two addresses. The first address is the side that
+// dials. n.mu must be held.
 func newLink(n *Network, from, to string) *link {
 	l := &link{net: n}
 	l.changed.L = &l.mu
@@ -77,8 +79,8 @@ func (d *deadline) set(at time.Time, wake func()) {
 	}
 }
 
-// receive queues incoming bytes, which become readable after the simulated network delay. The bytes stay in order, even if the delay
-// decreases.
+// receive queues incoming bytes, which become readable after the simulated network delay. The bytes
+// stay in order, even if the delay decreases.
 func (e *conn) receive(b []byte) {
 	e.inbox = append(e.inbox, b...)
 	delay := e.incoming.send(len(b)) + e.link.route.Delay
@@ -91,7 +93,8 @@ func (e *conn) receive(b []byte) {
 	time.AfterFunc(delay, e.wake)
 }
 
-// arrived returns how many bytes at the start of e.inbox can be read, because their simulated network delay has passed.
+// arrived returns how many bytes at the start of e.inbox can be read, because their simulated
+// network delay has passed.
 func (e *conn) arrived() int {
 	for len(e.delayed) > 0 && !time.Now().Before(e.delayed[0].arrival) {
 		e.delayedBytes -= e.delayed[0].bytes
@@ -100,7 +103,8 @@ func (e *conn) arrived() int {
 	return len(e.inbox) - e.delayedBytes
 }
 
-// room returns how many bytes the other end may send to e now, without exceeding the receive buffer or the limit for data in transit.
+// room returns how many bytes the other end may send to e now, without exceeding the receive buffer
+// or the limit for data in transit.
 func (e *conn) room() int {
 	onWire := len(e.inbox) - e.arrived()
 	return min(receiveWindow-len(e.inbox), e.incoming.window(e.link.route.Delay)-onWire)
@@ -149,8 +153,9 @@ func (e *conn) Write(b []byte) (sent int, err error) {
 		case e.write.passed():
 			return sent, e.fail("write", os.ErrDeadlineExceeded)
 		case !l.route.Cut && e.peer.closed && e.arrived() == len(e.inbox):
-			// The peer has closed the connection, and all its data has arrived. EPIPE must not be returned earlier, because gRPC would
-			// then wait for that data in a busy loop. A busy loop stops the test's virtual clock, so the data would never arrive.
+			// The peer has closed the connection, and all its data has arrived. EPIPE must not be
+			// returned earlier, because gRPC would then wait for that data in a busy loop. A busy
+			// loop stops the test's virtual clock, so the data would never arrive.
 			return sent, e.fail("write", syscall.EPIPE)
 		case len(b) == 0:
 			return sent, nil

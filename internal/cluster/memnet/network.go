@@ -1,4 +1,5 @@
-// Package memnet is a network in memory for tests of whole members. It also works in a bubble of testing/synctest.
+// Package memnet is a network in memory for tests of whole members. It also works in a bubble of
+// testing/synctest.
 package memnet
 
 import (
@@ -24,15 +25,17 @@ type Network struct {
 	wires     map[[2]string]*wire // by the addresses of the sender and the receiver
 }
 
-// Route describes the connections that one address opens to another. The zero Route has no fault and no latency.
+// Route describes the connections that one address opens to another. The zero Route has no fault
+// and no latency.
 type Route struct {
-	// Cut blocks all data on this route's connections. If the route from A to B is cut, connections that B opens to A still work, as
-	// with a firewall.
+	// Cut blocks all data on this route's connections. If the route from A to B is cut, connections
+	// that B opens to A still work, as with a firewall.
 	Cut bool
 	// Delay is the latency in each direction.
 	Delay time.Duration
-	// MaxWrite is the size in bytes of the largest write that is delivered; 0 means no limit. After a larger write, the connection
-	// delivers nothing until a route or the partition changes. This imitates TCP on a path that drops large packets.
+	// MaxWrite is the size in bytes of the largest write that is delivered; 0 means no limit. After
+	// a larger write, the connection delivers nothing until a route or the partition changes. This
+	// imitates TCP on a path that drops large packets.
 	MaxWrite int
 }
 
@@ -60,7 +63,8 @@ type listener struct {
 	once   sync.Once
 }
 
-// Listen opens a listener at addr. The caller must first close any previous listener at this address.
+// Listen opens a listener at addr. The caller must first close any previous listener at this
+// address.
 func (n *Network) Listen(addr string) net.Listener {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -74,8 +78,8 @@ func (n *Network) newListener(addr string) *listener {
 	return l
 }
 
-// Again returns a new listener at the address of the closed listener l. A member calls it when it starts a second time within one
-// process.
+// Again returns a new listener at the address of the closed listener l. A member calls it when it
+// starts a second time within one process.
 func (l *listener) Again() (net.Listener, error) {
 	l.net.mu.Lock()
 	defer l.net.mu.Unlock()
@@ -162,8 +166,9 @@ func (n *Network) tryDial(from, to string) (conn net.Conn, changed <-chan struct
 	return &link.ends[0], nil, nil
 }
 
-// Partition splits the network: an address can reach only the addresses in its own group. groups maps
-// each address to the number of its group. All addresses that groups does not contain are in group 0.
+// Partition splits the network: an address can reach only the addresses in its own group. groups
+// maps each address to the number of its group. All addresses that groups does not contain are in
+// group 0.
 func (n *Network) Partition(groups map[string]int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -171,8 +176,8 @@ func (n *Network) Partition(groups map[string]int) {
 	n.updateLinks()
 }
 
-// SetRoute sets the simulated network conditions between two addresses. They apply to all existing and future connections that the
-// first address opens to the second.
+// SetRoute sets the simulated network conditions between two addresses. They apply to all existing
+// and future connections that the first address opens to the second.
 func (n *Network) SetRoute(from, to string, r Route) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -180,7 +185,8 @@ func (n *Network) SetRoute(from, to string, r Route) {
 	n.updateLinks()
 }
 
-// route returns the route from one address to another, which is cut if a partition separates them. n.mu must be held.
+// route returns the route from one address to another, which is cut if a partition separates them.
+// n.mu must be held.
 func (n *Network) route(from, to string) Route {
 	r := n.routes[[2]string{from, to}]
 	if n.group[from] != n.group[to] {
@@ -197,8 +203,8 @@ func (n *Network) updateLinks() {
 	}
 }
 
-// Stop simulates the end of the process at addr: it closes the listener and all connections of that address. No new connection can be
-// opened from addr until Listen is called for it again.
+// Stop simulates the end of the process at addr: it closes the listener and all connections of that
+// address. No new connection can be opened from addr until Listen is called for it again.
 func (n *Network) Stop(addr string) {
 	n.mu.Lock()
 	n.stopped[addr] = true
@@ -226,8 +232,8 @@ func (n *Network) forget(l *link) {
 	delete(n.links, l)
 }
 
-// Describe describes the partition group of addr for the message of a failed test, such as ", in group 1 of a partition". It returns
-// "" if there is no partition.
+// Describe describes the partition group of addr for the message of a failed test, such as ", in
+// group 1 of a partition". It returns "" if there is no partition.
 func (n *Network) Describe(addr string) string {
 	n.mu.Lock()
 	defer n.mu.Unlock()

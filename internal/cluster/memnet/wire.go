@@ -13,8 +13,8 @@ type wire struct {
 	sent int64     // in bytes
 }
 
-// wire returns the bandwidth simulator that all connections from the first address to the second share. It creates the simulator if
-// needed. n.mu must be held.
+// wire returns the bandwidth simulator that all connections from the first address to the second
+// share. It creates the simulator if needed. n.mu must be held.
 func (n *Network) wire(from, to string) *wire {
 	key := [2]string{from, to}
 	if n.wires[key] == nil {
@@ -23,7 +23,8 @@ func (n *Network) wire(from, to string) *wire {
 	return n.wires[key]
 }
 
-// SetBandwidth limits the bytes per second that all connections together carry from one address to another. 0 means no limit.
+// SetBandwidth limits the bytes per second that all connections together carry from one address to
+// another. 0 means no limit.
 func (n *Network) SetBandwidth(from, to string, rate int64) {
 	n.mu.Lock()
 	w := n.wire(from, to)
@@ -45,8 +46,9 @@ func (n *Network) Sent() (bytes int64) {
 	return bytes
 }
 
-// window returns the maximum number of bytes that one connection may have in transit. Like the congestion window of TCP, this limit
-// prevents a large transfer from delaying the other connections for long.
+// window returns the maximum number of bytes that one connection may have in transit. Like the
+// congestion window of TCP, this limit prevents a large transfer from delaying the other
+// connections for long.
 func (w *wire) window(latency time.Duration) int {
 	const queueTime, packetBytes = 50 * time.Millisecond, 1500
 	w.mu.Lock()
@@ -57,7 +59,8 @@ func (w *wire) window(latency time.Duration) int {
 	return packetBytes + int(float64(w.rate)*(latency+queueTime).Seconds())
 }
 
-// send queues the given number of bytes for transmission, and returns the time until the last byte has left the sender.
+// send queues the given number of bytes for transmission, and returns the time until the last byte
+// has left the sender.
 func (w *wire) send(bytes int) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()

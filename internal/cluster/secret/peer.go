@@ -22,8 +22,8 @@ const peerName = "peer.concord.internal"
 // 9999-12-31 means "no expiration" (RFC 5280, section 4.1.2.5).
 var validity = [2]time.Time{time.Unix(0, 0).UTC(), time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)}
 
-// newTLSConfigs returns the TLS configurations for both ends of a peer connection. Both present the given leaf certificate, and trust
-// the CAs in the given pool.
+// newTLSConfigs returns the TLS configurations for both ends of a peer connection. Both present the
+// given leaf certificate, and trust the CAs in the given pool.
 func newTLSConfigs(leaf tls.Certificate, pool *x509.CertPool) (server, client *tls.Config) {
 	base := tls.Config{
 		MinVersion:   tls.VersionTLS13,
@@ -49,8 +49,8 @@ type authority struct {
 	key  ed25519.PrivateKey
 }
 
-// newAuthority derives a certificate authority from seed. All processes with the same cluster secret get the same CA certificate,
-// because Ed25519 signatures are deterministic (RFC 8032).
+// newAuthority derives a certificate authority from seed. All processes with the same cluster
+// secret get the same CA certificate, because Ed25519 signatures are deterministic (RFC 8032).
 func newAuthority(seed []byte) (authority, error) {
 	key := ed25519.NewKeyFromSeed(seed)
 	template := &x509.Certificate{

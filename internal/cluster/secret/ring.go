@@ -146,12 +146,13 @@ func (r *Ring) Gossip() [][]byte {
 	return out
 }
 
-// Beacon returns the cipher for multicast discovery packets. It encrypts with the first secret in r, and decrypts with any of them. The
-// cipher follows later changes of the secrets immediately.
+// Beacon returns the cipher for multicast discovery packets. It encrypts with the first secret in
+// r, and decrypts with any of them. The cipher follows later changes of the secrets immediately.
 func (r *Ring) Beacon() cipher.AEAD { return ringAEAD{ring: r} }
 
-// Server returns the TLS configuration for inbound peer connections; see [Keys.Server]. A peer's certificate may be derived from any
-// cluster secret in the Ring. Changes of the Ring take effect immediately. The caller owns the result.
+// Server returns the TLS configuration for inbound peer connections; see [Keys.Server]. A peer's
+// certificate may be derived from any cluster secret in the Ring. Changes of the Ring take effect
+// immediately. The caller owns the result.
 func (r *Ring) Server() *tls.Config {
 	cfg := r.withFreshCertificate().server.Clone()
 	cfg.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) { return r.withFreshCertificate().server, nil }
@@ -212,8 +213,8 @@ var errUnknownSecret = errors.New("message was not encrypted with a known secret
 
 func (b ringAEAD) Open(dst, nonce, ciphertext, additional []byte) ([]byte, error) {
 	for _, k := range b.ring.current.Load().keys {
-		// A failed decryption may overwrite the spare capacity of dst. So limit the capacity to the length, which makes k.beacon.Open
-		// allocate a new buffer.
+		// A failed decryption may overwrite the spare capacity of dst. So limit the capacity to the
+		// length, which makes k.beacon.Open allocate a new buffer.
 		if out, err := k.beacon.Open(dst[:len(dst):len(dst)], nonce, ciphertext, additional); err == nil {
 			return out, nil
 		}

@@ -31,8 +31,8 @@ var ErrTooShort = errors.New("the cluster secret must have at least 16 bytes")
 // no quoting in files, flags and URLs.
 func New() string { return rand.Text() }
 
-// Keys contains the cryptographic keys that are derived from a cluster's name and one of its secrets. All methods may be called
-// concurrently.
+// Keys contains the cryptographic keys that are derived from a cluster's name and one of its
+// secrets. All methods may be called concurrently.
 type Keys struct {
 	gossip         []byte
 	beacon         cipher.AEAD

@@ -27,9 +27,9 @@
 // process opens. The scope is a checksum of [Config].Scope, or 0. Releases up to 0.4.0 read it
 // as the upper half of the link number, where a constant has no effect.
 //
-// When a receiver accepts a newer link from the same peer, it closes the older one and
-// waits until all its messages are delivered. Therefore messages of one channel are never
-// reordered. A link from another incarnation of the peer is rejected until the older link has ended.
-// That happens at the latest PeerTimeout after its last message. A process that runs on a copy of a
-// member's data directory therefore cannot displace the links of that member.
+// When a receiver accepts a newer link from the same peer, it closes the older one and waits until
+// all its messages are delivered. Therefore messages of one channel are never reordered. A link
+// from another incarnation of the peer is rejected until the older link has ended. That happens at
+// the latest PeerTimeout after its last message. A process that runs on a copy of a member's data
+// directory therefore cannot displace the links of that member.
 package transport

@@ -29,8 +29,9 @@ const (
 	// Minimum and maximum size of the read buffer.
 	minSlab = 4 << 10
 	maxSlab = 256 << 10
-	// trustedLength is the largest frame length for which the whole read buffer is allocated in advance. For a longer frame, the
-	// buffer grows while the payload arrives, so that a wrong length cannot cause a huge allocation.
+	// trustedLength is the largest frame length for which the whole read buffer is allocated in
+	// advance. For a longer frame, the buffer grows while the payload arrives, so that a wrong
+	// length cannot cause a huge allocation.
 	trustedLength = 2 << 20
 )
 
@@ -53,10 +54,11 @@ func frameCRC(head, payload []byte) uint32 {
 type frameReader struct {
 	r   io.Reader
 	max int // maximum payload size
-	// If reuse is true, a returned payload is valid only until the next frame is read. Otherwise the
-	// caller owns the payload.
+	// If reuse is true, a returned payload is valid only until the next frame is read. Otherwise
+	// the caller owns the payload.
 	reuse bool
-	// partial is an optional callback. It is called whenever only a part of a frame has arrived, before the reader waits for the rest.
+	// partial is an optional callback. It is called whenever only a part of a frame has arrived,
+	// before the reader waits for the rest.
 	partial func()
 
 	slab       []byte
@@ -124,10 +126,12 @@ func (f *frameReader) fill(n int) error {
 	return nil
 }
 
-// makeRoom makes space for reading n bytes, and moves the unread bytes to the start of the buffer. A large n can need several calls.
+// makeRoom makes space for reading n bytes, and moves the unread bytes to the start of the buffer.
+// A large n can need several calls.
 func (f *frameReader) makeRoom(n int) {
 	f.size = max(f.size, minSlab)
-	// Grow the buffer only as data arrives, so that a wrong length in a frame header cannot cause a huge allocation.
+	// Grow the buffer only as data arrives, so that a wrong length in a frame header cannot cause a
+	// huge allocation.
 	if n > trustedLength {
 		n = min(n, max(trustedLength, 2*(f.end-f.start)))
 	}

@@ -32,14 +32,14 @@ type hello struct {
 	from, to uint64 // to is 0 in a call
 	// incarnation changes each time the sender's process restarts.
 	//
-	// link identifies the set of three long-lived connections to which this connection belongs. It is 0 if the connection carries only
-	// one stream or call.
+	// link identifies the set of three long-lived connections to which this connection belongs. It
+	// is 0 if the connection carries only one stream or call.
 	incarnation, link uint64
 	scope             uint32 // see scopeChecksum
 }
 
-// scopeChecksum returns the checksum that represents [Config].Scope in the handshake message [hello]. It is 0 only for the empty
-// scope.
+// scopeChecksum returns the checksum that represents [Config].Scope in the handshake message
+// [hello]. It is 0 only for the empty scope.
 func scopeChecksum(scope string) uint32 {
 	if scope == "" {
 		return 0
@@ -76,10 +76,11 @@ const (
 	Busy
 	// Superseded: the dialing member has already opened a newer connection to the same process.
 	Superseded
-	// OtherHistory: the contacted process belongs to a cluster that went through a disaster recovery. The connecting member is not part
-	// of the recovered cluster.
+	// OtherHistory: the contacted process belongs to a cluster that went through a disaster
+	// recovery. The connecting member is not part of the recovered cluster.
 	OtherHistory
-	// OtherScope: the two processes differ in [Config].Scope, the label that tells a cluster apart from a copy of it.
+	// OtherScope: the two processes differ in [Config].Scope, the label that tells a cluster apart
+	// from a copy of it.
 	OtherScope
 	// IDInUse: another process is still connected with the same member ID as the dialing member.
 	IDInUse
@@ -196,7 +197,8 @@ func readHello(r io.Reader) (h hello, known bool, err error) {
 	return h, true, nil
 }
 
-// hasValidChecksum reports whether the last four bytes of a handshake message are the checksum of all previous bytes.
+// hasValidChecksum reports whether the last four bytes of a handshake message are the checksum of
+// all previous bytes.
 func hasValidChecksum(message []byte) bool {
 	end := len(message) - 4
 	return crc32.Checksum(message[:end], castagnoli) == binary.LittleEndian.Uint32(message[end:])

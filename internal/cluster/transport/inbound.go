@@ -131,8 +131,8 @@ func (t *Transport) acceptHandshake(conn net.Conn) (h hello, l *inboundLink, err
 }
 
 const (
-	// logInterval is the minimum time between two messages about the same problem. A limit is necessary
-	// because other processes retry forever.
+	// logInterval is the minimum time between two messages about the same problem. A limit is
+	// necessary because other processes retry forever.
 	logInterval = 10 * time.Minute
 	// maxLogged is the maximum number of logged problems that the transport remembers. It remembers
 	// them so that it can recognize a repeated problem.
@@ -154,8 +154,8 @@ func (t *Transport) logLevel(problem string) slog.Level {
 	return slog.LevelWarn
 }
 
-// rejectionLogLevel returns the level at which a rejected connection is logged. The level is Debug for
-// repetitions, and for reasons that are normal during a start or a reconnection.
+// rejectionLogLevel returns the level at which a rejected connection is logged. The level is Debug
+// for repetitions, and for reasons that are normal during a start or a reconnection.
 func (t *Transport) rejectionLogLevel(h hello, reason RejectReason) slog.Level {
 	switch reason {
 	case NoCluster, Self, Superseded, OtherHistory, IDInUse:
@@ -164,8 +164,8 @@ func (t *Transport) rejectionLogLevel(h hello, reason RejectReason) slog.Level {
 	return t.logLevel(fmt.Sprint(h.from, reason))
 }
 
-// handshakeLogLevel returns the level at which a failed handshake is logged. Connections that the other
-// side closes early are normal: load balancers and health checks cause them.
+// handshakeLogLevel returns the level at which a failed handshake is logged. Connections that the
+// other side closes early are normal: load balancers and health checks cause them.
 func (t *Transport) handshakeLogLevel(from string, err error) slog.Level {
 	if host, _, splitErr := net.SplitHostPort(from); splitErr == nil {
 		from = host

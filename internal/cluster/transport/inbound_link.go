@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// joinLink adds an inbound connection to its peer's set of connections ([inboundLink]), which it creates if needed. mu must be held.
+// joinLink adds an inbound connection to its peer's set of connections ([inboundLink]), which it
+// creates if needed. mu must be held.
 func (t *Transport) joinLink(conn net.Conn, h hello) (*inboundLink, RejectReason) {
 	l := t.inbound[h.from]
 	if l != nil && l.incarnation == h.incarnation {
@@ -55,36 +56,37 @@ type inboundLink struct {
 	previousDone        <-chan struct{} // closed when the previous link has ended; nil if there was none
 	done                chan struct{}   // closed after the last message was delivered
 
-	// lastUsed is the sequence number of the newest [inboundLink] on which this peer has sent a message or ping, or 0 if there is none.
+	// lastUsed is the sequence number of the newest [inboundLink] on which this peer has sent a
+	// message or ping, or 0 if there is none.
 	lastUsed atomic.Uint64
 
 	// Guarded by t.mu.
 	conns  [channels]net.Conn
 	active int  // number of open connections
 	closed bool // after a failure, after RemovePeer, or replaced by a newer link
-	// contested is set if a second process tries to connect with this peer's member ID. It is the time of the first rejected attempt,
-	// or zero.
+	// contested is set if a second process tries to connect with this peer's member ID. It is the
+	// time of the first rejected attempt, or zero.
 	contested time.Time
 }
 
-// excludes reports whether the handshake h must be rejected, because it comes from a second process with the same member ID as the
-// peer of l. If both processes were accepted, their links would replace each other again and again, which causes elections. t.mu must
-// be held.
+// excludes reports whether the handshake h must be rejected, because it comes from a second process
+// with the same member ID as the peer of l. If both processes were accepted, their links would
+// replace each other again and again, which causes elections. t.mu must be held.
 //
-// The result is false while l has no Control connection. Only that connection has a timeout, so without it l could stay open forever
-// after its process has died, and block the restarted peer.
+// The result is false while l has no Control connection. Only that connection has a timeout, so
+// without it l could stay open forever after its process has died, and block the restarted peer.
 func (l *inboundLink) excludes(h hello) bool {
 	return l.incarnation != h.incarnation && !l.closed && l.conns[Control] != nil
 }
 
-// recordRival notes that a second process has tried to connect with this peer's member ID. It logs a warning if that keeps happening.
-// t.mu must be held.
+// recordRival notes that a second process has tried to connect with this peer's member ID. It logs
+// a warning if that keeps happening. t.mu must be held.
 func (l *inboundLink) recordRival(conn net.Conn) {
 	if l.contested.IsZero() {
 		l.contested = time.Now()
 	}
-	// Wait for two peer timeouts before warning that two processes use the same member ID. A peer that has merely restarted looks the
-	// same until its old connections time out.
+	// Wait for two peer timeouts before warning that two processes use the same member ID. A peer
+	// that has merely restarted looks the same until its old connections time out.
 	if time.Since(l.contested) <= 2*l.t.cfg.PeerTimeout {
 		return
 	}
@@ -123,8 +125,8 @@ func (l *inboundLink) serve(conn net.Conn, ch Channel) error {
 // connections in l have ended.
 //
 // If this member has received no message and no ping on l, the link was only a failed attempt to
-// connect. connEnded does not report such a link as lost. There is one exception: if this member has
-// closed a working link in order to accept l, connEnded reports the loss of that working link.
+// connect. connEnded does not report such a link as lost. There is one exception: if this member
+// has closed a working link in order to accept l, connEnded reports the loss of that working link.
 func (l *inboundLink) connEnded() {
 	t := l.t
 	t.mu.Lock()

@@ -45,8 +45,8 @@ type pausingConn struct {
 	resume <-chan struct{}
 }
 
-// SetDeadline with a zero time is the last step of the handshake. This call blocks until the channel
-// resume is closed.
+// SetDeadline with a zero time is the last step of the handshake. This call blocks until the
+// channel resume is closed.
 func (c pausingConn) SetDeadline(deadline time.Time) error {
 	err := c.Conn.SetDeadline(deadline)
 	if deadline.IsZero() {
@@ -207,8 +207,9 @@ func TestLossWithoutOutboundLink(t *testing.T) {
 	})
 }
 
-// abandonLink simulates a failed attempt of member b to connect to member a. Member b opens the given
-// number of connections, completes their handshakes, and closes them without sending any message.
+// abandonLink simulates a failed attempt of member b to connect to member a. Member b opens the
+// given number of connections, completes their handshakes, and closes them without sending any
+// message.
 func abandonLink(t *testing.T, a, b *node, connections uint8) {
 	t.Helper()
 	h := b.hello(a.cfg.ID)
@@ -227,7 +228,8 @@ func abandonLink(t *testing.T, a, b *node, connections uint8) {
 	synctest.Wait()
 }
 
-// Member b tries to connect to member a and fails. No message was lost, so member a must not call PeerDown.
+// Member b tries to connect to member a and fails. No message was lost, so member a must not call
+// PeerDown.
 func TestFailedAttemptOfPeerIsNotALoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := newMemory()
@@ -241,8 +243,8 @@ func TestFailedAttemptOfPeerIsNotALoss(t *testing.T) {
 	})
 }
 
-// Member b has a working link to member a, and fails to open a second one. Member a closes the working
-// link when the second link begins, so member a must call PeerDown.
+// Member b has a working link to member a, and fails to open a second one. Member a closes the
+// working link when the second link begins, so member a must call PeerDown.
 func TestFailedReplacementOfLinkIsALoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := newMemory()

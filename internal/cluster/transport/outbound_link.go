@@ -122,7 +122,8 @@ func (l *outboundLink) pingOn(ch Channel) {
 // readPongs reads the peer's responses to pings until an error occurs.
 func (l *outboundLink) readPongs(conn net.Conn, ch Channel) error {
 	r := frameReader{r: conn, max: 8, reuse: true}
-	// Only the Control connection is pinged regularly, so silence on the other connections is not an error.
+	// Only the Control connection is pinged regularly, so silence on the other connections is not
+	// an error.
 	if ch == Control {
 		r.r = newTimeoutConn(conn, l.p.t.cfg.PeerTimeout)
 	}

@@ -18,9 +18,9 @@ import (
 const (
 	firstRetry = 50 * time.Millisecond
 	lastRetry  = time.Second
-	// minDialTimeout limits the time to open a connection. TCP resends a lost SYN packet only after 1,
-	// 3 and 7 s (RFC 6298). The timeout is short, because a new attempt succeeds sooner than these
-	// retransmissions.
+	// minDialTimeout limits the time to open a connection. TCP resends a lost SYN packet only after
+	// 1, 3 and 7 s (RFC 6298). The timeout is short, because a new attempt succeeds sooner than
+	// these retransmissions.
 	minDialTimeout  = time.Second
 	maxLoggedErrors = 32
 )
@@ -264,16 +264,17 @@ func (p *peer) reportUp(l *outboundLink) {
 	if p.link.Load() != l || p.reportedUp {
 		return // the link was lost again, or this was reported before
 	}
-	// Report the peer as up only if the link was opened, or has answered a ping, since the connection to the peer was last lost. Any
-	// other link may be broken too.
+	// Report the peer as up only if the link was opened, or has answered a ping, since the
+	// connection to the peer was last lost. Any other link may be broken too.
 	if l.opened > p.lastLoss || l.lastPonged[Control].Load() >= int64(p.lastLossAt) {
 		p.reportedUp = true
 		p.t.cfg.Handler.PeerUp(p.id)
 	}
 }
 
-// reportDown reports to the handler that the connection to the peer was lost. The parameters describe
-// the failed link: incarnation identifies the peer process, and opened is the link's sequence number.
+// reportDown reports to the handler that the connection to the peer was lost. The parameters
+// describe the failed link: incarnation identifies the peer process, and opened is the link's
+// sequence number.
 //
 // When a peer stops, both the inbound and the outbound link fail, and each calls reportDown. On a
 // busy machine, the second call can come much later. reportDown therefore ignores a call if:

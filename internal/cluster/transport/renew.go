@@ -10,10 +10,11 @@ import (
 
 // Timing of link renewal.
 const (
-	// renewRetry is the delay before the next attempt if [Transport.Renew] has failed to replace the connections to a peer.
+	// renewRetry is the delay before the next attempt if [Transport.Renew] has failed to replace
+	// the connections to a peer.
 	renewRetry = 2 * time.Second
-	// drainTimeout applies when the connections to a peer are replaced. It limits the wait for the peer to read the last messages on
-	// the old connections.
+	// drainTimeout applies when the connections to a peer are replaced. It limits the wait for the
+	// peer to read the last messages on the old connections.
 	drainTimeout = time.Second
 )
 
@@ -33,9 +34,11 @@ func (t *Transport) Renew() {
 	}
 }
 
-// renewLink replaces the link l by a link with new connections. The caller must call serve() on the returned link.
+// renewLink replaces the link l by a link with new connections. The caller must call serve() on the
+// returned link.
 //
-// The result is nil after a failure. If dialing fails, l remains in use. If the handshake fails, l is closed too.
+// The result is nil after a failure. If dialing fails, l remains in use. If the handshake fails, l
+// is closed too.
 func (p *peer) renewLink(l *outboundLink) *outboundLink {
 	ctx, cancel := context.WithTimeout(p.ctx, p.t.cfg.HandshakeTimeout)
 	defer cancel()
@@ -152,7 +155,8 @@ func (l *outboundLink) drain(ctx context.Context) {
 	}
 }
 
-// allPongedSince reports whether each connection has received the response to a ping that was sent at or after the time t.
+// allPongedSince reports whether each connection has received the response to a ping that was sent
+// at or after the time t.
 func (l *outboundLink) allPongedSince(t time.Duration) bool {
 	for ch := range l.lastPonged {
 		if l.lastPonged[ch].Load() < int64(t) {

@@ -15,14 +15,16 @@ import (
 
 const (
 	maxStreamFrame = 256 << 10
-	// streamFrame is the size in bytes of the data frames that a stream sends. A stream times out unless at least one such frame is
-	// transmitted per StreamTimeout.
+	// streamFrame is the size in bytes of the data frames that a stream sends. A stream times out
+	// unless at least one such frame is transmitted per StreamTimeout.
 	streamFrame = 32 << 10
 	// maxErrorText is the maximum size of an error text. Longer texts are truncated.
 	maxErrorText = 4 << 10
-	// closeTimeout is how long either side waits for a final response to be delivered before it closes the connection.
+	// closeTimeout is how long either side waits for a final response to be delivered before it
+	// closes the connection.
 	closeTimeout = time.Second
-	// maxStreamDelay caps the backoff of SendStream. After a failure, SendStream can sleep up to this long before it returns the error.
+	// maxStreamDelay caps the backoff of SendStream. After a failure, SendStream can sleep up to
+	// this long before it returns the error.
 	maxStreamDelay = 30 * time.Second
 )
 
@@ -43,9 +45,10 @@ var errUnread = errors.New("transport: the handler did not read the whole stream
 // StreamTimeout. Writes then also return an error. After all data was sent, only ctx
 // limits how long ReceiveStream may take.
 //
-// After a RemoteError or an error of write, SendStream returns only after a pause, which doubles with each such
-// failure in a row. A peer with a full disk would otherwise receive the same snapshot again and again. The pause
-// comes after the failure and not before the next stream, so that the caller can then check whether a stream is still needed.
+// After a RemoteError or an error of write, SendStream returns only after a pause, which doubles
+// with each such failure in a row. A peer with a full disk would otherwise receive the same
+// snapshot again and again. The pause comes after the failure and not before the next stream, so
+// that the caller can then check whether a stream is still needed.
 func (t *Transport) SendStream(ctx context.Context, to uint64, header []byte, write func(io.Writer) error) error {
 	p := t.findPeer(to)
 	switch {
@@ -188,7 +191,8 @@ func readResponse(conn net.Conn, limit int) ([]byte, error) {
 	}
 }
 
-// writeResponse answers a request from another process. It sends the response or, if err is not nil, the text of err.
+// writeResponse answers a request from another process. It sends the response or, if err is not
+// nil, the text of err.
 func writeResponse(conn net.Conn, response []byte, err error) error {
 	if err != nil {
 		text := err.Error()

@@ -48,8 +48,9 @@ type Handler interface {
 	// up. The handler owns payload. A small payload can share a buffer of up to 256 KiB with
 	// others, so copy it if you keep it for a long time.
 	Receive(from uint64, ch Channel, payload []byte)
-	// ReceiveStream handles a stream from a peer. If it returns an error, the peer receives that error. r returns io.EOF only after all
-	// data was read. The handler owns the argument "header", and may keep it.
+	// ReceiveStream handles a stream from a peer. If it returns an error, the peer receives that
+	// error. r returns io.EOF only after all data was read. The handler owns the argument "header",
+	// and may keep it.
 	ReceiveStream(from uint64, header []byte, r io.Reader) error
 	// ReceiveCall handles a call. The parameter from is the network address of the caller, which is
 	// not necessarily a member of the cluster. If ReceiveCall returns an error, the text of the
@@ -74,11 +75,13 @@ type Handler interface {
 
 // Config configures a Transport. ID, Listener, Dial and Handler are required.
 type Config struct {
-	// ID is the ID of this member, never 0. Cluster is the ID of its cluster. If Cluster is 0, the transport handles only single requests
-	// (see [Transport.Call]) until SetCluster sets a cluster ID.
+	// ID is the ID of this member, never 0. Cluster is the ID of its cluster. If Cluster is 0, the
+	// transport handles only single requests (see [Transport.Call]) until SetCluster sets a cluster
+	// ID.
 	ID, Cluster uint64
-	// Scope is a label that distinguishes a cluster from a copy of it, which has the same IDs and keys. Two processes with different
-	// scopes reject all connections from each other. A process with an empty scope can connect to any scope.
+	// Scope is a label that distinguishes a cluster from a copy of it, which has the same IDs and
+	// keys. Two processes with different scopes reject all connections from each other. A process
+	// with an empty scope can connect to any scope.
 	Scope string
 	// Listener accepts connections. Run closes it.
 	Listener net.Listener
@@ -104,13 +107,15 @@ type Config struct {
 	// MaxMessage is the maximum message size in bytes. The default of 72 MiB is enough for a
 	// request of 64 MiB with its keys and headers.
 	MaxMessage int
-	// MaxCall is the maximum size in bytes of the request and of the response of [Transport.Call]. It also limits the header of a stream.
-	// The default is 1 MiB.
+	// MaxCall is the maximum size in bytes of the request and of the response of [Transport.Call].
+	// It also limits the header of a stream. The default is 1 MiB.
 	MaxCall int
-	// QueueBytes is the maximum size of each send queue for the channels Append and Bulk (one queue per peer and channel). The limit
-	// for Control is a sixteenth of QueueBytes. An empty queue accepts one message of any allowed size. The default is MaxMessage plus
-	// 48 MiB, so that the queue can hold the largest message in addition to the entries that Raft has sent without an acknowledgement.
-	// Otherwise, the message would be dropped, and Raft would send all these entries again.
+	// QueueBytes is the maximum size of each send queue for the channels Append and Bulk (one queue
+	// per peer and channel). The limit for Control is a sixteenth of QueueBytes. An empty queue
+	// accepts one message of any allowed size. The default is MaxMessage plus 48 MiB, so that the
+	// queue can hold the largest message in addition to the entries that Raft has sent without an
+	// acknowledgement. Otherwise, the message would be dropped, and Raft would send all these
+	// entries again.
 	QueueBytes int
 	// MaxPeers is the maximum number of members with inbound connections; default 128. Members that
 	// SetPeer has added are always accepted.
@@ -309,10 +314,11 @@ func (t *Transport) RemovePeer(id uint64) {
 	t.closeInbound(id)
 }
 
-// Separate makes the transport reject the given members, and all unknown members. Use it after a disaster recovery, because the old
-// cluster may still run with the same cluster ID.
+// Separate makes the transport reject the given members, and all unknown members. Use it after a
+// disaster recovery, because the old cluster may still run with the same cluster ID.
 //
-// Rejected members receive [OtherHistory] rather than [Removed], so that they do not think that their own cluster has removed them.
+// Rejected members receive [OtherHistory] rather than [Removed], so that they do not think that
+// their own cluster has removed them.
 func (t *Transport) Separate(removed []uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -324,13 +330,14 @@ func (t *Transport) Separate(removed []uint64) {
 	}
 }
 
-// inOtherHistory reports whether a disaster recovery has left the given member out of this cluster; see [Transport.Separate]. mu must
-// be held.
+// inOtherHistory reports whether a disaster recovery has left the given member out of this cluster;
+// see [Transport.Separate]. mu must be held.
 func (t *Transport) inOtherHistory(id uint64) bool {
 	if len(t.separated) == 0 {
 		return false
 	}
-	// After a disaster recovery, assume that an unknown member belongs to the old cluster, which may still be running.
+	// After a disaster recovery, assume that an unknown member belongs to the old cluster, which
+	// may still be running.
 	unknown := !t.removed[id] && t.findPeer(id) == nil
 	return unknown || slices.Contains(t.separated, id)
 }
@@ -379,19 +386,19 @@ type PeerStatus struct {
 	Inbound bool
 	// RoundTrip is the last measured round-trip time; 0 if there is none.
 	RoundTrip time.Duration
-	// Distance is a smoothed round-trip time. It follows a lower measurement immediately, but rises only gradually after higher
-	// measurements, so that a busy peer does not appear to be far away.
+	// Distance is a smoothed round-trip time. It follows a lower measurement immediately, but rises
+	// only gradually after higher measurements, so that a busy peer does not appear to be far away.
 	Distance time.Duration
-	// Silent is the time since the last response of the peer. If the peer has never responded, it is the time since the peer was
-	// added.
+	// Silent is the time since the last response of the peer. If the peer has never responded, it
+	// is the time since the peer was added.
 	Silent time.Duration
 	// Queued is the number of bytes in the send queue of each Channel.
 	Queued [channels]int64
 	// Dropped is the number of messages that Send has dropped. DroppedControl counts only those on
 	// the Control channel.
 	Dropped, DroppedControl uint64
-	// Sent and Received count the bytes of the messages exchanged with this peer. They exclude TLS overhead, data streams such as
-	// snapshots, and request-response calls.
+	// Sent and Received count the bytes of the messages exchanged with this peer. They exclude TLS
+	// overhead, data streams such as snapshots, and request-response calls.
 	Sent, Received uint64
 	// Err is the error of the last attempt to connect, or nil.
 	Err error
@@ -413,8 +420,8 @@ func (t *Transport) Peers() []PeerStatus {
 	return out
 }
 
-// Receiving reports whether a part of a large message from the given peer has arrived on the Append channel during the last period of
-// length d.
+// Receiving reports whether a part of a large message from the given peer has arrived on the Append
+// channel during the last period of length d.
 func (t *Transport) Receiving(from uint64, d time.Duration) bool {
 	p := t.findPeer(from)
 	return p != nil && p.lastPart.Load() != 0 && t.now()-time.Duration(p.lastPart.Load()) < d

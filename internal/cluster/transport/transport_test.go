@@ -153,7 +153,8 @@ func TestQueueLimit(t *testing.T) {
 	}
 }
 
-// Raft has up to 16 MiB of entries in flight. If the queue dropped a message behind them, Raft would send them all again.
+// Raft has up to 16 MiB of entries in flight. If the queue dropped a message behind them, Raft
+// would send them all again.
 func TestLargestMessageFitsBehindEntriesInFlight(t *testing.T) {
 	cfg := Config{}.withDefaults()
 	q := newSendQueue(cfg.queueBytes(Append), nil)
@@ -251,7 +252,8 @@ func TestDialerChecksWelcome(t *testing.T) {
 	}
 }
 
-// A pod of a copy can get the previous IP address of a pod of the original. Older programs have no scope.
+// A pod of a copy can get the previous IP address of a pod of the original. Older programs have no
+// scope.
 func TestScopes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, c := range []struct {
@@ -531,7 +533,8 @@ func TestRunEndsWithItsListener(t *testing.T) {
 	}
 }
 
-// slowListener closes as the listeners of package net do: Accept and a second Close return before the first Close.
+// slowListener closes as the listeners of package net do: Accept and a second Close return before
+// the first Close.
 type slowListener struct {
 	net.Listener
 	closing        chan struct{}

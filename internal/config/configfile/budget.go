@@ -6,16 +6,20 @@ import (
 	"io"
 )
 
-// These limits keep a small configuration file from expanding to more data than fits into memory. A file expands in two ways: YAML
-// aliases repeat values, and each nested key repeats the names of its parents.
+// These limits keep a small configuration file from expanding to more data than fits into memory. A
+// file expands in two ways: YAML aliases repeat values, and each nested key repeats the names of
+// its parents.
 const (
-	// MaxBytes is the maximum size of a configuration input, such as a file. The value equals gRPC's size limit for a request.
+	// MaxBytes is the maximum size of a configuration input, such as a file. The value equals
+	// gRPC's size limit for a request.
 	MaxBytes = 1<<31 - 1
 	// MaxValues is the maximum number of values in a file, and of files in a directory.
 	MaxValues = 1_000_000
-	// maxDepth is the maximum nesting depth of maps and lists. The parser libraries have the same limit.
+	// maxDepth is the maximum nesting depth of maps and lists. The parser libraries have the same
+	// limit.
 	maxDepth = 10_000
-	// The keys and values that a file produces may have at most baseBytes + expansion * (size of the file) bytes in total.
+	// The keys and values that a file produces may have at most baseBytes + expansion * (size of
+	// the file) bytes in total.
 	baseBytes, expansion = 128 << 20, 8
 )
 
@@ -30,8 +34,8 @@ func ReadAll(r io.Reader, limit int64) ([]byte, error) {
 	return data, err
 }
 
-// budget limits how far a configuration file can expand, for example through YAML aliases. It counts the resulting values and their
-// bytes.
+// budget limits how far a configuration file can expand, for example through YAML aliases. It
+// counts the resulting values and their bytes.
 type budget struct {
 	values          int
 	bytes, maxBytes int64
@@ -59,8 +63,8 @@ func checkDepth(line, depth int) error {
 	return nil
 }
 
-// measure charges the budget for the keys and values that a parsed node will produce. keyBytes is the length of the node's key, or -1
-// inside a list.
+// measure charges the budget for the keys and values that a parsed node will produce. keyBytes is
+// the length of the node's key, or -1 inside a list.
 func (b *budget) measure(n *node, keyBytes, depth int) error {
 	size := len(n.text)
 	if keyBytes < 0 {

@@ -11,7 +11,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
-// repeat returns the texts for the numbers from 1 to n. In format, %[1]d is the number and %[2]d the previous one.
+// repeat returns the texts for the numbers from 1 to n. In format, %[1]d is the number and %[2]d
+// the previous one.
 func repeat(format string, n int) string {
 	var b strings.Builder
 	for i := 1; i <= n; i++ {

@@ -1,5 +1,6 @@
-// Package configfile reads and writes configurations in YAML, JSON, TOML, .env and .properties files, with one key per leaf.
-// If the package reads a file that it has written, the result contains exactly the same keys and values.
+// Package configfile reads and writes configurations in YAML, JSON, TOML, .env and .properties
+// files, with one key per leaf. If the package reads a file that it has written, the result
+// contains exactly the same keys and values.
 package configfile
 
 import (
@@ -18,22 +19,26 @@ import (
 type Entry struct {
 	Key   string
 	Value []byte
-	// Source is the position of the entry in the input, for error messages: a path, or a line number.
+	// Source is the position of the entry in the input, for error messages: a path, or a line
+	// number.
 	Source string
 	// Null is true if the file contains null or no value. Value is then empty.
 	Null bool
-	// List is true if this entry's value is a list in the configuration file. Value then contains the list as JSON.
+	// List is true if this entry's value is a list in the configuration file. Value then contains
+	// the list as JSON.
 	List bool
-	// Text is true if the file gives the value the type string, as with "80" instead of 80 in JSON. It is false for file formats
-	// without types.
+	// Text is true if the file gives the value the type string, as with "80" instead of 80 in JSON.
+	// It is false for file formats without types.
 	Text bool
 	// Path is nil unless the format has nested maps.
 	Path *Path
 
-	// outline, if set, is a variant of Key that [Merge] splits at slashes to find the nested maps. In it, a single name such as
-	// "/api/v1" is written as ".api.v1", so that the name is not split.
+	// outline, if set, is a variant of Key that [Merge] splits at slashes to find the nested maps.
+	// In it, a single name such as "/api/v1" is written as ".api.v1", so that the name is not
+	// split.
 	outline string
-	// typed is the value as a boolean, number or list. If it is set, [Encode] writes it instead of the string value; see [WithTypes].
+	// typed is the value as a boolean, number or list. If it is set, [Encode] writes it instead of
+	// the string value; see [WithTypes].
 	typed *typedValue
 }
 
@@ -58,12 +63,13 @@ type File struct {
 	Entries []Entry
 	// EmptyMaps contains the paths of the empty maps in the file. An empty map produces no entry.
 	EmptyMaps []*Path
-	// Warnings describes the parts of the file that are not stored in any key, although the author probably expects them to be. Each
-	// warning starts with its line number.
+	// Warnings describes the parts of the file that are not stored in any key, although the author
+	// probably expects them to be. Each warning starts with its line number.
 	Warnings []string
 }
 
-// FormatOf returns the format of a file by its name, or an error if the name has no known extension.
+// FormatOf returns the format of a file by its name, or an error if the name has no known
+// extension.
 func FormatOf(path string) (Format, error) {
 	name := strings.ToLower(filepath.Base(path))
 	switch ext := strings.TrimPrefix(filepath.Ext(name), "."); {
@@ -81,16 +87,19 @@ func FormatOf(path string) (Format, error) {
 	return "", fmt.Errorf("%s has no known format: the name must end with .yaml, .yml, .json, .jsonc, .toml, .env or .properties", path)
 }
 
-// Document is one document in a configuration file. Only YAML and .properties files can contain several documents.
+// Document is one document in a configuration file. Only YAML and .properties files can contain
+// several documents.
 type Document struct {
 	File
-	// Line is the line of the file at which the document starts. It is 0 if the document was read from a directory.
+	// Line is the line of the file at which the document starts. It is 0 if the document was read
+	// from a directory.
 	Line int
 }
 
-// Parse converts the content of a configuration file with one document to entries, one for each leaf of its nested
-// maps. The key of an entry is the path to the leaf, with "/" between the names.
-// docs/reference/input-files.md describes how values are converted. An error contains the line number.
+// Parse converts the content of a configuration file with one document to entries, one for each
+// leaf of its nested maps. The key of an entry is the path to the leaf, with "/" between the names.
+// docs/reference/input-files.md describes how values are converted. An error contains the line
+// number.
 func Parse(format Format, data []byte) (File, error) {
 	documents, err := ParseDocuments(format, data)
 	switch {
@@ -106,8 +115,8 @@ func secondDocumentError(line int) error {
 	return fmt.Errorf("line %d: a second document starts here; the file can contain only one", line)
 }
 
-// ParseDocuments is like [Parse] for a file that can contain several documents, as YAML does with "---". It returns all non-empty
-// documents.
+// ParseDocuments is like [Parse] for a file that can contain several documents, as YAML does with
+// "---". It returns all non-empty documents.
 func ParseDocuments(format Format, data []byte) (documents []Document, _ error) {
 	text, err := DecodeText(data)
 	switch {
@@ -137,14 +146,15 @@ func ParseDocuments(format Format, data []byte) (documents []Document, _ error) 
 	return documents, nil
 }
 
-// tree is one parsed document of a configuration file. The field line is the line number at which the document starts.
+// tree is one parsed document of a configuration file. The field line is the line number at which
+// the document starts.
 type tree struct {
 	root *node
 	line int
 }
 
-// parseTrees returns the documents that are not empty. It fails if they together exceed the size limits, counting each YAML alias as a copy
-// of its value.
+// parseTrees returns the documents that are not empty. It fails if they together exceed the size
+// limits, counting each YAML alias as a copy of its value.
 func parseTrees(format Format, text string) (trees []tree, err error) {
 	switch parse := map[Format]func(string) (*node, error){JSON: parseJSON, TOML: parseTOML}[format]; {
 	case format == YAML:
@@ -166,7 +176,8 @@ func parseTrees(format Format, text string) (trees []tree, err error) {
 	return trees, err
 }
 
-// DecodeText returns the content of a text file in UTF-8, or an error with the line that is not text.
+// DecodeText returns the content of a text file in UTF-8, or an error with the line that is not
+// text.
 func DecodeText(data []byte) (string, error) {
 	if line, broken := textfile.BrokenUTF16(data); broken {
 		return "", fmt.Errorf("line %d: the line contains an incomplete UTF-16 character; save the file with the encoding UTF-8", line)
@@ -196,8 +207,8 @@ func lineAt(text string, offset int) int { return 1 + strings.Count(text[:offset
 type collector struct {
 	File
 	index map[string]int
-	// firstEmpty describes the first empty map in the file. Only this map is named in a warning, because some files, such as Helm
-	// values, have hundreds of empty maps.
+	// firstEmpty describes the first empty map in the file. Only this map is named in a warning,
+	// because some files, such as Helm values, have hundreds of empty maps.
 	firstEmpty string
 	splitsName bool // true after the warning about a name that contains a slash
 }
@@ -230,8 +241,9 @@ func (c *collector) add(e Entry) error {
 	return nil
 }
 
-// warnOfSyntax warns that text which was probably meant as a value has been read as file syntax. For example, an unquoted hex color is
-// read as a comment. start is the first character of the lost text.
+// warnOfSyntax warns that text which was probably meant as a value has been read as file syntax.
+// For example, an unquoted hex color is read as a comment. start is the first character of the lost
+// text.
 func (c *collector) warnOfSyntax(line int, key string, start byte) {
 	c.warn(line, "the text that starts with %c is not stored in %q; if it belongs to the value, write it in quotes", start, key)
 }
@@ -240,7 +252,8 @@ func (c *collector) warn(line int, format string, args ...any) {
 	c.Warnings = append(c.Warnings, fmt.Sprintf("line %d: ", line)+fmt.Sprintf(format, args...))
 }
 
-// looksLikeValue reports whether a comment was probably meant as a value, such as #1e90ff, because no space follows its #.
+// looksLikeValue reports whether a comment was probably meant as a value, such as #1e90ff, because
+// no space follows its #.
 func looksLikeValue(comment string) bool {
 	return len(comment) > 1 && comment[0] == '#' && !strings.ContainsAny(comment[1:2], "# \t")
 }

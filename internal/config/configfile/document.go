@@ -25,8 +25,9 @@ func DocumentFormat(value []byte) Format {
 	return ""
 }
 
-// CheckDocument checks that value is valid JSON or YAML, and contains a map or a list. A single scalar is rejected. Multiple YAML
-// documents and arbitrary tags are allowed, because another program interprets the value.
+// CheckDocument checks that value is valid JSON or YAML, and contains a map or a list. A single
+// scalar is rejected. Multiple YAML documents and arbitrary tags are allowed, because another
+// program interprets the value.
 func CheckDocument(format Format, value []byte) error {
 	text := textfile.Decode(value)
 	if format == JSON {
@@ -70,8 +71,8 @@ func checkUniqueNames(n *yaml.Node) error {
 	return nil
 }
 
-// ToJSON converts a YAML, JSON or TOML file to JSON. The file must have a single map at its top level. Text that is already valid JSON
-// is returned unchanged.
+// ToJSON converts a YAML, JSON or TOML file to JSON. The file must have a single map at its top
+// level. Text that is already valid JSON is returned unchanged.
 func ToJSON(format Format, text string) (string, error) {
 	if json.Valid([]byte(text)) {
 		return text, CheckDocument(JSON, []byte(text))

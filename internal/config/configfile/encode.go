@@ -12,8 +12,8 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// Encode returns a file that [Parse] converts back to the same entries. If a key or its value has no
-// exact representation in the format, the error is a [KeyError].
+// Encode returns a file that [Parse] converts back to the same entries. If a key or its value has
+// no exact representation in the format, the error is a [KeyError].
 func Encode(format Format, entries []Entry) ([]byte, error) {
 	data, err := encode(format, entries)
 	if err != nil {
@@ -71,8 +71,9 @@ func encode(format Format, entries []Entry) ([]byte, error) {
 	return out.Bytes(), err
 }
 
-// maxLevels limits the nesting of maps in an exported file, because each level adds indentation. Normally, each slash in a key starts a
-// nested map. At this depth, the rest of the key becomes a single name, such as "x/y/z".
+// maxLevels limits the nesting of maps in an exported file, because each level adds indentation.
+// Normally, each slash in a key starts a nested map. At this depth, the rest of the key becomes a
+// single name, such as "x/y/z".
 const maxLevels = 100
 
 // nested converts the entries to nested maps. If possible, key "a/b" becomes {"a": {"b": value}}.
@@ -101,11 +102,12 @@ func nested[Text ~string](entries []Entry) map[Text]any {
 	return root
 }
 
-// yamlText is a string that is quoted in YAML output where necessary, so that it is read back unchanged.
+// yamlText is a string that is quoted in YAML output where necessary, so that it is read back
+// unchanged.
 type yamlText string
 
-// MarshalYAML forces double quotes if the YAML library would otherwise write the text in a style that [Parse] rejects, or reads as a
-// different text.
+// MarshalYAML forces double quotes if the YAML library would otherwise write the text in a style
+// that [Parse] rejects, or reads as a different text.
 func (t yamlText) MarshalYAML() (any, error) {
 	text := string(t)
 	special := func(r rune) bool { return r != '\n' && r != '\t' && !unicode.IsGraphic(r) }
@@ -117,8 +119,9 @@ func (t yamlText) MarshalYAML() (any, error) {
 	return text, nil
 }
 
-// doubleQuoted escapes text for a double-quoted string of a POSIX shell. [Parse] would read CR LF as a single line end. To preserve
-// both characters, a line continuation (backslash, newline) is inserted between them.
+// doubleQuoted escapes text for a double-quoted string of a POSIX shell. [Parse] would read CR LF
+// as a single line end. To preserve both characters, a line continuation (backslash, newline) is
+// inserted between them.
 var doubleQuoted = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "$", `\$`, "`", "\\`", "\r\n", "\r\\\n\n")
 
 // encodeEnv returns a file from which [Parse] and POSIX shells read the same values.

@@ -22,8 +22,9 @@ var envComment = regexp.MustCompile(`[ \t](#.*)$`)
 // envReference matches an assignment in which other readers of .env files would expand ${NAME}.
 var envReference = regexp.MustCompile(`^[^=]*=[ \t]*([^' \t\\](\\.|[^\\])*)?\$\{\w`)
 
-// envEscapes lists the characters that form an escape sequence after a backslash inside double quotes. The character at the same index
-// in envEscaped is the result: for example, n gives a newline.
+// envEscapes lists the characters that form an escape sequence after a backslash inside double
+// quotes. The character at the same index in envEscaped is the result: for example, n gives a
+// newline.
 const envEscapes, envEscaped = "nrt\"\\$`", "\n\r\t\"\\$`"
 
 // envParser reads lines of the form NAME=VALUE. It does not expand variables such as $HOME.
@@ -50,8 +51,8 @@ func parseEnv(text string) (File, error) {
 	return p.out.File, nil
 }
 
-// checkOneLine returns an error if text follows a carriage return. Editors display such text on a new line, so it must not become a part of
-// the preceding value or comment.
+// checkOneLine returns an error if text follows a carriage return. Editors display such text on a
+// new line, so it must not become a part of the preceding value or comment.
 func (p *envParser) checkOneLine(text string) error {
 	if strings.Contains(strings.TrimRight(text, " \t\r"), "\r") {
 		return fmt.Errorf("line %d: the line contains a carriage return; save the file with one kind of line ends", p.line)
@@ -59,7 +60,8 @@ func (p *envParser) checkOneLine(text string) error {
 	return nil
 }
 
-// variable parses one assignment NAME=VALUE. The argument is the first line of the unread input, p.rest.
+// variable parses one assignment NAME=VALUE. The argument is the first line of the unread input,
+// p.rest.
 func (p *envParser) variable(line string) error {
 	name, value, ok := strings.Cut(line, "=")
 	name = strings.TrimSpace(name)
@@ -90,8 +92,8 @@ func (p *envParser) variable(line string) error {
 	return p.out.add(Entry{Key: name, Value: []byte(value), Source: source})
 }
 
-// unquoted parses a value without quotes. text is the rest of the line after the equals sign. A trailing comment and surrounding white
-// space are removed.
+// unquoted parses a value without quotes. text is the rest of the line after the equals sign. A
+// trailing comment and surrounding white space are removed.
 func (p *envParser) unquoted(name, text string) (string, error) {
 	if err := p.checkOneLine(text); err != nil {
 		return "", err
@@ -110,8 +112,8 @@ func (p *envParser) unquoted(name, text string) (string, error) {
 	return value, checkUnquoted(value, p.line)
 }
 
-// quoted parses the quoted value at the start of text, which can span several lines. It also consumes the rest of the line after the
-// closing quote.
+// quoted parses the quoted value at the start of text, which can span several lines. It also
+// consumes the rest of the line after the closing quote.
 func (p *envParser) quoted(name, text string) (string, error) {
 	quote, first := text[0], p.line
 	var b strings.Builder

@@ -13,7 +13,8 @@ import (
 	"github.com/concord-kv/concord/internal/text/textfile"
 )
 
-// parseJSON accepts the comments and trailing commas of JSONC. It returns nil for a file without content.
+// parseJSON accepts the comments and trailing commas of JSONC. It returns nil for a file without
+// content.
 func parseJSON(text string) (*node, error) {
 	data, err := blankComments(text)
 	text = string(data)
@@ -34,7 +35,8 @@ func parseJSON(text string) (*node, error) {
 	return root, err
 }
 
-// blankComments replaces comments, and a comma after the last value of a map or list, by spaces. All offsets remain valid.
+// blankComments replaces comments, and a comma after the last value of a map or list, by spaces.
+// All offsets remain valid.
 func blankComments(text string) ([]byte, error) {
 	data := []byte(text)
 	var last byte // the last byte that is neither white space nor in a comment
@@ -98,8 +100,8 @@ func errorOffset(text string, syntax *json.SyntaxError) int {
 	return at
 }
 
-// JSONMistake explains a JSON syntax error if its cause is a common mistake, such as a trailing comma or single quotes. It returns nil
-// for other causes.
+// JSONMistake explains a JSON syntax error if its cause is a common mistake, such as a trailing
+// comma or single quotes. It returns nil for other causes.
 func JSONMistake(text string, syntax *json.SyntaxError) error {
 	at := errorOffset(text, syntax)
 	r, _ := utf8.DecodeRuneInString(text[at:])

@@ -10,18 +10,22 @@ import (
 
 func dotted(name string) string { return strings.ReplaceAll(name, "/", ".") }
 
-// Selector selects documents of a file. It has one of three forms: the number of a document, counted from 1; [Base]; or NAME=VALUE, which
-// selects the documents in which NAME has this value, alone or in a list. The parts of a nested NAME are separated by dots or slashes.
+// Selector selects documents of a file. It has one of three forms: the number of a document,
+// counted from 1; [Base]; or NAME=VALUE, which selects the documents in which NAME has this value,
+// alone or in a list. The parts of a nested NAME are separated by dots or slashes.
 type Selector string
 
-// Base selects those documents in a configuration file that apply unconditionally; see [Document.Conditions].
+// Base selects those documents in a configuration file that apply unconditionally; see
+// [Document.Conditions].
 const Base Selector = "base"
 
-// springConditions contains the property names with which Spring Boot restricts a document to an environment.
+// springConditions contains the property names with which Spring Boot restricts a document to an
+// environment.
 var springConditions = []Selector{"spring.config.activate.on-profile=", "spring.config.activate.on-cloud-platform=", "spring.profiles="}
 
-// Conditions returns the entries that restrict the document d to certain environments. These are Spring Boot properties such as
-// spring.profiles, and the entries that a selector tests. For example, the selector env=prod tests the entry "env".
+// Conditions returns the entries that restrict the document d to certain environments. These are
+// Spring Boot properties such as spring.profiles, and the entries that a selector tests. For
+// example, the selector env=prod tests the entry "env".
 func (d Document) Conditions(selectors []Selector) (conditions []Entry) {
 	for _, s := range slices.Concat(selectors, springConditions) {
 		conditions = append(conditions, s.Named(d)...)
@@ -37,12 +41,13 @@ func (s Selector) Check() error {
 	return fmt.Errorf("%q is not a number from 1, base or NAME=VALUE", s)
 }
 
-// Select returns the documents that match s, in file order. The argument "all" must list every selector on the command line, because
-// they determine which documents [Base] matches.
+// Select returns the documents that match s, in file order. The argument "all" must list every
+// selector on the command line, because they determine which documents [Base] matches.
 func (s Selector) Select(documents []Document, all ...Selector) (selected []Document) {
 	number, _ := strconv.Atoi(string(s)) // 0 for NAME=VALUE
 	for i, d := range documents {
-		// The selector "base" picks the documents that are not restricted to an environment; see [Document.Conditions].
+		// The selector "base" picks the documents that are not restricted to an environment; see
+		// [Document.Conditions].
 		if number == i+1 || s.Matches(d) || s == Base && len(d.Conditions(all)) == 0 {
 			selected = append(selected, d)
 		}
@@ -50,8 +55,8 @@ func (s Selector) Select(documents []Document, all ...Selector) (selected []Docu
 	return selected
 }
 
-// Matches reports whether d satisfies a selector of the form NAME=VALUE. The entry NAME in d must equal VALUE, or be a list that
-// contains VALUE.
+// Matches reports whether d satisfies a selector of the form NAME=VALUE. The entry NAME in d must
+// equal VALUE, or be a list that contains VALUE.
 func (s Selector) Matches(d Document) bool {
 	_, want, _ := strings.Cut(string(s), "=")
 	return slices.ContainsFunc(s.Named(d), func(e Entry) bool {
@@ -59,8 +64,9 @@ func (s Selector) Matches(d Document) bool {
 	})
 }
 
-// Named returns the entries of d that the selector s tests. For the selector env=prod, these are the entries with the key env. The keys
-// env[0], env[1] and so on also match, because the Spring framework writes lists in this form.
+// Named returns the entries of d that the selector s tests. For the selector env=prod, these are
+// the entries with the key env. The keys env[0], env[1] and so on also match, because the Spring
+// framework writes lists in this form.
 func (s Selector) Named(d Document) (named []Entry) {
 	name, _, found := strings.Cut(string(s), "=")
 	for _, e := range d.Entries {

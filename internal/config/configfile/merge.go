@@ -6,7 +6,8 @@ import (
 	"slices"
 )
 
-// Layer is one input of [Merge]: a directory, or a document of a file. Name identifies it in messages.
+// Layer is one input of [Merge]: a directory, or a document of a file. Name identifies it in
+// messages.
 type Layer struct {
 	Name    string
 	Entries []Entry
@@ -14,22 +15,25 @@ type Layer struct {
 	Directory bool
 }
 
-// level is a node in the tree of key names that [Merge] builds from all its inputs. The keys a.b, a[b] and a/b lead to the same node.
+// level is a node in the tree of key names that [Merge] builds from all its inputs. The keys a.b,
+// a[b] and a/b lead to the same node.
 type level struct {
 	below map[string]*level
-	// latest has one element for each role that this node's name can have, such as value or map. The element comes from the last input
-	// file that used the name in that role, and is the first matching entry of that file.
+	// latest has one element for each role that this node's name can have, such as value or map.
+	// The element comes from the last input file that used the name in that role, and is the first
+	// matching entry of that file.
 	latest [roles]*layerEntry
-	// replaceable lists the configuration entries that a later input file can override. For example, the entries in replaceable[asMap]
-	// are dropped if a later file defines this node as a map.
+	// replaceable lists the configuration entries that a later input file can override. For
+	// example, the entries in replaceable[asMap] are dropped if a later file defines this node as a
+	// map.
 	replaceable [roles][]*layerEntry
-	// keys contains the merged entries whose path ends at this tree node. There can be several if one input spells the same name in
-	// different ways.
+	// keys contains the merged entries whose path ends at this tree node. There can be several if
+	// one input spells the same name in different ways.
 	keys []*layerEntry
 }
 
-// layerOf returns the number of the last input file that has used this name in the given role, such as map or list. It returns 0 if
-// none has.
+// layerOf returns the number of the last input file that has used this name in the given role, such
+// as map or list. It returns 0 if none has.
 func (l *level) layerOf(r role) int {
 	if l.latest[r] == nil {
 		return 0
@@ -43,11 +47,12 @@ type step struct {
 	role role
 }
 
-// replacedBy returns the ways in which a later file can override this name: with a value, null, a list or a map. For example, the map
-// db/port=2 overrides the value db=1.
+// replacedBy returns the ways in which a later file can override this name: with a value, null, a
+// list or a map. For example, the map db/port=2 overrides the value db=1.
 func (s step) replacedBy(layer int) []role {
-	// has reports whether this input file uses the name in the role r, such as value or map. A file can use several roles, as in db=1
-	// and db/port=2. A later file can then override one of them and keep the other.
+	// has reports whether this input file uses the name in the role r, such as value or map. A file
+	// can use several roles, as in db=1 and db/port=2. A later file can then override one of them
+	// and keep the other.
 	has := func(r role) bool { return s.layerOf(r) == layer }
 	switch {
 	case s.role <= asNull && !has(asMap) && !has(asList):
@@ -86,10 +91,12 @@ type merger struct {
 	notes      []string
 }
 
-// Merge returns the entries of all layers, and notes about the entries that a key with another name has replaced. For
-// each name, the last layer wins:
-//   - a.b, a[b] and a/b are the same name, unless all layers are directories. The key has the form of the first layer.
-//   - A value replaces a map, and a map replaces a value, unless the earlier layer has both. Null replaces no map.
+// Merge returns the entries of all layers, and notes about the entries that a key with another name
+// has replaced. For each name, the last layer wins:
+//   - a.b, a[b] and a/b are the same name, unless all layers are directories. The key has the form
+//     of the first layer.
+//   - A value replaces a map, and a map replaces a value, unless the earlier layer has both. Null
+//     replaces no map.
 //   - A name that starts with a slash is one name, so /api/v1 does not replace /api.
 //   - NAME[0], NAME[1] are one list. A layer that sets only a later element of it is an error.
 //
@@ -119,8 +126,8 @@ func Merge(layers ...Layer) (merged []Entry, notes []string, _ error) {
 	return merged, m.notes, nil
 }
 
-// merge adds one input to the merged configuration. It first removes the earlier entries that this input replaces, and then adds the values
-// of the input.
+// merge adds one input to the merged configuration. It first removes the earlier entries that this
+// input replaces, and then adds the values of the input.
 func (m *merger) merge(layer Layer, number int) error {
 	entries := make([]layerEntry, len(layer.Entries))
 	forms := map[*level]int{} // the number of keys of this layer with one name
@@ -150,7 +157,8 @@ func (m *merger) merge(layer Layer, number int) error {
 	return nil
 }
 
-// set adds the entry e to the merged configuration. If its key already exists, the value is replaced.
+// set adds the entry e to the merged configuration. If its key already exists, the value is
+// replaced.
 func (m *merger) set(e *layerEntry, path []step, forms map[*level]int) error {
 	for _, s := range path {
 		if last := max(s.layerOf(asList), s.layerOf(asValue)); s.role == asElement && 0 < last && last < e.layer {
@@ -186,7 +194,8 @@ func (m *merger) note(later *layerEntry, effect string, earlier *layerEntry) {
 	}
 }
 
-// path returns one tree node for each part of the entry's key, such as "db" and "port". It creates missing nodes.
+// path returns one tree node for each part of the entry's key, such as "db" and "port". It creates
+// missing nodes.
 func (m *merger) path(e *layerEntry, isFile bool) (path []step) {
 	l := &m.root
 	for name, r := range splitName(cmp.Or(e.outline, e.Key), m.separators) {
@@ -199,7 +208,8 @@ func (m *merger) path(e *layerEntry, isFile bool) (path []step) {
 		if r == asValue && e.Null {
 			r = asNull
 		} else if isFile && (r == asList || r == asElement) {
-			// In a file name such as "a[0]", the brackets are not a list index. Treat "a" as a plain prefix of the name.
+			// In a file name such as "a[0]", the brackets are not a list index. Treat "a" as a
+			// plain prefix of the name.
 			r = asPrefix
 		}
 		l = l.below[name]

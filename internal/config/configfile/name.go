@@ -6,14 +6,15 @@ import (
 	"strings"
 )
 
-// Path is the position of a value in nested maps, as a chain of names. It distinguishes {"a": {"b": 1}} from {"a/b": 1}, although both
-// values have the key "a/b".
+// Path is the position of a value in nested maps, as a chain of names. It distinguishes {"a": {"b":
+// 1}} from {"a/b": 1}, although both values have the key "a/b".
 type Path struct {
 	parent *Path
 	name   string
 }
 
-// Names returns the elements of the path, outermost first, such as ["db", "port"]. It returns nil if p is nil.
+// Names returns the elements of the path, outermost first, such as ["db", "port"]. It returns nil
+// if p is nil.
 func (p *Path) Names() (names []string) {
 	for ; p != nil; p = p.parent {
 		names = append(names, p.name)
@@ -22,8 +23,8 @@ func (p *Path) Names() (names []string) {
 	return names
 }
 
-// role says what a name in the path of a key stands for, such as a map, a value or a list. In db/port=1, "db" is a map and "db/port" is
-// a value.
+// role says what a name in the path of a key stands for, such as a map, a value or a list. In
+// db/port=1, "db" is a map and "db/port" is a value.
 type role uint8
 
 const (
@@ -36,8 +37,8 @@ const (
 	roles
 )
 
-// outlineOf converts a name that starts with a slash, such as "/api/v1", to ".api.v1". This keeps [Merge] from splitting the name into
-// nested maps.
+// outlineOf converts a name that starts with a slash, such as "/api/v1", to ".api.v1". This keeps
+// [Merge] from splitting the name into nested maps.
 func outlineOf(name string) string {
 	if strings.HasPrefix(name, "/") {
 		return strings.ReplaceAll(name, "/", ".")
@@ -52,8 +53,9 @@ func (e Entry) withOutline(outline string) Entry {
 	return e
 }
 
-// splitName splits a configuration key into its path elements, and yields each with its [role]. For example, "a/b" yields "a" as a map
-// and "b" as a value. Brackets, as in "a[b]", are not part of the elements.
+// splitName splits a configuration key into its path elements, and yields each with its [role]. For
+// example, "a/b" yields "a" as a map and "b" as a value. Brackets, as in "a[b]", are not part of
+// the elements.
 func splitName(key, separators string) iter.Seq2[string, role] {
 	return func(yield func(string, role) bool) {
 		lastBracket := -1
@@ -83,8 +85,9 @@ func splitName(key, separators string) iter.Seq2[string, role] {
 	}
 }
 
-// roleBefore returns whether a name within a key denotes a map, a list or a value. It decides by the text that follows the name. For
-// example, "db" is a map in "db/port", a list in "db[0]", and a value in "db".
+// roleBefore returns whether a name within a key denotes a map, a list or a value. It decides by
+// the text that follows the name. For example, "db" is a map in "db/port", a list in "db[0]", and a
+// value in "db".
 func roleBefore(rest string) role {
 	switch {
 	case rest == "":

@@ -16,7 +16,8 @@ const (
 	mapNode
 )
 
-// node is a value in a YAML, JSON or TOML file. A YAML alias (*name) uses the same child nodes as the value that it refers to.
+// node is a value in a YAML, JSON or TOML file. A YAML alias (*name) uses the same child nodes as
+// the value that it refers to.
 type node struct {
 	kind nodeKind
 	line int
@@ -26,11 +27,11 @@ type node struct {
 	typed bool
 	// null is true if the value is missing; text is then empty.
 	null bool
-	// This is the character that has probably made a YAML value empty by mistake, or 0. For example, the '#' in "color: #fff" starts a
-	// comment.
+	// This is the character that has probably made a YAML value empty by mistake, or 0. For
+	// example, the '#' in "color: #fff" starts a comment.
 	swallowed byte
-	// children contains the values of a list or map, in file order. names contains the keys of a map,
-	// in the same order. index maps each key to its position.
+	// children contains the values of a list or map, in file order. names contains the keys of a
+	// map, in the same order. index maps each key to its position.
 	children []*node
 	names    []string
 	index    map[string]int
@@ -126,8 +127,9 @@ func (n *node) warnOfSlash(at *Path, out *collector) {
 		kind, shorten(at.name))
 }
 
-// warnOfChanges warns about values in n that will be stored differently than the file's author probably intended. For example, YAML
-// reads "{port:80}" as a name without a value. It also checks nested values.
+// warnOfChanges warns about values in n that will be stored differently than the file's author
+// probably intended. For example, YAML reads "{port:80}" as a name without a value. It also checks
+// nested values.
 func (n *node) warnOfChanges(key string, out *collector) {
 	if n.swallowed == ':' {
 		out.warn(n.line, "a name with a colon has no value in %q; if the value follows the colon, write a space before it", key)
@@ -146,7 +148,8 @@ func (n *node) warnOfChanges(key string, out *collector) {
 	}
 }
 
-// writeJSON writes n as JSON in one line. The argument colon is the separator between each name and its value.
+// writeJSON writes n as JSON in one line. The argument colon is the separator between each name and
+// its value.
 func (n *node) writeJSON(b *strings.Builder, colon string) error {
 	switch {
 	case n.null:
@@ -197,8 +200,9 @@ func isNumber(text string) bool {
 	return text != "" && strings.ContainsRune("-0123456789", rune(text[0])) && json.Valid([]byte(text))
 }
 
-// jsonLiteral returns a number or boolean of YAML or TOML in the syntax of JSON, with all its digits. It returns "" for infinity,
-// for NaN, and for a number such as 0644, which is octal in YAML 1.1 and decimal in YAML 1.2.
+// jsonLiteral returns a number or boolean of YAML or TOML in the syntax of JSON, with all its
+// digits. It returns "" for infinity, for NaN, and for a number such as 0644, which is octal in
+// YAML 1.1 and decimal in YAML 1.2.
 func jsonLiteral(text string) string {
 	if isNumber(text) {
 		return text

@@ -11,7 +11,8 @@ import (
 	"unicode/utf8"
 )
 
-// The syntax of this file is that of java.util.Properties.load. The lines #--- and !--- separate documents, as in Spring Boot.
+// The syntax of this file is that of java.util.Properties.load. The lines #--- and !--- separate
+// documents, as in Spring Boot.
 
 const propertiesSpace = " \t\f"
 
@@ -56,7 +57,8 @@ func isSeparator(line string) bool {
 type propertiesLines struct {
 	rest   string
 	number int // of the last line that was read
-	// These are the line just read and the line before it. A line that was continued with a backslash is stored as "".
+	// These are the line just read and the line before it. A line that was continued with a
+	// backslash is stored as "".
 	last, previous string
 }
 
@@ -66,8 +68,8 @@ func (l *propertiesLines) next() string {
 	return l.last
 }
 
-// besideComment reports whether the line above or below the current one is a comment that starts with the given character. Spring
-// ignores the document separator #--- next to a comment.
+// besideComment reports whether the line above or below the current one is a comment that starts
+// with the given character. Spring ignores the document separator #--- next to a comment.
 func (l *propertiesLines) besideComment(mark byte) bool {
 	isComment := func(line string) bool {
 		return strings.HasPrefix(strings.TrimLeft(line, propertiesSpace), string(mark)) && !isSeparator(line)
@@ -76,8 +78,8 @@ func (l *propertiesLines) besideComment(mark byte) bool {
 	return isComment(l.previous) || isComment(following)
 }
 
-// continued returns the given line joined with its continuation lines. A line is continued if it ends with an odd number of
-// backslashes.
+// continued returns the given line joined with its continuation lines. A line is continued if it
+// ends with an odd number of backslashes.
 func (l *propertiesLines) continued(line string) string {
 	var b strings.Builder
 	for (len(line)-len(strings.TrimRight(line, `\`)))%2 == 1 {
@@ -157,8 +159,8 @@ func (c *collector) unescapeProperty(text string, line int) (string, error) {
 	}
 }
 
-// unicodeEscape decodes the escape at the start of text, after its backslash: u00e9, or ud83d\ude00 for a surrogate
-// pair. The size is 0 for an invalid escape.
+// unicodeEscape decodes the escape at the start of text, after its backslash: u00e9, or ud83d\ude00
+// for a surrogate pair. The size is 0 for an invalid escape.
 func unicodeEscape(text string) (r rune, size int) {
 	unit := func(text, start string) rune {
 		digits, ok := strings.CutPrefix(text, start)
@@ -180,8 +182,9 @@ func unicodeEscape(text string) (r rune, size int) {
 	return r, len(`ud83d\ude00`)
 }
 
-// encodeProperties encodes the entries as a Java properties file. It escapes all non-ASCII characters, so that the file means the same
-// in ISO 8859-1 and UTF-8. Java programs use both encodings.
+// encodeProperties encodes the entries as a Java properties file. It escapes all non-ASCII
+// characters, so that the file means the same in ISO 8859-1 and UTF-8. Java programs use both
+// encodings.
 func encodeProperties(entries []Entry) []byte {
 	var out bytes.Buffer
 	write := func(text string, isName bool) {

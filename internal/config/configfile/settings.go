@@ -55,8 +55,8 @@ func (s Setting) Line() int { return s.value.line }
 // IsNull reports whether the value is missing.
 func (s Setting) IsNull() bool { return s.value.null }
 
-// Section returns the nested settings if the value of s is a map. A missing value counts as an empty map. For other values, ok is
-// false.
+// Section returns the nested settings if the value of s is a map. A missing value counts as an
+// empty map. For other values, ok is false.
 func (s Setting) Section() (settings []Setting, ok bool) {
 	for i, name := range s.value.names {
 		settings = append(settings, Setting{Name: name, value: s.value.children[i]})
@@ -64,7 +64,8 @@ func (s Setting) Section() (settings []Setting, ok bool) {
 	return settings, s.value.kind == mapNode || s.value.null
 }
 
-// Text returns the value as written, for example "0123". The items of a list are separated by commas.
+// Text returns the value as written, for example "0123". The items of a list are separated by
+// commas.
 func (s Setting) Text() (string, error) {
 	var b strings.Builder
 	err := s.value.writeItems(&b)

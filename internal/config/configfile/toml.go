@@ -10,8 +10,8 @@ import (
 	"github.com/pelletier/go-toml/v2/unstable"
 )
 
-// parseTOML parses a TOML file, and returns nil if the file has no content. It detects duplicate names itself, because toml.Unmarshal
-// needs quadratic time for this.
+// parseTOML parses a TOML file, and returns nil if the file has no content. It detects duplicate
+// names itself, because toml.Unmarshal needs quadratic time for this.
 func parseTOML(text string) (*node, error) {
 	t := tomlTree{lines: newLines(text), root: &node{kind: mapNode, line: 1}, origins: map[*node]tomlOrigin{}, budget: newBudget(text)}
 	t.parser.Reset([]byte(text))
@@ -45,8 +45,8 @@ func (t *tomlTree) syntaxError(text string, err error) error {
 	if !errors.As(err, &invalid) {
 		return err
 	}
-	// Find the offset of the error in the text. invalid.Highlight is a subslice of the parser's input, so the offset is the difference
-	// between the capacities of the two slices.
+	// Find the offset of the error in the text. invalid.Highlight is a subslice of the parser's
+	// input, so the offset is the difference between the capacities of the two slices.
 	offset := min(max(0, cap(t.parser.Data())-cap(invalid.Highlight)), len(text)-1)
 	line := t.lines.at(offset)
 	rest, _, _ := strings.Cut(text[offset:], "\n")
@@ -56,7 +56,8 @@ func (t *tomlTree) syntaxError(text string, err error) error {
 	return fmt.Errorf("line %d: %s", line, invalid.Message)
 }
 
-// tomlOrigin is the syntax that has created a node. It determines which later lines may add values to the node.
+// tomlOrigin is the syntax that has created a node. It determines which later lines may add values
+// to the node.
 // Source: TOML 1.0, sections "Table" and "Array of Tables".
 type tomlOrigin uint8
 
@@ -89,7 +90,8 @@ func (t *tomlTree) names(key unstable.Iterator) (path []*node, err error) {
 
 // open returns the named TOML table or array in parent, and creates it if necessary.
 func (t *tomlTree) open(parent, name *node, origin tomlOrigin, allowed ...tomlOrigin) (*node, error) {
-	// Reuse an existing TOML table only if it was defined in one of the allowed ways. For example, an inline table cannot be extended.
+	// Reuse an existing TOML table only if it was defined in one of the allowed ways. For example,
+	// an inline table cannot be extended.
 	if child := parent.child(name.text); child != nil && slices.Contains(allowed, t.origins[child]) {
 		return child, nil
 	}

@@ -43,7 +43,8 @@ func FuzzTOML(f *testing.F) {
 	f.Fuzz(compareWithLibrary)
 }
 
-// TestLargeTOML checks that the time for a table grows with the number of its values, not with the square.
+// TestLargeTOML checks that the time for a table grows with the number of its values, not with the
+// square.
 func TestLargeTOML(t *testing.T) {
 	parse := func(values, times int) time.Duration {
 		var text strings.Builder

@@ -17,7 +17,8 @@ func LooksTyped(value []byte) bool {
 	return len(value) > 0 && strings.IndexByte("[tf-0123456789", value[0]) >= 0 && json.Valid(value)
 }
 
-// WithTypes marks the entries that [Encode] should write as booleans, numbers or lists instead of strings.
+// WithTypes marks the entries that [Encode] should write as booleans, numbers or lists instead of
+// strings.
 //
 // An entry with Text stays a string, and one with Null becomes null, except in TOML.
 // A value also stays a string if it would be read back as a different text. For example, the number
@@ -55,8 +56,8 @@ func typeOf(format Format, value []byte) *typedValue {
 	return v
 }
 
-// isExact reports whether text is a boolean or a 64-bit number that keeps its spelling when it is parsed and printed again. For
-// example, "1.5" is exact, but "1.50" and "007" are not.
+// isExact reports whether text is a boolean or a 64-bit number that keeps its spelling when it is
+// parsed and printed again. For example, "1.5" is exact, but "1.50" and "007" are not.
 func isExact(text string) bool {
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
 		return strconv.FormatInt(n, 10) == text
@@ -66,14 +67,14 @@ func isExact(text string) bool {
 		err == nil && strings.Contains(text, ".") && strconv.FormatFloat(f, 'f', -1, 64) == strings.TrimSuffix(text, ".0")
 }
 
-// typedValue is a value that [Encode] writes as a boolean, number or list, and not as a string. In every file format, numbers keep
-// their exact digits and map keys keep their order.
+// typedValue is a value that [Encode] writes as a boolean, number or list, and not as a string. In
+// every file format, numbers keep their exact digits and map keys keep their order.
 type typedValue struct{ root *node }
 
 func (v *typedValue) MarshalJSON() ([]byte, error) { return v.inline(":") }
 
-// MarshalTOML writes the value like JSON, but with equals signs instead of colons. The result is a valid inline value of TOML, unless it
-// contains null.
+// MarshalTOML writes the value like JSON, but with equals signs instead of colons. The result is a
+// valid inline value of TOML, unless it contains null.
 func (v *typedValue) MarshalTOML() ([]byte, error) { return v.inline("=") }
 
 func (v *typedValue) MarshalYAML() (any, error) { return v.root.toYAML(), nil }
@@ -95,8 +96,9 @@ func (n *node) toYAML() *yaml.Node {
 		out.Value = "null"
 	case n.typed:
 	case len(n.text) > len("off") && n.text[0] != '_' && envName.MatchString(n.text):
-		// Tag the word as a string, so that the YAML encoder quotes it only if necessary. Short words such as "no" and "off" are
-		// booleans in YAML 1.1, so the default case below always quotes them.
+		// Tag the word as a string, so that the YAML encoder quotes it only if necessary. Short
+		// words such as "no" and "off" are booleans in YAML 1.1, so the default case below always
+		// quotes them.
 		out.Tag = "!!str"
 	default:
 		out.Style = yaml.DoubleQuotedStyle

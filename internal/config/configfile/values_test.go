@@ -16,7 +16,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/oddkeys"
 )
 
-// positions contains, for each format, files with one value (%s) in each position, and the expected entry.
+// positions contains, for each format, files with one value (%s) in each position, and the expected
+// entry.
 var positions = map[Format][][2]string{
 	YAML: {{"a: %s\n", "a=%s"}, {"a:\n  b: %s\n", "a/b=%s"}, {"a:\n- %s\n", "a=[%s]"}, {"a:\n- b: %s\n", `a=[{"b":%s}]`}, {"<<:\n  a: %s\n", "a=%s"}},
 	JSON: {{`{"a": %s}`, "a=%s"}, {`{"a": {"b": %s}}`, "a/b=%s"}, {`{"a": [%s]}`, "a=[%s]"}, {`{"a": [{"b": %s}]}`, `a=[{"b":%s}]`},
@@ -26,7 +27,8 @@ var positions = map[Format][][2]string{
 	Env:        {{"a=%s\n", "a=%s"}, {"export a=%s # comment\n", "a=%s"}},
 }
 
-// TestValuesInAllPositions checks that a value arrives unchanged or causes an error, wherever it is.
+// TestValuesInAllPositions checks that a value arrives unchanged or causes an error, wherever it
+// is.
 func TestValuesInAllPositions(t *testing.T) {
 	const fails = "an error"
 	type value struct{ input, text, inList string } // inList is "" for text as a JSON string
@@ -123,7 +125,8 @@ func TestYAMLSyntax(t *testing.T) {
 	}
 }
 
-// TestYAMLVersions has the syntax that YAML 1.2 and the library, or common programs, read differently.
+// TestYAMLVersions has the syntax that YAML 1.2 and the library, or common programs, read
+// differently.
 func TestYAMLVersions(t *testing.T) {
 	const maps = "a: &a {x: 1}\nb: &b {x: 2}\nc:\n  <<: *a\n"
 	for _, c := range [][2]string{
@@ -150,7 +153,8 @@ func TestYAMLVersions(t *testing.T) {
 	}
 }
 
-// The result must not depend on the position of U+FEFF in the buffer of the library, which reads 512 bytes at a time.
+// The result must not depend on the position of U+FEFF in the buffer of the library, which reads
+// 512 bytes at a time.
 func TestYAMLByteOrderMarkInValue(t *testing.T) {
 	for size := 490; size < 520; size++ {
 		value := strings.Repeat("x", size) + "\ufeff"
@@ -225,7 +229,8 @@ func randomEntries(format Format, seed uint64) (entries []Entry) {
 	return entries
 }
 
-// TestRoundTrip checks that YAML stores all keys and values, and that the other formats store all texts.
+// TestRoundTrip checks that YAML stores all keys and values, and that the other formats store all
+// texts.
 func TestRoundTrip(t *testing.T) {
 	for _, format := range Formats {
 		for seed := range uint64(500) {
@@ -246,7 +251,8 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// TestShellsReadEnv checks that shells read the same values from a .env file, and run no command in it.
+// TestShellsReadEnv checks that shells read the same values from a .env file, and run no command in
+// it.
 func TestShellsReadEnv(t *testing.T) {
 	entries := []Entry{{Value: []byte("it's `touch ran` x")}, {Value: []byte("it's\ntwo lines")}, {Value: []byte("a\r\nb\r")}}
 	for seed := range uint64(100) {

@@ -18,8 +18,8 @@ func parseYAML(text string) ([]tree, error) {
 	return yamlTrees(text, documents)
 }
 
-// ReadYAML parses text into YAML nodes, one per document. Likely mistakes only cause warnings. An example is "password: &secret", where
-// YAML sees an anchor and an empty value.
+// ReadYAML parses text into YAML nodes, one per document. Likely mistakes only cause warnings. An
+// example is "password: &secret", where YAML sees an anchor and an empty value.
 func ReadYAML(text string) (documents []*yaml.Node, warnings []string, err error) {
 	if documents, err = yamlDocuments(text); err != nil {
 		return nil, nil, err
@@ -60,22 +60,24 @@ func yamlTrees(text string, documents []*yaml.Node) (trees []tree, _ error) {
 	return trees, nil
 }
 
-// yamlTree converts the syntax tree of the YAML library to this package's type [node]. A value with a YAML anchor (&name) is converted
-// once and then reused.
+// yamlTree converts the syntax tree of the YAML library to this package's type [node]. A value with
+// a YAML anchor (&name) is converted once and then reused.
 type yamlTree struct {
-	// budget limits the total size of the map keys. YAML aliases and merge keys can repeat them many times.
+	// budget limits the total size of the map keys. YAML aliases and merge keys can repeat them
+	// many times.
 	budget *budget
-	// anchors caches the converted form of each YAML node that has an anchor (&name). The entry is nil while the node is still being
-	// converted.
+	// anchors caches the converted form of each YAML node that has an anchor (&name). The entry is
+	// nil while the node is still being converted.
 	anchors map[*yaml.Node]*node
 }
 
-// swallowedSyntax helps to detect an invisible character, such as a non-breaking space, after "-" or "name:". Such a line looks like a
-// list item or a map entry, but YAML reads it as a string.
+// swallowedSyntax helps to detect an invisible character, such as a non-breaking space, after "-"
+// or "name:". Such a line looks like a list item or a map entry, but YAML reads it as a string.
 var swallowedSyntax = regexp.MustCompile(`^(?:-|[\w./-]+:)([^\x00-\x7f])`)
 
-// block converts a YAML value that may be a map or a list. It also rejects one mistake: an invisible character in place of the space
-// after "-" or "name:". YAML would silently read such a list or map as a string.
+// block converts a YAML value that may be a map or a list. It also rejects one mistake: an
+// invisible character in place of the space after "-" or "name:". YAML would silently read such a
+// list or map as a string.
 func (t *yamlTree) block(n *yaml.Node) (*node, error) {
 	if n.Kind == yaml.ScalarNode && n.Style == 0 {
 		if found := swallowedSyntax.FindStringSubmatch(n.Value); found != nil && invisible([]rune(found[1])[0]) {
@@ -132,15 +134,16 @@ func (t *yamlTree) convert(n *yaml.Node) (*node, error) {
 	return out, checkTag(n, "!!seq")
 }
 
-// checkFlowColons rejects colons inside [] and {} that the YAML library reads differently than YAML 1.2 does.
+// checkFlowColons rejects colons inside [] and {} that the YAML library reads differently than YAML
+// 1.2 does.
 func checkFlowColons(n *yaml.Node) error {
 	if n.Style&yaml.FlowStyle == 0 {
 		return nil
 	}
 	for i, child := range n.Content {
 		isName := n.Kind == yaml.MappingNode && i%2 == 0
-		// Reject an empty, unquoted map key. The YAML library produces one for [&a :b], which YAML 1.2 reads as a list with the string
-		// ":b".
+		// Reject an empty, unquoted map key. The YAML library produces one for [&a :b], which YAML
+		// 1.2 reads as a list with the string ":b".
 		if isName && isPlain(child) && child.Value == "" {
 			return fmt.Errorf("line %d: the name is empty; write a text that starts with a colon in quotes", child.Line)
 		}
@@ -189,8 +192,8 @@ type mergedMap struct {
 	key *yaml.Node
 }
 
-// addMerged implements YAML merge keys (<<): it copies the entries that the target map lacks. In <<: [*a, *b], the first map wins
-// (yaml.org/type/merge.html).
+// addMerged implements YAML merge keys (<<): it copies the entries that the target map lacks. In
+// <<: [*a, *b], the first map wins (yaml.org/type/merge.html).
 func addMerged(out *node, merged []mergedMap) error {
 	origins := map[string]*yaml.Node{}
 	for _, m := range merged {
@@ -202,7 +205,8 @@ func addMerged(out *node, merged []mergedMap) error {
 				_ = out.set(name, value) // the name does not exist yet
 			case origin == nil || origin == m.key || first == value:
 			case first.kind != scalarNode || value.kind != scalarNode || first.text != value.text:
-				// Two separate merge keys give this name different values. YAML libraries disagree about which one wins.
+				// Two separate merge keys give this name different values. YAML libraries disagree
+				// about which one wins.
 				return fmt.Errorf("line %d: the << in line %d also sets %q; write <<: [*a, *b], in which the first map wins",
 					m.key.Line, origin.Line, shorten(name))
 			}
@@ -236,8 +240,8 @@ func (t *yamlTree) pair(key, value *yaml.Node) (string, *node, error) {
 	return name.text, child, t.budget.spend(name.line, len(name.text))
 }
 
-// swallowed returns the character that has probably made a YAML value empty by mistake, or 0. For example, it returns '&' for
-// "password: &secret", where YAML sees only an anchor.
+// swallowed returns the character that has probably made a YAML value empty by mistake, or 0. For
+// example, it returns '&' for "password: &secret", where YAML sees only an anchor.
 func swallowed(value *yaml.Node, keyComment string) byte {
 	switch {
 	case value.Kind != yaml.ScalarNode || value.Value != "":
@@ -274,8 +278,9 @@ func (t *yamlTree) appendMerged(merged []mergedMap, key *yaml.Node, value *node)
 	return merged, nil
 }
 
-// yamlScalar converts a YAML scalar to a node that keeps the text as written. For example, "no", "0x10" and "1e3" stay unchanged, although
-// other YAML libraries could convert them to a boolean or a number.
+// yamlScalar converts a YAML scalar to a node that keeps the text as written. For example, "no",
+// "0x10" and "1e3" stay unchanged, although other YAML libraries could convert them to a boolean or
+// a number.
 func yamlScalar(n *yaml.Node) (*node, error) {
 	out := &node{line: n.Line, text: n.Value}
 	if isPlain(n) {

@@ -17,8 +17,8 @@ import (
 
 // yamlDocuments returns the documents that are not empty. It does not expand aliases.
 func yamlDocuments(text string) ([]*yaml.Node, error) {
-	// Start the random placeholder with Q, so that it cannot form a valid escape sequence if it follows a backslash. YAML has no escape
-	// \Q.
+	// Start the random placeholder with Q, so that it cannot form a valid escape sequence if it
+	// follows a backslash. YAML has no escape \Q.
 	mask := yamlMask("Q" + rand.Text()[:12])
 	// Hide the characters and escape sequences that the YAML library would misread.
 	masked := mask.hide(text)
@@ -29,8 +29,8 @@ func yamlDocuments(text string) ([]*yaml.Node, error) {
 	source := newYAMLSource(masked)
 	complete := func(n *yaml.Node) error {
 		source.markText(n)
-		// For a key without a value, as in "name:", read the comment after the colon from the source text. The YAML library is
-		// inconsistent about which node gets that comment.
+		// For a key without a value, as in "name:", read the comment after the colon from the
+		// source text. The YAML library is inconsistent about which node gets that comment.
 		if isOmitted(n) {
 			n.LineComment = commentStart(source.at(n))
 		}
@@ -68,8 +68,8 @@ var (
 	anchorWithColon = regexp.MustCompile(`\A(?:!\S*\s+(?:#.*\s+)*)?&[\w-]+:`)
 )
 
-// yamlSource finds nodes in the text of a file, to read syntax that the library does not keep, such as the tag "!".
-// Callers must ask for the nodes in the order of the file.
+// yamlSource finds nodes in the text of a file, to read syntax that the library does not keep, such
+// as the tag "!". Callers must ask for the nodes in the order of the file.
 type yamlSource struct {
 	rest         string
 	line, column int // of the start of rest
@@ -77,7 +77,8 @@ type yamlSource struct {
 
 func newYAMLSource(text string) *yamlSource { return &yamlSource{rest: text, line: 1, column: 1} }
 
-// at returns the text from the start of n to the end of the file. A node starts at its anchor or tag, if it has one.
+// at returns the text from the start of n to the end of the file. A node starts at its anchor or
+// tag, if it has one.
 func (s *yamlSource) at(n *yaml.Node) string {
 	for s.rest != "" && (s.line < n.Line || s.line == n.Line && s.column < n.Column) {
 		r, size := utf8.DecodeRuneInString(s.rest)
@@ -98,8 +99,8 @@ func (s *yamlSource) markText(n *yaml.Node) {
 	}
 }
 
-// commentStart checks whether text begins with a YAML comment, ignoring leading spaces and tabs. If so, it returns the first two bytes
-// of the comment, otherwise "".
+// commentStart checks whether text begins with a YAML comment, ignoring leading spaces and tabs. If
+// so, it returns the first two bytes of the comment, otherwise "".
 func commentStart(text string) string {
 	text = strings.TrimLeft(text, " \t")
 	if strings.HasPrefix(text, "#") {
@@ -147,7 +148,8 @@ func (m yamlMask) hide(text string) string {
 	return strings.NewReplacer("\u0085", string(m)+"N", "\uFEFF", string(m)+"B").Replace(m.hideQuestionMarks(text))
 }
 
-// hideQuestionMarks replaces each ? by a placeholder, except where it can be YAML's indicator of an explicit key, as in "? name".
+// hideQuestionMarks replaces each ? by a placeholder, except where it can be YAML's indicator of an
+// explicit key, as in "? name".
 func (m yamlMask) hideQuestionMarks(text string) string {
 	const space = " \t\r\n"
 	var b strings.Builder
@@ -163,8 +165,9 @@ func (m yamlMask) hideQuestionMarks(text string) string {
 	return b.String()
 }
 
-// reveal restores the original text in a name or value in which [yamlMask.hide] has put placeholders. The parameter doubleQuoted says
-// whether the text was in double quotes, because YAML interprets backslash escapes only there.
+// reveal restores the original text in a name or value in which [yamlMask.hide] has put
+// placeholders. The parameter doubleQuoted says whether the text was in double quotes, because YAML
+// interprets backslash escapes only there.
 func (m yamlMask) reveal(text string, doubleQuoted bool) string {
 	if !strings.Contains(text, string(m)) {
 		return text
@@ -196,8 +199,9 @@ func (m yamlMask) reveal(text string, doubleQuoted bool) string {
 	return strings.Join(parts, "")
 }
 
-// checkSeparators rejects a text that is ambiguous because of the characters U+2028 or U+2029. They end a line in YAML 1.1, but not in
-// YAML 1.2. Both versions are in use, and files rarely state theirs.
+// checkSeparators rejects a text that is ambiguous because of the characters U+2028 or U+2029. They
+// end a line in YAML 1.1, but not in YAML 1.2. Both versions are in use, and files rarely state
+// theirs.
 func checkSeparators(text string, documents []*yaml.Node) error {
 	first := strings.IndexAny(text, "\u2028\u2029")
 	if first < 0 {
@@ -222,8 +226,8 @@ var yamlLine = regexp.MustCompile(`^yaml: (?:line (\d+): )?`)
 // maxSearchBytes is the size of the largest file in which [failingLine] searches.
 const maxSearchBytes = 1 << 20
 
-// yamlError adds the line and the probable cause to a syntax error of the YAML library. text is the user's file, and
-// masked is the version from [yamlMask.hide] that the library has parsed.
+// yamlError adds the line and the probable cause to a syntax error of the YAML library. text is the
+// user's file, and masked is the version from [yamlMask.hide] that the library has parsed.
 func yamlError(text, masked string, err error) error {
 	message := err.Error()
 	prefix := yamlLine.FindStringSubmatch(message)
@@ -254,8 +258,8 @@ func yamlError(text, masked string, err error) error {
 		}
 	}
 	if strings.HasPrefix(message, "unknown anchor") {
-		// YAML reads an unquoted password such as *secret as a reference to an anchor. Omit the anchor's name, so that the error does
-		// not reveal the password.
+		// YAML reads an unquoted password such as *secret as a reference to an anchor. Omit the
+		// anchor's name, so that the error does not reveal the password.
 		message = "unknown anchor; write a text that starts with * in quotes"
 	}
 	if strings.HasSuffix(message, "cannot start any token") {
@@ -267,8 +271,9 @@ func yamlError(text, masked string, err error) error {
 	return fmt.Errorf("line %d: %s", number, message)
 }
 
-// failingLine returns the line number of the YAML syntax error in text. It searches for the shortest prefix of text that causes the
-// same error. The YAML library's own line number is unreliable: it can be missing, or point to the start of the enclosing map.
+// failingLine returns the line number of the YAML syntax error in text. It searches for the
+// shortest prefix of text that causes the same error. The YAML library's own line number is
+// unreliable: it can be missing, or point to the start of the enclosing map.
 func failingLine(text string) int {
 	message := func(text string) string {
 		_, err := decodeYAML("\n" + text) // the library treats positions in the first line as unknown

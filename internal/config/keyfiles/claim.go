@@ -15,11 +15,13 @@ import (
 	"github.com/concord-kv/concord/internal/sys/posix"
 )
 
-// ErrInUse means that a path cannot be used, because another command manages it and would delete or replace the file.
+// ErrInUse means that a path cannot be used, because another command manages it and would delete or
+// replace the file.
 var ErrInUse = errors.New("in use")
 
-// CheckOutside returns [ErrInUse] if path is, or is inside, a directory that the type [Files] manages. A file there would be deleted at
-// the next update of the directory. Each command calls CheckOutside before it writes to a user-supplied path. The path need not exist.
+// CheckOutside returns [ErrInUse] if path is, or is inside, a directory that the type [Files]
+// manages. A file there would be deleted at the next update of the directory. Each command calls
+// CheckOutside before it writes to a user-supplied path. The path need not exist.
 func CheckOutside(path string) error { return checkParents(path, resolve(path)) }
 
 func checkParents(path, dir string) error {
@@ -32,14 +34,15 @@ func checkParents(path, dir string) error {
 		"if that command is no longer used, delete %s there", path, dir, ErrInUse, ownerFile)
 }
 
-// isOwned reports whether dir contains the marker file of [Files]. It returns false for a directory with the sticky bit, such
-// as /tmp, because every user can create a marker there.
+// isOwned reports whether dir contains the marker file of [Files]. It returns false for a directory
+// with the sticky bit, such as /tmp, because every user can create a marker there.
 func isOwned(dir string) bool {
 	info, err := os.Stat(dir)
 	return err == nil && info.Mode()&fs.ModeSticky == 0 && exists(filepath.Join(dir, ownerFile))
 }
 
-// resolve makes path absolute and resolves its symbolic links. The last elements of the path do not have to exist.
+// resolve makes path absolute and resolves its symbolic links. The last elements of the path do not
+// have to exist.
 func resolve(path string) string {
 	if absolute, err := filepath.Abs(path); err == nil {
 		path = absolute
@@ -53,21 +56,22 @@ func resolve(path string) string {
 	return path
 }
 
-// Marker returns the path of a hidden file that stores state about the file at path, in the same directory. kind distinguishes several such
-// files.
+// Marker returns the path of a hidden file that stores state about the file at path, in the same
+// directory. kind distinguishes several such files.
 func Marker(path, kind string) string {
 	name := sha256.Sum256([]byte(filepath.Base(path)))
 	return filepath.Join(filepath.Dir(path), fmt.Sprintf(".concord-%x.%s", name[:8], kind))
 }
 
-// FileClaim reserves one output file against conflicting writers, as [Files.Claim] does for a directory. The zero value reserves no
-// file.
+// FileClaim reserves one output file against conflicting writers, as [Files.Claim] does for a
+// directory. The zero value reserves no file.
 type FileClaim struct{ marker *os.File }
 
-// Hold reserves an output file for this process; see [FileClaim]. The path must contain no symbolic links.
+// Hold reserves an output file for this process; see [FileClaim]. The path must contain no symbolic
+// links.
 //
-// Before each write, resolve the links and call Hold again. A link may have changed since the last call, or the directory may have been
-// deleted.
+// Before each write, resolve the links and call Hold again. A link may have changed since the last
+// call, or the directory may have been deleted.
 func (c *FileClaim) Hold(path, source string) error {
 	path = Marker(path, "lock")
 	if holds(c.marker, path) {
@@ -79,16 +83,19 @@ func (c *FileClaim) Hold(path, source string) error {
 	return err
 }
 
-// turnSuffix ends the name of the lock file with which processes take turns at writing one output file; see [FileClaim.AwaitTurn].
+// turnSuffix ends the name of the lock file with which processes take turns at writing one output
+// file; see [FileClaim.AwaitTurn].
 const turnSuffix = "-turn"
 
-// AwaitTurn locks the output file against other writing processes, and returns the unlock function. Hold the lock while reading from
-// the store and writing the file, so that old values cannot overwrite newer ones.
+// AwaitTurn locks the output file against other writing processes, and returns the unlock function.
+// Hold the lock while reading from the store and writing the file, so that old values cannot
+// overwrite newer ones.
 //
-// It returns without the lock if ctx ends, if c has no output file, or if the lock file cannot be opened.
+// It returns without the lock if ctx ends, if c has no output file, or if the lock file cannot be
+// opened.
 func (c *FileClaim) AwaitTurn(ctx context.Context) (end func()) {
-	// If the lock file cannot be created, continue without a lock. The caller will see any file system error when it writes its own
-	// file.
+	// If the lock file cannot be created, continue without a lock. The caller will see any file
+	// system error when it writes its own file.
 	if c.marker == nil || touch(c.marker.Name()+turnSuffix) != nil {
 		return func() {}
 	}
@@ -115,13 +122,15 @@ func (c *FileClaim) Release() {
 	c.marker = nil
 }
 
-// holds reports whether path still refers to the open lock file marker. It returns false if marker is nil.
+// holds reports whether path still refers to the open lock file marker. It returns false if marker
+// is nil.
 func holds(marker *os.File, path string) bool {
 	return marker != nil && marker.Name() == path && atomicfile.HasName(marker)
 }
 
-// claim takes a shared lock on the file at path. The first process to claim the file writes the given text to it. Other processes can
-// share the lock if they pass the same text. With a different text, they get [ErrInUse].
+// claim takes a shared lock on the file at path. The first process to claim the file writes the
+// given text to it. Other processes can share the lock if they pass the same text. With a different
+// text, they get [ErrInUse].
 func claim(path, text string) (*os.File, error) {
 	for range 10 { // retry, because another process can delete the file when it releases its claim
 		if err := touch(path); err != nil {

@@ -78,7 +78,8 @@ func TestSecondSwitchKeepsPreviousFiles(t *testing.T) {
 	}
 }
 
-// A full disk can interrupt Switch and leave a dangling link. A Switch to the old values must then reuse the existing files.
+// A full disk can interrupt Switch and leave a dangling link. A Switch to the old values must then
+// reuse the existing files.
 func TestSwitchAfterAFailedSwitch(t *testing.T) {
 	f := &Files{Dir: t.TempDir()}
 	current, dangling := filepath.Join(f.Dir, CurrentLink), filepath.Join(f.Dir, "new")

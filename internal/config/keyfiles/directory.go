@@ -1,4 +1,5 @@
-// Package keyfiles reads and writes directories with one file per key, and prevents commands from replacing each other's files.
+// Package keyfiles reads and writes directories with one file per key, and prevents commands from
+// replacing each other's files.
 package keyfiles
 
 import (
@@ -22,8 +23,8 @@ type Directory struct {
 	Empty []string
 }
 
-// ReadDirectory reads a directory with one file per key. The key is the path of the file, relative to the
-// directory and with slashes. The value contains all bytes of the file.
+// ReadDirectory reads a directory with one file per key. The key is the path of the file, relative
+// to the directory and with slashes. The value contains all bytes of the file.
 func ReadDirectory(dir string) (Directory, error) {
 	r := directoryReader{root: dir, left: configfile.MaxBytes, paths: map[string]string{}, visited: map[string]bool{}}
 	if err := r.read("", nil); err != nil {
@@ -32,8 +33,9 @@ func ReadDirectory(dir string) (Directory, error) {
 	return Directory{Entries: r.entries, Ignored: r.ignored, Empty: r.empty}, nil
 }
 
-// maxRepeated limits how many directory entries [ReadDirectory] reads more than once, which happens if several symbolic links lead to the
-// same directory. Without the limit, nested links could repeat a directory billions of times.
+// maxRepeated limits how many directory entries [ReadDirectory] reads more than once, which happens
+// if several symbolic links lead to the same directory. Without the limit, nested links could
+// repeat a directory billions of times.
 const maxRepeated = 100_000
 
 type directoryReader struct {
@@ -121,8 +123,8 @@ func (r *directoryReader) readFile(name string, info fs.FileInfo) error {
 	return nil
 }
 
-// dumpFile is the name of a file that marks a directory as incomplete. [WriteDirectory] creates it first and removes it last, so it
-// remains after a crash.
+// dumpFile is the name of a file that marks a directory as incomplete. [WriteDirectory] creates it
+// first and removes it last, so it remains after a crash.
 const dumpFile = ".concord-dump"
 
 func incompleteError(dir string) error {
@@ -132,7 +134,8 @@ func incompleteError(dir string) error {
 
 // WriteDirectory writes one file per entry to dir, which must be new or empty. Only the current
 // user can read the files, because values can be secrets. If a key cannot be used as a file name,
-// WriteDirectory writes no files and returns a [configfile.KeyError]. After a failed write, it deletes its files.
+// WriteDirectory writes no files and returns a [configfile.KeyError]. After a failed write, it
+// deletes its files.
 func WriteDirectory(dir string, entries []configfile.Entry) error {
 	names, err := fileNames(keysOf(entries))
 	if err != nil {
@@ -182,5 +185,6 @@ func writeFiles(dir string, names []string, entries []configfile.Entry) error {
 	return nil
 }
 
-// ErrNotEmpty means that a configuration cannot be written to a directory, because the directory already contains unrelated files.
+// ErrNotEmpty means that a configuration cannot be written to a directory, because the directory
+// already contains unrelated files.
 var ErrNotEmpty = errors.New("the directory is not empty")

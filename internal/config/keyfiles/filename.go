@@ -15,8 +15,9 @@ const maxNameBytes = 255
 
 var escapedByte = regexp.MustCompile(`%[0-9A-Fa-f]{2}`)
 
-// keyOf converts the path of a file to the key that the file represents. The path is slash-separated and relative to the
-// configuration's directory. keyOf decodes escapes such as %20, which allow any key to be written as a file name.
+// keyOf converts the path of a file to the key that the file represents. The path is
+// slash-separated and relative to the configuration's directory. keyOf decodes escapes such as %20,
+// which allow any key to be written as a file name.
 func keyOf(path string) string {
 	return escapedByte.ReplaceAllStringFunc(path, func(escaped string) string {
 		var b byte
@@ -25,13 +26,14 @@ func keyOf(path string) string {
 	})
 }
 
-// fileNames returns the path of the file for each key, with slashes. The names are valid on Linux, macOS
-// and Windows, also if the file system does not distinguish between upper and lower case.
+// fileNames returns the path of the file for each key, with slashes. The names are valid on Linux,
+// macOS and Windows, also if the file system does not distinguish between upper and lower case.
 func fileNames(keys []string) ([]string, error) {
 	return escapedNames(keys, func(name string, _, foldedTwice bool) string { return fileName(name, foldedTwice) })
 }
 
-// localNames is like fileNames, but escapes a name only if the operating system goos cannot use it unchanged as a file name.
+// localNames is like fileNames, but escapes a name only if the operating system goos cannot use it
+// unchanged as a file name.
 func localNames(keys []string, goos string) ([]string, error) {
 	names, err := escapedNames(keys, localName(goos, false))
 	if err != nil { // an escaped name may equal another key
@@ -84,7 +86,8 @@ func escapedNames(keys []string, escape func(name string, top, foldedTwice bool)
 	for i, parts := range paths {
 		var encoded []string
 		each(parts, func(name, folded string) {
-			// The last argument is true if the directory has two names that differ only in case, such as "Port" and "port".
+			// The last argument is true if the directory has two names that differ only in case,
+			// such as "Port" and "port".
 			encoded = append(encoded, escape(name, len(encoded) == 0, len(names[folded]) > 1))
 		})
 		for j, name := range encoded {
@@ -116,8 +119,8 @@ func foldCase(r rune) rune {
 // Source: learn.microsoft.com/windows/win32/fileio/naming-a-file.
 var reservedName = regexp.MustCompile(`(?i)^(con|prn|aux|nul|(com|lpt)[0-9¹²³])([. ]|$)`)
 
-// fileName escapes the bytes of name that a file system could reject or change. If foldedTwice is true, it also escapes upper-case
-// letters, so that "Port" and "port" can share a directory.
+// fileName escapes the bytes of name that a file system could reject or change. If foldedTwice is
+// true, it also escapes upper-case letters, so that "Port" and "port" can share a directory.
 func fileName(name string, foldedTwice bool) string {
 	reserved := reservedName.MatchString(name) || ignoredName(name)
 	var b strings.Builder
@@ -140,8 +143,8 @@ func fileName(name string, foldedTwice bool) string {
 	return b.String()
 }
 
-// ignoredName reports whether a file or directory is not part of a configuration: it is hidden, or an
-// editor, a file manager or an office program has created it for its own use.
+// ignoredName reports whether a file or directory is not part of a configuration: it is hidden, or
+// an editor, a file manager or an office program has created it for its own use.
 func ignoredName(name string) bool {
 	lower := strings.ToLower(name)
 	return strings.HasPrefix(name, ".") || strings.HasSuffix(name, "~") || strings.HasPrefix(name, "~$") ||

@@ -85,8 +85,8 @@ func TestReplaceDirectory(t *testing.T) {
 	}
 }
 
-// TestSwitchDirectory reads files while their configuration changes. No file may be older than a file that was
-// read before it.
+// TestSwitchDirectory reads files while their configuration changes. No file may be older than a
+// file that was read before it.
 func TestSwitchDirectory(t *testing.T) {
 	dir := t.TempDir()
 	names := []string{"a", "b/c", "b/d", "e"}

@@ -13,19 +13,21 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// CurrentLink is the name of the symbolic link to the files of the current configuration, see [Files.Switch].
+// CurrentLink is the name of the symbolic link to the files of the current configuration, see
+// [Files.Switch].
 const CurrentLink = ".current"
 
-// newLink is the temporary name of a new symbolic link, before it is renamed. filesPrefix starts the name of each subdirectory that
-// contains the files of one configuration.
+// newLink is the temporary name of a new symbolic link, before it is renamed. filesPrefix starts
+// the name of each subdirectory that contains the files of one configuration.
 const newLink, filesPrefix = ".new-link", ".files-"
 
 // Switch is like [Files.Replace], but replaces all files in one atomic step: after a program has
 // opened a file of the new configuration, it cannot open a file of the old one.
 //
-// Each configuration has its own hidden subdirectory, and the link [CurrentLink] refers to the current one. Each
-// visible name in the directory is a symbolic link to the same name below CurrentLink. The subdirectory of the previous
-// configuration remains until the next call, because a program may still read from it.
+// Each configuration has its own hidden subdirectory, and the link [CurrentLink] refers to the
+// current one. Each visible name in the directory is a symbolic link to the same name below
+// CurrentLink. The subdirectory of the previous configuration remains until the next call, because
+// a program may still read from it.
 func (f *Files) Switch(entries []configfile.Entry, revision kv.Revision) error {
 	return f.publish(entries, revision, f.switchLinks)
 }
@@ -39,8 +41,9 @@ func (f *Files) switchLinks(dir string, names []string, entries []configfile.Ent
 		return errors.Is(err, fs.ErrNotExist)
 	})
 	if previous != "" && hasOnly(dir, previous, names, entries) {
-		// The files already have the correct content, so only update their mode and owner. Returning here also keeps the older versions
-		// of the files, which an application may still be reading.
+		// The files already have the correct content, so only update their mode and owner.
+		// Returning here also keeps the older versions of the files, which an application may still
+		// be reading.
 		return f.write(filepath.Join(dir, previous), names, entries)
 	}
 	deleteWhere(dir, func(name string) bool { return strings.HasPrefix(name, filesPrefix) && name != previous })
@@ -53,8 +56,8 @@ func (f *Files) switchLinks(dir string, names []string, entries []configfile.Ent
 	}
 	retained := map[string]bool{ownerFile: true, revisionFile: true, CurrentLink: true, previous: true, filepath.Base(next): true}
 	for _, name := range names {
-		// Create a symbolic link NAME -> CurrentLink/NAME for each top-level file or directory. A new link dangles until CurrentLink is
-		// switched below.
+		// Create a symbolic link NAME -> CurrentLink/NAME for each top-level file or directory. A
+		// new link dangles until CurrentLink is switched below.
 		if top, _, _ := strings.Cut(name, "/"); !retained[top] {
 			retained[top] = true
 			if err := setLink(filepath.Join(dir, top), filepath.Join(CurrentLink, top)); err != nil {
@@ -74,8 +77,8 @@ func (f *Files) switchLinks(dir string, names []string, entries []configfile.Ent
 	return err
 }
 
-// deleteWhere deletes the entries of dir that the callback selects, to free disk space for [Files.Switch]. It ignores errors, because
-// Switch later reports the files that cannot be deleted.
+// deleteWhere deletes the entries of dir that the callback selects, to free disk space for
+// [Files.Switch]. It ignores errors, because Switch later reports the files that cannot be deleted.
 func deleteWhere(dir string, unused func(name string) bool) {
 	existing, _ := os.ReadDir(dir)
 	for _, e := range existing {
@@ -85,8 +88,8 @@ func deleteWhere(dir string, unused func(name string) bool) {
 	}
 }
 
-// hasOnly reports whether dir contains exactly the links and files that [Files.Switch] writes for the given entries. current is the name of
-// the subdirectory that holds the files.
+// hasOnly reports whether dir contains exactly the links and files that [Files.Switch] writes for
+// the given entries. current is the name of the subdirectory that holds the files.
 func hasOnly(dir, current string, names []string, entries []configfile.Entry) bool {
 	links := map[string]bool{}
 	for i, name := range names {

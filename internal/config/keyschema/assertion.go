@@ -18,9 +18,11 @@ import (
 type assertion struct {
 	keyword, expected string
 	accepts           func(*budget, *value) bool
-	// onlyFor is the JSON type that this schema keyword checks, for example "number" for the keyword "minimum". "" means all types.
+	// onlyFor is the JSON type that this schema keyword checks, for example "number" for the
+	// keyword "minimum". "" means all types.
 	onlyFor string
-	// types is set for the JSON Schema keywords "enum" and "const". It contains the JSON types of the values that the keyword allows.
+	// types is set for the JSON Schema keywords "enum" and "const". It contains the JSON types of
+	// the values that the keyword allows.
 	types map[string]bool
 }
 
@@ -37,8 +39,8 @@ func (t *visit) checkValue() {
 	}
 	for _, a := range t.n.assertions {
 		v := t.v
-		// If the schema specifies no type, treat text such as "42" as a number for rules like "minimum". These rules ignore strings, so
-		// they would otherwise never fail.
+		// If the schema specifies no type, treat text such as "42" as a number for rules like
+		// "minimum". These rules ignore strings, so they would otherwise never fail.
 		if a.onlyFor == "number" && t.n.types == nil && v.asNumber != nil {
 			v = v.asNumber
 		}
@@ -67,8 +69,8 @@ func (c *compiler) types(n *node, v *value) {
 	n.expectedType = strings.Join(names, " or ")
 }
 
-// assertion compiles a JSON Schema keyword, such as "minimum" or "enum", and adds its check to the subschema n. It ignores unknown
-// keywords.
+// assertion compiles a JSON Schema keyword, such as "minimum" or "enum", and adds its check to the
+// subschema n. It ignores unknown keywords.
 func (c *compiler) assertion(n *node, v *value) {
 	add := func(onlyFor, expected string, accepts func(*budget, *value) bool) {
 		var text strings.Builder
@@ -131,11 +133,13 @@ func listedTypes(keyword *value) (types map[string]bool) {
 	return types
 }
 
-// currentKeyword translates a keyword of JSON Schema draft 4 to its modern name. It returns "" if the keyword should be ignored.
+// currentKeyword translates a keyword of JSON Schema draft 4 to its modern name. It returns "" if
+// the keyword should be ignored.
 func currentKeyword(v *value) string {
 	switch v.name {
 	case "minimum", "maximum":
-		// Draft 4 writes {"minimum": 1, "exclusiveMinimum": true} for today's {"exclusiveMinimum": 1}.
+		// Draft 4 writes {"minimum": 1, "exclusiveMinimum": true} for today's {"exclusiveMinimum":
+		// 1}.
 		if flag := v.parent.byName["exclusiveM"+v.name[1:]]; flag != nil && flag.data == true {
 			return flag.name
 		}
@@ -161,8 +165,8 @@ func (c *compiler) bound(keyword *value, within func(n, bound float64) bool) fun
 	}
 }
 
-// library returns a function that validates a value against a single keyword with the JSON Schema library. The function drops the library's
-// error messages, because they contain the value.
+// library returns a function that validates a value against a single keyword with the JSON Schema
+// library. The function drops the library's error messages, because they contain the value.
 func (c *compiler) library(keyword *value, schema *jsonschema.Schema) func(*budget, *value) bool {
 	c.spend(assertionSteps)
 	resolved, err := schema.Resolve(nil)
@@ -211,8 +215,8 @@ func asInteger(data any) any {
 	return data
 }
 
-// multipleOf returns the check for the keyword "multipleOf". It uses decimal arithmetic, because in the library's binary floating point,
-// 0.3 is not a multiple of 0.1.
+// multipleOf returns the check for the keyword "multipleOf". It uses decimal arithmetic, because in
+// the library's binary floating point, 0.3 is not a multiple of 0.1.
 func multipleOf(keyword *value) func(*budget, *value) bool {
 	divisor := fmt.Sprint(keyword.data)
 	return func(b *budget, v *value) bool {
@@ -225,7 +229,8 @@ func multipleOf(keyword *value) func(*budget, *value) bool {
 
 const maxPatternBytes = 8192
 
-// pattern is a compiled regular expression. pattern.size estimates the number of instructions in the compiled form.
+// pattern is a compiled regular expression. pattern.size estimates the number of instructions in
+// the compiled form.
 type pattern struct {
 	regexp *regexp.Regexp
 	size   int
@@ -262,8 +267,8 @@ func (c *compiler) pattern(at *value, source string) pattern {
 	return p
 }
 
-// translatePattern converts JavaScript's \uXXXX escapes in a regular expression to Go's syntax, and estimates the cost of parsing the
-// result.
+// translatePattern converts JavaScript's \uXXXX escapes in a regular expression to Go's syntax, and
+// estimates the cost of parsing the result.
 func translatePattern(source string) (_ string, steps int) {
 	var out strings.Builder
 	ignoresCase := false

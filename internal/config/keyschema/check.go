@@ -10,7 +10,8 @@ import (
 type failure struct {
 	at             *value
 	rule, expected string
-	// otherType is true if the schema expects a different JSON type, such as a number instead of a string.
+	// otherType is true if the schema expects a different JSON type, such as a number instead of a
+	// string.
 	otherType bool
 }
 
@@ -30,28 +31,30 @@ func (f *failure) violation(name string) *Violation {
 
 func quote(text string) string { return shorten(fmt.Sprintf("%q", shorten(text))) }
 
-// result is the outcome of a schema check: invalid, valid or undecided. A check is undecided if the answer depends on keys that it
-// cannot see. The negation of an undecided result is undecided too.
+// result is the outcome of a schema check: invalid, valid or undecided. A check is undecided if the
+// answer depends on keys that it cannot see. The negation of an undecided result is undecided too.
 type result struct {
-	// failures lists the schema violations in the checked keys. Each makes the configuration invalid, whatever its other keys contain.
+	// failures lists the schema violations in the checked keys. Each makes the configuration
+	// invalid, whatever its other keys contain.
 	failures []failure
-	// certain is true if the checked keys prove that the configuration is valid, whatever its other keys contain.
+	// certain is true if the checked keys prove that the configuration is valid, whatever its other
+	// keys contain.
 	certain bool
-	// evaluated lists the properties or list items that some subschema may have checked. The JSON Schema keywords unevaluatedProperties
-	// and unevaluatedItems need this list.
+	// evaluated lists the properties or list items that some subschema may have checked. The JSON
+	// Schema keywords unevaluatedProperties and unevaluatedItems need this list.
 	evaluated []*value
 }
 
 func (r *result) failed() bool { return len(r.failures) > 0 }
 
-// checker is the state of one validation against a schema. The number of validation steps is limited. Beyond that limit, each [result]
-// is undecided: neither valid nor invalid.
+// checker is the state of one validation against a schema. The number of validation steps is
+// limited. Beyond that limit, each [result] is undecided: neither valid nor invalid.
 type checker struct {
 	budget
 	schema               *Schema
 	nesting, emptyLevels int
-	// assumeEmptyMaps treats a missing property as an empty map, if the schema allows one there. In the store, the two cases look the
-	// same, because an empty map has no keys.
+	// assumeEmptyMaps treats a missing property as an empty map, if the schema allows one there. In
+	// the store, the two cases look the same, because an empty map has no keys.
 	assumeEmptyMaps bool
 	selectors       map[string]*value // see selectorsOf
 }
@@ -68,8 +71,8 @@ type visit struct {
 
 // check validates a value against a subschema. A nil subschema accepts all values.
 //
-// Pass true to also compute result.certain, which costs extra work. That field says whether the value is valid no matter what its
-// unknown parts contain.
+// Pass true to also compute result.certain, which costs extra work. That field says whether the
+// value is valid no matter what its unknown parts contain.
 func (c *checker) check(n *node, v *value, prove bool) result {
 	if c.nesting == maxNesting || !c.spend(1) {
 		c.exhaust()
@@ -102,14 +105,14 @@ func (c *checker) check(n *node, v *value, prove bool) result {
 // test validates the current value against the subschema of a JSON Schema "if" or "not".
 func (t *visit) test(n *node) result {
 	defer func(before bool) { t.assumeEmptyMaps = before }(t.assumeEmptyMaps)
-	// Validation can treat a missing property as an empty map, because the store cannot hold empty maps. Turn this off inside "if" and
-	// "not".
+	// Validation can treat a missing property as an empty map, because the store cannot hold empty
+	// maps. Turn this off inside "if" and "not".
 	t.assumeEmptyMaps = false
 	return t.check(n, t.v, true)
 }
 
-// done reports whether the validation can stop early. It stops when its work budget is used up. It also stops at the first violation,
-// except in CheckAll.
+// done reports whether the validation can stop early. It stops when its work budget is used up. It
+// also stops at the first violation, except in CheckAll.
 func (t *visit) done() bool { return t.exhausted() || t.failed() && t.v.kind != allKeys }
 
 func (t *visit) fail(rule, expected string) { t.failAt(t.v, rule, expected) }
@@ -190,9 +193,11 @@ func (t *visit) checkAlternatives(keyword string, alternatives []*node) {
 	}
 }
 
-// failAlternatives records one combined failure for a value that matches no alternative of a keyword such as "anyOf".
+// failAlternatives records one combined failure for a value that matches no alternative of a
+// keyword such as "anyOf".
 func (t *visit) failAlternatives(keyword string, failures []failure) {
-	// Prefer the alternatives that expect the value's type, because the user probably meant one of them.
+	// Prefer the alternatives that expect the value's type, because the user probably meant one of
+	// them.
 	if near := slices.DeleteFunc(slices.Clone(failures), func(f failure) bool { return f.wrongType(t.v) }); len(near) > 0 {
 		failures = near
 	}

@@ -105,7 +105,8 @@ func (t *visit) checkSize() {
 	}
 }
 
-// possibleNames returns an upper bound for the number of properties in the map that is being validated.
+// possibleNames returns an upper bound for the number of properties in the map that is being
+// validated.
 func (t *visit) possibleNames() int {
 	count := len(t.v.children)
 	// If only some of the map's keys are known, there can be any number of others.
@@ -114,8 +115,8 @@ func (t *visit) possibleNames() int {
 	} else if !t.hidesEmptyMaps(t.v) {
 		return count
 	}
-	// allowsEmptyMap reports whether a property with the schema n may be an empty map. An empty map has no key in the store, so such a
-	// property may exist unseen and must be counted too.
+	// allowsEmptyMap reports whether a property with the schema n may be an empty map. An empty map
+	// has no key in the store, so such a property may exist unseen and must be counted too.
 	allowsEmptyMap := func(n *node) bool {
 		empty := &value{kind: exact, data: map[string]any{}}
 		return t.check(n, empty, true).certain && empty.describedAsMap

@@ -8,13 +8,15 @@ import (
 	"strings"
 )
 
-// compiler converts a JSON Schema document to one [node] per subschema. It remembers only the first error.
+// compiler converts a JSON Schema document to one [node] per subschema. It remembers only the first
+// error.
 type compiler struct {
 	budget
 	err    error
 	schema *Schema
-	// These fields depend on the JSON Schema version. idKeyword is "id" in draft 4, and "$id" in later drafts. refOnly is true up to
-	// draft 7, where an object with "$ref" ignores its other keywords.
+	// These fields depend on the JSON Schema version. idKeyword is "id" in draft 4, and "$id" in
+	// later drafts. refOnly is true up to draft 7, where an object with "$ref" ignores its other
+	// keywords.
 	idKeyword string
 	refOnly   bool
 
@@ -28,8 +30,8 @@ type compiler struct {
 // Compile compiles a JSON Schema of draft 4 to 2020-12. It reads no file and opens no connection.
 func Compile(document []byte) (*Schema, error) { return CompileMode(document, false) }
 
-// CompileMode is like [Compile], but can enable strict mode. In strict mode, each stored value has exactly one type, numbers must use
-// JSON syntax, and the keyword "format" is enforced.
+// CompileMode is like [Compile], but can enable strict mode. In strict mode, each stored value has
+// exactly one type, numbers must use JSON syntax, and the keyword "format" is enforced.
 func CompileMode(document []byte, strict bool) (*Schema, error) {
 	if len(document) > MaxSize {
 		return nil, errors.New("the schema is larger than 1 MiB")
@@ -125,7 +127,8 @@ func (c *compiler) members(v *value) []*value {
 	return v.children
 }
 
-// knownKeywords lists the JSON Schema keywords that this package recognizes. It includes purely descriptive keywords, such as "title".
+// knownKeywords lists the JSON Schema keywords that this package recognizes. It includes purely
+// descriptive keywords, such as "title".
 const knownKeywords = " $schema $id id $ref $defs definitions $anchor $dynamicRef $dynamicAnchor $recursiveRef $recursiveAnchor " +
 	"type enum const allOf anyOf oneOf not if then else minimum maximum exclusiveMinimum exclusiveMaximum multipleOf " +
 	"minLength maxLength pattern properties patternProperties additionalProperties unevaluatedProperties propertyNames required " +
@@ -133,7 +136,8 @@ const knownKeywords = " $schema $id id $ref $defs definitions $anchor $dynamicRe
 	"unevaluatedItems contains minContains maxContains minItems maxItems uniqueItems " +
 	"$comment title description default examples deprecated readOnly writeOnly "
 
-// node compiles the JSON subschema v. The last argument is the schema keyword under which v appears, such as "items".
+// node compiles the JSON subschema v. The last argument is the schema keyword under which v
+// appears, such as "items".
 func (c *compiler) node(v *value, base *url.URL, keyword string) *node {
 	if n := c.nodes[v]; n != nil || !c.spend(10) {
 		return n

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// RuleName is the value of [Violation.Rule] if a property name is ambiguous. For example, a configuration file has a property named
-// "a/b", but the server would read it as "b" inside "a".
+// RuleName is the value of [Violation.Rule] if a property name is ambiguous. For example, a
+// configuration file has a property named "a/b", but the server would read it as "b" inside "a".
 const RuleName = "name"
 
 // Type is the type of a value in its file.
@@ -31,8 +31,9 @@ type Key struct {
 	Type  Type
 	// Expires is true for a stored key with a lease or TTL.
 	Expires bool
-	// Path is the position of the value in its configuration file, such as ["db", "port"], or nil. It starts at the top level of the
-	// file, whereas [Key.Name] starts after the schema's key prefix.
+	// Path is the position of the value in its configuration file, such as ["db", "port"], or nil.
+	// It starts at the top level of the file, whereas [Key.Name] starts after the schema's key
+	// prefix.
 	Path []string
 }
 
@@ -40,20 +41,21 @@ type Key struct {
 type Document struct {
 	Keys      map[string]Key // by name
 	EmptyMaps []Key
-	// Complete is true if EmptyMaps lists all empty maps of the document. It is false if some keys were read from the store, because
-	// the store does not keep empty maps.
+	// Complete is true if EmptyMaps lists all empty maps of the document. It is false if some keys
+	// were read from the store, because the store does not keep empty maps.
 	Complete bool
 }
 
-// CheckKey is like CheckPut, for a key from a configuration file. The check also uses what that file tells about the key: k.Path and
-// k.Type.
+// CheckKey is like CheckPut, for a key from a configuration file. The check also uses what that
+// file tells about the key: k.Path and k.Type.
 func (s *Schema) CheckKey(k Key) *Violation {
 	_, _, violation := s.newChecker(maxKeySteps).resolve(k)
 	return violation
 }
 
-// CheckAll builds one JSON document from all keys, validates it against the schema, and returns the sorted violations. Each key is
-// interpreted in only one way: it gets one JSON path and one JSON type.
+// CheckAll builds one JSON document from all keys, validates it against the schema, and returns the
+// sorted violations. Each key is interpreted in only one way: it gets one JSON path and one JSON
+// type.
 func (s *Schema) CheckAll(d Document) []Violation {
 	all := s.newChecker(maxAllSteps + stepsPerKey*(len(d.Keys)+len(d.EmptyMaps)))
 	root, out := all.assemble(d)
@@ -98,7 +100,8 @@ func (s *Schema) Types(d Document) map[string]Type {
 	return types
 }
 
-// assemble combines the document's keys into one JSON tree. It also returns the schema violations of the individual keys.
+// assemble combines the document's keys into one JSON tree. It also returns the schema violations
+// of the individual keys.
 func (c *checker) assemble(d Document) (root *value, out []Violation) {
 	root = &value{kind: allKeys}
 	selectors := c.selectorsOf(d)
@@ -110,7 +113,8 @@ func (c *checker) assemble(d Document) (root *value, out []Violation) {
 			violation = &Violation{name, "strict", "no key below a key that has a value"}
 		}
 		if violation != nil {
-			// Report the violation, and mark the key's value as unknown in the JSON document that is being built.
+			// Report the violation, and mark the key's value as unknown in the JSON document that
+			// is being built.
 			out, v = append(out, *violation), &value{kind: unknown}
 		}
 		if path != nil {
@@ -128,8 +132,8 @@ func (c *checker) assemble(d Document) (root *value, out []Violation) {
 	return root, out
 }
 
-// resolve checks one key against the schema. It returns the key's JSON path, and either its parsed value or the violation. The path is
-// nil if the schema has no place for the key.
+// resolve checks one key against the schema. It returns the key's JSON path, and either its parsed
+// value or the violation. The path is nil if the schema has no place for the key.
 func (c *checker) resolve(k Key) ([]string, *value, *Violation) {
 	member := c.schema.newChecker(maxSteps)
 	member.selectors = c.selectors
@@ -160,8 +164,9 @@ func (c *checker) resolve(k Key) ([]string, *value, *Violation) {
 	return path, v, nil
 }
 
-// realPath returns the key's path as it is nested in the configuration file, such as ["db", "port"]. The argument is the path that
-// [checker.locate] has inferred from only the key's name and the schema.
+// realPath returns the key's path as it is nested in the configuration file, such as ["db",
+// "port"]. The argument is the path that [checker.locate] has inferred from only the key's name and
+// the schema.
 func (k Key) realPath(located []string) (path []string) {
 	if k.Path == nil || k.Name == "" {
 		return located
@@ -173,8 +178,8 @@ func (k Key) realPath(located []string) (path []string) {
 	for ; first > 0 && len(head) > len(k.Path[first]); first-- {
 		head = head[:len(head)-len(k.Path[first])-1]
 	}
-	// The key may start with a prefix that is not in the configuration file. Split that prefix into property names according to the
-	// schema.
+	// The key may start with a prefix that is not in the configuration file. Split that prefix into
+	// property names according to the schema.
 	for _, name := range located {
 		if len(head)-len(name) <= len(k.Path[first]) {
 			break
@@ -191,16 +196,17 @@ func commonLevels(a, b []string) (n int) {
 	return n
 }
 
-// hasOtherRules reports whether the server would check a key against the schema rules of another property. For example, a configuration
-// file has the key at the path ["a/b"], but the server has located it at ["a", "b"].
+// hasOtherRules reports whether the server would check a key against the schema rules of another
+// property. For example, a configuration file has the key at the path ["a/b"], but the server has
+// located it at ["a", "b"].
 func (c *checker) hasOtherRules(located, path []string) bool {
 	v := &value{kind: someKeys}
 	c.probe(located[:commonLevels(located, path)+1], v)
 	return v.declared || v.hasMapRules
 }
 
-// read parses a key's value as the first JSON type that the schema allows at the given path. For example, the text 1 can be a number or
-// a string.
+// read parses a key's value as the first JSON type that the schema allows at the given path. For
+// example, the text 1 can be a number or a string.
 func (c *checker) read(path []string, k Key) (_ *value, best *failure) {
 	readings := c.readings(string(k.Value))
 	var lenient *value // the number that the text means without the strict rules
@@ -225,8 +231,8 @@ func (c *checker) read(path []string, k Key) (_ *value, best *failure) {
 	}
 	binding, tried := k.Type == Literal || c.schema.strict && k.Type != Text, false
 	for v := range readings {
-		// Do not fall back to a string if the value already had an allowed type, but broke another rule. For example, with a maximum of
-		// 10, the number 11 must not pass as the string "11".
+		// Do not fall back to a string if the value already had an allowed type, but broke another
+		// rule. For example, with a maximum of 10, the number 11 must not pass as the string "11".
 		if binding && tried && v.jsonType() == "string" {
 			break
 		}
@@ -246,7 +252,8 @@ func (c *checker) read(path []string, k Key) (_ *value, best *failure) {
 	return nil, best
 }
 
-// child returns the value with this name in the map v. If there is no such value, it adds an empty map with this name.
+// child returns the value with this name in the map v. If there is no such value, it adds an empty
+// map with this name.
 func (v *value) child(name string) *value {
 	if v.byName[name] == nil {
 		v.add(name, &value{kind: allKeys})
@@ -264,10 +271,12 @@ func (v *value) hasValueAbove(path []string) bool {
 	return false
 }
 
-// insert adds the value of a key to the tree v. The caller must insert parents first: "a" before "a/b".
+// insert adds the value of a key to the tree v. The caller must insert parents first: "a" before
+// "a/b".
 func (v *value) insert(path []string, leaf *value) {
 	for _, name := range path {
-		// v is a parent of the inserted key, so it must become a map. Discard its old content, unless it is a map already.
+		// v is a parent of the inserted key, so it must become a map. Discard its old content,
+		// unless it is a map already.
 		if v.byName == nil {
 			v.children = nil
 		}
@@ -281,16 +290,17 @@ func (v *value) insert(path []string, leaf *value) {
 	}
 }
 
-// insertEmptyMap adds an empty map to the document v, at the given path. An existing value stays unchanged. This matches 'concord
-// apply', which writes nothing for an empty map.
+// insertEmptyMap adds an empty map to the document v, at the given path. An existing value stays
+// unchanged. This matches 'concord apply', which writes nothing for an empty map.
 func (v *value) insertEmptyMap(path []string) {
 	for i := 0; i < len(path) && v.kind == allKeys; i++ {
 		v = v.child(path[i])
 	}
 }
 
-// collectData sets v.data to a Go map of v's children, and does the same for nested maps. The JSON Schema keywords "enum" and "const"
-// need this form. A map is skipped unless all its keys and values are known.
+// collectData sets v.data to a Go map of v's children, and does the same for nested maps. The JSON
+// Schema keywords "enum" and "const" need this form. A map is skipped unless all its keys and
+// values are known.
 func (v *value) collectData() {
 	if v.kind != allKeys {
 		return

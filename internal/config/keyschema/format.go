@@ -16,8 +16,8 @@ var (
 	durationText = regexp.MustCompile(`^P(\d+W|(\d+Y)?(\d+M)?(\d+D)?(T(\d+H)?(\d+M)?(\d+(\.\d+)?S)?)?)$`)
 )
 
-// formats maps each supported value of the JSON Schema keyword "format" to a function that checks it. Formats are checked only in
-// strict mode; see [CompileMode].
+// formats maps each supported value of the JSON Schema keyword "format" to a function that checks
+// it. Formats are checked only in strict mode; see [CompileMode].
 var formats = map[string]func(string) bool{
 	"date": isDate, "time": clockText.MatchString, "hostname": isHostname,
 	"uuid":          regexp.MustCompile(`^[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}$`).MatchString,
@@ -36,8 +36,8 @@ var formats = map[string]func(string) bool{
 	},
 }
 
-// format returns the function that checks the keyword "format". It returns nil for other keywords, and for formats that the schema does not
-// enforce.
+// format returns the function that checks the keyword "format". It returns nil for other keywords,
+// and for formats that the schema does not enforce.
 func (c *compiler) format(keyword *value) func(string) bool {
 	if name, _ := keyword.data.(string); c.schema.strict && keyword.name == "format" {
 		return formats[name]

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// probe validates the single value v at the given path, and treats the rest of the configuration as unknown. It returns nil if a
-// configuration with this value can match the schema.
+// probe validates the single value v at the given path, and treats the rest of the configuration as
+// unknown. It returns nil if a configuration with this value can match the schema.
 func (c *checker) probe(path []string, v *value) *failure {
 	for _, name := range slices.Backward(path) {
 		c.spend(1 + len(name)/bytesPerStep)
@@ -21,16 +21,16 @@ func (c *checker) probe(path []string, v *value) *failure {
 	return nil
 }
 
-// put checks the put of one key against the schema. It returns the path of the key in the JSON document that the schema describes, or nil
-// if the key is not part of this document.
+// put checks the put of one key against the schema. It returns the path of the key in the JSON
+// document that the schema describes, or nil if the key is not part of this document.
 func (c *checker) put(name, text string) ([]string, *Violation) {
 	if name == "" && text == "" { // an empty key at the prefix itself is a folder of Consul
 		return nil, nil
 	}
 	path, f := c.locate(name)
 	if path != nil {
-		// Check the key's value. If the key's name already has an error (f), prefer that error to "expected a map", which can be a side
-		// effect of a typo in the name.
+		// Check the key's value. If the key's name already has an error (f), prefer that error to
+		// "expected a map", which can be a side effect of a typo in the name.
 		if wrong := c.checkText(path, text); f == nil || wrong == nil || wrong.expected != typeNames["object"] {
 			f = wrong
 		}
@@ -51,7 +51,8 @@ func (c *checker) checkText(path []string, text string) (best *failure) {
 	}
 	for v := range c.readings(text) {
 		if len(path) == 0 && c.schema.root.types == nil && c.schema.root.describesMap && v.jsonType() != "object" {
-			// The top-level value must be a map. Many schemas describe a map but omit "type": "object", so enforce that type here.
+			// The top-level value must be a map. Many schemas describe a map but omit "type":
+			// "object", so enforce that type here.
 			best = &failure{v, "type", typeNames["object"], true}
 			continue
 		}
@@ -66,10 +67,12 @@ func (c *checker) checkText(path []string, text string) (best *failure) {
 	return best
 }
 
-// locate returns the JSON path of a key, such as ["db", "port"] for "db/port", or nil if the schema allows none. The second result
-// explains the first path that was rejected, even if a later one fits.
+// locate returns the JSON path of a key, such as ["db", "port"] for "db/port", or nil if the schema
+// allows none. The second result explains the first path that was rejected, even if a later one
+// fits.
 //
-// The path must not depend on the key's value. An invalid port could otherwise escape validation under the path ["db/port"].
+// The path must not depend on the key's value. An invalid port could otherwise escape validation
+// under the path ["db/port"].
 func (c *checker) locate(name string) ([]string, *failure) {
 	if name == "" {
 		return []string{}, nil
@@ -86,11 +89,11 @@ func (c *checker) locate(name string) ([]string, *failure) {
 	return path, first
 }
 
-// locateBelow appends the remaining parts of a key to the JSON path parent. It tries several ways to group the parts, because "a/b" can
-// be one property name or two.
+// locateBelow appends the remaining parts of a key to the JSON path parent. It tries several ways
+// to group the parts, because "a/b" can be one property name or two.
 //
-// The result "confirmed" means that parent is the right start of the path. The caller must then not try another parent, which could
-// hide a typo in the key.
+// The result "confirmed" means that parent is the right start of the path. The caller must then not
+// try another parent, which could hide a typo in the key.
 func (c *checker) locateBelow(parent, parts []string) (_ []string, first *failure, confirmed bool) {
 	if len(parts) == 0 {
 		return parent, nil, true
@@ -103,8 +106,8 @@ func (c *checker) locateBelow(parent, parts []string) (_ []string, first *failur
 		}
 		path, f, confirmed := c.locateBelow(choice.path, choice.rest)
 		first = cmp.Or(first, f)
-		// If "a" is a map, the key "a/b" must mean its property "b". Do not go on to try "a/b" as a single name, which would bypass the
-		// rules for "b".
+		// If "a" is a map, the key "a/b" must mean its property "b". Do not go on to try "a/b" as a
+		// single name, which would bypass the rules for "b".
 		if path != nil || confirmed || !declared && choice.isMap {
 			return path, first, true
 		}
@@ -112,8 +115,9 @@ func (c *checker) locateBelow(parent, parts []string) (_ []string, first *failur
 	return nil, first, declared
 }
 
-// nameChoice is one way to read the start of a key as a JSON property name. Names may contain slashes, so the key "a/b/c" can start
-// with the property "a" or "a/b". The first choice is nameChoice{path: [a], rest: [b c]}.
+// nameChoice is one way to read the start of a key as a JSON property name. Names may contain
+// slashes, so the key "a/b/c" can start with the property "a" or "a/b". The first choice is
+// nameChoice{path: [a], rest: [b c]}.
 type nameChoice struct {
 	path, rest []string
 	failure    *failure
@@ -121,8 +125,8 @@ type nameChoice struct {
 	isMap bool
 }
 
-// nextNames lists the candidates for the next property name in a key, best first. Names can contain slashes, so for "a/b" the
-// candidates are "a" and "a/b".
+// nextNames lists the candidates for the next property name in a key, best first. Names can contain
+// slashes, so for "a/b" the candidates are "a" and "a/b".
 func (c *checker) nextNames(parent, parts []string) (_ []nameChoice, areDeclared bool) {
 	var declared, others []nameChoice
 	for i := 1; i <= len(parts) && !c.exhausted(); i++ {
@@ -138,7 +142,8 @@ func (c *checker) nextNames(parent, parts []string) (_ []nameChoice, areDeclared
 			others = append(others, choice)
 		}
 	}
-	// Prefer the property names that the schema declares, and ignore all other ways to split the key. The longest name comes first.
+	// Prefer the property names that the schema declares, and ignore all other ways to split the
+	// key. The longest name comes first.
 	if len(declared) > 0 {
 		return declared, true
 	}
@@ -148,8 +153,8 @@ func (c *checker) nextNames(parent, parts []string) (_ []nameChoice, areDeclared
 	return others, false
 }
 
-// maxEmptyLevels limits the depth of the search for required names in nested empty maps. Without it, the search would never end in a
-// recursive schema.
+// maxEmptyLevels limits the depth of the search for required names in nested empty maps. Without
+// it, the search would never end in a recursive schema.
 const maxEmptyLevels = 4
 
 func (c *checker) hidesEmptyMaps(v *value) bool { return c.assumeEmptyMaps && v.kind == allKeys }
@@ -160,7 +165,8 @@ func (c *checker) mayContain(v *value, name string) bool {
 	if child := v.byName[name]; child != nil {
 		return child.kind != absent
 	}
-	// The property may exist although no key was found. Its keys may not have been read, or it may be an empty map, which has no keys.
+	// The property may exist although no key was found. Its keys may not have been read, or it may
+	// be an empty map, which has no keys.
 	if !c.hidesEmptyMaps(v) || c.emptyLevels == maxEmptyLevels || c.exhausted() {
 		return v.kind == someKeys || c.hidesEmptyMaps(v)
 	}

@@ -69,8 +69,9 @@ func (g generator) schema(depth int) any {
 	return out
 }
 
-// The library judges whole files. A valid file must pass, unless a name with a slash is refused. An invalid file must fail, unless
-// it is valid with converted values. The file as one JSON value must get exactly the library's verdict.
+// The library judges whole files. A valid file must pass, unless a name with a slash is refused. An
+// invalid file must fail, unless it is valid with converted values. The file as one JSON value must
+// get exactly the library's verdict.
 func TestVerdictsOfLibrary(t *testing.T) {
 	for seed := range uint64(1000) {
 		g := generator{rand.New(rand.NewPCG(seed, 0))}

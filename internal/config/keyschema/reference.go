@@ -25,7 +25,8 @@ func (c *compiler) referenceKeyword(n *node, v *value, base *url.URL) {
 	case "$anchor":
 		c.register(base, c.text(v), v.parent)
 	case "$dynamicAnchor", "$recursiveAnchor":
-		// Reject two JSON Schema dynamic anchors with the same name. With unique names, $dynamicRef can be resolved like a plain $ref.
+		// Reject two JSON Schema dynamic anchors with the same name. With unique names, $dynamicRef
+		// can be resolved like a plain $ref.
 		name := fmt.Sprint(v.data)
 		if c.dynamicAnchors[name] && v.data != false {
 			c.fail(v, "several dynamic anchors with the same name are not supported")
@@ -59,7 +60,8 @@ func (c *compiler) parseURL(v *value, base *url.URL) (resource *url.URL, fragmen
 	return resource, fragment
 }
 
-// identify registers a subschema under its ID, and returns the base URL for the references inside this subschema.
+// identify registers a subschema under its ID, and returns the base URL for the references inside
+// this subschema.
 func (c *compiler) identify(id *value, base *url.URL) *url.URL {
 	resource, anchor := c.parseURL(id, base)
 	c.register(resource, "", id.parent)
@@ -67,8 +69,8 @@ func (c *compiler) identify(id *value, base *url.URL) *url.URL {
 	return resource
 }
 
-// link resolves all references of the schema. It rejects a cycle that would validate the same value forever. A cycle is allowed if it
-// descends into a property or a list item.
+// link resolves all references of the schema. It rejects a cycle that would validate the same value
+// forever. A cycle is allowed if it descends into a property or a list item.
 func (c *compiler) link() {
 	for i := 0; i < len(c.references) && !c.stopped(); i++ { // a target can add references
 		c.resolve(c.references[i])
@@ -120,8 +122,9 @@ func follow(v *value, pointer string) *value {
 	return v
 }
 
-// finish follows keywords such as "allOf" to find out whether the schema n describes a JSON object, and sets n.describesMap. It returns
-// false if the subschemas form a cycle or are nested too deeply.
+// finish follows keywords such as "allOf" to find out whether the schema n describes a JSON object,
+// and sets n.describesMap. It returns false if the subschemas form a cycle or are nested too
+// deeply.
 func (c *compiler) finish(n *node, finished map[*node]bool, nesting int) bool {
 	if done, started := finished[n]; started {
 		return done

@@ -28,17 +28,19 @@ type value struct {
 	// asNumber is this value's text parsed as a number, or nil if the text is not a number.
 	asNumber *value
 	kind     kind
-	// notInteger is true if the number must not match the schema type "integer". With [kv.Schema.Strict], this applies to numbers
-	// written like 1e3 or 1.0, which applications cannot parse as integers.
+	// notInteger is true if the number must not match the schema type "integer". With
+	// [kv.Schema.Strict], this applies to numbers written like 1e3 or 1.0, which applications
+	// cannot parse as integers.
 	notInteger bool
-	// The field selects is true for an object that holds only the properties that select an alternative in the schema. For example,
-	// {"kind": "postgres"} can select one branch of a "oneOf". See [checker.selectorsOf].
+	// The field selects is true for an object that holds only the properties that select an
+	// alternative in the schema. For example, {"kind": "postgres"} can select one branch of a
+	// "oneOf". See [checker.selectorsOf].
 	selects bool
-	// declared is true if this value is a field of an object, and the schema lists the field under "properties" or "required". It is
-	// set during validation.
+	// declared is true if this value is a field of an object, and the schema lists the field under
+	// "properties" or "required". It is set during validation.
 	declared bool
-	// describedAsMap is true if the schema treats this value as a map. hasMapRules is true if the schema also has rules for the map's
-	// content, such as "properties".
+	// describedAsMap is true if the schema treats this value as a map. hasMapRules is true if the
+	// schema also has rules for the map's content, such as "properties".
 	describedAsMap, hasMapRules bool
 	name                        string
 	parent                      *value
@@ -46,8 +48,8 @@ type value struct {
 	byName                      map[string]*value
 	// This is the value in the form that the JSON Schema library uses, if it is known.
 	data any
-	// cost is the number of steps that a validation is charged for reading this value. A validation may take only a limited number of
-	// steps.
+	// cost is the number of steps that a validation is charged for reading this value. A validation
+	// may take only a limited number of steps.
 	cost int
 }
 
@@ -74,8 +76,8 @@ func (v *value) path() (names []string) {
 	return names
 }
 
-// key returns the complete value of the store key to which v belongs. For example, if a key stores {"a": 1} and v is the number 1, the
-// result is the whole object.
+// key returns the complete value of the store key to which v belongs. For example, if a key stores
+// {"a": 1} and v is the number 1, the result is the whole object.
 func (v *value) key() *value {
 	for v.parent != nil && v.parent.kind == exact {
 		v = v.parent
@@ -108,7 +110,8 @@ func (v *value) jsonType() string {
 	return "object"
 }
 
-// readings yields the possible typed values of a stored text. For example, the text 1 can be the string "1" or the number 1.
+// readings yields the possible typed values of a stored text. For example, the text 1 can be the
+// string "1" or the number 1.
 func (b *budget) readings(text string) iter.Seq[*value] {
 	return func(yield func(*value) bool) {
 		plain := scalar(text)
@@ -132,8 +135,8 @@ func (b *budget) readings(text string) iter.Seq[*value] {
 	}
 }
 
-// literals parses an unquoted YAML, JSON or TOML value as null, a boolean or a number. There can be several results: 0644 can be
-// decimal or octal.
+// literals parses an unquoted YAML, JSON or TOML value as null, a boolean or a number. There can be
+// several results: 0644 can be decimal or octal.
 func literals(text string) (out []any) {
 	switch text {
 	case "", "null":
@@ -150,7 +153,8 @@ func literals(text string) (out []any) {
 	if n, ok := decimal(text); ok {
 		out = append(out, n)
 	}
-	// Also try the base that the number's prefix indicates. For example, 0644 is decimal in YAML 1.2, but octal in YAML 1.1.
+	// Also try the base that the number's prefix indicates. For example, 0644 is decimal in YAML
+	// 1.2, but octal in YAML 1.1.
 	if n, err := strconv.ParseInt(text, 0, 64); err == nil {
 		out = append(out, n)
 	} else if n, err := strconv.ParseUint(text, 0, 64); err == nil {
@@ -159,8 +163,8 @@ func literals(text string) (out []any) {
 	return slices.Compact(out)
 }
 
-// decimal parses a decimal number. It returns an int64 or the nearest finite float64, so that a large exponent cannot make later checks
-// expensive.
+// decimal parses a decimal number. It returns an int64 or the nearest finite float64, so that a
+// large exponent cannot make later checks expensive.
 func decimal(text string) (any, bool) {
 	if strings.Trim(text, "+-.0123456789eE") != "" {
 		return nil, false

@@ -1,5 +1,5 @@
-// Package lastgood saves an application's last valid configuration in a file. With this file, the application can start even if the
-// cluster is unavailable or holds invalid values.
+// Package lastgood saves an application's last valid configuration in a file. With this file, the
+// application can start even if the cluster is unavailable or holds invalid values.
 package lastgood
 
 import (
@@ -19,33 +19,36 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// DefaultWait is how long a starting program waits for the cluster if the user has set no limit. It is longer than a leader election takes.
+// DefaultWait is how long a starting program waits for the cluster if the user has set no limit. It
+// is longer than a leader election takes.
 const DefaultWait = 5 * time.Second
 
 // savePause is the time until a failed save is repeated.
 const savePause = 2 * time.Second
 
-// maxReloads limits how often [Cache.Fallback] switches to newer values that another process has saved in the meantime.
+// maxReloads limits how often [Cache.Fallback] switches to newer values that another process has
+// saved in the meantime.
 const maxReloads = 3
 
 // Options are the options of [Open].
 type Options struct {
 	// Path must be in an existing directory.
 	Path string
-	// Subject is a text that describes the cached keys, for example by their prefixes. The cache does not use a file that was saved with a
-	// different Subject.
+	// Subject is a text that describes the cached keys, for example by their prefixes. The cache
+	// does not use a file that was saved with a different Subject.
 	Subject string
-	// Cluster is the cluster ID, if the caller already knows it. If it is 0, the cache identifies the cluster by its endpoints.
+	// Cluster is the cluster ID, if the caller already knows it. If it is 0, the cache identifies
+	// the cluster by its endpoints.
 	Cluster kv.ClusterID
-	// Wait is the timeout for the first read from the cluster; see [Cache.Limit]. 0 disables this timeout. Use 0 if the store has its
-	// own timeouts.
+	// Wait is the timeout for the first read from the cluster; see [Cache.Limit]. 0 disables this
+	// timeout. Use 0 if the store has its own timeouts.
 	Wait time.Duration
 	// Report receives messages for the operator, but not the same message twice in a row.
 	Report func(message string)
 }
 
-// Cache stores the last configuration that the application has accepted, in one local file. Its methods are safe for concurrent use. A
-// nil Cache saves nothing and has no values.
+// Cache stores the last configuration that the application has accepted, in one local file. Its
+// methods are safe for concurrent use. A nil Cache saves nothing and has no values.
 type Cache struct {
 	options Options
 	store   kv.KV
@@ -61,8 +64,8 @@ type Cache struct {
 	closed    bool
 }
 
-// Open returns the cache for the file that o names, without writing anything. It returns an error if the path cannot be used, for example
-// because a file that is not a cache exists there.
+// Open returns the cache for the file that o names, without writing anything. It returns an error
+// if the path cannot be used, for example because a file that is not a cache exists there.
 func Open(s kv.KV, o Options) (*Cache, error) {
 	if _, _, err := locate(o.Path); err != nil {
 		return nil, fmt.Errorf("use %s as the cache: %w", o.Path, err)
@@ -70,8 +73,9 @@ func Open(s kv.KV, o Options) (*Cache, error) {
 	return &Cache{options: o, store: s}, nil
 }
 
-// Limit returns the context for the application's first read from the cluster. If the cache file has usable values, the context times
-// out after Options.Wait, if set. The application can then start with the cached values.
+// Limit returns the context for the application's first read from the cluster. If the cache file
+// has usable values, the context times out after Options.Wait, if set. The application can then
+// start with the cached values.
 func (c *Cache) Limit(ctx context.Context) (context.Context, context.CancelFunc) {
 	if c != nil && c.options.Wait > 0 {
 		if saved, err := readFile(c.options.Path); err == nil && c.mismatch(saved, 0) == nil {
@@ -81,8 +85,9 @@ func (c *Cache) Limit(ctx context.Context) (context.Context, context.CancelFunc)
 	return ctx, func() {}
 }
 
-// Save writes a configuration that the application has accepted to the cache file. It does not overwrite newer values from another
-// process. If the write fails, Save reports the error and retries in the background, until the next Save or [Cache.Close].
+// Save writes a configuration that the application has accepted to the cache file. It does not
+// overwrite newer values from another process. If the write fails, Save reports the error and
+// retries in the background, until the next Save or [Cache.Close].
 func (c *Cache) Save(s *keymirror.Snapshot) {
 	if c == nil {
 		return
@@ -118,13 +123,14 @@ func (c *Cache) Save(s *keymirror.Snapshot) {
 	}
 }
 
-// follows reports whether c is newer than other, both by revision and by time. The revisions alone are not enough, because a
-// restore of the cluster lowers them.
+// follows reports whether c is newer than other, both by revision and by time. The revisions alone
+// are not enough, because a restore of the cluster lowers them.
 func (c *content) follows(other *content) bool {
 	return c.Revision > other.Revision && c.Time.After(other.Time)
 }
 
-// writeUnsaved writes the keys that are not saved yet to the file. If this fails, it schedules another attempt. The caller holds mu.
+// writeUnsaved writes the keys that are not saved yet to the file. If this fails, it schedules
+// another attempt. The caller holds mu.
 func (c *Cache) writeUnsaved() error {
 	next := c.unsaved
 	if err := writeFile(c.options.Path, next); err != nil {
@@ -173,10 +179,11 @@ func sameReads(a, b []keymirror.Read) bool {
 	return maps.Equal(set(a), set(b))
 }
 
-// Fallback passes the cached configuration to the callback, which must validate it. Call Fallback when the application has failed to
-// start with the error cause.
+// Fallback passes the cached configuration to the callback, which must validate it. Call Fallback
+// when the application has failed to start with the error cause.
 //
-// If the cache cannot be used, Fallback returns cause, or the cluster's error if the cluster denies access to the keys.
+// If the cache cannot be used, Fallback returns cause, or the cluster's error if the cluster denies
+// access to the keys.
 func (c *Cache) Fallback(ctx context.Context, cause error, use func(*keymirror.Snapshot) error) error {
 	if c == nil || cause == nil || isDenial(cause) || ctx.Err() != nil {
 		return cause
@@ -207,8 +214,8 @@ func (c *Cache) Fallback(ctx context.Context, cause error, use func(*keymirror.S
 	return nil
 }
 
-// load returns the content of the cache file. It fails if the file is for other keys or another cluster, or if the application has lost
-// its read permission.
+// load returns the content of the cache file. It fails if the file is for other keys or another
+// cluster, or if the application has lost its read permission.
 func (c *Cache) load(ctx context.Context, cause error) (*content, error) {
 	available := !retry.Temporary(cause)
 	c.mu.Lock()
@@ -222,8 +229,8 @@ func (c *Cache) load(ctx context.Context, cause error) (*content, error) {
 	}
 	var cluster kv.ClusterID
 	if available && saved.Subject == c.options.Subject {
-		// Check that the application may still read all cached keys, by reading them from the cluster. Its failed attempt to start may
-		// have read only some of them.
+		// Check that the application may still read all cached keys, by reading them from the
+		// cluster. Its failed attempt to start may have read only some of them.
 		if cluster, err = c.repeat(ctx, saved); err != nil && !retry.Temporary(c.Review(nil, err)) {
 			return nil, err
 		}
@@ -234,8 +241,8 @@ func (c *Cache) load(ctx context.Context, cause error) (*content, error) {
 	return saved, c.mismatch(saved, cluster)
 }
 
-// mismatch returns an error if the saved content of the cache file is for other keys or for another cluster. The parameter cluster is the
-// ID of the current cluster, or 0 if no member has responded.
+// mismatch returns an error if the saved content of the cache file is for other keys or for another
+// cluster. The parameter cluster is the ID of the current cluster, or 0 if no member has responded.
 func (c *Cache) mismatch(saved *content, cluster kv.ClusterID) error {
 	cluster, endpoints := cmp.Or(cluster, c.options.Cluster), c.endpoints()
 	shared := slices.ContainsFunc(endpoints, func(e string) bool { return slices.Contains(saved.Endpoints, e) })
@@ -257,8 +264,8 @@ func (c *Cache) endpoints() []string {
 	return nil
 }
 
-// report sends a formatted message to the operator, unless it equals the previous message. The path of the cache file is inserted as
-// the first format argument. The caller holds mu.
+// report sends a formatted message to the operator, unless it equals the previous message. The path
+// of the cache file is inserted as the first format argument. The caller holds mu.
 func (c *Cache) report(format string, args ...any) {
 	if message := fmt.Sprintf(format, append([]any{c.options.Path}, args...)...); message != c.reported {
 		c.reported = message

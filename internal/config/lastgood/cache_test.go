@@ -23,7 +23,8 @@ var (
 	errInvalid = errors.New("invalid value")
 )
 
-// fixture is a store with binaryKeys, and a cache in which they were saved. Keys that start with / are denied.
+// fixture is a store with binaryKeys, and a cache in which they were saved. Keys that start with /
+// are denied.
 type fixture struct {
 	kv.KV
 	t         *testing.T

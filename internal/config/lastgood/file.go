@@ -16,17 +16,19 @@ import (
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 )
 
-// A cache file has three lines. Line 1 consists of these two constants. Line 2 is the SHA-256 hash of line 3, in hexadecimal. Line 3 is
-// a [content] struct as JSON.
+// A cache file has three lines. Line 1 consists of these two constants. Line 2 is the SHA-256 hash
+// of line 3, in hexadecimal. Line 3 is a [content] struct as JSON.
 const magic, version = "concord configuration cache, format ", "1"
 
 type content struct {
 	keymirror.Record
 	Subject   string
 	Endpoints []string
-	// Credential identifies the client credential that was used to read the cached keys from the cluster. It is empty if unknown.
+	// Credential identifies the client credential that was used to read the cached keys from the
+	// cluster. It is empty if unknown.
 	Credential string `json:",omitempty"`
-	// Erased is true if the cached keys were deleted because the cluster has denied access to them. The other fields are then empty.
+	// Erased is true if the cached keys were deleted because the cluster has denied access to them.
+	// The other fields are then empty.
 	Erased bool
 }
 
@@ -57,8 +59,9 @@ func decode(data []byte) (*content, error) {
 	return c, nil
 }
 
-// locate resolves symbolic links in the path of the cache file. It returns an error if the file exists but is not a cache file. A file
-// of only zeros is accepted, because a power failure can leave a cache file in this state.
+// locate resolves symbolic links in the path of the cache file. It returns an error if the file
+// exists but is not a cache file. A file of only zeros is accepted, because a power failure can
+// leave a cache file in this state.
 func locate(path string) (string, fs.FileInfo, error) {
 	target, info, err := atomicfile.Output{Path: path}.Target()
 	if err != nil || info == nil {
@@ -71,8 +74,9 @@ func locate(path string) (string, fs.FileInfo, error) {
 	defer f.Close()
 	start, err := io.ReadAll(io.LimitReader(f, int64(len(magic))))
 	if err == nil && !strings.HasPrefix(magic, string(start)) {
-		// A power failure can leave a cache file filled with zeros, so accept such a file. Checking only its start is not enough:
-		// unrelated files, such as disk images, also start with zeros.
+		// A power failure can leave a cache file filled with zeros, so accept such a file. Checking
+		// only its start is not enough: unrelated files, such as disk images, also start with
+		// zeros.
 		rest, _ := io.ReadAll(io.LimitReader(f, 16<<20))
 		if int64(bytes.Count(append(start, rest...), []byte{0})) != info.Size() {
 			err = errOtherFile
@@ -88,8 +92,8 @@ func readFile(path string) (*content, error) {
 	} else if info == nil || info.Size() == 0 {
 		return nil, errEmpty
 	}
-	// Reject a cache file that another user can write. That user could otherwise set environment variables, such as PATH, for the
-	// application that receives the cached values.
+	// Reject a cache file that another user can write. That user could otherwise set environment
+	// variables, such as PATH, for the application that receives the cached values.
 	if user, _, ok := vfs.Owner(info); ok && (user != os.Geteuid() && user != 0 || info.Mode()&0o002 != 0) {
 		return nil, errors.New("the file belongs to another user, or all users can write it")
 	}

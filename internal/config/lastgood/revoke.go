@@ -19,8 +19,8 @@ type remote interface {
 	CredentialID() string
 }
 
-// unsavedDenial is a "permission denied" error for a key that is not saved in the cache. It is handled like an invalid configuration,
-// and does not erase the cache.
+// unsavedDenial is a "permission denied" error for a key that is not saved in the cache. It is
+// handled like an invalid configuration, and does not erase the cache.
 type unsavedDenial struct{ error }
 
 func (e unsavedDenial) Unwrap() error { return e.error }
@@ -30,8 +30,8 @@ func isDenial(err error) bool {
 	return denied && !errors.As(err, new(unsavedDenial))
 }
 
-// permitsSaved asks the cluster whether this client may still read all keys in the cache file. It returns false if the keys were cached
-// from a different cluster.
+// permitsSaved asks the cluster whether this client may still read all keys in the cache file. It
+// returns false if the keys were cached from a different cluster.
 func (c *Cache) permitsSaved() bool {
 	saved, err := readFile(c.options.Path)
 	if err != nil {
@@ -54,8 +54,9 @@ func (c *Cache) credential() string {
 	return ""
 }
 
-// Review erases the cache if the cluster has revoked this client's access to the cached keys. Call it with the data (or nil) and the
-// error of each read and watch. It returns the error that the caller should act on.
+// Review erases the cache if the cluster has revoked this client's access to the cached keys. Call
+// it with the data (or nil) and the error of each read and watch. It returns the error that the
+// caller should act on.
 func (c *Cache) Review(s *keymirror.Snapshot, result error) error {
 	if c != nil && s != nil {
 		c.mu.Lock()
@@ -80,8 +81,8 @@ func (c *Cache) Review(s *keymirror.Snapshot, result error) error {
 	defer c.mu.Unlock()
 	saved, err := readFile(c.options.Path)
 	other := err == nil && cluster != 0 && saved.Cluster != 0 && cluster != saved.Cluster
-	// Report an outage if the response came from a different cluster than the cached keys did. Such a response is no reason to erase
-	// the cache.
+	// Report an outage if the response came from a different cluster than the cached keys did. Such
+	// a response is no reason to erase the cache.
 	if other && c.mismatch(saved, 0) == nil && (!empty || lacksSaved(s.Record(), saved.Record)) {
 		return kv.Errorf(kv.Unavailable, "%w: its cluster ID is %v, not %v", retry.ErrOtherCluster, cluster, saved.Cluster)
 	} else if !isDenial(result) {
@@ -92,8 +93,8 @@ func (c *Cache) Review(s *keymirror.Snapshot, result error) error {
 	switch {
 	case errors.Is(err, errEmpty), errors.Is(err, errErased), errors.Is(err, errOtherFile):
 	case other, isRemote && cluster == 0:
-		// Keep the cache: this "access denied" comes from a different or unidentified cluster. The next read tries again to identify
-		// the cluster.
+		// Keep the cache: this "access denied" comes from a different or unidentified cluster. The
+		// next read tries again to identify the cluster.
 	case err == nil && saved.Credential != "" && saved.Credential != c.savedWith && saved.Credential != c.credential():
 		// Keep the cache: it was saved with a different credential than the one that was denied.
 	default:
@@ -137,8 +138,8 @@ func hasKeys(r keymirror.Record) bool {
 	return slices.ContainsFunc(r.Reads, func(read keymirror.Read) bool { return len(read.Keys) > 0 })
 }
 
-// lacksSaved reports whether keys saved in the cache have disappeared from the cluster. It compares fresh range reads that found
-// nothing (empty) with the cached range reads (saved).
+// lacksSaved reports whether keys saved in the cache have disappeared from the cluster. It compares
+// fresh range reads that found nothing (empty) with the cached range reads (saved).
 func lacksSaved(empty, saved keymirror.Record) bool {
 	return slices.ContainsFunc(saved.Reads, func(old keymirror.Read) bool {
 		return len(old.Keys) > 0 && slices.ContainsFunc(empty.Reads, func(read keymirror.Read) bool { return bytes.Equal(read.Key, old.Key) })

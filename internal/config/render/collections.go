@@ -46,8 +46,8 @@ func in(list, item any) bool {
 	return false
 }
 
-// countItems returns a template function that counts how many of the given items a list contains. The function decide receives
-// this count and the number of items, and computes the result.
+// countItems returns a template function that counts how many of the given items a list contains.
+// The function decide receives this count and the number of items, and computes the result.
 func countItems(decide func(found, all int) bool) func(items, list any) (bool, error) {
 	return func(items, list any) (bool, error) {
 		v, found := reflect.ValueOf(items), 0
@@ -63,8 +63,9 @@ func countItems(decide func(found, all int) bool) func(items, list any) (bool, e
 	}
 }
 
-// mergeMaps returns a template function that merges its second map into its first. The first map is modified in place. Templates
-// written for consul-template rely on this: they merge in a loop and ignore the result.
+// mergeMaps returns a template function that merges its second map into its first. The first map is
+// modified in place. Templates written for consul-template rely on this: they merge in a loop and
+// ignore the result.
 func mergeMaps(override bool) func(base, other map[string]any) (map[string]any, error) {
 	return func(base, other map[string]any) (map[string]any, error) {
 		if base == nil {
@@ -77,8 +78,8 @@ func mergeMaps(override bool) func(base, other map[string]any) (map[string]any, 
 	}
 }
 
-// merge recursively copies the entries of the second map into the first. If override is false, it replaces only values that Go
-// templates treat as empty, such as "" and 0.
+// merge recursively copies the entries of the second map into the first. If override is false, it
+// replaces only values that Go templates treat as empty, such as "" and 0.
 func merge(base, other reflect.Value, override bool, depth int) error {
 	if depth > maxDepth {
 		return errDeep
@@ -107,8 +108,8 @@ func merge(base, other reflect.Value, override bool, depth int) error {
 	return nil
 }
 
-// scratch contains the variables of one execution of a template. The methods that set a variable return "", so that calling them prints
-// nothing.
+// scratch contains the variables of one execution of a template. The methods that set a variable
+// return "", so that calling them prints nothing.
 type scratch map[string]any
 
 // Key reports whether a variable exists.
@@ -139,7 +140,8 @@ func (s scratch) MapSet(name, element string, value any) (string, error) {
 	return s.setElement(scratch.Set, name, element, value)
 }
 
-// MapSetX sets s[name][element] = value, unless that element already exists. It creates the map s[name] if necessary.
+// MapSetX sets s[name][element] = value, unless that element already exists. It creates the map
+// s[name] if necessary.
 func (s scratch) MapSetX(name, element string, value any) (string, error) {
 	return s.setElement(scratch.SetX, name, element, value)
 }
@@ -154,7 +156,8 @@ func (s scratch) setElement(set func(scratch, string, any) string, name, element
 	return "", checkEncodable(reflect.ValueOf(value), 0, configfile.YAML) // the value can contain the map
 }
 
-// MapValues returns the values of the map that the named template variable holds, in the order of their map keys.
+// MapValues returns the values of the map that the named template variable holds, in the order of
+// their map keys.
 func (s scratch) MapValues(name string) (values []any) {
 	m, _ := s[name].(map[string]any)
 	for _, element := range sortedNames(m) {

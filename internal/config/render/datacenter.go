@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// These patterns match the parts of a consul-template argument that select a datacenter (@dc1) or a scope (such as ?ns=).
+// These patterns match the parts of a consul-template argument that select a datacenter (@dc1) or a
+// scope (such as ?ns=).
 var (
 	datacenterSuffix = regexp.MustCompile(`@([\w-]*)$`)
 	scopeQuery       = regexp.MustCompile(`\?(ns|partition|peer|sameness-group)=`)
@@ -15,8 +16,8 @@ var (
 
 var errNoScopes = errors.New("a cluster has no namespaces, partitions or distances; remove the part that starts with ? or ~")
 
-// cutDatacenter removes the datacenter from a consul-template argument: "app/port@dc1" becomes "app/port". It fails for another
-// datacenter, and for options such as ?ns=.
+// cutDatacenter removes the datacenter from a consul-template argument: "app/port@dc1" becomes
+// "app/port". It fails for another datacenter, and for options such as ?ns=.
 //
 // Keys can contain "@" and "?" too, so ignore the error if the whole argument is an existing key.
 func (t *Template) cutDatacenter(argument string) (string, error) {

@@ -50,8 +50,8 @@ func fromBase64(enc *base64.Encoding) func(string) (string, error) {
 
 func parseInt(text string) (int64, error) { return strconv.ParseInt(text, 10, 64) }
 
-// parser wraps parse in a function that first trims white space, such as the line end of a file. For an empty text, that function returns
-// the zero value.
+// parser wraps parse in a function that first trims white space, such as the line end of a file.
+// For an empty text, that function returns the zero value.
 func parser[T any](parse func(string) (T, error)) func(string) (T, error) {
 	return func(text string) (zero T, _ error) {
 		text = strings.TrimSpace(text)
@@ -62,7 +62,8 @@ func parser[T any](parse func(string) (T, error)) func(string) (T, error) {
 	}
 }
 
-// decimal is a JSON number that prints in JSON notation, such as 1048576. A plain float64 would print this number as 1.048576e+06.
+// decimal is a JSON number that prints in JSON notation, such as 1048576. A plain float64 would
+// print this number as 1.048576e+06.
 type decimal float64
 
 func (d decimal) String() string {
@@ -127,7 +128,8 @@ func (e *execution) jsonValue(r *strictjson.Reader) (any, error) {
 	}
 }
 
-// jsonNumber converts a JSON number to the type decimal. If that would lose digits, it returns an integer or a longNumber instead.
+// jsonNumber converts a JSON number to the type decimal. If that would lose digits, it returns an
+// integer or a longNumber instead.
 func jsonNumber(text string) any {
 	const precision = 256
 	f, err := strconv.ParseFloat(text, 64)
@@ -158,15 +160,16 @@ func (e *execution) parseYAML(text string) (value any, _ error) {
 	return value, err
 }
 
-// yamlTrue and yamlFalse match unquoted words that are booleans in YAML 1.1 (yaml.org/type/bool.html). consul-template uses that
-// version of YAML.
+// yamlTrue and yamlFalse match unquoted words that are booleans in YAML 1.1
+// (yaml.org/type/bool.html). consul-template uses that version of YAML.
 var (
 	yamlTrue    = regexp.MustCompile(`^(y|Y|yes|Yes|YES|on|On|ON)$`)
 	yamlFalse   = regexp.MustCompile(`^(n|N|no|No|NO|off|Off|OFF)$`)
 	longInteger = regexp.MustCompile(`^[-+]?[0-9]{19,}$`)
 )
 
-// useYAML11 gives the values in n the types that they have in YAML 1.1. Dates, and integers with more than 64 bits, remain text.
+// useYAML11 gives the values in n the types that they have in YAML 1.1. Dates, and integers with
+// more than 64 bits, remain text.
 func useYAML11(n *yaml.Node) {
 	for i, child := range n.Content {
 		if n.Kind != yaml.MappingNode || i%2 == 1 {
@@ -216,8 +219,9 @@ func (t quotedText) MarshalYAML() (any, error) {
 	return &yaml.Node{Kind: yaml.ScalarNode, Style: yaml.DoubleQuotedStyle, Value: string(t)}, nil
 }
 
-// quoteTexts returns a copy of value that is safe to encode as YAML. Strings that YAML would misread without quotes become
-// [quotedText]. These are "<<", "=", multi-line strings with leading white space, and strings with a Unicode line break such as U+2028.
+// quoteTexts returns a copy of value that is safe to encode as YAML. Strings that YAML would
+// misread without quotes become [quotedText]. These are "<<", "=", multi-line strings with leading
+// white space, and strings with a Unicode line break such as U+2028.
 func quoteTexts(value any) any {
 	if p, ok := value.(*pair); ok && p != nil {
 		return struct {
@@ -261,8 +265,8 @@ const maxDepth = 10_000
 
 var errDeep = errors.New("the value contains itself, or has more than 10,000 levels")
 
-// checkEncodable returns an error if the format cannot represent a string or a number in v exactly. It also rejects very deep nesting,
-// because encoding a cyclic value would never finish.
+// checkEncodable returns an error if the format cannot represent a string or a number in v exactly.
+// It also rejects very deep nesting, because encoding a cyclic value would never finish.
 func checkEncodable(v reflect.Value, depth int, format configfile.Format) (err error) {
 	if depth > maxDepth {
 		return errDeep

@@ -6,8 +6,9 @@ import (
 	"text/template/parse"
 )
 
-// Environment returns the environment variables that can affect the template's output, sorted and in the form NAME=VALUE. It returns
-// the whole environment if the template computes a variable's name at run time.
+// Environment returns the environment variables that can affect the template's output, sorted and
+// in the form NAME=VALUE. It returns the whole environment if the template computes a variable's
+// name at run time.
 func (t *Template) Environment() (variables []string) {
 	computed := false
 	for _, defined := range t.parsed.Templates() {
@@ -31,8 +32,8 @@ func (t *Template) Environment() (variables []string) {
 	return slices.Compact(variables)
 }
 
-// eachCommand calls visit for each command in the parse tree of a Go template. For {{printf "%d" 1}}, words contains printf, "%d" and
-// 1.
+// eachCommand calls visit for each command in the parse tree of a Go template. For {{printf "%d"
+// 1}}, words contains printf, "%d" and 1.
 func eachCommand(node parse.Node, visit func(words []parse.Node)) {
 	var children []parse.Node
 	switch n := node.(type) {

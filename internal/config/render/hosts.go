@@ -18,7 +18,8 @@ const (
 
 // hostCache contains the addresses of host names.
 type hostCache struct {
-	// These maps cache DNS results by host name. The first is for the current run of the template, and the second for earlier runs.
+	// These maps cache DNS results by host name. The first is for the current run of the template,
+	// and the second for earlier runs.
 	used, earlier map[string]host
 	// resolve replaces the resolver of the system in tests.
 	resolve func(ctx context.Context, network, name string) ([]netip.Addr, error)
@@ -30,10 +31,11 @@ type host struct {
 	problem   string // why the host has no addresses
 }
 
-// begin prepares the DNS cache for a new run of the template. It forgets the hosts that the previous run did not look up.
+// begin prepares the DNS cache for a new run of the template. It forgets the hosts that the
+// previous run did not look up.
 func (c *hostCache) begin(afterFailure bool) {
-	// Forget old DNS results, unless the template's last run has failed. A failed run may have stopped before it looked up all its
-	// hosts.
+	// Forget old DNS results, unless the template's last run has failed. A failed run may have
+	// stopped before it looked up all its hosts.
 	if !afterFailure || c.earlier == nil {
 		c.earlier = map[string]host{}
 	}
@@ -41,8 +43,8 @@ func (c *hostCache) begin(afterFailure bool) {
 	c.used = map[string]host{}
 }
 
-// NextLookup returns the time until a host name in the template must be resolved again. The result is at least one second, so that
-// names that expire close together are resolved in one run.
+// NextLookup returns the time until a host name in the template must be resolved again. The result
+// is at least one second, so that names that expire close together are resolved in one run.
 func (t *Template) NextLookup() time.Duration {
 	next := DNSInterval
 	for _, h := range t.hosts.used {
@@ -51,8 +53,9 @@ func (t *Template) NextLookup() time.Duration {
 	return max(next, time.Second)
 }
 
-// lookupIP returns the sorted IP addresses of a host; an unknown name has none. While DNS fails, lookupIP returns the last known addresses
-// of the name, so that the failure does not delay other changes of the output.
+// lookupIP returns the sorted IP addresses of a host; an unknown name has none. While DNS fails,
+// lookupIP returns the last known addresses of the name, so that the failure does not delay other
+// changes of the output.
 func (e *execution) lookupIP(name string) []string {
 	if _, err := netip.ParseAddr(name); err == nil {
 		return []string{name}

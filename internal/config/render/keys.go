@@ -13,14 +13,16 @@ import (
 
 // pair is a key in the result of ls and tree.
 type pair struct {
-	// Path is the complete key. Key is the same key without the prefix that the template has asked for.
+	// Path is the complete key. Key is the same key without the prefix that the template has asked
+	// for.
 	Path, Key, Value         string
 	CreateIndex, ModifyIndex uint64
 	consulPair               `yaml:",inline"`
 }
 
-// consulPair contains the metadata that Consul has for each key, but Concord lacks. The fields exist so that template functions such as
-// toJSON print them, as in consul-template. A template that reads such a field directly gets an error; see [pair].
+// consulPair contains the metadata that Consul has for each key, but Concord lacks. The fields
+// exist so that template functions such as toJSON print them, as in consul-template. A template
+// that reads such a field directly gets an error; see [pair].
 type consulPair struct {
 	LockIndex, Flags uint64
 	Session          string
@@ -37,12 +39,13 @@ func (*pair) Flags() (any, error) { return nil, errNoSessions }
 // Session returns an error.
 func (*pair) Session() (any, error) { return nil, errNoSessions }
 
-// readPath reads the keys of a path. It also returns the path that it has actually read, which may lack the leading slash.
+// readPath reads the keys of a path. It also returns the path that it has actually read, which may
+// lack the leading slash.
 func (e *execution) readPath(path string, read func(context.Context, string) ([]kv.KeyValue, error)) ([]kv.KeyValue, string, error) {
 	denied := func(err error) bool { return err != nil && kv.CodeOf(err) == kv.PermissionDenied }
 	keys, err := read(e.ctx, path)
-	// Many etcd keys start with a slash, but Consul ignores a leading slash. To support both, retry without the slash if nothing was
-	// found.
+	// Many etcd keys start with a slash, but Consul ignores a leading slash. To support both, retry
+	// without the slash if nothing was found.
 	if short, ok := strings.CutPrefix(path, "/"); ok && len(keys) == 0 && (err == nil || denied(err)) {
 		other, otherErr := read(e.ctx, short)
 		if denied(err) && otherErr == nil && len(other) == 0 { // keys with the slash may exist, so do not return an empty result
@@ -55,7 +58,8 @@ func (e *execution) readPath(path string, read func(context.Context, string) ([]
 	return keys, path, err
 }
 
-// readDirectory is like readPath, but reads a prefix. The directory "/" selects all keys, whether or not they start with a slash.
+// readDirectory is like readPath, but reads a prefix. The directory "/" selects all keys, whether
+// or not they start with a slash.
 func (e *execution) readDirectory(dir string) ([]kv.KeyValue, string, error) {
 	if dir != "/" {
 		return e.readPath(dir, e.snapshot.Prefix)
@@ -100,13 +104,13 @@ func (e *execution) keyOrDefault(path, fallback string) (string, error) {
 	return value, err
 }
 
-// oneLevel selects the direct children of a key prefix, and allLevels the keys at any depth below it. Both omit names that end with a
-// slash, which are folders of Consul.
+// oneLevel selects the direct children of a key prefix, and allLevels the keys at any depth below
+// it. Both omit names that end with a slash, which are folders of Consul.
 func oneLevel(name string) bool  { return name != "" && !strings.Contains(name, "/") }
 func allLevels(name string) bool { return name != "" && !strings.HasSuffix(name, "/") }
 
-// list returns a template function that lists the keys below a prefix. If the parameter required is true, that function returns an error
-// when it finds no keys.
+// list returns a template function that lists the keys below a prefix. If the parameter required is
+// true, that function returns an error when it finds no keys.
 func (e *execution) list(selects func(name string) bool, required bool) func(string) ([]*pair, error) {
 	return func(argument string) ([]*pair, error) {
 		if argument == "" { // often from an unset variable
@@ -168,7 +172,8 @@ func explode(pairs []*pair) (map[string]any, error) {
 
 var errValueAndMap = errors.New("a name cannot have both a value and further levels")
 
-// explodeMap splits the keys of a map at slashes, and returns nested maps. For example, {"a/b": 1} becomes {"a": {"b": 1}}.
+// explodeMap splits the keys of a map at slashes, and returns nested maps. For example, {"a/b": 1}
+// becomes {"a": {"b": 1}}.
 func explodeMap(flat map[string]any) (map[string]any, error) {
 	root := map[string]any{}
 	for _, path := range sortedNames(flat) { // a name precedes the names below it

@@ -10,8 +10,8 @@ import (
 	"text/template"
 )
 
-// numberFunctions returns the arithmetic functions for templates. They take their operands in reverse order, so that the pipeline "5 |
-// subtract 2" gives 3.
+// numberFunctions returns the arithmetic functions for templates. They take their operands in
+// reverse order, so that the pipeline "5 | subtract 2" gives 3.
 func numberFunctions() template.FuncMap {
 	return template.FuncMap{
 		"add":      operator{integers: (*big.Int).Add, floats: func(a, b float64) float64 { return a + b }}.apply,
@@ -31,7 +31,8 @@ type operator struct {
 	divides  bool
 }
 
-// apply computes the arithmetic operation o. The result is an integer if both operands are integers, and otherwise a float64.
+// apply computes the arithmetic operation o. The result is an integer if both operands are
+// integers, and otherwise a float64.
 func (o operator) apply(second, first any) (any, error) {
 	a, floatA, errA := operand(first)
 	b, floatB, errB := operand(second)
@@ -56,8 +57,8 @@ func integer(result *big.Int) (any, error) {
 	return nil, errors.New("the result has more than 64 bits")
 }
 
-// pick returns a template function that selects one of two numbers: the minimum if the parameter sign is -1, and the maximum if it is +1.
-// An integer is not converted to a float.
+// pick returns a template function that selects one of two numbers: the minimum if the parameter
+// sign is -1, and the maximum if it is +1. An integer is not converted to a float.
 func pick(sign int) func(second, first any) (any, error) {
 	return func(second, first any) (any, error) {
 		a, floatA, errA := operand(first)
@@ -79,7 +80,8 @@ func pick(sign int) func(second, first any) (any, error) {
 	}
 }
 
-// operand converts a number of any Go type to a big integer and to a float64. The integer is nil for a floating-point number.
+// operand converts a number of any Go type to a big integer and to a float64. The integer is nil
+// for a floating-point number.
 func operand(value any) (*big.Int, float64, error) {
 	switch v := reflect.ValueOf(value); {
 	case v.CanInt():
@@ -92,7 +94,8 @@ func operand(value any) (*big.Int, float64, error) {
 	return nil, 0, fmt.Errorf("an argument of the type %T is not a number; convert a text with parseInt or parseFloat", value)
 }
 
-// loop returns a range of integers without its upper bound. For example, loop(3) returns 0, 1, 2, and loop(2, 5) returns 2, 3, 4.
+// loop returns a range of integers without its upper bound. For example, loop(3) returns 0, 1, 2,
+// and loop(2, 5) returns 2, 3, 4.
 func loop(bounds ...any) ([]int64, error) {
 	if len(bounds) == 1 {
 		bounds = []any{0, bounds[0]}

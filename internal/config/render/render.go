@@ -1,5 +1,6 @@
-// Package render renders Go templates from keys and services. The functions have the names and results of those
-// of consul-template (github.com/hashicorp/consul-template/blob/main/docs/templating-language.md).
+// Package render renders Go templates from keys and services. The functions have the names and
+// results of those of consul-template
+// (github.com/hashicorp/consul-template/blob/main/docs/templating-language.md).
 package render
 
 import (
@@ -37,10 +38,11 @@ var (
 
 // Template is a parsed template. It is not safe for concurrent use.
 type Template struct {
-	// Datacenter is this cluster's name in templates, or empty. If it is "dc1", a template may write "app/port@dc1" for the key
-	// "app/port".
+	// Datacenter is this cluster's name in templates, or empty. If it is "dc1", a template may
+	// write "app/port@dc1" for the key "app/port".
 	Datacenter string
-	// ChangedLineEnds is true if the line ends are converted: the template file uses only CRLF or CR, but the output uses LF.
+	// ChangedLineEnds is true if the line ends are converted: the template file uses only CRLF or
+	// CR, but the output uses LF.
 	ChangedLineEnds bool
 
 	parsed   *template.Template
@@ -51,7 +53,8 @@ type Template struct {
 
 	// This is the template's previous output.
 	last []byte
-	// now is the time that the template function "timestamp" prints. Render updates it only when the rest of the output has changed.
+	// now is the time that the template function "timestamp" prints. Render updates it only when
+	// the rest of the output has changed.
 	now time.Time
 }
 
@@ -64,8 +67,8 @@ func Parse(name string, data []byte, d Delimiters) (*Template, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
-	// Decode the file again with its line endings as saved, and use that text if it mixes CRLF and LF. Editors do not mix them, so a
-	// mix is intentional, as in a template with HTTP headers.
+	// Decode the file again with its line endings as saved, and use that text if it mixes CRLF and
+	// LF. Editors do not mix them, so a mix is intentional, as in a template with HTTP headers.
 	saved := textfile.DecodeCharacters(data)
 	if crlf := strings.Count(saved, "\r\n"); crlf > 0 && crlf < strings.Count(saved, "\n") {
 		text = saved
@@ -85,8 +88,9 @@ func Parse(name string, data []byte, d Delimiters) (*Template, error) {
 
 // Render executes the template with the keys in s.
 //
-// The template function "timestamp" advances only when something else in the output changes. If it always returned the current time,
-// every output would differ, and the application would reload needlessly.
+// The template function "timestamp" advances only when something else in the output changes. If it
+// always returned the current time, every output would differ, and the application would reload
+// needlessly.
 func (t *Template) Render(ctx context.Context, s *keymirror.Snapshot) ([]byte, error) {
 	if t.now.IsZero() {
 		t.now = time.Now()
@@ -113,11 +117,12 @@ func (t *Template) Render(ctx context.Context, s *keymirror.Snapshot) ([]byte, e
 // noValue is the text that package template prints for nil.
 const noValue = "<no value>"
 
-// Warnings returns messages that explain why the last rendered output may be incomplete. Only the first few such messages are kept.
+// Warnings returns messages that explain why the last rendered output may be incomplete. Only the
+// first few such messages are kept.
 func (t *Template) Warnings() []string { return t.warnings }
 
-// UsesDNS reports whether the template resolved host names when it was last rendered. If so, its output can change even though no key
-// has changed.
+// UsesDNS reports whether the template resolved host names when it was last rendered. If so, its
+// output can change even though no key has changed.
 func (t *Template) UsesDNS() bool { return len(t.hosts.used) > 0 }
 
 // execution is the state of one execution of a template.
@@ -200,7 +205,8 @@ func (e *execution) timestamp(layout ...string) (string, error) {
 	}
 }
 
-// output collects the output of a template. It stops the execution with an error if the output is too large or the context has ended.
+// output collects the output of a template. It stops the execution with an error if the output is
+// too large or the context has ended.
 type output struct {
 	ctx  context.Context
 	data []byte

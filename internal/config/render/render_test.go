@@ -241,7 +241,8 @@ func TestFailedReads(t *testing.T) {
 	}
 }
 
-// A name with a slash at the start can exist although it is unreadable, so only existing keys replace it.
+// A name with a slash at the start can exist although it is unreadable, so only existing keys
+// replace it.
 func TestUnreadableNameWithSlash(t *testing.T) {
 	model := exampleStore(t)
 	s := pager.ReaderFunc(func(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
@@ -304,7 +305,8 @@ func TestTimeAndDNS(t *testing.T) {
 	})
 }
 
-// lookupIP asks DNS every 30 s, also if the template is rendered in between with the cached address.
+// lookupIP asks DNS every 30 s, also if the template is rendered in between with the cached
+// address.
 func TestNextLookup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		parsed, err := Parse("t", []byte(`{{lookupIP "db"}}`), Delimiters{})
@@ -370,7 +372,8 @@ func TestWarnings(t *testing.T) {
 	}
 }
 
-// The YAML encoder chooses a style for each text. Texts of white space and indicators must survive all of them.
+// The YAML encoder chooses a style for each text. Texts of white space and indicators must survive
+// all of them.
 func TestYAMLKeepsTexts(t *testing.T) {
 	parts := []string{"", "a", " ", "\n", "\t", "\r", "#", ": ", "- ", "\u2028", "\u0085", "no", "<<"}
 	for i := range 4 * len(parts) * len(parts) {

@@ -15,8 +15,8 @@ import (
 
 // instance is a service instance, as the template function "service" returns it.
 type instance struct {
-	// Node exists for compatibility with Consul, where it names a machine. Here it is the ID of the service instance, restricted to the
-	// characters that proxies accept in a server name.
+	// Node exists for compatibility with Consul, where it names a machine. Here it is the ID of the
+	// service instance, restricted to the characters that proxies accept in a server name.
 	Node, NodeID, NodeAddress string
 	ServiceMeta               map[string]string
 	Address                   string
@@ -30,8 +30,8 @@ type instance struct {
 	consulInstance `yaml:",inline"`
 }
 
-// consulInstance exists for compatibility with consul-template. It contains the fields of a service instance that Consul has and
-// Concord lacks; see [consulPair].
+// consulInstance exists for compatibility with consul-template. It contains the fields of a service
+// instance that Consul has and Concord lacks; see [consulPair].
 type consulInstance struct {
 	NodeTaggedAddresses, NodeMeta, ServiceTaggedAddresses map[string]string
 	Checks                                                []struct{}
@@ -64,7 +64,8 @@ type summary struct {
 // tags is sorted.
 type tags []string
 
-// Contains reports whether t includes tag. It exists for old templates; newer ones use the template function "contains".
+// Contains reports whether t includes tag. It exists for old templates; newer ones use the template
+// function "contains".
 func (t tags) Contains(tag string) bool { return slices.Contains(t, tag) }
 
 func sortedTags(all []string) tags {
@@ -73,7 +74,8 @@ func sortedTags(all []string) tags {
 	return slices.Compact(sorted)
 }
 
-// These are Consul's names for the health states of a service instance. Consul's state "warning" never occurs in Concord.
+// These are Consul's names for the health states of a service instance. Consul's state "warning"
+// never occurs in Concord.
 const passing, critical, maintenance = "passing", "critical", "maintenance"
 
 var (
@@ -82,7 +84,8 @@ var (
 	notInGroupName  = regexp.MustCompile(`[^\w-]`)
 )
 
-// query is the parsed argument of the template function "service". The syntax is [TAG.]NAME[@DATACENTER][|STATE,STATE].
+// query is the parsed argument of the template function "service". The syntax is
+// [TAG.]NAME[@DATACENTER][|STATE,STATE].
 type query struct {
 	name    string
 	written string // the name as written in the template, not converted to lower case
@@ -100,8 +103,8 @@ func (t *Template) parseQuery(text string) (q query, err error) {
 	}
 	if dot := strings.LastIndexByte(text, '.'); dot >= 0 {
 		tag := text[:dot]
-		// The text before the last dot is a tag that filters the service instances. Reject a malformed tag, such as "web@eu", because
-		// it would silently match no instance.
+		// The text before the last dot is a tag that filters the service instances. Reject a
+		// malformed tag, such as "web@eu", because it would silently match no instance.
 		if tag == "" || tag != strings.TrimSpace(tag) || strings.Contains(tag, "@") {
 			return q, fmt.Errorf("invalid tag %q: must not be empty, contain @, or start or end with white space", tag)
 		}
@@ -150,7 +153,8 @@ func (e *execution) service(arguments ...string) ([]*instance, error) {
 	return selected, nil
 }
 
-// statusOf returns the Consul health status of an instance. The status is "passing" for exactly the instances that DNS responses contain.
+// statusOf returns the Consul health status of an instance. The status is "passing" for exactly the
+// instances that DNS responses contain.
 func statusOf(in *service.Instance, healthy bool) string {
 	switch {
 	case healthy:
@@ -161,8 +165,8 @@ func statusOf(in *service.Instance, healthy bool) string {
 	return critical
 }
 
-// nodeNames maps each instance ID to a unique name that proxies accept as a server name. Invalid characters become "_". Valid IDs stay
-// unchanged.
+// nodeNames maps each instance ID to a unique name that proxies accept as a server name. Invalid
+// characters become "_". Valid IDs stay unchanged.
 func nodeNames(instances []service.Instance) map[string]string {
 	names, taken, suffix := map[string]string{}, map[string]bool{}, map[string]int{}
 	for i := range instances {
@@ -190,7 +194,8 @@ func newInstance(in *service.Instance, node, status string) *instance {
 	return out
 }
 
-// readServices loads the services that are stored under a key prefix into e.services. It returns their names, sorted.
+// readServices loads the services that are stored under a key prefix into e.services. It returns
+// their names, sorted.
 func (e *execution) readServices(prefix string) ([]string, error) {
 	keys, err := e.snapshot.Prefix(e.ctx, prefix)
 	var c service.Catalog
@@ -251,8 +256,9 @@ func byPort(instances []*instance) map[int][]any {
 	return groups
 }
 
-// byMeta groups service instances by the values of some metadata fields. The first argument lists these fields, as in "zone,rack|int".
-// The suffix "|int" marks a number, which is padded to five digits in the group's name.
+// byMeta groups service instances by the values of some metadata fields. The first argument lists
+// these fields, as in "zone,rack|int". The suffix "|int" marks a number, which is padded to five
+// digits in the group's name.
 func byMeta(names string, instances []*instance) (map[string][]*instance, error) {
 	groups := map[string][]*instance{}
 	for _, in := range instances {

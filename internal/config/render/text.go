@@ -18,8 +18,8 @@ import (
 	"golang.org/x/text/language"
 )
 
-// textFunctions returns the template functions for strings. They take the string as their last argument, so that they work in a
-// pipeline such as {{ .Name | trimPrefix "a" }}.
+// textFunctions returns the template functions for strings. They take the string as their last
+// argument, so that they work in a pipeline such as {{ .Name | trimPrefix "a" }}.
 func textFunctions() template.FuncMap {
 	return template.FuncMap{
 		"env": os.Getenv, "mustEnv": mustEnv, "envOrDefault": envOrDefault,
@@ -65,7 +65,8 @@ func envOrDefault(name, fallback string) string {
 	return fallback
 }
 
-// split splits text at each separator. It trims white space around the whole text, but not around the parts.
+// split splits text at each separator. It trims white space around the whole text, but not around
+// the parts.
 func split(separator, text string) []string {
 	text = strings.TrimSpace(text)
 	if text == "" {

@@ -44,8 +44,8 @@ type compiler struct {
 	filter  *program
 	depth   int // number of enclosing functions with a condition, such as any
 	visited int // number of nodes so far
-	// These are totals for all regular expressions compiled so far: their number of instructions, and the cost of parsing their
-	// character classes.
+	// These are totals for all regular expressions compiled so far: their number of instructions,
+	// and the cost of parsing their character classes.
 	instructions, classCost int
 }
 
@@ -172,8 +172,8 @@ var names = map[string]term{
 	}, kind: textKind},
 }
 
-// name compiles an identifier in a filter expression. Some identifiers are predefined, such as "key" and "value". Any other one refers
-// to a field of the JSON value.
+// name compiles an identifier in a filter expression. Some identifiers are predefined, such as
+// "key" and "value". Any other one refers to a field of the JSON value.
 func (c *compiler) name(n *ast.IdentifierNode) term {
 	f := c.filter
 	f.usesValue = f.usesValue || n.Value == "raw" || n.Value == "value"

@@ -33,8 +33,8 @@ func positionError(expression string, err error) error {
 	return at(expression, e.node.Location().From, e.reason)
 }
 
-// at returns an error for an invalid filter expression. The message quotes the text that starts at the given position, which is a
-// zero-based character index.
+// at returns an error for an invalid filter expression. The message quotes the text that starts at
+// the given position, which is a zero-based character index.
 func at(expression string, position int, reason string) error {
 	const shown = 20
 	rest := []rune(expression)

@@ -36,8 +36,8 @@ const (
 	// maxNodes limits the operands and operators that the compiler visits. The length does not: the
 	// parser repeats b in "a < b < c" and in "b ?: c", so each level of nesting can double them.
 	maxNodes = 4 * MaxLength
-	// maxJSON is the maximum length in bytes of a value that is decoded as JSON. A decoded value can
-	// need 50 times as much memory as its text.
+	// maxJSON is the maximum length in bytes of a value that is decoded as JSON. A decoded value
+	// can need 50 times as much memory as its text.
 	maxJSON = 1 << 20
 	// smallJSON is the length in bytes up to which a value is read without a turn; see [turns].
 	smallJSON = 1 << 10
@@ -51,7 +51,8 @@ var (
 	ErrTooExpensive = errors.New("the value is too large for this filter")
 )
 
-// Filter is a compiled filter expression, which selects key-value pairs. It is safe for concurrent use.
+// Filter is a compiled filter expression, which selects key-value pairs. It is safe for concurrent
+// use.
 type Filter struct {
 	*program
 	// Costly evaluations wait in turns, under the name caller. turns is nil outside of a [Set].
@@ -87,13 +88,15 @@ func (f *Filter) UsesValue() bool { return f.usesValue }
 // match, and the error is [ErrNoFields] or [ErrTooExpensive].
 func (f *Filter) Match(k *kv.KeyValue) (bool, error) { return f.MatchContext(context.Background(), k) }
 
-// MatchContext is like [Filter.Match], but returns the error of ctx if ctx has ended. Use it in a loop over many keys, because the filter's
-// own time limit applies to each key separately and does not limit the whole loop.
+// MatchContext is like [Filter.Match], but returns the error of ctx if ctx has ended. Use it in a
+// loop over many keys, because the filter's own time limit applies to each key separately and does
+// not limit the whole loop.
 func (f *Filter) MatchContext(ctx context.Context, k *kv.KeyValue) (bool, error) {
 	return f.match(ctx, k, nil)
 }
 
-// match is like MatchContext. If seen is not nil, match adds the JSON field names of k's value to seen.
+// match is like MatchContext. If seen is not nil, match adds the JSON field names of k's value to
+// seen.
 func (f *Filter) match(ctx context.Context, k *kv.KeyValue, seen *seenFields) (bool, error) {
 	out, err := f.schedule(ctx, k, func(hasTurn bool) (outcome, error) { return f.evaluate(k, seen, hasTurn) })
 	return out.match, err

@@ -14,20 +14,21 @@ import (
 
 // Result is the result of [Find].
 type Result struct {
-	// RangeResult contains the matching keys. Its Count is exact if More is false. If More is true, Count is only a lower bound, and
-	// exceeds the limit of the request.
+	// RangeResult contains the matching keys. Its Count is exact if More is false. If More is true,
+	// Count is only a lower bound, and exceeds the limit of the request.
 	kv.RangeResult
 	// Scanned is the number of keys that were read.
 	Scanned int64
-	// Skipped counts the keys for which the filter could not be evaluated. Their value is too large, or is not a JSON object. These
-	// keys count as not matching.
+	// Skipped counts the keys for which the filter could not be evaluated. Their value is too
+	// large, or is not a JSON object. These keys count as not matching.
 	Skipped int64
 	// Hint is a message for the user if the filter uses a JSON field that no value contains, for
 	// example because its name is misspelled. Otherwise Hint is empty.
 	Hint string
 }
 
-// Find returns up to r.Limit keys from the range r that match the filter. It reads all keys at the same revision.
+// Find returns up to r.Limit keys from the range r that match the filter. It reads all keys at the
+// same revision.
 func Find(ctx context.Context, s kv.KV, r kv.Range, f *Filter) (Result, error) {
 	var out Result
 	limit := r.Limit
@@ -165,8 +166,8 @@ func (s *seenFields) add(fields []string, object map[string]json.RawMessage) {
 	}
 }
 
-// hint helps the user to find a typo in a filter. It returns a message if the filter names a field that none of the scanned JSON values
-// has, and otherwise "".
+// hint helps the user to find a typo in a filter. It returns a message if the filter names a field
+// that none of the scanned JSON values has, and otherwise "".
 func (s *seenFields) hint(fields []string) string {
 	for i, used := range s.used {
 		if used {

@@ -77,8 +77,8 @@ func decode(data []byte) (_ any, ok bool) {
 	return normalize(v), true
 }
 
-// normalize converts a [json.Number], which is text, to a numeric Go value. It returns all other values unchanged. The elements of
-// lists and objects are normalized later, when they are read.
+// normalize converts a [json.Number], which is text, to a numeric Go value. It returns all other
+// values unchanged. The elements of lists and objects are normalized later, when they are read.
 func normalize(v any) any {
 	if n, ok := v.(json.Number); ok {
 		return toNumber(string(n))
@@ -97,8 +97,8 @@ func (r *run) normalize(v any) any {
 // maxDigits is the maximum number of characters of a 64-bit integer in decimal notation.
 const maxDigits = 20
 
-// toNumber converts a JSON number to an int64 if possible, or else to a uint64. If neither can hold the number, it returns the nearest
-// float64.
+// toNumber converts a JSON number to an int64 if possible, or else to a uint64. If neither can hold
+// the number, it returns the nearest float64.
 func toNumber(text string) any {
 	if len(text) <= maxDigits { // the errors of package strconv contain a copy of the text
 		if i, err := strconv.ParseInt(text, 10, 64); err == nil {

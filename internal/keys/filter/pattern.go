@@ -16,15 +16,18 @@ import (
 const (
 	// maxPattern is the maximum number of instructions of one compiled regular expression.
 	maxPattern = 500
-	// maxInstructions and maxBytes limit the total compiled size of all regular expressions in one filter.
+	// maxInstructions and maxBytes limit the total compiled size of all regular expressions in one
+	// filter.
 	maxInstructions, maxBytes = 2000, 2 << 20
-	// maxClassCost limits the total cost of parsing the character classes of regular expressions, such as [a-z]. It corresponds to
-	// about 30 ms; see [classCost].
+	// maxClassCost limits the total cost of parsing the character classes of regular expressions,
+	// such as [a-z]. It corresponds to about 30 ms; see [classCost].
 	maxClassCost = 600_000
-	// unicodeClassCost is what a Unicode character class such as \pL counts towards maxClassCost. Such a class is slow to parse,
-	// because the regexp parser copies and sorts its character ranges.
+	// unicodeClassCost is what a Unicode character class such as \pL counts towards maxClassCost.
+	// Such a class is slow to parse, because the regexp parser copies and sorts its character
+	// ranges.
 	unicodeClassCost = 2000
-	// lastFolded is the highest Unicode code point that has both an upper-case and a lower-case form.
+	// lastFolded is the highest Unicode code point that has both an upper-case and a lower-case
+	// form.
 	lastFolded = 0x1e943
 )
 
@@ -75,8 +78,9 @@ func (t timedText) ReadRune() (r rune, size int, err error) {
 	return t.text.ReadRune()
 }
 
-// pattern compiles a regular expression. Before it parses or compiles the expression, it checks the estimated cost of that work. The limits
-// of package regexp are not enough, because they allow seconds of CPU time and hundreds of megabytes.
+// pattern compiles a regular expression. Before it parses or compiles the expression, it checks the
+// estimated cost of that work. The limits of package regexp are not enough, because they allow
+// seconds of CPU time and hundreds of megabytes.
 func (c *compiler) pattern(pattern string) (_ *regexp.Regexp, instructions int, _ error) {
 	c.classCost += classCost(pattern)
 	if c.classCost > maxClassCost {
@@ -109,7 +113,8 @@ func (c *compiler) pattern(pattern string) (_ *regexp.Regexp, instructions int, 
 	return re, instructions, err
 }
 
-// estimateInstructions returns an upper bound for the number of instructions in a compiled regular expression.
+// estimateInstructions returns an upper bound for the number of instructions in a compiled regular
+// expression.
 func estimateInstructions(re *syntax.Regexp) int {
 	size := 0
 	for _, sub := range re.Sub {
@@ -121,8 +126,8 @@ func estimateInstructions(re *syntax.Regexp) int {
 	case syntax.OpConcat:
 		return size
 	case syntax.OpRepeat:
-		// A repetition such as x{5} compiles to copies of x. The product cannot overflow, because Go's parser allows at most 1,000
-		// copies, even with nesting.
+		// A repetition such as x{5} compiles to copies of x. The product cannot overflow, because
+		// Go's parser allows at most 1,000 copies, even with nesting.
 		return (size + 1) * max(1, re.Min, re.Max)
 	}
 	return size + len(re.Sub) + 1
@@ -131,8 +136,9 @@ func estimateInstructions(re *syntax.Regexp) int {
 // ignoreCase finds flags such as (?i), which make a regular expression case-insensitive.
 var ignoreCase = regexp.MustCompile(`\(\?[msU]*i`)
 
-// classCost returns an upper bound for the work of parsing the character classes of a regular expression, counted in characters. With
-// the flag (?i), a range such as [a-z] is expensive: the parser looks up the other case of every character in it.
+// classCost returns an upper bound for the work of parsing the character classes of a regular
+// expression, counted in characters. With the flag (?i), a range such as [a-z] is expensive: the
+// parser looks up the other case of every character in it.
 func classCost(pattern string) int {
 	cost := unicodeClassCost * (strings.Count(pattern, `\p`) + strings.Count(pattern, `\P`))
 	if !ignoreCase.MatchString(pattern) {
@@ -151,8 +157,8 @@ func classCost(pattern string) int {
 
 // firstCharacter returns the first character of a regular expression, and its length in bytes.
 func firstCharacter(pattern string) (r rune, size int) {
-	// Decode only escapes like \x{10FFFF}. Other escapes stand for code points below 512, which hardly affect the pattern's estimated
-	// cost.
+	// Decode only escapes like \x{10FFFF}. Other escapes stand for code points below 512, which
+	// hardly affect the pattern's estimated cost.
 	if rest, ok := strings.CutPrefix(pattern, `\x{`); ok {
 		digits, _, closed := strings.Cut(rest, "}")
 		if n, err := strconv.ParseUint(digits, 16, 21); err == nil && closed {

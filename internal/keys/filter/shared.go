@@ -96,8 +96,8 @@ func (s *Set) add(p *program) *program {
 	return p
 }
 
-// share looks up the filter for an expression, enables its cache of results, and returns it. It returns nil if no such filter is in use.
-// The caller holds s.mu.
+// share looks up the filter for an expression, enables its cache of results, and returns it. It
+// returns nil if no such filter is in use. The caller holds s.mu.
 func (s *Set) share(expression string) *program {
 	f := s.filters[expression].Value()
 	if f != nil && f.results.Load() == nil {
@@ -128,8 +128,8 @@ type result struct {
 	outcome  outcome
 }
 
-// matchShared is like [Filter.MatchContext], but uses a cached result for the same key and revision.
-// After an error, the key does not match. The caller checks whether ctx has ended.
+// matchShared is like [Filter.MatchContext], but uses a cached result for the same key and
+// revision. After an error, the key does not match. The caller checks whether ctx has ended.
 func (f *Filter) matchShared(ctx context.Context, k *kv.KeyValue) outcome {
 	out, _ := f.schedule(ctx, k, func(hasTurn bool) (outcome, error) { return f.evaluateOnce(k, hasTurn) })
 	return out

@@ -22,8 +22,8 @@ func (s Selection) Select(events []kv.Event) []kv.Event {
 	return out
 }
 
-// SelectContext is like [Selection.Select]. If ctx ends, it stops before the next event and returns the
-// error of ctx.
+// SelectContext is like [Selection.Select]. If ctx ends, it stops before the next event and returns
+// the error of ctx.
 func (s Selection) SelectContext(ctx context.Context, events []kv.Event) ([]kv.Event, error) {
 	var out []kv.Event
 	var selected map[string]int // the last position of each key in out, for revisions with several events
@@ -52,8 +52,8 @@ func (s Selection) SelectContext(ctx context.Context, events []kv.Event) ([]kv.E
 	return out, nil
 }
 
-// effect returns how ev affects its key: the key starts, stops or keeps matching the watch's filter. It returns 0 if the watch should
-// omit ev.
+// effect returns how ev affects its key: the key starts, stops or keeps matching the watch's
+// filter. It returns 0 if the watch should omit ev.
 //
 // The argument "earlier" is the key's previous event in the same transaction, or nil.
 func (s Selection) effect(ctx context.Context, ev, earlier *kv.Event) kv.Match {

@@ -72,8 +72,8 @@ func TestSelect(t *testing.T) {
 	expectSelected(t, s, 4, Selection{Where: compile(t, "up"), Changed: true}, "3: ", "4: enter b", "5: change b", "6: ", "7: ", "8: leave a", "9: leave b")
 }
 
-// TestSelectKeyChangedTwice selects the events of a transaction that changes a key twice. Both events have
-// the state before the transaction as their previous state.
+// TestSelectKeyChangedTwice selects the events of a transaction that changes a key twice. Both
+// events have the state before the transaction as their previous state.
 func TestSelectKeyChangedTwice(t *testing.T) {
 	const up, down, deleted = `{"up":true}`, `{"up":false}`, ""
 	for _, c := range []struct{ before, first, second, want string }{
@@ -102,7 +102,8 @@ func TestSelectKeyChangedTwice(t *testing.T) {
 	}
 }
 
-// TestSelectAfterCompaction selects a change whose previous value is compacted. The key may have matched.
+// TestSelectAfterCompaction selects a change whose previous value is compacted. The key may have
+// matched.
 func TestSelectAfterCompaction(t *testing.T) {
 	s := kvtest.NewModel(kv.Limits{})
 	put(t, s, "a", `{"up":true}`)  // 2

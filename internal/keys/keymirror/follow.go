@@ -1,6 +1,7 @@
-// Package keymirror keeps a copy of a range of keys up to date. It lists the keys, watches them, and resumes the watch after a
-// failure. If the history that it needs is gone, because of a compaction or because the cluster was replaced, it lists the
-// keys again and reports the difference.
+// Package keymirror keeps a copy of a range of keys up to date. It lists the keys, watches them,
+// and resumes the watch after a failure. If the history that it needs is gone, because of a
+// compaction or because the cluster was replaced, it lists the keys again and reports the
+// difference.
 package keymirror
 
 import (
@@ -21,19 +22,24 @@ type Source interface {
 	kv.Watcher
 }
 
-// Copy is the caller's local copy of the keys, which [Run] keeps up to date. It does not have to store their values.
+// Copy is the caller's local copy of the keys, which [Run] keeps up to date. It does not have to
+// store their values.
 type Copy interface {
 	// Keys yields the keys of the copy, in any order.
 	Keys() iter.Seq[string]
-	// Compare looks up k.Key in the local copy. It reports whether the key exists there, and whether it is the same as k. Comparing
-	// revisions is not enough, because another cluster can use the same revisions for other values.
+	// Compare looks up k.Key in the local copy. It reports whether the key exists there, and
+	// whether it is the same as k. Comparing revisions is not enough, because another cluster can
+	// use the same revisions for other values.
 	Compare(k *kv.KeyValue) (exists, same bool)
-	// Apply applies events to the local copy. An error ends [Run], unless it is temporary or reports an unavailable revision.
+	// Apply applies events to the local copy. An error ends [Run], unless it is temporary or
+	// reports an unavailable revision.
 	//
-	// If listing is false, the events come from a watch. If it is true, Run is listing all keys in the store, and the events are their
-	// differences from the copy, with b.More and [kv.Event.Match] set. An interrupted listing starts over.
+	// If listing is false, the events come from a watch. If it is true, Run is listing all keys in
+	// the store, and the events are their differences from the copy, with b.More and
+	// [kv.Event.Match] set. An interrupted listing starts over.
 	Apply(ctx context.Context, b kv.WatchBatch, listing bool) error
-	// Listed is called each time [Run] has finished reading all keys. The local copy then equals the store at the revision rev.
+	// Listed is called each time [Run] has finished reading all keys. The local copy then equals
+	// the store at the revision rev.
 	Listed(rev kv.Revision) error
 }
 
@@ -42,17 +48,20 @@ var ErrStop = errors.New("the caller has stopped following the keys")
 
 // Request selects the keys to follow.
 type Request struct {
-	// Watch is the request for each watch. [Run] sets its field Start. The request must select both puts and deletes.
+	// Watch is the request for each watch. [Run] sets its field Start. The request must select both
+	// puts and deletes.
 	Watch kv.WatchRequest
 	// Level is the read level of listings.
 	Level kv.ReadLevel
-	// FailFast makes [Run] return a temporary error instead of retrying, as long as it has not yet listed all keys once.
+	// FailFast makes [Run] return a temporary error instead of retrying, as long as it has not yet
+	// listed all keys once.
 	FailFast bool
 	// Retrying receives each temporary error after which [Run] retries. It can be nil.
 	Retrying func(error)
 }
 
-// Run updates c until an error occurs that is not temporary. It returns nil when ctx ends, and after [ErrStop].
+// Run updates c until an error occurs that is not temporary. It returns nil when ctx ends, and
+// after [ErrStop].
 func Run(ctx context.Context, s Source, r Request, c Copy) error {
 	f := &follower{Request: r, source: s, copy: c, pause: retry.Backoff{Store: s}}
 	for list := true; ; {
@@ -69,8 +78,9 @@ func Run(ctx context.Context, s Source, r Request, c Copy) error {
 		case f.Retrying != nil:
 			f.Retrying(err)
 		}
-		// List all keys again after any error other than Unavailable, or if the local copy is incomplete. Repeated listing keeps the
-		// copy up to date even if the server rejects every watch because of a limit.
+		// List all keys again after any error other than Unavailable, or if the local copy is
+		// incomplete. Repeated listing keeps the copy up to date even if the server rejects every
+		// watch because of a limit.
 		list = !f.complete || kv.CodeOf(err) != kv.Unavailable
 		if !f.pause.Wait(ctx) {
 			return nil
@@ -88,7 +98,8 @@ type follower struct {
 	complete bool        // false from the start of a listing until its successful end
 }
 
-// step optionally reads all keys, and then watches them. It returns the error that ended this attempt, never nil.
+// step optionally reads all keys, and then watches them. It returns the error that ended this
+// attempt, never nil.
 func (f *follower) step(ctx context.Context, list bool) error {
 	if list {
 		if err := f.list(ctx); err != nil {
@@ -101,8 +112,8 @@ func (f *follower) step(ctx context.Context, list bool) error {
 // errLagging means that a member has listed the keys at an older revision than the local copy has.
 var errLagging = &kv.Error{Code: kv.Unavailable, Message: "the member that has responded lags behind the cluster"}
 
-// After a full read of the store, keys that no longer exist must be deleted from the local copy. deletesPerBatch is the maximum number
-// of these deletions in one batch of events.
+// After a full read of the store, keys that no longer exist must be deleted from the local copy.
+// deletesPerBatch is the maximum number of these deletions in one batch of events.
 const deletesPerBatch = 1000
 
 // list reads all watched keys at one revision, and updates the local copy to match them.
@@ -146,14 +157,14 @@ func (f *follower) list(ctx context.Context) error {
 	return f.copy.Listed(rev)
 }
 
-// checkListing returns errLagging if the keys were read from a member that is behind the local copy. Accepting them would replace newer
-// data with older data.
+// checkListing returns errLagging if the keys were read from a member that is behind the local
+// copy. Accepting them would replace newer data with older data.
 func (f *follower) checkListing(ctx context.Context, rev kv.Revision) error {
 	if rev >= f.revision || f.Level != kv.Eventual {
 		return nil
 	}
-	// The keys were read at a lower revision than the local copy has. Check whether the member merely lags behind, or the cluster was
-	// restored or recreated.
+	// The keys were read at a lower revision than the local copy has. Check whether the member
+	// merely lags behind, or the cluster was restored or recreated.
 	switch err := CheckRevision(ctx, f.source, f.Watch.Key, f.revision); {
 	case err == nil:
 		return errLagging
@@ -163,8 +174,8 @@ func (f *follower) checkListing(ctx context.Context, rev kv.Revision) error {
 	return nil
 }
 
-// difference compares k, a key read from the store, with the local copy. The result says whether k is new or changed. It is 0 if the
-// copy of k is up to date.
+// difference compares k, a key read from the store, with the local copy. The result says whether k
+// is new or changed. It is 0 if the copy of k is up to date.
 func (f *follower) difference(k *kv.KeyValue) kv.Match {
 	switch exists, same := f.copy.Compare(k); {
 	case same:

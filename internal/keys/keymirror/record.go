@@ -9,7 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Record lists the keys and prefixes that were read through a [Snapshot], with the results. Package lastgood stores it as JSON.
+// Record lists the keys and prefixes that were read through a [Snapshot], with the results. Package
+// lastgood stores it as JSON.
 type Record struct {
 	Cluster  kv.ClusterID
 	Revision kv.Revision
@@ -21,8 +22,8 @@ type Record struct {
 type Read struct {
 	Key    []byte
 	Prefix bool
-	// Denied is true if the caller had no permission for this read. A configuration template then tries the key again without its
-	// leading slash.
+	// Denied is true if the caller had no permission for this read. A configuration template then
+	// tries the key again without its leading slash.
 	Denied bool
 	Keys   []kv.KeyValue
 }
@@ -39,8 +40,8 @@ func (s *Snapshot) Record() Record {
 	return r
 }
 
-// Replay returns a snapshot that answers reads from the recorded results. A read of keys that were not recorded fails, because it is
-// unknown whether they existed.
+// Replay returns a snapshot that answers reads from the recorded results. A read of keys that were
+// not recorded fails, because it is unknown whether they existed.
 func (r *Record) Replay() *Snapshot {
 	s := NewSnapshot(pager.ReaderFunc(func(_ context.Context, keys kv.Range) (kv.RangeResult, error) {
 		return kv.RangeResult{}, fmt.Errorf("%q was not saved", keys.Key)
@@ -56,8 +57,8 @@ func (r *Record) Replay() *Snapshot {
 	return s
 }
 
-// Repeat runs the reads recorded in r again, except those that were denied. It returns the ID of the cluster that has responded (0 if
-// none), and the first error.
+// Repeat runs the reads recorded in r again, except those that were denied. It returns the ID of
+// the cluster that has responded (0 if none), and the first error.
 func (r *Record) Repeat(ctx context.Context, source pager.Reader) (kv.ClusterID, error) {
 	s := NewSnapshot(source)
 	for _, read := range r.Reads {

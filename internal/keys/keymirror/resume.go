@@ -14,8 +14,8 @@ func (f *follower) checkHistory(ctx context.Context) error {
 	for range f.copy.Keys() {
 		unseen++
 	}
-	// Read the keys from the cluster at the revision of our cached copy, and compare them with that copy. A difference reveals a
-	// restore even if the cluster ID and the revision do not.
+	// Read the keys from the cluster at the revision of our cached copy, and compare them with that
+	// copy. A difference reveals a restore even if the cluster ID and the revision do not.
 	r := kv.Range{Key: f.Watch.Key, End: f.Watch.End, Level: f.Level, Revision: f.revision}
 	for page, err := range pager.Pages(ctx, f.source, r) {
 		if errors.Is(err, kv.ErrFutureRevision) {

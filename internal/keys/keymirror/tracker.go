@@ -15,12 +15,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Tracker reads a configuration that depends on several ranges of keys, and detects its changes. The watches of different
-// ranges can be at different revisions. A Tracker therefore uses watches only to detect a change, and then reads all keys again
-// at one revision. Its methods are not safe for concurrent use.
+// Tracker reads a configuration that depends on several ranges of keys, and detects its changes.
+// The watches of different ranges can be at different revisions. A Tracker therefore uses watches
+// only to detect a change, and then reads all keys again at one revision. Its methods are not safe
+// for concurrent use.
 type Tracker struct {
-	// Review is an optional hook that can inspect the result of each [Tracker.Read] and replace its error. It is also called, with a
-	// nil snapshot, when an error ends a watch. Set it before the first read. It must be safe for concurrent use.
+	// Review is an optional hook that can inspect the result of each [Tracker.Read] and replace its
+	// error. It is also called, with a nil snapshot, when an error ends a watch. Set it before the
+	// first read. It must be safe for concurrent use.
 	Review func(*Snapshot, error) error
 
 	source  Source
@@ -45,27 +47,32 @@ func (s span) keys() kv.Range {
 }
 
 const (
-	// MaxSpans limits how many single keys and whole prefixes a [Snapshot] can track, because each needs its own watch.
+	// MaxSpans limits how many single keys and whole prefixes a [Snapshot] can track, because each
+	// needs its own watch.
 	MaxSpans = 1000
-	// failurePause is the time between two attempts after an error that an operator must correct, such as a missing permission.
+	// failurePause is the time between two attempts after an error that an operator must correct,
+	// such as a missing permission.
 	failurePause = time.Second
-	// firstPage is the maximum number of keys that the first request for a prefix returns. It is high, so that most prefixes need only one
-	// request.
+	// firstPage is the maximum number of keys that the first request for a prefix returns. It is
+	// high, so that most prefixes need only one request.
 	firstPage = 5000
 )
 
 var errTooManySpans = kv.Errorf(kv.InvalidArgument,
 	"more than %d single keys and prefixes are read; read their common prefix first", MaxSpans)
 
-// NewTracker returns a [Tracker] that reads keys from s and detects their changes. The caller must close it.
+// NewTracker returns a [Tracker] that reads keys from s and detects their changes. The caller must
+// close it.
 func NewTracker(s Source) *Tracker {
 	return &Tracker{source: s, changed: make(chan struct{}, 1), followers: map[span]context.CancelFunc{}}
 }
 
-// Changed returns a channel that signals when to call [Tracker.Read] again, because the data may have changed since the last Read.
+// Changed returns a channel that signals when to call [Tracker.Read] again, because the data may
+// have changed since the last Read.
 func (t *Tracker) Changed() <-chan struct{} { return t.changed }
 
-// SetChanged signals the channel of [Tracker.Changed], unless a signal is already pending. It is safe for concurrent use.
+// SetChanged signals the channel of [Tracker.Changed], unless a signal is already pending. It is
+// safe for concurrent use.
 func (t *Tracker) SetChanged() {
 	select {
 	case t.changed <- struct{}{}:
@@ -73,8 +80,8 @@ func (t *Tracker) SetChanged() {
 	}
 }
 
-// Read runs the callback with a snapshot of the latest revision. It then watches the keys that the callback has read, even if the
-// callback has rejected their values.
+// Read runs the callback with a snapshot of the latest revision. It then watches the keys that the
+// callback has read, even if the callback has rejected their values.
 func (t *Tracker) Read(ctx context.Context, read func(*Snapshot) error) error {
 	select {
 	case <-t.changed:
@@ -84,7 +91,8 @@ func (t *Tracker) Read(ctx context.Context, read func(*Snapshot) error) error {
 	err := t.review(s, read(s))
 	s.failed = s.failed || errors.Is(err, retry.ErrOtherCluster)
 	if err != nil && (s.failed || len(s.denied) > 0) {
-		// The store has failed or denied a read. Instead of starting watches, tell the caller to try again after a pause.
+		// The store has failed or denied a read. Instead of starting watches, tell the caller to
+		// try again after a pause.
 		t.cancelRepeat()
 		t.again = time.AfterFunc(failurePause, t.SetChanged)
 		return err
@@ -110,7 +118,8 @@ func (t *Tracker) follow(ctx context.Context, sp span) {
 	r, keys := Prefix(sp.key, kv.Strong), sp.keys()
 	r.Watch.Key, r.Watch.End = keys.Key, keys.End
 	r.Watch.PrevKV = sp.prefix // concernsReader needs the previous lease to recognize a deleted lock
-	// Run also signals a change when it starts. This covers changes between Tracker.Read and the start of the watch.
+	// Run also signals a change when it starts. This covers changes between Tracker.Read and the
+	// start of the watch.
 	for t.review(nil, Run(ctx, t.source, r, notifier(t.SetChanged))) != nil {
 		t.SetChanged() // the next read reports the error
 		retry.Sleep(ctx, failurePause)
@@ -139,8 +148,8 @@ func (t *Tracker) Close() {
 	t.running.Wait()
 }
 
-// notifier is a function that is called after each change of the watched keys. It implements the [Copy] interface, but keeps no copy of
-// the keys.
+// notifier is a function that is called after each change of the watched keys. It implements the
+// [Copy] interface, but keeps no copy of the keys.
 type notifier func()
 
 func (notifier) Keys() iter.Seq[string]                   { return func(func(string) bool) {} }
@@ -153,8 +162,9 @@ func (n notifier) Apply(_ context.Context, b kv.WatchBatch, listing bool) error 
 	return nil
 }
 
-// concernsReader reports whether ev matters to an application that reads its configuration from the watched keys. Events of locks and
-// queues do not: they would only make all applications reload an unchanged configuration.
+// concernsReader reports whether ev matters to an application that reads its configuration from the
+// watched keys. Events of locks and queues do not: they would only make all applications reload an
+// unchanged configuration.
 func concernsReader(ev kv.Event) bool {
 	after := &ev.KV
 	if ev.Type == kv.DeleteEvent && ev.Prev != nil {
@@ -170,7 +180,8 @@ func (n notifier) Listed(kv.Revision) error {
 	return nil
 }
 
-// Snapshot reads keys on demand, all at the revision of its first read. Callers must not modify the results.
+// Snapshot reads keys on demand, all at the revision of its first read. Callers must not modify the
+// results.
 //
 // It omits the keys of locks and queues, so that callers do not mistake them for configuration.
 type Snapshot struct {
@@ -191,17 +202,19 @@ func NewSnapshot(s pager.Reader) *Snapshot {
 	return &Snapshot{source: s, started: time.Now(), spans: map[span][]kv.KeyValue{}, denied: map[span]error{}}
 }
 
-// ClusterID returns the ID of the cluster from which the keys were read. It is 0 before the first read, and for an embedded member.
+// ClusterID returns the ID of the cluster from which the keys were read. It is 0 before the first
+// read, and for an embedded member.
 func (s *Snapshot) ClusterID() kv.ClusterID { return s.cluster }
 
-// Revision returns the store revision that this copy of the keys reflects. It is 0 until the keys have been read for the first time.
+// Revision returns the store revision that this copy of the keys reflects. It is 0 until the keys
+// have been read for the first time.
 func (s *Snapshot) Revision() kv.Revision { return s.revision }
 
 // Failed reports whether a read has failed for a reason other than a missing permission.
 func (s *Snapshot) Failed() bool { return s.failed }
 
-// FirstKey returns the first key or prefix that s has read successfully. Use it if you need a key that this client is known to have
-// read permission for.
+// FirstKey returns the first key or prefix that s has read successfully. Use it if you need a key
+// that this client is known to have read permission for.
 func (s *Snapshot) FirstKey() []byte { return s.first }
 
 // Key reads a single key. The result has one element, or none if the key does not exist.

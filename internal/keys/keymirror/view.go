@@ -12,27 +12,32 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// View contains the keys under a watched prefix, at one revision. The public type config.View has the same fields.
+// View contains the keys under a watched prefix, at one revision. The public type config.View has
+// the same fields.
 type View struct {
 	Revision kv.Revision
-	// Keys contains each key with its value and metadata. The map key is the key's name without the watched prefix.
+	// Keys contains each key with its value and metadata. The map key is the key's name without the
+	// watched prefix.
 	Keys map[string]kv.KeyValue
-	// Changed contains the sorted names of the keys that were written or deleted since the previous view.
+	// Changed contains the sorted names of the keys that were written or deleted since the previous
+	// view.
 	Changed []string
 }
 
-// progress is the interval between progress notifications. A failed watch resumes at the revision of the last
-// notification. This revision is recent, so it has rarely been compacted.
+// progress is the interval between progress notifications. A failed watch resumes at the revision
+// of the last notification. This revision is recent, so it has rarely been compacted.
 const progress = 10 * time.Second
 
-// Prefix returns a [Request] to mirror all keys with the given prefix. With the level [kv.Eventual], mirroring works without a quorum.
+// Prefix returns a [Request] to mirror all keys with the given prefix. With the level
+// [kv.Eventual], mirroring works without a quorum.
 func Prefix(prefix string, level kv.ReadLevel) Request {
 	keys := pager.Prefix(prefix)
 	return Request{Level: level, Watch: kv.WatchRequest{Key: keys.Key, End: keys.End, Progress: progress, RequireLeader: level != kv.Eventual}}
 }
 
-// Views yields the keys that r selects: first their current state, and then the state after each change. All these keys must start with
-// prefix. Each iteration reuses the same [View]. After a failure, Views yields nil and the error.
+// Views yields the keys that r selects: first their current state, and then the state after each
+// change. All these keys must start with prefix. Each iteration reuses the same [View]. After a
+// failure, Views yields nil and the error.
 func Views(ctx context.Context, s Source, prefix string, r Request) iter.Seq2[*View, error] {
 	return func(yield func(*View, error) bool) {
 		c := &viewCopy{prefix: prefix, yield: yield, view: View{Keys: map[string]kv.KeyValue{}}}
@@ -42,8 +47,8 @@ func Views(ctx context.Context, s Source, prefix string, r Request) iter.Seq2[*V
 	}
 }
 
-// viewCopy is a [Copy] that keeps the watched keys and values in memory, and yields them as a [View]. It yields nothing until it has
-// received all existing keys.
+// viewCopy is a [Copy] that keeps the watched keys and values in memory, and yields them as a
+// [View]. It yields nothing until it has received all existing keys.
 type viewCopy struct {
 	prefix string
 	yield  func(*View, error) bool

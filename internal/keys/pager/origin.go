@@ -6,20 +6,22 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Origin remembers which cluster has served a sequence of reads. Revisions cannot show this, because a recreated cluster reuses
-// revision numbers. The reads must not be concurrent.
+// Origin remembers which cluster has served a sequence of reads. Revisions cannot show this,
+// because a recreated cluster reuses revision numbers. The reads must not be concurrent.
 type Origin struct {
 	cluster  kv.ClusterID
 	revision kv.Revision // the highest current revision in a linearizable response
 }
 
-// Cluster returns the ID of the cluster that has answered the reads, or 0 before the first response.
+// Cluster returns the ID of the cluster that has answered the reads, or 0 before the first
+// response.
 func (o *Origin) Cluster() kv.ClusterID { return o.cluster }
 
 type originKey struct{}
 
-// Bind returns a context whose reads must all come from the same cluster. A network client remembers that cluster in o, and checks each
-// response with [SameOrigin]. A context that is already bound is returned unchanged.
+// Bind returns a context whose reads must all come from the same cluster. A network client
+// remembers that cluster in o, and checks each response with [SameOrigin]. A context that is
+// already bound is returned unchanged.
 func (o *Origin) Bind(ctx context.Context) context.Context {
 	if ctx.Value(originKey{}) != nil {
 		return ctx
@@ -27,8 +29,8 @@ func (o *Origin) Bind(ctx context.Context) context.Context {
 	return context.WithValue(ctx, originKey{}, o)
 }
 
-// SameOrigin reports whether a response comes from the same cluster as the earlier responses for ctx. A network client calls it for
-// each response. It returns true if ctx has no [Origin].
+// SameOrigin reports whether a response comes from the same cluster as the earlier responses for
+// ctx. A network client calls it for each response. It returns true if ctx has no [Origin].
 func SameOrigin(ctx context.Context, level kv.ReadLevel, cluster kv.ClusterID, revision kv.Revision) bool {
 	o, _ := ctx.Value(originKey{}).(*Origin)
 	switch {

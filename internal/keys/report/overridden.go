@@ -9,22 +9,23 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// overriddenSuffix is appended to a key in [kv.ConfigReader.Keys] if the application overrides that key with another one.
+// overriddenSuffix is appended to a key in [kv.ConfigReader.Keys] if the application overrides that
+// key with another one.
 //
 // A suffix is used instead of a new field, because Concord 0.4.0 rejects or drops unknown fields.
 const overriddenSuffix = "\x00overridden"
 
-// maxOverriddenBytes limits the JSON size of the key list that [MarkOverridden] returns. It is half the size limit of the status report
-// ([kv.ConfigReader]) that contains the list.
+// maxOverriddenBytes limits the JSON size of the key list that [MarkOverridden] returns. It is half
+// the size limit of the status report ([kv.ConfigReader]) that contains the list.
 const maxOverriddenBytes = 8 << 10
 
-// MarkOverridden encodes the keys that an application ignores because other keys take precedence. The result goes into
-// [kv.ConfigReader.Keys], and is cut off at maxOverriddenBytes.
+// MarkOverridden encodes the keys that an application ignores because other keys take precedence.
+// The result goes into [kv.ConfigReader.Keys], and is cut off at maxOverriddenBytes.
 func MarkOverridden(keys []kv.KeyValue) (marked []string) {
 	newestFirst := func(a, b kv.KeyValue) int { return cmp.Compare(b.ModRevision, a.ModRevision) }
 	size := 0
-	// Add the newest keys first, because the list may be cut off. A client that has just changed a key may be waiting to learn whether
-	// the application uses it.
+	// Add the newest keys first, because the list may be cut off. A client that has just changed a
+	// key may be waiting to learn whether the application uses it.
 	for _, k := range slices.SortedStableFunc(slices.Values(keys), newestFirst) {
 		element := string(k.Key) + overriddenSuffix
 		encoded, _ := json.Marshal(element) // never fails for a string
@@ -37,8 +38,9 @@ func MarkOverridden(keys []kv.KeyValue) (marked []string) {
 	return marked
 }
 
-// Overridden returns the configuration keys that an application ignored because other keys took precedence. It extracts them from r,
-// the application's report on the configuration that it read at r.Revision.
+// Overridden returns the configuration keys that an application ignored because other keys took
+// precedence. It extracts them from r, the application's report on the configuration that it read
+// at r.Revision.
 func Overridden(r *kv.ConfigReader) map[string]bool {
 	keys := map[string]bool{}
 	for _, element := range r.Keys {

@@ -1,5 +1,5 @@
-// Package report lets an application tell the cluster which revision of its configuration it uses. A failed report never affects the
-// application.
+// Package report lets an application tell the cluster which revision of its configuration it uses.
+// A failed report never affects the application.
 package report
 
 import (
@@ -15,12 +15,14 @@ import (
 
 const (
 	renewal = 5 * time.Second
-	// closeLimit is the timeout of the last request, which [Reporter.Close] sends. It limits how long the exit of the program is delayed.
+	// closeLimit is the timeout of the last request, which [Reporter.Close] sends. It limits how
+	// long the exit of the program is delayed.
 	closeLimit = time.Second
 )
 
-// Reporter tells the cluster which configuration an application has accepted or rejected; see [kv.ConfigReader]. It sends updates in
-// the background. Its methods are safe for concurrent use. A nil Reporter does nothing.
+// Reporter tells the cluster which configuration an application has accepted or rejected; see
+// [kv.ConfigReader]. It sends updates in the background. Its methods are safe for concurrent use. A
+// nil Reporter does nothing.
 type Reporter struct {
 	registry kv.ReaderRegistry
 	changed  chan struct{}
@@ -31,7 +33,8 @@ type Reporter struct {
 	state kv.ConfigReader
 }
 
-// Start starts a Reporter, or returns nil if name is empty. If several consecutive requests fail, warn is called only for the first one.
+// Start starts a Reporter, or returns nil if name is empty. If several consecutive requests fail,
+// warn is called only for the first one.
 func Start(ctx context.Context, registry kv.ReaderRegistry, name string, warn func(error)) *Reporter {
 	if name == "" {
 		return nil
@@ -90,12 +93,12 @@ func (r *Reporter) send(ctx context.Context, limit time.Duration, last bool) err
 	return r.registry.ReportReader(ctx, state)
 }
 
-// Close stops the Reporter, and deletes the application's configuration status from the cluster. Pass true if the application exits
-// with an error.
+// Close stops the Reporter, and deletes the application's configuration status from the cluster.
+// Pass true if the application exits with an error.
 func (r *Reporter) Close(failed bool) {
 	if r != nil {
-		// Set Ended if the application fails after rejecting a configuration. The cluster then keeps showing the application's status
-		// until that status expires.
+		// Set Ended if the application fails after rejecting a configuration. The cluster then
+		// keeps showing the application's status until that status expires.
 		r.Update(func(state *kv.ConfigReader) { state.Ended = failed && state.Rejected != 0 })
 		r.stop()
 		r.running.Wait()

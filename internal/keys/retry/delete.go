@@ -7,8 +7,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// DeleteCurrent reads key, and then executes the deletions only if key has not been written since that read. This keeps a delayed
-// duplicate of the request from deleting a newer value.
+// DeleteCurrent reads key, and then executes the deletions only if key has not been written since
+// that read. This keeps a delayed duplicate of the request from deleting a newer value.
 //
 // If the caller has no permission to read key, the deletions are unconditional.
 func DeleteCurrent(ctx context.Context, s kv.KV, key []byte, deletions []kv.Op) (kv.TxnResult, error) {

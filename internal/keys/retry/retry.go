@@ -1,5 +1,5 @@
-// Package retry is the policy of all long-running clients of a store: which errors are temporary, and how
-// long a client pauses before its next attempt.
+// Package retry is the policy of all long-running clients of a store: which errors are temporary,
+// and how long a client pauses before its next attempt.
 //
 // The package does not decide whether a request is safe to repeat. After an error that matches
 // [kv.ErrUnavailable], a write may have been applied.
@@ -17,14 +17,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// passingLimits contains the errors of limits that clear by themselves, when other requests finish or time passes.
+// passingLimits contains the errors of limits that clear by themselves, when other requests finish
+// or time passes.
 var passingLimits = []error{
 	kv.ErrOverloaded, kv.ErrRateLimited, kv.ErrTooManyLogins, kv.ErrTooManyClients, kv.ErrTooManyUploads,
 	kv.ErrTooManyStreams, kv.ErrTooManyWatches, // a member also counts those of a broken connection, until it notices the failure
 }
 
-// Temporary reports whether the same request can succeed later, without an action of an operator. The
-// caller must also check its context: a deadline that has passed counts as temporary.
+// Temporary reports whether the same request can succeed later, without an action of an operator.
+// The caller must also check its context: a deadline that has passed counts as temporary.
 func Temporary(err error) bool {
 	if errors.Is(err, kv.ErrClosed) {
 		return false // a closed member or client never opens again
@@ -33,19 +34,20 @@ func Temporary(err error) bool {
 	case kv.Unavailable:
 		return true
 	case kv.ResourceExhausted:
-		// Retry only if the exceeded limit is temporary. Errors such as a full store or an oversized result need a person to act, and
-		// retries would hide them.
+		// Retry only if the exceeded limit is temporary. Errors such as a full store or an
+		// oversized result need a person to act, and retries would hide them.
 		return slices.ContainsFunc(passingLimits, func(limit error) bool { return errors.Is(err, limit) })
 	case kv.Canceled:
-		// Retry if a member has canceled the request because it is shutting down: another member can serve it. Do not retry if this
-		// process has canceled the context.
+		// Retry if a member has canceled the request because it is shutting down: another member
+		// can serve it. Do not retry if this process has canceled the context.
 		return !errors.Is(err, context.Canceled)
 	}
 	return false
 }
 
-// TemporaryOrFull is like [Temporary], but also returns true if the store is full or a token has too many leases. These errors can last
-// until an operator or a compaction frees space. Use TemporaryOrFull in retry loops that report each error.
+// TemporaryOrFull is like [Temporary], but also returns true if the store is full or a token has
+// too many leases. These errors can last until an operator or a compaction frees space. Use
+// TemporaryOrFull in retry loops that report each error.
 func TemporaryOrFull(err error) bool {
 	return Temporary(err) || errors.Is(err, kv.ErrNoSpace) || errors.Is(err, kv.ErrTooManyLeases)
 }
@@ -90,7 +92,8 @@ type Backoff struct {
 	limit time.Duration // of the previous pause
 }
 
-// Wait pauses before the next attempt, with exponential backoff. It returns false if ctx ends first.
+// Wait pauses before the next attempt, with exponential backoff. It returns false if ctx ends
+// first.
 func (b *Backoff) Wait(ctx context.Context) bool {
 	b.limit = backoff.Next(b.limit, cmp.Or(b.First, 50*time.Millisecond), cmp.Or(b.Max, 2*time.Second))
 	// Add jitter, so that clients that failed together do not retry together.
@@ -100,8 +103,8 @@ func (b *Backoff) Wait(ctx context.Context) bool {
 // Reset makes the next pause the shortest one. Call it after a success.
 func (b *Backoff) Reset() { b.limit = 0 }
 
-// Do calls f until it succeeds or returns an error that is not temporary. If ctx ends first, Do returns
-// the cause of ctx.
+// Do calls f until it succeeds or returns an error that is not temporary. If ctx ends first, Do
+// returns the cause of ctx.
 func Do(ctx context.Context, pause Backoff, f func() error) error {
 	for {
 		err := f()

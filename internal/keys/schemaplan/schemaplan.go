@@ -1,7 +1,8 @@
 // Package schemaplan validates bulk changes, such as an undo or an import, against schemas.
 //
-// Members check each write on its own, which can be too strict. For example, deleting the required key "db/host" is invalid alone, but
-// fine if the whole optional subtree "db/" is deleted. This package lets such deletions bypass the check.
+// Members check each write on its own, which can be too strict. For example, deleting the required
+// key "db/host" is invalid alone, but fine if the whole optional subtree "db/" is deleted. This
+// package lets such deletions bypass the check.
 package schemaplan
 
 import (
@@ -18,13 +19,15 @@ import (
 // Exempt is a set of keys that may be deleted even though their schema marks them as required.
 type Exempt map[string]bool
 
-// State describes which keys exist after the planned writes. The function reports whether any key exists in the range [key, end).
+// State describes which keys exist after the planned writes. The function reports whether any key
+// exists in the range [key, end).
 type State func(key, end []byte) (bool, error)
 
-// Check returns the schema violations that the writes would cause. The writes are one batch of a bulk change, and "planned" describes
-// the keys after all batches.
+// Check returns the schema violations that the writes would cause. The writes are one batch of a
+// bulk change, and "planned" describes the keys after all batches.
 //
-// If a deletion is valid once all batches are done, Check adds its key to e instead of reporting it; see [Exempt.Apply].
+// If a deletion is valid once all batches are done, Check adds its key to e instead of reporting
+// it; see [Exempt.Apply].
 func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned State) ([]kv.Violation, error) {
 	schemas := schemasOf(s)
 	if schemas == nil {
@@ -47,11 +50,12 @@ func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned S
 		if deleted[v.Key] {
 			optional := v.OptionalMap
 			if i := slices.IndexFunc(all, func(s kv.Schema) bool { return strings.HasPrefix(v.Key, s.Prefix) }); i >= 0 {
-				// If the key is not in an optional subtree, treat the schema's whole prefix as optional: deleting all keys under it is
-				// allowed.
+				// If the key is not in an optional subtree, treat the schema's whole prefix as
+				// optional: deleting all keys under it is allowed.
 				optional = cmp.Or(optional, all[i].Prefix)
 			}
-			// Exempt the deletion of v.Key from schema checks if the planned final state is valid without this key.
+			// Exempt the deletion of v.Key from schema checks if the planned final state is valid
+			// without this key.
 			if e[v.Key], err = planned.doesWithout(v.Key, optional); err != nil {
 				return nil, err
 			}
@@ -63,8 +67,8 @@ func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned S
 	return remaining, nil
 }
 
-// doesWithout reports whether the state s is valid without a key that the schema requires. The argument "optional" is the prefix of a
-// subtree, such as "db/", that may be missing as a whole.
+// doesWithout reports whether the state s is valid without a key that the schema requires. The
+// argument "optional" is the prefix of a subtree, such as "db/", that may be missing as a whole.
 func (s State) doesWithout(required, optional string) (ok bool, failure error) {
 	has := func(key string, end []byte) bool {
 		found, err := s([]byte(key), end)
@@ -79,8 +83,8 @@ func (s State) doesWithout(required, optional string) (ok bool, failure error) {
 		if hasPrefix(name + "/") {
 			break
 		}
-		// No keys remain under name+"/". This is valid if that subtree is optional, or if it is replaced by a single key, as "db/" by
-		// "db".
+		// No keys remain under name+"/". This is valid if that subtree is optional, or if it is
+		// replaced by a single key, as "db/" by "db".
 		ok = name+"/" == optional || has(name, []byte(name+"\x00"))
 	}
 	if failure != nil && kv.CodeOf(failure) == kv.PermissionDenied {
@@ -93,13 +97,15 @@ func (s State) doesWithout(required, optional string) (ok bool, failure error) {
 func (e Exempt) Apply(writes []kv.Op) {
 	for i := range writes {
 		if op := &writes[i]; e[string(op.Key)] {
-			// Turn op into a range deletion that covers only op.Key, because members do not check range deletions against schemas.
+			// Turn op into a range deletion that covers only op.Key, because members do not check
+			// range deletions against schemas.
 			op.End = append(bytes.Clone(op.Key), 0)
 		}
 	}
 }
 
-// schemasOf returns the API for managing the schemas of the store s, or nil if s does not support schemas.
+// schemasOf returns the API for managing the schemas of the store s, or nil if s does not support
+// schemas.
 func schemasOf(s kv.Store) kv.SchemaAdmin {
 	if schemas, ok := s.(kv.SchemaAdmin); ok {
 		return schemas

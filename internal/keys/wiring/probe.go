@@ -9,10 +9,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Probe lets [Find] reach a member that is hidden behind a wrapper of its store. Find reads a random key through the wrapper, with a
-// Probe in the context. The member that receives this read registers itself in the Probe.
+// Probe lets [Find] reach a member that is hidden behind a wrapper of its store. Find reads a
+// random key through the wrapper, with a Probe in the context. The member that receives this read
+// registers itself in the Probe.
 //
-// The member also returns a known response. Find uses it to detect wrappers that change keys or values.
+// The member also returns a known response. Find uses it to detect wrappers that change keys or
+// values.
 type Probe struct {
 	key    string
 	member atomic.Pointer[Member]
@@ -20,12 +22,12 @@ type Probe struct {
 
 type probeKey struct{}
 
-// probeTimeout limits the read request that sendProbe makes. The member may treat it as a normal read, which blocks while there is no
-// leader.
+// probeTimeout limits the read request that sendProbe makes. The member may treat it as a normal
+// read, which blocks while there is no leader.
 const probeTimeout = time.Second
 
-// sendProbe uses a [Probe] to find the member behind a wrapped store, or returns nil. The second result is true if the wrappers pass
-// keys and values through unchanged.
+// sendProbe uses a [Probe] to find the member behind a wrapped store, or returns nil. The second
+// result is true if the wrappers pass keys and values through unchanged.
 func sendProbe(store kv.Store) (_ *Member, unchanged bool) {
 	p := &Probe{key: "concord-probe-" + rand.Text()}
 	ctx, cancel := context.WithTimeout(context.WithValue(context.Background(), probeKey{}, p), probeTimeout)
@@ -43,8 +45,8 @@ func ProbeOf(ctx context.Context) *Probe {
 	return p
 }
 
-// Respond records that the probe has reached the member m, and returns the result with which m must answer the read. If key differs
-// from p.key, ok is false and m must do a normal read instead.
+// Respond records that the probe has reached the member m, and returns the result with which m must
+// answer the read. If key differs from p.key, ok is false and m must do a normal read instead.
 func (p *Probe) Respond(m Member, key []byte) (_ kv.RangeResult, ok bool) {
 	p.member.Store(&m)
 	echo := kv.KeyValue{Key: []byte(p.key), Value: []byte(p.key), Version: 1}

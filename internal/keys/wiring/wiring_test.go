@@ -81,7 +81,8 @@ type offering struct {
 	wiring.Handle
 }
 
-// missingFunctions returns the names of the nil fields of m, except those that clients do not notice.
+// missingFunctions returns the names of the nil fields of m, except those that clients do not
+// notice.
 func missingFunctions(m wiring.Member) (names []string) {
 	for _, field := range reflect.VisibleFields(reflect.TypeOf(m)) {
 		switch field.Name {

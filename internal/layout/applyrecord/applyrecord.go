@@ -1,4 +1,5 @@
-// Package applyrecord defines how 'concord apply' records which keys belong to each applied configuration.
+// Package applyrecord defines how 'concord apply' records which keys belong to each applied
+// configuration.
 package applyrecord
 
 import (
@@ -15,12 +16,12 @@ import (
 // configuration is stored at Prefix + its name.
 const Prefix = kv.ReservedPrefix + "apply/"
 
-// Scopes returns the prefixes to search to find out whether 'concord apply' manages a key. For "a/b/c", these are [Prefix], Prefix+"a/"
-// and Prefix+"a/b/".
+// Scopes returns the prefixes to search to find out whether 'concord apply' manages a key. For
+// "a/b/c", these are [Prefix], Prefix+"a/" and Prefix+"a/b/".
 func Scopes(key string) []string {
 	scopes := []string{Prefix}
-	// Add a scope for each parent directory of the key. A caller without permission to read all of Prefix may still be allowed to read
-	// these.
+	// Add a scope for each parent directory of the key. A caller without permission to read all of
+	// Prefix may still be allowed to read these.
 	for i := range len(key) {
 		if key[i] == '/' && len(scopes) < 8 {
 			scopes = append(scopes, Prefix+key[:i+1])
@@ -29,8 +30,9 @@ func Scopes(key string) []string {
 	return scopes
 }
 
-// Version contains the CreateRevision and ModRevision of a key. 'concord apply' stores a list with the Version of each key that it
-// manages. In the stored list, 0 stands for the revision at which the list itself was written.
+// Version contains the CreateRevision and ModRevision of a key. 'concord apply' stores a list with
+// the Version of each key that it manages. In the stored list, 0 stands for the revision at which
+// the list itself was written.
 type Version struct {
 	Created kv.Revision `json:"created,omitempty"`
 	Changed kv.Revision `json:"changed,omitempty"`
@@ -53,8 +55,8 @@ type Entry struct {
 	// PrefixBytes is the length of the prefix that 'concord apply' has put in front of this key, in
 	// bytes. It is nil if the length is unknown.
 	PrefixBytes *int `json:"prefix_bytes,omitempty"`
-	// OtherPrefixes contains the lengths of further prefixes whose configurations have the same name,
-	// and contain the key too.
+	// OtherPrefixes contains the lengths of further prefixes whose configurations have the same
+	// name, and contain the key too.
 	OtherPrefixes []int `json:"other_prefixes,omitempty"`
 	// Released is true if the configuration does not contain the key. The entry only passes Version
 	// on to the configurations that do.

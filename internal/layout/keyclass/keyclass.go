@@ -1,5 +1,5 @@
-// Package keyclass recognizes the keys of locks, queues and services, and the keys with secret values. It looks at the format of a
-// key, and never at how often the key is written.
+// Package keyclass recognizes the keys of locks, queues and services, and the keys with secret
+// values. It looks at the format of a key, and never at how often the key is written.
 package keyclass
 
 import (
@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Of returns the class of a key: lock, queue, service or internal. It returns "" for an ordinary application key, and if k is nil. It
-// does not read the value of the key.
+// Of returns the class of a key: lock, queue, service or internal. It returns "" for an ordinary
+// application key, and if k is nil. It does not read the value of the key.
 func Of(k *kv.KeyValue) kv.KeyClass {
 	if k == nil {
 		return ""
@@ -28,8 +28,9 @@ func Of(k *kv.KeyValue) kv.KeyClass {
 	case inQueue(key, k):
 		return kv.ClassQueue
 	case strings.HasSuffix(key, lockkey.LastRun):
-		// 'concord lock --once-per' records its last run in this key. Classify it by its name alone, not by its TTL, to agree with the
-		// client libraries, which see no TTLs in watch events.
+		// 'concord lock --once-per' records its last run in this key. Classify it by its name
+		// alone, not by its TTL, to agree with the client libraries, which see no TTLs in watch
+		// events.
 		return kv.ClassLock
 	}
 	if _, ok := lockkey.Name(k.Key, k.Lease); ok {
@@ -38,8 +39,8 @@ func Of(k *kv.KeyValue) kv.KeyClass {
 	return ""
 }
 
-// OfChange returns the class of a changed key, such as lock or queue. It returns "" if the key is an ordinary user key before or after
-// the change. One of the arguments can be nil.
+// OfChange returns the class of a changed key, such as lock or queue. It returns "" if the key is
+// an ordinary user key before or after the change. One of the arguments can be nil.
 func OfChange(before, after *kv.KeyValue) kv.KeyClass {
 	if before != nil && Of(before) == "" {
 		return ""

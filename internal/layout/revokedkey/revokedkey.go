@@ -4,7 +4,8 @@ package revokedkey
 
 import "github.com/concord-kv/concord/kv"
 
-// Prefix is the start of each key that records the revocation of a root token. The values of these keys are empty.
+// Prefix is the start of each key that records the revocation of a root token. The values of these
+// keys are empty.
 const Prefix = kv.ReservedPrefix + "revoked/"
 
 // Of returns the name of the key that records that the token with this ID was revoked.

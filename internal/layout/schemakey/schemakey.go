@@ -1,8 +1,9 @@
-// Package schemakey defines the keys in which schemas are stored, from feature level 4 on. Because a schema is a key, one transaction
-// can change both the schema and the data. An undo can revert both.
+// Package schemakey defines the keys in which schemas are stored, from feature level 4 on. Because
+// a schema is a key, one transaction can change both the schema and the data. An undo can revert
+// both.
 //
-// Writing or deleting such a key changes the schema. A range deletion is an exception: it removes the key, but the schema stays in
-// effect.
+// Writing or deleting such a key changes the schema. A range deletion is an exception: it removes
+// the key, but the schema stays in effect.
 package schemakey
 
 import (
@@ -13,12 +14,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Prefix starts the key of each schema. The rest of the key is the prefix to which the schema applies. The value is a line with
-// the [Mode], followed by the document.
+// Prefix starts the key of each schema. The rest of the key is the prefix to which the schema
+// applies. The value is a line with the [Mode], followed by the document.
 const Prefix = kv.ReservedPrefix + "schemas/"
 
-// AuditNote is appended to the audit log's description of a schema change. It points users to the history of key changes, which also
-// records the change because a schema is stored as a key.
+// AuditNote is appended to the audit log's description of a schema change. It points users to the
+// history of key changes, which also records the change because a schema is stored as a key.
 const AuditNote = "(see the history)"
 
 // Is reports whether key has the Prefix.
@@ -40,7 +41,8 @@ func Mode(s *kv.Schema) string {
 	return "enforce"
 }
 
-// Op returns the operation that stores the schema s. If s.Document is empty, the operation deletes the schema instead.
+// Op returns the operation that stores the schema s. If s.Document is empty, the operation deletes
+// the schema instead.
 func Op(s *kv.Schema) kv.Op {
 	if s.Document == "" {
 		return kv.Op{Kind: kv.OpDelete, Key: []byte(Prefix + s.Prefix)}
@@ -73,7 +75,8 @@ func CheckLimits(prefix string, keys []kv.Op) *kv.Violation {
 			return &kv.Violation{Key: string(op.Key), Rule: "strict", Expected: "a key without a lease or TTL"}
 		}
 	}
-	// Limit the number and total size of the keys under the prefix, because each write scans them all.
+	// Limit the number and total size of the keys under the prefix, because each write scans them
+	// all.
 	if len(keys) > kv.MaxStrictKeys || size > kv.MaxStrictBytes {
 		expected := fmt.Sprintf("at most %d keys and %d MiB in the prefix", kv.MaxStrictKeys, kv.MaxStrictBytes>>20)
 		return &kv.Violation{Key: prefix, Rule: "strict", Expected: expected}

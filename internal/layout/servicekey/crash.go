@@ -27,7 +27,8 @@ type CrashValue struct {
 	Output string `json:"output,omitempty"`
 }
 
-// ParseCrash decodes the value of a [Crash] key. The result is the zero value if the JSON is invalid.
+// ParseCrash decodes the value of a [Crash] key. The result is the zero value if the JSON is
+// invalid.
 func ParseCrash(value []byte) (c CrashValue) {
 	if json.Unmarshal(value, &c) != nil {
 		return CrashValue{}
@@ -35,7 +36,8 @@ func ParseCrash(value []byte) (c CrashValue) {
 	return c.shortened()
 }
 
-// shortened returns c with its texts cut to their size limits. It keeps the start of Reason and the end of Output.
+// shortened returns c with its texts cut to their size limits. It keeps the start of Reason and the
+// end of Output.
 func (c CrashValue) shortened() CrashValue {
 	c.Reason = strings.ToValidUTF8(c.Reason[:min(len(c.Reason), maxCrashReason)], "")
 	c.Output = strings.ToValidUTF8(c.Output[max(0, len(c.Output)-maxCrashOutput):], "")
@@ -46,8 +48,9 @@ func (c CrashValue) shortened() CrashValue {
 func (c CrashValue) Record(r Ref) kv.Txn {
 	value, _ := json.Marshal(c.shortened()) // never fails for a valid instance
 	return kv.Txn{
-		// Record the crash only if neither key exists. InstanceKey means that the service instance has registered again. MaintenanceKey
-		// means that it was disabled, and thus expected to stop.
+		// Record the crash only if neither key exists. InstanceKey means that the service instance
+		// has registered again. MaintenanceKey means that it was disabled, and thus expected to
+		// stop.
 		Compare: []kv.Compare{{Key: r.InstanceKey(), Target: kv.CompareCreate}, {Key: r.MaintenanceKey(), Target: kv.CompareCreate}},
 		Success: []kv.Op{{Kind: kv.OpPut, Key: r.CrashKey(), Value: value, TTL: CrashTTL}},
 	}

@@ -15,16 +15,18 @@ type HealthValue struct {
 	// Since is the time at which the check began to fail, in Unix milliseconds, or 0.
 	Since int64 `json:"since,omitempty"`
 
-	// Disabled is true if the service instance is disabled for maintenance. Clients of Concord's first release ignore this field, so
-	// such a value also has the State "down". It is stored without a lease.
+	// Disabled is true if the service instance is disabled for maintenance. Clients of Concord's
+	// first release ignore this field, so such a value also has the State "down". It is stored
+	// without a lease.
 	Disabled bool `json:"disabled,omitempty"`
-	// CheckState holds the result of the health check while the service instance is disabled. It is empty if the instance has no health
-	// check.
+	// CheckState holds the result of the health check while the service instance is disabled. It is
+	// empty if the instance has no health check.
 	CheckState  string `json:"check_state,omitempty"`
 	CheckReason string `json:"check_reason,omitempty"`
 }
 
-// ParseHealth decodes the value of a [Health] key. The result is the zero value if the JSON is invalid.
+// ParseHealth decodes the value of a [Health] key. The result is the zero value if the JSON is
+// invalid.
 func ParseHealth(value []byte) (h HealthValue) {
 	if json.Unmarshal(value, &h) != nil {
 		return HealthValue{}
@@ -38,8 +40,8 @@ func (h HealthValue) Value() []byte {
 	return value
 }
 
-// Enabled returns the health that the service instance would have if it were not disabled. This is the result of its health check, or
-// the zero value if it has no check.
+// Enabled returns the health that the service instance would have if it were not disabled. This is
+// the result of its health check, or the zero value if it has no check.
 func (h HealthValue) Enabled() HealthValue {
 	if h.Disabled {
 		return HealthValue{State: h.CheckState, Reason: h.CheckReason, Since: h.Since}
@@ -47,8 +49,8 @@ func (h HealthValue) Enabled() HealthValue {
 	return h
 }
 
-// During returns a copy of h that marks the service instance as down for maintenance. The real result of the health check moves to
-// CheckState and CheckReason.
+// During returns a copy of h that marks the service instance as down for maintenance. The real
+// result of the health check moves to CheckState and CheckReason.
 func (h HealthValue) During(m MaintenanceValue) HealthValue {
 	h = h.Enabled()
 	return HealthValue{State: "down", Reason: m.Explanation(), Since: h.Since, Disabled: true, CheckState: h.State, CheckReason: h.Reason}
@@ -57,13 +59,14 @@ func (h HealthValue) During(m MaintenanceValue) HealthValue {
 // MaxReason is the maximum size in bytes of the reason for which an instance is disabled.
 const MaxReason = 500
 
-// MaintenanceValue says why a service instance is disabled. It is stored as JSON in the instance's [Maintenance] key.
+// MaintenanceValue says why a service instance is disabled. It is stored as JSON in the instance's
+// [Maintenance] key.
 type MaintenanceValue struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// ParseMaintenance decodes the value of a [Maintenance] key, which marks a service instance as disabled. For an invalid value, the
-// result is empty, but the instance still counts as disabled.
+// ParseMaintenance decodes the value of a [Maintenance] key, which marks a service instance as
+// disabled. For an invalid value, the result is empty, but the instance still counts as disabled.
 func ParseMaintenance(value []byte) (m MaintenanceValue) {
 	if json.Unmarshal(value, &m) != nil || len(m.Reason) > MaxReason {
 		return MaintenanceValue{}
@@ -71,7 +74,8 @@ func ParseMaintenance(value []byte) (m MaintenanceValue) {
 	return m
 }
 
-// Explanation returns the text that tells users why a service instance is disabled, in the form "disabled: REASON".
+// Explanation returns the text that tells users why a service instance is disabled, in the form
+// "disabled: REASON".
 func (m MaintenanceValue) Explanation() string {
 	if m.Reason == "" {
 		return "disabled"
@@ -79,7 +83,8 @@ func (m MaintenanceValue) Explanation() string {
 	return "disabled: " + m.Reason
 }
 
-// Registers reports whether one of the operations registers a service instance. It ignores nested transactions.
+// Registers reports whether one of the operations registers a service instance. It ignores nested
+// transactions.
 func Registers(ops []kv.Op) bool {
 	for i := range ops {
 		if _, ok := registeredBy(&ops[i]); ok {
@@ -97,8 +102,9 @@ func registeredBy(op *kv.Op) (_ Ref, ok bool) {
 	return ref, kind == Instance
 }
 
-// KeepDisabled prevents a disabled service instance from becoming enabled by registering again. It returns a copy of ops that also sets
-// the instance's health to "down". Existing operations keep their positions.
+// KeepDisabled prevents a disabled service instance from becoming enabled by registering again. It
+// returns a copy of ops that also sets the instance's health to "down". Existing operations keep
+// their positions.
 //
 // The callback must return the current value of a key.
 func KeepDisabled(ops []kv.Op, get func(key []byte) (value []byte, exists bool)) []kv.Op {
@@ -126,12 +132,13 @@ func KeepDisabled(ops []kv.Op, get func(key []byte) (value []byte, exists bool))
 	return out
 }
 
-// maxProtective is the size limit in bytes for the values of [ProtectivePuts], which even a full store accepts. It leaves room for the
-// crash report of a service instance: its registration (8 KiB), the reason and the program's output.
+// maxProtective is the size limit in bytes for the values of [ProtectivePuts], which even a full
+// store accepts. It leaves room for the crash report of a service instance: its registration (8
+// KiB), the reason and the program's output.
 const maxProtective = 16 << 10
 
-// ProtectivePuts returns the puts of t if they only update the state of service instances, such as their health. Otherwise it returns
-// nil.
+// ProtectivePuts returns the puts of t if they only update the state of service instances, such as
+// their health. Otherwise it returns nil.
 //
 // Even a full store must accept these puts, or clients would keep using failed instances.
 func ProtectivePuts(t *kv.Txn) []kv.Op {

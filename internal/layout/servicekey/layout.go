@@ -1,4 +1,5 @@
-// Package servicekey defines the keys of the service registry. docs/reference/services.md describes their values.
+// Package servicekey defines the keys of the service registry. docs/reference/services.md describes
+// their values.
 package servicekey
 
 import (
@@ -7,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Root is the prefix of all keys of the registry. Each kind of key has its own prefix below Root, so that
-// a permission can cover one kind.
+// Root is the prefix of all keys of the registry. Each kind of key has its own prefix below Root,
+// so that a permission can cover one kind.
 const (
 	Root     = kv.ReservedPrefix + "service"
 	Services = Root + "s/"
@@ -36,8 +37,9 @@ const (
 const (
 	healthSuffix   = "/health"
 	retainedSuffix = "/retained"
-	// These suffixes end with "/health" so that clients of Concord's first release ignore the keys. To those clients,
-	// "web1/crash/health" looks like the health of an unregistered instance "web1/crash".
+	// These suffixes end with "/health" so that clients of Concord's first release ignore the keys.
+	// To those clients, "web1/crash/health" looks like the health of an unregistered instance
+	// "web1/crash".
 	maintenanceSuffix = "/maintenance" + healthSuffix
 	crashSuffix       = "/crash" + healthSuffix
 	// escapedSlash replaces a slash of an ID in a key. Valid IDs contain no percent sign.
@@ -61,25 +63,27 @@ func (r Ref) InstanceKey() []byte { return []byte(Services + r.escaped()) }
 // HealthKey returns the key that stores the health state of the instance.
 func (r Ref) HealthKey() []byte { return append(r.InstanceKey(), healthSuffix...) }
 
-// RetainedKey returns the key for a copy of the instance's registration. When most instances of a service fail at once, these copies
-// keep them listed for clients.
+// RetainedKey returns the key for a copy of the instance's registration. When most instances of a
+// service fail at once, these copies keep them listed for clients.
 func (r Ref) RetainedKey() []byte { return append(r.InstanceKey(), retainedSuffix...) }
 
-// MaintenanceKey returns the key that marks a service instance as disabled. The key exists only while the instance is disabled.
+// MaintenanceKey returns the key that marks a service instance as disabled. The key exists only
+// while the instance is disabled.
 func (r Ref) MaintenanceKey() []byte { return append(r.InstanceKey(), maintenanceSuffix...) }
 
-// CrashKey returns the key that records a crash of the service instance r. The key exists for a limited time after the crash.
+// CrashKey returns the key that records a crash of the service instance r. The key exists for a
+// limited time after the crash.
 func (r Ref) CrashKey() []byte { return append(r.InstanceKey(), crashSuffix...) }
 
 // CheckKey returns the key of the health check of the instance.
 func (r Ref) CheckKey() []byte { return []byte(Checks + r.escaped()) }
 
-// VoteKey returns the key in which a member stores its health check result (its vote) for the instance. If member is empty, VoteKey returns
-// the prefix of all votes for the instance.
+// VoteKey returns the key in which a member stores its health check result (its vote) for the
+// instance. If member is empty, VoteKey returns the prefix of all votes for the instance.
 func (r Ref) VoteKey(member string) []byte { return []byte(Votes + r.escaped() + "/" + member) }
 
-// Parse returns the kind of a key, and the instance to which the key belongs. Parse does not validate
-// the names in the key.
+// Parse returns the kind of a key, and the instance to which the key belongs. Parse does not
+// validate the names in the key.
 func Parse(key string) (Kind, Ref) {
 	if strings.HasPrefix(key, Checkers) {
 		return Checker, Ref{}
@@ -117,6 +121,7 @@ func parseRef(text string) Ref {
 
 // unescape decodes an instance ID from a key, where "%2F" stands for a slash.
 func unescape(name, id string) Ref {
-	// Turn an unescaped slash into "%2f", which no valid ID contains. Otherwise the keys "a/b" and "a%2Fb" would decode to the same ID.
+	// Turn an unescaped slash into "%2f", which no valid ID contains. Otherwise the keys "a/b" and
+	// "a%2Fb" would decode to the same ID.
 	return Ref{name, strings.ReplaceAll(strings.ReplaceAll(id, "/", "%2f"), escapedSlash, "/")}
 }

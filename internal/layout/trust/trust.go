@@ -1,5 +1,5 @@
-// Package trust defines the data for logins with external identities: the trusted issuers, the rules that map JWT claims to roles, and
-// the names of callers. Package oidc verifies the JWTs.
+// Package trust defines the data for logins with external identities: the trusted issuers, the
+// rules that map JWT claims to roles, and the names of callers. Package oidc verifies the JWTs.
 package trust
 
 import (
@@ -24,8 +24,8 @@ const (
 	maxText, maxCABytes, maxRuleEntries = 512, 32 << 10, 16
 )
 
-// DefaultTTL returns the lifetime of a login whose login rule sets none. A browser login gets a whole working day, because it cannot be
-// renewed.
+// DefaultTTL returns the lifetime of a login whose login rule sets none. A browser login gets a
+// whole working day, because it cannot be renewed.
 func DefaultTTL(browser bool) time.Duration {
 	if browser {
 		return 8 * time.Hour
@@ -48,7 +48,8 @@ type IssuerSettings struct {
 type Issuer struct {
 	Name string
 	IssuerSettings
-	// AuthURL and TokenURL are the issuer's authorization and token endpoints, which a login from a browser uses.
+	// AuthURL and TokenURL are the issuer's authorization and token endpoints, which a login from a
+	// browser uses.
 	AuthURL, TokenURL string
 	// Keys is a JSON Web Key Set.
 	Keys string
@@ -62,15 +63,16 @@ func (i Issuer) SameAs(other Issuer) bool {
 	return i == other
 }
 
-// Rule grants roles to a JWT if the JWT comes from Issuer and meets all conditions in Claims. The slices of a Rule must not be
-// modified.
+// Rule grants roles to a JWT if the JWT comes from Issuer and meets all conditions in Claims. The
+// slices of a Rule must not be modified.
 type Rule struct {
 	Name, Issuer string
-	// Claims lists the conditions that a JWT must meet, each of the form CLAIM=PATTERN. Roles lists the roles that such a JWT gets.
+	// Claims lists the conditions that a JWT must meet, each of the form CLAIM=PATTERN. Roles lists
+	// the roles that such a JWT gets.
 	Claims, Roles []string
 	TTL           time.Duration
-	// Serial identifies the rule. Each login stores the serial numbers of the rules that it matched. Changing Serial therefore ends all
-	// logins that used this rule.
+	// Serial identifies the rule. Each login stores the serial numbers of the rules that it
+	// matched. Changing Serial therefore ends all logins that used this rule.
 	Serial uint64
 }
 
@@ -79,11 +81,13 @@ type Login struct {
 	Token kv.TokenID
 	// Name is a result of [Name].
 	Name string
-	// Rules identifies the rules that the JWT of the login has matched, by their serial numbers ([Rule.Serial]).
+	// Rules identifies the rules that the JWT of the login has matched, by their serial numbers
+	// ([Rule.Serial]).
 	Rules []uint64
 	// IssuedAt is the claim iat in milliseconds since 1970, or 0.
 	IssuedAt int64
-	// Renews is true if the login renews an existing login. Token must then still be valid and belong to the same Name.
+	// Renews is true if the login renews an existing login. Token must then still be valid and
+	// belong to the same Name.
 	Renews bool
 }
 
@@ -91,8 +95,8 @@ type Login struct {
 type CurrentLogin struct {
 	Token kv.TokenID
 	Name  string
-	// Rules names the login rules that the caller's JWT has matched; see [Rule]. Root is true if one of these rules grants the root
-	// role.
+	// Rules names the login rules that the caller's JWT has matched; see [Rule]. Root is true if
+	// one of these rules grants the root role.
 	Rules []string
 	Root  bool
 	// Deadline is when the login expires, in milliseconds since 1970.

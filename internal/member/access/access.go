@@ -1,4 +1,5 @@
-// Package access identifies the callers of a member, checks their rights, and manages users, roles and tokens.
+// Package access identifies the callers of a member, checks their rights, and manages users, roles
+// and tokens.
 package access
 
 import (
@@ -23,12 +24,14 @@ type Host struct {
 	Passwords       *password.Hasher
 	ElectionTimeout time.Duration
 
-	// Barrier waits until this member has applied enough log entries to serve a read with the given consistency.
+	// Barrier waits until this member has applied enough log entries to serve a read with the given
+	// consistency.
 	Barrier func(context.Context, kv.ReadLevel) error
-	// Propose appends a command to the Raft log, and waits until it is applied. The *events.Call argument can be nil.
+	// Propose appends a command to the Raft log, and waits until it is applied. The *events.Call
+	// argument can be nil.
 	Propose func(_ context.Context, _ *events.Call, encode func([]byte) []byte) (kv.Header, error)
-	// ProposeInConflict is like Propose, but also works while this member rejects writes because another cluster has the same
-	// name and secret.
+	// ProposeInConflict is like Propose, but also works while this member rejects writes because
+	// another cluster has the same name and secret.
 	ProposeInConflict func(_ context.Context, _ *events.Call, encode func([]byte) []byte) (any, error)
 	// ProposeObserved is like Propose, and reports the operation to the observers.
 	ProposeObserved func(_ context.Context, _ observe.Op, encode func([]byte) []byte) (kv.Header, error)
@@ -59,13 +62,15 @@ func WithToken(ctx context.Context, secret string) context.Context {
 	return kv.WithTokenID(ctx, id)
 }
 
-// Caller identifies the client of the request in ctx. It returns nil for a request from the application that embeds this member.
+// Caller identifies the client of the request in ctx. It returns nil for a request from the
+// application that embeds this member.
 func (a *Access) Caller(ctx context.Context) *kv.Caller {
 	c := kv.CallerOf(ctx)
 	switch {
 	case c == nil:
 	case c.Token == kv.NoTokenMark:
-		// Look up the token even if authentication seems to be off, because this member's state may be outdated.
+		// Look up the token even if authentication seems to be off, because this member's state may
+		// be outdated.
 		return a.tokenCaller(ctx, c)
 	case Expired(a.host.Machine, c.Token): // a stream identifies its caller only once, and the token can expire later
 		return &kv.Caller{User: c.User, Token: kv.NoTokenMark}
@@ -73,8 +78,8 @@ func (a *Access) Caller(ctx context.Context) *kv.Caller {
 	return c
 }
 
-// tokenCaller returns the caller that the access token in ctx authenticates. If the token is missing or invalid, it returns the
-// fallback c, which has no permissions.
+// tokenCaller returns the caller that the access token in ctx authenticates. If the token is
+// missing or invalid, it returns the fallback c, which has no permissions.
 func (a *Access) tokenCaller(ctx context.Context, c *kv.Caller) *kv.Caller {
 	if id := kv.TokenIDOf(ctx); id != nil {
 		if found, err := a.TokenCaller(ctx, *id); err == nil {
@@ -86,8 +91,8 @@ func (a *Access) tokenCaller(ctx context.Context, c *kv.Caller) *kv.Caller {
 
 // Authorize implements [kv.Authorizer].
 //
-// For cluster management and backups, it first waits until this member has the latest permissions. It stops waiting after one election
-// timeout, so that backups work without a quorum.
+// For cluster management and backups, it first waits until this member has the latest permissions.
+// It stops waiting after one election timeout, so that backups work without a quorum.
 func (a *Access) Authorize(ctx context.Context, r kv.Right) error {
 	err := a.CheckRight(ctx, r)
 	if err != nil {
@@ -96,8 +101,9 @@ func (a *Access) Authorize(ctx context.Context, r kv.Right) error {
 	return err
 }
 
-// CheckRight returns an error if the client lacks the right r. Unlike [Access.Authorize], it does not pass the error to the member's
-// event observers. The calling code must do that with [events.Events.End].
+// CheckRight returns an error if the client lacks the right r. Unlike [Access.Authorize], it does
+// not pass the error to the member's event observers. The calling code must do that with
+// [events.Events.End].
 func (a *Access) CheckRight(ctx context.Context, r kv.Right) error {
 	if kv.CallerOf(ctx) == nil {
 		return nil
@@ -114,8 +120,8 @@ func (a *Access) CheckRight(ctx context.Context, r kv.Right) error {
 	return s.CheckRight(r)
 }
 
-// readAuth returns the users and roles after a linearizable read. The function check returns an error if the
-// caller may not read them.
+// readAuth returns the users and roles after a linearizable read. The function check returns an
+// error if the caller may not read them.
 func (a *Access) readAuth(ctx context.Context, check func(auth.Subject) error) (*auth.Tables, kv.Header, error) {
 	if err := a.host.Barrier(ctx, kv.Strong); err != nil {
 		return nil, kv.Header{}, err

@@ -35,7 +35,8 @@ func (a *Access) CreateToken(ctx context.Context, t kv.NewAccessToken) (kv.Acces
 	if !ok {
 		return kv.AccessToken{}, h, kv.ErrTokenNotFound // it was revoked immediately
 	}
-	// The state machine records no expiry of what it takes for a join token, so record it in advance.
+	// The state machine records no expiry of what it takes for a join token, so record it in
+	// advance.
 	if created.IsJoinToken() && !isInvitation(&created) {
 		err = a.recordRevocation(ctx, t.ID)
 	}
@@ -95,8 +96,8 @@ func (a *Access) RevokeAccessToken(ctx context.Context, id kv.TokenID) (kv.Heade
 
 // recordRevocation writes a key that marks a root token as revoked; see [revokedkey.Of].
 //
-// Call it before revoking the token, so that a crash cannot leave the revocation unrecorded. The key has no effect while the token
-// exists.
+// Call it before revoking the token, so that a crash cannot leave the revocation unrecorded. The
+// key has no effect while the token exists.
 func (a *Access) recordRevocation(ctx context.Context, id kv.TokenID) error {
 	var permitted bool
 	tables, _, err := a.readAuth(ctx, func(s auth.Subject) error {
@@ -118,7 +119,8 @@ func (a *Access) recordRevocation(ctx context.Context, id kv.TokenID) error {
 	if err == nil || kv.CodeOf(err) == kv.Unavailable {
 		return err
 	}
-	// Log the error instead of returning it. Revoking a token must be possible even if the disk or the memory is full.
+	// Log the error instead of returning it. Revoking a token must be possible even if the disk or
+	// the memory is full.
 	a.host.Log.Warn("cannot record the revocation of a root token; remove the token from --root-token-file on all members",
 		"token", id, "error", err)
 	return ctx.Err()
@@ -155,8 +157,9 @@ func (a *Access) Bootstrap(ctx context.Context, id kv.TokenID) (done bool, err e
 	return err == nil, err
 }
 
-// EnsureRootToken makes sure that the access token id exists, has the role root and does not expire. An
-// operator needs it after the loss of all other root tokens. It does not check the rights of the caller.
+// EnsureRootToken makes sure that the access token id exists, has the role root and does not
+// expire. An operator needs it after the loss of all other root tokens. It does not check the
+// rights of the caller.
 func (a *Access) EnsureRootToken(ctx context.Context, id kv.TokenID) error {
 	_, err := a.host.Propose(kv.WithoutCaller(ctx), nil, func(dst []byte) []byte { return machine.EncodeEnsureRootToken(dst, id) })
 	return err

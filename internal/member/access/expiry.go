@@ -10,19 +10,22 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Expired reports whether the token or login with the given [kv.TokenID.Mark] has expired by the local wall clock. The state machine
-// may expire it later, because its clock stops while the cluster is down.
+// Expired reports whether the token or login with the given [kv.TokenID.Mark] has expired by the
+// local wall clock. The state machine may expire it later, because its clock stops while the
+// cluster is down.
 func Expired(m *machine.Machine, mark uint64) bool {
 	deadline := m.WallDeadline(mark)
 	return deadline != 0 && m.AuthTables().Enabled() && time.Now().UnixMilli() >= deadline
 }
 
-// ignoredDowntime is a tolerance: withRealExpiry corrects a token's expiry time only if it is wrong by more than this. Otherwise small
-// clock differences would change the reported expiry at each request.
+// ignoredDowntime is a tolerance: withRealExpiry corrects a token's expiry time only if it is wrong
+// by more than this. Otherwise small clock differences would change the reported expiry at each
+// request.
 const ignoredDowntime = 10 * time.Second
 
-// withRealExpiry corrects each token's Expires field to match the token's wall-clock deadline. After an outage Expires is too late,
-// because it is measured by a clock that stops while the cluster is down.
+// withRealExpiry corrects each token's Expires field to match the token's wall-clock deadline.
+// After an outage Expires is too late, because it is measured by a clock that stops while the
+// cluster is down.
 func withRealExpiry(t *auth.Tables, now kv.Time, tokens ...kv.AccessToken) []kv.AccessToken {
 	for i := range tokens {
 		deadline := t.Deadline(tokens[i].ID.Mark())
@@ -52,7 +55,8 @@ func (a *Access) ExpiredTokens(ctx context.Context) ([]auth.ExpiredToken, error)
 func (a *Access) findCaller(id kv.TokenID) (c kv.Caller, renew, ok bool) {
 	now := time.Now()
 	c, renew, ok = a.host.Machine.TokenCaller(id, auth.Hour(now))
-	// Check the wall clock too. The state machine can expire a login too late, because its clock stops while the cluster is down.
+	// Check the wall clock too. The state machine can expire a login too late, because its clock
+	// stops while the cluster is down.
 	if login := a.host.Machine.LoginToken(c.Token); login != nil && login.WallDeadline != 0 {
 		left := login.WallDeadline - now.UnixMilli()
 		renew = renew || left < int64(login.TTL)/2

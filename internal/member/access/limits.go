@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// admitChange returns an error if the caller lacks the given right, or if the feature level of the cluster is too low. The
-// parameter feature names the requested change in the error message.
+// admitChange returns an error if the caller lacks the given right, or if the feature level of the
+// cluster is too low. The parameter feature names the requested change in the error message.
 func (a *Access) admitChange(ctx context.Context, right kv.Right, feature string) error {
 	if err := a.Authorize(ctx, right); err != nil {
 		return err
@@ -38,7 +38,8 @@ func (a *Access) ChangeToken(ctx context.Context, id kv.TokenID, c kv.TokenChang
 	return t, h, nil
 }
 
-// LeaseRules returns the cluster's setting that restricts who may revoke a lease without keys. It is a linearizable read.
+// LeaseRules returns the cluster's setting that restricts who may revoke a lease without keys. It
+// is a linearizable read.
 func (a *Access) LeaseRules(ctx context.Context) (kv.LeaseRules, error) {
 	if err := a.host.Barrier(ctx, kv.Strong); err != nil {
 		return kv.LeaseRules{}, err

@@ -15,14 +15,16 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Offboard ends the access of a user, token or host by revoking its credentials; see [wiring.Access].
+// Offboard ends the access of a user, token or host by revoking its credentials; see
+// [wiring.Access].
 func (a *Access) Offboard(ctx context.Context, r wiring.Offboarding) (all []wiring.OffboardingStep, _ error) {
 	const maxRounds, parallel = 10, 64
 	if time.Until(r.KeepBefore) > time.Minute { // clocks differ
 		return nil, kv.Errorf(kv.InvalidArgument, "the time up to which credentials are kept is in the future; nothing was changed")
 	}
 	o := &auth.Offboarding{Who: r.Who, Keep: r.Keep}
-	// Until it is revoked, a credential can be used to create new ones. So repeat until nothing is left to revoke.
+	// Until it is revoked, a credential can be used to create new ones. So repeat until nothing is
+	// left to revoke.
 	for round := range maxRounds {
 		outcome := "nothing was changed"
 		if round > 0 {
@@ -75,8 +77,8 @@ func checkDecided(undecided []string) error {
 			"or name it as a credential to keep; a key rotation replaces the tokens of all machines")
 }
 
-// planOffboarding returns the next steps for revoking someone's credentials. The last argument is a note for error messages, such as
-// "nothing was changed".
+// planOffboarding returns the next steps for revoking someone's credentials. The last argument is a
+// note for error messages, such as "nothing was changed".
 func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, r *wiring.Offboarding, outcome string) ([]auth.Step, error) {
 	tables, _, err := a.readAuth(ctx, func(s auth.Subject) error {
 		o.Caller = s
@@ -105,8 +107,8 @@ func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, r *wi
 		informed.Holdings = a.Holdings(ctx, names)
 		steps, err = tables.PlanOffboarding(informed)
 	}
-	// Fail if a credential would stay valid because it looks old, but the audit log has a gap. An attacker may have changed the
-	// credential recently and erased the audit record.
+	// Fail if a credential would stay valid because it looks old, but the audit log has a gap. An
+	// attacker may have changed the credential recently and erased the audit record.
 	if i := slices.IndexFunc(steps, func(s auth.Step) bool { return s.Old }); i >= 0 && gap != "" {
 		return nil, kv.WithNextStep(
 			kv.Errorf(kv.FailedPrecondition, "cannot tell the age of %q, because %s; %s", steps[i].Credential, gap, outcome),
@@ -116,8 +118,8 @@ func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, r *wi
 	if endedRoot >= 0 && !r.DryRun && !o.Caller.IsRoot() {
 		return nil, fmt.Errorf("only root can end %q, which has the role root: %w", steps[endedRoot].Credential, kv.ErrPermissionDenied)
 	}
-	// Fail if the request would delete the login rule that the caller itself uses. Silently keeping that rule would be unsafe, because
-	// all its other users would keep their access too.
+	// Fail if the request would delete the login rule that the caller itself uses. Silently keeping
+	// that rule would be unsafe, because all its other users would keep their access too.
 	ownRule := slices.IndexFunc(steps, func(s auth.Step) bool { return s.EndsCaller })
 	if ownRule >= 0 && !r.DryRun {
 		return nil, kv.Errorf(kv.FailedPrecondition, "the lockout is incomplete: it must delete %q, which your login uses; %s; "+
@@ -127,14 +129,14 @@ func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, r *wi
 	return steps, err
 }
 
-// changingActions contains the audit log actions that create a credential or change who can use it. It maps each action to the name
-// prefix for this kind of credential, such as "token:".
+// changingActions contains the audit log actions that create a credential or change who can use it.
+// It maps each action to the name prefix for this kind of credential, such as "token:".
 var changingActions = map[string]string{
 	"token create": "token:", "user add": "user:", "user passwd": "user:", "rule set": "rule:", "issuer set": "issuer:",
 }
 
-// changedSince returns the names of the credentials that were created or changed since the given time. If the list may be incomplete,
-// the second result says why.
+// changedSince returns the names of the credentials that were created or changed since the given
+// time. If the list may be incomplete, the second result says why.
 func (a *Access) changedSince(ctx context.Context, since time.Time) (changed map[string]bool, gap string, err error) {
 	changed = map[string]bool{}
 	// Query the audit log, because nothing else records when a credential was changed.
@@ -166,8 +168,8 @@ func (a *Access) changedSince(ctx context.Context, since time.Time) (changed map
 	return changed, gap, nil
 }
 
-// end executes one action of an offboarding (the removal of someone's access), such as revoking a token. It also succeeds if the
-// credential no longer exists.
+// end executes one action of an offboarding (the removal of someone's access), such as revoking a
+// token. It also succeeds if the credential no longer exists.
 func (a *Access) end(ctx context.Context, s *auth.Step) (err error) {
 	switch {
 	case s.Rule != "":

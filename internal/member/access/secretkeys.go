@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// SecretKeys implements [wiring.Access]. It returns the rules that say which keys hold secrets. If no majority is reachable, it returns
-// this member's local copy of the rules.
+// SecretKeys implements [wiring.Access]. It returns the rules that say which keys hold secrets. If
+// no majority is reachable, it returns this member's local copy of the rules.
 func (a *Access) SecretKeys(ctx context.Context) (_ keyclass.SecretRules, excluded []string, _ error) {
 	short, cancel := context.WithTimeout(ctx, a.host.ElectionTimeout)
 	defer cancel()

@@ -14,8 +14,8 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// Write writes a backup of all acknowledged data to w. ctx identifies the client that requests the backup. The member's observers are
-// told the result.
+// Write writes a backup of all acknowledged data to w. ctx identifies the client that requests the
+// backup. The member's observers are told the result.
 func (h *Host) Write(ctx context.Context, w io.Writer) error {
 	c := h.Events.Begin(ctx, new(events.Call), observe.OpSnapshot)
 	start := time.Now()
@@ -36,8 +36,8 @@ func (h *Host) write(ctx context.Context, w io.Writer) error {
 	if err := h.DataBarrier(ctx, kv.Strong); err != nil {
 		return err
 	}
-	// Build a backup source that reads the snapshot file directly from h.Snapshots. Do not use h itself as the source, because its
-	// SendTo method can abort the transfer when the disk is full.
+	// Build a backup source that reads the snapshot file directly from h.Snapshots. Do not use h
+	// itself as the source, because its SendTo method can abort the transfer when the disk is full.
 	source := struct {
 		*replica.Replica
 		*snapshot.Store

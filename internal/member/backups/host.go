@@ -1,4 +1,5 @@
-// Package backups creates the backups of a running member, and gives scheduled backups access to its log and schedule.
+// Package backups creates the backups of a running member, and gives scheduled backups access to
+// its log and schedule.
 package backups
 
 import (
@@ -20,7 +21,8 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// Host gives the backup code access to the components of a member. It implements the interface schedule.Host.
+// Host gives the backup code access to the components of a member. It implements the interface
+// schedule.Host.
 type Host struct {
 	ID        kv.MemberID
 	Dir       string
@@ -31,13 +33,14 @@ type Host struct {
 	Events    *events.Events
 
 	Authorize func(context.Context, kv.Right) error
-	// Barrier and DataBarrier wait until this member's state is recent enough for the given read level. DataBarrier also returns an
-	// error if the voters' data has diverged and it is unknown which copy is correct.
+	// Barrier and DataBarrier wait until this member's state is recent enough for the given read
+	// level. DataBarrier also returns an error if the voters' data has diverged and it is unknown
+	// which copy is correct.
 	Barrier, DataBarrier func(context.Context, kv.ReadLevel) error
 	Overview             func(context.Context) (kv.Overview, error)
 	Propose              func(ctx context.Context, encode func([]byte) []byte) error
-	// IsNewCopy reports whether this cluster was just cloned from another cluster's data. The sign is that most voters in the member
-	// list still have the addresses of the original cluster.
+	// IsNewCopy reports whether this cluster was just cloned from another cluster's data. The sign
+	// is that most voters in the member list still have the addresses of the original cluster.
 	IsNewCopy func() bool
 	// MapError converts an error of the replica to one of package kv.
 	MapError func(error) error
@@ -49,8 +52,8 @@ type Host struct {
 	scheduler atomic.Pointer[Scheduler]
 }
 
-// Handle lets internal packages get the [Host] of a public type, without adding an exported method to that type. The public
-// type embeds a Handle, and thereby implements [Owner].
+// Handle lets internal packages get the [Host] of a public type, without adding an exported method
+// to that type. The public type embeds a Handle, and thereby implements [Owner].
 type Handle struct{ host *Host }
 
 func (h Handle) backupHost() *Host { return h.host }
@@ -67,7 +70,8 @@ func HostOf(node Owner) *Host { return node.backupHost() }
 // Snapshot returns a snapshot with all entries that were applied before the call.
 func (h *Host) Snapshot(ctx context.Context) (snapshot.Meta, error) { return h.Replica.Snapshot(ctx) }
 
-// Leads returns the cluster ID and the current Raft term. The returned term is 0 unless this member is the leader.
+// Leads returns the cluster ID and the current Raft term. The returned term is 0 unless this member
+// is the leader.
 func (h *Host) Leads() (cluster, term uint64) {
 	return uint64(h.Machine.Cluster()), h.Replica.Leadership().Term
 }
@@ -103,8 +107,8 @@ func (h *Host) Term(index uint64) (uint64, error) { return h.Log.Term(index) }
 
 // SendTo writes a snapshot file to w.
 func (h *Host) SendTo(index uint64, w io.Writer) error {
-	// snapshotReleaser aborts the transfer if the disk is full and the snapshot has been deleted. This closes the file, which would
-	// otherwise keep occupying disk space.
+	// snapshotReleaser aborts the transfer if the disk is full and the snapshot has been deleted.
+	// This closes the file, which would otherwise keep occupying disk space.
 	return h.Snapshots.SendTo(index, snapshotReleaser{host: h, index: index, w: w})
 }
 
@@ -122,10 +126,12 @@ func (r snapshotReleaser) Write(b []byte) (int, error) {
 	return r.w.Write(b)
 }
 
-// CheckSpace returns an error if the backup directory dir shares a disk with the member's data, and that disk is nearly full.
+// CheckSpace returns an error if the backup directory dir shares a disk with the member's data, and
+// that disk is nearly full.
 func (h *Host) CheckSpace(dir string) error {
-	// Two directories count as being on the same disk if their free space differs by at most maxDifference bytes. Comparing device
-	// numbers would not work, because each subvolume of a disk has its own number.
+	// Two directories count as being on the same disk if their free space differs by at most
+	// maxDifference bytes. Comparing device numbers would not work, because each subvolume of a
+	// disk has its own number.
 	const maxDifference, margin = 16 << 20, 64 << 20
 	own := stats.DiskFree(h.Dir)
 	other := stats.DiskFree(dir)
@@ -161,7 +167,8 @@ func (h *Host) SetNewer(b kv.NewerBackups, end time.Time) {
 	h.newer.Store(&newerReport{backups: b, end: end})
 }
 
-// Stats returns the statistics that were last passed to SetStats. The field Failure is set only on the leader.
+// Stats returns the statistics that were last passed to SetStats. The field Failure is set only on
+// the leader.
 func (h *Host) Stats() (s kv.BackupStats) {
 	if last := h.stats.Load(); last != nil {
 		s = *last

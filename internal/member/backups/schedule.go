@@ -8,22 +8,25 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Scheduler creates scheduled backups. It is not available if the member is embedded in another program. Its methods are safe for
-// concurrent use.
+// Scheduler creates scheduled backups. It is not available if the member is embedded in another
+// program. Its methods are safe for concurrent use.
 type Scheduler interface {
-	// Prepare applies the change c to the backup schedule old, tests the backup destination, and returns the new schedule.
+	// Prepare applies the change c to the backup schedule old, tests the backup destination, and
+	// returns the new schedule.
 	Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.BackupScheduleChange) (kv.StoredBackupSchedule, error)
-	// Report returns the backup settings of this member, and the result of its last test of a backup destination. That result
-	// can be nil.
+	// Report returns the backup settings of this member, and the result of its last test of a
+	// backup destination. That result can be nil.
 	Report() (kv.BackupSchedule, *kv.BackupTest)
 }
 
 var _ kv.BackupScheduler = (*Host)(nil)
 
-// SetScheduler sets the component that creates scheduled backups. The backup schedule can be changed only after this call.
+// SetScheduler sets the component that creates scheduled backups. The backup schedule can be
+// changed only after this call.
 func (h *Host) SetScheduler(s Scheduler) { h.scheduler.Store(&s) }
 
-// AppliedSchedule returns the backup schedule in this member's state machine. The channel is closed when the schedule may have changed.
+// AppliedSchedule returns the backup schedule in this member's state machine. The channel is closed
+// when the schedule may have changed.
 func (h *Host) AppliedSchedule() (kv.StoredBackupSchedule, <-chan struct{}) {
 	changed := h.Machine.ConfigChanged()
 	return h.schedule(), changed
@@ -86,7 +89,8 @@ func (h *Host) RemoveBackupSchedule(ctx context.Context) error {
 	return h.Propose(ctx, func(dst []byte) []byte { return machine.EncodeBackupSchedule(dst, none) })
 }
 
-// Report describes how scheduled backups are configured on this member. The result becomes [kv.MemberReport.Backups].
+// Report describes how scheduled backups are configured on this member. The result becomes
+// [kv.MemberReport.Backups].
 func (h *Host) Report() kv.BackupReport {
 	r := kv.BackupReport{Stored: h.schedule()}
 	if scheduler := h.scheduler.Load(); scheduler != nil {

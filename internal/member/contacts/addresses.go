@@ -15,8 +15,8 @@ import (
 // Announcement contains the peer addresses that a member has announced.
 type Announcement struct {
 	Addrs []string `json:"addrs"`
-	// Start is the number of times that the member has started. Change is the number of times that its addresses have changed
-	// since the last start.
+	// Start is the number of times that the member has started. Change is the number of times that
+	// its addresses have changed since the last start.
 	Start  uint64 `json:"start"`
 	Change uint64 `json:"change"`
 }
@@ -29,16 +29,19 @@ func (a Announcement) newerThan(b Announcement) bool {
 type Network struct {
 	// IPs returns the current addresses of the machine.
 	IPs func() []netip.Addr
-	// Route takes the address of a peer, and returns where that peer can reach this member, as IP:PORT.
+	// Route takes the address of a peer, and returns where that peer can reach this member, as
+	// IP:PORT.
 	Route func(peer string) []string
-	// Provisional contains the loopback addresses that the member uses only because the machine had no network at its start.
+	// Provisional contains the loopback addresses that the member uses only because the machine had
+	// no network at its start.
 	Provisional []netip.AddrPort
 }
 
-// MachineNetwork returns a [Network] with which a member can follow changes of its host's IP address, or nil. Pass the address of the
-// peer listener.
+// MachineNetwork returns a [Network] with which a member can follow changes of its host's IP
+// address, or nil. Pass the address of the peer listener.
 func MachineNetwork(listen net.Addr, provisional []netip.AddrPort) *Network {
-	// Require a wildcard listener. One that is bound to a single IP address cannot follow the host to a new address.
+	// Require a wildcard listener. One that is bound to a single IP address cannot follow the host
+	// to a new address.
 	if tcp, ok := listen.(*net.TCPAddr); !ok || !tcp.IP.IsUnspecified() {
 		return nil
 	}
@@ -48,7 +51,8 @@ func MachineNetwork(listen net.Addr, provisional []netip.AddrPort) *Network {
 	}}
 }
 
-// HasJumboFrames reports whether this machine can send packets that are too large for ordinary Ethernet.
+// HasJumboFrames reports whether this machine can send packets that are too large for ordinary
+// Ethernet.
 func HasJumboFrames() bool {
 	all, _ := net.Interfaces() // after an error, large writes still enable the test
 	return slices.ContainsFunc(all, func(i net.Interface) bool {
@@ -68,8 +72,8 @@ func machineIPs() (ips []netip.Addr) {
 	return ips
 }
 
-// Addresses tracks the current addresses of this member and of its peers. They can be newer than those in the local member list. All
-// methods are safe for concurrent use.
+// Addresses tracks the current addresses of this member and of its peers. They can be newer than
+// those in the local member list. All methods are safe for concurrent use.
 type Addresses struct {
 	// Set by NewAddresses, then read only.
 	configured kv.Member
@@ -86,9 +90,11 @@ type Addresses struct {
 	changed     chan struct{}            // closed and replaced after each change
 }
 
-// NewAddresses returns the address tracker of a member. The argument "start" is the number of times that the member has started.
+// NewAddresses returns the address tracker of a member. The argument "start" is the number of times
+// that the member has started.
 //
-// If network is not nil, the tracker follows changes of the host's IP addresses, and calls moved() with the member's new addresses.
+// If network is not nil, the tracker follows changes of the host's IP addresses, and calls moved()
+// with the member's new addresses.
 func NewAddresses(self kv.Member, start uint64, network *Network, moved func(peer, client []string)) *Addresses {
 	a := &Addresses{
 		configured: self, network: network, moved: moved, own: Announcement{Addrs: self.PeerAddrs, Start: start},
@@ -138,8 +144,9 @@ func (a *Addresses) Announced(id kv.MemberID) []string {
 	return a.announced[id].Addrs
 }
 
-// Listed returns the peer addresses from the newest member list that a peer has sent. It returns nil if the caller's applied index has
-// already reached the Raft index of that list. The caller must not change the result.
+// Listed returns the peer addresses from the newest member list that a peer has sent. It returns
+// nil if the caller's applied index has already reached the Raft index of that list. The caller
+// must not change the result.
 func (a *Addresses) Listed(applied uint64) map[kv.MemberID][]string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -149,8 +156,8 @@ func (a *Addresses) Listed(applied uint64) map[kv.MemberID][]string {
 	return a.listed
 }
 
-// learn updates the known peer addresses from another member's status message ([Card]). The first argument is this member's own status,
-// and the second is the received one.
+// learn updates the known peer addresses from another member's status message ([Card]). The first
+// argument is this member's own status, and the second is the received one.
 func (a *Addresses) learn(own, other *Card) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -174,12 +181,13 @@ func (a *Addresses) learn(own, other *Card) {
 			changed = changed || !slices.Equal(next.Addrs, old.Addrs)
 		}
 	}
-	// Check whether the peer has a wrong address for this member. This can happen after our data directory was copied or rolled back.
+	// Check whether the peer has a wrong address for this member. This can happen after our data
+	// directory was copied or rolled back.
 	known := other.Announced[own.Member]
 	isWrong := len(known.Addrs) > 0 && !slices.Equal(known.Addrs, a.own.Addrs)
 	if isWrong && !a.own.newerThan(known) {
-		// Give our own address a higher version than the wrong address that the peer knows, so that the peer replaces it. A version
-		// consists of the fields Start and Change.
+		// Give our own address a higher version than the wrong address that the peer knows, so that
+		// the peer replaces it. A version consists of the fields Start and Change.
 		a.own.Start = known.Start
 		a.own.Change = known.Change + 1
 		changed = true
@@ -202,8 +210,8 @@ func (a *Addresses) followMachine(members []kv.Member) {
 	replace := func(configured, current []string) (next []string) {
 		for _, addr := range configured {
 			old, err := netip.ParseAddrPort(addr)
-			// Check whether the address was an IP address of this host. A host name, or the address of a NAT or load balancer, must not
-			// be replaced.
+			// Check whether the address was an IP address of this host. A host name, or the address
+			// of a NAT or load balancer, must not be replaced.
 			wasLocal := err == nil && slices.Contains(a.local, old.Addr())
 			isLost := wasLocal && !slices.Contains(ips, old.Addr())
 			if isLost || slices.Contains(a.network.Provisional, old) {
@@ -234,7 +242,8 @@ func (a *Addresses) followMachine(members []kv.Member) {
 	a.moved(peer, client)
 }
 
-// replacement returns a new IP address for this member: the local address that this machine uses to reach another member.
+// replacement returns a new IP address for this member: the local address that this machine uses to
+// reach another member.
 func (a *Addresses) replacement(members []kv.Member) (_ netip.Addr, ok bool) {
 	peer := ""
 	if i := slices.IndexFunc(members, func(m kv.Member) bool { return m.ID != a.configured.ID && len(m.PeerAddrs) > 0 }); i >= 0 {

@@ -1,6 +1,6 @@
-// Package contacts lets members exchange status messages ([Card]) outside of Raft. Members thus learn new addresses even without a
-// leader. They also notice if a disaster recovery has split the cluster into independent parts. This package calls each part a
-// "history".
+// Package contacts lets members exchange status messages ([Card]) outside of Raft. Members thus
+// learn new addresses even without a leader. They also notice if a disaster recovery has split the
+// cluster into independent parts. This package calls each part a "history".
 //
 // Messages are sent only if a member is disconnected, or after a disaster recovery.
 package contacts
@@ -21,38 +21,41 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Card describes a member to another process. When one member contacts another, it sends its card and receives the other's
-// card.
+// Card describes a member to another process. When one member contacts another, it sends its card
+// and receives the other's card.
 type Card struct {
 	Cluster kv.ClusterID `json:"cluster,string"`
 	Member  kv.MemberID  `json:"member,string"`
 	Name    string       `json:"name"`
-	// Process is a random number that identifies the running process. It distinguishes a member from a process that runs on a
-	// copy of the member's data directory, and so has the same member ID.
+	// Process is a random number that identifies the running process. It distinguishes a member
+	// from a process that runs on a copy of the member's data directory, and so has the same member
+	// ID.
 	Process uint64       `json:"process,string"`
 	Address Announcement `json:"address"`
 
-	// Members contains the peer addresses of each member, as of the log index in the field Applied. It is empty until the sender has
-	// received the cluster's data.
+	// Members contains the peer addresses of each member, as of the log index in the field Applied.
+	// It is empty until the sender has received the cluster's data.
 	Members map[kv.MemberID][]string `json:"members,omitempty"`
 	Applied uint64                   `json:"applied"`
 	// Announced contains the addresses that other members have announced.
 	Announced map[kv.MemberID]Announcement `json:"announced,omitempty"`
 
 	Recoveries []memberfile.Recovery `json:"recoveries,omitempty"`
-	// Others lists former members that a disaster recovery has excluded from this cluster, but that are still running. The sender of
-	// this message includes only members that it has contacted directly.
+	// Others lists former members that a disaster recovery has excluded from this cluster, but that
+	// are still running. The sender of this message includes only members that it has contacted
+	// directly.
 	Others []memberfile.Other `json:"others,omitempty"`
 	// Leader is true if the member has a leader.
 	Leader bool `json:"leader,omitempty"`
 	// LastWrite is the result of [machine.Machine.LastWrite]. Older releases omit it.
 	LastWrite int64 `json:"last_write_ms,omitempty"`
-	// Decided says how long ago an operator chose to keep this member's data, to end a conflict between two clusters. It is 0 if there
-	// was no recent choice.
+	// Decided says how long ago an operator chose to keep this member's data, to end a conflict
+	// between two clusters. It is 0 if there was no recent choice.
 	Decided time.Duration `json:"decided,omitempty"`
 }
 
-// Host contains the data and functions of the local member that an [Exchange] needs. All fields are required.
+// Host contains the data and functions of the local member that an [Exchange] needs. All fields are
+// required.
 type Host struct {
 	Cluster   kv.ClusterID
 	Member    kv.MemberID
@@ -62,39 +65,45 @@ type Host struct {
 	Raft      func() replica.Status
 	Addresses *Addresses
 	Histories *Histories
-	// Interval is the shortest time between two calls of [Exchange.Round]. It equals the election timeout.
+	// Interval is the shortest time between two calls of [Exchange.Round]. It equals the election
+	// timeout.
 	Interval time.Duration
-	// Call sends this member's status message to the process at addr, and returns the status of that process.
+	// Call sends this member's status message to the process at addr, and returns the status of
+	// that process.
 	Call func(ctx context.Context, addr string, own *Card) (*Card, error)
 	// PeerAddrs returns all known addresses of a member.
 	PeerAddrs func(kv.Member) []string
-	// Discovered returns the addresses of discovered processes that belong to some cluster, but are not in the local member list.
+	// Discovered returns the addresses of discovered processes that belong to some cluster, but are
+	// not in the local member list.
 	Discovered func() []string
-	// Copies returns the addresses of the known processes that run on a copy of this member's data directory. Copied is called
-	// when such a process is found.
+	// Copies returns the addresses of the known processes that run on a copy of this member's data
+	// directory. Copied is called when such a process is found.
 	Copies func() []string
 	Copied func(name string, addrs []string)
 }
 
-// slowRounds is the longest time between two calls of [Exchange.Round], as a multiple of [Host.Interval].
+// slowRounds is the longest time between two calls of [Exchange.Round], as a multiple of
+// [Host.Interval].
 const slowRounds = 5
 
-// Exchange trades status messages ([Card]) with other members. All methods are safe for concurrent use.
+// Exchange trades status messages ([Card]) with other members. All methods are safe for concurrent
+// use.
 type Exchange struct {
 	host    Host
 	process uint64
 	wake    chan struct{}
 }
 
-// New returns an Exchange. It also makes the transport reject the members that a disaster recovery has removed from this
-// cluster.
+// New returns an Exchange. It also makes the transport reject the members that a disaster recovery
+// has removed from this cluster.
 func New(host Host) *Exchange {
 	e := &Exchange{host: host, process: rand.Uint64(), wake: make(chan struct{}, 1)}
 	e.separate()
 	return e
 }
 
-// separate makes the transport reject the members that a disaster recovery has removed from this cluster.
+// separate makes the transport reject the members that a disaster recovery has removed from this
+// cluster.
 func (e *Exchange) separate() {
 	var removed []uint64
 	for _, r := range e.host.Histories.Recoveries() {
@@ -105,7 +114,8 @@ func (e *Exchange) separate() {
 	}
 }
 
-// Wake makes [Exchange.Run] contact the other processes without waiting for its timer. Wake does not block.
+// Wake makes [Exchange.Run] contact the other processes without waiting for its timer. Wake does
+// not block.
 func (e *Exchange) Wake() {
 	select {
 	case e.wake <- struct{}{}:
@@ -142,8 +152,8 @@ func (e *Exchange) Run(ctx context.Context) {
 	}
 }
 
-// Round exchanges self-descriptions ([Card]) with other processes. It calls all addresses in [Exchange.targets] concurrently, and waits
-// until the calls have ended.
+// Round exchanges self-descriptions ([Card]) with other processes. It calls all addresses in
+// [Exchange.targets] concurrently, and waits until the calls have ended.
 func (e *Exchange) Round(ctx context.Context) {
 	members := e.host.Machine.Members()
 	e.host.Addresses.followMachine(members)
@@ -154,10 +164,11 @@ func (e *Exchange) Round(ctx context.Context) {
 	calls.Wait()
 }
 
-// targets returns the addresses that [Exchange.Round] contacts. If any member is not connected in both directions, the result
-// includes all members, because any of them may know that member's new address. The result also includes all members while the
-// member list has an old address of this member. The reason is that members may have swapped addresses, and one member must
-// then learn all new addresses to update the list in a single command.
+// targets returns the addresses that [Exchange.Round] contacts. If any member is not connected in
+// both directions, the result includes all members, because any of them may know that member's new
+// address. The result also includes all members while the member list has an old address of this
+// member. The reason is that members may have swapped addresses, and one member must then learn all
+// new addresses to update the list in a single command.
 func (e *Exchange) targets(members []kv.Member) []string {
 	h := &e.host
 	own := h.Addresses.announcement().Addrs
@@ -195,8 +206,8 @@ func overlap[T comparable](a, b []T) bool {
 	return slices.ContainsFunc(a, func(v T) bool { return slices.Contains(b, v) })
 }
 
-// Contact sends a description of this member (a [Card]) to the process at addr, and receives one in return. It reports whether a
-// disaster recovery has separated that process from this cluster.
+// Contact sends a description of this member (a [Card]) to the process at addr, and receives one in
+// return. It reports whether a disaster recovery has separated that process from this cluster.
 func (e *Exchange) Contact(ctx context.Context, addr string) (otherHistory bool) {
 	other, err := e.host.Call(ctx, addr, e.card())
 	return err == nil && e.receive(other)
@@ -208,8 +219,8 @@ func (e *Exchange) Serve(other *Card) *Card {
 	return e.card()
 }
 
-// Lineage returns the current ID of the cluster and its previous IDs. Two clusters that a disaster recovery has separated have
-// at least one of these IDs in common.
+// Lineage returns the current ID of the cluster and its previous IDs. Two clusters that a disaster
+// recovery has separated have at least one of these IDs in common.
 func (e *Exchange) Lineage() []uint64 {
 	return memberfile.Lineage(uint64(e.host.Cluster), e.host.Histories.Recoveries())
 }
@@ -228,8 +239,8 @@ func (e *Exchange) card() *Card {
 	return c
 }
 
-// receive handles the self-description ([Card]) that another process has sent. It reports whether a disaster recovery has separated
-// that process from this member's cluster.
+// receive handles the self-description ([Card]) that another process has sent. It reports whether a
+// disaster recovery has separated that process from this member's cluster.
 func (e *Exchange) receive(other *Card) (otherHistory bool) {
 	h := &e.host
 	isRelated := overlap(e.Lineage(), memberfile.Lineage(uint64(other.Cluster), other.Recoveries))
@@ -252,8 +263,8 @@ func (e *Exchange) receive(other *Card) (otherHistory bool) {
 		h.Copied(other.Name, other.Address.Addrs)
 		return false
 	}
-	// Ignore the sender's address if a peer with the same member ID is still connected at another address. The sender may be a clone
-	// that runs on a copy of that peer's data directory.
+	// Ignore the sender's address if a peer with the same member ID is still connected at another
+	// address. The sender may be a clone that runs on a copy of that peer's data directory.
 	for _, p := range h.Transport.Peers() {
 		if kv.MemberID(p.ID) == other.Member && p.Connected && !slices.Contains(other.Address.Addrs, p.Addr) {
 			other.Address = Announcement{}

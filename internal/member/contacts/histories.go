@@ -17,26 +17,27 @@ import (
 )
 
 const (
-	// otherExpiry is how long to remember a peer from a conflicting cluster after it stops responding; see [Histories].
+	// otherExpiry is how long to remember a peer from a conflicting cluster after it stops
+	// responding; see [Histories].
 	otherExpiry = 10 * time.Minute
 	maxOthers   = 64
 
-	// neighbourRounds is how long the status message ([Card]) of another member of this cluster is kept. The unit is
-	// [HistoriesConfig.Interval].
+	// neighbourRounds is how long the status message ([Card]) of another member of this cluster is
+	// kept. The unit is [HistoriesConfig.Interval].
 	neighbourRounds = 6 * slowRounds
-	// decisionRounds is how long a member keeps telling its peers that the operator has chosen to keep its data; see [Card.Decided].
-	// The unit is [HistoriesConfig.Interval].
+	// decisionRounds is how long a member keeps telling its peers that the operator has chosen to
+	// keep its data; see [Card.Decided]. The unit is [HistoriesConfig.Interval].
 	decisionRounds = 12 * slowRounds
-	// silentRounds is how many requests in a row a peer must miss to count as gone. One is not enough, because a running peer can miss
-	// a request too.
+	// silentRounds is how many requests in a row a peer must miss to count as gone. One is not
+	// enough, because a running peer can miss a request too.
 	silentRounds = 4
 )
 
 // HistoriesConfig configures [Histories].
 type HistoriesConfig struct {
 	Member kv.MemberID
-	// Keep and Rejoin are the options with which an operator resolves a conflict between clusters. Keep retains the data of this member,
-	// and Rejoin discards it.
+	// Keep and Rejoin are the options with which an operator resolves a conflict between clusters.
+	// Keep retains the data of this member, and Rejoin discards it.
 	Keep, Rejoin bool
 	// Interval is the election timeout.
 	Interval time.Duration
@@ -47,25 +48,26 @@ type HistoriesConfig struct {
 	Logger  *slog.Logger
 }
 
-// Conflict describes the situation in which a disaster recovery has split a cluster into several clusters with separate data;
-// see [Histories].
+// Conflict describes the situation in which a disaster recovery has split a cluster into several
+// clusters with separate data; see [Histories].
 type Conflict struct {
 	Found string
-	// Reject is true if this member must reject writes. This happens in a recovered cluster once the old cluster has been seen with a
-	// leader.
+	// Reject is true if this member must reject writes. This happens in a recovered cluster once
+	// the old cluster has been seen with a leader.
 	Reject bool
-	// BothRecovered is true if this cluster and a conflicting one were created by separate disaster recoveries.
+	// BothRecovered is true if this cluster and a conflicting one were created by separate disaster
+	// recoveries.
 	BothRecovered bool
-	// KeepIgnored is true if the operator's option to keep this member's data ([HistoriesConfig.Keep]) has no effect, because it was
-	// set before the conflict was detected.
+	// KeepIgnored is true if the operator's option to keep this member's data
+	// ([HistoriesConfig.Keep]) has no effect, because it was set before the conflict was detected.
 	KeepIgnored bool
 }
 
-// Histories detects that the original cluster still runs beside a cluster that was recovered from its data. Each of the two clusters is
-// called a history.
+// Histories detects that the original cluster still runs beside a cluster that was recovered from
+// its data. Each of the two clusters is called a history.
 //
-// An operator must choose which one to keep. A member cannot know whether the recovery was a real failover, or only a test during a
-// network partition.
+// An operator must choose which one to keep. A member cannot know whether the recovery was a real
+// failover, or only a test during a network partition.
 //
 // All methods are safe for concurrent use.
 type Histories struct {
@@ -86,7 +88,8 @@ type other struct {
 	memberfile.Other
 	last time.Time // the time of its last card, or the start of this process
 	led  time.Time // the time of its last card with a leader; zero if this process has received none
-	// abandoned is true if an operator has decided to give up the peer's cluster. The peer is then forgotten once it stops responding.
+	// abandoned is true if an operator has decided to give up the peer's cluster. The peer is then
+	// forgotten once it stops responding.
 	abandoned bool
 	missed    int   // rounds since its last card
 	lastWrite int64 // see [Card.LastWrite]
@@ -98,8 +101,8 @@ type neighbour struct {
 	at time.Time
 }
 
-// NewHistories returns a tracker for disaster recoveries, and for the conflicts between clusters that they cause. The second argument
-// is the state that the member saved in its previous run.
+// NewHistories returns a tracker for disaster recoveries, and for the conflicts between clusters
+// that they cause. The second argument is the state that the member saved in its previous run.
 func NewHistories(cfg HistoriesConfig, saved memberfile.Branches) *Histories {
 	h := &Histories{
 		cfg: cfg, recoveries: saved.Recoveries, saved: saved, others: map[kv.MemberID]*other{}, neighbours: map[kv.MemberID]neighbour{},
@@ -115,8 +118,8 @@ func NewHistories(cfg HistoriesConfig, saved memberfile.Branches) *Histories {
 	return h
 }
 
-// Conflict describes the other clusters that a disaster recovery has split from this one. It returns nil if none is known. It does
-// not block.
+// Conflict describes the other clusters that a disaster recovery has split from this one. It
+// returns nil if none is known. It does not block.
 func (h *Histories) Conflict() *Conflict { return h.conflict.Load() }
 
 // LastWriteOfOthers returns the latest [Card.LastWrite] of the conflicting clusters, or 0.
@@ -129,22 +132,24 @@ func (h *Histories) LastWriteOfOthers() (latest int64) {
 	return latest
 }
 
-// Recoveries returns the disaster recoveries that this member's cluster has gone through. The caller must not change the
-// result.
+// Recoveries returns the disaster recoveries that this member's cluster has gone through. The
+// caller must not change the result.
 func (h *Histories) Recoveries() []memberfile.Recovery {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.recoveries
 }
 
-// Sender identifies the member from which a request comes, and the last disaster recovery of its cluster.
+// Sender identifies the member from which a request comes, and the last disaster recovery of its
+// cluster.
 type Sender struct {
 	Member kv.MemberID `json:"member,string"`
 	// Recovery is the ID of the last recovery, or 0.
 	Recovery uint64 `json:"recovery,string"`
 }
 
-// Sender returns the [Sender] with which this member identifies itself in requests to other members.
+// Sender returns the [Sender] with which this member identifies itself in requests to other
+// members.
 func (h *Histories) Sender() Sender {
 	s := Sender{Member: h.cfg.Member}
 	if all := h.Recoveries(); len(all) > 0 {
@@ -153,23 +158,25 @@ func (h *Histories) Sender() Sender {
 	return s
 }
 
-// Excludes reports whether the sender of a request no longer belongs to this cluster because of a disaster recovery. The second
-// argument is the current member list.
+// Excludes reports whether the sender of a request no longer belongs to this cluster because of a
+// disaster recovery. The second argument is the current member list.
 func (h *Histories) Excludes(s Sender, members []kv.Member) bool {
 	all := h.Recoveries()
 	if len(all) == 0 || all[len(all)-1].ID == s.Recovery {
 		return false
 	}
-	// Exclude the sender if the cluster was last recovered from the sender's own data. The sender does not know of that recovery, so it
-	// must be running on an old copy of its data.
+	// Exclude the sender if the cluster was last recovered from the sender's own data. The sender
+	// does not know of that recovery, so it must be running on an old copy of its data.
 	if recovered(all[len(all)-1:], s.Member) {
 		return true
 	}
-	// Exclude the sender unless it is in the member list. A listed member has just not learned of the disaster recovery yet.
+	// Exclude the sender unless it is in the member list. A listed member has just not learned of
+	// the disaster recovery yet.
 	return !slices.ContainsFunc(members, func(m kv.Member) bool { return m.ID == s.Member })
 }
 
-// recovered reports whether one of the given disaster recoveries has rebuilt the cluster from the data of the member with the given ID.
+// recovered reports whether one of the given disaster recoveries has rebuilt the cluster from the
+// data of the member with the given ID.
 func recovered(all []memberfile.Recovery, id kv.MemberID) bool {
 	return slices.ContainsFunc(all, func(r memberfile.Recovery) bool { return kv.MemberID(r.Member) == id })
 }
@@ -184,10 +191,11 @@ const (
 	unknown // one of the members has no data
 )
 
-// compare determines from the cards own and c whether two members belong to the same history. If they do not, it also returns
-// the recoveries that only own lists (mine) and that only c lists (theirs). A card can lack recoveries of its own cluster if
-// an older version of Concord has run or admitted the member. In that case compare decides by the member lists, which is
-// possible because a recovery removes all members except the recovered one.
+// compare determines from the cards own and c whether two members belong to the same history. If
+// they do not, it also returns the recoveries that only own lists (mine) and that only c lists
+// (theirs). A card can lack recoveries of its own cluster if an older version of Concord has run or
+// admitted the member. In that case compare decides by the member lists, which is possible because
+// a recovery removes all members except the recovered one.
 func compare(own, c *Card) (_ relation, mine, theirs []memberfile.Recovery) {
 	mine = own.Recoveries
 	theirs = c.Recoveries
@@ -212,8 +220,8 @@ func compare(own, c *Card) (_ relation, mine, theirs []memberfile.Recovery) {
 	return differs, mine, theirs
 }
 
-// observe compares this member's status message with one from another process. It records whether both are in the same cluster, or
-// whether a disaster recovery has separated them.
+// observe compares this member's status message with one from another process. It records whether
+// both are in the same cluster, or whether a disaster recovery has separated them.
 func (h *Histories) observe(own, c *Card) relation {
 	r, mine, theirs := compare(own, c)
 	h.mu.Lock()
@@ -258,8 +266,8 @@ func (h *Histories) observe(own, c *Card) relation {
 	return r
 }
 
-// Rejoins records that the process at these peer addresses has discarded its data to join this member's cluster. The process then no
-// longer counts as a member of a conflicting cluster.
+// Rejoins records that the process at these peer addresses has discarded its data to join this
+// member's cluster. The process then no longer counts as a member of a conflicting cluster.
 func (h *Histories) Rejoins(addrs []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -272,22 +280,25 @@ func (h *Histories) forget(addrs []string) {
 	count := len(h.others)
 	maps.DeleteFunc(h.others, func(_ kv.MemberID, o *other) bool { return overlap(o.Addrs, addrs) })
 	if len(h.others) < count {
-		// A peer has left the conflicting cluster to join ours, so assume that the operator has abandoned that cluster. Otherwise, a
-		// dead member of it would keep the conflict open forever.
+		// A peer has left the conflicting cluster to join ours, so assume that the operator has
+		// abandoned that cluster. Otherwise, a dead member of it would keep the conflict open
+		// forever.
 		h.abandon(time.Now())
 	}
 }
 
-// abandon records an operator's decision, made at the given time, to give up the clusters that conflict with this one.
+// abandon records an operator's decision, made at the given time, to give up the clusters that
+// conflict with this one.
 func (h *Histories) abandon(decided time.Time) {
 	for _, o := range h.others {
-		// Mark the peer as abandoned, unless it has reported a leader after the operator decided to give up its cluster. A leader shows
-		// that this cluster is still in use.
+		// Mark the peer as abandoned, unless it has reported a leader after the operator decided to
+		// give up its cluster. A leader shows that this cluster is still in use.
 		o.abandoned = o.abandoned || !o.led.After(decided)
 	}
 }
 
-// describe adds the past disaster recoveries and the known conflicts with other clusters to an outgoing status message.
+// describe adds the past disaster recoveries and the known conflicts with other clusters to an
+// outgoing status message.
 func (h *Histories) describe(c *Card) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -305,8 +316,8 @@ func (h *Histories) ownOthers() (all []memberfile.Other) {
 	return all
 }
 
-// allOthers returns the members that a disaster recovery has separated from this cluster. It includes those that this member has found,
-// and those that its peers have reported.
+// allOthers returns the members that a disaster recovery has separated from this cluster. It
+// includes those that this member has found, and those that its peers have reported.
 func (h *Histories) allOthers() []memberfile.Other {
 	all := h.ownOthers()
 	for _, id := range slices.Sorted(maps.Keys(h.neighbours)) {
@@ -315,8 +326,8 @@ func (h *Histories) allOthers() []memberfile.Other {
 	return all
 }
 
-// targets returns the addresses of former members that a disaster recovery has separated from this cluster. These members may still be
-// running.
+// targets returns the addresses of former members that a disaster recovery has separated from this
+// cluster. These members may still be running.
 func (h *Histories) targets() (addrs []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -329,8 +340,8 @@ func (h *Histories) targets() (addrs []string) {
 	return addrs
 }
 
-// endRound forgets outdated status messages and silent peers. Call it after each round of status messages, with the time at which the
-// round began.
+// endRound forgets outdated status messages and silent peers. Call it after each round of status
+// messages, with the time at which the round began.
 func (h *Histories) endRound(began time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -345,18 +356,19 @@ func (h *Histories) endRound(began time.Time) {
 		if o.abandoned {
 			return o.missed >= silentRounds
 		}
-		// Forget a peer that has been silent for too long, unless we reject writes because of it. Silence does not prove that a split
-		// brain is over.
+		// Forget a peer that has been silent for too long, unless we reject writes because of it.
+		// Silence does not prove that a split brain is over.
 		return began.Sub(o.last) > otherExpiry && !stopsWrites(o.Other)
 	})
 	h.update()
 }
 
-// stopsWrites reports whether this member must reject writes because of a split brain. The evidence is a peer that was left out of a
-// disaster recovery, but has had a leader of its own.
+// stopsWrites reports whether this member must reject writes because of a split brain. The evidence
+// is a peer that was left out of a disaster recovery, but has had a leader of its own.
 func stopsWrites(o memberfile.Other) bool { return o.Older && o.HadLeader }
 
-// update recomputes whether another cluster conflicts with this one, and saves any change to disk. mu must be held.
+// update recomputes whether another cluster conflicts with this one, and saves any change to disk.
+// mu must be held.
 func (h *Histories) update() {
 	var next *Conflict
 	if all := h.allOthers(); len(all) > 0 {
@@ -368,8 +380,9 @@ func (h *Histories) update() {
 		}
 	}
 	state := memberfile.Branches{Recoveries: h.recoveries, Others: h.ownOthers()}
-	// If there is a conflict between clusters, allow the next start to discard this member's data (option Rejoin) or to keep it (option
-	// Keep). Do not allow an option that is already set now, because the operator may have forgotten to remove it.
+	// If there is a conflict between clusters, allow the next start to discard this member's data
+	// (option Rejoin) or to keep it (option Keep). Do not allow an option that is already set now,
+	// because the operator may have forgotten to remove it.
 	state.Discardable = next != nil && !h.cfg.Rejoin
 	state.Keepable = next != nil && !h.cfg.Keep
 	if !reflect.DeepEqual(state, h.saved) {

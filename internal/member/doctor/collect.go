@@ -48,8 +48,8 @@ func (d *Doctor) Serve(ctx context.Context, r Request) (*Response, error) {
 	return response, nil
 }
 
-// files returns the status, the metrics and the runtime profiles of this member. The profiles contain only the names of
-// functions, and not the values of their arguments.
+// files returns the status, the metrics and the runtime profiles of this member. The profiles
+// contain only the names of functions, and not the values of their arguments.
 func (d *Doctor) files(ctx context.Context) (files []kv.MemberFile) {
 	add := func(name string, write func(io.Writer) error) {
 		var b bytes.Buffer
@@ -168,8 +168,8 @@ func withoutRemoved(all []kv.Finding, o *kv.Overview, since time.Duration) []kv.
 	})
 }
 
-// merge adds the events and problems that the member m has reported to the diagnosis of the whole cluster. It converts their timestamps
-// from m's clock to the local clock.
+// merge adds the events and problems that the member m has reported to the diagnosis of the whole
+// cluster. It converts their timestamps from m's clock to the local clock.
 func merge(all *kv.Diagnosis, m *kv.MemberOverview, r *Response, since time.Duration) {
 	offset := cmp.Or(m.Clock, new(time.Duration)).Milliseconds()
 	event := func(at int64, text string) {
@@ -209,7 +209,8 @@ func (e *episode) inRetrospect() (problem, next string) {
 		return e.Problem, cmp.Or(e.FirstNext, e.Next)
 	}
 	problem = e.Problem
-	// Describe a member's outage with the details recorded when it began. The latest details only say how the member came back.
+	// Describe a member's outage with the details recorded when it began. The latest details only
+	// say how the member came back.
 	if _, evidence, found := strings.Cut(e.FirstProblem, " ("); found {
 		problem = e.Subject + " has not responded (" + evidence
 	}

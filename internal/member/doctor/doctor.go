@@ -1,5 +1,5 @@
-// Package doctor detects the problems of a member, stores them with the times at which they occurred, and merges the stored problems
-// of all members.
+// Package doctor detects the problems of a member, stores them with the times at which they
+// occurred, and merges the stored problems of all members.
 package doctor
 
 import (
@@ -56,10 +56,11 @@ type Doctor struct {
 	Sampler
 	host   Host
 	server atomic.Pointer[wiring.Examinations]
-	// runs is true once [Doctor.Run] has started. Until then, diagnostic checks must not connect to other members.
+	// runs is true once [Doctor.Run] has started. Until then, diagnostic checks must not connect to
+	// other members.
 	runs atomic.Bool
-	// timerDelay is 0 unless the process lacks CPU time. It is then the longest recent delay of a timer, in nanoseconds; see
-	// [starvation].
+	// timerDelay is 0 unless the process lacks CPU time. It is then the longest recent delay of a
+	// timer, in nanoseconds; see [starvation].
 	timerDelay atomic.Int64
 
 	mu      sync.Mutex
@@ -94,8 +95,8 @@ func (d *Doctor) InvalidToken(token string, from netip.Addr) *wiring.ExpiredToke
 	return nil
 }
 
-// Run repeats the diagnostic checks of the member until ctx ends. Each check has its own goroutine, because a hung disk or
-// network connection can block a check.
+// Run repeats the diagnostic checks of the member until ctx ends. Each check has its own goroutine,
+// because a hung disk or network connection can block a check.
 func (d *Doctor) Run(ctx context.Context) error {
 	d.runs.Store(true)
 	dir := filepath.Join(d.host.Dir, datadir.DiagnosisDir)
@@ -160,7 +161,8 @@ func (d *Doctor) AddReport(r *kv.MemberReport) {
 			r.Findings = append(r.Findings, f)
 		}
 	}
-	// A lack of CPU time makes the disk look slow. In that case, warn about the CPU instead of the disk.
+	// A lack of CPU time makes the disk look slow. In that case, warn about the CPU instead of the
+	// disk.
 	i := slices.IndexFunc(r.Wrong, func(c kv.Condition) bool { return c.Name == "disk_latency" })
 	if cpu, lacks := d.lackOfCPU(); lacks && i >= 0 {
 		r.Wrong[i] = cpu
@@ -170,15 +172,16 @@ func (d *Doctor) AddReport(r *kv.MemberReport) {
 // streaks contains, for each problem, the number of consecutive measurements that have found it.
 type streaks map[problem]int
 
-// minStreak maps a kind of problem to the number of consecutive measurements that must find it before it is reported. It lists the
-// kinds that also occur for a moment in a healthy cluster, for example at a start.
+// minStreak maps a kind of problem to the number of consecutive measurements that must find it
+// before it is reported. It lists the kinds that also occur for a moment in a healthy cluster, for
+// example at a start.
 var minStreak = map[string]int{
 	"leader": 3, "no_majority": 2, "member_fault": 2, "link": 2, "learner": 3, "behind": 2, "copy": 3, "slow_link": 3, "cpu": 3,
 	"no_report": 2, "watch_lag": 2, "peer_port": 2, "unresponsive": 2, "client_port": 3, "gossip_port": 3, "address": 3, "voters": 5,
 }
 
-// confirmed filters out short-lived problems. Pass it the problems that the latest measurement has found. A problem is returned only
-// after it has appeared in minStreak[kind] measurements in a row.
+// confirmed filters out short-lived problems. Pass it the problems that the latest measurement has
+// found. A problem is returned only after it has appeared in minStreak[kind] measurements in a row.
 func (s *streaks) confirmed(found []kv.Finding) []kv.Finding {
 	before := *s
 	*s = streaks{}
@@ -196,7 +199,8 @@ func (d *Doctor) clusterExamination() func(context.Context) []kv.Finding {
 	var seen streaks
 	last := time.Now()
 	return func(ctx context.Context) []kv.Finding {
-		// Only the leader examines the cluster. A follower that cannot reach other members could itself be partitioned.
+		// Only the leader examines the cluster. A follower that cannot reach other members could
+		// itself be partitioned.
 		if !d.leads() {
 			seen = nil
 			return nil
@@ -225,8 +229,9 @@ func (d *Doctor) idsOf(name string) (ids []kv.MemberID) {
 	return ids
 }
 
-// lingering wraps a diagnostic check, so that it keeps reporting a connection problem for a while ([wiring.Linger]). A single
-// measurement can miss packet loss. The problem ends at once if its member is removed or replaced.
+// lingering wraps a diagnostic check, so that it keeps reporting a connection problem for a while
+// ([wiring.Linger]). A single measurement can miss packet loss. The problem ends at once if its
+// member is removed or replaced.
 func lingering(examine func(context.Context) []kv.Finding, idsOf func(name string) []kv.MemberID) func(context.Context) []kv.Finding {
 	type measurement struct {
 		kv.Finding
@@ -270,8 +275,8 @@ func (d *Doctor) findingsOf(ctx context.Context, o *kv.Overview) []kv.Finding {
 	return found
 }
 
-// dataExamination returns a check that looks for problems in the stored keys, and runs only on the leader. The check pauses
-// between its runs, so that it uses about 0.5 % of one CPU core at most.
+// dataExamination returns a check that looks for problems in the stored keys, and runs only on the
+// leader. The check pauses between its runs, so that it uses about 0.5 % of one CPU core at most.
 func (d *Doctor) dataExamination() func(context.Context) []kv.Finding {
 	var next time.Time
 	var revision kv.Revision

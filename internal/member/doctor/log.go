@@ -11,18 +11,19 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// These lists help to decide which log messages a [Record] stores. A message that matches neither list is stored only if it is a
-// warning or an error.
+// These lists help to decide which log messages a [Record] stores. A message that matches neither
+// list is stored only if it is a warning or an error.
 var (
-	// recorded contains the prefixes of the log messages that a [Record] stores although they are neither warnings nor errors.
+	// recorded contains the prefixes of the log messages that a [Record] stores although they are
+	// neither warnings nor errors.
 	recorded = []string{"member starts", "cluster formed", "joined the", "left the", "leader elected", "leadership", "membership changed"}
-	// ignored contains the prefixes of the warnings that a [Record] does not store, because they are frequent or can contain
-	// keys.
+	// ignored contains the prefixes of the warnings that a [Record] does not store, because they
+	// are frequent or can contain keys.
 	ignored = []string{"slow request", "a write violates", "a function that observes"}
 )
 
-// Logger wraps the given logger. The wrapper also stores logged events in r. If a log line contains a member ID, the wrapper adds the
-// member's name.
+// Logger wraps the given logger. The wrapper also stores logged events in r. If a log line contains
+// a member ID, the wrapper adds the member's name.
 func (r *Record) Logger(next *slog.Logger) *slog.Logger {
 	logqueue.Observe(next, r.warnings.observe) // other parts of the process can use next directly
 	return slog.New(handler{Handler: next.Handler(), record: r})
@@ -56,7 +57,8 @@ func (h handler) Handle(ctx context.Context, line slog.Record) error {
 		}
 	}
 	starts := func(prefix string) bool { return strings.HasPrefix(line.Message, prefix) }
-	// Record the message "leader elected" only on the new leader, because the other members do not know the reason for the election.
+	// Record the message "leader elected" only on the new leader, because the other members do not
+	// know the reason for the election.
 	otherWasElected := starts("leader elected") && !strings.Contains(details, "role: leader")
 	isListed := slices.ContainsFunc(recorded, starts)
 	isMilestone := isListed && !otherWasElected
@@ -76,8 +78,8 @@ func (r *Record) nameOf(id string) string {
 	return r.names[id]
 }
 
-// setMembers gives the Record its own copy of the member names. Reading the real member list while logging could deadlock, because the
-// code that logs may hold the list's lock.
+// setMembers gives the Record its own copy of the member names. Reading the real member list while
+// logging could deadlock, because the code that logs may hold the list's lock.
 func (r *Record) setMembers(members []kv.Member) {
 	names := map[string]string{}
 	var pairs []string

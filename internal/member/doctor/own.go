@@ -145,15 +145,17 @@ func (e *ownExamination) checkState(clusterTime kv.Time) {
 
 const cpuAdvice = "check the CPU limit, the load and the swapping of its machine, and whether something suspends it"
 
-// lackOfCPU reports whether this process gets too little CPU time, which shows in timers that fire late. If so, callers should report
-// the returned warning instead of blaming a slow disk or network.
+// lackOfCPU reports whether this process gets too little CPU time, which shows in timers that fire
+// late. If so, callers should report the returned warning instead of blaming a slow disk or
+// network.
 func (d *Doctor) lackOfCPU() (_ kv.Condition, lacks bool) {
 	delay := time.Duration(d.timerDelay.Load())
 	reason := fmt.Sprintf("the process lacks CPU time: its timers are up to %v late", delay.Round(time.Millisecond))
 	return kv.Condition{Name: "cpu", Minor: true, Reason: reason, Next: cpuAdvice}, delay > 0
 }
 
-// starvation returns the longest timer delay if the delays show that the process lacks CPU time, and otherwise 0.
+// starvation returns the longest timer delay if the delays show that the process lacks CPU time,
+// and otherwise 0.
 func starvation(delays []time.Duration) time.Duration {
 	const late, minLate, paused = 30 * time.Millisecond, 8, time.Second
 	count := 0
@@ -162,16 +164,16 @@ func starvation(delays []time.Duration) time.Duration {
 			count++
 		}
 	}
-	// The process lacks CPU time if timers were often late, or once very late. Even short delays matter, because they add up: one disk
-	// write waits for the CPU several times.
+	// The process lacks CPU time if timers were often late, or once very late. Even short delays
+	// matter, because they add up: one disk write waits for the CPU several times.
 	if worst := slices.Max(delays); count >= minLate || worst >= paused {
 		return worst
 	}
 	return 0
 }
 
-// watchTimers regularly measures how late a timer fires, and updates d.timerDelay. It uses the measurements of the last 20 s,
-// because the disk latency is measured over the same period.
+// watchTimers regularly measures how late a timer fires, and updates d.timerDelay. It uses the
+// measurements of the last 20 s, because the disk latency is measured over the same period.
 func (d *Doctor) watchTimers(ctx context.Context) {
 	const step, samples = time.Second / 4, 80
 	var delays []time.Duration
@@ -186,8 +188,8 @@ func (d *Doctor) watchTimers(ctx context.Context) {
 	}
 }
 
-// watchPauses detects stalls of this process by measuring how late a timer fires. It reports a problem after one long stall, or after
-// many short ones.
+// watchPauses detects stalls of this process by measuring how late a timer fires. It reports a
+// problem after one long stall, or after many short ones.
 func (d *Doctor) watchPauses(ctx context.Context) {
 	const step, short, long, samples = time.Second / 4, 100 * time.Millisecond, time.Second, 40
 	var recent []time.Duration

@@ -19,8 +19,9 @@ import (
 // ports connects to the ports of the other members.
 type ports struct {
 	*Doctor
-	// opened records each kind of port, such as the client port, that has ever been reachable on any member. Only these kinds are
-	// reported when they are closed. A firewall may block the others on purpose.
+	// opened records each kind of port, such as the client port, that has ever been reachable on
+	// any member. Only these kinds are reported when they are closed. A firewall may block the
+	// others on purpose.
 	opened sync.Map
 }
 
@@ -130,8 +131,8 @@ func withoutScheme(addr string) string {
 // isClosedPort reports whether a result of connect shows a port that accepts no connection.
 func isClosedPort(err error) bool { return err != nil && !errors.Is(err, errUntested) }
 
-// ofAbsent tests the ports of a disconnected member to find the cause, such as a firewall or a paused process. It returns nil if the
-// member has simply stopped.
+// ofAbsent tests the ports of a disconnected member to find the cause, such as a firewall or a
+// paused process. It returns nil if the member has simply stopped.
 func (p *ports) ofAbsent(ctx context.Context, m kv.Member) []kv.Finding {
 	switch err := connect(ctx, p.host.Peers.Addrs(m)); {
 	case err == nil && p.leads() && p.host.Reports.IsSilent(ctx, m):
@@ -149,8 +150,8 @@ func (p *ports) ofAbsent(ctx context.Context, m kv.Member) []kv.Finding {
 	return nil
 }
 
-// closedToNewConnections finds connected members whose peer port accepts no new connections, for example because of a firewall. This
-// problem would otherwise stay hidden until a restart.
+// closedToNewConnections finds connected members whose peer port accepts no new connections, for
+// example because of a firewall. This problem would otherwise stay hidden until a restart.
 func (d *Doctor) closedToNewConnections(ctx context.Context, o *kv.Overview) []kv.Finding {
 	if !d.runs.Load() || d.host.Transport == nil {
 		return nil
@@ -180,7 +181,8 @@ func (d *Doctor) closedToNewConnections(ctx context.Context, o *kv.Overview) []k
 	return slices.Concat(found...)
 }
 
-// sharesAddress reports whether m and another member advertise the same client address, for example that of a load balancer.
+// sharesAddress reports whether m and another member advertise the same client address, for example
+// that of a load balancer.
 func (p *ports) sharesAddress(m kv.Member) bool {
 	return slices.ContainsFunc(p.host.Machine.Members(), func(other kv.Member) bool {
 		return other.ID != m.ID && slices.ContainsFunc(other.ClientAddrs, func(addr string) bool { return slices.Contains(m.ClientAddrs, addr) })

@@ -13,7 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// These constants limit the content of a [Record], so that it fits into a single response to another member.
+// These constants limit the content of a [Record], so that it fits into a single response to
+// another member.
 const (
 	maxEvents, maxSlow, maxFindings, maxPerKind = 500, 100, 300, 30
 	maxText                                     = 400
@@ -27,18 +28,20 @@ type history struct {
 	Slow     []kv.SlowRequest  `json:"slow_requests"`
 }
 
-// episode is one period during which a problem existed. The embedded Finding is the latest description of the problem. The first
-// description is kept too, because the latest may say only how the problem ended.
+// episode is one period during which a problem existed. The embedded Finding is the latest
+// description of the problem. The first description is kept too, because the latest may say only
+// how the problem ended.
 type episode struct {
 	kv.Finding
 	FirstProblem string `json:"first_problem,omitempty"`
 	FirstNext    string `json:"first_next,omitempty"`
-	// Quiet is the time at which the problem disappeared, in Unix milliseconds, or 0 if it is still present. The problem is still shown
-	// for a while after this time; see [wiring.Linger].
+	// Quiet is the time at which the problem disappeared, in Unix milliseconds, or 0 if it is still
+	// present. The problem is still shown for a while after this time; see [wiring.Linger].
 	Quiet int64 `json:"quiet_ms,omitempty"`
 }
 
-// Record stores the past events and the diagnosed problems of one member. Only the methods open, save and close wait for the disk.
+// Record stores the past events and the diagnosed problems of one member. Only the methods open,
+// save and close wait for the disk.
 type Record struct {
 	warnings warnings
 
@@ -46,16 +49,17 @@ type Record struct {
 	history history
 	names   map[string]string // of the members, by ID
 	changed bool
-	// The field started is when this process first used the Record, in Unix milliseconds. The field checked is when it last checked for
-	// a jump of the wall clock, and must include a monotonic clock reading.
+	// The field started is when this process first used the Record, in Unix milliseconds. The field
+	// checked is when it last checked for a jump of the wall clock, and must include a monotonic
+	// clock reading.
 	started int64
 	checked time.Time
 }
 
 func now() int64 { return time.Now().UnixMilli() }
 
-// maxClockStep is the largest jump of the system clock that a [Record] ignores. After a larger jump, the recorded times are
-// corrected.
+// maxClockStep is the largest jump of the system clock that a [Record] ignores. After a larger
+// jump, the recorded times are corrected.
 const maxClockStep = 5 * time.Second
 
 // lock locks r.mu, and returns the current time in milliseconds since 1970.
@@ -76,8 +80,9 @@ func (r *Record) lock() int64 {
 	return t.UnixMilli()
 }
 
-// followClock is called after the system clock has jumped by the given number of milliseconds. It shifts the times that this process
-// has recorded by the same amount. Correcting a wrong clock thus also corrects these times.
+// followClock is called after the system clock has jumped by the given number of milliseconds. It
+// shifts the times that this process has recorded by the same amount. Correcting a wrong clock thus
+// also corrects these times.
 func (r *Record) followClock(step int64) {
 	move := func(times ...*int64) {
 		for _, t := range times {
@@ -108,7 +113,8 @@ func appendBounded[T any](all []T, limit int, more ...T) []T {
 	return slices.Delete(all, 0, max(0, len(all)-limit))
 }
 
-// addEvent records an event. If repeats is true, the message may occur often, and only a few recent copies of it are kept.
+// addEvent records an event. If repeats is true, the message may occur often, and only a few recent
+// copies of it are kept.
 func (r *Record) addEvent(message, details string, repeats bool) {
 	const recent, kept = 30, 5
 	now := r.lock()
@@ -122,8 +128,8 @@ func (r *Record) addEvent(message, details string, repeats bool) {
 			last = i
 		}
 	}
-	// If the message was recorded too often recently, delete its latest copy. A flood of warnings must not push the event that caused
-	// them out of the list.
+	// If the message was recorded too often recently, delete its latest copy. A flood of warnings
+	// must not push the event that caused them out of the list.
 	if count >= kept {
 		events = slices.Delete(events, last, last+1)
 	}
@@ -152,8 +158,8 @@ func (r *Record) setCurrent(current []kv.Finding) {
 		}
 	}
 	for _, f := range current {
-		// A problem lingers if the latest check no longer saw it, but it is still being reported. Such a problem is recorded as
-		// ongoing.
+		// A problem lingers if the latest check no longer saw it, but it is still being reported.
+		// Such a problem is recorded as ongoing.
 		lingers := f.Ended != 0
 		f.Subject = shorten(f.Subject)
 		f.Problem = shorten(f.Problem)
@@ -181,7 +187,8 @@ func (r *Record) setCurrent(current []kv.Finding) {
 	r.history.Findings = all
 }
 
-// makeRoom makes space for a new problem, if necessary by removing a resolved one. It reports whether there is space.
+// makeRoom makes space for a new problem, if necessary by removing a resolved one. It reports
+// whether there is space.
 func makeRoom(all []episode, kind string) (_ []episode, ok bool) {
 	count := 0
 	for _, f := range all {
@@ -203,11 +210,13 @@ func makeRoom(all []episode, kind string) (_ []episode, ok bool) {
 	return slices.Delete(all, i, i+1), true
 }
 
-// recurrence is how far 'concord doctor' looks back for earlier occurrences of a current problem, even if the user has asked for a
-// shorter period. This reveals repeated problems, such as a crash loop.
+// recurrence is how far 'concord doctor' looks back for earlier occurrences of a current problem,
+// even if the user has asked for a shorter period. This reveals repeated problems, such as a crash
+// loop.
 const recurrence = 10 * time.Minute
 
-// since returns a copy of the events, slow requests and problems of the given recent period. Ongoing problems are always included.
+// since returns a copy of the events, slow requests and problems of the given recent period.
+// Ongoing problems are always included.
 func (r *Record) since(d time.Duration) (h history) {
 	now := r.lock()
 	defer r.mu.Unlock()
@@ -244,11 +253,12 @@ func (r *Record) Counts() map[string]int {
 
 // The diagnosis directory contains these files:
 //   - fileName stores the [Record].
-//   - runningName reveals a crash if it still exists at the next start. A clean stop deletes it, which works even on a full disk.
+//   - runningName reveals a crash if it still exists at the next start. A clean stop deletes it,
+//     which works even on a full disk.
 const fileName, runningName = "events.json", "running"
 
-// open loads the events and findings that earlier runs of the member have saved in dir, and reports whether the previous run
-// has crashed. A damaged file counts as empty.
+// open loads the events and findings that earlier runs of the member have saved in dir, and reports
+// whether the previous run has crashed. A damaged file counts as empty.
 func (r *Record) open(dir string) (crashed bool) {
 	var old history
 	if data, err := os.ReadFile(filepath.Join(dir, fileName)); err != nil || json.Unmarshal(data, &old) != nil {
@@ -268,8 +278,8 @@ func (r *Record) open(dir string) (crashed bool) {
 	return err == nil
 }
 
-// save writes r to a file in dir if r has changed. During an ongoing problem, it also writes the file once per minute. After a crash,
-// the file then shows how long the problem lasted.
+// save writes r to a file in dir if r has changed. During an ongoing problem, it also writes the
+// file once per minute. After a crash, the file then shows how long the problem lasted.
 func (r *Record) save(dir string) {
 	lasts := len(r.Counts()) > 0
 	now := r.lock()

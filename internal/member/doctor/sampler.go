@@ -19,7 +19,8 @@ const (
 	maxSampled, maxListed, maxSampledKey = 4096, 30, 1024
 )
 
-// Sampler counts how often clients use each key. It counts only while an administrator's request for such a sample is running.
+// Sampler counts how often clients use each key. It counts only while an administrator's request
+// for such a sample is running.
 type Sampler struct {
 	active atomic.Pointer[sample]
 }
@@ -43,8 +44,8 @@ func (s *Sampler) SampleRange(ctx context.Context, r *kv.Range, result []kv.KeyV
 	}
 }
 
-// SampleTxn counts the keys that t has used, if key usage is being sampled. These are the keys in its comparisons and in its executed
-// branch. res is nil if t returned an error.
+// SampleTxn counts the keys that t has used, if key usage is being sampled. These are the keys in
+// its comparisons and in its executed branch. res is nil if t returned an error.
 func (s *Sampler) SampleTxn(ctx context.Context, t *kv.Txn, res *kv.TxnResult) {
 	active := s.active.Load()
 	if active == nil {
@@ -99,8 +100,8 @@ func (s *sample) add(ctx context.Context, kind kv.OpKind, key, end []byte, bytes
 	s.uses[use] = u
 }
 
-// sample measures for a short time how often clients access each key, and returns the most used keys. Concurrent calls share one
-// measurement.
+// sample measures for a short time how often clients access each key, and returns the most used
+// keys. Concurrent calls share one measurement.
 func (s *Sampler) sample() (uses []kv.KeyUse) {
 	active := s.active.Load()
 	for active == nil {
@@ -125,8 +126,8 @@ func (s *Sampler) sample() (uses []kv.KeyUse) {
 	return mostUsed(uses)
 }
 
-// mostUsed adds up the usage per key, operation and client, and returns the highest totals. They are ranked by the number of requests,
-// and each 4 KiB of data counts as one more request.
+// mostUsed adds up the usage per key, operation and client, and returns the highest totals. They
+// are ranked by the number of requests, and each 4 KiB of data counts as one more request.
 func mostUsed(all []kv.KeyUse) []kv.KeyUse {
 	sums := map[kv.KeyUse]kv.KeyUse{}
 	for _, use := range all {

@@ -18,7 +18,8 @@ func problemOf(f kv.Finding) problem { return problem{kind: f.Kind, subject: sho
 // period is an interval of time. Its ends are in milliseconds since 1970.
 type period struct{ from, to int64 }
 
-// occurrences lists the kinds of problems that are single events, such as a crash. 'concord doctor' must not show a duration for them.
+// occurrences lists the kinds of problems that are single events, such as a crash. 'concord doctor'
+// must not show a duration for them.
 var occurrences = strings.Fields(`crash panic stranger pause empty_start elections slow_requests refusals throttled token_expired
 	large_reads`)
 
@@ -28,7 +29,8 @@ const (
 	instability = "leader elections slow_requests"
 )
 
-// effects maps each kind of problem to the other kinds that it can cause, either on the same member or anywhere in the cluster.
+// effects maps each kind of problem to the other kinds that it can cause, either on the same member
+// or anywhere in the cluster.
 var effects = map[string]struct{ member, cluster string }{
 	"cluster_conflict":    {cluster: instability + " no_majority member_down voters"},
 	"other_secret":        {member: absence, cluster: instability},
@@ -121,7 +123,8 @@ func urgencyOf(f kv.Finding, isMeasured bool) urgency {
 	return ongoing
 }
 
-// join merges overlapping time periods. Periods overlap when several members have recorded the same problem.
+// join merges overlapping time periods. Periods overlap when several members have recorded the same
+// problem.
 func join(periods []period) (joined []period) {
 	slices.SortFunc(periods, func(a, b period) int { return cmp.Compare(a.from, b.from) })
 	for _, p := range periods {
@@ -142,14 +145,15 @@ func mayCause(cause, effect kv.Finding) bool {
 	return slices.Contains(strings.Fields(kinds), effect.Kind)
 }
 
-// coincide reports whether one problem was present whenever another one occurred, and so could be its cause.
+// coincide reports whether one problem was present whenever another one occurred, and so could be
+// its cause.
 func coincide(cause, effect kv.Finding, periods map[problem][]period) bool {
 	// A problem that has ended does not count as the cause of one that is still going on.
 	if cause.Ended != 0 && effect.Ended == 0 {
 		return false
 	}
-	// A problem and its cause may be reported up to this many milliseconds apart. A crash, for example, is reported only after the
-	// restart.
+	// A problem and its cause may be reported up to this many milliseconds apart. A crash, for
+	// example, is reported only after the restart.
 	tolerance := wiring.Linger.Milliseconds()
 	causes := slices.Clone(periods[problemOf(cause)])
 	if cause.Ended == 0 {

@@ -47,8 +47,8 @@ func (e *Events) Measures() bool { return e.calls.enabled.Load() }
 // End reports a finished call. c must not be nil.
 func (e *Events) End(ctx context.Context, c *Call, err error) { e.EndMany(ctx, c, 1, err) }
 
-// EndMany is like [Events.End] for a batch of n API calls, such as lease renewals. It reports the measurements in c once for each call.
-// c must not be nil.
+// EndMany is like [Events.End] for a batch of n API calls, such as lease renewals. It reports the
+// measurements in c once for each call. c must not be nil.
 func (e *Events) EndMany(ctx context.Context, c *Call, n int, err error) {
 	s := &e.calls
 	ev := observe.API{
@@ -127,8 +127,9 @@ func (e *Events) Failed(ctx context.Context, op observe.Op, err error) {
 	}
 }
 
-// ClientOf returns the name and the IP address of the client that sent a request. [kv.CallerUsage] describes the format of the name.
-// The name is empty for calls from the program that embeds the member.
+// ClientOf returns the name and the IP address of the client that sent a request. [kv.CallerUsage]
+// describes the format of the name. The name is empty for calls from the program that embeds the
+// member.
 func ClientOf(ctx context.Context) (name, address string) {
 	c := kv.CallerOf(ctx)
 	if a := addressOf(ctx); a.IsValid() {
@@ -159,8 +160,8 @@ func (e *Events) Login(ctx context.Context, user string, err error) {
 	}
 }
 
-// SetTxn records that the call executes the transaction t. size is the size of its keys and values in
-// bytes.
+// SetTxn records that the call executes the transaction t. size is the size of its keys and values
+// in bytes.
 func (c *Call) SetTxn(t *kv.Txn, size int64) {
 	c.Bytes = size
 	c.Keys = len(t.Success) + len(t.Failure)

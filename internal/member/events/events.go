@@ -1,6 +1,7 @@
-// Package events reports the activity of a member to the observers of package observe, to the metrics of
-// the server, and to the log of slow requests. API calls are measured with [Events.Begin] and
-// [Events.End]. [Events.WrapMachine] and [Events.WrapObserver] report the work of the replica.
+// Package events reports the activity of a member to the observers of package observe, to the
+// metrics of the server, and to the log of slow requests. API calls are measured with
+// [Events.Begin] and [Events.End]. [Events.WrapMachine] and [Events.WrapObserver] report the work
+// of the replica.
 package events
 
 import (
@@ -23,8 +24,9 @@ type Events struct {
 	member uint64 // set by WrapMachine, then read only
 	raft   raftState
 	slow   slowLog
-	// Times records when recent entries were written to the log and committed. It is allocated separately, so that its frequent updates
-	// do not invalidate the CPU cache lines of the other fields.
+	// Times records when recent entries were written to the log and committed. It is allocated
+	// separately, so that its frequent updates do not invalidate the CPU cache lines of the other
+	// fields.
 	Times *replica.EntryTimes
 }
 
@@ -43,8 +45,8 @@ type callSettings struct {
 	enabled, api, traces atomic.Bool
 }
 
-// New returns the Events of a member. API calls that take at least slowThreshold are logged. A slowThreshold of 0 turns this logging
-// off.
+// New returns the Events of a member. API calls that take at least slowThreshold are logged. A
+// slowThreshold of 0 turns this logging off.
 func New(log *slog.Logger, observers []observe.Observer, slowThreshold time.Duration) *Events {
 	e := &Events{log: log, Times: new(replica.EntryTimes)}
 	e.calls.slowThreshold = slowThreshold
@@ -80,8 +82,8 @@ func (e *Events) OnTiming(setTiming func(bool)) {
 
 // Listen adds the observer o, and returns a function that removes it.
 //
-// The optional callback "count" is a faster alternative to o.API. It receives the same events, but without their start time. It must
-// not panic.
+// The optional callback "count" is a faster alternative to o.API. It receives the same events, but
+// without their start time. It must not panic.
 func (e *Events) Listen(o observe.Observer, count func(observe.API)) (stop func()) {
 	first := false
 	if count != nil {
@@ -106,8 +108,8 @@ func (e *Events) Limit(l observe.Limit) {
 	}
 }
 
-// limitNames maps errors to the names of the limits that caused them. The first matching entry is used,
-// because ErrNoMemory also matches ErrNoSpace.
+// limitNames maps errors to the names of the limits that caused them. The first matching entry is
+// used, because ErrNoMemory also matches ErrNoSpace.
 var limitNames = []struct {
 	err  error
 	name string

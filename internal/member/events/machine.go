@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// observedMachine is the state machine of a member, extended so that it reports each applied log entry to
-// observers. Only the goroutine that applies entries calls its methods.
+// observedMachine is the state machine of a member, extended so that it reports each applied log
+// entry to observers. Only the goroutine that applies entries calls its methods.
 type observedMachine struct {
 	replica.Machine
 	state  *machine.Machine
@@ -21,8 +21,9 @@ type observedMachine struct {
 	replayed    bool // the entry replayUntil has been applied
 }
 
-// WrapMachine wraps the state machine m so that observers learn of each applied log entry. The argument "state" is the replicated state
-// that m modifies. replayUntil is the last index that was in the log at startup.
+// WrapMachine wraps the state machine m so that observers learn of each applied log entry. The
+// argument "state" is the replicated state that m modifies. replayUntil is the last index that was
+// in the log at startup.
 func (e *Events) WrapMachine(member kv.MemberID, m replica.Machine, state *machine.Machine, replayUntil uint64) replica.Machine {
 	replayed := replayUntil <= uint64(state.Status().Applied)
 	e.raft.recovering = !replayed
@@ -53,8 +54,8 @@ func (m *observedMachine) Apply(at replica.Position, commands [][]byte, results 
 	m.entryApplied(at.Index)
 }
 
-// needsDetails reports whether the observer o needs the results of the commands. Observers use only the results of commands that
-// concern leases, expiry, compaction or membership.
+// needsDetails reports whether the observer o needs the results of the commands. Observers use only
+// the results of commands that concern leases, expiry, compaction or membership.
 func needsDetails(o *observe.Observer, commands [][]byte) bool {
 	observesExpiry := o.Lease != nil || o.Expiry != nil
 	observesDetails := observesExpiry || o.Compaction != nil || o.Membership != nil
@@ -76,8 +77,8 @@ func (m *observedMachine) reportProposals(o *observe.Observer, at replica.Positi
 	}
 }
 
-// proposal returns the event for the entry that this member has just applied, with the times at which the
-// member received, logged, committed and applied it.
+// proposal returns the event for the entry that this member has just applied, with the times at
+// which the member received, logged, committed and applied it.
 func (e *Events) proposal(at replica.Position) observe.Proposal {
 	now := time.Now()
 	times := e.Times.Of(at.Index)
@@ -131,7 +132,8 @@ var membershipKinds = map[machine.MemberOp]observe.MembershipKind{
 	machine.DemoteMember: observe.MemberDemoted, machine.PlaceMember: observe.MemberUpdated, machine.RemoveAbsentMember: observe.MemberRemoved,
 }
 
-// entryApplied is called after a log entry was applied. It tells the observers when the log replay at startup is complete.
+// entryApplied is called after a log entry was applied. It tells the observers when the log replay
+// at startup is complete.
 func (m *observedMachine) entryApplied(index uint64) {
 	if !m.replayed && index >= m.replayUntil {
 		m.replayed = true
@@ -180,8 +182,8 @@ func (m *observedMachine) expiringLeases(o *observe.Observer, commands [][]byte)
 	return ids
 }
 
-// appliedEntry contains the commands and results of an applied log entry. Its fields "compacted" and "expiring" describe the state
-// before the entry was applied.
+// appliedEntry contains the commands and results of an applied log entry. Its fields "compacted"
+// and "expiring" describe the state before the entry was applied.
 type appliedEntry struct {
 	commands  [][]byte
 	results   []any
@@ -230,8 +232,8 @@ func (m *observedMachine) reportLeases(o *observe.Observer, d *machine.CommandDe
 		report(observe.LeaseRevoked, id)
 	}
 	for _, id := range d.ExpiredLeases {
-		// A command to expire a lease has no effect if the lease was renewed in time. So report the expiry only if the lease is really
-		// gone.
+		// A command to expire a lease has no effect if the lease was renewed in time. So report the
+		// expiry only if the lease is really gone.
 		if slices.Contains(expiring, id) && !m.state.HasLease(id) {
 			report(observe.LeaseExpired, id)
 		}

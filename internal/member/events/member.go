@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// raftState is the member's state in Raft. mu is held while observers are called, so that they receive
-// all changes in order.
+// raftState is the member's state in Raft. mu is held while observers are called, so that they
+// receive all changes in order.
 type raftState struct {
 	mu         sync.Mutex
 	recovering bool // the member applies the log of its previous run
@@ -78,8 +78,8 @@ func (e *Events) Disk(kind observe.DiskKind) {
 	}
 }
 
-// WrapObserver returns a copy of the replica's callbacks r that also reports snapshots and changes of the Raft state to the
-// observers that are registered with e.
+// WrapObserver returns a copy of the replica's callbacks r that also reports snapshots and changes
+// of the Raft state to the observers that are registered with e.
 func (e *Events) WrapObserver(r replica.Observer) replica.Observer {
 	stateChanged, snapshotTaken := r.StateChanged, r.SnapshotTaken
 	r.StateChanged = func(s replica.State) {
@@ -128,7 +128,8 @@ func (e *Events) Peer(kind observe.TransportKind, id uint64, roundTrip time.Dura
 	}
 }
 
-// AppendLog appends batches to the write-ahead log. On success, it reports the size and duration of the write to the observers.
+// AppendLog appends batches to the write-ahead log. On success, it reports the size and duration of
+// the write to the observers.
 func (e *Events) AppendLog(log *wal.Log, batches []wal.Batch) error {
 	f := e.Hub.Load().Disk
 	if f == nil {

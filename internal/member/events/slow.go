@@ -21,7 +21,8 @@ type slowLog struct {
 	unlogged int       // requests that were not logged since the last line
 }
 
-// write logs how long each stage of a slow request took. The line contains no key, value or user name.
+// write logs how long each stage of a slow request took. The line contains no key, value or user
+// name.
 func (s *slowLog) write(to *slog.Logger, ev *observe.API, now time.Time) {
 	unlogged, ok := s.admit(now)
 	if !ok {

@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// TestSlowLogLimit checks that ten slow requests per second are logged, and that the next line counts the
-// others.
+// TestSlowLogLimit checks that ten slow requests per second are logged, and that the next line
+// counts the others.
 func TestSlowLogLimit(t *testing.T) {
 	var log bytes.Buffer
 	s, now := new(slowLog), time.Now()

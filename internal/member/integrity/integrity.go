@@ -1,4 +1,5 @@
-// Package integrity checks the data directory of a running member, and repairs damage from the state in memory.
+// Package integrity checks the data directory of a running member, and repairs damage from the
+// state in memory.
 package integrity
 
 import (
@@ -39,7 +40,8 @@ type Host struct {
 	OthersServe func(context.Context) bool
 }
 
-// checker detects problems with the member's storage, such as a full disk or a damaged file. It reports them to the replica.
+// checker detects problems with the member's storage, such as a full disk or a damaged file. It
+// reports them to the replica.
 type checker struct {
 	host   Host
 	unit   time.Duration // the election timeout, unless that is very short
@@ -54,28 +56,32 @@ type checker struct {
 
 const (
 	poll = time.Second / 4
-	// minFree is the free disk space below which the disk counts as full. It is the size of a log segment: with less space,
-	// the Raft log can write only to the files that it has already allocated.
+	// minFree is the free disk space below which the disk counts as full. It is the size of a log
+	// segment: with less space, the Raft log can write only to the files that it has already
+	// allocated.
 	minFree = 16 << 20
 
 	// These times are multiples of checker.unit.
 	probeInterval = 2 // between two test writes
 	probeLimit    = 2 // after which a test write counts as stalled
-	// lossDelay is the minimum time that a member keeps running after its data directory was deleted, because its memory may hold the
-	// last copy of the data. The unit is normally one election timeout; see checker.unit.
+	// lossDelay is the minimum time that a member keeps running after its data directory was
+	// deleted, because its memory may hold the last copy of the data. The unit is normally one
+	// election timeout; see checker.unit.
 	lossDelay = 5
 	minPause  = 20 // between two checks of all files
 
-	// readRate is the maximum speed at which the periodic check of all data files reads them. averageRate is the maximum average
-	// speed, including the pauses between two checks. Both are in bytes per second.
+	// readRate is the maximum speed at which the periodic check of all data files reads them.
+	// averageRate is the maximum average speed, including the pauses between two checks. Both are
+	// in bytes per second.
 	readRate    = 16 << 20
 	averageRate = 256 << 10
 )
 
-// Loops returns the background loops that check and repair the data directory. Run each in its own goroutine, so that a hung disk
-// cannot block the loop that reports faults.
+// Loops returns the background loops that check and repair the data directory. Run each in its own
+// goroutine, so that a hung disk cannot block the loop that reports faults.
 //
-// beforeStop repairs damaged files one last time. Call it before a clean stop, while the replica still runs.
+// beforeStop repairs damaged files one last time. Call it before a clean stop, while the replica
+// still runs.
 func Loops(h Host) (loops []func(context.Context) error, beforeStop func()) {
 	c := &checker{host: h, unit: max(h.ElectionTimeout, 2*poll)}
 	c.logDir, _ = vfs.Identify(h.Files, filepath.Join(h.Dir, "wal"))
@@ -91,7 +97,8 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// publish regularly tells the Raft replica the most serious current problem of the data directory, such as a hung or full disk.
+// publish regularly tells the Raft replica the most serious current problem of the data directory,
+// such as a hung or full disk.
 func (c *checker) publish(ctx context.Context) error {
 	for sleep(ctx, poll) {
 		fault := replica.NoFault
@@ -114,7 +121,8 @@ func (c *checker) publish(ctx context.Context) error {
 	return nil
 }
 
-// watchDirectory stops the member with an error if its data directory was deleted, moved or replaced.
+// watchDirectory stops the member with an error if its data directory was deleted, moved or
+// replaced.
 func (c *checker) watchDirectory(ctx context.Context) error {
 	h := &c.host
 	since := time.Now()
@@ -128,7 +136,8 @@ func (c *checker) watchDirectory(ctx context.Context) error {
 		case detached && !wasDetached:
 			since = time.Now()
 			h.Log.Error("the data directory was deleted, moved or replaced; this member stores no more writes", "dir", h.Dir)
-		// This member's memory may hold the last copy of the data. Do not stop until the other voters have a quorum without it.
+		// This member's memory may hold the last copy of the data. Do not stop until the other
+		// voters have a quorum without it.
 		case detached && time.Since(since) > lossDelay*c.unit && h.OthersServe(ctx):
 			return kv.Errorf(kv.DataLoss, "the data directory %s was deleted, moved or replaced while the member was running; "+
 				"the other members have the data: start this member again", h.Dir)
@@ -137,8 +146,8 @@ func (c *checker) watchDirectory(ctx context.Context) error {
 	return nil
 }
 
-// isDetached reports whether the directory of the Raft log was deleted or replaced. If only a log file was deleted, isDetached marks
-// the log for repair and returns false.
+// isDetached reports whether the directory of the Raft log was deleted or replaced. If only a log
+// file was deleted, isDetached marks the log for repair and returns false.
 func (c *checker) isDetached() bool {
 	h := &c.host
 	dir := filepath.Join(h.Dir, "wal")
@@ -163,8 +172,8 @@ func (c *checker) lacks(name string) bool {
 	return c.logDir.IsKnown() && errors.Is(err, os.ErrNotExist)
 }
 
-// sampleFiles is a quick check for files that another program has deleted or overwritten. It finds them much earlier than the
-// complete check in checkFiles.
+// sampleFiles is a quick check for files that another program has deleted or overwritten. It finds
+// them much earlier than the complete check in checkFiles.
 func (c *checker) sampleFiles() {
 	h := &c.host
 	log := filepath.Join(h.Dir, "wal")
@@ -184,8 +193,9 @@ func (c *checker) sampleFiles() {
 	}
 }
 
-// probeDisk regularly makes a test write to the data directory while no entries are appended to the Raft log. Otherwise a
-// member with a hung or full disk would appear healthy until the next write of a client.
+// probeDisk regularly makes a test write to the data directory while no entries are appended to the
+// Raft log. Otherwise a member with a hung or full disk would appear healthy until the next write
+// of a client.
 func (c *checker) probeDisk(ctx context.Context) error {
 	var logged uint64 // the last index of the log at the previous check
 	for idle := 0; sleep(ctx, c.unit); idle++ {
@@ -212,7 +222,8 @@ func (c *checker) probeDisk(ctx context.Context) error {
 	return nil
 }
 
-// pacer is an io.Writer that discards its input. It accepts at most readRate bytes per second, and so limits how fast files are checked.
+// pacer is an io.Writer that discards its input. It accepts at most readRate bytes per second, and
+// so limits how fast files are checked.
 type pacer struct {
 	ctx   context.Context
 	bytes int64 // all input
@@ -259,8 +270,8 @@ func (c *checker) checkIdentity() {
 	}
 }
 
-// findDamage reads the log and the snapshots, and returns an error if any of them is damaged. It ignores errors that are not damage,
-// such as a lack of file descriptors.
+// findDamage reads the log and the snapshots, and returns an error if any of them is damaged. It
+// ignores errors that are not damage, such as a lack of file descriptors.
 func (c *checker) findDamage(read *pacer) (damage error) {
 	h := &c.host
 	if err := h.WAL.Check(filepath.Join(h.Dir, "wal"), read); h.WAL.Damaged() {
@@ -275,8 +286,9 @@ func (c *checker) findDamage(read *pacer) (damage error) {
 	return damage
 }
 
-// repair takes new snapshots until the member no longer needs any damaged file. One snapshot may not be sufficient, because a
-// damaged log segment can contain entries that are newer than that snapshot.
+// repair takes new snapshots until the member no longer needs any damaged file. One snapshot may
+// not be sufficient, because a damaged log segment can contain entries that are newer than that
+// snapshot.
 func (c *checker) repair(ctx context.Context) error {
 	h := &c.host
 	for pause := 2 * poll; sleep(ctx, pause); pause = backoff.Next(pause, 0, time.Minute) {
@@ -303,8 +315,8 @@ func (c *checker) canRepair() bool {
 	return c.trustsMemory() && !c.detached.Load() && !c.lacks("wal")
 }
 
-// trustsMemory reports whether files may be repaired from the state in memory. A quarantined member's state may be wrong, so a repair
-// could replace good files with bad data.
+// trustsMemory reports whether files may be repaired from the state in memory. A quarantined
+// member's state may be wrong, so a repair could replace good files with bad data.
 func (c *checker) trustsMemory() bool { return !c.host.Quarantined() }
 
 func (c *checker) replaceFiles(ctx context.Context) error {
@@ -318,8 +330,8 @@ func (c *checker) replaceFiles(ctx context.Context) error {
 	return h.Replica.FreeDiskSpace(ctx)
 }
 
-// lastRepair runs just before a clean shutdown, and rewrites damaged files from the state in memory. This is the last chance to do so,
-// because the shutdown discards that state.
+// lastRepair runs just before a clean shutdown, and rewrites damaged files from the state in
+// memory. This is the last chance to do so, because the shutdown discards that state.
 func (c *checker) lastRepair() {
 	h := &c.host
 	ctx, cancel := context.WithTimeout(context.Background(), minPause*c.unit)

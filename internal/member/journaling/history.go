@@ -19,8 +19,8 @@ var _ kv.History = (*Service)(nil)
 // maxHistoryQueries is the number of queries that read the journal at the same time. Others wait.
 const maxHistoryQueries = 4
 
-// query waits until this member can serve a read at the given read level, and then calls the function run. If the client lacks a
-// permission, query reports that error to the observers.
+// query waits until this member can serve a read at the given read level, and then calls the
+// function run. If the client lacks a permission, query reports that error to the observers.
 func (s *Service) query(ctx context.Context, level kv.ReadLevel, run func() error) error {
 	if level > kv.Eventual {
 		return kv.Errorf(kv.InvalidArgument, "invalid read level %d", level)
@@ -79,7 +79,8 @@ func checkHistoryQuery(q *kv.HistoryQuery) error {
 	return nil
 }
 
-// viewer checks the permissions for q, and returns the filter that hides the records that the caller may not see.
+// viewer checks the permissions for q, and returns the filter that hides the records that the
+// caller may not see.
 func (s *Service) viewer(ctx context.Context, q *kv.HistoryQuery) (*journal.Viewer, error) {
 	caller := s.host.Caller(ctx)
 	subject := s.machine.Subject(caller)
@@ -98,8 +99,8 @@ func (s *Service) viewer(ctx context.Context, q *kv.HistoryQuery) (*journal.View
 		return v, subject.CheckKeys(kv.ReadAccess, q.Key, q.End)
 	}
 	if permitted, err := subject.Prefixes(q.Own); err == nil {
-		// Report missing history records only for key prefixes that the caller may access. If it asks for its own changes (q.Own), only
-		// prefixes that it may write count.
+		// Report missing history records only for key prefixes that the caller may access. If it
+		// asks for its own changes (q.Own), only prefixes that it may write count.
 		v.Scope = func(prefix string) bool {
 			if !permitted(prefix) {
 				return false

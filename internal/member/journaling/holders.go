@@ -11,11 +11,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A gap is a range of revisions that is missing from the journal of a member. Members can have different gaps, for example
-// because their disks differ in size. A member therefore asks the other members before it reports that records do not exist.
+// A gap is a range of revisions that is missing from the journal of a member. Members can have
+// different gaps, for example because their disks differ in size. A member therefore asks the other
+// members before it reports that records do not exist.
 
-// askOthers sends a request to the other members in parallel, and returns these members and their responses. It omits members that have
-// never started, and those for which skip returns true. A failed request has a nil response.
+// askOthers sends a request to the other members in parallel, and returns these members and their
+// responses. It omits members that have never started, and those for which skip returns true. A
+// failed request has a nil response.
 func (s *Service) askOthers(ctx context.Context, call journalCall, skip func(kv.MemberID) bool) ([]kv.Member, []*Response) {
 	members := slices.DeleteFunc(s.machine.Members(), func(m kv.Member) bool { return m.ID == s.host.ID || m.Name == "" || skip(m.ID) })
 	responses := make([]*Response, len(members))
@@ -27,14 +29,16 @@ func (s *Service) askOthers(ctx context.Context, call journalCall, skip func(kv.
 	return members, responses
 }
 
-// silentPause is how long queries skip a member after it has failed to respond, so that they do not wait for it again.
+// silentPause is how long queries skip a member after it has failed to respond, so that they do not
+// wait for it again.
 const silentPause = 10 * time.Second
 
-// isLocal reports whether the gap g in the history may be local to this member, so that other members may still have the records.
+// isLocal reports whether the gap g in the history may be local to this member, so that other
+// members may still have the records.
 func isLocal(g kv.HistoryGap) bool { return g.Reason == kv.GapExpired || g.Reason == kv.GapMissing }
 
-// nameHolders finds the members that have the history records which are missing here. For each missing range, it sets Holder and
-// HolderAddr to the member that has the most.
+// nameHolders finds the members that have the history records which are missing here. For each
+// missing range, it sets Holder and HolderAddr to the member that has the most.
 //
 // Only revisions in [from, to] count. An upper bound of 0 means no limit.
 func (s *Service) nameHolders(ctx context.Context, gaps []kv.HistoryGap, from, to kv.Revision) {
@@ -66,8 +70,8 @@ func (s *Service) nameHolders(ctx context.Context, gaps []kv.HistoryGap, from, t
 	}
 }
 
-// revisionsOutside counts the revisions in this member's history gap g that lie outside the gaps of another member. The other member
-// can supply these revisions.
+// revisionsOutside counts the revisions in this member's history gap g that lie outside the gaps of
+// another member. The other member can supply these revisions.
 func revisionsOutside(g kv.HistoryGap, others []kv.HistoryGap) kv.Revision {
 	n := g.To - g.From + 1
 	for _, o := range others {
@@ -85,8 +89,8 @@ type search struct {
 	Revision kv.Revision `json:"revision"`
 }
 
-// find reports whether this member's journal contains a change that matches r. The second result is true if the journal lacks records
-// that other members may have.
+// find reports whether this member's journal contains a change that matches r. The second result is
+// true if the journal lacks records that other members may have.
 func (s *Service) find(ctx context.Context, r *search) (found, elsewhere bool, _ error) {
 	q := kv.HistoryQuery{Key: r.Key, End: r.End, MaxRevision: r.Revision, NoChanges: true, Limit: 1}
 	for {
@@ -100,7 +104,8 @@ func (s *Service) find(ctx context.Context, r *search) (found, elsewhere bool, _
 	}
 }
 
-// mayHaveRecords reports whether the journal of any member may contain a change that matches r. If in doubt, it returns true.
+// mayHaveRecords reports whether the journal of any member may contain a change that matches r. If
+// in doubt, it returns true.
 func (s *Service) mayHaveRecords(ctx context.Context, r *search) bool {
 	found, elsewhere, err := s.find(ctx, r)
 	if found || err != nil {

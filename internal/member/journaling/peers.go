@@ -15,7 +15,8 @@ import (
 )
 
 type (
-	// Request asks another member for the contents or the status of its journal, the files that store the history of key changes.
+	// Request asks another member for the contents or the status of its journal, the files that
+	// store the history of key changes.
 	Request struct {
 		Journal journalCall `json:"journal"`
 	}
@@ -24,14 +25,15 @@ type (
 		// File and Offset request a part of a file.
 		File   string `json:"file,omitempty"`
 		Offset int64  `json:"offset,omitempty"`
-		// PurgedOf, if not 0, is the ID of a journal ([machine.History.ID]). It asks the receiver how many purge commands it has
-		// completed in that journal.
+		// PurgedOf, if not 0, is the ID of a journal ([machine.History.ID]). It asks the receiver
+		// how many purge commands it has completed in that journal.
 		PurgedOf uint64 `json:"purged_of,string,omitempty"`
-		// MissingOf, if not 0, asks the receiving member which journal records it still has to copy from its peers. The value
-		// identifies the journal; see [machine.History.ID].
+		// MissingOf, if not 0, asks the receiving member which journal records it still has to copy
+		// from its peers. The value identifies the journal; see [machine.History.ID].
 		MissingOf uint64 `json:"missing_of,string,omitempty"`
-		// GapsOf, if not 0, asks the receiving member which ranges are missing from its copy of the change history. The value is the
-		// [machine.History.ID] of that history. Members of version 0.2.0 reject requests with the field GapsOf or Search.
+		// GapsOf, if not 0, asks the receiving member which ranges are missing from its copy of the
+		// change history. The value is the [machine.History.ID] of that history. Members of version
+		// 0.2.0 reject requests with the field GapsOf or Search.
 		GapsOf uint64  `json:"gaps_of,string,omitempty"`
 		Search *search `json:"search,omitempty"`
 	}
@@ -106,7 +108,8 @@ func (p *peerJournal) ReadFile(ctx context.Context, name string, offset int64) (
 	return response.Data, err
 }
 
-// peerJournals returns the journals of the other members. The leader's journal comes last. Members that have never started are omitted.
+// peerJournals returns the journals of the other members. The leader's journal comes last. Members
+// that have never started are omitted.
 func (s *Service) peerJournals() (peers []journal.Peer) {
 	leader := s.host.Leader()
 	for _, m := range s.machine.Members() {
@@ -123,10 +126,12 @@ func (s *Service) peerJournals() (peers []journal.Peer) {
 	return peers
 }
 
-// maxFillPause is the longest pause between failed attempts to fetch missing journal records from other members.
+// maxFillPause is the longest pause between failed attempts to fetch missing journal records from
+// other members.
 const maxFillPause = time.Minute
 
-// Fill closes the gaps in this member's change history, by copying the missing history records from other members.
+// Fill closes the gaps in this member's change history, by copying the missing history records from
+// other members.
 func (s *Service) Fill(ctx context.Context) error {
 	var next time.Time
 	var pause time.Duration
@@ -166,8 +171,9 @@ const (
 	purgePoll = 25 * time.Millisecond
 )
 
-// awaitPurge waits for a limited time until all members have completed the requested purges, which erase old values from the change
-// history h. It returns the members that have not finished in time.
+// awaitPurge waits for a limited time until all members have completed the requested purges, which
+// erase old values from the change history h. It returns the members that have not finished in
+// time.
 func (s *Service) awaitPurge(ctx context.Context, h *machine.History) []kv.Member {
 	wait := purgeWait
 	if deadline, ok := ctx.Deadline(); ok {
@@ -203,8 +209,8 @@ func (s *Service) awaitPurge(ctx context.Context, h *machine.History) []kv.Membe
 	return pending
 }
 
-// purgedBy asks member m how many purges (erasures of old values) it has completed. The ID selects the change history; see
-// [machine.History.ID]. The result is 0 if m does not respond.
+// purgedBy asks member m how many purges (erasures of old values) it has completed. The ID selects
+// the change history; see [machine.History.ID]. The result is 0 if m does not respond.
 func (s *Service) purgedBy(ctx context.Context, m kv.Member, id uint64) uint64 {
 	if m.ID == s.host.ID {
 		return s.journal.Purged(id)
@@ -217,18 +223,20 @@ func (s *Service) purgedBy(ctx context.Context, m kv.Member, id uint64) uint64 {
 }
 
 const (
-	// handoverWait limits how long RemoveMember waits for the remaining members to copy the history records that only the departing
-	// member has.
+	// handoverWait limits how long RemoveMember waits for the remaining members to copy the history
+	// records that only the departing member has.
 	handoverWait = 3 * time.Second
 	handoverPoll = 100 * time.Millisecond
-	// handoverCallTimeout limits each request that AwaitHandover sends to a member. It is short, because a member that is being
-	// removed has often failed and does not respond.
+	// handoverCallTimeout limits each request that AwaitHandover sends to a member. It is short,
+	// because a member that is being removed has often failed and does not respond.
 	handoverCallTimeout = time.Second
 )
 
-// AwaitHandover waits until the given member can be removed without losing history records. After a timeout, it returns an error.
+// AwaitHandover waits until the given member can be removed without losing history records. After a
+// timeout, it returns an error.
 //
-// A replaced member can hold the only copy of some records, because its successor becomes a voter before it has copied them.
+// A replaced member can hold the only copy of some records, because its successor becomes a voter
+// before it has copied them.
 func (s *Service) AwaitHandover(ctx context.Context, id kv.MemberID) error {
 	wait := handoverWait
 	if deadline, ok := ctx.Deadline(); ok {
@@ -247,7 +255,8 @@ func (s *Service) AwaitHandover(ctx context.Context, id kv.MemberID) error {
 	return ctx.Err()
 }
 
-// hasLastCopy reports whether the given member has the only copy of some history records. It ignores members that do not respond.
+// hasLastCopy reports whether the given member has the only copy of some history records. It
+// ignores members that do not respond.
 func (s *Service) hasLastCopy(ctx context.Context, id kv.MemberID) bool {
 	h := s.machine.History()
 	members := s.machine.Members()

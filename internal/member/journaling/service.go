@@ -1,5 +1,6 @@
-// Package journaling runs a member's journal, the history of key changes on disk. It writes the journal, limits its size, copies
-// missing parts from other members, and checks the permissions of history queries.
+// Package journaling runs a member's journal, the history of key changes on disk. It writes the
+// journal, limits its size, copies missing parts from other members, and checks the permissions of
+// history queries.
 package journaling
 
 import (
@@ -36,7 +37,8 @@ type Host struct {
 	// Done is closed when the member has ended.
 	Done <-chan struct{}
 
-	// Barrier waits until this member has applied enough log entries to serve a read with the given consistency.
+	// Barrier waits until this member has applied enough log entries to serve a read with the given
+	// consistency.
 	Barrier    func(context.Context, kv.ReadLevel) error
 	Propose    func(ctx context.Context, encode func(dst []byte) []byte) (kv.Header, error)
 	RaiseLevel func(ctx context.Context, level uint32) error
@@ -52,12 +54,14 @@ type Host struct {
 	PeerAddrs func(kv.Member) []string
 	// These functions send a request to another member:
 	//   - CallAddr uses one address.
-	//   - CallMember tries all addresses of the member at once. Its timeout is short: one second for a disconnected member.
+	//   - CallMember tries all addresses of the member at once. Its timeout is short: one second
+	//     for a disconnected member.
 	CallAddr   func(ctx context.Context, addr string, request, response any) error
 	CallMember func(context.Context, kv.Member, Request) (*Response, error)
 }
 
-// Service maintains a member's journal, the history of changes on disk, and implements [kv.History]. It is safe for concurrent use.
+// Service maintains a member's journal, the history of changes on disk, and implements
+// [kv.History]. It is safe for concurrent use.
 type Service struct {
 	host    Host
 	machine *machine.Machine
@@ -67,12 +71,13 @@ type Service struct {
 	replayEnd uint64
 	// queries is a semaphore that limits how many queries of the change history run at once.
 	queries chan struct{}
-	// silent lists the members that did not answer when asked which history records they lack. It maps the member ID to the time of the
-	// last failed request.
+	// silent lists the members that did not answer when asked which history records they lack. It
+	// maps the member ID to the time of the last failed request.
 	silent sync.Map
 }
 
-// New returns the service that keeps the journal of the state machine m. Call it before m applies any log entry or snapshot.
+// New returns the service that keeps the journal of the state machine m. Call it before m applies
+// any log entry or snapshot.
 func New(host Host, m *machine.Machine) *Service {
 	feed := m.OpenFeed()
 	return &Service{
@@ -81,8 +86,8 @@ func New(host Host, m *machine.Machine) *Service {
 	}
 }
 
-// Close syncs and closes the journal. Call it only after the state machine has loaded its state, and before the state machine is
-// closed.
+// Close syncs and closes the journal. Call it only after the state machine has loaded its state,
+// and before the state machine is closed.
 func (s *Service) Close() error {
 	s.journal.Close()
 	return nil
@@ -91,8 +96,9 @@ func (s *Service) Close() error {
 // Stats returns the statistics of the journal.
 func (s *Service) Stats() kv.JournalStats { return s.journal.Stats() }
 
-// Wrap returns a state machine that behaves like m, but also maintains the journal (the change history on disk). It waits for the
-// journal during log replay, and syncs the journal with each snapshot.
+// Wrap returns a state machine that behaves like m, but also maintains the journal (the change
+// history on disk). It waits for the journal during log replay, and syncs the journal with each
+// snapshot.
 func (s *Service) Wrap(m replica.Machine) replica.Machine { return journaledMachine{Machine: m, s: s} }
 
 type journaledMachine struct {
@@ -100,8 +106,8 @@ type journaledMachine struct {
 	s *Service
 }
 
-// Apply applies a log entry. During the log replay at startup, it also waits for the journal (the change history on disk) to catch up,
-// because entries then arrive faster than in normal operation.
+// Apply applies a log entry. During the log replay at startup, it also waits for the journal (the
+// change history on disk) to catch up, because entries then arrive faster than in normal operation.
 func (m journaledMachine) Apply(at replica.Position, commands [][]byte, results []any) {
 	m.Machine.Apply(at, commands, results)
 	if at.Index <= m.s.replayEnd {
@@ -111,28 +117,34 @@ func (m journaledMachine) Apply(at replica.Position, commands [][]byte, results 
 	}
 }
 
-// Snapshot is like the state machine's Snapshot, but writing the snapshot also syncs the journal to disk.
+// Snapshot is like the state machine's Snapshot, but writing the snapshot also syncs the journal to
+// disk.
 func (m journaledMachine) Snapshot() (write func(io.Writer) error, release func()) {
 	writeState, release := m.Machine.Snapshot()
 	return func(w io.Writer) error {
 		err := writeState(w)
-		// Sync the journal (the change history) to disk before the snapshot is complete. After a crash, the log is replayed only from
-		// the snapshot on, so earlier journal records could not be rebuilt.
+		// Sync the journal (the change history) to disk before the snapshot is complete. After a
+		// crash, the log is replayed only from the snapshot on, so earlier journal records could
+		// not be rebuilt.
 		m.s.journal.Sync()
 		return err
 	}, release
 }
 
 const (
-	// journalDelay is how long [Service.Write] collects records before it passes them to the journal.
+	// journalDelay is how long [Service.Write] collects records before it passes them to the
+	// journal.
 	journalDelay = 20 * time.Millisecond
-	// journalFlush is the time after which the journal writes a partly filled block of records from memory to its file.
+	// journalFlush is the time after which the journal writes a partly filled block of records from
+	// memory to its file.
 	journalFlush = 5 * time.Second
-	// journalVerify is the interval at which the journal verifies the checksums of one of its segment files.
+	// journalVerify is the interval at which the journal verifies the checksums of one of its
+	// segment files.
 	journalVerify = time.Minute
 )
 
-// Write records the state machine's changes in the journal (the change history on disk) until ctx ends.
+// Write records the state machine's changes in the journal (the change history on disk) until ctx
+// ends.
 func (s *Service) Write(ctx context.Context) error {
 	var flush <-chan time.Time
 	delay := time.NewTimer(0)
@@ -159,16 +171,16 @@ func (s *Service) Write(ctx context.Context) error {
 	}
 }
 
-// replayed reports whether the member has finished replaying its Raft log, so that its state is at least as new as before the
-// restart.
+// replayed reports whether the member has finished replaying its Raft log, so that its state is at
+// least as new as before the restart.
 func (s *Service) replayed() bool {
 	return s.host.CaughtUp() || uint64(s.machine.Status().Applied) >= s.replayEnd
 }
 
 var errFiles = errors.New("files of the journal cannot be written or read; the log names them")
 
-// Maintain runs the background upkeep of the change history on disk. It deletes expired records, erases purged values, and checks the
-// files for damage.
+// Maintain runs the background upkeep of the change history on disk. It deletes expired records,
+// erases purged values, and checks the files for damage.
 func (s *Service) Maintain(ctx context.Context) error {
 	var entryTime kv.Time
 	var entrySeen, verified time.Time
@@ -177,8 +189,8 @@ func (s *Service) Maintain(ctx context.Context) error {
 		changed := s.machine.ConfigChanged()
 		again := true
 		if s.replayed() {
-			// Estimate the time on the cluster's clock: the timestamp of the last log entry, plus the time that has passed since. Add
-			// nothing while there is no leader.
+			// Estimate the time on the cluster's clock: the timestamp of the last log entry, plus
+			// the time that has passed since. Add nothing while there is no leader.
 			t := s.machine.Status().Time
 			if t != entryTime || entrySeen.IsZero() || s.host.Leader() == 0 {
 				entryTime = t
@@ -213,15 +225,17 @@ func (s *Service) Maintain(ctx context.Context) error {
 const (
 	// logReserve is the free space that the journal leaves for new files of the Raft log.
 	logReserve = 128 << 20
-	// fullDiskStep is the number of bytes that are deleted from the journal at a time while the disk is too full for the Raft log.
+	// fullDiskStep is the number of bytes that are deleted from the journal at a time while the
+	// disk is too full for the Raft log.
 	fullDiskStep = 32 << 20
-	// A journal of at most smallJournal bytes is kept even on a nearly full disk. Deleting it would lose the latest history, and free
-	// too little space for a snapshot. It is deleted only if the Raft log runs out of space.
+	// A journal of at most smallJournal bytes is kept even on a nearly full disk. Deleting it would
+	// lose the latest history, and free too little space for a snapshot. It is deleted only if the
+	// Raft log runs out of space.
 	smallJournal = 1 << 20
 )
 
-// journalSpace returns the limits that the disk sets for the journal. The journal uses at most a tenth of the
-// file system, and leaves space for the next snapshot and for the log.
+// journalSpace returns the limits that the disk sets for the journal. The journal uses at most a
+// tenth of the file system, and leaves space for the next snapshot and for the log.
 func (s *Service) journalSpace() journal.Space {
 	m := s.machine.Status()
 	d := journalDisk{
@@ -231,8 +245,8 @@ func (s *Service) journalSpace() journal.Space {
 	return d.space()
 }
 
-// journalDisk describes the disk that holds the journal, in bytes: its total size (0 if unknown), its free space, the size of the
-// journal, and the size of the next snapshot.
+// journalDisk describes the disk that holds the journal, in bytes: its total size (0 if unknown),
+// its free space, the size of the journal, and the size of the next snapshot.
 type journalDisk struct {
 	size, free, journal, snapshot int64
 	logFull                       bool
@@ -249,8 +263,9 @@ func (d journalDisk) space() journal.Space {
 	return space
 }
 
-// Limit shrinks the journal if it exceeds its disk budget. It deletes only records of frequent, automatic writes ([kv.SeriesBusy]). It
-// returns the budget in bytes, and whether the journal is still too large.
+// Limit shrinks the journal if it exceeds its disk budget. It deletes only records of frequent,
+// automatic writes ([kv.SeriesBusy]). It returns the budget in bytes, and whether the journal is
+// still too large.
 func (s *Service) Limit() (size int64, tooLarge bool) {
 	if !s.machine.History().Enabled {
 		return math.MaxInt64, false
@@ -264,16 +279,18 @@ func (s *Service) Limit() (size int64, tooLarge bool) {
 	return space.Budget, !fits
 }
 
-// maxRetainedForJournal is how many bytes of old values the queue of unwritten history records may retain while the member is short of
-// memory. Compaction cannot free these values; see [Service.FreeMemory].
+// maxRetainedForJournal is how many bytes of old values the queue of unwritten history records may
+// retain while the member is short of memory. Compaction cannot free these values; see
+// [Service.FreeMemory].
 const maxRetainedForJournal = 16 << 20
 
-// FreeMemory discards history records that are still queued for the journal on disk. It does so only if they hold more than
-// maxRetainedForJournal bytes of memory.
+// FreeMemory discards history records that are still queued for the journal on disk. It does so
+// only if they hold more than maxRetainedForJournal bytes of memory.
 func (s *Service) FreeMemory() { s.feed.Shed(maxRetainedForJournal) }
 
-// FreeDisk shrinks the change history on disk to its permitted size. It first calls [Service.Limit], which deletes only records of
-// frequent, automatic writes. If that is not enough, FreeDisk deletes other records too.
+// FreeDisk shrinks the change history on disk to its permitted size. It first calls
+// [Service.Limit], which deletes only records of frequent, automatic writes. If that is not enough,
+// FreeDisk deletes other records too.
 func (s *Service) FreeDisk() {
 	if size, tooLarge := s.Limit(); tooLarge {
 		s.journal.Shrink(size, kv.SeriesMain|kv.SeriesAdmin)

@@ -1,5 +1,5 @@
-// Package keyhost connects a member to the code that rotates the cryptographic keys of its cluster. That code is linked only
-// into the concord command, not into programs that embed a member.
+// Package keyhost connects a member to the code that rotates the cryptographic keys of its cluster.
+// That code is linked only into the concord command, not into programs that embed a member.
 package keyhost
 
 import (
@@ -16,11 +16,13 @@ import (
 
 // Service manages the cryptographic keys of a member. Its methods are called concurrently.
 type Service interface {
-	// Rotate executes the next step of a key rotation. [Host.Rotate] has already checked that the caller has the role "root".
+	// Rotate executes the next step of a key rotation. [Host.Rotate] has already checked that the
+	// caller has the role "root".
 	Rotate(context.Context, kv.KeyRotation) (kv.KeyRotationResult, error)
 	// Serve responds to the request of another member.
 	Serve(ctx context.Context, request json.RawMessage) (any, error)
-	// Report identifies the cryptographic keys that the member uses. It returns nil if the member has no cluster secret.
+	// Report identifies the cryptographic keys that the member uses. It returns nil if the member
+	// has no cluster secret.
 	Report() *kv.KeyReport
 	// Holdings asks the members with these names which root tokens their machines have.
 	Holdings(ctx context.Context, names []string) map[string]Holding
@@ -29,7 +31,8 @@ type Service interface {
 // Holding is what a member says about the root token of its machine.
 type Holding = auth.Holding
 
-// Host gives a [Service] access to the components of its member. The member sets the exported fields.
+// Host gives a [Service] access to the components of its member. The member sets the exported
+// fields.
 type Host struct {
 	ID      kv.MemberID
 	Machine *machine.Machine
@@ -42,8 +45,8 @@ type Host struct {
 	Audit   func(ctx context.Context, action, target, details string)
 	// CallAddr sends a request to the peer port at addr.
 	CallAddr func(ctx context.Context, addr string, request, response any) error
-	// Secrets returns the IDs of the cluster secrets that this member accepts, and the number of open connections that use any other
-	// secret.
+	// Secrets returns the IDs of the cluster secrets that this member accepts, and the number of
+	// open connections that use any other secret.
 	Secrets func() (ids []string, outdated int)
 	// UseSecretFile replaces the path from which the member reloads its secrets.
 	UseSecretFile func(path string)
@@ -51,8 +54,8 @@ type Host struct {
 	service atomic.Pointer[Service]
 }
 
-// Handle gives internal packages access to a [Host] without exposing it in the public API. A public type embeds a Handle, and so
-// implements [Owner] without an exported method.
+// Handle gives internal packages access to a [Host] without exposing it in the public API. A public
+// type embeds a Handle, and so implements [Owner] without an exported method.
 type Handle struct{ host *Host }
 
 func (h Handle) keyHost() *Host { return h.host }
@@ -60,7 +63,8 @@ func (h Handle) keyHost() *Host { return h.host }
 // Handle returns the handle of h.
 func (h *Host) Handle() Handle { return Handle{host: h} }
 
-// Owner is a member whose [Host] can be obtained with [Of]. Types such as concord.Node implement Owner by embedding a [Handle].
+// Owner is a member whose [Host] can be obtained with [Of]. Types such as concord.Node implement
+// Owner by embedding a [Handle].
 type Owner interface{ keyHost() *Host }
 
 // Of returns the host of a member.
@@ -71,7 +75,8 @@ func (h *Host) Attach(s Service) { h.service.Store(&s) }
 
 var errNoService = kv.Errorf(kv.Unsupported, "the member is starting, or its program does not manage keys: %w", kv.ErrUnsupported)
 
-// Rotate passes a request to rotate the cryptographic keys to the attached [Service]. The caller must have the role root.
+// Rotate passes a request to rotate the cryptographic keys to the attached [Service]. The caller
+// must have the role root.
 func (h *Host) Rotate(ctx context.Context, r kv.KeyRotation) (none kv.KeyRotationResult, err error) {
 	if _, err := h.Members(ctx); err != nil { // a linearizable read, so that a revoked token is rejected below
 		return none, err
@@ -92,14 +97,14 @@ func (h *Host) Rotate(ctx context.Context, r kv.KeyRotation) (none kv.KeyRotatio
 	return (*s).Rotate(kv.WithoutCaller(ctx), r) // a step can revoke the token of the caller
 }
 
-// CheckLevel returns an error if the cluster's feature level is too low for key rotation. Rotation must know which host owns an access
-// token, and that is recorded only from level 3 on.
+// CheckLevel returns an error if the cluster's feature level is too low for key rotation. Rotation
+// must know which host owns an access token, and that is recorded only from level 3 on.
 func (h *Host) CheckLevel() error {
 	return h.Machine.RequireLevel(machine.Level3, "the replacement of the keys")
 }
 
-// Retire records in the replicated state that the given cluster secrets or certificate authorities must never be used again. Below
-// feature level 4, it does nothing.
+// Retire records in the replicated state that the given cluster secrets or certificate authorities
+// must never be used again. Below feature level 4, it does nothing.
 func (h *Host) Retire(ctx context.Context, keys []machine.Fingerprint) error {
 	isNew := func(key machine.Fingerprint) bool { return !slices.Contains(h.Machine.RetiredKeys(), key) }
 	if h.Machine.ClusterLevel() < machine.Level4 || !slices.ContainsFunc(keys, isNew) {
@@ -139,8 +144,8 @@ func (h *Host) Holdings(ctx context.Context, names []string) map[string]Holding 
 	return nil
 }
 
-// Report describes the cryptographic keys that the member uses, for its status. It returns nil if no [Service] is attached, or if
-// the member has no cluster secret.
+// Report describes the cryptographic keys that the member uses, for its status. It returns nil if
+// no [Service] is attached, or if the member has no cluster secret.
 func (h *Host) Report() *kv.KeyReport {
 	if s := h.service.Load(); s != nil {
 		return (*s).Report()

@@ -15,12 +15,13 @@ import (
 // Admin reports and raises the feature level of the cluster. It implements [kv.LevelAdmin].
 type Admin struct {
 	Machine *machine.Machine
-	// Barrier waits until this member has applied enough log entries to serve a read with the given consistency.
+	// Barrier waits until this member has applied enough log entries to serve a read with the given
+	// consistency.
 	Barrier   func(context.Context, kv.ReadLevel) error
 	Authorize func(context.Context, kv.Right) error
 	Propose   func(ctx context.Context, encode func(dst []byte) []byte) (kv.Header, error)
-	// RemoveIfAbsent removes the given members from the cluster, but only if all of them are unresponsive learners. They rejoin when
-	// they are back online.
+	// RemoveIfAbsent removes the given members from the cluster, but only if all of them are
+	// unresponsive learners. They rejoin when they are back online.
 	RemoveIfAbsent func(context.Context, []kv.Member) error
 }
 
@@ -38,15 +39,17 @@ func (a *Admin) admit(ctx context.Context, right kv.Right) error {
 	return a.Authorize(ctx, right)
 }
 
-// reportWait is how long RaiseLevel waits for a newly started member to publish the highest feature level that it supports.
+// reportWait is how long RaiseLevel waits for a newly started member to publish the highest feature
+// level that it supports.
 const reportWait = 2 * time.Second
 
 func (a *Admin) RaiseLevel(ctx context.Context, level uint32) error {
 	if err := a.admit(ctx, kv.ManageCluster); err != nil {
 		return err
 	}
-	// Reject an attempt to lower the feature level, but only if the requested level is below 3. Applications written for Concord 0.3.0
-	// request level 3, and must not fail in a cluster with a higher level.
+	// Reject an attempt to lower the feature level, but only if the requested level is below 3.
+	// Applications written for Concord 0.3.0 request level 3, and must not fail in a cluster with a
+	// higher level.
 	if current := a.Machine.ClusterLevel(); level < min(current, machine.Level3) {
 		return kv.Errorf(kv.FailedPrecondition, "cannot lower the feature level from %d to %d", current, level)
 	}
@@ -81,16 +84,17 @@ func (a *Admin) change(level uint32) machine.SettingsChange {
 	voters := len(slices.DeleteFunc(a.Machine.Members(), func(m kv.Member) bool { return m.Learner }))
 	reaches3 := a.Machine.ClusterLevel() < machine.Level3 && level >= machine.Level3
 	odd := (voters - 1) | 1 // rounded down to an odd number
-	// Raise the target number of voters if the cluster already has more. The autopilot would otherwise demote the extra voters once the
-	// cluster reaches feature level 3, although an operator has promoted them.
+	// Raise the target number of voters if the cluster already has more. The autopilot would
+	// otherwise demote the extra voters once the cluster reaches feature level 3, although an
+	// operator has promoted them.
 	if reaches3 && a.Machine.Settings().Voters == 0 && odd > a.Machine.VoterTarget() {
 		c.Voters = &odd
 	}
 	return c
 }
 
-// below returns the members whose version of Concord does not support the given feature level. It omits members that have
-// never started.
+// below returns the members whose version of Concord does not support the given feature level. It
+// omits members that have never started.
 func (a *Admin) below(level uint32) []kv.Member {
 	return slices.DeleteFunc(a.Machine.Members(), func(m kv.Member) bool {
 		neverStarted := m.Level == 0 && m.Name == ""
@@ -98,8 +102,8 @@ func (a *Admin) below(level uint32) []kv.Member {
 	})
 }
 
-// olderMembers returns nil if the cluster has reached the given feature level. Otherwise it returns an error that names the
-// members that are too old for it.
+// olderMembers returns nil if the cluster has reached the given feature level. Otherwise it returns
+// an error that names the members that are too old for it.
 func (a *Admin) olderMembers(level uint32) error {
 	if a.Machine.ClusterLevel() >= level {
 		return nil

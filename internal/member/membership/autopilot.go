@@ -46,8 +46,8 @@ func (ms *Membership) addRoundTrips(v *autopilot.View) {
 	}
 }
 
-// askSuccessors asks each candidate for a leadership transfer whether it can lead. It sets CannotLead for those that say no or do not
-// respond.
+// askSuccessors asks each candidate for a leadership transfer whether it can lead. It sets
+// CannotLead for those that say no or do not respond.
 func (ms *Membership) askSuccessors(ctx context.Context, v *autopilot.View) {
 	var group sync.WaitGroup
 	for _, m := range v.Successors() {
@@ -59,8 +59,9 @@ func (ms *Membership) askSuccessors(ctx context.Context, v *autopilot.View) {
 	group.Wait()
 }
 
-// canLead reports whether this member could take over the leadership. It checks what the leader cannot see: a recent failure
-// of this member as the leader, and its local faults and health conditions.
+// canLead reports whether this member could take over the leadership. It checks what the leader
+// cannot see: a recent failure of this member as the leader, and its local faults and health
+// conditions.
 func (ms *Membership) canLead() bool {
 	if ms.host.Replica.FailedAsLeader() || ms.host.Replica.Fault() != replica.NoFault {
 		return false
@@ -71,8 +72,8 @@ func (ms *Membership) canLead() bool {
 	})
 }
 
-// Rank rates how suitable a voter is as leader, by its zone and its round-trip time. A lower value is better; see
-// [autopilot.View.Rank].
+// Rank rates how suitable a voter is as leader, by its zone and its round-trip time. A lower value
+// is better; see [autopilot.View.Rank].
 func (ms *Membership) Rank(voter uint64) int {
 	v := autopilot.View{LeaderZone: ms.host.Machine.Settings().LeaderZone}
 	for _, m := range ms.host.Machine.Members() {
@@ -103,8 +104,8 @@ func (ms *Membership) Autopilot(ctx context.Context) (kv.AutopilotStatus, error)
 	return out, ctx.Err()
 }
 
-// autopilotReport returns the leader's autopilot report. The term in the report is 0 if there is no leader
-// or the leader does not respond in time.
+// autopilotReport returns the leader's autopilot report. The term in the report is 0 if there is no
+// leader or the leader does not respond in time.
 func (ms *Membership) autopilotReport(ctx context.Context) (kv.MemberID, autopilot.Report) {
 	if r := ms.LastDecision(); r.Term != 0 {
 		return ms.host.ID, r

@@ -42,8 +42,8 @@ func (ms *Membership) AddMember(ctx context.Context, m kv.Member) (kv.Member, er
 	return m, ms.ChangeMembers(ctx, machine.MemberChange{Op: machine.AddMember, Member: m})
 }
 
-// PromoteMember implements [kv.Cluster]. If the member replaces a voter with the same name that has lost its
-// data, PromoteMember also removes that voter.
+// PromoteMember implements [kv.Cluster]. If the member replaces a voter with the same name that has
+// lost its data, PromoteMember also removes that voter.
 func (ms *Membership) PromoteMember(ctx context.Context, id kv.MemberID) error {
 	var changes []machine.MemberChange
 	members := ms.host.Machine.Members()
@@ -61,8 +61,8 @@ func (ms *Membership) PromoteMember(ctx context.Context, id kv.MemberID) error {
 	return ms.ChangeMembers(ctx, append(changes, machine.MemberChange{Op: machine.PromoteMember, Member: promoted})...)
 }
 
-// RemoveMember removes a member. It first waits until the other members have copied the history records that only this member
-// has.
+// RemoveMember removes a member. It first waits until the other members have copied the history
+// records that only this member has.
 func (ms *Membership) RemoveMember(ctx context.Context, id kv.MemberID) error {
 	change := machine.MemberChange{Op: machine.RemoveMember, Member: kv.Member{ID: id}}
 	if ms.host.Access.CheckRight(ctx, kv.ManageCluster) == nil { // a denial is reported below
@@ -84,7 +84,8 @@ func (ms *Membership) RemoveMember(ctx context.Context, id kv.MemberID) error {
 
 // UpdateMember changes the name and the addresses of a member.
 func (ms *Membership) UpdateMember(ctx context.Context, m kv.Member) error {
-	// Clear the fields that an update does not use, because older versions of Concord cannot decode them.
+	// Clear the fields that an update does not use, because older versions of Concord cannot decode
+	// them.
 	m.Zone = ""
 	m.NeverVote = false
 	m.Demoted = false
@@ -104,7 +105,8 @@ func (ms *Membership) MoveLeader(ctx context.Context, to kv.MemberID) error {
 	return nil
 }
 
-// ChangeMembers makes all given membership changes atomically. The caller needs the permission to manage the cluster.
+// ChangeMembers makes all given membership changes atomically. The caller needs the permission to
+// manage the cluster.
 func (ms *Membership) ChangeMembers(ctx context.Context, changes ...machine.MemberChange) error {
 	c := ms.host.Events.Begin(ctx, new(events.Call), observe.OpMember)
 	err := ms.host.Access.CheckRight(ctx, kv.ManageCluster)
@@ -117,8 +119,8 @@ func (ms *Membership) ChangeMembers(ctx context.Context, changes ...machine.Memb
 	return err
 }
 
-// changeOnLeader executes a membership change on the leader. If tryHere returns true, it tries the change on this member before
-// forwarding it. If the error is ErrNoLeader, nothing was changed.
+// changeOnLeader executes a membership change on the leader. If tryHere returns true, it tries the
+// change on this member before forwarding it. If the error is ErrNoLeader, nothing was changed.
 func (ms *Membership) changeOnLeader(ctx context.Context, changes []machine.MemberChange, tryHere func() bool) error {
 	for {
 		if tryHere() {
@@ -161,20 +163,22 @@ func (ms *Membership) leaderAddr() string {
 	return ""
 }
 
-// errIncomplete means that a membership change is committed, but a majority of the new voters has not yet recorded that fact on disk.
-// These voters could restart with the old configuration, so the old members may still be needed.
+// errIncomplete means that a membership change is committed, but a majority of the new voters has
+// not yet recorded that fact on disk. These voters could restart with the old configuration, so the
+// old members may still be needed.
 var errIncomplete = &kv.Error{
 	Code: kv.Unavailable, Err: kv.ErrUnavailable,
 	Message: "the outcome is unknown: a majority of the new voters has not yet stored the change; " +
 		"keep the previous members running, because the others may still need their votes",
 }
 
-// changeAndComplete changes the membership. After a removal or demotion, it waits until the affected member can safely be destroyed;
-// see [Membership.AwaitChanges].
+// changeAndComplete changes the membership. After a removal or demotion, it waits until the
+// affected member can safely be destroyed; see [Membership.AwaitChanges].
 func (ms *Membership) changeAndComplete(ctx context.Context, changes []machine.MemberChange) error {
 	err := ms.changeAsLeader(ctx, 0, changes)
-	// Check whether a change releases a member, as a removal or demotion does. Only then wait for the voters to store the change: after
-	// an addition or promotion, the new voter may not be running yet.
+	// Check whether a change releases a member, as a removal or demotion does. Only then wait for
+	// the voters to store the change: after an addition or promotion, the new voter may not be
+	// running yet.
 	releasesMember := slices.ContainsFunc(changes, func(c machine.MemberChange) bool {
 		return c.Op != machine.AddMember && c.Op != machine.PromoteMember
 	})
@@ -185,9 +189,10 @@ func (ms *Membership) changeAndComplete(ctx context.Context, changes []machine.M
 	return cmp.Or(ms.AwaitChanges(ctx), err)
 }
 
-// AwaitChanges waits until all membership changes that this member has applied are complete. A change is complete when a majority of
-// the new voters has recorded on disk that it is committed. Until then, a voter could restart with the old configuration and need the
-// vote of a removed member.
+// AwaitChanges waits until all membership changes that this member has applied are complete. A
+// change is complete when a majority of the new voters has recorded on disk that it is committed.
+// Until then, a voter could restart with the old configuration and need the vote of a removed
+// member.
 func (ms *Membership) AwaitChanges(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout(ms.host.ElectionTimeout))
 	defer cancel()
@@ -201,8 +206,8 @@ func (ms *Membership) AwaitChanges(ctx context.Context) error {
 	return nil
 }
 
-// changeAsLeader changes the membership. It returns ErrNotLeader unless this member is the leader of the
-// given term. The term 0 means any term.
+// changeAsLeader changes the membership. It returns ErrNotLeader unless this member is the leader
+// of the given term. The term 0 means any term.
 func (ms *Membership) changeAsLeader(ctx context.Context, term kv.Term, changes []machine.MemberChange) error {
 	encoded := ms.host.Machine.AppendMembersAuthor(machine.EncodeMembers(nil, changes...), ms.host.Access.Caller(ctx), kv.AuthorOf(ctx))
 	conf := replica.ConfChange{Term: uint64(term), Context: encoded}
@@ -234,14 +239,15 @@ func (ms *Membership) changeAsLeader(ctx context.Context, term kv.Term, changes 
 	return nil
 }
 
-// proposeConfChange proposes a Raft configuration change. It retries while another change or an election is in progress, which usually
-// takes milliseconds.
+// proposeConfChange proposes a Raft configuration change. It retries while another change or an
+// election is in progress, which usually takes milliseconds.
 func (ms *Membership) proposeConfChange(ctx context.Context, conf replica.ConfChange) (any, error) {
 	timeout := time.After(peercall.Timeout(ms.host.ElectionTimeout))
 	for {
 		result, err := ms.host.Replica.ProposeConfChange(ctx, conf)
 		temporary := errors.Is(err, replica.ErrChangePending) || errors.Is(err, replica.ErrNoLeader)
-		// Do not retry if conf.Term is set. Such a change comes from the autopilot, which does its own retries.
+		// Do not retry if conf.Term is set. Such a change comes from the autopilot, which does its
+		// own retries.
 		if !temporary || conf.Term != 0 {
 			return result, err
 		}

@@ -17,22 +17,25 @@ type (
 	}
 	departResponse struct {
 		Needed bool `json:"needed"`
-		// NoMajority means that the cluster will lose its quorum once the members that have announced a shutdown have stopped. A leader
-		// of version 0.4.0 never sets it.
+		// NoMajority means that the cluster will lose its quorum once the members that have
+		// announced a shutdown have stopped. A leader of version 0.4.0 never sets it.
 		NoMajority bool `json:"no_majority,omitempty"`
 	}
 )
 
 // Handover is the result of [Membership.Depart].
 type Handover struct {
-	// TimedOut means that the leader has not confirmed in time that the cluster can do without this member.
+	// TimedOut means that the leader has not confirmed in time that the cluster can do without this
+	// member.
 	TimedOut bool
-	// NoMajority means that the leader expects to lose its quorum once all members that have announced a shutdown have stopped.
+	// NoMajority means that the leader expects to lose its quorum once all members that have
+	// announced a shutdown have stopped.
 	NoMajority bool
 }
 
-// Depart announces to the leader that this member is about to stop or to leave. If a learner can replace this member as a
-// voter, Depart waits until the autopilot has made that change. If the autopilot is off, Depart does nothing.
+// Depart announces to the leader that this member is about to stop or to leave. If a learner can
+// replace this member as a voter, Depart waits until the autopilot has made that change. If the
+// autopilot is off, Depart does nothing.
 func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (result Handover) {
 	h := &ms.host
 	if h.Transport == nil || h.OperatorManaged || !h.Machine.Settings().Autopilot {
@@ -61,8 +64,9 @@ func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (result H
 		case <-time.After(pause):
 		}
 	}
-	// A stopping member may have an heir: a learner that replaces it as a voter. Wait until the heir has copied this member's change
-	// history. If the member leaves for good, RemoveMember waits instead.
+	// A stopping member may have an heir: a learner that replaces it as a voter. Wait until the
+	// heir has copied this member's change history. If the member leaves for good, RemoveMember
+	// waits instead.
 	mayHaveHeir := d == replica.Stopping && len(before.Learners) > 0
 	if mayHaveHeir && ms.reachesMajority() {
 		if err := h.AwaitHandover(ctx, h.ID); err != nil {
@@ -72,12 +76,14 @@ func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (result H
 	return result
 }
 
-// askLeader asks the leader whether this member should keep running for now, instead of stopping or leaving.
+// askLeader asks the leader whether this member should keep running for now, instead of stopping or
+// leaving.
 func (ms *Membership) askLeader(ctx context.Context, retryUntil time.Time) departResponse {
 	s := ms.host.Replica.Status()
 	request := departRequest{Member: ms.host.ID}
-	// There is no need to ask the leader if this member reaches no majority, or is the only member. Take the member count from the
-	// state machine, because the Raft status omits a voter that is being demoted.
+	// There is no need to ask the leader if this member reaches no majority, or is the only member.
+	// Take the member count from the state machine, because the Raft status omits a voter that is
+	// being demoted.
 	if !ms.reachesMajority() || len(ms.host.Machine.Members()) < 2 {
 		return departResponse{}
 	}
@@ -90,20 +96,21 @@ func (ms *Membership) askLeader(ctx context.Context, retryUntil time.Time) depar
 		err = ms.host.Peers.Call(ctx, addr, request, &response)
 	}
 	if err != nil {
-		// Ask the leader again unless there is none, or it does not support the request. Other errors may be temporary, for example
-		// during a leadership transfer.
+		// Ask the leader again unless there is none, or it does not support the request. Other
+		// errors may be temporary, for example during a leadership transfer.
 		canRetry := kv.CodeOf(err) != kv.Unsupported && !s.Leaderless
 		hasLearner := slices.ContainsFunc(ms.host.Machine.Members(), func(m kv.Member) bool { return m.Learner })
-		// Waiting is worthwhile if a learner could replace this member as a voter. Without a learner, wait only until retryUntil: the
-		// leader may be shutting down too, and the next leader can tell whether this member is still needed.
+		// Waiting is worthwhile if a learner could replace this member as a voter. Without a
+		// learner, wait only until retryUntil: the leader may be shutting down too, and the next
+		// leader can tell whether this member is still needed.
 		isWorthWaiting := hasLearner || time.Now().Before(retryUntil)
 		return departResponse{Needed: canRetry && isWorthWaiting}
 	}
 	return response
 }
 
-// reachesMajority reports whether this member is connected to a majority of the voters, counting itself. If not, a stopping member need
-// not wait for a replacement.
+// reachesMajority reports whether this member is connected to a majority of the voters, counting
+// itself. If not, a stopping member need not wait for a replacement.
 func (ms *Membership) reachesMajority() bool {
 	c := ms.CountVoters()
 	reached := c.Connected
@@ -135,8 +142,8 @@ func (ms *Membership) CountVoters() VoterCount {
 	return c
 }
 
-// ServeDeparture answers a member that wants to stop or to leave: the response says whether that member should keep running
-// for now.
+// ServeDeparture answers a member that wants to stop or to leave: the response says whether that
+// member should keep running for now.
 func (ms *Membership) ServeDeparture(ctx context.Context, r departRequest) (departResponse, error) {
 	v, leads := ms.localView(ctx)
 	if !leads {

@@ -12,11 +12,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// unfitExpiry is how long the autopilot waits before it tries again to promote a learner that lacked disk space or memory. The unit is
-// the election timeout.
+// unfitExpiry is how long the autopilot waits before it tries again to promote a learner that
+// lacked disk space or memory. The unit is the election timeout.
 const unfitExpiry = 10
 
-// unfitLearners contains the learners that this member has refused to promote to voters, each with the reason.
+// unfitLearners contains the learners that this member has refused to promote to voters, each with
+// the reason.
 type unfitLearners struct {
 	mu      sync.Mutex
 	reasons map[kv.MemberID]unfitReason
@@ -44,11 +45,12 @@ func (u *unfitLearners) reason(id kv.MemberID) string {
 	return u.reasons[id].text
 }
 
-// statusAttempts is how many times the status of a connected learner is requested. One attempt is not sufficient, because a
-// learner that is low on memory responds slowly.
+// statusAttempts is how many times the status of a connected learner is requested. One attempt is
+// not sufficient, because a learner that is low on memory responds slowly.
 const statusAttempts = 5
 
-// learnerStatus requests the status of the learner m. It returns nil if the learner does not respond.
+// learnerStatus requests the status of the learner m. It returns nil if the learner does not
+// respond.
 func (ms *Membership) learnerStatus(ctx context.Context, m kv.Member) *kv.MemberReport {
 	connected := func(p transport.PeerStatus) bool { return kv.MemberID(p.ID) == m.ID && p.Connected }
 	for attempt := 1; ; attempt++ {
@@ -62,8 +64,8 @@ func (ms *Membership) learnerStatus(ctx context.Context, m kv.Member) *kv.Member
 	}
 }
 
-// checkPromotions returns an error if changes promote a learner that reports a full disk or memory. As a voter, it
-// could stop the writes of the cluster.
+// checkPromotions returns an error if changes promote a learner that reports a full disk or memory.
+// As a voter, it could stop the writes of the cluster.
 func (ms *Membership) checkPromotions(ctx context.Context, changes []machine.MemberChange) error {
 	if ms.host.OperatorManaged {
 		return nil

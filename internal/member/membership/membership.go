@@ -1,4 +1,5 @@
-// Package membership adds, promotes, demotes and removes members, for operators and for the autopilot.
+// Package membership adds, promotes, demotes and removes members, for operators and for the
+// autopilot.
 package membership
 
 import (
@@ -39,15 +40,16 @@ type Host struct {
 	ChangeSettings func(context.Context, machine.SettingsChange) error
 	// MapError converts an error of the replica to one of package kv.
 	MapError func(error) error
-	// PeerAddr returns the address at which this member is connected to the given member. Without a connection, it returns that
-	// member's first address.
+	// PeerAddr returns the address at which this member is connected to the given member. Without a
+	// connection, it returns that member's first address.
 	PeerAddr func(kv.Member) string
-	// AwaitHandover waits until the other members have copied the history records that only the given member has.
+	// AwaitHandover waits until the other members have copied the history records that only the
+	// given member has.
 	AwaitHandover func(context.Context, kv.MemberID) error
 	// AwaitRemoval waits until another member confirms that the removal of this member is complete.
 	AwaitRemoval func(context.Context) error
-	// Conflict returns an error while this member rejects writes because it has found a conflicting cluster with the same
-	// name.
+	// Conflict returns an error while this member rejects writes because it has found a conflicting
+	// cluster with the same name.
 	Conflict func() error
 }
 
@@ -58,8 +60,8 @@ type Membership struct {
 	unfit     unfitLearners
 }
 
-// New returns the Membership of a member. The caller must run the background loops [Membership.PublishPlacement] and
-// [Membership.RunAutopilot].
+// New returns the Membership of a member. The caller must run the background loops
+// [Membership.PublishPlacement] and [Membership.RunAutopilot].
 func New(h Host) *Membership {
 	ms := &Membership{host: h}
 	ms.autopilot = autopilot.New(autopilot.Config{Cluster: ms, Interval: h.ElectionTimeout, Logger: h.Log})
@@ -69,5 +71,6 @@ func New(h Host) *Membership {
 // RunAutopilot manages the members while this member is the leader, until ctx ends.
 func (ms *Membership) RunAutopilot(ctx context.Context) error { return ms.autopilot.Run(ctx) }
 
-// LastDecision returns the report of this member's autopilot. Its term is 0 unless this member is the leader.
+// LastDecision returns the report of this member's autopilot. Its term is 0 unless this member is
+// the leader.
 func (ms *Membership) LastDecision() autopilot.Report { return ms.autopilot.Report() }

@@ -43,7 +43,8 @@ func (ms *Membership) ServeLead(context.Context, leadRequest) (leadResponse, err
 	return leadResponse{Member: ms.host.ID, CanLead: ms.canLead()}, nil
 }
 
-// ServeChange runs on the leader. It executes a membership change that another member has forwarded.
+// ServeChange runs on the leader. It executes a membership change that another member has
+// forwarded.
 func (ms *Membership) ServeChange(ctx context.Context, r ChangeRequest) (struct{}, error) {
 	if r.Caller != nil {
 		ctx = kv.WithCaller(ctx, *r.Caller)

@@ -16,8 +16,8 @@ import (
 // NeverVoteFeature names the option NeverVote in error messages.
 const NeverVoteFeature = "a member that never votes"
 
-// PublishPlacement writes this member's zone, and whether it may vote, to the member list. It retries after a failure, and waits if the
-// cluster has not reached feature level 3.
+// PublishPlacement writes this member's zone, and whether it may vote, to the member list. It
+// retries after a failure, and waits if the cluster has not reached feature level 3.
 func (ms *Membership) PublishPlacement(ctx context.Context) error {
 	warned := false
 	for {
@@ -30,7 +30,8 @@ func (ms *Membership) PublishPlacement(ctx context.Context) error {
 			failure = err
 			retry = time.After(ms.host.ElectionTimeout)
 		case ms.host.NeverVote:
-			// The cluster does not support the option NeverVote yet. Return the error, which stops the member.
+			// The cluster does not support the option NeverVote yet. Return the error, which stops
+			// the member.
 			return err
 		case !warned:
 			warned = true
@@ -46,17 +47,19 @@ func (ms *Membership) PublishPlacement(ctx context.Context) error {
 	}
 }
 
-// isLevelTooLow reports whether an error from publishOnce means that the cluster's feature level is too low.
+// isLevelTooLow reports whether an error from publishOnce means that the cluster's feature level is
+// too low.
 func (ms *Membership) isLevelTooLow(err error) bool {
 	if kv.CodeOf(err) != kv.FailedPrecondition {
 		return false
 	}
-	// Rule out a conflict with another cluster, which has the same error code as a level that is too low. Mistaking one for the other
-	// could make the caller stop the member.
+	// Rule out a conflict with another cluster, which has the same error code as a level that is
+	// too low. Mistaking one for the other could make the caller stop the member.
 	return ms.host.Machine.ClusterLevel() < machine.Level3 && ms.host.Conflict() == nil
 }
 
-// publishOnce writes this member's settings Zone and NeverVote to the replicated member list, unless the list already has these values.
+// publishOnce writes this member's settings Zone and NeverVote to the replicated member list,
+// unless the list already has these values.
 func (ms *Membership) publishOnce(ctx context.Context) error {
 	outdated := func(m kv.Member) bool {
 		differs := m.Zone != ms.host.Zone || m.NeverVote != ms.host.NeverVote
@@ -67,8 +70,9 @@ func (ms *Membership) publishOnce(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout(ms.host.ElectionTimeout))
 	defer cancel()
-	// Wait until all committed entries are applied, and check the member list again. The local state can be stale after a restart: the
-	// member may still be replaying its log, or may have missed an upgrade of the cluster.
+	// Wait until all committed entries are applied, and check the member list again. The local
+	// state can be stale after a restart: the member may still be replaying its log, or may have
+	// missed an upgrade of the cluster.
 	if err := ms.host.Barrier(ctx, kv.Strong); err != nil || !slices.ContainsFunc(ms.host.Machine.Members(), outdated) {
 		return err
 	}
@@ -83,7 +87,8 @@ func (ms *Membership) publishOnce(ctx context.Context) error {
 
 // NewEntry returns the member list entry for the new member m, which starts as a learner.
 //
-// Zone and NeverVote require a cluster at [machine.Level3]. In an older cluster, m.Zone is dropped and m.NeverVote is an error.
+// Zone and NeverVote require a cluster at [machine.Level3]. In an older cluster, m.Zone is dropped
+// and m.NeverVote is an error.
 func (ms *Membership) NewEntry(m kv.Member) (kv.Member, error) {
 	m.Learner = true
 	if ms.host.Machine.ClusterLevel() < machine.Level3 {
@@ -92,13 +97,14 @@ func (ms *Membership) NewEntry(m kv.Member) (kv.Member, error) {
 			return m, kv.Errorf(kv.Unsupported, "it needs feature level 3, but the cluster has level %d", ms.host.Machine.ClusterLevel())
 		}
 	}
-	// A demoted member must stay demoted if it loses its data and rejoins. So copy the flag from any existing member with the same
-	// name.
+	// A demoted member must stay demoted if it loses its data and rejoins. So copy the flag from
+	// any existing member with the same name.
 	m.Demoted = slices.ContainsFunc(ms.host.Machine.Members(), func(old kv.Member) bool { return old.Demoted && old.Name == m.Name })
 	return m, nil
 }
 
-// IsAbsent reports whether the member is disconnected from this member, and has been silent for at least d.
+// IsAbsent reports whether the member is disconnected from this member, and has been silent for at
+// least d.
 func (ms *Membership) IsAbsent(id kv.MemberID, d time.Duration) bool {
 	return slices.ContainsFunc(ms.host.Transport.Peers(), func(s transport.PeerStatus) bool {
 		return s.ID == uint64(id) && !s.Connected && s.Silent >= d
@@ -132,7 +138,8 @@ func (ms *Membership) DemoteMember(ctx context.Context, id kv.MemberID) error {
 	return ms.ChangeMembers(ctx, machine.MemberChange{Op: machine.DemoteMember, Member: kv.Member{ID: id, Demoted: true}})
 }
 
-// RemoveIfAbsent removes the given members from the cluster, but only if all of them are learners that do not respond.
+// RemoveIfAbsent removes the given members from the cluster, but only if all of them are learners
+// that do not respond.
 func (ms *Membership) RemoveIfAbsent(ctx context.Context, members []kv.Member) error {
 	if ms.host.OperatorManaged || slices.ContainsFunc(members, func(m kv.Member) bool { return !m.Learner }) {
 		return nil

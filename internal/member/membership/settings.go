@@ -23,8 +23,8 @@ func (ms *Membership) SetAutopilot(ctx context.Context, a kv.Autopilot) error {
 	return ms.ChangeAutopilot(ctx, func(old *kv.Autopilot) { *old = a })
 }
 
-// ChangeAutopilot lets the callback edit the autopilot settings. It stores only the changed fields, so that concurrent changes of other
-// fields are not lost.
+// ChangeAutopilot lets the callback edit the autopilot settings. It stores only the changed fields,
+// so that concurrent changes of other fields are not lost.
 func (ms *Membership) ChangeAutopilot(ctx context.Context, edit func(*kv.Autopilot)) error {
 	if ms.host.OperatorManaged {
 		return kv.Errorf(kv.FailedPrecondition, "this cluster has no autopilot: its members are added and removed manually, as in etcd")
@@ -45,7 +45,8 @@ func (ms *Membership) ChangeAutopilot(ctx context.Context, edit func(*kv.Autopil
 	})
 }
 
-// Unless returns nil if *p == old, and otherwise p. It is used to omit unchanged settings from an update.
+// Unless returns nil if *p == old, and otherwise p. It is used to omit unchanged settings from an
+// update.
 func Unless[T comparable](p *T, old T) *T {
 	if p != nil && *p == old {
 		return nil
@@ -53,7 +54,8 @@ func Unless[T comparable](p *T, old T) *T {
 	return p
 }
 
-// AddPlacement validates the autopilot settings removeAfter and leaderZone, and adds them to c. Non-zero values need feature level 3.
+// AddPlacement validates the autopilot settings removeAfter and leaderZone, and adds them to c.
+// Non-zero values need feature level 3.
 func AddPlacement(m *machine.Machine, c *machine.SettingsChange, removeAfter time.Duration, leaderZone string) error {
 	outOfRange := removeAfter < time.Second || removeAfter > kv.MaxTTL
 	if removeAfter != 0 && outOfRange {

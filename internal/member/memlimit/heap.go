@@ -27,8 +27,8 @@ const heapWindow = 3 * time.Second
 
 // Needed returns how many bytes the process needs for live Go objects, stacks and the Go runtime.
 //
-// It subtracts the bytes that running requests have reserved, which temporary() must return. That callback is slow, so it runs at most
-// once per garbage collection.
+// It subtracts the bytes that running requests have reserved, which temporary() must return. That
+// callback is slow, so it runs at most once per garbage collection.
 func (h *Heap) Needed(now time.Time, temporary func() int64) int64 {
 	s := []metrics.Sample{
 		{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/objects:bytes"},
@@ -46,8 +46,8 @@ func (h *Heap) Needed(now time.Time, temporary func() int64) int64 {
 	permanent := func() int64 {
 		// Subtract the memory that running requests have reserved.
 		if n := len(h.samples); n > 0 {
-			// Do not let the subtraction take the result below the previous sample. temporary() is the memory that requests have
-			// reserved, which can be more than they really use.
+			// Do not let the subtraction take the result below the previous sample. temporary() is
+			// the memory that requests have reserved, which can be more than they really use.
 			return max(live-temporary(), min(live, h.samples[n-1].bytes))
 		}
 		return max(live-temporary(), 0)

@@ -26,7 +26,8 @@ func TestHeapNeeded(t *testing.T) {
 	}
 }
 
-// TestLowestHeap checks that Heap returns the lowest memory use of all garbage collections in the last three seconds.
+// TestLowestHeap checks that Heap returns the lowest memory use of all garbage collections in the
+// last three seconds.
 func TestLowestHeap(t *testing.T) {
 	var h Heap
 	start := time.Now()
@@ -51,7 +52,8 @@ func TestLowestHeap(t *testing.T) {
 	}
 }
 
-// Requests often use less memory than they reserve. Their reservations must not hide the other memory.
+// Requests often use less memory than they reserve. Their reservations must not hide the other
+// memory.
 func TestReservationsHideNothing(t *testing.T) {
 	var h Heap
 	now := time.Now()

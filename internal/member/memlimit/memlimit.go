@@ -1,7 +1,8 @@
-// Package memlimit keeps a member below its memory limit. A [Monitor] measures the memory use and decides whether writes are accepted.
+// Package memlimit keeps a member below its memory limit. A [Monitor] measures the memory use and
+// decides whether writes are accepted.
 //
-// A member that has reached its limit is called full. Every member must store every write. So if the cluster depends on a full member,
-// the other members reject writes too.
+// A member that has reached its limit is called full. Every member must store every write. So if
+// the cluster depends on a full member, the other members reject writes too.
 package memlimit
 
 import (
@@ -28,23 +29,24 @@ const Min = 64 << 20
 
 // These constants are divisors of the memory limit: 8 means one eighth of the limit.
 const (
-	// 1/reserveShare of the memory limit is kept free for two uses: objects that Go's garbage collector has not freed yet, and accepted
-	// writes that are not applied yet.
+	// 1/reserveShare of the memory limit is kept free for two uses: objects that Go's garbage
+	// collector has not freed yet, and accepted writes that are not applied yet.
 	reserveShare = 8
-	// A member that has run out of memory resumes accepting writes when its memory use drops to [Monitor.Usable] minus 1/resumeShare of
-	// the memory limit.
+	// A member that has run out of memory resumes accepting writes when its memory use drops to
+	// [Monitor.Usable] minus 1/resumeShare of the memory limit.
 	resumeShare = 16
-	// When memory is tight, old revisions may use at most 1/tightHistory of the memory limit. This leaves room for client connections
-	// in advance, because a compaction on demand would free memory too slowly.
+	// When memory is tight, old revisions may use at most 1/tightHistory of the memory limit. This
+	// leaves room for client connections in advance, because a compaction on demand would free
+	// memory too slowly.
 	tightHistory = 16
-	// Before a member decides that its memory is full, it collects garbage. During that collection, its memory use may exceed
-	// [Monitor.Usable] by 1/collectShare of the memory limit.
+	// Before a member decides that its memory is full, it collects garbage. During that collection,
+	// its memory use may exceed [Monitor.Usable] by 1/collectShare of the memory limit.
 	collectShare = 32
-	// checkShare sets how often [Monitor.Admit] measures the size of the stored data: once per (memory limit / checkShare) written
-	// bytes.
+	// checkShare sets how often [Monitor.Admit] measures the size of the stored data: once per
+	// (memory limit / checkShare) written bytes.
 	checkShare = 256
-	// A member that is out of memory compacts all old revisions, but only if that frees enough. The threshold is max(memory limit /
-	// fullHistory, minHistory) bytes.
+	// A member that is out of memory compacts all old revisions, but only if that frees enough. The
+	// threshold is max(memory limit / fullHistory, minHistory) bytes.
 	fullHistory = 256
 	minHistory  = 1 << 20
 )
@@ -56,9 +58,11 @@ const (
 	minInterval, maxInterval = 10 * time.Millisecond, time.Second
 	// fullInterval is the time between two measurements while writes are rejected.
 	fullInterval = 250 * time.Millisecond
-	// CollectInterval is the minimum time between two garbage collections that [Monitor.Measure] forces.
+	// CollectInterval is the minimum time between two garbage collections that [Monitor.Measure]
+	// forces.
 	CollectInterval = time.Second
-	// A member at its memory limit repeatedly reports this to the other members. reportExpiry is how long each report remains valid.
+	// A member at its memory limit repeatedly reports this to the other members. reportExpiry is
+	// how long each report remains valid.
 	reportExpiry = 3 * CollectInterval
 )
 
@@ -73,7 +77,8 @@ type Monitor struct {
 	// free is the number of bytes that clients can still write. It is negative while writes are
 	// rejected. Admit reads it without a lock.
 	free atomic.Int64
-	// unchecked counts the bytes of the writes that Admit has accepted since it last measured the size of the replicated state.
+	// unchecked counts the bytes of the writes that Admit has accepted since it last measured the
+	// size of the replicated state.
 	unchecked atomic.Int64
 	// uploading is the total size of the large values that this member is writing.
 	uploading atomic.Int64
@@ -82,11 +87,11 @@ type Monitor struct {
 	mu    sync.Mutex
 	used  int64
 	other int64 // the part of used that is not the state
-	// maxState is the size in bytes up to which writes may grow the replicated state. Each memory measurement updates it. This limit
-	// protects the member if the next measurement is delayed.
+	// maxState is the size in bytes up to which writes may grow the replicated state. Each memory
+	// measurement updates it. This limit protects the member if the next measurement is delayed.
 	maxState int64
-	// This channel is closed when the current garbage collection ends; it is nil if none is running. During a collection, clients may
-	// write at most Monitor.allowance bytes.
+	// This channel is closed when the current garbage collection ends; it is nil if none is
+	// running. During a collection, clients may write at most Monitor.allowance bytes.
 	collecting chan struct{}
 	allowance  int64
 	borrowed   int64 // the bytes that Borrow has admitted since the last measurement
@@ -97,8 +102,9 @@ type Monitor struct {
 	fullPeers  map[kv.MemberID]fullPeer // other members that are full
 }
 
-// New returns a Monitor for the given memory limit; 0 means no limit. The Monitor calls state() for the size of the stored data, and
-// heap() for all other memory of the process (see [Heap]). All sizes are in bytes.
+// New returns a Monitor for the given memory limit; 0 means no limit. The Monitor calls state() for
+// the size of the stored data, and heap() for all other memory of the process (see [Heap]). All
+// sizes are in bytes.
 func New(limit int64, state, heap func() int64) *Monitor {
 	m := &Monitor{limit: limit, state: state, heap: heap, collect: freeMemory, fullPeers: map[kv.MemberID]fullPeer{}}
 	m.maxState = math.MaxInt64
@@ -117,8 +123,8 @@ func freeMemory() {
 // Usable returns the memory use, in bytes, at which writes are rejected.
 func (m *Monitor) Usable() int64 { return m.limit - m.limit/reserveShare }
 
-// Measure measures the memory use. It reports whether this member has reached its memory limit, and whether that has changed. Only
-// one goroutine may call Measure.
+// Measure measures the memory use. It reports whether this member has reached its memory limit, and
+// whether that has changed. Only one goroutine may call Measure.
 func (m *Monitor) Measure(now time.Time) (full, changed bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -153,7 +159,8 @@ func (m *Monitor) Measure(now time.Time) (full, changed bool) {
 	return m.full, changed
 }
 
-// resumeLevel returns the memory use, in bytes, at which a member that has reached its memory limit accepts writes again.
+// resumeLevel returns the memory use, in bytes, at which a member that has reached its memory limit
+// accepts writes again.
 func (m *Monitor) resumeLevel() int64 { return m.Usable() - m.limit/resumeShare }
 
 // readUse updates used and other. mu must be held.
@@ -176,8 +183,8 @@ func (m *Monitor) collectGarbage() {
 	close(done)
 }
 
-// updateFree recomputes m.free, the memory that is left for writes. It sets -1 if this member is out of memory, or if another member
-// was recently reported to be. mu must be held.
+// updateFree recomputes m.free, the memory that is left for writes. It sets -1 if this member is
+// out of memory, or if another member was recently reported to be. mu must be held.
 func (m *Monitor) updateFree(now time.Time) {
 	free := int64(math.MaxInt64)
 	if m.limit > 0 {
@@ -200,8 +207,8 @@ type fullPeer struct {
 	limit  int64
 }
 
-// SetPeerFull records whether another member has reached its memory limit, and reports whether this state has changed. limit is the
-// memory limit of that member, or 0 if it is unknown.
+// SetPeerFull records whether another member has reached its memory limit, and reports whether this
+// state has changed. limit is the memory limit of that member, or 0 if it is unknown.
 func (m *Monitor) SetPeerFull(id kv.MemberID, full bool, limit int64, now time.Time) (changed bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -223,7 +230,8 @@ func (m *Monitor) Usage() (limit, used int64, full bool) {
 	return m.limit, m.used, m.full
 }
 
-// ForReplica returns the last measurement of the memory use, in the form that package replica needs.
+// ForReplica returns the last measurement of the memory use, in the form that package replica
+// needs.
 func (m *Monitor) ForReplica() replica.Memory {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -239,8 +247,8 @@ func (m *Monitor) ForReplica() replica.Memory {
 	}
 }
 
-// FitsOthers guesses whether the other members have enough memory for a write of this size. It returns true if the write is small and
-// no member is known to be out of memory.
+// FitsOthers guesses whether the other members have enough memory for a write of this size. It
+// returns true if the write is small and no member is known to be out of memory.
 func (m *Monitor) FitsOthers(size int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -280,8 +288,8 @@ func (m *Monitor) Interval() time.Duration {
 	return min(max(time.Duration(free)*time.Second/maxFillRate, minInterval), maxInterval)
 }
 
-// MaxHistory returns how many bytes of old revisions may be kept: the configured limit, or less if memory is short. The argument
-// "current" is the number of bytes that old revisions use now.
+// MaxHistory returns how many bytes of old revisions may be kept: the configured limit, or less if
+// memory is short. The argument "current" is the number of bytes that old revisions use now.
 func (m *Monitor) MaxHistory(configured, current int64) int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -301,13 +309,14 @@ func (m *Monitor) MaxHistory(configured, current int64) int64 {
 	return configured
 }
 
-// isTight reports whether memory is scarce: the used memory plus the budget for client connections reaches [Monitor.resumeLevel]. mu
-// must be held.
+// isTight reports whether memory is scarce: the used memory plus the budget for client connections
+// reaches [Monitor.resumeLevel]. mu must be held.
 func (m *Monitor) isTight() bool {
 	return m.used+m.limit/resources.ClientMemoryDivisor >= m.resumeLevel()
 }
 
-// MinHistory returns how many bytes of old revisions the member still keeps when it is low on memory.
+// MinHistory returns how many bytes of old revisions the member still keeps when it is low on
+// memory.
 func (m *Monitor) MinHistory() int64 { return m.limit / tightHistory }
 
 // Admit returns an error that wraps [kv.ErrNoMemory] if a write of size bytes does not fit. Admit
@@ -355,8 +364,8 @@ func (m *Monitor) tryAdmit(size int64, upload bool) (collecting <-chan struct{},
 	case m.limit > 0:
 		free := min(m.Usable()-m.used, m.maxState-m.state())
 		if size >= free {
-			// Remember that even a small write was rejected. The next call of Measure takes this as a sign that the member is out of
-			// memory.
+			// Remember that even a small write was rejected. The next call of Measure takes this as
+			// a sign that the member is out of memory.
 			if size <= m.limit/resumeShare && !upload {
 				m.rejected = true
 			}
@@ -367,10 +376,11 @@ func (m *Monitor) tryAdmit(size int64, upload bool) (collecting <-chan struct{},
 	return nil, nil // the state can have changed since free was read
 }
 
-// Borrow reports whether a write that [Monitor.Admit] has rejected may use the memory that is normally kept free (see reserveShare). Up
-// to half of that memory can be borrowed.
+// Borrow reports whether a write that [Monitor.Admit] has rejected may use the memory that is
+// normally kept free (see reserveShare). Up to half of that memory can be borrowed.
 //
-// Use Borrow for writes that help to free memory. For example, a queue worker must mark a job as taken before it can delete the job.
+// Use Borrow for writes that help to free memory. For example, a queue worker must mark a job as
+// taken before it can delete the job.
 func (m *Monitor) Borrow(size int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -381,12 +391,13 @@ func (m *Monitor) Borrow(size int64) bool {
 	return true
 }
 
-// FitsState reports whether the stored data, including old revisions, can grow by size bytes. It ignores all other memory use, and can
-// thus return true while memory is full. Use it only for a limited number of small keys.
+// FitsState reports whether the stored data, including old revisions, can grow by size bytes. It
+// ignores all other memory use, and can thus return true while memory is full. Use it only for a
+// limited number of small keys.
 func (m *Monitor) FitsState(size int64) bool { return m.limit == 0 || m.state()+size < m.ceiling() }
 
-// ceiling returns the memory use, in bytes, up to which [Monitor.Borrow] and [Monitor.FitsState] accept writes. It is 15/16 of the
-// memory limit; see reserveShare.
+// ceiling returns the memory use, in bytes, up to which [Monitor.Borrow] and [Monitor.FitsState]
+// accept writes. It is 15/16 of the memory limit; see reserveShare.
 func (m *Monitor) ceiling() int64 { return m.limit - m.limit/reserveShare/2 }
 
 func outOfMemory(format string, args ...any) error {

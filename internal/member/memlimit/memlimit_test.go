@@ -22,8 +22,8 @@ func newTestMonitor(limit int64) (m *Monitor, state *atomic.Int64) {
 	return m, state
 }
 
-// TestHysteresis uses a limit of 800 bytes, of which 700 are usable. Writes are rejected at 700 bytes
-// and accepted again at 650 bytes.
+// TestHysteresis uses a limit of 800 bytes, of which 700 are usable. Writes are rejected at 700
+// bytes and accepted again at 650 bytes.
 func TestHysteresis(t *testing.T) {
 	m, state := newTestMonitor(800)
 	now := time.Now()
@@ -59,8 +59,8 @@ func TestHysteresis(t *testing.T) {
 	}
 }
 
-// TestFullForCommonWrites checks that a member is full if it rejects a write of up to a sixteenth of
-// its limit, even if smaller writes fit. A larger write does not make it full.
+// TestFullForCommonWrites checks that a member is full if it rejects a write of up to a sixteenth
+// of its limit, even if smaller writes fit. A larger write does not make it full.
 func TestFullForCommonWrites(t *testing.T) {
 	m, state := newTestMonitor(800) // a sixteenth is 50
 	now := time.Now()
@@ -131,7 +131,8 @@ func TestFullPeers(t *testing.T) {
 	}
 }
 
-// TestCollect checks that garbage is collected before writes are rejected, at most once per interval.
+// TestCollect checks that garbage is collected before writes are rejected, at most once per
+// interval.
 func TestCollect(t *testing.T) {
 	m, state := newTestMonitor(800)
 	collections := 0
@@ -178,8 +179,8 @@ func TestFreeBuffersAreNotCounted(t *testing.T) {
 	runtime.KeepAlive(&pool)
 }
 
-// TestAdmitDuringCollection checks that a few writes are accepted during a garbage collection, and that others wait
-// for its end or for the end of their context.
+// TestAdmitDuringCollection checks that a few writes are accepted during a garbage collection, and
+// that others wait for its end or for the end of their context.
 func TestAdmitDuringCollection(t *testing.T) {
 	m, state := newTestMonitor(3200) // writes of 100 bytes are possible during a collection
 	started, finish, done := make(chan struct{}), make(chan struct{}), make(chan struct{})
@@ -211,7 +212,8 @@ func TestAdmitDuringCollection(t *testing.T) {
 	<-done
 }
 
-// TestUploads checks that large values count twice while they are written, and not for other writes.
+// TestUploads checks that large values count twice while they are written, and not for other
+// writes.
 func TestUploads(t *testing.T) {
 	m, _ := newTestMonitor(800)
 	m.Measure(time.Now())

@@ -12,13 +12,16 @@ import (
 )
 
 const (
-	// paceTime sets the write rate limit of a key prefix that has a quota: rate = free memory / paceTime. This leaves time to compact
-	// old revisions before they fill the memory, even if several members accept writes.
+	// paceTime sets the write rate limit of a key prefix that has a quota: rate = free memory /
+	// paceTime. This leaves time to compact old revisions before they fill the memory, even if
+	// several members accept writes.
 	paceTime = 10 * time.Second
-	// paceBurst sets the burst size of the write rate limit: burst = rate * paceBurst, such as 1 MB at 4 MB/s. Writes beyond the burst
-	// must wait. A write that would wait longer than maxPaceWait is rejected.
+	// paceBurst sets the burst size of the write rate limit: burst = rate * paceBurst, such as 1 MB
+	// at 4 MB/s. Writes beyond the burst must wait. A write that would wait longer than maxPaceWait
+	// is rejected.
 	paceBurst, maxPaceWait = 250 * time.Millisecond, 2 * time.Second
-	// While old revisions wait to be freed, [Monitor.Pace] holds back up to 1/paceReserveShare of the memory limit for other clients.
+	// While old revisions wait to be freed, [Monitor.Pace] holds back up to 1/paceReserveShare of
+	// the memory limit for other clients.
 	paceReserveShare = 16
 )
 
@@ -27,24 +30,27 @@ type paces struct {
 	reclaimable atomic.Int64
 
 	mu sync.Mutex
-	// For each key prefix, this map holds the time until which earlier writes have used up the rate limit. A new write waits if that
-	// time is more than paceBurst away.
+	// For each key prefix, this map holds the time until which earlier writes have used up the rate
+	// limit. A new write waits if that time is more than paceBurst away.
 	until map[string]time.Time
 }
 
-// SetReclaimable tells [Monitor.Pace] how many bytes of old revisions, beyond [Monitor.MinHistory], are still in memory.
+// SetReclaimable tells [Monitor.Pace] how many bytes of old revisions, beyond [Monitor.MinHistory],
+// are still in memory.
 func (m *Monitor) SetReclaimable(bytes int64) { m.paces.reclaimable.Store(bytes) }
 
-// Pace delays a write of the given size in bytes to a key prefix that has a quota. Quotas do not count old revisions, so a fast writer
-// could otherwise fill the memory with them.
+// Pace delays a write of the given size in bytes to a key prefix that has a quota. Quotas do not
+// count old revisions, so a fast writer could otherwise fill the memory with them.
 func (m *Monitor) Pace(ctx context.Context, prefix string, size int64, shrinks func() bool) error {
 	free := m.free.Load()
 	if m.limit == 0 || free < 0 {
 		return nil
 	}
-	// Hold back memory for other clients. Compaction cannot free old revisions while a backup, a snapshot or the journal reads them.
+	// Hold back memory for other clients. Compaction cannot free old revisions while a backup, a
+	// snapshot or the journal reads them.
 	free -= min(m.paces.reclaimable.Load(), m.limit/paceReserveShare)
-	// The permitted write rate is the free memory divided by paceTime. Compute how long this write takes at that rate.
+	// The permitted write rate is the free memory divided by paceTime. Compute how long this write
+	// takes at that rate.
 	available := max(free, m.limit/fullHistory, size)
 	cost := time.Duration(float64(paceTime) * float64(size) / float64(available))
 	wait := m.paces.reserve(prefix, cost)
@@ -64,8 +70,9 @@ func (m *Monitor) Pace(ctx context.Context, prefix string, size int64, shrinks f
 	}
 }
 
-// reserve charges a write to the rate limit of its key prefix, and returns how long the write must wait. The cost is the time that the
-// write takes at the permitted rate. A write that would wait longer than maxPaceWait is not charged.
+// reserve charges a write to the rate limit of its key prefix, and returns how long the write must
+// wait. The cost is the time that the write takes at the permitted rate. A write that would wait
+// longer than maxPaceWait is not charged.
 func (p *paces) reserve(prefix string, cost time.Duration) (wait time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -30,7 +30,8 @@ func TestPaceDelaysOnlyFastPrefix(t *testing.T) {
 	})
 }
 
-// One client writes as fast as it may, while compaction frees nothing, as during a slow backup. Writes of others must still fit.
+// One client writes as fast as it may, while compaction frees nothing, as during a slow backup.
+// Writes of others must still fit.
 func TestPaceLeavesMemoryWhileOldRevisionsRemain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 256 << 10

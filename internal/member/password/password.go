@@ -28,8 +28,8 @@ const (
 	argonKey     = 32 // bytes
 )
 
-// Users can supply ready-made password hashes. These limits on the cost parameters of such hashes bound the memory and CPU time of a
-// password check.
+// Users can supply ready-made password hashes. These limits on the cost parameters of such hashes
+// bound the memory and CPU time of a password check.
 const (
 	maxArgonMemory = 256 << 10 // KiB
 	maxArgonPasses = 16
@@ -89,7 +89,8 @@ func (h *Hasher) Hash(ctx context.Context, password string) (hash string, err er
 }
 
 // Check reports whether hash is the hash of password. An empty or invalid hash matches no password,
-// but takes as long as a valid one, so that the response time does not reveal whether a user exists.
+// but takes as long as a valid one, so that the response time does not reveal whether a user
+// exists.
 func (h *Hasher) Check(ctx context.Context, hash, password string) (match bool, err error) {
 	if len(password) > kv.MaxPassword {
 		return false, nil

@@ -10,20 +10,21 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Unit returns the duration from which all timeouts of requests between members are derived. It is the election timeout, but
-// at least one second.
+// Unit returns the duration from which all timeouts of requests between members are derived. It is
+// the election timeout, but at least one second.
 func Unit(electionTimeout time.Duration) time.Duration { return max(time.Second, electionTimeout) }
 
-// Timeout returns the timeout for a request whose receiver must wait for the Raft log before it can respond.
+// Timeout returns the timeout for a request whose receiver must wait for the Raft log before it can
+// respond.
 func Timeout(electionTimeout time.Duration) time.Duration { return 5 * Unit(electionTimeout) }
 
-// Client sends requests to other members. A request is a JSON object. The name of the object's first field identifies the type of the
-// request.
+// Client sends requests to other members. A request is a JSON object. The name of the object's
+// first field identifies the type of the request.
 type Client struct {
 	// Addrs returns the addresses at which a member may be reachable.
 	Addrs func(kv.Member) []string
-	// Limit returns the timeout for a request that the given member can answer from its memory, without waiting for the Raft
-	// log.
+	// Limit returns the timeout for a request that the given member can answer from its memory,
+	// without waiting for the Raft log.
 	Limit func(kv.MemberID) time.Duration
 	// Call sends a request to one address. It is nil for a member without peers.
 	Call func(ctx context.Context, addr string, request, response any) error
@@ -34,8 +35,9 @@ var ErrNoResponse = errors.New("no response")
 
 var errNoAddr = errors.New("the member has no known address")
 
-// Member sends a request to all addresses of m at once, because some may be outdated. It returns the first response that really comes
-// from m. The callback must extract the sender's member ID from a response.
+// Member sends a request to all addresses of m at once, because some may be outdated. It returns
+// the first response that really comes from m. The callback must extract the sender's member ID
+// from a response.
 func Member[Response any](
 	ctx context.Context, c Client, m kv.Member, request any, member func(*Response) kv.MemberID,
 ) (*Response, error) {

@@ -1,5 +1,5 @@
-// Package peertls encrypts the connections between members with TLS, and tracks the open connections, so
-// that connections with an old cluster secret can be closed.
+// Package peertls encrypts the connections between members with TLS, and tracks the open
+// connections, so that connections with an old cluster secret can be closed.
 package peertls
 
 import (
@@ -29,7 +29,8 @@ type TLS struct {
 //   - server is the configuration for inbound connections.
 //   - client is a function that returns the configuration for each outbound connection. If its
 //     ServerName is empty, the host of the dialed address is used.
-//   - fromSecret means that the certificates are derived from the cluster secret. It selects the error texts.
+//   - fromSecret means that the certificates are derived from the cluster secret. It selects the
+//     error texts.
 func New(server *tls.Config, client func() *tls.Config, fromSecret bool) *TLS {
 	if server == nil {
 		return nil
@@ -37,8 +38,8 @@ func New(server *tls.Config, client func() *tls.Config, fromSecret bool) *TLS {
 	return &TLS{server: server, client: client, fromSecret: fromSecret}
 }
 
-// Listener returns a listener that accepts TLS connections. The handshake runs when the transport first
-// reads from a connection, within the timeout of the transport.
+// Listener returns a listener that accepts TLS connections. The handshake runs when the transport
+// first reads from a connection, within the timeout of the transport.
 func (t *TLS) Listener(l net.Listener) net.Listener {
 	if t == nil {
 		return l
@@ -89,8 +90,9 @@ type conn struct {
 	*tls.Conn
 	raw net.Conn
 	tls *TLS
-	// The flag "used" is set when the connection has proven to work. For an outbound connection, this is after the TLS handshake. For
-	// an inbound connection, it is when the first data arrives.
+	// The flag "used" is set when the connection has proven to work. For an outbound connection,
+	// this is after the TLS handshake. For an inbound connection, it is when the first data
+	// arrives.
 	used atomic.Bool
 }
 
@@ -106,7 +108,8 @@ func (c *conn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// HandshakeError is a failed TLS handshake whose cause is known. Its text tells the operator what to do.
+// HandshakeError is a failed TLS handshake whose cause is known. Its text tells the operator what
+// to do.
 type HandshakeError struct{ Reason string }
 
 func (e *HandshakeError) Error() string { return e.Reason }
@@ -120,15 +123,16 @@ const (
 	otherAuthority = "the certificates are signed by different authorities; use certificates of one authority on all members"
 	ownCertificate = "the process at this address has a certificate that is not derived from the secret; " +
 		"use the same peer TLS settings on all members"
-	// otherCause tells the operator to read the peer's log, because a TLS alert does not say why the peer has rejected the connection.
+	// otherCause tells the operator to read the peer's log, because a TLS alert does not say why
+	// the peer has rejected the connection.
 	otherCause = "its log shows the reason, for example a name that it does not allow, an expired certificate or an unknown authority"
 )
 
 // ErrOtherSecret means that the certificate of the other process is derived from another secret.
 var ErrOtherSecret error = &HandshakeError{Reason: otherSecret}
 
-// explain converts a known TLS error to a [HandshakeError] that describes the cause. It returns other errors unchanged. The result
-// includes the text of err, except for [ErrOtherSecret].
+// explain converts a known TLS error to a [HandshakeError] that describes the cause. It returns
+// other errors unchanged. The result includes the text of err, except for [ErrOtherSecret].
 func (t *TLS) explain(err error) error {
 	var header tls.RecordHeaderError
 	var unknown x509.UnknownAuthorityError
@@ -171,8 +175,8 @@ func (t *TLS) track(tlsConn *tls.Conn, raw net.Conn) *conn {
 	return c
 }
 
-// CloseUnless closes the connections that the callback rejects, and returns their number. It skips connections that are still in the
-// handshake.
+// CloseUnless closes the connections that the callback rejects, and returns their number. It skips
+// connections that are still in the handshake.
 func (t *TLS) CloseUnless(accept func(*tls.ConnectionState) bool) (closed int) {
 	rejected := t.rejected(accept)
 	for _, c := range rejected {

@@ -1,6 +1,7 @@
-// Package readers stores the reports in which programs state which configuration they use. Each report is a [kv.ConfigReader],
-// stored as JSON in a key with a lease. The member writes the key on behalf of the program. The program therefore needs no
-// write permission, and cannot report in the name of another caller.
+// Package readers stores the reports in which programs state which configuration they use. Each
+// report is a [kv.ConfigReader], stored as JSON in a key with a lease. The member writes the key on
+// behalf of the program. The program therefore needs no write permission, and cannot report in the
+// name of another caller.
 package readers
 
 import (
@@ -31,15 +32,16 @@ const (
 
 var validID = regexp.MustCompile(`^[A-Za-z0-9]{1,64}$`)
 
-// Host implements [kv.ReaderRegistry]. Applications report which configuration they use, and Host stores and lists these reports.
+// Host implements [kv.ReaderRegistry]. Applications report which configuration they use, and Host
+// stores and lists these reports.
 type Host struct {
 	Store   kv.Store
 	Machine *machine.Machine
 	Caller  func(context.Context) *kv.Caller
 }
 
-// asMember returns a context for requests that the member makes on its own behalf. The context ends with ctx, but does not contain
-// the caller or the access token of ctx.
+// asMember returns a context for requests that the member makes on its own behalf. The context ends
+// with ctx, but does not contain the caller or the access token of ctx.
 func asMember(ctx context.Context) (context.Context, func()) {
 	own, cancel := context.WithCancel(kv.WithAuthor(context.Background(), kv.Author{Interface: kv.InterfaceCluster}))
 	stop := context.AfterFunc(ctx, cancel)
@@ -63,7 +65,8 @@ func (h *Host) authorize(ctx context.Context, prefixes, keys []string) (err erro
 	return err
 }
 
-// keepPermitted removes from r the keys and prefixes that the caller may not read. It returns an error only if all of them are denied.
+// keepPermitted removes from r the keys and prefixes that the caller may not read. It returns an
+// error only if all of them are denied.
 func (h *Host) keepPermitted(ctx context.Context, r *kv.ConfigReader) error {
 	denial := h.authorize(ctx, r.Prefixes, r.Keys)
 	if denial == nil {
@@ -112,8 +115,9 @@ func (h *Host) ReportReader(ctx context.Context, r kv.ConfigReader) error {
 	return err
 }
 
-// forgetForeignRevisions clears the revisions in an application's report r that are higher than the store's current revision. Such
-// revisions come from an earlier cluster. They would make the application's configuration look up to date.
+// forgetForeignRevisions clears the revisions in an application's report r that are higher than the
+// store's current revision. Such revisions come from an earlier cluster. They would make the
+// application's configuration look up to date.
 func forgetForeignRevisions(r *kv.ConfigReader, current kv.Revision) {
 	if r.Rejected > int64(current) {
 		r.Revision = 0
@@ -125,8 +129,9 @@ func forgetForeignRevisions(r *kv.ConfigReader, current kv.Revision) {
 	}
 }
 
-// admit grants the lease for a new report about an application's configuration ([kv.ConfigReader]). It fails if the caller already has
-// [maxPerCaller] reports. The check is not atomic, so concurrent calls can exceed the limit.
+// admit grants the lease for a new report about an application's configuration ([kv.ConfigReader]).
+// It fails if the caller already has [maxPerCaller] reports. The check is not atomic, so concurrent
+// calls can exceed the limit.
 func (h *Host) admit(ctx context.Context, folder []byte, lease kv.LeaseID) error {
 	others, err := h.Store.Range(ctx, kv.Range{Key: folder, End: kv.Prefix(folder), CountOnly: true})
 	if err != nil {
@@ -151,7 +156,8 @@ func (h *Host) RemoveReader(ctx context.Context, id string) error {
 func (h *Host) Readers(ctx context.Context, prefix string) ([]kv.ConfigReader, error) {
 	own, cancel := asMember(ctx)
 	defer cancel()
-	// Make a linearizable read of an arbitrary key, so that this member has applied all changes of the permissions.
+	// Make a linearizable read of an arbitrary key, so that this member has applied all changes of
+	// the permissions.
 	_, err := h.Store.Range(own, kv.Range{Key: []byte(keyPrefix)})
 	if err = cmp.Or(err, h.authorize(ctx, []string{prefix}, nil)); err != nil {
 		return nil, err

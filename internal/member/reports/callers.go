@@ -41,7 +41,8 @@ func (rep *Reporter) ServeCallers(context.Context, callersRequest) (*callersResp
 	return rep.localCallers(), nil
 }
 
-// busiestCallers sorts the given callers by their load, highest first, and returns at most [kv.MaxCallers] of them.
+// busiestCallers sorts the given callers by their load, highest first, and returns at most
+// [kv.MaxCallers] of them.
 func busiestCallers(all []kv.CallerUsage) (_ []kv.CallerUsage, truncated bool) {
 	const requestBytes = 4 << 10 // this many bytes cost about as much as one request
 	cost := func(c *kv.CallerUsage) *kv.CallerCost { return cmp.Or(c.Cost, &kv.CallerCost{}) }
@@ -73,7 +74,8 @@ func (rep *Reporter) collectCallers(ctx context.Context, members []kv.Member) []
 	return responses
 }
 
-// Callers asks all members for their busiest clients, and adds up the usage of each client. It skips members that do not respond.
+// Callers asks all members for their busiest clients, and adds up the usage of each client. It
+// skips members that do not respond.
 func (rep *Reporter) Callers(ctx context.Context) (report kv.CallerReport, err error) {
 	if err := rep.host.Authorize(ctx, kv.ReadTelemetry); err != nil {
 		return report, err

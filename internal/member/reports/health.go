@@ -46,8 +46,8 @@ func (rep *Reporter) Conditions() []kv.Condition {
 	}
 	memory := rep.host.Memory.Condition()
 	caughtUp := lagCondition(rep.history.Commits(now), kv.Index(s.Applied), kv.Index(s.Commit))
-	// On a learner, report full memory or a full disk as a serious problem, so that clients switch to other members. The voters keep
-	// accepting writes, so the learner would fall behind.
+	// On a learner, report full memory or a full disk as a serious problem, so that clients switch
+	// to other members. The voters keep accepting writes, so the learner would fall behind.
 	if slices.Contains(s.Learners, uint64(rep.host.ID)) {
 		_, _, full := rep.host.Memory.Usage()
 		memory.Minor = !full
@@ -76,16 +76,17 @@ func (rep *Reporter) Conditions() []kv.Condition {
 	}
 }
 
-// memoryUsage returns the memory limit and the memory use in bytes, and whether the member is out of memory.
+// memoryUsage returns the memory limit and the memory use in bytes, and whether the member is out
+// of memory.
 func (rep *Reporter) memoryUsage() (limit, used int64, full bool) {
 	limit, used, full = rep.host.Memory.Usage()
-	// Also report the memory as full if the replica has paused for lack of memory. It can pause far below the limit, if the data that
-	// it must load next would not fit.
+	// Also report the memory as full if the replica has paused for lack of memory. It can pause far
+	// below the limit, if the data that it must load next would not fit.
 	return limit, used, full || rep.host.Replica.Paused()
 }
 
-// CopyProgress returns how much of a snapshot this member has received. The result is nil unless a transfer is running, or the member
-// still waits for its first snapshot.
+// CopyProgress returns how much of a snapshot this member has received. The result is nil unless a
+// transfer is running, or the member still waits for its first snapshot.
 func (rep *Reporter) CopyProgress() *kv.CopyProgress {
 	if received, size, active := rep.host.Replica.Receiving(); active || rep.host.Machine.Cluster() == 0 {
 		return &kv.CopyProgress{Received: received, Size: size}
@@ -93,7 +94,8 @@ func (rep *Reporter) CopyProgress() *kv.CopyProgress {
 	return nil
 }
 
-// These texts explain why a member has no leader if it was started without the addresses of its peers.
+// These texts explain why a member has no leader if it was started without the addresses of its
+// peers.
 const (
 	NoPeersReason = "the cluster has other members, but this member was started without their addresses"
 	NoPeersAdvice = "start it with --peers (option Peers), as before"
@@ -141,8 +143,8 @@ func (rep *Reporter) leaderCondition(now time.Time) kv.Condition {
 	return c
 }
 
-// maxApplyDelay is how long a committed entry may remain unapplied before the member is reported as catching up. So even on a healthy
-// member, a read may have to wait this long.
+// maxApplyDelay is how long a committed entry may remain unapplied before the member is reported as
+// catching up. So even on a healthy member, a read may have to wait this long.
 const maxApplyDelay = time.Second
 
 func lagCondition(commits []stats.CommitSample, applied, committed kv.Index) kv.Condition {
@@ -164,8 +166,9 @@ const (
 	minSlowWrites = 5
 )
 
-// diskLatencyCondition reports whether the disk is slow. Pass the durations of the log writes of only the last 10 to 20 seconds. Over a
-// longer time, many earlier fast writes would hide a few recent slow ones.
+// diskLatencyCondition reports whether the disk is slow. Pass the durations of the log writes of
+// only the last 10 to 20 seconds. Over a longer time, many earlier fast writes would hide a few
+// recent slow ones.
 func diskLatencyCondition(writes kv.DurationHistogram) kv.Condition {
 	c := kv.Condition{
 		Name: "disk_latency", Minor: true,

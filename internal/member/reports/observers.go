@@ -12,7 +12,8 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// Subscribe returns the events with these names, or all events if there are no names, until ctx ends.
+// Subscribe returns the events with these names, or all events if there are no names, until ctx
+// ends.
 func (rep *Reporter) Subscribe(ctx context.Context, names ...string) (*observe.Subscription, error) {
 	if err := rep.host.Authorize(ctx, kv.ReadTelemetry); err != nil {
 		return nil, err
@@ -27,8 +28,8 @@ func (rep *Reporter) Subscribe(ctx context.Context, names ...string) (*observe.S
 
 // Listen adds the observer o, and returns a function that removes it.
 //
-// The optional callback "count" is a faster alternative to o.API. It receives the same events, but without their start time. It must
-// not panic.
+// The optional callback "count" is a faster alternative to o.API. It receives the same events, but
+// without their start time. It must not panic.
 func (rep *Reporter) Listen(o observe.Observer, count func(observe.API)) (stop func()) {
 	return rep.host.Events.Listen(o, count)
 }
@@ -48,8 +49,8 @@ func (rep *Reporter) ReportStatus(ctx context.Context) error {
 		if rep.host.Transport != nil && o.Transport != nil {
 			rep.reportDropped(o, dropped)
 		}
-		// Allow a margin in this comparison. Otherwise a timer that fires slightly early would delay the status report by a whole
-		// interval.
+		// Allow a margin in this comparison. Otherwise a timer that fires slightly early would
+		// delay the status report by a whole interval.
 		if now := time.Now(); o.Status != nil && now.Sub(lastStatus) >= observe.StatusInterval-reportInterval/2 {
 			lastStatus = now
 			o.Status(rep.statusEvent())
@@ -123,7 +124,8 @@ func equalViews(a, b *kv.MembershipView) bool {
 	return sameRaftState && slices.EqualFunc(a.Members, b.Members, equalMembers)
 }
 
-// equalMembers reports whether two entries of the member list are equal, apart from their program version and feature level.
+// equalMembers reports whether two entries of the member list are equal, apart from their program
+// version and feature level.
 func equalMembers(a, b kv.Member) bool {
 	sameIdentity := a.ID == b.ID && a.Name == b.Name && a.Zone == b.Zone
 	sameVote := a.Learner == b.Learner && a.NeverVote == b.NeverVote && a.Demoted == b.Demoted

@@ -43,22 +43,24 @@ func (rep *Reporter) ReportOf(ctx context.Context, m kv.Member) *kv.MemberReport
 }
 
 type memberStatus struct {
-	// Now is the member's wall-clock time, in milliseconds since 1970. Older versions of Concord omit it.
+	// Now is the member's wall-clock time, in milliseconds since 1970. Older versions of Concord
+	// omit it.
 	Now int64 `json:"now,omitempty"`
-	// Fault describes a stalled disk or a missing data directory, as reported by the member itself. The cluster overview shows this
-	// text only if there is no health report from a leader.
+	// Fault describes a stalled disk or a missing data directory, as reported by the member itself.
+	// The cluster overview shows this text only if there is no health report from a leader.
 	Fault   string               `json:"fault,omitempty"`
 	Report  kv.MemberReport      `json:"report"`
 	Commits []stats.CommitSample `json:"marks"`
 	// Members is the member list. Older versions of Concord send neither Members nor Acknowledging.
 	Members []kv.Member `json:"members,omitempty"`
-	// Acknowledging lists the leader and the healthy members. It exists for older versions of Concord, which do not read
-	// Verdict. Only a leader sets Acknowledging and Verdict.
+	// Acknowledging lists the leader and the healthy members. It exists for older versions of
+	// Concord, which do not read Verdict. Only a leader sets Acknowledging and Verdict.
 	Acknowledging []kv.MemberID `json:"acknowledging,omitempty"`
 	Verdict       *verdict      `json:"verdict,omitempty"`
 	// Failures maps each other member that has stopped with an error to the text of that error.
 	Failures map[kv.MemberID]string `json:"failures,omitempty"`
-	// WithoutData lists the members that have lost their data: they have asked to join again with an empty data directory.
+	// WithoutData lists the members that have lost their data: they have asked to join again with
+	// an empty data directory.
 	WithoutData []kv.MemberID `json:"without_data,omitempty"`
 }
 
@@ -71,7 +73,8 @@ func (s *memberStatus) leads() bool {
 	return isOlderProgram || len(s.Acknowledging) > 0
 }
 
-// acknowledgedBy reports whether, according to the leader's status s, the member with this ID acknowledges the leader's log entries.
+// acknowledgedBy reports whether, according to the leader's status s, the member with this ID
+// acknowledges the leader's log entries.
 func (s *memberStatus) acknowledgedBy(id kv.MemberID) bool {
 	if s.Members != nil {
 		return slices.Contains(s.Acknowledging, id)
@@ -149,8 +152,8 @@ func (rep *Reporter) Overview(ctx context.Context) (kv.Overview, error) {
 		return kv.Overview{}, kv.ErrClosed
 	default:
 	}
-	// Wait briefly for a linearizable read, which brings the local member list up to date. If the read fails, for example without a
-	// quorum, continue with a list that may be outdated.
+	// Wait briefly for a linearizable read, which brings the local member list up to date. If the
+	// read fails, for example without a quorum, continue with a list that may be outdated.
 	wait := time.Second / 2
 	if rep.hearsLeader() {
 		wait = peercall.Unit(rep.host.ElectionTimeout) / 2
@@ -175,8 +178,8 @@ func (rep *Reporter) Overview(ctx context.Context) (kv.Overview, error) {
 	return o, nil
 }
 
-// collectStatus requests the status of all members. It returns the newest member list that any of them knows, and the status of each
-// member in that list.
+// collectStatus requests the status of all members. It returns the newest member list that any of
+// them knows, and the status of each member in that list.
 func (rep *Reporter) collectStatus(ctx context.Context) (members []kv.Member, results []statusResult) {
 	members = rep.host.Machine.Members()
 	newest := rep.host.Machine.Status().Applied
@@ -235,15 +238,17 @@ func (rep *Reporter) requestStatus(ctx context.Context, m kv.Member) statusResul
 	}
 	result := statusResult{status: response.Status}
 	if response.Status.Now != 0 {
-		// Estimate the offset of the other member's clock. With equal clocks, its timestamp would lie between the sending of the
-		// request and now. The offset is how far the timestamp lies outside this interval.
+		// Estimate the offset of the other member's clock. With equal clocks, its timestamp would
+		// lie between the sending of the request and now. The offset is how far the timestamp lies
+		// outside this interval.
 		theirs := time.UnixMilli(response.Status.Now)
 		result.clock = new(max(0, time.Until(theirs)) + min(0, theirs.Sub(sent)))
 	}
 	return result
 }
 
-// IsSilent reports whether the member m hangs: a request to it gets neither a response nor an error.
+// IsSilent reports whether the member m hangs: a request to it gets neither a response nor an
+// error.
 func (rep *Reporter) IsSilent(ctx context.Context, m kv.Member) bool {
 	return errors.Is(rep.requestStatus(ctx, m).err, peercall.ErrNoResponse)
 }

@@ -1,4 +1,5 @@
-// Package reports describes a member and its cluster: status, statistics, conditions, callers and events.
+// Package reports describes a member and its cluster: status, statistics, conditions, callers and
+// events.
 package reports
 
 import (
@@ -41,36 +42,40 @@ type Host struct {
 
 	Authorize func(context.Context, kv.Right) error
 	Barrier   func(context.Context, kv.ReadLevel) error
-	// Conflict returns the result of the health check "cluster_conflict". This check detects a second cluster with the same name and
-	// secret, but different data.
+	// Conflict returns the result of the health check "cluster_conflict". This check detects a
+	// second cluster with the same name and secret, but different data.
 	Conflict func() kv.Condition
-	// AddStats lets other components of the member add their data to the statistics. AddReport does the same for the status report.
+	// AddStats lets other components of the member add their data to the statistics. AddReport does
+	// the same for the status report.
 	AddStats  func(*kv.Stats)
 	AddReport func(*kv.MemberReport)
 }
 
-// Reporter creates the status, statistics and health reports of a member. It changes no replicated state, and is safe for concurrent
-// use.
+// Reporter creates the status, statistics and health reports of a member. It changes no replicated
+// state, and is safe for concurrent use.
 type Reporter struct {
 	host        Host
 	history     stats.History
 	failures    sync.Map // maps a member ID to a failure
 	emptyStarts sync.Map // maps the ID of a member whose data is lost to an emptyStart
 
-	// These fields supply data for the reports from outside the member. The API server or the embedding program sets them.
+	// These fields supply data for the reports from outside the member. The API server or the
+	// embedding program sets them.
 	serverStats   atomic.Pointer[func() kv.ServerStats]
 	serverCallers atomic.Pointer[func() []kv.CallerUsage]
 	equalSettings atomic.Pointer[map[string]string]
 }
 
-// New returns the Reporter of a member. The caller must run the background loops [Reporter.SampleStats] and [Reporter.ReportStatus].
+// New returns the Reporter of a member. The caller must run the background loops
+// [Reporter.SampleStats] and [Reporter.ReportStatus].
 func New(h Host) *Reporter { return &Reporter{host: h} }
 
-// ReportCallers sets the function that returns the usage statistics for each client of the API server.
+// ReportCallers sets the function that returns the usage statistics for each client of the API
+// server.
 func (rep *Reporter) ReportCallers(source func() []kv.CallerUsage) { rep.serverCallers.Store(&source) }
 
-// ReportSettings adds s to this member's status reports. s contains the member's values for the settings that should be equal on all
-// members.
+// ReportSettings adds s to this member's status reports. s contains the member's values for the
+// settings that should be equal on all members.
 func (rep *Reporter) ReportSettings(s map[string]string) { rep.equalSettings.Store(&s) }
 
 // Status reads only local memory.

@@ -52,8 +52,8 @@ func TestLagCondition(t *testing.T) {
 	}
 }
 
-// TestNewOverview checks how the reports of several members are combined. One report contains an old term, and two
-// members do not respond.
+// TestNewOverview checks how the reports of several members are combined. One report contains an
+// old term, and two members do not respond.
 func TestNewOverview(t *testing.T) {
 	t.Parallel()
 	members := []kv.Member{{ID: 1, Name: "n2"}, {ID: 2, Name: "n1"}, {ID: 3}, {ID: 4, Name: "n0"}}

@@ -27,7 +27,8 @@ func (rep *Reporter) ServerStats() kv.ServerStats {
 	return kv.ServerStats{}
 }
 
-// idleSampleInterval is how often [Reporter.SampleStats] records statistics while the member applies no log entries.
+// idleSampleInterval is how often [Reporter.SampleStats] records statistics while the member
+// applies no log entries.
 const idleSampleInterval = time.Second
 
 // SampleStats periodically records the commit index and the latency of log writes, until ctx ends.

@@ -14,8 +14,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// verdict is the leader's assessment of the other members. It contains the parts of [replica.Peers] that the status and the
-// metrics show.
+// verdict is the leader's assessment of the other members. It contains the parts of [replica.Peers]
+// that the status and the metrics show.
 type verdict struct {
 	Tolerance int                           `json:"tolerance"`
 	Members   map[kv.MemberID]memberVerdict `json:"members"`
@@ -32,7 +32,8 @@ func (v *verdict) works(id kv.MemberID) bool {
 	return known && m.Fault == ""
 }
 
-// verdict returns the leader's assessment of the health of each member. It returns nil unless this member is the leader.
+// verdict returns the leader's assessment of the health of each member. It returns nil unless this
+// member is the leader.
 func (rep *Reporter) verdict() *verdict {
 	s := rep.host.Replica.Status()
 	if s.Role != replica.Leader {
@@ -57,8 +58,8 @@ func (rep *Reporter) verdict() *verdict {
 	return v
 }
 
-// AllWork reports whether this member is the leader and the cluster is healthy: no member has a fault or lacks a connection to
-// another member, and no alarm is raised.
+// AllWork reports whether this member is the leader and the cluster is healthy: no member has a
+// fault or lacks a connection to another member, and no alarm is raised.
 func (rep *Reporter) AllWork() bool {
 	v := rep.verdict()
 	if v == nil || len(rep.host.Machine.Alarms()) > 0 {
@@ -68,7 +69,8 @@ func (rep *Reporter) AllWork() bool {
 	return !slices.ContainsFunc(slices.Collect(maps.Values(v.Members)), hasProblem)
 }
 
-// hearsLeader reports whether another member is the leader and this member has a network connection to it.
+// hearsLeader reports whether another member is the leader and this member has a network connection
+// to it.
 func (rep *Reporter) hearsLeader() bool {
 	leader := rep.host.Replica.Status().Leader
 	return rep.host.Transport != nil &&
@@ -80,13 +82,14 @@ type failure struct {
 	at    time.Time
 }
 
-// RecordFailure records that the member with the given ID has stopped because of an error. cause is the text of that error.
+// RecordFailure records that the member with the given ID has stopped because of an error. cause is
+// the text of that error.
 func (rep *Reporter) RecordFailure(id kv.MemberID, cause string) {
 	rep.failures.Store(id, failure{cause: fmt.Sprintf("%.500s", strings.Join(strings.Fields(cause), " ")), at: time.Now()})
 }
 
-// knownFailures returns the fatal error of each other member that has stopped with one. Members that have restarted since the error are
-// omitted.
+// knownFailures returns the fatal error of each other member that has stopped with one. Members
+// that have restarted since the error are omitted.
 func (rep *Reporter) knownFailures() map[kv.MemberID]string {
 	if rep.host.Transport == nil {
 		return nil
@@ -106,14 +109,14 @@ type emptyStart struct {
 	at   time.Time
 }
 
-// RecordEmptyStart records that a process with an empty data directory has asked to join under the name and the address of the
-// existing member m. This suggests that m has lost its data.
+// RecordEmptyStart records that a process with an empty data directory has asked to join under the
+// name and the address of the existing member m. This suggests that m has lost its data.
 func (rep *Reporter) RecordEmptyStart(m kv.Member) {
 	rep.emptyStarts.Store(m.ID, emptyStart{name: m.Name, at: time.Now()})
 }
 
-// EmptyStarts returns the names of the members that have recently asked to join again with an empty data directory. It looks back for
-// the duration d; see [Reporter.RecordEmptyStart].
+// EmptyStarts returns the names of the members that have recently asked to join again with an empty
+// data directory. It looks back for the duration d; see [Reporter.RecordEmptyStart].
 func (rep *Reporter) EmptyStarts(d time.Duration) (names []string) {
 	for id, stored := range rep.emptyStarts.Range {
 		if start := stored.(emptyStart); time.Since(start.at) < d {
@@ -125,8 +128,9 @@ func (rep *Reporter) EmptyStarts(d time.Duration) (names []string) {
 	return names
 }
 
-// withoutData returns the members that seem to have lost their data. For each of them, a process with an empty data directory
-// has asked to join under the member's name and address, and the member has sent no message since then.
+// withoutData returns the members that seem to have lost their data. For each of them, a process
+// with an empty data directory has asked to join under the member's name and address, and the
+// member has sent no message since then.
 func (rep *Reporter) withoutData() (ids []kv.MemberID) {
 	if rep.host.Transport == nil {
 		return nil

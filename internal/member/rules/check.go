@@ -27,8 +27,8 @@ type Check struct {
 
 // Check validates the writes in all branches of t against the schemas that this member knows.
 //
-// Whether t is rejected is decided later, by the state machine. Only the state machine knows which branch runs, whether the schemas
-// have changed, and whether t repeats an earlier request.
+// Whether t is rejected is decided later, by the state machine. Only the state machine knows which
+// branch runs, whether the schemas have changed, and whether t repeats an earlier request.
 func (h *Host) Check(ctx context.Context, t *kv.Txn) (c Check) {
 	schemas := h.Machine.Schemas()
 	concerned := false
@@ -73,8 +73,9 @@ func (h *Host) Check(ctx context.Context, t *kv.Txn) (c Check) {
 	return c
 }
 
-// Explain adds the details to a schema violation. The state machine reports only which write is invalid, so Explain looks up the full
-// error in c, the transaction's schema check. It returns other errors unchanged.
+// Explain adds the details to a schema violation. The state machine reports only which write is
+// invalid, so Explain looks up the full error in c, the transaction's schema check. It returns
+// other errors unchanged.
 func (h *Host) Explain(c *Check, err error) error {
 	if i, ok := errors.AsType[machine.InvalidWrite](err); ok {
 		h.Rejections.Add(1)
@@ -87,8 +88,8 @@ func violationError(v *kv.Violation) error {
 	return kv.Errorf(kv.InvalidArgument, "%w: %v; nothing was written", kv.ErrSchemaViolation, v)
 }
 
-// judge validates the schemas and the data that a transaction would leave behind. The returned Effect is nil if the transaction fails
-// before the validation, for example for lack of permission.
+// judge validates the schemas and the data that a transaction would leave behind. The returned
+// Effect is nil if the transaction fails before the validation, for example for lack of permission.
 func (h *Host) judge(ctx context.Context, t *kv.Txn, override bool) (*machine.Effect, *kv.Violation, error) {
 	view := h.Machine.ViewAs(h.Caller(ctx))
 	defer view.Close()
@@ -107,8 +108,8 @@ func (h *Host) judge(ctx context.Context, t *kv.Txn, override bool) (*machine.Ef
 			return &e, nil, err
 		}
 	}
-	// Skip the validation of the data if the client has set [kv.Author.OverrideSchema]. New schemas must be valid even then, so they
-	// are checked above.
+	// Skip the validation of the data if the client has set [kv.Author.OverrideSchema]. New schemas
+	// must be valid even then, so they are checked above.
 	if override {
 		return &e, nil, nil
 	}
@@ -125,14 +126,16 @@ func (h *Host) judge(ctx context.Context, t *kv.Txn, override bool) (*machine.Ef
 	return &e, nil, nil
 }
 
-// authorizeStrict checks that a caller who sets [kv.Schema.Strict] may read all keys under the schema's prefix. That option validates
-// the stored values, so the caller could guess them by trying many schemas.
+// authorizeStrict checks that a caller who sets [kv.Schema.Strict] may read all keys under the
+// schema's prefix. That option validates the stored values, so the caller could guess them by
+// trying many schemas.
 func authorizeStrict(view machine.View, s kv.Schema) error {
 	if !s.Strict {
 		return nil
 	}
-	// Require read permission for the prefix, even if this request skips schema validation. The caller could still learn about the
-	// stored values by observing which later writes the schema rejects.
+	// Require read permission for the prefix, even if this request skips schema validation. The
+	// caller could still learn about the stored values by observing which later writes the schema
+	// rejects.
 	if err := authorizePrefix(view, s.Prefix); err != nil {
 		return fmt.Errorf("%w: a strict schema needs the permission to read the prefix %q", err, s.Prefix)
 	}
@@ -145,7 +148,8 @@ func authorizePrefix(view machine.View, prefix string) error {
 
 // mayRead reports whether the caller may read the data that a schema violation names.
 func mayRead(view machine.View, keys []kv.Op, name string) bool {
-	// The name "db" can mean the key "db", the keys under "db/", or both. The caller must be able to read whichever exists.
+	// The name "db" can mean the key "db", the keys under "db/", or both. The caller must be able
+	// to read whichever exists.
 	isKey := slices.ContainsFunc(keys, func(op kv.Op) bool { return string(op.Key) == name })
 	isMap := slices.ContainsFunc(keys, func(op kv.Op) bool { return bytes.HasPrefix(op.Key, []byte(name+"/")) })
 	readsKey := view.AuthorizeRange([]byte(name), nil) == nil
@@ -172,7 +176,8 @@ func (h *Host) compiles(s kv.Schema) error {
 	return nil
 }
 
-// validateAll checks all keys under a schema's prefix together, as if one transaction wrote them; see [kv.Schema.Strict].
+// validateAll checks all keys under a schema's prefix together, as if one transaction wrote them;
+// see [kv.Schema.Strict].
 func (h *Host) validateAll(ctx context.Context, s *machine.Schema, keys []kv.Op) (*kv.Violation, error) {
 	if v := schemakey.CheckLimits(s.Prefix, keys); v != nil || len(keys) == 0 {
 		return v, nil
@@ -180,8 +185,8 @@ func (h *Host) validateAll(ctx context.Context, s *machine.Schema, keys []kv.Op)
 	return h.validate(ctx, s, &kv.Op{Kind: kv.OpTxn, Txn: &kv.Txn{Success: keys}})
 }
 
-// validate checks the operation op against the schema s, which can be nil. If s cannot be compiled, validate returns an error,
-// unless s is a schema that only warns.
+// validate checks the operation op against the schema s, which can be nil. If s cannot be compiled,
+// validate returns an error, unless s is a schema that only warns.
 func (h *Host) validate(ctx context.Context, s *machine.Schema, op *kv.Op) (*kv.Violation, error) {
 	if s == nil || ctx.Err() != nil {
 		return nil, ctx.Err()
@@ -200,7 +205,8 @@ func (h *Host) validate(ctx context.Context, s *machine.Schema, op *kv.Op) (*kv.
 	return nil, kv.Errorf(kv.FailedPrecondition, "cannot check the schema of %q, so nothing was written: %v", s.Prefix, err)
 }
 
-// warn counts a violation of a schema that only warns and does not reject writes. It logs at most one violation per second.
+// warn counts a violation of a schema that only warns and does not reject writes. It logs at most
+// one violation per second.
 func (h *Host) warn(ctx context.Context, v *kv.Violation) {
 	h.Warnings.Add(1)
 	now := time.Now().Unix()

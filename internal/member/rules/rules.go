@@ -17,13 +17,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Host manages the quotas and schemas of key prefixes for one member. It implements [kv.QuotaAdmin] and [kv.SchemaAdmin].
+// Host manages the quotas and schemas of key prefixes for one member. It implements [kv.QuotaAdmin]
+// and [kv.SchemaAdmin].
 type Host struct {
 	Machine *machine.Machine
 	Log     *slog.Logger
 	// Compile is nil in a program without a validator.
 	Compile kv.SchemaCompiler
-	// Barrier waits until this member has applied enough log entries to serve a read with the given consistency.
+	// Barrier waits until this member has applied enough log entries to serve a read with the given
+	// consistency.
 	Barrier   func(context.Context, kv.ReadLevel) error
 	Caller    func(context.Context) *kv.Caller
 	Authorize func(context.Context, kv.Right) error
@@ -35,7 +37,8 @@ type Host struct {
 	loggedAt             atomic.Int64 // the second of the last warning
 }
 
-// hidden returns a function that reports whether the quota or schema of a prefix must be hidden from the caller.
+// hidden returns a function that reports whether the quota or schema of a prefix must be hidden
+// from the caller.
 func (h *Host) hidden(ctx context.Context) (func(prefix string) bool, error) {
 	if err := h.Barrier(ctx, kv.Strong); err != nil {
 		return nil, err
@@ -44,8 +47,8 @@ func (h *Host) hidden(ctx context.Context) (func(prefix string) bool, error) {
 	return subject.HiddenPrefixes()
 }
 
-// admit checks that the caller may change the quota or the schema of a key prefix. The argument "rule" says which of the two, for error
-// messages.
+// admit checks that the caller may change the quota or the schema of a key prefix. The argument
+// "rule" says which of the two, for error messages.
 func (h *Host) admit(ctx context.Context, rule, prefix string) error {
 	if len(prefix) > kv.MaxRulePrefix {
 		return kv.Errorf(kv.InvalidArgument, "the prefix of %s can have at most %d bytes", rule, kv.MaxRulePrefix)
@@ -90,8 +93,9 @@ func (h *Host) changeQuota(ctx context.Context, c *kv.QuotaChange) (kv.Quota, er
 	return *result.(*kv.Quota), nil
 }
 
-// authorizeCount checks that the creator of a quota may read the quota's key prefix. Public metrics can show each quota's usage, so
-// quotas for "a", "ab", and so on would reveal a key name letter by letter.
+// authorizeCount checks that the creator of a quota may read the quota's key prefix. Public metrics
+// can show each quota's usage, so quotas for "a", "ab", and so on would reveal a key name letter by
+// letter.
 func (h *Host) authorizeCount(ctx context.Context, c *kv.QuotaChange) error {
 	removes := c.MaxBytes == nil && c.MaxKeys == nil
 	if removes || strings.HasSuffix(c.Prefix, "/") {
@@ -138,7 +142,8 @@ func (h *Host) SetSchema(ctx context.Context, s kv.Schema) error {
 	if err := cmp.Or(h.admitSchema(ctx, s.Prefix), h.Machine.Schemas().Admit(&s)); err != nil {
 		return err
 	}
-	// Carry the Strict flag over from the old schema. Older clients do not know this flag, and would clear it by accident.
+	// Carry the Strict flag over from the old schema. Older clients do not know this flag, and
+	// would clear it by accident.
 	if old := h.Machine.Schemas().Get(s.Prefix); old != nil && old.Strict && !s.Warn {
 		s.Strict = true
 	}
@@ -178,8 +183,8 @@ func (h *Host) changeSchema(ctx context.Context, s *kv.Schema) error {
 	steps := []*kv.Schema{s}
 	old := h.Machine.Schemas().Get(s.Prefix)
 	if old != nil {
-		// Store the old schema as a key before storing the new one, so that an undo can restore it. Schemas set before feature level 4
-		// were not stored as keys.
+		// Store the old schema as a key before storing the new one, so that an undo can restore it.
+		// Schemas set before feature level 4 were not stored as keys.
 		steps = []*kv.Schema{&old.Schema, s}
 	}
 	for _, step := range steps {

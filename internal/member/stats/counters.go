@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Counters contains statistics of the replica. The goroutines of the replica write it, and all goroutines
-// can read it.
+// Counters contains statistics of the replica. The goroutines of the replica write it, and all
+// goroutines can read it.
 type Counters struct {
 	leader atomic.Uint64 // the last known leader
 

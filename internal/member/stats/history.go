@@ -9,8 +9,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// These constants size the two ring buffers in which a [History] keeps the member's statistics. One holds every sample of the last 6
-// seconds. The other holds one sample per 10 seconds for the last 10 minutes.
+// These constants size the two ring buffers in which a [History] keeps the member's statistics. One
+// holds every sample of the last 6 seconds. The other holds one sample per 10 seconds for the last
+// 10 minutes.
 const (
 	SampleInterval                = 100 * time.Millisecond
 	recentSamples                 = 64
@@ -88,7 +89,8 @@ func (h *History) Uptime(now time.Time) time.Duration {
 	return now.Sub(h.started)
 }
 
-// Commits returns the commit indexes that were recorded during the last 10 minutes, each with its age, oldest first.
+// Commits returns the commit indexes that were recorded during the last 10 minutes, each with its
+// age, oldest first.
 func (h *History) Commits(now time.Time) []CommitSample {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -109,8 +111,9 @@ func (h *History) Commits(now time.Time) []CommitSample {
 	return out
 }
 
-// Delay returns how long the oldest committed entry has waited to be applied, or 0 if all are applied.
-// applied is the last index that the member has applied. commits is the leader's commit history.
+// Delay returns how long the oldest committed entry has waited to be applied, or 0 if all are
+// applied. applied is the last index that the member has applied. commits is the leader's commit
+// history.
 func Delay(commits []CommitSample, applied kv.Index) time.Duration {
 	for _, s := range commits {
 		if s.Index > applied {
@@ -120,8 +123,9 @@ func Delay(commits []CommitSample, applied kv.Index) time.Duration {
 	return 0
 }
 
-// RecentWrites returns the latencies of the log writes in the given number of recent 10-second intervals. The current, incomplete
-// interval counts as one. If the member has not run that long, the result covers all its writes.
+// RecentWrites returns the latencies of the log writes in the given number of recent 10-second
+// intervals. The current, incomplete interval counts as one. If the member has not run that long,
+// the result covers all its writes.
 func (h *History) RecentWrites(writes *kv.DurationRecorder, intervals int) kv.DurationHistogram {
 	all := writes.Load()
 	h.mu.Lock()

@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// TestHistory records half an hour, with one log entry and one log write per sample. The writes take
-// 8 s until two minutes before the end, then 1 ms.
+// TestHistory records half an hour, with one log entry and one log write per sample. The writes
+// take 8 s until two minutes before the end, then 1 ms.
 func TestHistory(t *testing.T) {
 	const samples, fast = 18_000, 1200
 	var h History
@@ -67,7 +67,8 @@ func TestHistory(t *testing.T) {
 	}
 }
 
-// TestRecentWritesAfterStart checks that a member that has run for three seconds returns all writes.
+// TestRecentWritesAfterStart checks that a member that has run for three seconds returns all
+// writes.
 func TestRecentWritesAfterStart(t *testing.T) {
 	var h History
 	var writes kv.DurationRecorder

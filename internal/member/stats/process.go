@@ -19,8 +19,8 @@ func ResidentMemory() int64 {
 	return pages * int64(os.Getpagesize())
 }
 
-// DiskFree returns how many bytes this process can write to the file system of dir, or -1 if that is
-// unknown.
+// DiskFree returns how many bytes this process can write to the file system of dir, or -1 if that
+// is unknown.
 func DiskFree(dir string) int64 {
 	_, free := DiskSpace(dir)
 	return free

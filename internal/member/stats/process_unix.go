@@ -17,7 +17,8 @@ func CPUTime() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// DiskSpace returns the size of the file system of dir and its free space, in bytes, or -1 for both.
+// DiskSpace returns the size of the file system of dir and its free space, in bytes, or -1 for
+// both.
 func DiskSpace(dir string) (size, free int64) {
 	var s unix.Statfs_t
 	if err := unix.Statfs(dir, &s); err != nil {

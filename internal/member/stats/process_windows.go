@@ -9,7 +9,8 @@ import (
 // CPUTime returns -1, because the CPU time is unknown.
 func CPUTime() time.Duration { return -1 }
 
-// DiskSpace returns the size of the file system of dir and its free space, in bytes, or -1 for both.
+// DiskSpace returns the size of the file system of dir and its free space, in bytes, or -1 for
+// both.
 func DiskSpace(dir string) (size, free int64) {
 	path, err := windows.UTF16PtrFromString(dir + `\`) // the name of a network share must end with a backslash
 	if err != nil {

@@ -31,16 +31,18 @@ type MemberHooks interface {
 	// Kill ends the member like a crash of its process: the member does not transfer
 	// leadership or notify other members. Kill returns when the member has ended.
 	Kill() error
-	// ClusterTime returns the time of the clock by which leases expire, in milliseconds. It returns false if this member is not the
-	// leader.
+	// ClusterTime returns the time of the clock by which leases expire, in milliseconds. It returns
+	// false if this member is not the leader.
 	ClusterTime() (ms int64, leads bool)
-	// AdvanceTo moves the clock by which leases expire forward to at least ms. It waits until the new time is committed and everything
-	// due has expired. On a follower, it returns kv.ErrNotLeader.
+	// AdvanceTo moves the clock by which leases expire forward to at least ms. It waits until the
+	// new time is committed and everything due has expired. On a follower, it returns
+	// kv.ErrNotLeader.
 	AdvanceTo(ctx context.Context, ms int64) error
 	// Settled reports whether this member is the leader and no membership change is in progress.
 	// During such a change, decisions need a majority of both the old and the new members.
 	Settled(ctx context.Context) bool
-	// CutLog takes a snapshot, and removes the older snapshots and entries, as a member does when its disk is full.
+	// CutLog takes a snapshot, and removes the older snapshots and entries, as a member does when
+	// its disk is full.
 	CutLog(ctx context.Context) error
 }
 

@@ -5,8 +5,9 @@ import (
 	"sync"
 )
 
-// queue contains the watches that wait for a worker goroutine to deliver their events. Each worker serves many watches, because a new
-// goroutine per watch would spend 15 % of the CPU time on growing its stack.
+// queue contains the watches that wait for a worker goroutine to deliver their events. Each worker
+// serves many watches, because a new goroutine per watch would spend 15 % of the CPU time on
+// growing its stack.
 type queue struct {
 	mu      sync.Mutex
 	waiting []*Watch // workers have already taken the elements before the index first
@@ -15,8 +16,9 @@ type queue struct {
 	paused  []*Watch // see [queue.pause]
 	// deferred contains the callbacks that [Watch.Defer] has scheduled to run later, oldest first.
 	deferred []deferredCall
-	// standby is true if a spare worker goroutine was started and has not begun to work yet. A non-empty queue always has such a
-	// worker, so that a slow client that blocks one worker does not delay other watches.
+	// standby is true if a spare worker goroutine was started and has not begun to work yet. A
+	// non-empty queue always has such a worker, so that a slow client that blocks one worker does
+	// not delay other watches.
 	standby bool
 }
 
@@ -26,8 +28,8 @@ type deferredCall struct {
 	call func()
 }
 
-// maxDeferral limits how long [Watch.Defer] postpones a callback. At most this many watches may deliver their pending events ahead of
-// the callback.
+// maxDeferral limits how long [Watch.Defer] postpones a callback. At most this many watches may
+// deliver their pending events ahead of the callback.
 const maxDeferral = 1024
 
 // maxIdleQueue limits the memory of an empty queue: its slice is released if it has a larger
@@ -62,7 +64,8 @@ func (q *queue) addDeferred(call func()) bool {
 	return n > 0
 }
 
-// startWorker starts a worker goroutine. It does nothing if a new worker is already about to take its first task. q.mu must be held.
+// startWorker starts a worker goroutine. It does nothing if a new worker is already about to take
+// its first task. q.mu must be held.
 func (q *queue) startWorker() {
 	if !q.standby {
 		q.standby = true
@@ -91,14 +94,14 @@ func (q *queue) work() {
 	}
 }
 
-// take returns the next task: a watch to run, or a callback from [Watch.Defer]. Both are nil if the queue is empty. A worker goroutine
-// must pass true in its first call.
+// take returns the next task: a watch to run, or a callback from [Watch.Defer]. Both are nil if the
+// queue is empty. A worker goroutine must pass true in its first call.
 func (q *queue) take(starting bool) (w *Watch, call func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if starting {
-		// This goroutine was the spare (standby) worker, and now begins to work. Clear the flag, so that the queue can start a new
-		// spare worker.
+		// This goroutine was the spare (standby) worker, and now begins to work. Clear the flag, so
+		// that the queue can start a new spare worker.
 		q.standby = false
 	}
 	switch {

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// TestQueueReusesMemory checks that the memory of a queue does not grow while a few watches always wait.
+// TestQueueReusesMemory checks that the memory of a queue does not grow while a few watches always
+// wait.
 func TestQueueReusesMemory(t *testing.T) {
 	q := queue{standby: true} // the queue starts no worker
 	watches := make([]Watch, 5)
@@ -24,7 +25,8 @@ func TestQueueReusesMemory(t *testing.T) {
 	}
 }
 
-// A deferred call must wait for the watches that were in the queue, but for at most maxDeferral of them.
+// A deferred call must wait for the watches that were in the queue, but for at most maxDeferral of
+// them.
 func TestDeferredCallWaitsForEarlierWatches(t *testing.T) {
 	for _, earlier := range []int{1, 10, 3 * maxDeferral} {
 		q := queue{standby: true} // the queue starts no worker

@@ -9,15 +9,16 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// These constants limit how many events and bytes a watch reads from the store at a time. They are low, so that each read finishes
-// quickly and releases its snapshot of the store.
+// These constants limit how many events and bytes a watch reads from the store at a time. They are
+// low, so that each read finishes quickly and releases its snapshot of the store.
 const (
 	maxReadEvents = 1024
 	maxReadBytes  = 1 << 20
 )
 
 const (
-	// unreservedBytes is how many bytes of events a watch may read before it must reserve memory with [kv.WatchRequest.Reserve].
+	// unreservedBytes is how many bytes of events a watch may read before it must reserve memory
+	// with [kv.WatchRequest.Reserve].
 	unreservedBytes = 16 << 10
 	// eventOverhead is the approximate memory in bytes of an event without its keys and values.
 	eventOverhead = 150
@@ -106,15 +107,17 @@ func (w *Watch) read(r revisions) (more bool, err error) {
 	return true, nil
 }
 
-// OrderedHandler is a [kv.WatchHandler] that orders events across several watches. A watch may therefore have to wait until
-// other watches have delivered earlier revisions.
+// OrderedHandler is a [kv.WatchHandler] that orders events across several watches. A watch may
+// therefore have to wait until other watches have delivered earlier revisions.
 type OrderedHandler interface {
-	// Admit blocks until it is the calling watch's turn to deliver events of the revisions [from, to]. It returns the highest of these
-	// revisions that the watch may deliver now. The watch must already have delivered all its earlier events.
+	// Admit blocks until it is the calling watch's turn to deliver events of the revisions [from,
+	// to]. It returns the highest of these revisions that the watch may deliver now. The watch must
+	// already have delivered all its earlier events.
 	Admit(from, to kv.Revision) kv.Revision
 }
 
-// deliverNext passes the next events to the handler. It returns the number of events and the last revision that it has read.
+// deliverNext passes the next events to the handler. It returns the number of events and the last
+// revision that it has read.
 func (w *Watch) deliverNext(r revisions) (events int, last kv.Revision, more bool, err error) {
 	limit := readLimit{last: r.to, reserved: math.MaxInt64}
 	if w.req.Reserve != nil {
@@ -127,7 +130,8 @@ func (w *Watch) deliverNext(r revisions) (events int, last kv.Revision, more boo
 	if h, ok := w.handler.(OrderedHandler); ok { // before the reservation, because the other watches may need this memory
 		r = r.upTo(h.Admit(r.from, r.to))
 	}
-	// The events are so large that deliverRead has only measured them. Reserve memory for them, and then read them again.
+	// The events are so large that deliverRead has only measured them. Reserve memory for them, and
+	// then read them again.
 	release, err := w.req.Reserve(w.ctx, limit.memory())
 	if err != nil {
 		return 0, 0, false, err
@@ -138,8 +142,8 @@ func (w *Watch) deliverNext(r revisions) (events int, last kv.Revision, more boo
 	return events, limit.last, more, err
 }
 
-// deliverRead reads the events of the revisions r, and passes them to the watch's handler. It does not deliver them if they need more
-// memory than was reserved for this read.
+// deliverRead reads the events of the revisions r, and passes them to the watch's handler. It does
+// not deliver them if they need more memory than was reserved for this read.
 func (w *Watch) deliverRead(r revisions, limit *readLimit) (events int, more bool, err error) {
 	if h, ok := w.handler.(kv.SharedWatchHandler); ok {
 		return w.deliverShared(h, r, limit)
@@ -156,8 +160,8 @@ type readLimit struct {
 	rev          kv.Revision // revision of the last event
 }
 
-// admit counts a watch event of the given size towards the limits of one read. skip is true if the caller must not copy the event.
-// more is false if the caller must stop reading.
+// admit counts a watch event of the given size towards the limits of one read. skip is true if the
+// caller must not copy the event. more is false if the caller must stop reading.
 func (l *readLimit) admit(rev kv.Revision, bytes int) (skip, more bool) {
 	isFull := l.events >= maxReadEvents || l.size >= maxReadBytes
 	if isFull && rev != l.rev {
@@ -177,8 +181,8 @@ func (l *readLimit) exceeded() bool { return l.memory() > l.reserved }
 // eventLists contains slices for deliverShared, so that a wake-up of a watch allocates no slice.
 var eventLists = sync.Pool{New: func() any { return new([]*kv.SharedEvent) }}
 
-// deliverShared reads the watch's events in the revisions r, and passes them all to h.TakeEvents in one call. Other watches can share
-// the same copies of these events.
+// deliverShared reads the watch's events in the revisions r, and passes them all to h.TakeEvents in
+// one call. Other watches can share the same copies of these events.
 func (w *Watch) deliverShared(h kv.SharedWatchHandler, r revisions, limit *readLimit) (events int, more bool, err error) {
 	list := eventLists.Get().(*[]*kv.SharedEvent)
 	defer func() {
@@ -210,8 +214,8 @@ func (w *Watch) readShared(list *[]*kv.SharedEvent, r revisions, limit *readLimi
 	})
 }
 
-// deliverBatches reads the changes of the revisions r, and passes them to the watch's handler in one batch per revision. It returns the
-// number of delivered events.
+// deliverBatches reads the changes of the revisions r, and passes them to the watch's handler in
+// one batch per revision. It returns the number of delivered events.
 func (w *Watch) deliverBatches(r revisions, limit *readLimit) (events int, more bool, err error) {
 	var buf [1]kv.WatchBatch // usually sufficient
 	batches, err := w.readBatches(buf[:0], r, limit)

@@ -10,7 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// TestReserve checks that memory is reserved while many events are delivered, and that no event is lost or repeated.
+// TestReserve checks that memory is reserved while many events are delivered, and that no event is
+// lost or repeated.
 func TestReserve(t *testing.T) {
 	t.Parallel()
 	m := newTestMember(t)

@@ -15,12 +15,14 @@ import (
 
 // Member is the member that serves the watches.
 type Member interface {
-	// AdmitWatch validates and authorizes a watch request. It returns the client's identity, or nil if the client may read all keys.
+	// AdmitWatch validates and authorizes a watch request. It returns the client's identity, or nil
+	// if the client may read all keys.
 	//
-	// If the request has no start revision, AdmitWatch first waits until all acknowledged writes are applied.
+	// If the request has no start revision, AdmitWatch first waits until all acknowledged writes
+	// are applied.
 	AdmitWatch(ctx context.Context, r *kv.WatchRequest) (*kv.Caller, error)
-	// Stopped returns a channel that is closed when the member stops serving requests. StopReason returns the
-	// reason.
+	// Stopped returns a channel that is closed when the member stops serving requests. StopReason
+	// returns the reason.
 	Stopped() <-chan struct{}
 	StopReason() error
 }
@@ -35,7 +37,8 @@ type Set struct {
 
 	mu   sync.Mutex
 	open []*Watch
-	// unread lists the watches that are currently reading events. It is a slice, because a map would add 4 % to the CPU time per event.
+	// unread lists the watches that are currently reading events. It is a slice, because a map
+	// would add 4 % to the CPU time per event.
 	unread []unreadEvents
 }
 
@@ -87,8 +90,9 @@ func (s *Set) Wake() {
 	}
 }
 
-// Run wakes all watches whenever access rights change or a snapshot replaces the state, until ctx ends. It does not notice when the
-// member stops serving requests; the member then calls [Set.Wake] itself.
+// Run wakes all watches whenever access rights change or a snapshot replaces the state, until ctx
+// ends. It does not notice when the member stops serving requests; the member then calls [Set.Wake]
+// itself.
 func (s *Set) Run(ctx context.Context) error {
 	for {
 		rights := s.state.AuthChanged()
@@ -113,7 +117,8 @@ func (s *Set) setUnread(w *Watch, from kv.Revision) {
 	s.unread[w.unreadPosition-1].from = from
 }
 
-// clearUnread records that the watch w has finished reading events. Call it once, after one or more calls of setUnread.
+// clearUnread records that the watch w has finished reading events. Call it once, after one or more
+// calls of setUnread.
 func (s *Set) clearUnread(w *Watch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -127,7 +132,8 @@ func (s *Set) clearUnread(w *Watch) {
 	s.unread = s.unread[:end]
 }
 
-// OldestUnread returns the oldest revision that an open watch still has to read, or 0 if there is none.
+// OldestUnread returns the oldest revision that an open watch still has to read, or 0 if there is
+// none.
 func (s *Set) OldestUnread() (oldest kv.Revision) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -151,7 +157,8 @@ func (s *Set) Stats() kv.WatchStats {
 	return out
 }
 
-// Parked returns the number of open watches, and how many of them are parked: they are idle, and no goroutine runs them. Tests use it.
+// Parked returns the number of open watches, and how many of them are parked: they are idle, and no
+// goroutine runs them. Tests use it.
 func (s *Set) Parked() (open, idle int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -163,7 +170,8 @@ func (s *Set) Parked() (open, idle int) {
 	return len(s.open), idle
 }
 
-// Lag describes a watch that has fallen behind. Lag.From is the first revision that it has not delivered.
+// Lag describes a watch that has fallen behind. Lag.From is the first revision that it has not
+// delivered.
 type Lag struct {
 	From      kv.Revision
 	Revisions int64

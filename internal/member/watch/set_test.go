@@ -7,7 +7,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Watches start and end their reads in any order. OldestUnread must always return the lowest revision among them.
+// Watches start and end their reads in any order. OldestUnread must always return the lowest
+// revision among them.
 func TestOldestUnreadOfManyWatches(t *testing.T) {
 	var s Set
 	watches, reading := make([]Watch, 8), map[*Watch]kv.Revision{}

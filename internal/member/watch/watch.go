@@ -1,5 +1,6 @@
-// Package watch serves the watches of a member. Each watch reads its events from the store's revision history, and then sleeps until a
-// watched key changes. A slow client does not keep old revisions in memory.
+// Package watch serves the watches of a member. Each watch reads its events from the store's
+// revision history, and then sleeps until a watched key changes. A slow client does not keep old
+// revisions in memory.
 package watch
 
 import (
@@ -17,9 +18,11 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// Watch is an open watch on a key range. An idle watch can be "parked": it then has no goroutine until the next event.
+// Watch is an open watch on a key range. An idle watch can be "parked": it then has no goroutine
+// until the next event.
 //
-// Keep a Watch small, and in a single allocation. A server can have very many watches, and the garbage collector scans them all.
+// Keep a Watch small, and in a single allocation. A server can have very many watches, and the
+// garbage collector scans them all.
 type Watch struct {
 	// Set when the watch is created, then read only.
 	set     *Set
@@ -30,8 +33,9 @@ type Watch struct {
 
 	state             atomic.Int32 // running, woken or parked
 	progressRequested atomic.Bool
-	// These fields allow removing this watch from its [Set] without a search. The first is its index in Set.open. The second is its
-	// index in Set.unread plus 1, or 0 if it is not in that slice. Set.mu guards both.
+	// These fields allow removing this watch from its [Set] without a search. The first is its
+	// index in Set.open. The second is its index in Set.unread plus 1, or 0 if it is not in that
+	// slice. Set.mu guards both.
 	position, unreadPosition int32
 
 	// Owned by the goroutine that runs the watch.
@@ -71,8 +75,8 @@ const (
 // caller must not access the watch, because another goroutine may already run it.
 var errParked = errors.New("watch is parked")
 
-// Events returns the events of a watch as an iterator. The watch runs on the caller's goroutine. The iterator
-// yields no error when ctx ends.
+// Events returns the events of a watch as an iterator. The watch runs on the caller's goroutine.
+// The iterator yields no error when ctx ends.
 func (s *Set) Events(ctx context.Context, r kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
 	return func(yield func(kv.WatchBatch, error) bool) {
 		w := &Watch{set: s, ctx: ctx, req: r, handler: kv.WatchHandlerFunc(yield), wake: make(chan struct{}, 1)}
@@ -89,8 +93,8 @@ func (s *Set) New(ctx context.Context, r kv.WatchRequest, h kv.WatchHandler) *Wa
 	return w
 }
 
-// Wake makes the watch look for new events. It does not block, because it is called by the goroutine that
-// applies entries.
+// Wake makes the watch look for new events. It does not block, because it is called by the
+// goroutine that applies entries.
 func (w *Watch) Wake() {
 	if w.wake == nil {
 		previous := w.state.Swap(woken)
@@ -111,8 +115,8 @@ func (w *Watch) AskProgress() (first bool) {
 	return first
 }
 
-// Defer calls f after the other watches that are waiting to deliver events have run, so that the events can be sent together. At most
-// maxDeferral watches run first. f may block.
+// Defer calls f after the other watches that are waiting to deliver events have run, so that the
+// events can be sent together. At most maxDeferral watches run first. f may block.
 //
 // If no watch is waiting, Defer returns false and never calls f.
 func (w *Watch) Defer(f func()) bool { return w.set.woken.addDeferred(f) }
@@ -146,8 +150,8 @@ func (w *Watch) deliver() (err error) {
 	return w.follow()
 }
 
-// start registers the watch. It delivers an empty first batch, and then the past events from the start revision on. It returns
-// more=false if the receiver of the events has stopped the watch.
+// start registers the watch. It delivers an empty first batch, and then the past events from the
+// start revision on. It returns more=false if the receiver of the events has stopped the watch.
 func (w *Watch) start() (more bool, err error) {
 	rev, compacted := w.register()
 	w.set.add(w)
@@ -179,8 +183,8 @@ func (w *Watch) close() {
 	w.report(observe.WatchCancelled, 0, 0)
 }
 
-// register subscribes the watch to future changes of its keys. It returns the store's current revision and compaction revision. Changes
-// up to the current revision might not wake the watch.
+// register subscribes the watch to future changes of its keys. It returns the store's current
+// revision and compaction revision. Changes up to the current revision might not wake the watch.
 func (w *Watch) register() (rev, compacted kv.Revision) {
 	w.signals.replaced = w.set.state.Watch(&w.watcher, &w.req, w)
 	view := w.set.state.View()
@@ -206,13 +210,13 @@ func (w *Watch) checkRights() error {
 	return view.AuthorizeWatch(&w.req)
 }
 
-// follow waits for new events and passes them to the watch's [kv.WatchHandler]. It returns nil when that handler asks to stop the
-// watch.
+// follow waits for new events and passes them to the watch's [kv.WatchHandler]. It returns nil when
+// that handler asks to stop the watch.
 func (w *Watch) follow() error {
 	progress := false
 	for {
-		// Mark the watch as running before it reads events. An event that arrives during the read then wakes the watch again, and is
-		// not missed.
+		// Mark the watch as running before it reads events. An event that arrives during the read
+		// then wakes the watch again, and is not missed.
 		w.state.Store(running)
 		switch {
 		case w.ctx.Err() != nil:
@@ -247,10 +251,11 @@ func (w *Watch) follow() error {
 	}
 }
 
-// skipUnchanged moves w.next past the revisions that did not change the watched keys, so that the watch does not fail if a new snapshot
-// lacks them.
+// skipUnchanged moves w.next past the revisions that did not change the watched keys, so that the
+// watch does not fail if a new snapshot lacks them.
 //
-// It also clears the watch's list of undelivered revisions. The caller must therefore read every revision from w.next on.
+// It also clears the watch's list of undelivered revisions. The caller must therefore read every
+// revision from w.next on.
 func (w *Watch) skipUnchanged() {
 	next := w.watcher.NotifiedRevision() + 1
 	undelivered, _ := w.watcher.TakeRevisions(nil)
@@ -260,8 +265,8 @@ func (w *Watch) skipUnchanged() {
 	w.next = max(w.next, next)
 }
 
-// isClosed reports whether c is closed, without taking the channel's internal lock. A select on several channels would take that lock,
-// and all watches would contend for it.
+// isClosed reports whether c is closed, without taking the channel's internal lock. A select on
+// several channels would take that lock, and all watches would contend for it.
 func isClosed(c <-chan struct{}) bool {
 	select {
 	case <-c:
@@ -271,17 +276,19 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// wait waits for new events, and reports whether the client has asked for a progress notification. If it returns errParked, the caller
-// must stop running the watch.
+// wait waits for new events, and reports whether the client has asked for a progress notification.
+// If it returns errParked, the caller must stop running the watch.
 func (w *Watch) wait() (progress bool, err error) {
-	// A watch without a wake channel has no goroutine of its own. It returns errParked instead of blocking.
+	// A watch without a wake channel has no goroutine of its own. It returns errParked instead of
+	// blocking.
 	if w.wake == nil {
-		// If the watched keys change rapidly, pause the watch, so that its next response combines several revisions.
+		// If the watched keys change rapidly, pause the watch, so that its next response combines
+		// several revisions.
 		if w.pace.busy {
 			isPaused := w.set.woken.pause(w)
 			if isPaused {
-				// Release the goroutine, but leave w.state unchanged, so that [Watch.Wake] cannot resume the watch before its pause
-				// ends.
+				// Release the goroutine, but leave w.state unchanged, so that [Watch.Wake] cannot
+				// resume the watch before its pause ends.
 				return false, errParked
 			}
 		}
@@ -311,8 +318,8 @@ func (w *Watch) takeProgressRequest() bool {
 
 // deliverNew delivers new events, then a progress notification if one is requested or due.
 func (w *Watch) deliverNew(progress bool) (more bool, err error) {
-	// Get the revision for the progress notification before delivering events. This ensures that the client has all events up to that
-	// revision first.
+	// Get the revision for the progress notification before delivering events. This ensures that
+	// the client has all events up to that revision first.
 	rev := w.watcher.NotifiedRevision()
 	if more, err := w.readChanged(); !more || err != nil {
 		return more, err
@@ -324,7 +331,8 @@ func (w *Watch) deliverNew(progress bool) (more bool, err error) {
 	return w.take(kv.WatchBatch{Revision: w.reported}), nil
 }
 
-// isProgressDue reports whether the watch has delivered nothing for its interval of progress notifications.
+// isProgressDue reports whether the watch has delivered nothing for its interval of progress
+// notifications.
 func (w *Watch) isProgressDue() bool {
 	t := w.signals.idle
 	return t != nil && time.Since(t.since) >= w.req.Progress
@@ -343,8 +351,8 @@ func (w *Watch) restartIdleTimer() {
 	}
 }
 
-// report reports to observers that the watch has delivered events. lag is the number of revisions that the
-// watch still has to read.
+// report reports to observers that the watch has delivered events. lag is the number of revisions
+// that the watch still has to read.
 func (w *Watch) report(kind observe.WatchKind, events int, lag kv.Revision) {
 	if f := w.set.events.Load().Watch; f != nil {
 		f(observe.Watch{Kind: kind, Streams: int(w.set.state.WatcherCount()), Events: events, Revision: int64(w.reported), Lag: int64(lag)})

@@ -59,7 +59,8 @@ func (m *testMember) put(keys ...string) kv.Revision {
 	return m.state.Status().Revision
 }
 
-// waitParked waits until this number of watches is open and all of them are parked: they use no goroutine.
+// waitParked waits until this number of watches is open and all of them are parked: they use no
+// goroutine.
 func (m *testMember) waitParked(want int) {
 	m.t.Helper()
 	for deadline := time.Now().Add(time.Minute); ; runtime.Gosched() {
@@ -73,8 +74,8 @@ func (m *testMember) waitParked(want int) {
 	}
 }
 
-// testHandler is the handler of a watch. It reports an error if calls overlap, or if a call follows the call that
-// ends the watch.
+// testHandler is the handler of a watch. It reports an error if calls overlap, or if a call follows
+// the call that ends the watch.
 type testHandler struct {
 	*Watch
 	t       *testing.T
@@ -130,8 +131,8 @@ func (h *testHandler) checkCanceled() {
 	}
 }
 
-// TestProgressRequestWhileParking requests the next progress notification while another goroutine handles the last
-// one and the watch is about to park. No request may be lost.
+// TestProgressRequestWhileParking requests the next progress notification while another goroutine
+// handles the last one and the watch is about to park. No request may be lost.
 func TestProgressRequestWhileParking(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -163,8 +164,9 @@ func TestProgressRequestWhileParking(t *testing.T) {
 	m.waitParked(0)
 }
 
-// TestParkedWatchesReceiveAllEvents writes keys while watches of single keys and of a range park and wake up, also
-// without a new event. Each watch must receive every revision of its range once and in order.
+// TestParkedWatchesReceiveAllEvents writes keys while watches of single keys and of a range park
+// and wake up, also without a new event. Each watch must receive every revision of its range once
+// and in order.
 func TestParkedWatchesReceiveAllEvents(t *testing.T) {
 	t.Parallel()
 	const keys, entries = 5, 2000 // each entry writes each key
@@ -213,7 +215,8 @@ func TestParkedWatchesReceiveAllEvents(t *testing.T) {
 	}
 }
 
-// TestParkedWatchProgress checks that a parked watch without events receives periodic progress notifications.
+// TestParkedWatchProgress checks that a parked watch without events receives periodic progress
+// notifications.
 func TestParkedWatchProgress(t *testing.T) {
 	t.Parallel()
 	m := newTestMember(t)
@@ -231,8 +234,8 @@ func TestParkedWatchProgress(t *testing.T) {
 	h.checkCanceled()
 }
 
-// TestParkedWatchAfterSnapshot checks that a parked watch receives all events although snapshots replace the state
-// of the member.
+// TestParkedWatchAfterSnapshot checks that a parked watch receives all events although snapshots
+// replace the state of the member.
 func TestParkedWatchAfterSnapshot(t *testing.T) {
 	t.Parallel()
 	m := newTestMember(t)
@@ -286,8 +289,9 @@ func (h sharedHandler) TakeEvents(events []*kv.SharedEvent) bool {
 	return true
 }
 
-// TestSharedEvents checks that watches with different ranges receive the same copy of an event, that a watch that is
-// behind receives several revisions in one call, and that an event with a previous value is a separate copy.
+// TestSharedEvents checks that watches with different ranges receive the same copy of an event,
+// that a watch that is behind receives several revisions in one call, and that an event with a
+// previous value is a separate copy.
 func TestSharedEvents(t *testing.T) {
 	t.Parallel()
 	m := newTestMember(t)

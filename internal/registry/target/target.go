@@ -13,14 +13,16 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// metadata lists addresses of cloud metadata services, to which health checks must not connect. They belong to Alibaba, Azure, Oracle
-// (two addresses), Amazon and Google. Link-local addresses are blocked separately.
+// metadata lists addresses of cloud metadata services, to which health checks must not connect.
+// They belong to Alibaba, Azure, Oracle (two addresses), Amazon and Google. Link-local addresses
+// are blocked separately.
 var metadata = []string{
 	"100.100.100.200", "168.63.129.16", "192.0.0.192", "fd00:c1::a9fe:a9fe", "fd00:ec2::254", "fd00:ec2::23", "fd20:ce::254",
 }
 
-// Normalize returns the address that a connection to addr reaches. It removes the zone, and converts
-// IPv6 addresses that contain an IPv4 address: IPv4-mapped addresses, and NAT64 addresses (RFC 6052).
+// Normalize returns the address that a connection to addr reaches. It removes the zone, and
+// converts IPv6 addresses that contain an IPv4 address: IPv4-mapped addresses, and NAT64 addresses
+// (RFC 6052).
 func Normalize(addr netip.Addr) netip.Addr {
 	addr = addr.Unmap().WithZone("")
 	if b := addr.As16(); addr.Is6() && [12]byte(b[:12]) == [12]byte{0, 0x64, 0xff, 0x9b} {
@@ -45,7 +47,8 @@ func CheckAddr(addr netip.Addr) error {
 	return fmt.Errorf("%s is %s, and health checks must not connect to it", addr, kind)
 }
 
-// Host contains the addresses of the machine of a member, and the ports on which the member listens.
+// Host contains the addresses of the machine of a member, and the ports on which the member
+// listens.
 type Host struct {
 	// Addrs contains IP addresses and host names.
 	Addrs []string `json:"addresses"`
@@ -105,10 +108,11 @@ func normalizeHost(host string) string {
 	return addr.String()
 }
 
-// CheckPort keeps health checks from connecting to cluster members. It returns an error if a member listens on host:port. The host is
-// an IP address or a name.
+// CheckPort keeps health checks from connecting to cluster members. It returns an error if a member
+// listens on host:port. The host is an IP address or a name.
 //
-// For a loopback address, the ports of all members are rejected, because any member may run the health check.
+// For a loopback address, the ports of all members are rejected, because any member may run the
+// health check.
 func CheckPort(members []Host, host string, port uint16) error {
 	name := normalizeHost(host)
 	for _, m := range members {

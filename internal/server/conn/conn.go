@@ -1,5 +1,6 @@
 // Package conn accepts the client connections of a server. It does the TLS handshake, detects
-// whether a client uses gRPC or HTTP/1, and reports the traffic of each connection to package limits.
+// whether a client uses gRPC or HTTP/1, and reports the traffic of each connection to package
+// limits.
 package conn
 
 import (
@@ -28,8 +29,8 @@ type conn struct {
 	serving   Serving
 	account   *limits.Account
 	closeOnce sync.Once
-	// traffic and parser are set only for gRPC connections. They need no lock, because they are set before other goroutines use the
-	// connection.
+	// traffic and parser are set only for gRPC connections. They need no lock, because they are set
+	// before other goroutines use the connection.
 	traffic *traffic
 	parser  *grpcwire.Parser
 }
@@ -74,8 +75,8 @@ func (c *conn) Close() error {
 
 func (c *conn) LocalAddr() net.Addr { return localAddr{c.Conn.LocalAddr(), c} }
 
-// localAddr is the local address of a client connection, with a pointer to that connection. It lets request handlers, which receive only
-// the addresses, find the connection; see [gate.ConnOf].
+// localAddr is the local address of a client connection, with a pointer to that connection. It lets
+// request handlers, which receive only the addresses, find the connection; see [gate.ConnOf].
 type localAddr struct {
 	net.Addr
 	conn *conn
@@ -99,9 +100,10 @@ func TrackHTTP(raw net.Conn, state http.ConnState) {
 	}
 }
 
-// Describe returns the TLS state of the connection of r, or nil without TLS. It also returns the protocols and pages that the
-// listener of this connection serves. Use it instead of [http.Request.TLS], which is unset because the TLS handshake ends before
-// net/http receives the connection.
+// Describe returns the TLS state of the connection of r, or nil without TLS. It also returns the
+// protocols and pages that the listener of this connection serves. Use it instead of
+// [http.Request.TLS], which is unset because the TLS handshake ends before net/http receives the
+// connection.
 func Describe(r *http.Request) (*tls.ConnectionState, Serving) {
 	if a, ok := r.Context().Value(http.LocalAddrContextKey).(localAddr); ok {
 		return a.conn.tls, a.conn.serving

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
-// Credentials are gRPC transport credentials that perform no handshake. They give gRPC the result of the TLS handshake that the [Splitter]
-// has already completed.
+// Credentials are gRPC transport credentials that perform no handshake. They give gRPC the result
+// of the TLS handshake that the [Splitter] has already completed.
 type Credentials struct{}
 
 // ServerHandshake returns the TLS state of c. The handshake is already complete.

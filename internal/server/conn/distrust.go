@@ -7,25 +7,28 @@ import (
 	"time"
 )
 
-// retryTime is how long a client has to retry a TLS handshake that it has aborted. If the retry succeeds in time, the aborted handshake
-// is not reported.
+// retryTime is how long a client has to retry a TLS handshake that it has aborted. If the retry
+// succeeds in time, the aborted handshake is not reported.
 const retryTime = time.Second
 
-// distrust tracks TLS handshakes that clients have aborted, so that 'concord doctor' reports them only if no retry succeeds. Browsers
-// routinely abort and retry when the user has accepted an untrusted certificate.
+// distrust tracks TLS handshakes that clients have aborted, so that 'concord doctor' reports them
+// only if no retry succeeds. Browsers routinely abort and retry when the user has accepted an
+// untrusted certificate.
 type distrust struct {
 	mu      sync.Mutex
 	retries map[string]*bool // by IP address: whether a handshake has succeeded after the aborted one
 }
 
-// isAlertOfClient reports whether the client has aborted the handshake. Package tls has no type for this error.
+// isAlertOfClient reports whether the client has aborted the handshake. Package tls has no type for
+// this error.
 func isAlertOfClient(err error) bool {
 	op, ok := errors.AsType[*net.OpError](err)
 	return ok && op.Op == "remote error"
 }
 
-// recordUnlessRetried calls record() to report an aborted TLS handshake, after waiting retryTime in the background. If the same host
-// completes a handshake meanwhile, the abort was harmless and is not reported.
+// recordUnlessRetried calls record() to report an aborted TLS handshake, after waiting retryTime in
+// the background. If the same host completes a handshake meanwhile, the abort was harmless and is
+// not reported.
 func (d *distrust) recordUnlessRetried(remote net.Addr, record func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

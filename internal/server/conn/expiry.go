@@ -9,8 +9,8 @@ import (
 	"github.com/concord-kv/concord/internal/setup/certs"
 )
 
-// Certificates returns the server certificate chains that cfg and the listeners present by default, and the earliest time at which one of
-// the leaf certificates expires.
+// Certificates returns the server certificate chains that cfg and the listeners present by default,
+// and the earliest time at which one of the leaf certificates expires.
 func Certificates(cfg *tls.Config, listeners []net.Listener) (all []*x509.Certificate, expiry time.Time) {
 	add := func(cfg *tls.Config) {
 		chain := certs.ChainOf(defaultCertificate(cfg))

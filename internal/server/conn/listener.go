@@ -9,7 +9,8 @@ import (
 // Serving selects the protocols and pages that a listener serves.
 type Serving uint8
 
-// These constants select what a listener serves. Package server exports and documents them under the same names.
+// These constants select what a listener serves. Package server exports and documents them under
+// the same names.
 const (
 	Everything Serving = iota
 	OnlyGRPC
@@ -25,8 +26,8 @@ type listener struct {
 	plain bool
 }
 
-// NewListener attaches a TLS configuration to the listener l; cfg may be nil. If the last argument is true, clients can also connect
-// without TLS.
+// NewListener attaches a TLS configuration to the listener l; cfg may be nil. If the last argument
+// is true, clients can also connect without TLS.
 func NewListener(l net.Listener, cfg *tls.Config, what Serving, plain bool) net.Listener {
 	return &listener{l, WithProtocols(cfg, what), what, plain}
 }
@@ -40,8 +41,8 @@ func Unwrap(l net.Listener, fallback *tls.Config) (net.Listener, *tls.Config) {
 	return l, fallback
 }
 
-// WithProtocols returns a copy of cfg with the ALPN protocols that the listener needs: HTTP/2 for gRPC, HTTP/1.1 for the rest. It
-// returns nil if cfg is nil.
+// WithProtocols returns a copy of cfg with the ALPN protocols that the listener needs: HTTP/2 for
+// gRPC, HTTP/1.1 for the rest. It returns nil if cfg is nil.
 func WithProtocols(cfg *tls.Config, what Serving) *tls.Config {
 	if cfg == nil {
 		return nil

@@ -19,8 +19,8 @@ func newConnQueue(addr net.Addr) *connQueue {
 	return &connQueue{addr: addr, conns: make(chan net.Conn), done: make(chan struct{})}
 }
 
-// put hands the connection c to a caller of Accept, and blocks until one takes it. It returns an error if the queue is closed or ctx
-// ends first.
+// put hands the connection c to a caller of Accept, and blocks until one takes it. It returns an
+// error if the queue is closed or ctx ends first.
 func (q *connQueue) put(ctx context.Context, c *conn) error {
 	if err := c.SetDeadline(time.Time{}); err != nil {
 		return err

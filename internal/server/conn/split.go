@@ -21,7 +21,8 @@ import (
 
 // Config configures a Splitter. Only TLS may be nil.
 type Config struct {
-	// TLS is the default TLS configuration; see [WithProtocols]. A listener from [NewListener] uses its own configuration instead.
+	// TLS is the default TLS configuration; see [WithProtocols]. A listener from [NewListener] uses
+	// its own configuration instead.
 	TLS *tls.Config
 	// Handshake is the timeout for the TLS handshake and the first bytes of a connection.
 	Handshake time.Duration
@@ -49,10 +50,12 @@ func NewSplitter(cfg Config, addr net.Addr) *Splitter {
 	return &Splitter{cfg: cfg, grpc: newConnQueue(addr), http: newConnQueue(addr)}
 }
 
-// GRPC returns the listener for gRPC connections. Their TLS handshake is already done, so the gRPC server must use [Credentials].
+// GRPC returns the listener for gRPC connections. Their TLS handshake is already done, so the gRPC
+// server must use [Credentials].
 func (s *Splitter) GRPC() net.Listener { return s.grpc }
 
-// HTTP returns the listener for the HTTP server. That server must use [TrackHTTP] as its ConnState hook.
+// HTTP returns the listener for the HTTP server. That server must use [TrackHTTP] as its ConnState
+// hook.
 func (s *Splitter) HTTP() net.Listener { return s.http }
 
 // Traffic returns the number of bytes of all gRPC connections, without the overhead of TLS.
@@ -60,7 +63,8 @@ func (s *Splitter) Traffic() (received, sent uint64) {
 	return s.traffic.received.Load(), s.traffic.sent.Load()
 }
 
-// Accept accepts connections from l. To stop it, cancel ctx and then close l. It returns an error if l fails before ctx has ended.
+// Accept accepts connections from l. To stop it, cancel ctx and then close l. It returns an error
+// if l fails before ctx has ended.
 func (s *Splitter) Accept(ctx context.Context, l net.Listener) error {
 	own, ok := l.(*listener)
 	if !ok {
@@ -82,7 +86,8 @@ func (s *Splitter) Accept(ctx context.Context, l net.Listener) error {
 			s.admit(ctx, raw, own)
 			s.cfg.Limits.WaitForClosing(ctx)
 		case errors.As(err, &temporary) && temporary.Temporary():
-			// The process probably has no free file descriptors. Retry after a pause, as net/http does.
+			// The process probably has no free file descriptors. Retry after a pause, as net/http
+			// does.
 			pause = backoff.Next(pause, 5*time.Millisecond, time.Second)
 			s.cfg.Logger.Warn("cannot accept a connection", "err", err, "retry", pause)
 			retry.Sleep(ctx, pause)
@@ -113,12 +118,13 @@ func (s *Splitter) admit(ctx context.Context, raw net.Conn, from *listener) {
 
 func isTLSError(err error) bool { return strings.Contains(err.Error(), "tls: ") }
 
-// After a failed TLS handshake, the server reads and discards at most alertBytes bytes from the client, for at most alertTime. See
-// waitForAlert for the reason.
+// After a failed TLS handshake, the server reads and discards at most alertBytes bytes from the
+// client, for at most alertTime. See waitForAlert for the reason.
 const alertBytes, alertTime = 64 << 10, time.Second / 2
 
-// waitForAlert waits until the client has read the TLS alert and has closed the connection. If the server closed the
-// connection first, the next write of the client would fail, and the client would not read the reason.
+// waitForAlert waits until the client has read the TLS alert and has closed the connection. If the
+// server closed the connection first, the next write of the client would fail, and the client would
+// not read the reason.
 func waitForAlert(ctx context.Context, raw net.Conn) {
 	if c, ok := raw.(interface{ CloseWrite() error }); ok {
 		_ = c.CloseWrite() // after an error, the read below fails too
@@ -217,6 +223,6 @@ func (c *replayConn) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// Wait blocks until each accepted connection is closed, or passed to the gRPC or HTTP server. Before calling it, cancel the
-// context of Accept, and wait until Accept has returned.
+// Wait blocks until each accepted connection is closed, or passed to the gRPC or HTTP server.
+// Before calling it, cancel the context of Accept, and wait until Accept has returned.
 func (s *Splitter) Wait() { s.detecting.Wait() }

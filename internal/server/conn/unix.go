@@ -39,8 +39,9 @@ func listenUnix(path string) (net.Listener, error) {
 	return &unixListener{UnixListener: l, path: posix.AbsPath(path)}, nil
 }
 
-// unixListener is a Unix socket listener that deletes its socket file when it is closed. It uses the file's absolute path. With a
-// relative path, it could delete the wrong file after a change of the working directory.
+// unixListener is a Unix socket listener that deletes its socket file when it is closed. It uses
+// the file's absolute path. With a relative path, it could delete the wrong file after a change of
+// the working directory.
 type unixListener struct {
 	*net.UnixListener
 	path   string

@@ -1,5 +1,5 @@
-// Package console serves the files of the web console, which are built from the directory ui. The console uses only the public HTTP
-// API. docs/contributing/console.md describes how to change it.
+// Package console serves the files of the web console, which are built from the directory ui. The
+// console uses only the public HTTP API. docs/contributing/console.md describes how to change it.
 package console
 
 import (
@@ -24,8 +24,9 @@ const Path = "/ui/"
 //go:embed ui/index.html ui/icon.svg ui/lib/main.* ui/lib/codemirror.js ui/lib/uplot.js ui/lib/yaml.js ui/lib/licenses.txt
 var embedded embed.FS
 
-// contentTypes maps the extensions of the served files to their media types. Package mime is not used, because it reads the tables
-// of the operating system, and some versions of Windows declare scripts as plain text.
+// contentTypes maps the extensions of the served files to their media types. Package mime is not
+// used, because it reads the tables of the operating system, and some versions of Windows declare
+// scripts as plain text.
 var contentTypes = map[string]string{
 	".html": "text/html; charset=utf-8",
 	".js":   "text/javascript; charset=utf-8",
@@ -34,8 +35,9 @@ var contentTypes = map[string]string{
 	".txt":  "text/plain; charset=utf-8",
 }
 
-// policy is the Content Security Policy of the console. It lets the browser load only the console's own files. It also requires
-// Trusted Types, so the browser rejects every attempt of a script to insert a string as HTML.
+// policy is the Content Security Policy of the console. It lets the browser load only the console's
+// own files. It also requires Trusted Types, so the browser rejects every attempt of a script to
+// insert a string as HTML.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 
@@ -55,7 +57,8 @@ func load(name string) *file {
 	return &file{plain, compressed.Bytes(), fmt.Sprintf("%x", sum[:12])}
 }
 
-// Handler returns the handler for [Path] and all paths below it. Each file is compressed once, when it is first requested.
+// Handler returns the handler for [Path] and all paths below it. Each file is compressed once, when
+// it is first requested.
 func Handler() http.HandlerFunc {
 	files := map[string]func() *file{}
 	_ = fs.WalkDir(embedded, "ui", func(name string, _ fs.DirEntry, _ error) error { // embedded files cause no errors
@@ -98,8 +101,8 @@ func (f *file) serve(w http.ResponseWriter, r *http.Request, contentType string)
 	http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(body))
 }
 
-// Redirect redirects a browser from / or /ui to the console. The URL in the header Location is relative, so that the redirect also
-// works behind a reverse proxy that adds a path prefix.
+// Redirect redirects a browser from / or /ui to the console. The URL in the header Location is
+// relative, so that the redirect also works behind a reverse proxy that adds a path prefix.
 func Redirect(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Location", strings.TrimPrefix(Path, "/"))
 	w.WriteHeader(http.StatusFound)

@@ -11,15 +11,16 @@ import (
 	"github.com/concord-kv/concord/internal/server/grpcwire/flat"
 )
 
-// AcceptsBatches reports whether [Send] accepts a [flat.Batch] for the stream with the context ctx. A
-// stream of the JSON gateway accepts no batches, because its flow control counts single messages.
+// AcceptsBatches reports whether [Send] accepts a [flat.Batch] for the stream with the context ctx.
+// A stream of the JSON gateway accepts no batches, because its flow control counts single messages.
 func AcceptsBatches(ctx context.Context) bool {
 	p := parserOf(ctx)
 	return p != nil && p.internals.tested && canSend(ctx)
 }
 
-// Send sends m, which is one response or a [flat.Batch] of responses. It returns the number of responses. A batch bypasses
-// stream.SendMsg. So do not pass a stream wrapper whose SendMsg must see every response.
+// Send sends m, which is one response or a [flat.Batch] of responses. It returns the number of
+// responses. A batch bypasses stream.SendMsg. So do not pass a stream wrapper whose SendMsg must
+// see every response.
 func Send(stream grpc.ServerStream, m any) (responses int, err error) {
 	if batch, ok := m.(*flat.Batch); ok {
 		return batch.Len(), SendBatch(stream.Context(), batch)
@@ -31,8 +32,8 @@ func Send(stream grpc.ServerStream, m any) (responses int, err error) {
 func canSend(ctx context.Context) bool { return writeMethod(ctx).IsValid() }
 
 // SendBatch sends a copy of the responses in b on the gRPC stream with the context ctx. The stream
-// must accept batches; see [AcceptsBatches]. Like SendMsg, it blocks while the client does not read,
-// and must not be called concurrently with other sends on the stream.
+// must accept batches; see [AcceptsBatches]. Like SendMsg, it blocks while the client does not
+// read, and must not be called concurrently with other sends on the stream.
 func SendBatch(ctx context.Context, b *flat.Batch) error {
 	write := writeMethod(ctx)
 	data := bytes.Clone(b.Bytes()) // gRPC sends the data after the call has returned

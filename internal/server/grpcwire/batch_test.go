@@ -49,7 +49,8 @@ func openStream(ctx context.Context, t *testing.T, serve func(pb.Watch_WatchServ
 	return stream
 }
 
-// randomResponses returns responses of different sizes. Several consecutive responses share a header.
+// randomResponses returns responses of different sizes. Several consecutive responses share a
+// header.
 func randomResponses(n int) (all []*pb.WatchResponse) {
 	random := rand.New(rand.NewPCG(1, 2))
 	header := new(pb.ResponseHeader)
@@ -66,8 +67,8 @@ func randomResponses(n int) (all []*pb.WatchResponse) {
 	return all
 }
 
-// sendInBatches sends the responses in order. It passes every hundredth response to stream.Send, and
-// all other responses to SendBatch.
+// sendInBatches sends the responses in order. It passes every hundredth response to stream.Send,
+// and all other responses to SendBatch.
 func sendInBatches(stream pb.Watch_WatchServer, responses []*pb.WatchResponse) error {
 	if !canSend(stream.Context()) {
 		return errors.New("this version of gRPC does not support batches")

@@ -17,8 +17,8 @@ import (
 	"github.com/concord-kv/concord/internal/server/limits"
 )
 
-// These limits are checked before a gRPC message is decoded. Decoding can make a message 50 times larger, and happens before the client
-// is authenticated.
+// These limits are checked before a gRPC message is decoded. Decoding can make a message 50 times
+// larger, and happens before the client is authenticated.
 const (
 	// maxListMessage is the maximum size of a watch request. The limit is necessary because the
 	// request contains a list of filters, which becomes ten times as large when it is decoded. By
@@ -33,16 +33,19 @@ const (
 type boundedCodec struct {
 	encoding.CodecV2
 	ops int // kv.Limits.Ops
-	// decoding is a semaphore that limits the concurrent decoding of large transactions. Each transaction takes one unit per operation.
+	// decoding is a semaphore that limits the concurrent decoding of large transactions. Each
+	// transaction takes one unit per operation.
 	decoding *semaphore.Weighted
-	// releaseFunc looks up the memory reservation of a response. It returns nil if there is none. Otherwise, call the returned function
-	// after sending the response, to release the memory.
+	// releaseFunc looks up the memory reservation of a response. It returns nil if there is none.
+	// Otherwise, call the returned function after sending the response, to release the memory.
 	releaseFunc func(response any) func()
 }
 
-// NewCodec returns the server's gRPC codec. ops limits the operations per transaction; see [kv.Limits.Ops].
+// NewCodec returns the server's gRPC codec. ops limits the operations per transaction; see
+// [kv.Limits.Ops].
 //
-// releaseFunc is called for each response. If it returns a function, that function runs after the response has been sent.
+// releaseFunc is called for each response. If it returns a function, that function runs after the
+// response has been sent.
 func NewCodec(ops int, releaseFunc func(response any) func()) encoding.CodecV2 {
 	c := newBoundedCodec(ops)
 	c.CodecV2, c.releaseFunc = &largeCodec{CodecV2: c.CodecV2}, releaseFunc
@@ -58,8 +61,8 @@ func newBoundedCodec(ops int) *boundedCodec {
 
 func (c *boundedCodec) Marshal(v any) (mem.BufferSlice, error) {
 	data, err := c.marshal(v)
-	// Get the function that releases the memory reserved for the response v. Do so even if the encoded data is small, because v itself
-	// may be large.
+	// Get the function that releases the memory reserved for the response v. Do so even if the
+	// encoded data is small, because v itself may be large.
 	release := c.releaseFunc(v)
 	switch {
 	case release == nil:
@@ -87,7 +90,8 @@ func (releasePool) Get(n int) *[]byte { return new(make([]byte, n)) }
 
 func (release releasePool) Put(*[]byte) { release() }
 
-// encodedKeeper is a request message that stores its encoded bytes instead of being decoded by the codec. The handler decodes them later.
+// encodedKeeper is a request message that stores its encoded bytes instead of being decoded by the
+// codec. The handler decodes them later.
 type encodedKeeper interface{ KeepEncoded(mem.BufferSlice) }
 
 func (c *boundedCodec) Unmarshal(data mem.BufferSlice, v any) error {
@@ -96,7 +100,8 @@ func (c *boundedCodec) Unmarshal(data mem.BufferSlice, v any) error {
 		return nil
 	}
 	if size := data.Len(); size > limits.SmallMessage {
-		// Do not use a pooled buffer for a large message, because the pool would keep it for two garbage collections.
+		// Do not use a pooled buffer for a large message, because the pool would keep it for two
+		// garbage collections.
 		if size > StreamWindow {
 			joined := data.MaterializeToBuffer(mem.NopBufferPool{})
 			defer joined.Free()
@@ -109,8 +114,9 @@ func (c *boundedCodec) Unmarshal(data mem.BufferSlice, v any) error {
 			most := MaxElements(c.ops)
 			n := countElements(joined.ReadOnlyData(), most, 0)
 			if n > most {
-				// The request has too many operations, so do not decode it. Substitute a dummy request that is just above the limit.
-				// The API then rejects it with the usual error.
+				// The request has too many operations, so do not decode it. Substitute a dummy
+				// request that is just above the limit. The API then rejects it with the usual
+				// error.
 				r.Success = make([]*pb.RequestOp, c.ops+1)
 				return nil
 			}

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// The codec must return the same bytes as the protobuf library. The test sets each field in turn, so it also fails
-// if a new version of etcd's API adds a field.
+// The codec must return the same bytes as the protobuf library. The test sets each field in turn,
+// so it also fails if a new version of etcd's API adds a field.
 func TestCodecMatchesProtobuf(t *testing.T) {
 	t.Parallel()
 	codec := newBoundedCodec(128)

@@ -12,10 +12,12 @@ import (
 )
 
 const (
-	// A messagePool serves buffer sizes above 2^minPooledBits and up to 2^maxPooledBits bytes. gRPC's own pool is slow for these sizes,
-	// because it zeroes a whole 1 MiB buffer for each message.
+	// A messagePool serves buffer sizes above 2^minPooledBits and up to 2^maxPooledBits bytes.
+	// gRPC's own pool is slow for these sizes, because it zeroes a whole 1 MiB buffer for each
+	// message.
 	minPooledBits, maxPooledBits = 15, 20
-	// Values of at least minSharedValue bytes are not copied into the encoded response. The response points to their memory instead.
+	// Values of at least minSharedValue bytes are not copied into the encoded response. The
+	// response points to their memory instead.
 	minSharedValue = 8 << 10
 )
 
@@ -67,7 +69,8 @@ func hasLargeValues(r *pb.RangeResponse) bool {
 // Field numbers of etcdserverpb.RangeResponse and mvccpb.KeyValue.
 const fieldKvs, fieldValue protowire.Number = 2, 5
 
-// marshalSharingValues encodes r without copying its values, so the values must not change afterwards.
+// marshalSharingValues encodes r without copying its values, so the values must not change
+// afterwards.
 func marshalSharingValues(r *pb.RangeResponse) (data mem.BufferSlice, err error) {
 	// Encode the key-value pairs last. Protobuf allows any order of fields.
 	pairs := r.Kvs
@@ -100,8 +103,8 @@ func (c *largeCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	return proto.UnmarshalOptions{RecursionLimit: maxDepth}.Unmarshal(joined.ReadOnlyData(), m)
 }
 
-// messagePool is a [mem.BufferPool] for the sizes that isPooledSize accepts. It does not clear buffers: the caller
-// must overwrite all bytes.
+// messagePool is a [mem.BufferPool] for the sizes that isPooledSize accepts. It does not clear
+// buffers: the caller must overwrite all bytes.
 type messagePool [maxPooledBits - minPooledBits]sync.Pool
 
 func (p *messagePool) Get(n int) *[]byte {

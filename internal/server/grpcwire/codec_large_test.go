@@ -13,7 +13,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// TestLargeCodec encodes and decodes responses around the size limits of the codec. The buffers are reused.
+// TestLargeCodec encodes and decodes responses around the size limits of the codec. The buffers are
+// reused.
 func TestLargeCodec(t *testing.T) {
 	c := &largeCodec{CodecV2: encoding.GetCodecV2("proto")}
 	extension := protowire.AppendVarint(protowire.AppendTag(nil, 1000, protowire.VarintType), 7)

@@ -11,11 +11,11 @@ import (
 	"github.com/concord-kv/concord/internal/server/limits"
 )
 
-// These are the sizes of the HTTP/2 flow control windows. Setting them turns off gRPC's automatic window tuning, which sends a ping for
-// nearly every request.
+// These are the sizes of the HTTP/2 flow control windows. Setting them turns off gRPC's automatic
+// window tuning, which sends a ping for nearly every request.
 const (
-	// StreamWindow is the flow control window of one stream. It does not limit the message size: gRPC enlarges the window for a larger
-	// message.
+	// StreamWindow is the flow control window of one stream. It does not limit the message size:
+	// gRPC enlarges the window for a larger message.
 	StreamWindow = limits.LargeMessage
 	ConnWindow   = 16 << 20
 )
@@ -24,8 +24,8 @@ const (
 // starts with it.
 const Preface = "PRI "
 
-// parserOf returns the HTTP/2 frame parser for the connection of a gRPC call, or nil. Package conn attaches the parser to the
-// connection's local net.Addr, which gRPC makes available in ctx.
+// parserOf returns the HTTP/2 frame parser for the connection of a gRPC call, or nil. Package conn
+// attaches the parser to the connection's local net.Addr, which gRPC makes available in ctx.
 func parserOf(ctx context.Context) *Parser {
 	if p, ok := peer.FromContext(ctx); ok {
 		if a, ok := p.LocalAddr.(interface{ Parser() *Parser }); ok {

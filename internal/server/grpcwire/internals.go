@@ -17,24 +17,26 @@ import (
 // the sources that the comments in this package name.
 var testedVersions = []string{"1.85"}
 
-// Internals tracks whether it is safe to rely on gRPC's implementation details. A program that embeds Concord may use a gRPC version
-// that we have not tested.
+// Internals tracks whether it is safe to rely on gRPC's implementation details. A program that
+// embeds Concord may use a gRPC version that we have not tested.
 type Internals struct {
-	// tested is true if Concord was tested with this version of gRPC. If it is false, the server turns off the features that need
-	// gRPC's internals: delaying large requests, measuring stream queues and batching responses.
+	// tested is true if Concord was tested with this version of gRPC. If it is false, the server
+	// turns off the features that need gRPC's internals: delaying large requests, measuring stream
+	// queues and batching responses.
 	tested bool
 	log    *slog.Logger
-	// noStreamID is set if reading an HTTP/2 stream ID from gRPC's unexported fields has failed. The memory of queued messages is then
-	// no longer limited.
+	// noStreamID is set if reading an HTTP/2 stream ID from gRPC's unexported fields has failed.
+	// The memory of queued messages is then no longer limited.
 	noStreamID atomic.Bool
 	// idFields maps the type of a stream to the index of its ID, because a search by name is slow.
 	idFields sync.Map
 }
 
-// NewInternals returns the accessor for gRPC's unexported state. Pass grpc.Version as the version. NewInternals logs an error if
-// Concord has not been tested with that version of gRPC.
+// NewInternals returns the accessor for gRPC's unexported state. Pass grpc.Version as the version.
+// NewInternals logs an error if Concord has not been tested with that version of gRPC.
 func NewInternals(version string, log *slog.Logger) *Internals {
-	// Ignore the patch version. We rely on this package's run-time checks to catch changes in a patch release.
+	// Ignore the patch version. We rely on this package's run-time checks to catch changes in a
+	// patch release.
 	minor := version[:max(0, strings.LastIndexByte(version, '.'))]
 	in := &Internals{tested: slices.Contains(testedVersions, minor), log: log}
 	if !in.tested {
@@ -46,8 +48,9 @@ func NewInternals(version string, log *slog.Logger) *Internals {
 
 func (in *Internals) countsQueues() bool { return in.tested && !in.noStreamID.Load() }
 
-// streamID returns the HTTP/2 stream ID of a call, which it reads from an unexported field of gRPC. If that fails, it logs an error and
-// returns 0. The memory of queued gRPC messages is then no longer limited.
+// streamID returns the HTTP/2 stream ID of a call, which it reads from an unexported field of gRPC.
+// If that fails, it logs an error and returns 0. The memory of queued gRPC messages is then no
+// longer limited.
 func (in *Internals) streamID(ctx context.Context) uint32 {
 	if s := reflect.Indirect(reflect.ValueOf(grpc.ServerTransportStreamFromContext(ctx))); s.Kind() == reflect.Struct {
 		if id := in.idField(s); id.CanUint() && id.Uint() != 0 {

@@ -43,7 +43,8 @@ func withParser(ctx context.Context, p testParser) grpc.ServerStream {
 	return contextStream{ctx: peer.NewContext(ctx, &peer.Peer{LocalAddr: parserAddr{parser: p.Parser}})}
 }
 
-// queueRequests passes 1000 small requests of one stream to p, and returns the memory of its queues.
+// queueRequests passes 1000 small requests of one stream to p, and returns the memory of its
+// queues.
 func queueRequests(t *testing.T, p testParser) int64 {
 	var wire bytes.Buffer
 	client := http2test.NewClient(t, &wire)
@@ -89,8 +90,8 @@ func TestOnlyTestedVersionsUseInternals(t *testing.T) {
 	}
 }
 
-// Without the stream ID, the server must log one error. It must also stop counting requests, because
-// it cannot notice that the handler has received them.
+// Without the stream ID, the server must log one error. It must also stop counting requests,
+// because it cannot notice that the handler has received them.
 func TestUnreadableStreamID(t *testing.T) {
 	var log strings.Builder
 	p := newTestParser(t)

@@ -20,8 +20,9 @@ const (
 	flagEndStream, flagPadded           = 1, 8
 )
 
-// These constants estimate gRPC's memory for partly received messages, in bytes. PendingCallMemory covers the goroutine and the headers
-// of a call that waits for its first message. frameOverhead covers the bookkeeping for one HTTP/2 DATA frame, without its buffer.
+// These constants estimate gRPC's memory for partly received messages, in bytes. PendingCallMemory
+// covers the goroutine and the headers of a call that waits for its first message. frameOverhead
+// covers the bookkeeping for one HTTP/2 DATA frame, without its buffer.
 // Source: grpc-go 1.85, framer.readDataFrame.
 const (
 	PendingCallMemory = 4 << 10
@@ -36,8 +37,9 @@ func FrameMemory(n int) int64 {
 	return bufferSize(int64(n)) + frameOverhead
 }
 
-// bufferSize returns the size of the buffer that is allocated for n bytes. Sizes above 1 KiB are rounded up, because the buffer pools
-// offer only a few sizes. See messagePool, and mem.defaultBufferPoolSizeExponents in grpc-go 1.85.
+// bufferSize returns the size of the buffer that is allocated for n bytes. Sizes above 1 KiB are
+// rounded up, because the buffer pools offer only a few sizes. See messagePool, and
+// mem.defaultBufferPoolSizeExponents in grpc-go 1.85.
 func bufferSize(n int64) int64 {
 	switch {
 	case n <= 1<<10:
@@ -56,8 +58,9 @@ type frameReader struct {
 	payloadLeft int // bytes that follow of the current frame's payload
 }
 
-// next reads from b up to the end of the current frame header or frame payload. It returns the payload bytes that it has read, and the
-// unread part of b. The third result is true if it has just completed a header (f.header).
+// next reads from b up to the end of the current frame header or frame payload. It returns the
+// payload bytes that it has read, and the unread part of b. The third result is true if it has just
+// completed a header (f.header).
 func (f *frameReader) next(b []byte) (piece, rest []byte, header bool) {
 	if f.payloadLeft > 0 {
 		n := min(f.payloadLeft, len(b))
@@ -81,8 +84,9 @@ func (f *frameReader) endsStream() bool { return f.header[4]&flagEndStream != 0 
 func (f *frameReader) isPadded() bool   { return f.header[4]&flagPadded != 0 }
 func (f *frameReader) streamID() uint32 { return binary.BigEndian.Uint32(f.header[5:]) &^ (1 << 31) }
 
-// Parser measures the memory that gRPC uses for the partly received messages of one connection. gRPC neither limits nor reports this
-// memory, so Parser inspects the HTTP/2 frames in both directions.
+// Parser measures the memory that gRPC uses for the partly received messages of one connection.
+// gRPC neither limits nor reports this memory, so Parser inspects the HTTP/2 frames in both
+// directions.
 //
 // Parser also tells a [Receiver] the size of a message before gRPC reads it. It changes no frame.
 type Parser struct {
@@ -93,8 +97,9 @@ type Parser struct {
 
 	fromClient, fromServer frameReader
 	registered             bool // only used by the goroutine that reads the connection
-	// hasStreams is true once any gRPC stream on this connection tracks the memory of its send queue; see [queuedStream]. The parser
-	// counts the bytes of sent DATA frames only if hasStreams is true.
+	// hasStreams is true once any gRPC stream on this connection tracks the memory of its send
+	// queue; see [queuedStream]. The parser counts the bytes of sent DATA frames only if hasStreams
+	// is true.
 	hasStreams atomic.Bool
 
 	mu     sync.Mutex              // guards the fields below

@@ -169,7 +169,8 @@ type discardingStream struct{ grpc.ServerStream }
 
 func (discardingStream) SendMsg(any) error { return nil }
 
-// A queued response occupies a buffer from a pool, and this buffer can be much larger than the response.
+// A queued response occupies a buffer from a pool, and this buffer can be much larger than the
+// response.
 func TestQueueCountsWholeBuffers(t *testing.T) {
 	for size, buffer := range map[int]int64{500: 500, 1100: 4 << 10, 4200: 16 << 10, 17_000: 32 << 10, 33_000: 64 << 10, 70_000: 128 << 10} {
 		call := new(pendingCall)

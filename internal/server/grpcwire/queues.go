@@ -10,15 +10,18 @@ import (
 	"github.com/concord-kv/concord/internal/server/limits"
 )
 
-// gRPC has two queues per stream: requests that the handler has not received yet, and responses that flow control
-// delays. gRPC limits only their bytes per stream. If a client does not read the responses of many streams, the queues
-// can need gigabytes. Therefore they count towards the memory of the connection.
+// gRPC has two queues per stream: requests that the handler has not received yet, and responses
+// that flow control delays. gRPC limits only their bytes per stream. If a client does not read the
+// responses of many streams, the queues can need gigabytes. Therefore they count towards the memory
+// of the connection.
 
 const (
-	// RequestOverhead and responseOverhead estimate how many bytes of memory a queued message needs beyond its payload.
+	// RequestOverhead and responseOverhead estimate how many bytes of memory a queued message needs
+	// beyond its payload.
 	RequestOverhead, responseOverhead = 64, 256
-	// uncountedQueues is how many bytes a gRPC call can queue before they count as additional memory use. The fixed memory estimate for
-	// each call, [limits.CallMemory], already includes these bytes.
+	// uncountedQueues is how many bytes a gRPC call can queue before they count as additional
+	// memory use. The fixed memory estimate for each call, [limits.CallMemory], already includes
+	// these bytes.
 	uncountedQueues = limits.CallMemory
 )
 
@@ -89,8 +92,8 @@ func LimitQueues(stream grpc.ServerStream) grpc.ServerStream {
 	return stream
 }
 
-// queuedStream wraps a gRPC stream, and reports the memory of its queued messages to the [Parser] after each message. To keep short
-// streams cheap, it does not report a small first response.
+// queuedStream wraps a gRPC stream, and reports the memory of its queued messages to the [Parser]
+// after each message. To keep short streams cheap, it does not report a small first response.
 type queuedStream struct {
 	grpc.ServerStream
 	conn      *Parser

@@ -10,10 +10,11 @@ import (
 	"github.com/concord-kv/concord/internal/api/gate"
 )
 
-// Conn is a client connection. If it also implements [syscall.Conn], Limits uses the number of its file descriptor to detect that
-// the process is running out of file descriptors.
+// Conn is a client connection. If it also implements [syscall.Conn], Limits uses the number of its
+// file descriptor to detect that the process is running out of file descriptors.
 type Conn interface {
-	// Close must interrupt blocked reads and writes. It can be called several times, from any goroutine.
+	// Close must interrupt blocked reads and writes. It can be called several times, from any
+	// goroutine.
 	Close() error
 	RemoteAddr() net.Addr
 }
@@ -29,7 +30,8 @@ type Account struct {
 	opened  time.Time
 	forget  func() // ends the monitoring of pendingWrite
 
-	// owner is the caller that sent the latest gRPC stream or HTTP request on this connection, or nil.
+	// owner is the caller that sent the latest gRPC stream or HTTP request on this connection, or
+	// nil.
 	owner   atomic.Pointer[caller]
 	usage   connUsage
 	aborted atomic.Bool // closed because of a limit
@@ -39,10 +41,11 @@ type Account struct {
 	headerBytes atomic.Int64
 	// writes is the number of completed writes to the client.
 	writes atomic.Int64
-	// afterResponse contains functions to call after the JSON gateway has sent a response. They release the memory of this
-	// response.
+	// afterResponse contains functions to call after the JSON gateway has sent a response. They
+	// release the memory of this response.
 	afterResponse deferredCalls
-	// pendingWrite tracks the current write to the client. If this write blocks for too long, the server closes the connection.
+	// pendingWrite tracks the current write to the client. If this write blocks for too long, the
+	// server closes the connection.
 	pendingWrite pendingWrite
 }
 
@@ -71,15 +74,16 @@ const (
 	causeMemory      = "clients use too much memory"
 )
 
-// acquireConnection checks the new connection c against the server's limits. If c must be refused, it returns the name and the value of
-// the exceeded limit. It increments l.connections in either case.
+// acquireConnection checks the new connection c against the server's limits. If c must be refused,
+// it returns the name and the value of the exceeded limit. It increments l.connections in either
+// case.
 func (l *Limits) acquireConnection(c Conn, address uint64) (cause string, limit int64) {
 	n, most := l.connections.Add(1), int64(l.opts.Connections)
 	if !l.addresses.acquire(address, 0) {
 		// This client address has too many connections, so close some and try again.
 		closed := l.open.shedAtAddress(address, max(l.cfg.Connections/2, closeBatch))
-		// Try again, with the address's limit raised by the number of connections just closed. They still count towards the limit until
-		// their goroutines end.
+		// Try again, with the address's limit raised by the number of connections just closed. They
+		// still count towards the limit until their goroutines end.
 		if !l.addresses.acquire(address, closed) {
 			return causeAddress, int64(l.cfg.Connections)
 		}
@@ -98,8 +102,8 @@ func (l *Limits) acquireConnection(c Conn, address uint64) (cause string, limit 
 	return cause, limit
 }
 
-// WaitForClosing blocks while too many connections are still shutting down. These are connections that the server has closed
-// because of a limit, but whose memory has not been released yet.
+// WaitForClosing blocks while too many connections are still shutting down. These are connections
+// that the server has closed because of a limit, but whose memory has not been released yet.
 func (l *Limits) WaitForClosing(ctx context.Context) { l.open.waitForClosing(ctx) }
 
 // Release releases all resources of the connection. It must be called only once.
@@ -116,12 +120,12 @@ func (c *Account) Release() {
 // ID returns the ID of the connection.
 func (c *Account) ID() gate.ConnID { return gate.ConnID(c.id) }
 
-// maxWrite is the number of bytes of a response that a client must read within the timeout Config.SlowReader. It thus sets a minimum
-// reading speed.
+// maxWrite is the number of bytes of a response that a client must read within the timeout
+// Config.SlowReader. It thus sets a minimum reading speed.
 const maxWrite = 256 << 10
 
-// Write sends p to the client, and closes the connection if the client does not read the data in time. w must be a writer for the
-// connection of c.
+// Write sends p to the client, and closes the connection if the client does not read the data in
+// time. w must be a writer for the connection of c.
 func (c *Account) Write(w io.Writer, p []byte) (n int, err error) {
 	for part := p; err == nil && (len(part) > 0 || n == 0); part = p[n:] {
 		var wrote int
@@ -148,11 +152,12 @@ func (c *Account) WrongProtocol(cause string) {
 // SetCalls sets the number of gRPC calls in progress. started is true if a call has just started.
 func (c *Account) SetCalls(n int, started bool) { c.usage.setCalls(n, started) }
 
-// AddQueued counts queued messages towards the connection's memory usage. Pass their size when they enter a queue, and the negative
-// size when they leave it.
+// AddQueued counts queued messages towards the connection's memory usage. Pass their size when they
+// enter a queue, and the negative size when they leave it.
 func (c *Account) AddQueued(bytes int64) { c.table.addUsed(c, bytes) }
 
-// ReceivedLarge adds the given number to the count of bytes that this client has sent in large requests.
+// ReceivedLarge adds the given number to the count of bytes that this client has sent in large
+// requests.
 func (c *Account) ReceivedLarge(bytes int64) { c.largeBytes.Add(bytes) }
 
 // ReceivedHTTP records that the client has sent bytes on an HTTP/1 connection.
@@ -173,8 +178,9 @@ func (c *Account) RequestEnded() {
 	c.afterResponse.run(false)
 }
 
-// These constants estimate the memory that an HTTP/1 header uses during its request. The first 4 KiB are included in the fixed cost of
-// a connection (connMemory). Each further byte counts twice, because the server keeps both the raw and the parsed header.
+// These constants estimate the memory that an HTTP/1 header uses during its request. The first 4
+// KiB are included in the fixed cost of a connection (connMemory). Each further byte counts twice,
+// because the server keeps both the raw and the parsed header.
 const smallHeader, headerCopies = 4 << 10, 2
 
 func (c *Account) countHeader(bytes int64) {

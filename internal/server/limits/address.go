@@ -25,7 +25,8 @@ func (a address) String() string {
 	return a.name
 }
 
-// addressOfPeer converts the remote address of a connection to the type address. It returns the zero value if from is nil.
+// addressOfPeer converts the remote address of a connection to the type address. It returns the
+// zero value if from is nil.
 func addressOfPeer(from net.Addr) address {
 	if from == nil {
 		return address{}

@@ -13,7 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// logTime is the time at which a message was last logged, in seconds since 1970. It is used to limit how often the message is repeated.
+// logTime is the time at which a message was last logged, in seconds since 1970. It is used to
+// limit how often the message is repeated.
 type logTime struct{ atomic.Int64 }
 
 // due returns true at most once per minute.
@@ -22,15 +23,16 @@ func (t *logTime) due() bool {
 	return (now-last >= 60 || now < last) && t.CompareAndSwap(last, now)
 }
 
-// mayLog reports whether another log line about a caller may be written. It allows one line per second on average, for all callers
-// together.
+// mayLog reports whether another log line about a caller may be written. It allows one line per
+// second on average, for all callers together.
 func (l *Limits) mayLog() bool {
 	const logKey, logBurst = 1, 20
 	_, ok := l.requestRate.reserve(logKey, time.Second, logBurst*time.Second, 0)
 	return ok
 }
 
-// reject counts and logs a request that was rejected because of a limit, or because its access token is suspended. It returns err.
+// reject counts and logs a request that was rejected because of a limit, or because its access
+// token is suspended. It returns err.
 func (l *Limits) reject(s sender, err error) error {
 	if n := s.rejected.Add(1); s.lastRejection.due() && l.mayLog() {
 		l.log.Warn("rejected a request", "caller", s.name, "cause", err, "rejected", n, "remote", s.address())
@@ -39,8 +41,9 @@ func (l *Limits) reject(s sender, err error) error {
 	return err
 }
 
-// AdmitHTTP counts an HTTP request, and delays it if its token exceeds its rate. It returns an error if the token is
-// suspended or a rate limit rejects the request. wait is the time for the header Retry-After.
+// AdmitHTTP counts an HTTP request, and delays it if its token exceeds its rate. It returns an
+// error if the token is suspended or a rate limit rejects the request. wait is the time for the
+// header Retry-After.
 func (l *Limits) AdmitHTTP(r *http.Request, c gate.Client) (wait time.Duration, err error) {
 	s := l.identify(r.Context(), c)
 	s.class = classOfHTTP(r)
@@ -87,7 +90,8 @@ func acquire(count *atomic.Int64, limit int64) bool {
 	return true
 }
 
-// checkMemory returns an error that wraps kind if the connection c may not use any more of the memory that all clients share.
+// checkMemory returns an error that wraps kind if the connection c may not use any more of the
+// memory that all clients share.
 func (l *Limits) checkMemory(c *Account, kind *kv.Error) error {
 	if l.open.admit(c) {
 		return nil
@@ -102,7 +106,8 @@ func (l *Limits) memoryError(kind *kv.Error, problem string) error {
 	return kv.WithNextStep(&kv.Error{Code: kind.Code, Message: message, Err: kind}, "close watches and streams, or raise --memory-limit")
 }
 
-// addStream counts a new stream for the caller s. It returns an error if the caller has reached its limit of streams.
+// addStream counts a new stream for the caller s. It returns an error if the caller has reached its
+// limit of streams.
 func (l *Limits) addStream(s sender) error {
 	if !acquire(&s.streams, int64(l.cfg.Streams)) {
 		l.limitReached("streams", int64(l.cfg.Streams))
@@ -111,8 +116,9 @@ func (l *Limits) addStream(s sender) error {
 	return nil
 }
 
-// OpenEvents counts a new HTTP event stream towards the client's limits for streams and for watches. Call release() when the stream
-// ends. If a limit is exceeded, OpenEvents returns an error, which must be passed to [Limits.Failed].
+// OpenEvents counts a new HTTP event stream towards the client's limits for streams and for
+// watches. Call release() when the stream ends. If a limit is exceeded, OpenEvents returns an
+// error, which must be passed to [Limits.Failed].
 func (l *Limits) OpenEvents(ctx context.Context, client gate.Client) (release func(), err error) {
 	s := l.identify(ctx, client)
 	if err := l.addStream(s); err != nil {

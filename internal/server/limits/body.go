@@ -35,8 +35,8 @@ func newMinRateBody(r *http.Request, c *http.ResponseController) io.ReadCloser {
 
 func (b *minRateBody) clearDeadline() { _ = b.control.SetReadDeadline(time.Time{}) }
 
-// extendDeadline sets the read deadline for the next part of the body. It ignores errors, because an in-process connection does not support
-// deadlines and works without them.
+// extendDeadline sets the read deadline for the next part of the body. It ignores errors, because
+// an in-process connection does not support deadlines and works without them.
 func (b *minRateBody) extendDeadline() {
 	grace := bodyGrace
 	if l, ok := b.ReadCloser.(*largeBody); ok {
@@ -57,8 +57,9 @@ func (b *minRateBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// LimitBody wraps r.Body to enforce three limits: the minimum transfer rate, the memory limit for partly received requests, and the
-// size maxBytes (0 means any size). The caller must call release() when the request has ended.
+// LimitBody wraps r.Body to enforce three limits: the minimum transfer rate, the memory limit for
+// partly received requests, and the size maxBytes (0 means any size). The caller must call
+// release() when the request has ended.
 func (l *Limits) LimitBody(w http.ResponseWriter, r *http.Request, maxBytes int64) (release func()) {
 	c := http.NewResponseController(w)
 	large, _ := r.Body.(*largeBody)
@@ -75,8 +76,8 @@ func (l *Limits) LimitBody(w http.ResponseWriter, r *http.Request, maxBytes int6
 	return held.source.Release
 }
 
-// LimitStreamBody limits the memory for partly received messages in a streamed request body. It replaces r.Body; call the new body's
-// method MessageComplete after reading each message.
+// LimitStreamBody limits the memory for partly received messages in a streamed request body. It
+// replaces r.Body; call the new body's method MessageComplete after reading each message.
 //
 // The callback abort must end the request. Call the returned function when the request has ended.
 func (l *Limits) LimitStreamBody(r *http.Request, abort func()) (release func()) {

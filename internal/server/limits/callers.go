@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// A callerTable is a hash table with a fixed size, to limit its memory use. It has 64 shards, 64 buckets per shard, and 8 entries per
-// bucket.
+// A callerTable is a hash table with a fixed size, to limit its memory use. It has 64 shards, 64
+// buckets per shard, and 8 entries per bucket.
 const (
 	tableShards = 64
 	tableSets   = 64
@@ -22,7 +22,8 @@ type callerEntry struct {
 }
 
 type callerTable struct {
-	// seed randomizes the hash, so that an attacker cannot choose which client to evict from the table.
+	// seed randomizes the hash, so that an attacker cannot choose which client to evict from the
+	// table.
 	seed   maphash.Seed
 	shards [tableShards]struct {
 		mu     sync.Mutex
@@ -33,8 +34,8 @@ type callerTable struct {
 
 func newCallerTable() *callerTable { return &callerTable{seed: maphash.MakeSeed()} }
 
-// lock returns the table entry for key, and the locked mutex that protects it. The caller must unlock the mutex. If key has no entry,
-// lock evicts another entry to create one.
+// lock returns the table entry for key, and the locked mutex that protects it. The caller must
+// unlock the mutex. If key has no entry, lock evicts another entry to create one.
 func (t *callerTable) lock(key uint64) (p *callerEntry, unlock *sync.Mutex) {
 	shard := &t.shards[key%tableShards]
 	set := &shard.places[key/tableShards%tableSets]
@@ -51,8 +52,8 @@ func (t *callerTable) lock(key uint64) (p *callerEntry, unlock *sync.Mutex) {
 	return oldest, &shard.mu
 }
 
-// key returns a nonzero hash that identifies a caller. kind says what the name refers to: 'u' for a user, 't' for a token, 'a' for a
-// non-IP address.
+// key returns a nonzero hash that identifies a caller. kind says what the name refers to: 'u' for a
+// user, 't' for a token, 'a' for a non-IP address.
 func (t *callerTable) key(kind byte, name string) uint64 {
 	var h maphash.Hash
 	h.SetSeed(t.seed)
@@ -69,7 +70,8 @@ func (t *callerTable) addressKey(a address) uint64 {
 	return max(1, maphash.Bytes(t.seed, bytes[:]))
 }
 
-// rateLimiter limits each client's request rate with the generic cell rate algorithm (ITU-T I.371, annex A, virtual scheduling).
+// rateLimiter limits each client's request rate with the generic cell rate algorithm (ITU-T I.371,
+// annex A, virtual scheduling).
 type rateLimiter struct {
 	// The table has one entry per client:
 	//   - callerEntry.value is the time at which the client may send a full burst again.
@@ -79,8 +81,8 @@ type rateLimiter struct {
 	interval, burst time.Duration
 }
 
-// newRateLimiter returns a limiter that admits perSecond requests per second
-// from each caller on average, and burst requests at once. If perSecond is 0, take admits all requests.
+// newRateLimiter returns a limiter that admits perSecond requests per second from each caller on
+// average, and burst requests at once. If perSecond is 0, take admits all requests.
 func newRateLimiter(perSecond float64, burst int) *rateLimiter {
 	var interval time.Duration
 	if perSecond > 0 {
@@ -89,8 +91,8 @@ func newRateLimiter(perSecond float64, burst int) *rateLimiter {
 	return &rateLimiter{callerTable: newCallerTable(), epoch: time.Now(), interval: interval, burst: interval * time.Duration(burst)}
 }
 
-// take admits one request of a client, and returns 0. If the client has reached its rate limit, take instead returns how long the
-// client must wait. The argument identifies the client.
+// take admits one request of a client, and returns 0. If the client has reached its rate limit,
+// take instead returns how long the client must wait. The argument identifies the client.
 func (r *rateLimiter) take(key uint64) (wait time.Duration) {
 	if r.interval == 0 {
 		return 0
@@ -99,8 +101,8 @@ func (r *rateLimiter) take(key uint64) (wait time.Duration) {
 	return wait
 }
 
-// reserve counts a request towards a client's rate limit, and returns how long the request must wait. If the wait would be too long, it
-// counts nothing and returns false.
+// reserve counts a request towards a client's rate limit, and returns how long the request must
+// wait. If the wait would be too long, it counts nothing and returns false.
 func (r *rateLimiter) reserve(key uint64, interval, burst, longest time.Duration) (wait time.Duration, ok bool) {
 	now := int64(time.Since(r.epoch))
 	p, lock := r.lock(key)
@@ -125,8 +127,8 @@ type keyedCounter struct {
 	counts map[uint64]int
 }
 
-// acquire counts a new connection of the address with this key. It returns false instead if the address already has t.max+extra
-// connections.
+// acquire counts a new connection of the address with this key. It returns false instead if the
+// address already has t.max+extra connections.
 func (t *keyedCounter) acquire(key uint64, extra int) bool {
 	if t.max == 0 {
 		return true

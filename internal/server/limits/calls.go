@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// admitMessage counts a message on a stream as a request of the caller s, and blocks until the caller's rate limit allows the
-// request.
+// admitMessage counts a message on a stream as a request of the caller s, and blocks until the
+// caller's rate limit allows the request.
 func (l *Limits) admitMessage(ctx context.Context, s sender) error {
 	s.requests.Add(1)
 	for {
@@ -35,7 +35,8 @@ func (l *Limits) admitMessage(ctx context.Context, s sender) error {
 // unlimitedServices have no rate limit: monitoring must work when the member is overloaded.
 var unlimitedServices = map[string]bool{"grpc.health.v1.Health": true}
 
-// LimitCalls returns a registrar that registers services with s, and applies the limits to their calls.
+// LimitCalls returns a registrar that registers services with s, and applies the limits to their
+// calls.
 func (l *Limits) LimitCalls(s grpc.ServiceRegistrar) grpc.ServiceRegistrar {
 	return grpcwrap.Wrap(s, l.limitUnary, l.limitStream)
 }
@@ -53,11 +54,12 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 		client := etcdapi.ClientOf(ctx)
 		s := l.identify(ctx, client)
 		s.class = class
-		// Wait for the rate limit before decoding the request, so that a large write holds no memory while it waits. The exception is a
-		// Range from a caller whose token has its own rate limit.
+		// Wait for the rate limit before decoding the request, so that a large write holds no
+		// memory while it waits. The exception is a Range from a caller whose token has its own
+		// rate limit.
 		if isRange && l.hasOwnRate(s) {
-			// Apply the rate limit after decoding, because a Range that only counts a single key is limited separately from other
-			// reads.
+			// Apply the rate limit after decoding, because a Range that only counts a single key is
+			// limited separately from other reads.
 			decode = l.admitDecoded(ctx, s, decode)
 		} else if _, err := l.admitRequest(ctx, s); err != nil {
 			return nil, etcdapi.StatusOf(err)
@@ -85,8 +87,8 @@ func (l *Limits) hasOwnRate(s sender) bool {
 	return own.Rate > 0
 }
 
-// admitDecoded wraps a request decoder, so that the rate limit is checked after decoding. Use it if the content of the request
-// determines which limit applies.
+// admitDecoded wraps a request decoder, so that the rate limit is checked after decoding. Use it if
+// the content of the request determines which limit applies.
 func (l *Limits) admitDecoded(ctx context.Context, s sender, decode func(any) error) func(any) error {
 	return func(request any) error {
 		invalid := decode(request)
@@ -126,7 +128,8 @@ func (l *Limits) openStream(name string, serve func(grpc.ServerStream) error, st
 	return err
 }
 
-// ServeCalls serves a gRPC stream that carries many unary calls. The stream does not count towards Config.Streams.
+// ServeCalls serves a gRPC stream that carries many unary calls. The stream does not count towards
+// Config.Streams.
 //
 // The callback must receive only on its first argument, and send only on its second.
 func (l *Limits) ServeCalls(name string, stream grpc.ServerStream, serve func(requests, responses grpc.ServerStream) error) error {
@@ -140,13 +143,13 @@ func (l *Limits) ServeCalls(name string, stream grpc.ServerStream, serve func(re
 	}
 	stream = l.LimitQueues(stream)
 	ctx := etcdapi.WithParsedHeaders(stream.Context())
-	// Receive on the original stream, which has no rate limit, because each call that it carries is limited separately. Send on the
-	// wrapped stream, which detects a client that stops reading.
+	// Receive on the original stream, which has no rate limit, because each call that it carries is
+	// limited separately. Send on the wrapped stream, which detects a client that stops reading.
 	return l.serveStream(ctx, name, func(limited grpc.ServerStream) error { return serve(stream, limited) }, stream, s)
 }
 
-// endsWithContext lists the gRPC methods whose handlers return as soon as their context is canceled. Waiting for any other handler is
-// unsafe, because it can be stuck in SendMsg.
+// endsWithContext lists the gRPC methods whose handlers return as soon as their context is
+// canceled. Waiting for any other handler is unsafe, because it can be stuck in SendMsg.
 var endsWithContext = map[string]bool{
 	"/etcdserverpb.Watch/Watch":          true,
 	"/etcdserverpb.Lease/LeaseKeepAlive": true,
@@ -196,12 +199,14 @@ type limitedStream struct {
 	from         sender
 	pendingWrite pendingWrite
 	metered      bool // false if each call's handler, not the stream, adds responses to the caller's cost
-	// receivedFirst is true after the first message of the stream has arrived. That message does not count towards the rate limit, because
-	// the opening of the stream was already counted as a request.
+	// receivedFirst is true after the first message of the stream has arrived. That message does
+	// not count towards the rate limit, because the opening of the stream was already counted as a
+	// request.
 	receivedFirst bool
 }
 
-// Context returns the context of the stream, which also ends if the client does not read the responses.
+// Context returns the context of the stream, which also ends if the client does not read the
+// responses.
 func (s *limitedStream) Context() context.Context { return s.ctx }
 
 func (s *limitedStream) SendMsg(m any) error {

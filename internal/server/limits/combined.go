@@ -7,25 +7,27 @@ import (
 	"github.com/concord-kv/concord/internal/api/etcdapi/kvstream"
 )
 
-// requestCopies estimates the memory of a small request: the request needs this many times its encoded size.
+// requestCopies estimates the memory of a small request: the request needs this many times its
+// encoded size.
 const requestCopies = 4
 
-// CallMemory returns the memory account of the client connection that carries a KVStream.Combined stream. The calls on that stream
-// reserve their memory in this account. ctx is the stream's context.
+// CallMemory returns the memory account of the client connection that carries a KVStream.Combined
+// stream. The calls on that stream reserve their memory in this account. ctx is the stream's
+// context.
 func (l *Limits) CallMemory(ctx context.Context) kvstream.Memory {
 	return callMemory{l.open.get(etcdapi.OriginOf(ctx).Conn)}
 }
 
-// callMemory reserves memory for calls, and counts it toward the memory use of their connection. If the connection has been closed,
-// account is nil and nothing is reserved.
+// callMemory reserves memory for calls, and counts it toward the memory use of their connection. If
+// the connection has been closed, account is nil and nothing is reserved.
 type callMemory struct{ account *Account }
 
 func (m callMemory) ReserveCall(requestBytes int) int64 {
 	if m.account == nil {
 		return 0
 	}
-	// Refuse the call if the memory budget that all clients share is nearly used up. This avoids exhausting the budget, which would
-	// force the server to close connections.
+	// Refuse the call if the memory budget that all clients share is nearly used up. This avoids
+	// exhausting the budget, which would force the server to close connections.
 	t, bytes := m.account.table, int64(CallMemory+requestCopies*requestBytes)
 	if isScarce(t.used.Load()+bytes, t.budget.Load()) {
 		return 0

@@ -19,17 +19,19 @@ import (
 )
 
 const (
-	// A response is large if it has at least largeResponse bytes. Concord's clients stay below this size when they paginate. A caller
-	// is reported as a problem once its recent large responses add up to largeTotal bytes.
+	// A response is large if it has at least largeResponse bytes. Concord's clients stay below this
+	// size when they paginate. A caller is reported as a problem once its recent large responses
+	// add up to largeTotal bytes.
 	largeResponse, largeTotal = 6 << 20, 20 << 20
 	maxAddresses              = 4
 )
 
-// cost contains the usage statistics of one caller: the total duration and size of its requests, its recent addresses, and counts of
-// refused requests.
+// cost contains the usage statistics of one caller: the total duration and size of its requests,
+// its recent addresses, and counts of refused requests.
 type cost struct {
 	nanos, bytes atomic.Int64
-	// origins records where a client's recent connections came from. It is indexed by the connection ID modulo maxAddresses.
+	// origins records where a client's recent connections came from. It is indexed by the
+	// connection ID modulo maxAddresses.
 	origins  [maxAddresses]atomic.Pointer[gate.Origin]
 	lastSlow logTime
 
@@ -37,11 +39,12 @@ type cost struct {
 	refusals map[string]int64
 }
 
-// noteOrigin saves the client's address for the usage statistics. The argument is the number of requests that the client has sent so
-// far.
+// noteOrigin saves the client's address for the usage statistics. The argument is the number of
+// requests that the client has sent so far.
 func (s sender) noteOrigin(requests int64) {
 	slot := &s.origins[s.from.Conn%maxAddresses]
-	// Update the client's address in the usage statistics only occasionally, to avoid an atomic write on every request.
+	// Update the client's address in the usage statistics only occasionally, to avoid an atomic
+	// write on every request.
 	if known := slot.Load(); known == nil || known.Conn < s.from.Conn || requests%1021 == 0 {
 		slot.Store(new(s.from))
 	}
@@ -57,7 +60,8 @@ func (s sender) describe() string {
 	return s.name + " at " + s.address()
 }
 
-// report returns the resource usage of one client. Pass the latest periodic measurement, or nil if there is none.
+// report returns the resource usage of one client. Pass the latest periodic measurement, or nil if
+// there is none.
 func (c *cost) report(measured *kv.CallerCost) *kv.CallerCost {
 	r := *cmp.Or(measured, new(kv.CallerCost))
 	r.Seconds, r.Bytes = time.Duration(c.nanos.Load()).Seconds(), c.bytes.Load()
@@ -83,8 +87,9 @@ func (c *cost) measure(before *kv.CallerCost, passed time.Duration) *kv.CallerCo
 // clock returns a monotonic time for measuring durations. It is faster than [time.Now].
 func (l *Limits) clock() time.Duration { return time.Since(l.requestRate.epoch) }
 
-// charge adds the duration and the bytes of a request to the usage statistics of its caller, and records large or slow responses for
-// 'concord doctor'. Do not call it for a request that waits for another client, such as a request for a lock.
+// charge adds the duration and the bytes of a request to the usage statistics of its caller, and
+// records large or slow responses for 'concord doctor'. Do not call it for a request that waits for
+// another client, such as a request for a lock.
 func (l *Limits) charge(s sender, method string, took time.Duration, bytes int64) {
 	s.nanos.Add(int64(took))
 	if bytes > 0 {
@@ -105,7 +110,8 @@ func (l *Limits) charge(s sender, method string, took time.Duration, bytes int64
 		Time: time.Now().UnixMilli(), Caller: s.name, Address: s.address(), Method: method, Millis: took.Milliseconds(), Bytes: bytes,
 	})
 	l.episodes.add("slow_requests", "", "", 0, func(e *episode) bool {
-		// Report only the number of slow requests, not who sent them. A different client may have caused the load that made them slow.
+		// Report only the number of slow requests, not who sent them. A different client may have
+		// caused the load that made them slow.
 		e.Problem = fmt.Sprintf("%d requests took more than %v", e.count, l.slowAfter)
 		e.Next = "'concord top --callers' shows who causes the load, and 'concord doctor --slow' the requests"
 		return e.count >= 5 && e.last.Sub(e.first) > l.slowAfter
@@ -145,7 +151,8 @@ func dataBytes(message any) (bytes int64) {
 	return bytes
 }
 
-// countDecoded wraps a function that decodes requests. The wrapper adds the size of each request's keys and values to c.bytes.
+// countDecoded wraps a function that decodes requests. The wrapper adds the size of each request's
+// keys and values to c.bytes.
 func (c *cost) countDecoded(decode func(any) error) func(any) error {
 	return func(request any) error {
 		err := decode(request)
@@ -154,12 +161,13 @@ func (c *cost) countDecoded(decode func(any) error) func(any) error {
 	}
 }
 
-// meteredPaths lists the paths of the HTTP requests whose cost is measured: the requests for keys. Other requests can wait
-// for a long time on purpose.
+// meteredPaths lists the paths of the HTTP requests whose cost is measured: the requests for keys.
+// Other requests can wait for a long time on purpose.
 var meteredPaths = []string{"/v1/keys", "/v1/txn", "/v1/history", "/v3/kv/range", "/v3/kv/put", "/v3/kv/txn", "/v3/kv/deleterange"}
 
-// MeterHTTP passes a request to the handler next. If the request accesses keys, MeterHTTP updates the usage statistics of its caller.
-// It adds the size of the request, the size of the response, and the time until the first byte of the response.
+// MeterHTTP passes a request to the handler next. If the request accesses keys, MeterHTTP updates
+// the usage statistics of its caller. It adds the size of the request, the size of the response,
+// and the time until the first byte of the response.
 func (l *Limits) MeterHTTP(next http.Handler, w http.ResponseWriter, r *http.Request, c gate.Client) {
 	i := slices.IndexFunc(meteredPaths, func(path string) bool { return strings.HasPrefix(r.URL.Path, path) })
 	if i < 0 || strings.Contains(r.URL.RawQuery, "wait=") || r.Header.Get("Upgrade") != "" {

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// incompleteLimit limits the total memory of partly received client messages; see closeLargest. Per-user limits cannot do this, because
-// the user is unknown until the whole message has arrived.
+// incompleteLimit limits the total memory of partly received client messages; see closeLargest.
+// Per-user limits cannot do this, because the user is unknown until the whole message has arrived.
 type incompleteLimit struct {
 	// Set by newIncompleteLimit, then read only.
 	max     int64 // bytes; 0 is no limit
@@ -23,16 +23,17 @@ type incompleteLimit struct {
 	sources map[*Source]struct{} // all sources that have had incomplete messages
 }
 
-// minAge is added to the age of each partly received message. When memory is short, the client with the highest product of buffered
-// bytes and age is disconnected. Without minAge, that product would be 0 for a huge new message. Keep it small, so that stalled clients
-// go first.
+// minAge is added to the age of each partly received message. When memory is short, the client with
+// the highest product of buffered bytes and age is disconnected. Without minAge, that product would
+// be 0 for a huge new message. Keep it small, so that stalled clients go first.
 const minAge = 10 * time.Millisecond
 
 func newIncompleteLimit(most int64, tell func(cut uint64)) *incompleteLimit {
 	return &incompleteLimit{max: most, epoch: time.Now(), onClose: tell, sources: map[*Source]struct{}{}}
 }
 
-// Source counts the bytes of partly received messages, for one gRPC connection or one HTTP/1 request body.
+// Source counts the bytes of partly received messages, for one gRPC connection or one HTTP/1
+// request body.
 type Source struct {
 	limit       *incompleteLimit
 	closeSource func() // closes the source; called at most once
@@ -45,25 +46,27 @@ type Source struct {
 	since atomic.Int64
 }
 
-// NewSource returns a [Source] that counts the memory of the partly received gRPC messages on this connection.
+// NewSource returns a [Source] that counts the memory of the partly received gRPC messages on this
+// connection.
 func (c *Account) NewSource() *Source {
 	return &Source{limit: c.limits.incomplete, closeSource: c.pendingWrite.abort}
 }
 
-// Count records that n bytes of incomplete messages are now buffered. It returns true if the memory limit for such messages is
-// exceeded. The caller must then release its own locks and call Enforce.
+// Count records that n bytes of incomplete messages are now buffered. It returns true if the memory
+// limit for such messages is exceeded. The caller must then release its own locks and call Enforce.
 func (a *Source) Count(n int64) (full bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.setLocked(n)
 }
 
-// Register allows the server to close this Source's connection or request when partly received messages use too much memory. Call it
-// once, when the Source first buffers data.
+// Register allows the server to close this Source's connection or request when partly received
+// messages use too much memory. Call it once, when the Source first buffers data.
 func (a *Source) Register() { a.limit.add(a) }
 
-// Enforce applies the server-wide memory limit for partly received messages. While the limit is exceeded, it closes connections and
-// requests. It may close this Source's connection or request too.
+// Enforce applies the server-wide memory limit for partly received messages. While the limit is
+// exceeded, it closes connections and requests. It may close this Source's connection or request
+// too.
 func (a *Source) Enforce() { a.limit.closeLargest() }
 
 func (a *Source) set(n int64) {
@@ -87,8 +90,9 @@ func (a *Source) setLocked(n int64) (full bool) {
 	return a.limit.total.Add(change) > a.limit.max && change > 0
 }
 
-// Release stops counting this connection or request body towards the memory limit for partly received messages. This applies both to
-// the bytes that are already buffered and to those that arrive later.
+// Release stops counting this connection or request body towards the memory limit for partly
+// received messages. This applies both to the bytes that are already buffered and to those that
+// arrive later.
 func (a *Source) Release() {
 	a.mu.Lock()
 	a.setLocked(0)
@@ -109,8 +113,9 @@ func (l *incompleteLimit) add(a *Source) {
 	}
 }
 
-// closeLargest frees the memory of partly received messages until their total is within the limit. It does so by closing connections
-// and requests. Those with the highest cost go first, where cost = buffered bytes * age.
+// closeLargest frees the memory of partly received messages until their total is within the limit.
+// It does so by closing connections and requests. Those with the highest cost go first, where cost
+// = buffered bytes * age.
 func (l *incompleteLimit) closeLargest() {
 	var late []*Source
 	l.mu.Lock()
@@ -140,8 +145,8 @@ func (l *incompleteLimit) closeLargest() {
 	}
 }
 
-// countedBody wraps an HTTP/1 request body. It counts the received bytes of the current message, which stay in memory until the message
-// is complete.
+// countedBody wraps an HTTP/1 request body. It counts the received bytes of the current message,
+// which stay in memory until the message is complete.
 type countedBody struct {
 	io.ReadCloser
 	source Source
@@ -152,8 +157,8 @@ type countedBody struct {
 	onEnd func(bytes int64)
 }
 
-// jsonBufferFactor estimates how many bytes of memory each received byte of JSON needs. It is 2 because the JSON decoder grows its
-// buffer by doubling.
+// jsonBufferFactor estimates how many bytes of memory each received byte of JSON needs. It is 2
+// because the JSON decoder grows its buffer by doubling.
 const jsonBufferFactor = 2
 
 var errIncompleteLimit = errors.New("request canceled: incomplete client requests use too much memory; try again")
@@ -163,8 +168,9 @@ func (l *incompleteLimit) newBody(from io.ReadCloser, closeSource func()) *count
 	return &countedBody{ReadCloser: from, source: Source{limit: l, closeSource: closeSource}}
 }
 
-// Read implements [io.Reader], and counts the bytes towards the memory limit for partly received messages. Messages of up to
-// SmallMessage bytes are exempt, because they are no larger than the connection's own buffers.
+// Read implements [io.Reader], and counts the bytes towards the memory limit for partly received
+// messages. Messages of up to SmallMessage bytes are exempt, because they are no larger than the
+// connection's own buffers.
 func (b *countedBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	b.read += int64(n)
@@ -189,8 +195,8 @@ func (b *countedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// MessageComplete marks the end of a message in the request body. The bytes read so far no longer count towards the memory limit for
-// incomplete messages.
+// MessageComplete marks the end of a message in the request body. The bytes read so far no longer
+// count towards the memory limit for incomplete messages.
 func (b *countedBody) MessageComplete() {
 	b.read = 0
 	if b.added {

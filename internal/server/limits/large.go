@@ -11,15 +11,18 @@ import (
 )
 
 const (
-	// SmallMessage is the size in bytes up to which the server accepts a message without checking how much memory it needs. Such a
-	// message is no larger than the buffers of its connection, and uses at most about 2 MiB when it is decoded.
+	// SmallMessage is the size in bytes up to which the server accepts a message without checking
+	// how much memory it needs. Such a message is no larger than the buffers of its connection, and
+	// uses at most about 2 MiB when it is decoded.
 	SmallMessage = 16 << 10
-	// LargeMessage is a size in bytes. A larger request must wait until it can reserve memory from [Limits.Requests].
+	// LargeMessage is a size in bytes. A larger request must wait until it can reserve memory from
+	// [Limits.Requests].
 	LargeMessage = 256 << 10
-	// RequestCopies is a factor: a large gRPC request needs this many times its size in memory. The server holds both the received
-	// bytes and the decoded message.
+	// RequestCopies is a factor: a large gRPC request needs this many times its size in memory. The
+	// server holds both the received bytes and the decoded message.
 	RequestCopies = 2
-	// requestCopiesJSON is the memory that a large HTTP request needs, as a multiple of the size of its body.
+	// requestCopiesJSON is the memory that a large HTTP request needs, as a multiple of the size of
+	// its body.
 	requestCopiesJSON = 4
 	// peakCopies is RequestCopies plus the copy in which the codec joins the frames of a message.
 	peakCopies = RequestCopies + 1
@@ -38,8 +41,8 @@ func (l *Limits) checkSize(size, copies int64) error {
 	return kv.WithNextStep(err, "send smaller requests, or raise --memory-limit")
 }
 
-// largeBody is the body of an HTTP request. Before it reads more than LargeMessage bytes, it waits until there is
-// memory for the complete request.
+// largeBody is the body of an HTTP request. Before it reads more than LargeMessage bytes, it waits
+// until there is memory for the complete request.
 type largeBody struct {
 	io.ReadCloser
 	limits  *Limits
@@ -53,8 +56,8 @@ type largeBody struct {
 	memory  *Reservation
 }
 
-// DelayLargeBodies delays large HTTP requests until there is memory for them. It ignores the requests
-// for which isStream returns true, because their bodies consist of many messages.
+// DelayLargeBodies delays large HTTP requests until there is memory for them. It ignores the
+// requests for which isStream returns true, because their bodies consist of many messages.
 func (l *Limits) DelayLargeBodies(next http.Handler, isStream func(*http.Request) bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		isSmall := r.ContentLength >= 0 && r.ContentLength <= LargeMessage
@@ -97,8 +100,8 @@ func (b *largeBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// wait blocks until it has reserved memory for the request. If the request has no Content-Length, its size is unknown, so wait
-// reserves the whole pool.
+// wait blocks until it has reserved memory for the request. If the request has no Content-Length,
+// its size is unknown, so wait reserves the whole pool.
 func (b *largeBody) wait() (err error) {
 	size := b.pool.max
 	if b.request.ContentLength > 0 {

@@ -1,6 +1,6 @@
-// Package limits limits the resources of the clients of a server: connections, request rates, logins,
-// streams, watches and memory. It also ends the connections of clients that transfer data too
-// slowly. docs/reference/limits.md lists the limits.
+// Package limits limits the resources of the clients of a server: connections, request rates,
+// logins, streams, watches and memory. It also ends the connections of clients that transfer data
+// too slowly. docs/reference/limits.md lists the limits.
 package limits
 
 import (
@@ -19,8 +19,9 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// Config contains the limits for clients. It has the same fields as the type ClientLimits of package server, which documents them.
-// Unlike there, the defaults are already filled in, and 0 means no limit.
+// Config contains the limits for clients. It has the same fields as the type ClientLimits of
+// package server, which documents them. Unlike there, the defaults are already filled in, and 0
+// means no limit.
 type Config struct {
 	InFlightBytes int64
 	ArrivingBytes int64
@@ -39,12 +40,12 @@ type Options struct {
 	Connections int
 	// Logger may be nil.
 	Logger *slog.Logger
-	// Stats provides the memory limit of the member. If Stats is nil, there is no limit. Otherwise Cluster must be set too; it provides
-	// the size of the member's data.
+	// Stats provides the memory limit of the member. If Stats is nil, there is no limit. Otherwise
+	// Cluster must be set too; it provides the size of the member's data.
 	Stats   kv.StatsReporter
 	Cluster kv.Cluster
-	// TokenLimits is an optional function that returns the limits of an access token, given the token's short ID. See
-	// [kv.Capabilities.TokenLimits].
+	// TokenLimits is an optional function that returns the limits of an access token, given the
+	// token's short ID. See [kv.Capabilities.TokenLimits].
 	TokenLimits func(mark uint64) (kv.TokenLimits, bool)
 	// Doctor may be nil.
 	Doctor wiring.Doctor
@@ -89,7 +90,8 @@ type Limits struct {
 	rejectedConnections atomic.Uint64
 }
 
-// New returns a Limits that enforces the limits in o for the clients of one server. The caller must call [Limits.Run].
+// New returns a Limits that enforces the limits in o for the clients of one server. The caller must
+// call [Limits.Run].
 func New(o Options) *Limits {
 	l := &Limits{
 		User:         func(context.Context, gate.Credentials) kv.Caller { return kv.Caller{} },
@@ -128,8 +130,8 @@ func (l *Limits) Run(ctx context.Context) {
 // connection is closed.
 func (l *Limits) Go(f func()) { l.streamHandlers.Go(f) }
 
-// Wait blocks until all goroutines started with [Limits.Go] have ended. It also waits for handlers that are still running after their
-// stream was aborted.
+// Wait blocks until all goroutines started with [Limits.Go] have ended. It also waits for handlers
+// that are still running after their stream was aborted.
 func (l *Limits) Wait() { l.streamHandlers.Wait() }
 
 // Usage describes the resources that all clients use.
@@ -137,8 +139,9 @@ type Usage struct {
 	Connections int64
 	// IncompleteBytes is the memory of partly received messages.
 	IncompleteBytes int64
-	// ConnectionBytes is the memory that all client connections use, for example for watches and queued messages. A fixed overhead per
-	// connection and per call is included only if the member has a memory limit.
+	// ConnectionBytes is the memory that all client connections use, for example for watches and
+	// queued messages. A fixed overhead per connection and per call is included only if the member
+	// has a memory limit.
 	ConnectionBytes int64
 }
 
@@ -152,8 +155,8 @@ func (l *Limits) limitReached(name string, most int64) {
 	l.Report(observe.Limit{Kind: observe.LimitHit, Limit: name, Max: most})
 }
 
-// connectionRejected reports a connection that a limit has rejected. It writes a log message only for the
-// 1st, 2nd, 4th, 8th, … such connection.
+// connectionRejected reports a connection that a limit has rejected. It writes a log message only
+// for the 1st, 2nd, 4th, 8th, … such connection.
 func (l *Limits) connectionRejected(c Conn, cause string, limit int64) {
 	l.limitReached("connections", limit)
 	l.RefusedConnection(c.RemoteAddr(), cause, "let the clients reuse their connections, or raise the limit")
@@ -162,8 +165,8 @@ func (l *Limits) connectionRejected(c Conn, cause string, limit int64) {
 	}
 }
 
-// callerShed logs that the server has closed connections of the client s. When the server reaches its limit for connections or memory,
-// it closes connections of the client that uses the most.
+// callerShed logs that the server has closed connections of the client s. When the server reaches
+// its limit for connections or memory, it closes connections of the client that uses the most.
 func (l *Limits) callerShed(s *callerShare, cause string, closed int) {
 	if who := s.largest.owner.Load(); who == nil || who.lastShed.due() {
 		l.log.Warn("closed connections of the caller that uses the most", "cause", cause, "caller", s.largest.callerName(),
@@ -171,8 +174,9 @@ func (l *Limits) callerShed(s *callerShare, cause string, closed int) {
 	}
 }
 
-// connectionClosed records that the server has closed a connection to free the memory of partly received messages. n counts all such
-// connections so far. A warning is logged only for n = 1, 2, 4, 8 and so on.
+// connectionClosed records that the server has closed a connection to free the memory of partly
+// received messages. n counts all such connections so far. A warning is logged only for n = 1, 2,
+// 4, 8 and so on.
 func (l *Limits) connectionClosed(n uint64) {
 	l.limitReached("arriving", l.cfg.ArrivingBytes)
 	if n&(n-1) == 0 {

@@ -25,7 +25,8 @@ func (l *Limits) watchMemory(ctx context.Context) {
 	limited := l.opts.Stats != nil
 	for {
 		limited = limited && l.limitClientMemory()
-		// Disconnect slow clients even if the member has no memory limit. They can block the memory pool that all large requests share.
+		// Disconnect slow clients even if the member has no memory limit. They can block the memory
+		// pool that all large requests share.
 		l.closeSlowTransfers()
 		l.callers.measure(time.Now())
 		interval := memoryCheckInterval
@@ -42,8 +43,8 @@ func (l *Limits) watchMemory(ctx context.Context) {
 	}
 }
 
-// limitClientMemory closes client connections that use too much memory. It returns false if the member has no memory
-// limit.
+// limitClientMemory closes client connections that use too much memory. It returns false if the
+// member has no memory limit.
 func (l *Limits) limitClientMemory() bool {
 	memory := l.memoryUsage()
 	if memory.Limit == 0 {
@@ -51,8 +52,8 @@ func (l *Limits) limitClientMemory() bool {
 	}
 	budget := memory.Limit / resources.ClientMemoryDivisor
 	if !memory.Full {
-		// Raise the clients' budget so that the total memory use can reach 13/16 of the limit. This leaves a margin below 14/16, where
-		// the member starts to reject writes.
+		// Raise the clients' budget so that the total memory use can reach 13/16 of the limit. This
+		// leaves a margin below 14/16, where the member starts to reject writes.
 		budget = max(budget, memory.Limit-memory.Limit*3/16-processMemory-l.opts.Cluster.Status().MemoryBytes)
 	}
 	if n := l.open.limitMemory(budget); n > 0 {
@@ -70,8 +71,8 @@ func (l *Limits) memoryUsage() kv.MemoryStats {
 	return l.opts.Stats.Figures().Memory
 }
 
-// closeSlowTransfers closes the connections of clients that transfer large requests or results too slowly. It does so only while
-// other calls are waiting for the memory that these transfers hold.
+// closeSlowTransfers closes the connections of clients that transfer large requests or results too
+// slowly. It does so only while other calls are waiting for the memory that these transfers hold.
 func (l *Limits) closeSlowTransfers() {
 	now := time.Now()
 	for _, c := range slices.Concat(l.Results.slowConns(now), l.Requests.slowConns(now), l.elements.slowConns(now)) {

@@ -15,8 +15,8 @@ import (
 const (
 	transferGrace   = 10 * time.Second
 	minTransferRate = 4 << 20
-	// While other calls wait for memory, the server closes a connection whose large request or result
-	// makes no progress for the duration stallGrace.
+	// While other calls wait for memory, the server closes a connection whose large request or
+	// result makes no progress for the duration stallGrace.
 	stallGrace = 2 * time.Second
 )
 
@@ -33,8 +33,8 @@ type Pool struct {
 
 	used    atomic.Int64 // reserved bytes
 	waiting atomic.Int64 // calls that wait for memory
-	// largest is the size in bytes of the largest reservation that is possible now, or 0 if unknown. It can fall below the pool's size
-	// when the member is short of memory.
+	// largest is the size in bytes of the largest reservation that is possible now, or 0 if
+	// unknown. It can fall below the pool's size when the member is short of memory.
 	largest atomic.Int64
 
 	mu   sync.Mutex
@@ -43,8 +43,8 @@ type Pool struct {
 	turns map[uint64]*turn
 }
 
-// A turn makes the calls from one client address take turns to request memory from the pool. Only the first call competes for memory;
-// the others wait behind it.
+// A turn makes the calls from one client address take turns to request memory from the pool. Only
+// the first call competes for memory; the others wait behind it.
 type turn struct {
 	first *semaphore.Weighted
 	calls int // guarded by the mutex of the pool
@@ -80,21 +80,22 @@ func (p *Pool) Used() int64 { return p.used.Load() }
 // Waiting returns the number of calls that wait for memory.
 func (p *Pool) Waiting() int64 { return p.waiting.Load() }
 
-// Transferred records that the whole request has arrived. After this call, the client can no longer count as too slow in sending it.
+// Transferred records that the whole request has arrived. After this call, the client can no longer
+// count as too slow in sending it.
 func (r *Reservation) Transferred() { r.transferred.Store(true) }
 
 // shareOf returns how much of the pool a reservation of the given size takes.
 func (p *Pool) shareOf(size int64) int64 {
 	if left := p.largest.Load(); left > 0 && left < p.max {
-		// Memory is scarce, so scale up the size. For example, if only half of the pool is really available, each reservation counts
-		// twice.
+		// Memory is scarce, so scale up the size. For example, if only half of the pool is really
+		// available, each reservation counts twice.
 		size = int64(float64(size) * float64(p.max) / float64(left))
 	}
 	return min(size, p.max)
 }
 
-// TryReserve reserves size bytes for a call, without waiting. It returns nil if too little memory is free. c is the memory account of
-// the call's connection, and may be nil.
+// TryReserve reserves size bytes for a call, without waiting. It returns nil if too little memory
+// is free. c is the memory account of the call's connection, and may be nil.
 func (p *Pool) TryReserve(c *Account, size int64) *Reservation {
 	share := p.shareOf(size)
 	if !p.free.TryAcquire(share) {
@@ -124,8 +125,8 @@ func (p *Pool) Reserve(ctx context.Context, c *Account, size int64) (*Reservatio
 	return p.add(c, size, share), nil
 }
 
-// joinQueue returns the semaphore on which the calls from one client address take turns to request memory. Call leave() when you no
-// longer need it.
+// joinQueue returns the semaphore on which the calls from one client address take turns to request
+// memory. Call leave() when you no longer need it.
 func (p *Pool) joinQueue(address uint64) (first *semaphore.Weighted, leave func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -170,7 +171,8 @@ func (p *Pool) Release(r *Reservation) {
 	}
 }
 
-// releaseConn releases the memory of all calls of the connection c, when c or its HTTP request ends.
+// releaseConn releases the memory of all calls of the connection c, when c or its HTTP request
+// ends.
 func (p *Pool) releaseConn(c *Account) {
 	for _, r := range p.list() {
 		if r.conn == c {
@@ -191,8 +193,8 @@ func (p *Pool) list() (all []*Reservation) {
 	return all
 }
 
-// slowConns returns the connections whose clients transfer their data too slowly, while other calls wait for
-// memory. Only one goroutine may call slowConns.
+// slowConns returns the connections whose clients transfer their data too slowly, while other calls
+// wait for memory. Only one goroutine may call slowConns.
 func (p *Pool) slowConns(now time.Time) (slow []*Account) {
 	if p.waiting.Load() == 0 {
 		return nil
@@ -210,7 +212,8 @@ func (p *Pool) slowConns(now time.Time) (slow []*Account) {
 	return slow
 }
 
-// isStalled reports whether the client of r has stopped uploading its large requests for longer than p.StallGrace.
+// isStalled reports whether the client of r has stopped uploading its large requests for longer
+// than p.StallGrace.
 func (p *Pool) isStalled(r *Reservation, now time.Time) bool {
 	if n := r.conn.largeBytes.Load(); n != r.received {
 		r.received, r.receivedAt = n, now
@@ -218,7 +221,8 @@ func (p *Pool) isStalled(r *Reservation, now time.Time) bool {
 	return p.StallGrace > 0 && now.Sub(r.receivedAt) > p.StallGrace
 }
 
-// isBlocked reports whether one write to the client of r has been blocked for longer than stallGrace.
+// isBlocked reports whether one write to the client of r has been blocked for longer than
+// stallGrace.
 func (r *Reservation) isBlocked(now time.Time) bool {
 	switch n := r.conn.writes.Load(); {
 	case r.conn.pendingWrite.since.Load() == 0:

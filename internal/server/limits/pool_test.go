@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// TestAddressesTakeTurns checks that the calls of one address do not delay another address for long.
+// TestAddressesTakeTurns checks that the calls of one address do not delay another address for
+// long.
 func TestAddressesTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := NewPool(1)
@@ -33,7 +34,8 @@ func TestAddressesTakeTurns(t *testing.T) {
 	})
 }
 
-// TestBlockedResult checks that a client is slow if it blocks one write for too long while other calls wait.
+// TestBlockedResult checks that a client is slow if it blocks one write for too long while other
+// calls wait.
 func TestBlockedResult(t *testing.T) {
 	p, c := NewPool(1), new(Account)
 	p.TryReserve(c, 1)
@@ -51,7 +53,8 @@ func TestBlockedResult(t *testing.T) {
 	}
 }
 
-// TestActiveLargeRequest checks that a client with a slow connection is not stalled while it sends data.
+// TestActiveLargeRequest checks that a client with a slow connection is not stalled while it sends
+// data.
 func TestActiveLargeRequest(t *testing.T) {
 	p := NewPool(1 << 20)
 	p.StallGrace = stallGrace

@@ -20,12 +20,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// maxEpisodes limits the number of problems (see [episode]) that are tracked separately for 'concord doctor', so that failing requests from
-// many addresses cannot use much memory.
+// maxEpisodes limits the number of problems (see [episode]) that are tracked separately for
+// 'concord doctor', so that failing requests from many addresses cannot use much memory.
 const maxEpisodes = 256
 
-// episode groups repeated occurrences of one problem for 'concord doctor', such as the refused requests of one caller. It is discarded when
-// the problem has not occurred for the duration [wiring.Linger].
+// episode groups repeated occurrences of one problem for 'concord doctor', such as the refused
+// requests of one caller. It is discarded when the problem has not occurred for the duration
+// [wiring.Linger].
 type episode struct {
 	kv.Finding
 	first, last time.Time
@@ -33,8 +34,8 @@ type episode struct {
 	matters     bool
 }
 
-// lasts reports whether the same problem, such as a refused request, has occurred many times. The cause is then probably a program that
-// keeps failing, and not a person who has mistyped a command.
+// lasts reports whether the same problem, such as a refused request, has occurred many times. The
+// cause is then probably a program that keeps failing, and not a person who has mistyped a command.
 func (e *episode) lasts() bool {
 	return e.count >= 50 || e.count >= 5 && e.last.Sub(e.first) >= 2*time.Second
 }
@@ -44,8 +45,8 @@ type episodes struct {
 	all map[[3]string]*episode
 }
 
-// add counts one occurrence of a problem for 'concord doctor'. The callback must fill in the problem's description and advice, and
-// return whether it is worth reporting.
+// add counts one occurrence of a problem for 'concord doctor'. The callback must fill in the
+// problem's description and advice, and return whether it is worth reporting.
 func (s *episodes) add(kind, subject, reason string, amount int64, describe func(*episode) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -65,8 +66,8 @@ func (s *episodes) add(kind, subject, reason string, amount int64, describe func
 	}
 }
 
-// Findings returns the problems that 'concord doctor' reports about the callers of this server, such as repeatedly refused requests. The
-// most frequent problem is first.
+// Findings returns the problems that 'concord doctor' reports about the callers of this server,
+// such as repeatedly refused requests. The most frequent problem is first.
 func (l *Limits) Findings() (found []kv.Finding) {
 	s := &l.episodes
 	s.mu.Lock()
@@ -80,8 +81,9 @@ func (l *Limits) Findings() (found []kv.Finding) {
 	return found
 }
 
-// refusalTexts explains rejected requests to the operator: it maps each error to a cause and to advice. If several entries match, the
-// last one applies. The error's own message is not shown, because it can reveal the names of stored keys.
+// refusalTexts explains rejected requests to the operator: it maps each error to a cause and to
+// advice. If several entries match, the last one applies. The error's own message is not shown,
+// because it can reveal the names of stored keys.
 var refusalTexts = []struct {
 	err         error
 	cause, next string
@@ -98,8 +100,8 @@ var refusalTexts = []struct {
 	{kv.ErrRequestTooLarge, "they are too large", "split the values, or raise max-request-bytes"},
 }
 
-// Failed is called when a request fails after it has passed the server's limits. It counts the error only if it is a refusal, such as
-// an exceeded quota or a missing permission.
+// Failed is called when a request fails after it has passed the server's limits. It counts the
+// error only if it is a refusal, such as an exceeded quota or a missing permission.
 func (l *Limits) Failed(c gate.Client, err error) {
 	if kv.CodeOf(err) == kv.ResourceExhausted {
 		_ = l.reject(l.recognize(c), err)
@@ -114,8 +116,8 @@ func (l *Limits) failedCall(c gate.Client, err error) {
 		return
 	}
 	cause := cmp.Or(wire.FromStatus(status.Convert(err)), err)
-	// Count the failure, unless its cause is a rate limit or a suspended token. Those two were already counted when the request was
-	// rejected.
+	// Count the failure, unless its cause is a rate limit or a suspended token. Those two were
+	// already counted when the request was rejected.
 	if !errors.Is(cause, kv.ErrRateLimited) && !errors.Is(cause, kv.ErrTokenSuspended) {
 		l.Failed(c, cause)
 	}
@@ -148,8 +150,9 @@ func (l *Limits) refuse(s sender, token string, err error) {
 	}
 }
 
-// RefusedConnection records for 'concord doctor' that a connection was refused, because of a limit or a failed TLS handshake. The argument
-// cause describes the problem, and the argument next is advice for the operator.
+// RefusedConnection records for 'concord doctor' that a connection was refused, because of a limit
+// or a failed TLS handshake. The argument cause describes the problem, and the argument next is
+// advice for the operator.
 func (l *Limits) RefusedConnection(from net.Addr, cause, next string) {
 	s := l.recognize(gate.Client{Origin: gate.Origin{Addr: from}})
 	l.countRefusal(s, "connections", "CONNECTION", kv.Finding{Kind: "refusals", Subject: s.name, Problem: cause, Next: next})

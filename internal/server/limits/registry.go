@@ -16,17 +16,19 @@ import (
 const (
 	// maxCallers and maxTokens keep a callerRegistry at about 16 MiB.
 	//
-	// Callers with open streams can exceed maxCallers. Their number is still bounded, because each needs a connection.
+	// Callers with open streams can exceed maxCallers. Their number is still bounded, because each
+	// needs a connection.
 	maxCallers, maxTokens = 1 << 14, 1 << 15
-	// evictionSample is how many callers are compared when the callerRegistry is full and must drop one. The caller with the fewest
-	// requests is dropped.
+	// evictionSample is how many callers are compared when the callerRegistry is full and must drop
+	// one. The caller with the fewest requests is dropped.
 	evictionSample = 16
 	// rateInterval is the period over which each caller's request rate is measured.
 	rateInterval = 2 * time.Second
 	// forgetAfter is the time after which an inactive caller is removed.
 	forgetAfter = time.Hour
-	// lookupTimeout is the timeout for verifying a token that the server has not seen before. This verification blocks while the
-	// cluster has no quorum. A long timeout would then delay even the requests that work without a quorum.
+	// lookupTimeout is the timeout for verifying a token that the server has not seen before. This
+	// verification blocks while the cluster has no quorum. A long timeout would then delay even the
+	// requests that work without a quorum.
 	lookupTimeout = time.Second
 	addressPrefix = "address:"
 )
@@ -48,8 +50,8 @@ type caller struct {
 
 func (c *caller) hasStreams() bool { return c.streams.Load()+c.watches.Load() > 0 }
 
-// sender describes who has sent a request. If the caller used an access token, the field mark identifies this token (see
-// [kv.TokenID.Mark]). Otherwise mark is 0.
+// sender describes who has sent a request. If the caller used an access token, the field mark
+// identifies this token (see [kv.TokenID.Mark]). Otherwise mark is 0.
 type sender struct {
 	*caller
 	mark  uint64
@@ -57,8 +59,9 @@ type sender struct {
 	from  gate.Origin
 }
 
-// verifiedToken caches the result of verifying a token. The field key identifies the token's owner in the callerRegistry. The field
-// mark is the short ID of an access token ([kv.TokenID.Mark]), or 0 for other tokens.
+// verifiedToken caches the result of verifying a token. The field key identifies the token's owner
+// in the callerRegistry. The field mark is the short ID of an access token ([kv.TokenID.Mark]), or
+// 0 for other tokens.
 type verifiedToken struct{ key, mark uint64 }
 
 // callerRegistry tracks the clients that have recently sent requests to the server.
@@ -73,7 +76,8 @@ func newCallerRegistry() *callerRegistry {
 	return &callerRegistry{byKey: map[uint64]*caller{}, tokens: map[uint64]verifiedToken{}, measured: time.Now()}
 }
 
-// get returns the caller with the given key. If there is none, it adds one, and only then calls name() to get its name.
+// get returns the caller with the given key. If there is none, it adds one, and only then calls
+// name() to get its name.
 func (r *callerRegistry) get(key uint64, name func() string) *caller {
 	r.mu.RLock()
 	c := r.byKey[key]
@@ -93,8 +97,9 @@ func (r *callerRegistry) get(key uint64, name func() string) *caller {
 	return c
 }
 
-// evict removes one caller from the registry, and reports whether it could. It examines a random sample of callers, and chooses the
-// one with the fewest requests. It never removes a caller with open streams.
+// evict removes one caller from the registry, and reports whether it could. It examines a random
+// sample of callers, and chooses the one with the fewest requests. It never removes a caller with
+// open streams.
 func (r *callerRegistry) evict() bool {
 	var least *caller
 	examined := 0
@@ -113,8 +118,8 @@ func (r *callerRegistry) evict() bool {
 	return least != nil
 }
 
-// ofToken returns the caller that uses the token with the given hash. It returns the zero value if addToken has not registered this
-// token.
+// ofToken returns the caller that uses the token with the given hash. It returns the zero value if
+// addToken has not registered this token.
 func (r *callerRegistry) ofToken(hash uint64) sender {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -134,8 +139,8 @@ func (r *callerRegistry) addToken(hash uint64, s sender) {
 	r.tokens[hash] = verifiedToken{s.key, s.mark}
 }
 
-// measure computes the request rate of each caller, and removes callers that have long been inactive. It does nothing if less than
-// rateInterval has passed since the previous measurement.
+// measure computes the request rate of each caller, and removes callers that have long been
+// inactive. It does nothing if less than rateInterval has passed since the previous measurement.
 func (r *callerRegistry) measure(now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -160,7 +165,8 @@ func (r *callerRegistry) measure(now time.Time) {
 	}
 }
 
-// Callers returns the usage statistics of each recent caller, such as its numbers of requests, streams and watches, in any order.
+// Callers returns the usage statistics of each recent caller, such as its numbers of requests,
+// streams and watches, in any order.
 func (l *Limits) Callers() []kv.CallerUsage {
 	l.callers.mu.RLock()
 	defer l.callers.mu.RUnlock()
@@ -174,7 +180,8 @@ func (l *Limits) Callers() []kv.CallerUsage {
 	return all
 }
 
-// identify returns the sender whose limits apply to a request. A client without valid credentials is identified by its address.
+// identify returns the sender whose limits apply to a request. A client without valid credentials
+// is identified by its address.
 func (l *Limits) identify(ctx context.Context, c gate.Client) sender {
 	s := l.known(c)
 	if s.caller == nil {
@@ -184,8 +191,8 @@ func (l *Limits) identify(ctx context.Context, c gate.Client) sender {
 	return s
 }
 
-// recognize returns the sender of a request that was already admitted. Unlike [Limits.identify], it never verifies a token. If the
-// token is not yet known, it identifies the client by its address.
+// recognize returns the sender of a request that was already admitted. Unlike [Limits.identify], it
+// never verifies a token. If the token is not yet known, it identifies the client by its address.
 func (l *Limits) recognize(c gate.Client) sender {
 	s := l.known(c)
 	if s.caller == nil {
@@ -195,8 +202,8 @@ func (l *Limits) recognize(c gate.Client) sender {
 	return s
 }
 
-// known identifies the sender of a request without verifying its token. It recognizes only tokens that were verified earlier. For any
-// other token, [sender.caller] is nil in the result.
+// known identifies the sender of a request without verifying its token. It recognizes only tokens
+// that were verified earlier. For any other token, [sender.caller] is nil in the result.
 func (l *Limits) known(c gate.Client) sender {
 	if c.Token == "" && c.Certificate != "" {
 		return l.named(auth.CallerName(c.Certificate, true))
@@ -239,7 +246,8 @@ func (l *Limits) anonymous(from gate.Origin) sender {
 	return sender{caller: l.callers.get(l.requestRate.addressKey(a), func() string { return addressPrefix + a.String() })}
 }
 
-// limitsOf returns the current limits of the sender's access token. exists is false if the token is no longer valid.
+// limitsOf returns the current limits of the sender's access token. exists is false if the token is
+// no longer valid.
 func (l *Limits) limitsOf(s sender) (_ kv.TokenLimits, exists bool) {
 	if s.mark == 0 || l.opts.TokenLimits == nil {
 		return kv.TokenLimits{}, true

@@ -10,8 +10,9 @@ import (
 )
 
 const (
-	// These constants limit the memory for the results of reads. All results together may use 1/resultShare of the member's memory
-	// limit. As an exception, a single result may use all free memory plus 1/singleShare of the limit.
+	// These constants limit the memory for the results of reads. All results together may use
+	// 1/resultShare of the member's memory limit. As an exception, a single result may use all free
+	// memory plus 1/singleShare of the limit.
 	resultShare, singleShare = 2, 8
 	// A result needs resultCopies times its size in memory, because the server holds both the
 	// copied keys and the encoded response. resultCopiesJSON is the factor for the JSON gateway. It
@@ -20,7 +21,8 @@ const (
 	resultCopiesJSON = 10
 )
 
-// clientMemory reserves memory for the calls on one client connection. It implements [gate.StreamMemory].
+// clientMemory reserves memory for the calls on one client connection. It implements
+// [gate.StreamMemory].
 type clientMemory struct {
 	limits  *Limits
 	conn    *Account // nil if it is unknown
@@ -39,8 +41,8 @@ func (l *Limits) ReserveResult(ctx context.Context, from gate.Origin, bytes int6
 	}
 	m := l.memoryOf(from)
 	release, err = m.reserve(ctx, bytes, wait, "read fewer keys per request, for example with a limit, or raise --memory-limit")
-	// The JSON gateway needs the reserved memory until it has sent the HTTP response. So return a release function that does nothing;
-	// Pool.releaseConn frees the memory later.
+	// The JSON gateway needs the reserved memory until it has sent the HTTP response. So return a
+	// release function that does nothing; Pool.releaseConn frees the memory later.
 	if err == nil && m.gateway && m.conn != nil && l.open.contains(m.conn) {
 		return func() {}, nil
 	}
@@ -54,8 +56,8 @@ func (m clientMemory) ReserveEvents(ctx context.Context, bytes int64) (release f
 	return m.reserve(ctx, bytes, true, "watch fewer keys, watch without previous values, or raise --memory-limit")
 }
 
-// reserve reserves memory for the result of a read. If the result is too large for the member's memory limit, it returns an error with
-// the text "next", which tells the client what to do next.
+// reserve reserves memory for the result of a read. If the result is too large for the member's
+// memory limit, it returns an error with the text "next", which tells the client what to do next.
 func (m clientMemory) reserve(ctx context.Context, bytes int64, wait bool, next string) (release func(), err error) {
 	p := m.limits.Results
 	size := bytes * resultCopies
@@ -96,8 +98,8 @@ func (m clientMemory) AfterDelivery(f func()) {
 	}
 }
 
-// ResponseSentFunc returns a function that releases the memory reserved for responses on the given connection. The JSON gateway calls
-// that function after it has sent a response.
+// ResponseSentFunc returns a function that releases the memory reserved for responses on the given
+// connection. The JSON gateway calls that function after it has sent a response.
 func (l *Limits) ResponseSentFunc(id gate.ConnID) func() {
 	c := l.open.get(id)
 	if c == nil {
@@ -112,7 +114,8 @@ type deferredCalls struct {
 	ended bool
 }
 
-// add queues f for the next call of [deferredCalls.run]. It returns false if there will be no next call.
+// add queues f for the next call of [deferredCalls.run]. It returns false if there will be no next
+// call.
 func (d *deferredCalls) add(f func()) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -7,8 +7,8 @@ import (
 	"github.com/concord-kv/concord/internal/api/gate"
 )
 
-// TestResultOfClosedConnection checks that a call of the JSON gateway releases its memory if the connection is closed
-// while the call waits for this memory.
+// TestResultOfClosedConnection checks that a call of the JSON gateway releases its memory if the
+// connection is closed while the call waits for this memory.
 func TestResultOfClosedConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := New(Options{})

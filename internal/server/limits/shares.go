@@ -7,8 +7,8 @@ import (
 	"github.com/concord-kv/concord/internal/api/gate"
 )
 
-// assign records owner as the caller that uses the connection id, and returns the account of this connection. It returns nil if the
-// connection is not open.
+// assign records owner as the caller that uses the connection id, and returns the account of this
+// connection. It returns nil if the connection is not open.
 func (t *connTable) assign(id gate.ConnID, owner *caller) *Account {
 	c := t.get(id)
 	if c != nil {
@@ -31,7 +31,8 @@ func (c *Account) callerName() string {
 	return addressPrefix + addressOfPeer(c.conn.RemoteAddr()).String()
 }
 
-// callerShare lists the busy connections of one caller, and their memory use. A connection is busy while it has calls in progress.
+// callerShare lists the busy connections of one caller, and their memory use. A connection is busy
+// while it has calls in progress.
 type callerShare struct {
 	conns               []*Account
 	largest             *Account // the connection that uses the most memory
@@ -41,8 +42,8 @@ type callerShare struct {
 // callerShares is indexed by [Account.callerKey].
 type callerShares map[uint64]*callerShare
 
-// sum returns three sums of the memory that connections use: for each caller, for all connections, and for idle connections. A
-// connection without calls is idle, and does not count for its caller.
+// sum returns three sums of the memory that connections use: for each caller, for all connections,
+// and for idle connections. A connection without calls is idle, and does not count for its caller.
 func (t *connTable) sum() (shares callerShares, total, idle int64) {
 	shares = callerShares{}
 	t.mu.Lock()
@@ -70,7 +71,8 @@ func (t *connTable) sum() (shares callerShares, total, idle int64) {
 	return shares, total, idle
 }
 
-// total returns the memory use of all connections, in bytes. Unlike [connTable.sum], it does not allocate.
+// total returns the memory use of all connections, in bytes. Unlike [connTable.sum], it does not
+// allocate.
 func (t *connTable) total() (bytes int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -82,8 +84,8 @@ func (t *connTable) total() (bytes int64) {
 	return bytes
 }
 
-// heaviest returns the entry of the caller whose connections use the most memory. If no caller uses memory, it returns an empty
-// callerShare.
+// heaviest returns the entry of the caller whose connections use the most memory. If no caller uses
+// memory, it returns an empty callerShare.
 func (all callerShares) heaviest() *callerShare {
 	most := new(callerShare)
 	for _, s := range all {
@@ -94,8 +96,9 @@ func (all callerShares) heaviest() *callerShare {
 	return most
 }
 
-// busiest finds the caller with the most active connections, and returns these connections. A connection is active while it has calls
-// in progress. The result is empty if no caller has more than closeBatch of them.
+// busiest finds the caller with the most active connections, and returns these connections. A
+// connection is active while it has calls in progress. The result is empty if no caller has more
+// than closeBatch of them.
 func (t *connTable) busiest() *callerShare {
 	shares, _, _ := t.sum()
 	most := new(callerShare)
@@ -107,8 +110,9 @@ func (t *connTable) busiest() *callerShare {
 	return most
 }
 
-// shedBusiest closes some connections of the client that has the most active connections, and returns how many it has closed. It does
-// nothing if that client has no more than the tolerated number.
+// shedBusiest closes some connections of the client that has the most active connections, and
+// returns how many it has closed. It does nothing if that client has no more than the tolerated
+// number.
 func (t *connTable) shedBusiest(cause string, tolerated int) (closed int) {
 	s := t.busiest()
 	if len(s.conns) <= tolerated {
@@ -117,12 +121,12 @@ func (t *connTable) shedBusiest(cause string, tolerated int) (closed int) {
 	return t.reportShed(s, cause, t.closeBusy(s.conns, closeBatch*connMemory))
 }
 
-// searchPause is how long shedAtAddress skips its search after it has found no connection to close. The search scans all connections,
-// so it is too expensive to repeat for each rejected connection.
+// searchPause is how long shedAtAddress skips its search after it has found no connection to close.
+// The search scans all connections, so it is too expensive to repeat for each rejected connection.
 const searchPause = 100 * time.Millisecond
 
-// shedAtAddress closes some connections of each authenticated client that has too many from the given address. It returns how many it
-// has closed.
+// shedAtAddress closes some connections of each authenticated client that has too many from the
+// given address. It returns how many it has closed.
 func (t *connTable) shedAtAddress(address uint64, tolerated int) (closed int) {
 	if last := t.lastSearch.Load(); last != nil && time.Since(*last) < searchPause {
 		return 0
@@ -159,18 +163,19 @@ func (t *connTable) reportShed(s *callerShare, cause string, closed int) int {
 	return closed
 }
 
-// scarcity lists the clients that use the most memory during a memory shortage. connTable.admit restricts the new streams and watches
-// of these clients. A scarcity is immutable.
+// scarcity lists the clients that use the most memory during a memory shortage. connTable.admit
+// restricts the new streams and watches of these clients. A scarcity is immutable.
 type scarcity struct {
-	// A client counts as a heavy user if it uses at least threshold bytes of memory. This is half of what the largest client uses.
+	// A client counts as a heavy user if it uses at least threshold bytes of memory. This is half
+	// of what the largest client uses.
 	threshold int64
-	// heavy lists the callers that use at least scarcity.threshold bytes of memory in total. It maps each of them to the memory use of
-	// its largest connection.
+	// heavy lists the callers that use at least scarcity.threshold bytes of memory in total. It
+	// maps each of them to the memory use of its largest connection.
 	heavy map[uint64]int64
 }
 
-// newScarcity returns the callers to restrict while memory is scarce: those that use at least half as much memory as the heaviest
-// caller. It returns nil if no calls are in progress.
+// newScarcity returns the callers to restrict while memory is scarce: those that use at least half
+// as much memory as the heaviest caller. It returns nil if no calls are in progress.
 func newScarcity(shares callerShares, heaviest *callerShare) *scarcity {
 	if len(shares) == 0 {
 		return nil
@@ -184,22 +189,22 @@ func newScarcity(shares callerShares, heaviest *callerShare) *scarcity {
 	return s
 }
 
-// admit reports whether a connection may open another stream or watch. During a memory shortage, the connections that use the most
-// memory may not.
+// admit reports whether a connection may open another stream or watch. During a memory shortage,
+// the connections that use the most memory may not.
 func (t *connTable) admit(c *Account) bool {
 	if c == nil {
 		return true
 	}
 	if s := t.scarce.Load(); s != nil {
 		if largest, heavy := s.heavy[c.callerKey()]; heavy {
-			// Admit new streams on the client's smaller connections. They may belong to another application that shares the
-			// credentials.
+			// Admit new streams on the client's smaller connections. They may belong to another
+			// application that shares the credentials.
 			return c.usage.bytes() < largest/2
 		}
 		return c.usage.bytes() < s.threshold
 	}
-	// Check the current memory use too. The last periodic check found no shortage, but clients may have used much more memory since
-	// then.
+	// Check the current memory use too. The last periodic check found no shortage, but clients may
+	// have used much more memory since then.
 	used := t.used.Load()
 	return !isScarce(used, t.budget.Load()) || c.usage.bytes() < used/2
 }

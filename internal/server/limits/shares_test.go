@@ -80,7 +80,8 @@ func TestLimitOfAnAddressHitsItsHeaviestCaller(t *testing.T) {
 	}
 }
 
-// Without credentials, the address is the only caller, so closed connections would help nobody else.
+// Without credentials, the address is the only caller, so closed connections would help nobody
+// else.
 func TestLimitOfAnAddressKeepsAnonymousConnections(t *testing.T) {
 	const limit = 40
 	l := New(Options{Clients: Config{Connections: limit}})

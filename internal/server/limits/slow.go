@@ -7,14 +7,17 @@ import (
 	"time"
 )
 
-// The server checks for blocked writes to clients at an interval of Config.SlowReader / slowReaderChecks.
+// The server checks for blocked writes to clients at an interval of Config.SlowReader /
+// slowReaderChecks.
 const slowReaderChecks = 4
 
-// slowReaders aborts writes that block for too long because the client does not read. It measures time with a coarse counter instead of
-// the system clock. Timing a write thus costs only two atomic stores.
+// slowReaders aborts writes that block for too long because the client does not read. It measures
+// time with a coarse counter instead of the system clock. Timing a write thus costs only two atomic
+// stores.
 type slowReaders struct {
 	interval time.Duration
-	// tick is a counter that serves as a cheap clock for timing blocked writes. It increases once per slowReaders.interval.
+	// tick is a counter that serves as a cheap clock for timing blocked writes. It increases once
+	// per slowReaders.interval.
 	tick atomic.Uint64
 
 	mu     sync.Mutex

@@ -20,34 +20,37 @@ const (
 	watchMemory = 512
 )
 
-// connTable contains the open client connections. While memory or file descriptors are scarce, it closes idle connections, or
-// connections of the caller that uses the most of these resources.
+// connTable contains the open client connections. While memory or file descriptors are scarce, it
+// closes idle connections, or connections of the caller that uses the most of these resources.
 type connTable struct {
 	clock atomic.Uint64 // number of connections so far; serves as a coarse clock for connUsage.lastCall
-	// changed is true if the memory use of a connection may have changed since the last call of limitMemory. While it is false,
-	// limitMemory does not scan the connections, which saves CPU time on an idle member.
+	// changed is true if the memory use of a connection may have changed since the last call of
+	// limitMemory. While it is false, limitMemory does not scan the connections, which saves CPU
+	// time on an idle member.
 	changed atomic.Bool
 
-	// closing is the number of connections that were closed because of a limit, but still use memory.
+	// closing is the number of connections that were closed because of a limit, but still use
+	// memory.
 	closing atomic.Int64
-	// lastSearch is the last time that shedAtAddress found no connection to close, or nil. shedAtAddress does not search again until
-	// searchPause has passed.
+	// lastSearch is the last time that shedAtAddress found no connection to close, or nil.
+	// shedAtAddress does not search again until searchPause has passed.
 	lastSearch atomic.Pointer[time.Time]
 
 	mu   sync.Mutex
 	open map[uint64]*Account // by ID
-	// descriptors limits client connections to file descriptor numbers below this value; 0 means no limit. The remaining descriptors
-	// are reserved for files and for connections to other members.
+	// descriptors limits client connections to file descriptor numbers below this value; 0 means no
+	// limit. The remaining descriptors are reserved for files and for connections to other members.
 	descriptors int
 
 	// budget is the number of bytes that all clients together may use, or 0 for no limit.
 	budget atomic.Int64
 	// used is the number of bytes that all clients together use. limitMemory recomputes it.
 	used atomic.Int64
-	// scarce identifies the callers that use the most memory. It is nil unless the last call of limitMemory found that clients had almost
-	// used up their memory budget.
+	// scarce identifies the callers that use the most memory. It is nil unless the last call of
+	// limitMemory found that clients had almost used up their memory budget.
 	scarce atomic.Pointer[scarcity]
-	// onShed, if not nil, is called after the server has closed active connections of a client to enforce a limit.
+	// onShed, if not nil, is called after the server has closed active connections of a client to
+	// enforce a limit.
 	onShed func(s *callerShare, cause string, closed int)
 	// exceeded wakes up watchMemory when clients use more memory than the budget.
 	exceeded chan struct{}
@@ -116,8 +119,8 @@ func (u *connUsage) add(counter *atomic.Int64, n int64) {
 }
 
 func (t *connTable) markChanged() {
-	// Read t.changed first, and set it only if it is false. An atomic write in every call would move its cache line back and forth
-	// between CPUs.
+	// Read t.changed first, and set it only if it is false. An atomic write in every call would
+	// move its cache line back and forth between CPUs.
 	if !t.changed.Load() {
 		t.changed.Store(true)
 	}
@@ -127,8 +130,9 @@ func (u *connUsage) bytes() int64 {
 	return connMemory + u.calls.Load()*CallMemory + u.watches.Load()*watchMemory + u.other.Load()
 }
 
-// needsDescriptor reports whether the process is running out of file descriptors. That is so if a client connection has received one of
-// the highest numbers, which are reserved for files and peer connections.
+// needsDescriptor reports whether the process is running out of file descriptors. That is so if a
+// client connection has received one of the highest numbers, which are reserved for files and peer
+// connections.
 func (t *connTable) needsDescriptor(c Conn) (scarce bool) {
 	s, ok := c.(syscall.Conn)
 	if !ok || t.descriptors <= 0 {
@@ -141,12 +145,14 @@ func (t *connTable) needsDescriptor(c Conn) (scarce bool) {
 	return scarce
 }
 
-// closeIdle closes idle connections, which have no calls in progress, until size bytes of memory are free or no idle connection
-// remains. It begins with the client address that has the most idle connections. Among the connections of one address, it first
-// closes the one that has been idle for the longest time.
+// closeIdle closes idle connections, which have no calls in progress, until size bytes of memory
+// are free or no idle connection remains. It begins with the client address that has the most idle
+// connections. Among the connections of one address, it first closes the one that has been idle for
+// the longest time.
 //
-// A newly opened connection also counts as idle until its first call arrives. closeIdle spares these new connections if they are
-// fewer than the busy connections of the busiest caller; see connTable.busiest.
+// A newly opened connection also counts as idle until its first call arrives. closeIdle spares
+// these new connections if they are fewer than the busy connections of the busiest caller; see
+// connTable.busiest.
 func (t *connTable) closeIdle(size int64) (closed int) {
 	busy := len(t.busiest().conns)
 	t.mu.Lock()
@@ -169,7 +175,8 @@ func (t *connTable) closeIdle(size int64) (closed int) {
 	return t.closeFirst(idle, size)
 }
 
-// newConnTime is how long a new connection is safe from being closed by closeBusy. This gives a short request time to finish.
+// newConnTime is how long a new connection is safe from being closed by closeBusy. This gives a
+// short request time to finish.
 const newConnTime = time.Second
 
 func (c *Account) isNew() bool { return time.Since(c.opened) < newConnTime }
@@ -196,8 +203,8 @@ func (t *connTable) closeFirst(conns []*Account, size int64) (closed int) {
 	return closed
 }
 
-// limitMemory sets the total memory budget of all clients, in bytes. If the clients exceed the budget, it closes connections. It
-// returns the number of closed connections.
+// limitMemory sets the total memory budget of all clients, in bytes. If the clients exceed the
+// budget, it closes connections. It returns the number of closed connections.
 func (t *connTable) limitMemory(budget int64) (closed int) {
 	t.budget.Store(budget)
 	if t.changed.Swap(false) {
@@ -222,8 +229,8 @@ func (t *connTable) limitMemory(budget int64) (closed int) {
 	return t.shed(heaviest, total-budget)
 }
 
-// abort closes c because of a limit, and returns false if c was already closed. The memory of c is released later, when the gRPC or HTTP
-// server notices that the connection is closed.
+// abort closes c because of a limit, and returns false if c was already closed. The memory of c is
+// released later, when the gRPC or HTTP server notices that the connection is closed.
 func (t *connTable) abort(c *Account) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -243,8 +250,9 @@ func (t *connTable) waitForClosing(ctx context.Context) {
 	}
 }
 
-// makeRoom reports whether the server can accept the new connection c. If memory or file descriptors are scarce, it closes idle
-// connections. If none is idle, it closes connections of the client that uses the most of the scarce resource.
+// makeRoom reports whether the server can accept the new connection c. If memory or file
+// descriptors are scarce, it closes idle connections. If none is idle, it closes connections of the
+// client that uses the most of the scarce resource.
 func (t *connTable) makeRoom(c Conn) bool {
 	defer t.markChanged()
 	if budget := t.budget.Load(); (budget == 0 || t.used.Add(connMemory) <= budget) && !t.needsDescriptor(c) {
@@ -288,8 +296,8 @@ func (t *connTable) addMemory(c *Account, bytes int64) (remove func()) {
 	}
 	budget := t.budget.Load()
 	if s := t.scarce.Load(); s != nil && s.heavy[c.callerKey()] == 0 && c.usage.bytes()+bytes < s.threshold {
-		// Raise the memory budget slightly for a client that uses little memory. To get back within the budget, limitMemory later
-		// closes connections of the client that uses the most.
+		// Raise the memory budget slightly for a client that uses little memory. To get back within
+		// the budget, limitMemory later closes connections of the client that uses the most.
 		budget += budget / 16
 	}
 	if t.used.Add(bytes) > budget && budget > 0 {

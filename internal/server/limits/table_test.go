@@ -61,8 +61,8 @@ func TestCloseIdle(t *testing.T) {
 	}
 }
 
-// TestClientMemory checks that a client with many watches cannot open more when memory is scarce, and
-// that its connection is closed when clients use more memory than they may.
+// TestClientMemory checks that a client with many watches cannot open more when memory is scarce,
+// and that its connection is closed when clients use more memory than they may.
 func TestClientMemory(t *testing.T) {
 	table := newConnTable()
 	conns := newTestConns(t, table, 1, 2, 3)
@@ -118,8 +118,8 @@ func TestManyWatchesBetweenMemoryChecks(t *testing.T) {
 	}
 }
 
-// TestReservedDescriptors checks that a new connection is accepted in place of an idle one when only
-// reserved file descriptors are free.
+// TestReservedDescriptors checks that a new connection is accepted in place of an idle one when
+// only reserved file descriptors are free.
 func TestReservedDescriptors(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -146,8 +146,8 @@ func TestReservedDescriptors(t *testing.T) {
 	}
 }
 
-// TestBusyAddress checks that an address with many waiting requests does not exclude new clients, and that its newest
-// connections are closed first.
+// TestBusyAddress checks that an address with many waiting requests does not exclude new clients,
+// and that its newest connections are closed first.
 func TestBusyAddress(t *testing.T) {
 	table := newConnTable()
 	conns := newTestConns(t, table, append(slices.Repeat([]uint64{1}, 2*closeBatch), 2, 1, 3)...)
@@ -168,7 +168,8 @@ func TestBusyAddress(t *testing.T) {
 	}
 }
 
-// TestAddMemory checks that an expensive watch is rejected immediately if clients have used all their memory.
+// TestAddMemory checks that an expensive watch is rejected immediately if clients have used all
+// their memory.
 func TestAddMemory(t *testing.T) {
 	table := newConnTable()
 	c := newTestConns(t, table, 1)[0]
@@ -183,7 +184,8 @@ func TestAddMemory(t *testing.T) {
 	}
 }
 
-// limitMemory skips the connections if nothing has changed, but it must notice each change and a lower budget.
+// limitMemory skips the connections if nothing has changed, but it must notice each change and a
+// lower budget.
 func TestLimitMemoryWithoutChanges(t *testing.T) {
 	table := newConnTable()
 	conns := newTestConns(t, table, 1, 2)

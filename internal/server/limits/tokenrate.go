@@ -10,19 +10,21 @@ import (
 )
 
 const (
-	// maxRateDelay is the longest time for which a token's rate limit delays a request. It must exceed 1 s, which is the normal wait at
-	// the lowest possible rate limit. It must stay below 2 s, after which the Python and TypeScript clients try another member.
+	// maxRateDelay is the longest time for which a token's rate limit delays a request. It must
+	// exceed 1 s, which is the normal wait at the lowest possible rate limit. It must stay below 2
+	// s, after which the Python and TypeScript clients try another member.
 	maxRateDelay = 1500 * time.Millisecond
-	// minTokenBurst is the minimum number of requests that a token may send at once. One command can need several requests,
-	// and should run without a delay even at the lowest rate.
+	// minTokenBurst is the minimum number of requests that a token may send at once. One command
+	// can need several requests, and should run without a delay even at the lowest rate.
 	minTokenBurst = 10
-	// minUpkeepRate is the lowest rate limit for background requests, such as renewing leases or creating watches, in requests per
-	// second. It overrides a lower limit of an access token. It applies separately to each class of background requests.
+	// minUpkeepRate is the lowest rate limit for background requests, such as renewing leases or
+	// creating watches, in requests per second. It overrides a lower limit of an access token. It
+	// applies separately to each class of background requests.
 	minUpkeepRate = 100
 )
 
-// class is a category of requests. An access token's rate limit applies to each class separately. For example, many writes therefore
-// cannot delay a new watch or a lock renewal.
+// class is a category of requests. An access token's rate limit applies to each class separately.
+// For example, many writes therefore cannot delay a new watch or a lock renewal.
 type class uint8
 
 const (
@@ -33,7 +35,8 @@ const (
 	probeClass          // checks the connection, the members or the quorum
 )
 
-// methodClasses maps gRPC methods to their rate limit class. Methods that are not listed have the default class, workClass.
+// methodClasses maps gRPC methods to their rate limit class. Methods that are not listed have the
+// default class, workClass.
 var methodClasses = map[string]class{
 	"/etcdserverpb.Lease/LeaseKeepAlive": leaseClass,
 	"/etcdserverpb.Lease/LeaseRevoke":    leaseClass,
@@ -67,8 +70,8 @@ func classOfHTTP(r *http.Request) class {
 			return leaseClass
 		}
 	case "watch":
-		// Apply the rate limit for watches unless the parameter "initial" asks for the existing keys too. Such a watch counts as a
-		// read.
+		// Apply the rate limit for watches unless the parameter "initial" asks for the existing
+		// keys too. Such a watch counts as a read.
 		if q := r.URL.Query(); !q.Has("initial") || q.Get("initial") == "false" {
 			return watchClass
 		}
@@ -80,7 +83,8 @@ func classOfHTTP(r *http.Request) class {
 	return workClass
 }
 
-// rate returns how many requests of this class an access token may send per second, given the token's configured rate limit.
+// rate returns how many requests of this class an access token may send per second, given the
+// token's configured rate limit.
 func (c class) rate(token int64) int64 {
 	if c == workClass {
 		return token
@@ -88,9 +92,10 @@ func (c class) rate(token int64) int64 {
 	return max(token, minUpkeepRate)
 }
 
-// reserveRate applies a rate limit to one request of the sender s. It returns how long the request must wait, and false if the request
-// must be rejected. The parameter rate is the rate limit of the sender's access token. If it is 0, the member's limit per caller
-// applies, which rejects requests instead of delaying them. A request is delayed for at most half of the time until its deadline.
+// reserveRate applies a rate limit to one request of the sender s. It returns how long the request
+// must wait, and false if the request must be rejected. The parameter rate is the rate limit of the
+// sender's access token. If it is 0, the member's limit per caller applies, which rejects requests
+// instead of delaying them. A request is delayed for at most half of the time until its deadline.
 // Otherwise it could time out during its execution, with an unknown outcome.
 func (l *Limits) reserveRate(ctx context.Context, s sender, rate int64) (wait time.Duration, ok bool) {
 	if rate == 0 {

@@ -9,8 +9,8 @@ import (
 	"github.com/concord-kv/concord/internal/sys/cmdline"
 )
 
-// serveVars serves the variables of package expvar in etcd's format. It hides the secrets in the variable "cmdline", which shows the
-// arguments of this process.
+// serveVars serves the variables of package expvar in etcd's format. It hides the secrets in the
+// variable "cmdline", which shows the arguments of this process.
 func serveVars(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "application/json; charset=utf-8")
 	fmt.Fprint(w, "{\n")

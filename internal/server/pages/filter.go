@@ -20,13 +20,13 @@ import (
 
 // FilterConfig configures [NewFilter].
 type FilterConfig struct {
-	// Origins lists the web page origins that may call the server. Hosts and Names list the allowed host names. The type HTTPConfig of
-	// package server documents all three.
+	// Origins lists the web page origins that may call the server. Hosts and Names list the allowed
+	// host names. The type HTTPConfig of package server documents all three.
 	Origins, Hosts, Names []string
 	// AuthEnabled reports whether requests need credentials.
 	AuthEnabled func() bool
-	// IsEventPath reports whether a URL path belongs to an event stream of the HTTP API. [NewFilter] checks the origin of requests to these
-	// paths as it does for websocket requests.
+	// IsEventPath reports whether a URL path belongs to an event stream of the HTTP API.
+	// [NewFilter] checks the origin of requests to these paths as it does for websocket requests.
 	IsEventPath func(path string) bool
 }
 
@@ -36,9 +36,9 @@ type requestFilter struct {
 	next      http.Handler
 }
 
-// NewFilter returns a handler that checks the headers Host and Origin of each request, and translates
-// old gateway paths. etcd does the same in server/embed/serve.go. On a listener that serves only
-// health and metrics, the handler returns the status 404 for all other pages.
+// NewFilter returns a handler that checks the headers Host and Origin of each request, and
+// translates old gateway paths. etcd does the same in server/embed/serve.go. On a listener that
+// serves only health and metrics, the handler returns the status 404 for all other pages.
 func NewFilter(cfg FilterConfig, next http.Handler) http.Handler {
 	a := &requestFilter{cfg: cfg, next: next}
 	if host, err := os.Hostname(); err == nil { // after an error, a.hostnames stays empty
@@ -64,8 +64,8 @@ func (a *requestFilter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	r.TLS = state
-	// Do not check the host name for health pages, because they are public, and monitoring systems reach them under many host
-	// names.
+	// Do not check the host name for health pages, because they are public, and monitoring systems
+	// reach them under many host names.
 	if host := requestHost(r); r.TLS == nil && !healthOnly && !a.allowsHost(r, host) {
 		reject(w, r, http.StatusMisdirectedRequest, fmt.Sprintf(hostRejectedText, host))
 		return
@@ -85,16 +85,17 @@ func (a *requestFilter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		reject(w, r, http.StatusForbidden, fmt.Sprintf(originRejectedText, origin))
 		return
 	}
-	// Answer a browser's CORS preflight request here. Pass other OPTIONS requests for the HTTP API to the router, which lists the
-	// allowed methods.
+	// Answer a browser's CORS preflight request here. Pass other OPTIONS requests for the HTTP API
+	// to the router, which lists the allowed methods.
 	if r.Method == http.MethodOptions && (r.Header.Get("Origin") != "" || !strings.HasPrefix(r.URL.Path, httpapi.Prefix)) {
 		return
 	}
 	a.next.ServeHTTP(w, r)
 }
 
-// reject sends an error response. The first paragraph of text is the cause, and the second is advice for the user. For paths of the
-// HTTP API, reject sends both in the API's JSON error format, and for other paths as plain text.
+// reject sends an error response. The first paragraph of text is the cause, and the second is
+// advice for the user. For paths of the HTTP API, reject sends both in the API's JSON error format,
+// and for other paths as plain text.
 func reject(w http.ResponseWriter, r *http.Request, status int, text string) {
 	if !strings.HasPrefix(r.URL.Path, httpapi.Prefix) {
 		http.Error(w, text, status)
@@ -153,8 +154,8 @@ func (a *requestFilter) allowsHost(r *http.Request, host string) bool {
 	return false
 }
 
-// matchesHost reports whether host matches the pattern in name. The pattern is an exact host name, "*" for all hosts, or a wildcard
-// such as "*.example.com".
+// matchesHost reports whether host matches the pattern in name. The pattern is an exact host name,
+// "*" for all hosts, or a wildcard such as "*.example.com".
 func matchesHost(name, host string) bool {
 	if parent, ok := strings.CutPrefix(name, "*"); ok && (parent == "" || parent[0] == '.') {
 		return strings.HasSuffix(host, parent)
@@ -172,8 +173,8 @@ func (a *requestFilter) isCrossSite(r *http.Request) bool {
 	return router.IsFromOtherSite(r)
 }
 
-// hasOnlyCertificate reports whether a JSON gateway request tries to authenticate with a client certificate alone. The gateway does not
-// support that (CVE-2018-16886).
+// hasOnlyCertificate reports whether a JSON gateway request tries to authenticate with a client
+// certificate alone. The gateway does not support that (CVE-2018-16886).
 func (a *requestFilter) hasOnlyCertificate(r *http.Request) bool {
 	// Unlike etcd, Concord accepts a request that has both a certificate and a token.
 	if !strings.HasPrefix(r.URL.Path, gateway.Prefix) || !a.cfg.AuthEnabled() || r.Header.Get("Authorization") != "" {

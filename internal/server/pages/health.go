@@ -15,7 +15,8 @@ import (
 )
 
 const (
-	// checkTimeout is the timeout of one health check. It is shorter than etcd's request timeout, 7 s.
+	// checkTimeout is the timeout of one health check. It is shorter than etcd's request timeout, 7
+	// s.
 	checkTimeout = 5 * time.Second
 	// leaderlessTimeout is the timeout of a linearizable read while the member has no leader. An
 	// election usually takes less time. The timeout is shorter than checkTimeout, so that the
@@ -63,8 +64,9 @@ func resultOf(err error) checkResult {
 // Readiness contains the health checks of a member.
 type Readiness struct {
 	member Member
-	// live contains the checks of /livez, and ready those of /readyz. Each list begins with the checks
-	// that etcd has, with the same names. The lists do not change after the server has started.
+	// live contains the checks of /livez, and ready those of /readyz. Each list begins with the
+	// checks that etcd has, with the same names. The lists do not change after the server has
+	// started.
 	live, ready []check
 
 	// Safe for concurrent use.
@@ -83,8 +85,9 @@ func NewReadiness(m Member) *Readiness {
 		result := resultOf(err)
 		// A restart would start the copy of the data again.
 		isCopying := kv.CodeOf(err) == kv.Unavailable && copiesData(m)
-		// Report the following errors only as warnings. If /livez failed, a supervisor would restart the member. A restart does not fix
-		// these errors, and the cluster may need this member's vote.
+		// Report the following errors only as warnings. If /livez failed, a supervisor would
+		// restart the member. A restart does not fix these errors, and the cluster may need this
+		// member's vote.
 		mayBeWrong := errors.Is(err, kv.ErrCorrupt) || errors.Is(err, kv.ErrQuarantined)
 		waitsForOthers := errors.Is(err, kv.ErrNoLeader)
 		result.warning = isCopying || mayBeWrong || waitsForOthers
@@ -119,8 +122,9 @@ func NewReadiness(m Member) *Readiness {
 	return r
 }
 
-// learnerCheck returns a health check that fails if this member is a learner. If the last argument is true, the check only warns.
-// /readyz normally uses the warning, because Concord's learners serve all requests.
+// learnerCheck returns a health check that fails if this member is a learner. If the last argument
+// is true, the check only warns. /readyz normally uses the warning, because Concord's learners
+// serve all requests.
 func learnerCheck(m Member, warning bool) check {
 	return check{LearnerCheck, func(context.Context) checkResult {
 		switch {
@@ -133,14 +137,16 @@ func learnerCheck(m Member, warning bool) check {
 	}}
 }
 
-// copiesData reports whether the member has joined its cluster, but has not received the cluster's data yet.
+// copiesData reports whether the member has joined its cluster, but has not received the cluster's
+// data yet.
 func copiesData(m Member) bool {
 	s := m.Cluster.Status()
 	return s.Member != 0 && s.Cluster == 0
 }
 
-// RequireAuth makes /readyz fail until authentication is enabled. Use it for a server that is configured to require authentication.
-// While authentication is still off, such a server answers only health checks and version requests.
+// RequireAuth makes /readyz fail until authentication is enabled. Use it for a server that is
+// configured to require authentication. While authentication is still off, such a server answers
+// only health checks and version requests.
 func (r *Readiness) RequireAuth(guard kv.Authorizer) {
 	r.ready = append(r.ready, check{"authentication", func(context.Context) checkResult {
 		if guard.Auth().Enabled {
@@ -195,7 +201,8 @@ func (r *Readiness) count(ok bool) {
 // LearnerCheck is the name of the check that fails on a learner.
 const LearnerCheck = "non_learner"
 
-// CheckError is the error for a failed health check. If several checks have failed, it describes the first one.
+// CheckError is the error for a failed health check. If several checks have failed, it describes
+// the first one.
 type CheckError struct {
 	Check  string
 	result checkResult
@@ -214,7 +221,8 @@ func firstFailure(ctx context.Context, checks []check) error {
 	return nil
 }
 
-// installChecks serves health checks under a path. For example, /readyz runs all checks, and /readyz/NAME runs one.
+// installChecks serves health checks under a path. For example, /readyz runs all checks, and
+// /readyz/NAME runs one.
 func installChecks(routes *router.Router, path string, checks []check, alone ...check) {
 	routes.Public(path, getOnly(func(w http.ResponseWriter, r *http.Request) {
 		excluded := r.URL.Query()["exclude"]
@@ -223,7 +231,8 @@ func installChecks(routes *router.Router, path string, checks []check, alone ...
 		}))
 	}))
 	for _, c := range checks {
-		// A health check can behave differently when it is requested alone, as in /readyz/NAME. Use that variant if there is one.
+		// A health check can behave differently when it is requested alone, as in /readyz/NAME. Use
+		// that variant if there is one.
 		if i := slices.IndexFunc(alone, func(other check) bool { return other.name == c.name }); i >= 0 {
 			c = alone[i]
 		}

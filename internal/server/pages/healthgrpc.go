@@ -18,7 +18,8 @@ const healthInterval = time.Second
 
 // HealthService implements gRPC's health checking protocol. It reports the same status as /readyz.
 //
-// To check only that the process runs, ask for the service grpc.health.v1.Health, which is always SERVING.
+// To check only that the process runs, ask for the service grpc.health.v1.Health, which is always
+// SERVING.
 type HealthService struct {
 	*health.Server
 	ready *Readiness
@@ -99,7 +100,8 @@ func (h *HealthService) List(ctx context.Context, in *healthpb.HealthListRequest
 	return h.Server.List(ctx, in)
 }
 
-// Run keeps the status of the gRPC health service up to date. When ctx ends, it reports all gRPC services as not serving.
+// Run keeps the status of the gRPC health service up to date. When ctx ends, it reports all gRPC
+// services as not serving.
 func (h *HealthService) Run(ctx context.Context) {
 	m := h.ready.member
 	changes := make(chan struct{}, 1)

@@ -85,8 +85,9 @@ type countedStream struct {
 
 // SendMsg sends one response or a batch of responses, and counts them for the metrics.
 func (s countedStream) SendMsg(m any) error {
-	// gRPC's SendMsg cannot send a batch of responses, so grpcwire.Send writes a batch directly to the transport. Bypassing the other
-	// stream wrappers is safe, because none of them inspects responses.
+	// gRPC's SendMsg cannot send a batch of responses, so grpcwire.Send writes a batch directly to
+	// the transport. Bypassing the other stream wrappers is safe, because none of them inspects
+	// responses.
 	responses, err := grpcwire.Send(s.ServerStream, m)
 	if err == nil {
 		s.call.Sent(responses)

@@ -1,6 +1,6 @@
 // Package pages serves what operators and monitoring systems read from a member: health checks over
-// HTTP and gRPC, the version, metrics and profiles. It also checks the headers Host and Origin of all
-// HTTP requests, and responds to clients while the member is starting.
+// HTTP and gRPC, the version, metrics and profiles. It also checks the headers Host and Origin of
+// all HTTP requests, and responds to clients while the member is starting.
 package pages
 
 import (
@@ -28,8 +28,8 @@ type Member struct {
 	Wiring  wiring.Member
 }
 
-// AddIndex adds the page /. If withConsole is true, it also adds the files of the web console, and redirects browsers from /
-// to the console.
+// AddIndex adds the page /. If withConsole is true, it also adds the files of the web console, and
+// redirects browsers from / to the console.
 func AddIndex(routes *router.Router, withConsole bool) {
 	if !withConsole {
 		routes.Public("/{$}", getOrHead(serveIndex))
@@ -41,8 +41,8 @@ func AddIndex(routes *router.Router, withConsole bool) {
 	}))
 }
 
-// addConsole registers the HTTP handlers for the web console and for the path "/". At "/", browsers are redirected to the console, and
-// other requests go to the given index handler.
+// addConsole registers the HTTP handlers for the web console and for the path "/". At "/", browsers
+// are redirected to the console, and other requests go to the given index handler.
 func addConsole(add func(pattern string, h http.HandlerFunc), index http.HandlerFunc) {
 	add(console.Path, console.Handler())
 	add(strings.TrimSuffix(console.Path, "/"), console.Redirect)
@@ -75,8 +75,8 @@ func getOrHead(h http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-// getOnly rejects all methods except GET. It is for the pages that etcd also has, and therefore rejects HEAD too, as etcd
-// does.
+// getOnly rejects all methods except GET. It is for the pages that etcd also has, and therefore
+// rejects HEAD too, as etcd does.
 func getOnly(h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet {

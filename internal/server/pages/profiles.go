@@ -28,8 +28,8 @@ const profilesPath = "/debug/pprof/"
 // AddProfiles serves Go's profiles at the paths that 'go tool pprof' uses. /debug/pprof/cmdline is
 // not served, because the command line may contain secrets.
 //
-// It does not use package net/http/pprof. Importing that package would publish the profiles without authentication on
-// [http.DefaultServeMux], which belongs to the embedding program.
+// It does not use package net/http/pprof. Importing that package would publish the profiles without
+// authentication on [http.DefaultServeMux], which belongs to the embedding program.
 func AddProfiles(p *router.Router) {
 	for page, h := range map[string]http.HandlerFunc{
 		"":        serveNamedProfile,
@@ -42,8 +42,8 @@ func AddProfiles(p *router.Router) {
 	}
 }
 
-// recordingPage returns an HTTP handler that profiles or traces this process. The handler calls start, waits for the duration that the
-// request specifies, and calls stop.
+// recordingPage returns an HTTP handler that profiles or traces this process. The handler calls
+// start, waits for the duration that the request specifies, and calls stop.
 func recordingPage(start func(io.Writer) error, stop func(), defaultDuration time.Duration) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		setContentType(w, binaryType)
@@ -96,7 +96,8 @@ func serveNamedProfile(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// profileChange waits for the duration d, and returns by how much the values of p have changed in this time.
+// profileChange waits for the duration d, and returns by how much the values of p have changed in
+// this time.
 func profileChange(ctx context.Context, p *pprof.Profile, d time.Duration) (*profile.Profile, error) {
 	before, err := readProfile(p)
 	if err != nil {
@@ -135,8 +136,8 @@ func listProfiles(w http.ResponseWriter) {
 	fmt.Fprint(w, "<li><a href=\"profile?seconds=30\">profile</a> (CPU)\n<li><a href=\"trace?seconds=1\">trace</a>\n</ul>\n")
 }
 
-// serveSymbols returns the names of the functions at a list of addresses. The list is the query, or the body of a POST request, and has
-// the form 0x1234+0x5678.
+// serveSymbols returns the names of the functions at a list of addresses. The list is the query, or
+// the body of a POST request, and has the form 0x1234+0x5678.
 func serveSymbols(w http.ResponseWriter, r *http.Request) {
 	const maxListBytes = 4 << 20
 	list := r.URL.RawQuery

@@ -15,19 +15,21 @@ import (
 const (
 	sampleInterval  = 10 * time.Second
 	retainedSamples = int(time.Hour / sampleInterval)
-	// minRatePeriod is the minimum period over which a rate is measured. In a shorter period, a single request would look like a high rate.
+	// minRatePeriod is the minimum period over which a rate is measured. In a shorter period, a
+	// single request would look like a high rate.
 	minRatePeriod = time.Second
 )
 
-// LoadSource provides the status and the counters that a [LoadRecorder] samples. The field Member may be nil.
+// LoadSource provides the status and the counters that a [LoadRecorder] samples. The field Member
+// may be nil.
 type LoadSource struct {
 	Status func() kv.Status
 	Member kv.StatsReporter
 	Server func() kv.ServerStats
 }
 
-// LoadRecorder stores samples of a member's load for the last hour, so that the console can draw charts without a monitoring system.
-// Its methods are safe for concurrent use.
+// LoadRecorder stores samples of a member's load for the last hour, so that the console can draw
+// charts without a monitoring system. Its methods are safe for concurrent use.
 type LoadRecorder struct {
 	source LoadSource
 
@@ -66,8 +68,8 @@ func (r *LoadRecorder) record() {
 	r.records, r.served = append(r.records, next), served
 }
 
-// measure returns a new sample of the member's load, which covers the time since the newest recorded sample. It also returns the server's
-// current counters. The caller holds mu.
+// measure returns a new sample of the member's load, which covers the time since the newest
+// recorded sample. It also returns the server's current counters. The caller holds mu.
 func (r *LoadRecorder) measure() (timedSample, kv.ServerStats) {
 	served := r.source.Server()
 	out := timedSample{time.Now(), wire.Sample{StateBytes: r.source.Status().MemoryBytes, ResidentBytes: -1, FreeBytes: -1}}
@@ -83,16 +85,17 @@ func (r *LoadRecorder) measure() (timedSample, kv.ServerStats) {
 	return out, served
 }
 
-// load returns the calls per second, the failed calls per second, and the 99th percentile of the latency. The arguments are two
-// readings of the call counters, and the time between these readings.
+// load returns the calls per second, the failed calls per second, and the 99th percentile of the
+// latency. The arguments are two readings of the call counters, and the time between these
+// readings.
 func load(now, before *kv.CallStats, took time.Duration) (all, failed float64, p99Micros int64) {
 	rate := func(n float64) float64 { return math.Round(100*n/took.Seconds()) / 100 }
 	calls := now.Took.Since(&before.Took)
 	return rate(float64(calls.Count())), rate(float64(now.Failed - before.Failed)), calls.Quantile(0.99).Microseconds()
 }
 
-// Recent returns the recorded samples of the member's load, oldest first. The result ends with an extra sample for the time since the
-// last recording, unless that time is very short.
+// Recent returns the recorded samples of the member's load, oldest first. The result ends with an
+// extra sample for the time since the last recording, unless that time is very short.
 func (r *LoadRecorder) Recent() wire.Samples {
 	r.mu.Lock()
 	defer r.mu.Unlock()

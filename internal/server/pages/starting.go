@@ -33,16 +33,18 @@ const startingConns = 256
 // reads only health checks, and counts no memory.
 const startingMessage = 1 << 10
 
-// startingDrain is the timeout for each of the two waits in [Starting.Stop]: first for new connections to become ready, and then
-// for the requests in progress to finish.
+// startingDrain is the timeout for each of the two waits in [Starting.Stop]: first for new
+// connections to become ready, and then for the requests in progress to finish.
 const startingDrain = time.Second
 
-// startingDelay is how long a starting member waits before it rejects a write from etcd's Go client. That client gives up after 100
-// attempts. With 50 ms each, the attempts last for 5 s, which is etcdctl's timeout. A longer delay would slow down clients that could
-// use another endpoint.
+// startingDelay is how long a starting member waits before it rejects a write from etcd's Go
+// client. That client gives up after 100 attempts. With 50 ms each, the attempts last for 5 s,
+// which is etcdctl's timeout. A longer delay would slow down clients that could use another
+// endpoint.
 const startingDelay = 50 * time.Millisecond
 
-// StartingConfig configures [Starting]. Its fields are copied from server.Config, after the defaults were filled in.
+// StartingConfig configures [Starting]. Its fields are copied from server.Config, after the
+// defaults were filled in.
 type StartingConfig struct {
 	Listeners []net.Listener
 	TLS       *tls.Config
@@ -52,8 +54,8 @@ type StartingConfig struct {
 	Logger    *slog.Logger
 }
 
-// Starting is a temporary server that responds to clients while the member is still starting. Only requests for /livez, /version and the
-// files of the console succeed.
+// Starting is a temporary server that responds to clients while the member is still starting. Only
+// requests for /livez, /version and the files of the console succeed.
 type Starting struct {
 	reason    atomic.Pointer[string]
 	http      *http.Server
@@ -63,7 +65,8 @@ type Starting struct {
 	opening   sync.Map // the connections that have neither ended nor completed the HTTP/2 handshake
 }
 
-// NewStarting starts a temporary server on cfg.Listeners, which answers clients while the member is still starting.
+// NewStarting starts a temporary server on cfg.Listeners, which answers clients while the member is
+// still starting.
 func NewStarting(cfg StartingConfig) *Starting {
 	s := new(Starting)
 	s.SetReason("the member is starting")
@@ -97,9 +100,11 @@ func (s *Starting) text() string {
 	return "the member does not serve requests yet: " + *s.reason.Load()
 }
 
-// refuseCall rejects gRPC calls while the member starts. It picks a status that makes etcd's clients retry, even for writes.
+// refuseCall rejects gRPC calls while the member starts. It picks a status that makes etcd's
+// clients retry, even for writes.
 //
-// etcd simply accepts no connections while it starts. Concord has to accept them, to answer health checks.
+// etcd simply accepts no connections while it starts. Concord has to accept them, to answer health
+// checks.
 func (s *Starting) refuseCall(_ any, stream grpc.ServerStream) error {
 	method, _ := grpc.MethodFromServerStream(stream)
 	if !wire.NeedsRepeatStatus(stream.Context(), method) {
@@ -155,12 +160,14 @@ func (s *Starting) serve(l net.Listener, cfg *tls.Config) {
 		l = tls.NewListener(l, cfg)
 	}
 	s.listeners = append(s.listeners, startingListener{l, kept})
-	// Ignore the error. If the listener has failed, the regular server reports this when it takes over the listener.
+	// Ignore the error. If the listener has failed, the regular server reports this when it takes
+	// over the listener.
 	s.running.Go(func() { _ = s.http.Serve(l) })
 }
 
-// oneRequest closes each HTTP/1 connection after its first response. Closing an idle connection later could lose a request
-// that the client is just sending, because HTTP/1 cannot warn the client first.
+// oneRequest closes each HTTP/1 connection after its first response. Closing an idle connection
+// later could lose a request that the client is just sending, because HTTP/1 cannot warn the client
+// first.
 func oneRequest(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ProtoMajor == 1 {
@@ -186,15 +193,16 @@ func (s *Starting) hasOpening() bool {
 	return false
 }
 
-// Stop closes all connections, but not the listeners. It first answers the pending requests, so that clients learn that their writes
-// were not executed.
+// Stop closes all connections, but not the listeners. It first answers the pending requests, so
+// that clients learn that their writes were not executed.
 func (s *Starting) Stop() {
 	for _, l := range s.listeners {
 		_ = l.Close() // if the listener has failed, the regular server reports this later
 	}
 	s.running.Wait()
-	// First wait until newly opened connections are ready. Otherwise Shutdown would drop the first request of an HTTP/1 connection,
-	// and would send no GOAWAY frame on an HTTP/2 connection that is still in its handshake.
+	// First wait until newly opened connections are ready. Otherwise Shutdown would drop the first
+	// request of an HTTP/1 connection, and would send no GOAWAY frame on an HTTP/2 connection that
+	// is still in its handshake.
 	for end := time.Now().Add(startingDrain); s.hasOpening() && time.Now().Before(end); {
 		time.Sleep(time.Millisecond)
 	}
@@ -209,15 +217,16 @@ func (s *Starting) Stop() {
 	}
 }
 
-// startingListener is the listener of the temporary server that runs while the member starts. It adds TLS and a connection limit. The
-// underlying listener stays open afterwards, so that the regular server can use it.
+// startingListener is the listener of the temporary server that runs while the member starts. It
+// adds TLS and a connection limit. The underlying listener stays open afterwards, so that the
+// regular server can use it.
 type startingListener struct {
 	net.Listener
 	kept keepOpen
 }
 
-// keepOpen wraps a listener. Closing the wrapper leaves the listener open, so that another server can use it once the member has
-// started.
+// keepOpen wraps a listener. Closing the wrapper leaves the listener open, so that another server
+// can use it once the member has started.
 type keepOpen struct {
 	net.Listener
 	setDeadline func(time.Time) error

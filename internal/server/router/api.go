@@ -22,7 +22,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// AddAPI registers the routes of Concord's HTTP API, and the additional routes in the argument more.
+// AddAPI registers the routes of Concord's HTTP API, and the additional routes in the argument
+// more.
 func (p *Router) AddAPI(store kv.Store, more ...httpapi.Route) {
 	cfg := p.gate.Config()
 	all := slices.Concat(
@@ -88,8 +89,8 @@ func (p *Router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p.mux.ServeHTTP(w, r)
 }
 
-// handleREST registers a route of the HTTP API. Before the route runs, the client is authorized, and its identity is added to the
-// request's context.
+// handleREST registers a route of the HTTP API. Before the route runs, the client is authorized,
+// and its identity is added to the request's context.
 func (p *Router) handleREST(route *httpapi.Route) {
 	pattern := route.Method + " " + route.Path
 	switch {
@@ -153,8 +154,8 @@ func (p *Router) serveREST(route *httpapi.Route, w http.ResponseWriter, r *http.
 	return route.Handle(w, request, func(err error) { p.limits.Failed(p.client(r), err) })
 }
 
-// checkCluster rejects a request that names another cluster. A recreated cluster uses the same revision numbers again, so
-// the conditions of such a request could be true by chance.
+// checkCluster rejects a request that names another cluster. A recreated cluster uses the same
+// revision numbers again, so the conditions of such a request could be true by chance.
 func (p *Router) checkCluster(r *http.Request) error {
 	named := r.Header["Concord-Cluster"]
 	if len(named) == 0 {
@@ -166,8 +167,8 @@ func (p *Router) checkCluster(r *http.Request) error {
 	return nil
 }
 
-// authorizeREST returns a context with the caller, or an error if the caller lacks the right that the
-// route needs.
+// authorizeREST returns a context with the caller, or an error if the caller lacks the right that
+// the route needs.
 func (p *Router) authorizeREST(route *httpapi.Route, r *http.Request) (context.Context, error) {
 	ctx := withAuthor(r)
 	if route.Public {
@@ -183,13 +184,15 @@ func (p *Router) authorizeREST(route *httpapi.Route, r *http.Request) (context.C
 	return ctx, err
 }
 
-// errUnknownCaller means that the caller has valid credentials, but its user does not exist. It must not match [kv.ErrUserNotFound],
-// whose HTTP status 404 would wrongly suggest that the requested resource is missing.
+// errUnknownCaller means that the caller has valid credentials, but its user does not exist. It
+// must not match [kv.ErrUserNotFound], whose HTTP status 404 would wrongly suggest that the
+// requested resource is missing.
 var errUnknownCaller = kv.WithNextStep(
 	kv.Errorf(kv.PermissionDenied, "the caller is authenticated with a name that does not belong to a user: %w", kv.ErrPermissionDenied),
 	"add the user, or use a token")
 
-// denyUnknownCallers wraps a handler. It replaces [kv.ErrUserNotFound] by [errUnknownCaller] if the missing user is the caller itself.
+// denyUnknownCallers wraps a handler. It replaces [kv.ErrUserNotFound] by [errUnknownCaller] if the
+// missing user is the caller itself.
 func (p *Router) denyUnknownCallers(serve httpapi.Handler) httpapi.Handler {
 	return func(w http.ResponseWriter, r *httpapi.Request) error {
 		err := serve(w, r)
@@ -203,8 +206,8 @@ func (p *Router) denyUnknownCallers(serve httpapi.Handler) httpapi.Handler {
 	}
 }
 
-// streamMemory returns the account that tracks the memory use of an event stream. The argument is the context of the stream's HTTP
-// request.
+// streamMemory returns the account that tracks the memory use of an event stream. The argument is
+// the context of the stream's HTTP request.
 func (p *Router) streamMemory(request context.Context) gate.StreamMemory {
 	return p.limits.StreamMemory(gate.Origin{Conn: gate.ConnOfRequest(request), Interface: gate.HTTP})
 }

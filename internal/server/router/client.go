@@ -36,11 +36,11 @@ func headerCredentials(r *http.Request) gate.Credentials {
 	return gate.Credentials{}
 }
 
-// restClientTLS returns r.TLS, or nil if r could be a cross-site request forgery. Browsers attach the user's client certificate even to
-// forged requests.
+// restClientTLS returns r.TLS, or nil if r could be a cross-site request forgery. Browsers attach
+// the user's client certificate even to forged requests.
 func restClientTLS(r *http.Request) *tls.ConnectionState {
-	// Another website cannot forge a JSON request. The browser would first send a CORS preflight request, and would not attach the
-	// client certificate to it.
+	// Another website cannot forge a JSON request. The browser would first send a CORS preflight
+	// request, and would not attach the client certificate to it.
 	if r.TLS == nil || strings.HasPrefix(r.Header.Get("Content-Type"), "application/json") || !IsFromOtherSite(r) {
 		return r.TLS
 	}
@@ -51,7 +51,8 @@ func httpOrigin(r *http.Request) gate.Origin {
 	return gate.Origin{Addr: gate.TextAddr(r.RemoteAddr), Conn: gate.ConnOfRequest(r.Context()), Interface: gate.HTTP}
 }
 
-// withAuthor returns the request's context with details about its sender. The change history records these details with each write.
+// withAuthor returns the request's context with details about its sender. The change history
+// records these details with each write.
 func withAuthor(r *http.Request) context.Context {
 	author := httpOrigin(r).Author(wire.StatedAuthor(r.Header.Values))
 	if len(r.Header[wire.CookieHeader]) > 0 {
@@ -60,10 +61,12 @@ func withAuthor(r *http.Request) context.Context {
 	return kv.WithAuthor(r.Context(), author)
 }
 
-// client identifies the sender of r, so that the sender's limits can be applied. For a cross-site browser request, it ignores the
-// cookie and the certificate. A foreign web page could otherwise use up the user's limits.
+// client identifies the sender of r, so that the sender's limits can be applied. For a cross-site
+// browser request, it ignores the cookie and the certificate. A foreign web page could otherwise
+// use up the user's limits.
 func (p *Router) client(r *http.Request) gate.Client {
-	// Ignore the cookie of a login request. A user must be able to log in again even if the token in the old cookie has been suspended.
+	// Ignore the cookie of a login request. A user must be able to log in again even if the token
+	// in the old cookie has been suspended.
 	if r.URL.Path == wire.LogIn.Path {
 		return gate.Client{Credentials: headerCredentials(r), Origin: httpOrigin(r)}
 	}

@@ -32,14 +32,14 @@ func (p *Router) authRoutes() []httpapi.Route {
 	})
 }
 
-// cookieName returns the name of the login cookie. It contains the cluster ID, because browsers send
-// a cookie to all ports of a host.
+// cookieName returns the name of the login cookie. It contains the cluster ID, because browsers
+// send a cookie to all ports of a host.
 func (p *Router) cookieName() string {
 	return "concord-" + p.gate.Config().Cluster.Status().Cluster.String()
 }
 
-// cookieCredentials returns the token in the login cookie. It ignores the cookie if the request comes from another website, or lacks
-// the header [wire.CookieHeader].
+// cookieCredentials returns the token in the login cookie. It ignores the cookie if the request
+// comes from another website, or lacks the header [wire.CookieHeader].
 func (p *Router) cookieCredentials(r *http.Request) gate.Credentials {
 	if len(r.Header[wire.CookieHeader]) == 0 || IsFromOtherSite(r) {
 		return gate.Credentials{}

@@ -1,5 +1,6 @@
-// Package router passes HTTP requests to the pages of a member and to the routes of its HTTP API. The credentials and rights of the caller
-// are checked before the parameters of a request are parsed or its body is read.
+// Package router passes HTTP requests to the pages of a member and to the routes of its HTTP API.
+// The credentials and rights of the caller are checked before the parameters of a request are
+// parsed or its body is read.
 package router
 
 import (
@@ -18,8 +19,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Router is the [http.Handler] for all pages and routes of a member. Each one is registered with the
-// right that its callers need while authentication is on. Register them before the first request.
+// Router is the [http.Handler] for all pages and routes of a member. Each one is registered with
+// the right that its callers need while authentication is on. Register them before the first
+// request.
 type Router struct {
 	gate    *gate.Gate
 	limits  *limits.Limits
@@ -27,8 +29,8 @@ type Router struct {
 	streams *httpapi.Streams
 	member  *httpapi.Member
 	mux     *http.ServeMux
-	// rest contains the routes whose path ends with a parameter that can contain slashes, such as a key. The map key is the part of the
-	// path before this parameter.
+	// rest contains the routes whose path ends with a parameter that can contain slashes, such as a
+	// key. The map key is the part of the path before this parameter.
 	rest map[string]restRoutes
 	// eventPaths contains the paths of event streams, which accept the login token in a cookie.
 	eventPaths   map[string]bool
@@ -72,8 +74,8 @@ func (p *Router) Public(pattern string, h http.HandlerFunc) {
 	p.mux.HandleFunc(pattern, h)
 }
 
-// RequireMethodRights registers h without adding a permission check. Use it for a handler that forwards requests to gRPC methods, which
-// check the caller's rights themselves.
+// RequireMethodRights registers h without adding a permission check. Use it for a handler that
+// forwards requests to gRPC methods, which check the caller's rights themselves.
 func (p *Router) RequireMethodRights(pattern string, h http.Handler) {
 	p.requirements[pattern] = "method"
 	p.mux.Handle(pattern, h)
@@ -97,9 +99,9 @@ func (p *Router) RequireRight(pattern string, need kv.Right, h http.Handler) {
 	})
 }
 
-// HasRole reports whether the sender of r has one of these roles, or authentication is off. It is for public pages, such as /metrics,
-// that show more to privileged callers. A false result is not counted as a denied request. HasRole waits at most one second for a
-// quorum.
+// HasRole reports whether the sender of r has one of these roles, or authentication is off. It is
+// for public pages, such as /metrics, that show more to privileged callers. A false result is not
+// counted as a denied request. HasRole waits at most one second for a quorum.
 func (p *Router) HasRole(r *http.Request, roles ...string) bool {
 	caps := p.gate.Config().Capabilities
 	if caps.Auth == nil || !caps.Auth.Auth().Enabled {
@@ -115,8 +117,8 @@ func (p *Router) HasRole(r *http.Request, roles ...string) bool {
 	return slices.ContainsFunc(own, func(role string) bool { return slices.Contains(roles, role) })
 }
 
-// LimitRate counts HTTP requests and applies the limits of their callers, except for health checks and the files of the console.
-// Requests to the JSON gateway are limited later, as gRPC calls.
+// LimitRate counts HTTP requests and applies the limits of their callers, except for health checks
+// and the files of the console. Requests to the JSON gateway are limited later, as gRPC calls.
 func (p *Router) LimitRate(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		page, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")

@@ -8,9 +8,10 @@ import (
 	"slices"
 )
 
-// A member that trusts several certificate authorities announces them to its clients in the TLS handshake. The member's chain contains the
-// CA certificates, and the member's own certificate lists their pins (see [Pin]) as URIs, from the oldest to the newest. The list is needed
-// because anyone could append a certificate to a chain, whereas a trusted authority has signed the list.
+// A member that trusts several certificate authorities announces them to its clients in the TLS
+// handshake. The member's chain contains the CA certificates, and the member's own certificate
+// lists their pins (see [Pin]) as URIs, from the oldest to the newest. The list is needed because
+// anyone could append a certificate to a chain, whereas a trusted authority has signed the list.
 
 // String returns the pin in hexadecimal.
 func (p Pin) String() string { return hex.EncodeToString(p[:]) }
@@ -33,7 +34,8 @@ func (a *Authority) announce(template *x509.Certificate) {
 	}
 }
 
-// AuthoritiesIn returns the CA certificates in a member's certificate chain, in the order of [Authority.Certificates].
+// AuthoritiesIn returns the CA certificates in a member's certificate chain, in the order of
+// [Authority.Certificates].
 func AuthoritiesIn(chain *tls.Certificate) (all []*x509.Certificate) {
 	for _, der := range chain.Certificate[1:] {
 		if cert, err := x509.ParseCertificate(der); err == nil {
@@ -43,8 +45,8 @@ func AuthoritiesIn(chain *tls.Certificate) (all []*x509.Certificate) {
 	return all
 }
 
-// Adopt returns the CAs that a client should trust after a verified TLS handshake with a member. The CAs that the member announces in
-// its certificate come first.
+// Adopt returns the CAs that a client should trust after a verified TLS handshake with a member.
+// The CAs that the member announces in its certificate come first.
 func Adopt(trusted []*x509.Certificate, state *tls.ConnectionState) (next []*x509.Certificate) {
 	if len(state.VerifiedChains) == 0 {
 		return trusted
@@ -58,15 +60,16 @@ func Adopt(trusted []*x509.Certificate, state *tls.ConnectionState) (next []*x50
 	for _, uri := range chain[0].URIs {
 		// Find the CA whose public key has the hash in this URI.
 		at := slices.IndexFunc(candidates, func(c *x509.Certificate) bool {
-			// The hash covers only the public key. The self-signature proves that the rest of the certificate is unaltered.
+			// The hash covers only the public key. The self-signature proves that the rest of the
+			// certificate is unaltered.
 			return PinOf(c).uri().String() == uri.String() && c.CheckSignatureFrom(c) == nil
 		})
 		if at >= 0 {
 			next = append(next, candidates[at])
 		}
 	}
-	// Keep trusting trusted[signer], the CA that signed the member's certificate, and the newer CAs after it. The member may not have
-	// learned of the newer ones yet.
+	// Keep trusting trusted[signer], the CA that signed the member's certificate, and the newer CAs
+	// after it. The member may not have learned of the newer ones yet.
 	return withoutDuplicates(append(next, trusted[signer:]...))
 }
 

@@ -28,12 +28,13 @@ type Files struct {
 	// connects to other servers.
 	Cert, Key             string
 	ClientCert, ClientKey string
-	// Authority is a directory with ca.pem and ca.key. If it is set, the server issues and renews its own certificate instead of using
-	// Cert and Key. Hosts must return the host names and addresses for that certificate, in a new slice.
+	// Authority is a directory with ca.pem and ca.key. If it is set, the server issues and renews
+	// its own certificate instead of using Cert and Key. Hosts must return the host names and
+	// addresses for that certificate, in a new slice.
 	Authority string
 	Hosts     func() []string
-	// CurrentAuthority, if not nil, returns the directory with the current ca.pem and ca.key. That directory is used instead of the one in
-	// the field Authority.
+	// CurrentAuthority, if not nil, returns the directory with the current ca.pem and ca.key. That
+	// directory is used instead of the one in the field Authority.
 	CurrentAuthority func() string
 	// CA is a file with the trusted certificate authorities; default: those of the system.
 	CA string
@@ -73,8 +74,8 @@ type credentials struct {
 	revoked          map[revokedKey]bool
 }
 
-// Source provides TLS configurations that use the new certificates when the certificate files change. All
-// methods may be called concurrently.
+// Source provides TLS configurations that use the new certificates when the certificate files
+// change. All methods may be called concurrently.
 type Source struct {
 	// Set by Open, then read only.
 	files Files
@@ -155,8 +156,8 @@ func (s *Source) reload() *credentials {
 	}
 	loaded, err := s.files.load(s.log)
 	if err != nil {
-		// Remember the versions of invalid files, so that they are not loaded again until they change. Do not do this after a read
-		// error, which may be temporary.
+		// Remember the versions of invalid files, so that they are not loaded again until they
+		// change. Do not do this after a read error, which may be temporary.
 		s.versions = nil
 		if readErr := (*fs.PathError)(nil); !errors.As(err, &readErr) {
 			s.versions = versions
@@ -278,7 +279,8 @@ func (s *Source) Server(protocols ...string) (*tls.Config, error) {
 	served.Store(weak.Make(s), nil)
 	cfg := s.files.base()
 	cfg.NextProtos = protocols
-	// GetCertificate is set only so that the metrics can read the certificate. TLS handshakes use GetConfigForClient instead.
+	// GetCertificate is set only so that the metrics can read the certificate. TLS handshakes use
+	// GetConfigForClient instead.
 	cfg.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return s.reload().serverCertificate() }
 	cfg.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		return s.handshakeConfig(hello, protocols)
@@ -299,7 +301,8 @@ func (s *Source) handshakeConfig(hello *tls.ClientHelloInfo, protocols []string)
 		return cfg, nil
 	}
 	cfg.ClientAuth, cfg.ClientCAs = tls.RequireAndVerifyClientCert, current.roots
-	// Disable session tickets, because a client could use one to connect again after its certificate was revoked.
+	// Disable session tickets, because a client could use one to connect again after its
+	// certificate was revoked.
 	cfg.SessionTicketsDisabled = true
 	remote := hello.Conn.RemoteAddr()
 	ctx := hello.Context()

@@ -14,7 +14,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// served contains each [Source] that a TLS server in this process uses, so that [Expiring] can check its certificates.
+// served contains each [Source] that a TLS server in this process uses, so that [Expiring] can
+// check its certificates.
 var served sync.Map // weak.Pointer[Source]
 
 // Expiry describes a certificate that has expired, or will soon.
@@ -28,8 +29,9 @@ type Expiry struct {
 	Own, Spare bool
 }
 
-// Expiring returns the certificates that have expired or will expire soon, sorted by expiry. It checks the certificate files that the
-// servers in this process use. If there are none, as with an embedded server, it checks the given certificates instead.
+// Expiring returns the certificates that have expired or will expire soon, sorted by expiry. It
+// checks the certificate files that the servers in this process use. If there are none, as with an
+// embedded server, it checks the given certificates instead.
 func Expiring(now time.Time, other ...*x509.Certificate) (all []Expiry) {
 	for key := range served.Range {
 		if s := key.(weak.Pointer[Source]).Value(); s == nil {
@@ -48,8 +50,9 @@ func Expiring(now time.Time, other ...*x509.Certificate) (all []Expiry) {
 	return all
 }
 
-// due reports whether the certificate e expires soon enough to need a warning. For the cluster's own certificate authority, the warning
-// starts a year before the expiry, because all clients need time to receive the new authority.
+// due reports whether the certificate e expires soon enough to need a warning. For the cluster's
+// own certificate authority, the warning starts a year before the expiry, because all clients need
+// time to receive the new authority.
 func (e *Expiry) due(now time.Time) bool {
 	const day = 24 * time.Hour
 	left := e.NotAfter.Sub(now)
@@ -92,8 +95,9 @@ func ChainOf(pair *tls.Certificate) []*x509.Certificate {
 	return chain
 }
 
-// Finding returns the warning that 'concord doctor' shows for this certificate on the given member. Findings for different certificates
-// have different identifiers, so that one does not hide another.
+// Finding returns the warning that 'concord doctor' shows for this certificate on the given member.
+// Findings for different certificates have different identifiers, so that one does not hide
+// another.
 func (e *Expiry) Finding(member string, now time.Time) kv.Finding {
 	kind, what, verb, next := "certificate", "certificate", "expires", "replace it; the member needs no restart"
 	if e.IsCA {

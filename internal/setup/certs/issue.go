@@ -33,7 +33,8 @@ const (
 	CertificateLifetime = 365 * 24 * time.Hour
 )
 
-// clockSkew is how far a new certificate is backdated, so that machines whose clocks are behind accept it.
+// clockSkew is how far a new certificate is backdated, so that machines whose clocks are behind
+// accept it.
 const clockSkew = time.Hour
 
 // maxCommonName is the maximum size of a common name (RFC 5280, appendix A.1, ub-common-name).
@@ -54,8 +55,9 @@ type Authority struct {
 	all  []*x509.Certificate // the content of ca.pem; only [Keys.Authority] sets it
 }
 
-// NewAuthority creates a certificate authority, and saves it in dir as ca.pem and ca.key. It creates dir if needed. It never overwrites
-// these files: if either exists, the error wraps [fs.ErrExist].
+// NewAuthority creates a certificate authority, and saves it in dir as ca.pem and ca.key. It
+// creates dir if needed. It never overwrites these files: if either exists, the error wraps
+// [fs.ErrExist].
 func NewAuthority(dir, name string, life time.Duration) (*Authority, error) {
 	a, err := newAuthority(name, life)
 	if err != nil {
@@ -130,8 +132,9 @@ func (a *Authority) Issue(cert, key string, c Certificate) error {
 	return writeNewPair(cert, key, der, private)
 }
 
-// Renew atomically replaces a certificate file, and returns the new expiration time. The new certificate keeps the private key, the
-// names and the key usages. The variadic arguments add host names. A lifetime of 0 means [CertificateLifetime].
+// Renew atomically replaces a certificate file, and returns the new expiration time. The new
+// certificate keeps the private key, the names and the key usages. The variadic arguments add host
+// names. A lifetime of 0 means [CertificateLifetime].
 func (a *Authority) Renew(cert, key string, life time.Duration, more ...string) (time.Time, error) {
 	if err := CheckSecretFile(key); err != nil {
 		return time.Time{}, err
@@ -274,9 +277,9 @@ func writeNewPair(cert, key string, der []byte, private crypto.Signer) error {
 	return err
 }
 
-// CreateFile writes data to a new file and syncs the file to disk. It never changes an existing file:
-// it then returns an error that wraps [fs.ErrExist]. The file has exactly the permissions in mode; the
-// umask of the process is ignored.
+// CreateFile writes data to a new file and syncs the file to disk. It never changes an existing
+// file: it then returns an error that wraps [fs.ErrExist]. The file has exactly the permissions in
+// mode; the umask of the process is ignored.
 func CreateFile(path string, data []byte, mode fs.FileMode) (err error) {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
 	if err != nil {

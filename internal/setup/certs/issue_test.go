@@ -291,8 +291,8 @@ func ping(c *tls.Conn) error {
 	return err
 }
 
-// TestRenewKeepsOwner checks that a renewed certificate has the mode and the owner of the old one, so
-// that the members can still read it.
+// TestRenewKeepsOwner checks that a renewed certificate has the mode and the owner of the old one,
+// so that the members can still read it.
 func TestRenewKeepsOwner(t *testing.T) { need.EachUser(t, testRenewKeepsOwner) }
 
 func testRenewKeepsOwner(t *testing.T, root bool) {

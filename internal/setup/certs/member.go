@@ -16,8 +16,9 @@ import (
 	"time"
 )
 
-// MemberName is a name in every certificate that a member signs for itself. A client that verifies this name instead of the host name can
-// connect to a member at any address. The top-level domain .internal is reserved for private use.
+// MemberName is a name in every certificate that a member signs for itself. A client that verifies
+// this name instead of the host name can connect to a member at any address. The top-level domain
+// .internal is reserved for private use.
 const MemberName = "member.concord.internal"
 
 const (
@@ -35,7 +36,8 @@ func PinOf(cert *x509.Certificate) Pin { return sha256.Sum256(cert.RawSubjectPub
 
 // Keys contains the certificates and the private key of a certificate authority, in PEM format.
 type Keys struct {
-	// Authorities contains the trusted CA certificates. While the CA is being replaced, there is more than one.
+	// Authorities contains the trusted CA certificates. While the CA is being replaced, there is
+	// more than one.
 	Authorities string
 	// Key is the private key of one of them.
 	Key string
@@ -58,8 +60,8 @@ func encodePEM(kind string, der []byte) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
 }
 
-// ReadKeys reads the files ca.pem and ca.key in dir. It drops everything except certificates from ca.pem, so that this content is safe
-// to send to clients.
+// ReadKeys reads the files ca.pem and ca.key in dir. It drops everything except certificates from
+// ca.pem, so that this content is safe to send to clients.
 func ReadKeys(dir string) (keys Keys, err error) {
 	if err := CheckSecretFile(filepath.Join(dir, authorityKey)); err != nil {
 		return keys, err
@@ -73,7 +75,8 @@ func ReadKeys(dir string) (keys Keys, err error) {
 	return keys, err
 }
 
-// ReadCertificates returns the certificates in a file in the PEM format, without keys and other content.
+// ReadCertificates returns the certificates in a file in the PEM format, without keys and other
+// content.
 func ReadCertificates(path string) (text string, err error) {
 	all, err := readCertificates(path)
 	return EncodeAuthorities(all), err
@@ -91,8 +94,8 @@ func readCertificates(path string) ([]*x509.Certificate, error) {
 	return all, nil
 }
 
-// ParseCertificates returns the certificates in a PEM text. Its error messages have no subject, so the caller must add one, as in
-// "ca.pem " + "contains no certificate".
+// ParseCertificates returns the certificates in a PEM text. Its error messages have no subject, so
+// the caller must add one, as in "ca.pem " + "contains no certificate".
 func ParseCertificates(text string) (all []*x509.Certificate, err error) {
 	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
 		if block.Type != "CERTIFICATE" {
@@ -138,7 +141,8 @@ func (a *Authority) Expires() time.Time { return a.cert.NotAfter }
 // CheckHost returns an error if a certificate cannot contain host.
 func CheckHost(host string) error { return addHosts(new(x509.Certificate), []string{host}) }
 
-// issuer signs the certificate of this member, and keeps it in memory. It is safe for concurrent use.
+// issuer signs the certificate of this member, and keeps it in memory. It is safe for concurrent
+// use.
 type issuer struct {
 	authority *Authority
 	hosts     func() []string
@@ -183,8 +187,8 @@ func (f *Files) loadIssuer(log *slog.Logger) (*issuer, error) {
 	return i, err
 }
 
-// certificate returns the certificate for a handshake at the time now. It signs a new one if the current
-// one is a day old, if the clock was set back, or if the names of the member have changed.
+// certificate returns the certificate for a handshake at the time now. It signs a new one if the
+// current one is a day old, if the clock was set back, or if the names of the member have changed.
 func (i *issuer) certificate(now time.Time) (*tls.Certificate, error) {
 	now = now.Round(0) // the monotonic clock ignores a suspended machine and a corrected clock
 	i.mu.Lock()
@@ -210,8 +214,9 @@ func (i *issuer) certificate(now time.Time) (*tls.Certificate, error) {
 	return i.cert, nil
 }
 
-// signMember returns a server certificate with a new key. If the authority has expired, signMember returns an expired certificate instead
-// of an error. The member must still start, because the other members need its vote.
+// signMember returns a server certificate with a new key. If the authority has expired, signMember
+// returns an expired certificate instead of an error. The member must still start, because the
+// other members need its vote.
 func (a *Authority) signMember(hosts []string, now time.Time) (*tls.Certificate, error) {
 	key, err := newKey()
 	if err != nil {
@@ -241,8 +246,8 @@ func (a *Authority) signMember(hosts []string, now time.Time) (*tls.Certificate,
 	if err != nil {
 		return nil, fmt.Errorf("sign the certificate of this member: %w", err)
 	}
-	// Include the CA certificates in the chain, because a client that knows only the hash of the CA's public key (the pin)
-	// needs them to verify the chain.
+	// Include the CA certificates in the chain, because a client that knows only the hash of the
+	// CA's public key (the pin) needs them to verify the chain.
 	chain := [][]byte{der}
 	for _, cert := range a.Certificates() {
 		chain = append(chain, cert.Raw)
@@ -250,12 +255,13 @@ func (a *Authority) signMember(hosts []string, now time.Time) (*tls.Certificate,
 	return &tls.Certificate{Certificate: chain, PrivateKey: key, Leaf: leaf}, nil
 }
 
-// ErrOtherAuthority means that the server's certificate was not issued by the expected (pinned) certificate authority.
+// ErrOtherAuthority means that the server's certificate was not issued by the expected (pinned)
+// certificate authority.
 var ErrOtherAuthority = errors.New("the server has no certificate of the expected authority")
 
-// Verify checks that chain[0] is a member certificate from the certificate authority that p identifies. It is not enough that this
-// authority appears in the chain, because a server can append any certificate. So Verify checks the signature, with this authority as
-// the only root.
+// Verify checks that chain[0] is a member certificate from the certificate authority that p
+// identifies. It is not enough that this authority appears in the chain, because a server can
+// append any certificate. So Verify checks the signature, with this authority as the only root.
 func (p Pin) Verify(chain []*x509.Certificate) error {
 	at := slices.IndexFunc(chain, func(c *x509.Certificate) bool { return PinOf(c) == p })
 	if at < 0 {
@@ -273,7 +279,8 @@ func (p Pin) Verify(chain []*x509.Certificate) error {
 	return nil
 }
 
-// Client returns a TLS client configuration that accepts only members whose certificate comes from the CA that p identifies.
+// Client returns a TLS client configuration that accepts only members whose certificate comes from
+// the CA that p identifies.
 func (p Pin) Client() *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, ServerName: MemberName,

@@ -8,8 +8,9 @@ import (
 	"weak"
 )
 
-// WithPublic returns a copy of cfg with a second server certificate, for clients that request one of its host names. The certificate's
-// files are reloaded when they change. cfg must come from [Source.Server].
+// WithPublic returns a copy of cfg with a second server certificate, for clients that request one
+// of its host names. The certificate's files are reloaded when they change. cfg must come from
+// [Source.Server].
 func WithPublic(cfg *tls.Config, cert, key string, log *slog.Logger) (*tls.Config, error) {
 	public, err := Open(Files{Cert: cert, Key: key}, log)
 	if err != nil {

@@ -68,8 +68,9 @@ func selfSigned(disk vfs.FS, dir string, hosts []string, validity time.Duration)
 	return cert, key, replacePair(disk, cert, key, der, secret)
 }
 
-// replacePair replaces a certificate file and its key file. It removes the certificate first and writes it last, so that a crash cannot
-// leave a mismatched pair, which would make every later start fail.
+// replacePair replaces a certificate file and its key file. It removes the certificate first and
+// writes it last, so that a crash cannot leave a mismatched pair, which would make every later
+// start fail.
 func replacePair(disk vfs.FS, cert, key string, der, secret []byte) error {
 	dir := filepath.Dir(cert)
 	if err := disk.MkdirAll(dir); err != nil {

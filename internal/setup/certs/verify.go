@@ -13,8 +13,8 @@ import (
 
 type revokedKey struct{ issuer, serial string }
 
-// loadRevoked reads a file with certificate revocation lists. It does not verify their signatures, because anyone who can write this
-// file can also replace the CA file.
+// loadRevoked reads a file with certificate revocation lists. It does not verify their signatures,
+// because anyone who can write this file can also replace the CA file.
 func loadRevoked(path string) (map[revokedKey]bool, error) {
 	if path == "" {
 		return nil, nil

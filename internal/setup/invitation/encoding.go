@@ -1,8 +1,9 @@
-// Package invitation encodes join tokens and login codes. Both contain a secret, and tell a machine how to find and recognize a
-// cluster.
+// Package invitation encodes join tokens and login codes. Both contain a secret, and tell a machine
+// how to find and recognize a cluster.
 //
-// The encoded form is a prefix followed by base 62 digits, so that a double click selects all of it. The digits encode a version, the
-// fields and a CRC-32. The CRC covers the prefix, the version and the fields.
+// The encoded form is a prefix followed by base 62 digits, so that a double click selects all of
+// it. The digits encode a version, the fields and a CRC-32. The CRC covers the prefix, the version
+// and the fields.
 package invitation
 
 import (
@@ -19,10 +20,11 @@ import (
 const (
 	version = 1
 	base    = 62
-	// MaxLength is the maximum length of a join token or login code in bytes. A user must be able to paste it into a macOS terminal, which
-	// accepts lines of up to 1024 bytes.
+	// MaxLength is the maximum length of a join token or login code in bytes. A user must be able
+	// to paste it into a macOS terminal, which accepts lines of up to 1024 bytes.
 	MaxLength = 1000
-	// maxAddrBytes limits the encoded size of one list of addresses, so that a join token or login code is shorter than MaxLength.
+	// maxAddrBytes limits the encoded size of one list of addresses, so that a join token or login
+	// code is shorter than MaxLength.
 	maxAddrBytes = 300
 )
 
@@ -35,8 +37,9 @@ type format struct {
 
 // These are the prefixes of join tokens and login codes.
 //
-// Both must start with kv.TokenPrefix, so that a member rejects them as malformed if a client sends them as access tokens. This matters
-// because join tokens are stored together with the real access tokens.
+// Both must start with kv.TokenPrefix, so that a member rejects them as malformed if a client sends
+// them as access tokens. This matters because join tokens are stored together with the real access
+// tokens.
 const (
 	JoinPrefix  = kv.TokenPrefix + "join_"
 	LoginPrefix = kv.TokenPrefix + "login_"
@@ -52,7 +55,8 @@ func (f *format) checksum(b []byte) uint32 {
 	return crc32.Update(crc32.ChecksumIEEE([]byte(f.prefix)), crc32.IEEETable, b)
 }
 
-// invalid returns the error for an invalid join token or login code. The error never quotes the input, which contains a secret.
+// invalid returns the error for an invalid join token or login code. The error never quotes the
+// input, which contains a secret.
 func (f *format) invalid(reason string) error {
 	return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "invalid %s: %s", f.name, reason), f.again)
 }
@@ -84,7 +88,8 @@ func (f *format) decode(text string) (*reader, error) {
 	return &reader{rest: b[1:end]}, nil
 }
 
-// reader decodes the fields of a join token or login code. After an error, each further read returns a zero value.
+// reader decodes the fields of a join token or login code. After an error, each further read
+// returns a zero value.
 type reader struct {
 	rest   []byte
 	failed bool
@@ -123,8 +128,8 @@ func isAddr(addr string) bool {
 	return err == nil && portErr == nil && n > 0 && host != "" && !strings.ContainsFunc(host, unusual)
 }
 
-// appendAddrs encodes addrs and appends them to b. It skips invalid addresses, and those that would make the encoded list longer than
-// maxAddrBytes.
+// appendAddrs encodes addrs and appends them to b. It skips invalid addresses, and those that would
+// make the encoded list longer than maxAddrBytes.
 func appendAddrs(b []byte, addrs []string) []byte {
 	count := len(b)
 	b = append(b, 0)

@@ -15,13 +15,14 @@ const MaxUses = 16
 
 var joinFormat = format{JoinPrefix, "join token", "copy the complete token again, or run 'concord cluster invite' for a new one"}
 
-// Target contains the addresses of a cluster, and the data needed to verify that the right cluster answers there.
+// Target contains the addresses of a cluster, and the data needed to verify that the right cluster
+// answers there.
 type Target struct {
 	Cluster kv.ClusterID
 	// Pin is the SHA-256 of the public key of the cluster's authority.
 	Pin [sha256.Size]byte
-	// Endpoints contains client addresses of members. When the Target is encoded, the list is shortened if necessary to fit a size
-	// limit.
+	// Endpoints contains client addresses of members. When the Target is encoded, the list is
+	// shortened if necessary to fit a size limit.
 	Endpoints []string
 }
 
@@ -57,7 +58,8 @@ func (t *Token) Encode() string {
 	return joinFormat.encode(append(binary.BigEndian.AppendUint64(b, uint64(t.Expires.UnixMilli())), byte(t.Uses)))
 }
 
-// ParseToken decodes a join token. The token contains a secret, so error messages never include the input.
+// ParseToken decodes a join token. The token contains a secret, so error messages never include the
+// input.
 func ParseToken(text string) (Token, error) {
 	r, err := joinFormat.decode(text)
 	if err != nil {
@@ -72,8 +74,9 @@ func ParseToken(text string) (Token, error) {
 	return t, nil
 }
 
-// Entries returns the IDs under which the cluster stores this join token. A join token for n uses is stored as n access tokens. Each ID
-// is a hash of the whole join token and a counter, so modifying the token makes it invalid.
+// Entries returns the IDs under which the cluster stores this join token. A join token for n uses
+// is stored as n access tokens. Each ID is a hash of the whole join token and a counter, so
+// modifying the token makes it invalid.
 func (t *Token) Entries() []kv.TokenID {
 	text, all := t.Encode(), make([]kv.TokenID, t.Uses)
 	for i := range all {
@@ -96,7 +99,8 @@ func (l *Login) Encode() string {
 	return loginFormat.encode(append(l.append(nil), l.Token[len(kv.TokenPrefix):]...))
 }
 
-// ParseLogin decodes a login code, as printed by 'concord token create --login'. The code contains a secret, so errors never quote it.
+// ParseLogin decodes a login code, as printed by 'concord token create --login'. The code contains
+// a secret, so errors never quote it.
 func ParseLogin(text string) (Login, error) {
 	r, err := loginFormat.decode(text)
 	if err != nil {

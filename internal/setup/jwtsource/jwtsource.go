@@ -24,8 +24,8 @@ const githubURL, githubToken = "ACTIONS_ID_TOKEN_REQUEST_URL", "ACTIONS_ID_TOKEN
 // Source returns the current JWT.
 type Source func(context.Context) (string, error)
 
-// Open returns a [Source] of JWTs. spec says where they come from: file:PATH, env:VARIABLE or github:AUDIENCE. Open fails if that place
-// is unavailable, for example if the file is missing.
+// Open returns a [Source] of JWTs. spec says where they come from: file:PATH, env:VARIABLE or
+// github:AUDIENCE. Open fails if that place is unavailable, for example if the file is missing.
 func Open(spec string) (source Source, err error) {
 	kind, argument, _ := strings.Cut(Absolute(spec), ":")
 	switch {
@@ -51,8 +51,8 @@ func Open(spec string) (source Source, err error) {
 	return source, nil
 }
 
-// Absolute makes the path in a source of the form file:PATH absolute, so that it remains valid in another working directory. It
-// returns other sources unchanged.
+// Absolute makes the path in a source of the form file:PATH absolute, so that it remains valid in
+// another working directory. It returns other sources unchanged.
 func Absolute(spec string) string {
 	if path, ok := strings.CutPrefix(spec, "file:"); ok && path != "" {
 		if full, err := filepath.Abs(path); err == nil {
@@ -62,8 +62,8 @@ func Absolute(spec string) string {
 	return spec
 }
 
-// checked returns the trimmed text if it looks like a JWT, and otherwise an error. This avoids sending some other secret, or a partly
-// written file, to a member.
+// checked returns the trimmed text if it looks like a JWT, and otherwise an error. This avoids
+// sending some other secret, or a partly written file, to a member.
 func checked(text, origin string) (string, error) {
 	text = strings.TrimSpace(text)
 	if !trust.IsJWT(text) {
@@ -72,8 +72,8 @@ func checked(text, origin string) (string, error) {
 	return text, nil
 }
 
-// readFile reads a JWT from a file. It does not check the file's permissions, because Kubernetes makes its tokens
-// readable for all users of a pod.
+// readFile reads a JWT from a file. It does not check the file's permissions, because Kubernetes
+// makes its tokens readable for all users of a pod.
 func readFile(path string) (string, error) {
 	f, err := os.Open(path)
 	if err != nil {

@@ -11,14 +11,16 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Caller describes the identity with which a command calls the cluster: a saved profile, and the flags that override the profile's
-// credentials. It contains no secret.
+// Caller describes the identity with which a command calls the cluster: a saved profile, and the
+// flags that override the profile's credentials. It contains no secret.
 type Caller struct {
 	// Profile is the path of the profile.
 	Profile string `json:"profile"`
-	// Login, unless it is nil, overrides the user, the token and the JWT source that are saved in the profile.
+	// Login, unless it is nil, overrides the user, the token and the JWT source that are saved in
+	// the profile.
 	Login *Login `json:"login,omitempty"`
-	// Cert and Key, unless they are nil, override the paths of the client certificate and its key that are saved in the profile.
+	// Cert and Key, unless they are nil, override the paths of the client certificate and its key
+	// that are saved in the profile.
 	Cert *string `json:"tls_cert,omitempty"`
 	Key  *string `json:"tls_key,omitempty"`
 }
@@ -28,7 +30,8 @@ type Login struct {
 	User      string `json:"user,omitempty"`
 	TokenFile string `json:"token_file,omitempty"`
 	JWTSource string `json:"jwt_source,omitempty"`
-	// Withheld is true if the parent's command line contained the token or the password, which is not passed on to the child process.
+	// Withheld is true if the parent's command line contained the token or the password, which is
+	// not passed on to the child process.
 	Withheld bool `json:"withheld,omitempty"`
 }
 
@@ -38,8 +41,8 @@ func (c *Caller) Variable() string {
 	return envvar.ProfileCaller + "=" + string(data)
 }
 
-// InheritedCaller returns the credentials that a parent process has passed in the environment. They override the credentials of the
-// profile p.
+// InheritedCaller returns the credentials that a parent process has passed in the environment. They
+// override the credentials of the profile p.
 func (p *Profile) InheritedCaller() (Caller, error) {
 	var c Caller
 	if text := os.Getenv(envvar.ProfileCaller); text != "" && json.Unmarshal([]byte(text), &c) != nil {
@@ -55,8 +58,9 @@ func (p *Profile) InheritedCaller() (Caller, error) {
 	return c, nil
 }
 
-// InheritCaller makes p use the credentials that a parent concord command got from its flags, if any. So if the parent runs with a
-// restricted token, its child process does not fall back to the profile's token. After an error, p has no user and no token.
+// InheritCaller makes p use the credentials that a parent concord command got from its flags, if
+// any. So if the parent runs with a restricted token, its child process does not fall back to the
+// profile's token. After an error, p has no user and no token.
 func (p *Profile) InheritCaller() error {
 	c, err := p.InheritedCaller()
 	if c.Cert != nil {

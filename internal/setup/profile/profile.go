@@ -1,5 +1,5 @@
-// Package profile reads and writes profiles. A profile is a JSON file with the addresses of a cluster, the
-// certificates that identify it, and the credentials of a caller.
+// Package profile reads and writes profiles. A profile is a JSON file with the addresses of a
+// cluster, the certificates that identify it, and the credentials of a caller.
 package profile
 
 import (
@@ -35,14 +35,15 @@ const (
 	maxBytes  = 1 << 20
 )
 
-// Profile contains what a client needs to connect to a cluster: addresses, trusted certificates and credentials. It never contains a
-// password.
+// Profile contains what a client needs to connect to a cluster: addresses, trusted certificates and
+// credentials. It never contains a password.
 type Profile struct {
 	Version   int      `json:"version"`
 	Cluster   string   `json:"cluster"`
 	ClusterID string   `json:"cluster_id"`
 	Endpoints []string `json:"endpoints"`
-	// Authorities contains the trusted CA certificates in PEM format. If it is empty, the system's CAs are used.
+	// Authorities contains the trusted CA certificates in PEM format. If it is empty, the system's
+	// CAs are used.
 	Authorities string `json:"authorities,omitempty"`
 	ServerName  string `json:"server_name,omitempty"`
 	Token       string `json:"token,omitempty"`
@@ -52,7 +53,8 @@ type Profile struct {
 	Cert string `json:"tls_cert,omitempty"`
 	Key  string `json:"tls_key,omitempty"`
 
-	// Name identifies the profile in messages to the user. Path is the absolute path of the profile's file.
+	// Name identifies the profile in messages to the user. Path is the absolute path of the
+	// profile's file.
 	Name string `json:"-"`
 	Path string `json:"-"`
 
@@ -78,7 +80,8 @@ func Dir() (string, error) {
 	return filepath.Join(base, "concord", "profiles"), nil
 }
 
-// Names returns the sorted names of the current user's profiles. It returns nil if the profile directory is missing or unreadable.
+// Names returns the sorted names of the current user's profiles. It returns nil if the profile
+// directory is missing or unreadable.
 func Names() (names []string) {
 	dir, err := Dir()
 	if err != nil {
@@ -106,8 +109,9 @@ func isPath(name string) bool {
 	return strings.ContainsAny(name, `/\`) || strings.HasSuffix(name, extension)
 }
 
-// PathOf returns the path of a profile's file. The argument is normally a profile name. If it contains a slash or ends with .json, it
-// is a path instead: either the file itself or a member's directory.
+// PathOf returns the path of a profile's file. The argument is normally a profile name. If it
+// contains a slash or ends with .json, it is a path instead: either the file itself or a member's
+// directory.
 func PathOf(name string) (string, error) {
 	if isPath(name) {
 		if info, err := os.Stat(name); err == nil && info.IsDir() {
@@ -119,8 +123,9 @@ func PathOf(name string) (string, error) {
 	return filepath.Join(dir, name+extension), cmp.Or(CheckName(name), err)
 }
 
-// Default returns the name of the default profile. The environment variable [envvar.Profile] selects it. Without that variable, Default
-// returns the only existing profile, "" if there is none, or an error if there are several.
+// Default returns the name of the default profile. The environment variable [envvar.Profile]
+// selects it. Without that variable, Default returns the only existing profile, "" if there is
+// none, or an error if there are several.
 func Default() (string, error) {
 	if name := os.Getenv(envvar.Profile); name != "" {
 		return name, nil
@@ -139,10 +144,11 @@ var (
 	ErrInvalid  = errors.New("invalid profile")
 )
 
-// Load reads a profile, given its name or path; see [PathOf]. It fails if other users can access the file. If the file does not exist,
-// the error wraps [fs.ErrNotExist].
+// Load reads a profile, given its name or path; see [PathOf]. It fails if other users can access
+// the file. If the file does not exist, the error wraps [fs.ErrNotExist].
 //
-// After a key rotation on this machine, Load also updates the profile's token and CA certificates; see [Replacement].
+// After a key rotation on this machine, Load also updates the profile's token and CA certificates;
+// see [Replacement].
 func Load(name string) (*Profile, error) {
 	path, err := PathOf(name)
 	if err != nil {
@@ -170,8 +176,9 @@ func Load(name string) (*Profile, error) {
 	return p, nil
 }
 
-// Original returns the settings that were in the profile's file when [Load] read it. Compare p with them to find the fields that a flag
-// or the caller has overridden. If p was not loaded from p.Path, Original reads that file now, and returns nil if this fails.
+// Original returns the settings that were in the profile's file when [Load] read it. Compare p with
+// them to find the fields that a flag or the caller has overridden. If p was not loaded from
+// p.Path, Original reads that file now, and returns nil if this fails.
 func (p *Profile) Original() *Profile {
 	if p.original != nil && p.original.Path == p.Path {
 		return p.original
@@ -236,8 +243,8 @@ func (p *Profile) save(replace func(path string, data []byte) error) error {
 	return nil
 }
 
-// TLS returns a function that creates the TLS configuration for each new connection. That function picks up changed client and CA
-// certificates. TLS returns nil if the profile has no TLS settings.
+// TLS returns a function that creates the TLS configuration for each new connection. That function
+// picks up changed client and CA certificates. TLS returns nil if the profile has no TLS settings.
 func (p *Profile) TLS() (func() *tls.Config, error) {
 	if p.Authorities == "" && p.ServerName == "" && p.Cert == "" && p.Key == "" {
 		return nil, nil
@@ -252,7 +259,8 @@ func (p *Profile) TLS() (func() *tls.Config, error) {
 		if trusted.current, err = certs.ParseCertificates(p.Authorities); err != nil {
 			return nil, kv.Errorf(kv.InvalidArgument, "invalid profile %s: authorities %w", p.Path, err)
 		}
-		// Do not reload the CA certificates from the profile's file if that file is unreadable, or if a flag has overridden them.
+		// Do not reload the CA certificates from the profile's file if that file is unreadable, or
+		// if a flag has overridden them.
 		if saved := p.Original(); saved == nil || saved.Authorities != p.Authorities {
 			trusted.path = ""
 		}

@@ -16,11 +16,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// ReplacementFile is the file in [RotatedKeysDir] with the new client credentials after a key rotation; see [Replacement].
+// ReplacementFile is the file in [RotatedKeysDir] with the new client credentials after a key
+// rotation; see [Replacement].
 const ReplacementFile = "login.json"
 
-// RotatedKeysDir returns the directory in which a member stores the secrets and certificates that key rotations create. dir is the
-// member's settings directory.
+// RotatedKeysDir returns the directory in which a member stores the secrets and certificates that
+// key rotations create. dir is the member's settings directory.
 func RotatedKeysDir(dir string) string {
 	if dir == filepath.Dir(SystemDir) { // the service cannot write to /etc/concord
 		dir = "/var/lib/concord"
@@ -28,11 +29,13 @@ func RotatedKeysDir(dir string) string {
 	return filepath.Join(dir, datadir.KeysDir)
 }
 
-// Replacement contains the new CA certificates and the new root token after a key rotation. The client profiles on the member's machine
-// need them. The member is not allowed to write these profiles, so it saves the Replacement in a separate file.
+// Replacement contains the new CA certificates and the new root token after a key rotation. The
+// client profiles on the member's machine need them. The member is not allowed to write these
+// profiles, so it saves the Replacement in a separate file.
 type Replacement struct {
 	Authorities string `json:"authorities"`
-	// Token is the machine's new root token. It is empty until the token is registered in the cluster.
+	// Token is the machine's new root token. It is empty until the token is registered in the
+	// cluster.
 	Token string `json:"token,omitempty"`
 	// Replaces identifies the credentials to replace in client profiles:
 	//   - the old and current CAs, by the hashes of their public keys
@@ -40,9 +43,11 @@ type Replacement struct {
 	Replaces []string `json:"replaces"`
 }
 
-// ReadReplacement reads the new CAs and root token that a key rotation has saved in a member's settings directory.
+// ReadReplacement reads the new CAs and root token that a key rotation has saved in a member's
+// settings directory.
 //
-// Pass the CAs that the client trusts now. ok is true only if the rotation applies to at least one of them.
+// Pass the CAs that the client trusts now. ok is true only if the rotation applies to at least one
+// of them.
 func ReadReplacement(dir, authorities string) (r Replacement, ok bool) {
 	path := filepath.Join(RotatedKeysDir(dir), ReplacementFile)
 	if info, err := os.Lstat(path); err != nil || !info.Mode().IsRegular() {
@@ -62,8 +67,8 @@ func ReadReplacement(dir, authorities string) (r Replacement, ok bool) {
 	return r, err == nil && len(others) < len(had)
 }
 
-// memberDir returns the settings directory of the member on this machine that owns the profile p, judging by p.Path. It returns "" if p
-// is not a member's profile.
+// memberDir returns the settings directory of the member on this machine that owns the profile p,
+// judging by p.Path. It returns "" if p is not a member's profile.
 func (p *Profile) memberDir() string {
 	switch dir := filepath.Dir(p.Path); {
 	case dir == SystemDir:
@@ -74,8 +79,9 @@ func (p *Profile) memberDir() string {
 	return ""
 }
 
-// replaced returns a copy of p that is updated for the latest key rotation on this machine. The copy has the new CA certificates. If p
-// contains an old root token of this machine, the copy also has the new root token.
+// replaced returns a copy of p that is updated for the latest key rotation on this machine. The
+// copy has the new CA certificates. If p contains an old root token of this machine, the copy also
+// has the new root token.
 func (p Profile) replaced() Profile {
 	dir := p.memberDir()
 	if dir == "" {
@@ -90,8 +96,9 @@ func (p Profile) replaced() Profile {
 	return p
 }
 
-// TokenLoader returns a function that returns the machine's current root token, which changes in a key rotation. It returns nil if p has no
-// token, or is not the profile of a member on this machine.
+// TokenLoader returns a function that returns the machine's current root token, which changes in a
+// key rotation. It returns nil if p has no token, or is not the profile of a member on this
+// machine.
 func (p Profile) TokenLoader() func() string {
 	if p.memberDir() == "" || p.Token == "" {
 		return nil
@@ -99,16 +106,16 @@ func (p Profile) TokenLoader() func() string {
 	return func() string { return p.replaced().Token }
 }
 
-// update saves the changed profile p if this process may write its file. If it may not, the file stays outdated, and each process that
-// loads it repeats the change in memory.
+// update saves the changed profile p if this process may write its file. If it may not, the file
+// stays outdated, and each process that loads it repeats the change in memory.
 func (p *Profile) update() {
 	if f, err := os.OpenFile(p.Path, os.O_WRONLY, 0); err == nil && f.Close() == nil {
 		_ = p.save(atomicfile.Replace) // keeps the mode of the file, so that a group does not lose its access
 	}
 }
 
-// trust contains the CA certificates that a running process trusts for a profile. They are updated when the profile's file changes, and
-// when a member announces new ones.
+// trust contains the CA certificates that a running process trusts for a profile. They are updated
+// when the profile's file changes, and when a member announces new ones.
 type trust struct {
 	path string // empty if the authorities are not those of a file
 
@@ -132,8 +139,8 @@ func (t *trust) roots() *x509.CertPool {
 	return pool
 }
 
-// Reload reads a client profile from its file again. It returns nil after an error, or if path is not a regular file. A pipe, for
-// example, can be read only once.
+// Reload reads a client profile from its file again. It returns nil after an error, or if path is
+// not a regular file. A pipe, for example, can be read only once.
 func Reload(path string) *Profile {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() { // a pipe can be read only once
 		return nil
@@ -142,8 +149,8 @@ func Reload(path string) *Profile {
 	return p
 }
 
-// Current returns the present content of the file of p. The result is empty if the file cannot be read again, or now belongs to another
-// cluster.
+// Current returns the present content of the file of p. The result is empty if the file cannot be
+// read again, or now belongs to another cluster.
 func (p *Profile) Current() Profile {
 	if now := Reload(p.Path); now != nil && now.Cluster == p.Cluster {
 		return *now
@@ -151,8 +158,8 @@ func (p *Profile) Current() Profile {
 	return Profile{}
 }
 
-// adopt updates the CA certificates that the client trusts, and saves them in the client's profile. The new certificates come from a
-// verified TLS handshake with a member.
+// adopt updates the CA certificates that the client trusts, and saves them in the client's profile.
+// The new certificates come from a verified TLS handshake with a member.
 func (t *trust) adopt(state *tls.ConnectionState) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

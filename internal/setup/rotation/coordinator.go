@@ -14,16 +14,18 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// askTimeout is the time within which a member must respond when it is asked for its key rotation status.
+// askTimeout is the time within which a member must respond when it is asked for its key rotation
+// status.
 const askTimeout = 2 * time.Second
 
-// awaited is an error that lists the members that have not yet completed the current step of a key rotation, and the reasons. The cause can
-// be temporary, so the client repeats its request.
+// awaited is an error that lists the members that have not yet completed the current step of a key
+// rotation, and the reasons. The cause can be temporary, so the client repeats its request.
 type awaited struct{ members, reasons []string }
 
 func (e *awaited) Error() string { return strings.Join(e.reasons, "; ") }
 
-// each calls f for all members at the same time. If calls fail, it returns an [awaited] error that lists their members and errors.
+// each calls f for all members at the same time. If calls fail, it returns an [awaited] error that
+// lists their members and errors.
 func each(members []participant, f func(*participant) error) error {
 	errs := make([]error, len(members))
 	var group sync.WaitGroup
@@ -101,8 +103,9 @@ func (s *service) step(ctx context.Context, r kv.KeyRotation, result *kv.KeyRota
 	return each(d.targets, func(p *participant) error { return s.send(ctx, p, request{Version: d.version, Phase: d.to}) })
 }
 
-// survey asks the members for their progress in the rotation of the cryptographic keys. It omits the members in the skip list. It also
-// returns all access tokens of the cluster. It fails if a member does not respond, cannot rotate its keys, or is still switching keys.
+// survey asks the members for their progress in the rotation of the cryptographic keys. It omits
+// the members in the skip list. It also returns all access tokens of the cluster. It fails if a
+// member does not respond, cannot rotate its keys, or is still switching keys.
 func (s *service) survey(ctx context.Context, skip []string) (members []participant, tokens []kv.AccessToken, err error) {
 	all, err := s.host.Members(ctx)
 	if err == nil {
@@ -176,8 +179,8 @@ func (s *service) ask(ctx context.Context, p *participant) error {
 	if at < 0 {
 		return fmt.Errorf("does not respond: %w", append(errs, errors.New("it has no peer address"))[0])
 	}
-	// Remember which address has responded, and send new secrets only there. The member's other addresses may by now belong to a
-	// different machine that knows the old cluster secret.
+	// Remember which address has responded, and send new secrets only there. The member's other
+	// addresses may by now belong to a different machine that knows the old cluster secret.
 	*p = tries[at]
 	if p.report.Unsettled != "" {
 		return errors.New(p.report.Unsettled)
@@ -201,8 +204,8 @@ func (s *service) send(ctx context.Context, p *participant, r request) error {
 	return nil
 }
 
-// distribute sends the new keys to the members. For a new rotation, this member creates and sends the keys.
-// Otherwise it asks a member that already has the keys to send them to the others.
+// distribute sends the new keys to the members. For a new rotation, this member creates and sends
+// the keys. Otherwise it asks a member that already has the keys to send them to the others.
 func (s *service) distribute(ctx context.Context, r kv.KeyRotation, d decision, members []participant, tokens []kv.AccessToken) error {
 	if d.now {
 		if err := checkStrangers(members, tokens); err != nil {
@@ -212,8 +215,9 @@ func (s *service) distribute(ctx context.Context, r kv.KeyRotation, d decision, 
 	if !d.create {
 		at := slices.IndexFunc(members, func(p participant) bool { return p.report.Version == d.version })
 		if err := s.call(ctx, &members[at], request{Share: true, Version: d.version, Skip: r.Skip}); err != nil {
-			// Blame the members that should have received the new keys, so that the operator can exclude them from the key rotation.
-			// The member that was asked to send the keys has just responded, so it is unlikely to be at fault.
+			// Blame the members that should have received the new keys, so that the operator can
+			// exclude them from the key rotation. The member that was asked to send the keys has
+			// just responded, so it is unlikely to be at fault.
 			failed := &awaited{reasons: []string{err.Error()}}
 			for i := range d.targets {
 				failed.members = append(failed.members, label(&d.targets[i].Member))
@@ -242,7 +246,8 @@ func checkStrangers(members []participant, tokens []kv.AccessToken) error {
 
 // share sends the new cluster secret and CA of the key rotation v to the members that lack them.
 //
-// The recipients come from this member's own member list, so a requester cannot have the secrets sent anywhere else.
+// The recipients come from this member's own member list, so a requester cannot have the secrets
+// sent anywhere else.
 func (s *service) share(ctx context.Context, v version, skip []string) error {
 	stored, err := s.Files.load()
 	if err != nil {
@@ -266,8 +271,9 @@ func (s *service) share(ctx context.Context, v version, skip []string) error {
 	return each(members, func(p *participant) error { return s.send(ctx, p, request{Keys: &stored.Next}) })
 }
 
-// check returns an error unless the member p has completed the rotation to the key version v. The member must report only the new keys.
-// It must also reject a test connection that uses an old cluster secret.
+// check returns an error unless the member p has completed the rotation to the key version v. The
+// member must report only the new keys. It must also reject a test connection that uses an old
+// cluster secret.
 func (s *service) check(ctx context.Context, p *participant, v version) error {
 	if keys := &p.report.Keys; !slices.Equal(keys.Secrets, []string{v.Secret}) || !slices.Equal(keys.Authorities, []string{v.Authority}) {
 		return errors.New("still uses an old key")
@@ -288,7 +294,8 @@ func (s *service) check(ctx context.Context, p *participant, v version) error {
 	return nil
 }
 
-// expectRejection returns nil if the server at addr responds to the certificate in cfg with a TLS alert.
+// expectRejection returns nil if the server at addr responds to the certificate in cfg with a TLS
+// alert.
 func expectRejection(ctx context.Context, addr string, cfg *tls.Config) error {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()

@@ -26,16 +26,17 @@ const (
 
 // Files manages the files that hold a machine's cluster secret and certificate authority.
 //
-// The original files are in a directory that is read-only for the running member. A key rotation therefore saves the new secrets in the
-// file state.json of a second directory. All other files there are generated from state.json.
+// The original files are in a directory that is read-only for the running member. A key rotation
+// therefore saves the new secrets in the file state.json of a second directory. All other files
+// there are generated from state.json.
 type Files struct {
 	disk           vfs.FS // for the directory rotated
 	first, rotated string
 	state          atomic.Pointer[state] // nil before the first rotation
 }
 
-// OpenFiles gives access to a machine's cluster secret and certificate authority. keysDir is the directory in which the machine's setup
-// has stored them.
+// OpenFiles gives access to a machine's cluster secret and certificate authority. keysDir is the
+// directory in which the machine's setup has stored them.
 func OpenFiles(keysDir string) (*Files, error) { return openFiles(vfs.OS(), keysDir) }
 
 func openFiles(disk vfs.FS, keysDir string) (*Files, error) {
@@ -68,15 +69,16 @@ func (f *Files) Dir() string {
 // SecretFile returns the path of the current cluster secret.
 func (f *Files) SecretFile() string { return filepath.Join(f.Dir(), secretFile) }
 
-// Closed reports whether the member must refuse join requests because an emergency key rotation (--now) is running. Such a rotation
-// follows a theft of the cluster's keys. By joining now, the thief would receive the new cluster secret.
+// Closed reports whether the member must refuse join requests because an emergency key rotation
+// (--now) is running. Such a rotation follows a theft of the cluster's keys. By joining now, the
+// thief would receive the new cluster secret.
 func (f *Files) Closed() bool {
 	s := f.state.Load()
 	return s != nil && s.Next.Version.Now && s.Phase < authorityRetired
 }
 
-// load returns the state of this member's key rotation. Before the first rotation, the result contains only the cluster secrets and the
-// certificate authority from the member's initial setup.
+// load returns the state of this member's key rotation. Before the first rotation, the result
+// contains only the cluster secrets and the certificate authority from the member's initial setup.
 func (f *Files) load() (state, error) {
 	if s := f.state.Load(); s != nil {
 		return *s, nil
@@ -111,11 +113,11 @@ func (f *Files) save(s state) error {
 	return nil
 }
 
-// derive regenerates files from s, the content of state.json. It writes the member's secret and CA files, and the [profile.Replacement]
-// that updates the connection profiles on this machine.
+// derive regenerates files from s, the content of state.json. It writes the member's secret and CA
+// files, and the [profile.Replacement] that updates the connection profiles on this machine.
 func (f *Files) derive(s *state) error {
-	// An interrupted change may have left state.json unsynced, so sync it before using it. A power failure could otherwise return this
-	// member to an old secret that the others already reject.
+	// An interrupted change may have left state.json unsynced, so sync it before using it. A power
+	// failure could otherwise return this member to an old secret that the others already reject.
 	if err := f.disk.SyncDir(f.rotated); err != nil {
 		return err
 	}
@@ -123,8 +125,8 @@ func (f *Files) derive(s *state) error {
 	if err != nil {
 		return err
 	}
-	// Write ca.key before ca.pem. With this order, ca.pem always contains the certificate that matches ca.key, even between the two
-	// writes.
+	// Write ca.key before ca.pem. With this order, ca.pem always contains the certificate that
+	// matches ca.key, even between the two writes.
 	for _, file := range [][2]string{
 		{profile.ReplacementFile, string(login)}, {"ca.key", s.Authority.Key}, {"ca.pem", s.Authority.Authorities},
 		{secretFile, strings.Join(s.Secrets, "\n") + "\n"},
@@ -136,8 +138,8 @@ func (f *Files) derive(s *state) error {
 	return nil
 }
 
-// write replaces a file in the directory f.rotated. It skips the write if the content is unchanged, so that a member can start with a
-// full disk.
+// write replaces a file in the directory f.rotated. It skips the write if the content is unchanged,
+// so that a member can start with a full disk.
 func (f *Files) write(name, text string) error {
 	path := filepath.Join(f.rotated, name)
 	if old, err := vfs.ReadFile(f.disk, path); err == nil && string(old) == text {
@@ -150,7 +152,8 @@ func newRing(cluster string, secrets ...string) (*secret.Ring, error) {
 	return secret.NewRing(cluster, strings.Join(secrets, "\n"))
 }
 
-// authorityIDs returns a short ID for each CA certificate: the first 8 characters of the hash of its public key.
+// authorityIDs returns a short ID for each CA certificate: the first 8 characters of the hash of
+// its public key.
 func authorityIDs(all []*x509.Certificate) (ids []string) {
 	for _, cert := range all {
 		ids = append(ids, certs.PinOf(cert).String()[:8])

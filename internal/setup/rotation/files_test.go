@@ -35,7 +35,8 @@ func statesOfRotation(t *testing.T) []state {
 	return states
 }
 
-// startWithKeys opens the files as a starting member does, and checks that they are those of the phase that it reports.
+// startWithKeys opens the files as a starting member does, and checks that they are those of the
+// phase that it reports.
 func startWithKeys(t *testing.T, disk *crashpoint.Disk, states []state) phase {
 	t.Helper()
 	f, err := openFiles(disk, keysDir)
@@ -57,7 +58,8 @@ func startWithKeys(t *testing.T, disk *crashpoint.Disk, states []state) phase {
 	return s.Phase
 }
 
-// A member never returns to an earlier phase than it has reported, because the others may have advanced since then.
+// A member never returns to an earlier phase than it has reported, because the others may have
+// advanced since then.
 func TestInterruptedRotation(t *testing.T) {
 	states := statesOfRotation(t)
 	crashpoint.Each(t, 50, func(t *testing.T, disk *crashpoint.Disk) {

@@ -21,11 +21,12 @@ type Config struct {
 	Cluster, Name string
 	// Files manages the member's cryptographic keys. It is nil if the member cannot rotate them.
 	Files *Files
-	// These fields are used only if Files is nil. Refusal says why the member cannot rotate its keys. SecretFile and AuthorityDir are
-	// the paths of the cluster secret and the certificate authority.
+	// These fields are used only if Files is nil. Refusal says why the member cannot rotate its
+	// keys. SecretFile and AuthorityDir are the paths of the cluster secret and the certificate
+	// authority.
 	Refusal, SecretFile, AuthorityDir string
-	// Certificate returns the TLS certificate chain that the member presents to clients. The field is nil if the member has no
-	// certificate authority.
+	// Certificate returns the TLS certificate chain that the member presents to clients. The field
+	// is nil if the member has no certificate authority.
 	Certificate func() (*tls.Certificate, error)
 	Logger      *slog.Logger
 }
@@ -38,25 +39,27 @@ type service struct {
 	changing sync.Mutex // serializes the changes of Files
 }
 
-// Attach makes a member report which cluster secret and certificate authority it uses, and take part in key rotations. The caller must run
-// the returned function while the member runs.
+// Attach makes a member report which cluster secret and certificate authority it uses, and take
+// part in key rotations. The caller must run the returned function while the member runs.
 func Attach(host *keyhost.Host, cfg Config) (run func(context.Context) error) {
 	s := &service{Config: cfg, host: host}
 	host.Attach(s)
 	return s.followRetiredKeys
 }
 
-// request is a message between members. If only the field To is set, the receiver changes nothing and returns its [report].
+// request is a message between members. If only the field To is set, the receiver changes nothing
+// and returns its [report].
 type request struct {
 	// To is the member for which the request is meant.
 	To kv.MemberID `json:"to,string"`
 	// Keys starts a rotation on the receiver.
 	Keys *newKeys `json:"keys,omitempty"`
-	// Share asks the receiver to send the new cryptographic keys to all members except those in Skip. Version says which key rotation
-	// is meant.
+	// Share asks the receiver to send the new cryptographic keys to all members except those in
+	// Skip. Version says which key rotation is meant.
 	Share bool     `json:"share,omitempty"`
 	Skip  []string `json:"skip,omitempty"`
-	// Phase asks the receiving member to advance to this phase of a key rotation. The field Version says which rotation.
+	// Phase asks the receiving member to advance to this phase of a key rotation. The field Version
+	// says which rotation.
 	Phase   phase   `json:"phase,omitempty"`
 	Version version `json:"version,omitzero"`
 }
@@ -88,8 +91,8 @@ func (s *service) serve(ctx context.Context, r request) (_ report, err error) {
 	return s.report()
 }
 
-// change passes the member's stored key rotation state to f, and saves the result. The running member then loads the changed key files by
-// itself.
+// change passes the member's stored key rotation state to f, and saves the result. The running
+// member then loads the changed key files by itself.
 func (s *service) change(f func(state) (state, error)) error {
 	s.changing.Lock()
 	defer s.changing.Unlock()
@@ -152,8 +155,8 @@ func (s *service) addRootToken(ctx context.Context, token string) error {
 	return nil
 }
 
-// report describes this member's progress in a key rotation: which rotation, and which phase. If the member does not yet use exactly
-// the keys of that phase, the field Unsettled says why.
+// report describes this member's progress in a key rotation: which rotation, and which phase. If
+// the member does not yet use exactly the keys of that phase, the field Unsettled says why.
 func (s *service) report() (report, error) {
 	stored, err := s.Files.load()
 	if err != nil {
@@ -175,8 +178,8 @@ func (s *service) report() (report, error) {
 	return r, nil
 }
 
-// keysInUse returns the IDs of the cluster secrets and certificate authorities that the member uses. It also counts the connections
-// that still use a removed secret.
+// keysInUse returns the IDs of the cluster secrets and certificate authorities that the member
+// uses. It also counts the connections that still use a removed secret.
 func (s *service) keysInUse() (keys kv.KeyReport, outdated int) {
 	keys.Secrets, outdated = s.host.Secrets()
 	if s.Certificate != nil {
@@ -195,8 +198,8 @@ func (s *service) Report() *kv.KeyReport {
 	secretFile, authorityDir := s.SecretFile, s.AuthorityDir
 	if s.Files != nil {
 		secretFile, authorityDir = s.Files.SecretFile(), s.Files.Dir()
-		// If a key rotation has saved state.json, skip the validation of the secret and CA files below. The member rewrites these files
-		// from state.json at its next start.
+		// If a key rotation has saved state.json, skip the validation of the secret and CA files
+		// below. The member rewrites these files from state.json at its next start.
 		if stored := s.Files.state.Load(); stored != nil {
 			keys.Pending, keys.Transition = stored.Phase < checked, stored.Phase == secretRetired && !stored.Next.Version.Now
 			return &keys

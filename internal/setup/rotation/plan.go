@@ -8,15 +8,17 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// report is a member's key rotation status, with which it responds to every [request]. It contains no secret.
+// report is a member's key rotation status, with which it responds to every [request]. It contains
+// no secret.
 type report struct {
 	Member kv.MemberID `json:"member,string"`
 	// Refusal says why the member cannot take part in a key rotation.
 	Refusal string  `json:"refusal,omitempty"`
 	Version version `json:"version"`
 	Phase   phase   `json:"phase"`
-	// Keys identifies the cluster secrets and certificate authorities that the member uses now. If they do not yet match the current
-	// phase of the key rotation, the field Unsettled gives the reason.
+	// Keys identifies the cluster secrets and certificate authorities that the member uses now. If
+	// they do not yet match the current phase of the key rotation, the field Unsettled gives the
+	// reason.
 	Keys      kv.KeyReport `json:"keys"`
 	Unsettled string       `json:"unsettled,omitempty"`
 	// Token is the ID of the root token of this member's machine, and Join is [state.Join]. Up to
@@ -25,8 +27,8 @@ type report struct {
 	Join  string `json:"join,omitempty"`
 }
 
-// participant is a member that takes part in a key rotation, with its progress report. addr is the peer address at which it has
-// responded.
+// participant is a member that takes part in a key rotation, with its progress report. addr is the
+// peer address at which it has responded.
 type participant struct {
 	kv.Member
 	addr   string
@@ -46,7 +48,8 @@ func (p *participant) phaseIn(v version) phase {
 	return unaware
 }
 
-// recipients returns the sorted IDs of the members as one string, so that two sets of members can be compared.
+// recipients returns the sorted IDs of the members as one string, so that two sets of members can
+// be compared.
 func recipients(members []participant) string {
 	ids := make([]string, len(members))
 	for i := range members {
@@ -61,10 +64,12 @@ type decision struct {
 	step kv.KeyRotationStep
 	// version identifies the newest key rotation that any member knows.
 	version version
-	// The field create is true if a new key rotation must be started, and false if the current one continues.
+	// The field create is true if a new key rotation must be started, and false if the current one
+	// continues.
 	create bool
 	now    bool // the rotation that the step creates or continues has no transition period
-	// targets lists the members that must advance in the key rotation. The field "to" is the phase that they must reach.
+	// targets lists the members that must advance in the key rotation. The field "to" is the phase
+	// that they must reach.
 	targets []participant
 	to      phase
 	revoke  []kv.AccessToken
@@ -76,7 +81,8 @@ var (
 		"repeat the command with --now, which creates other keys")
 )
 
-// decide returns the next action of a key rotation. members contains all members except those that the request r excludes.
+// decide returns the next action of a key rotation. members contains all members except those that
+// the request r excludes.
 func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d decision, err error) {
 	d.version = slices.MaxFunc(members, func(a, b participant) int { return a.report.Version.compare(b.report.Version) }).report.Version
 	lowest, highest := checked, unaware
@@ -85,8 +91,8 @@ func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d
 	}
 	// Check whether an emergency rotation (--now) is in progress.
 	d.now = d.version.Now && lowest < checked
-	// If the member list has changed since the new keys were sent, a removed member may know them. An emergency rotation must then
-	// start over with fresh keys.
+	// If the member list has changed since the new keys were sent, a removed member may know them.
+	// An emergency rotation must then start over with fresh keys.
 	exposed := d.now && d.version.Recipients != recipients(members)
 	switch none := d.version == (version{}); {
 	case r.Start && (none || lowest == checked || exposed || r.Now && !d.now):
@@ -102,8 +108,8 @@ func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d
 		d.step = kv.KeysInTransition
 		return d, nil
 	}
-	// Revoke the old join tokens before the old CA is retired. An emergency key rotation refuses new members only until then, so a
-	// stolen token could be used afterwards.
+	// Revoke the old join tokens before the old CA is retired. An emergency key rotation refuses
+	// new members only until then, so a stolen token could be used afterwards.
 	if lowest == secretRetired || lowest == authorityRetired {
 		d.revoke = obsoleteTokens(d.version, members, tokens)
 		if len(d.revoke) > 0 {
@@ -118,8 +124,8 @@ func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d
 	return d, nil
 }
 
-// obsoleteTokens returns the access tokens that a key rotation must revoke. These are all join tokens, and the machines' old root
-// tokens. Each member keeps only its current root token.
+// obsoleteTokens returns the access tokens that a key rotation must revoke. These are all join
+// tokens, and the machines' old root tokens. Each member keeps only its current root token.
 func obsoleteTokens(v version, members []participant, tokens []kv.AccessToken) []kv.AccessToken {
 	current := map[string]bool{}
 	for _, p := range members {
@@ -139,8 +145,9 @@ func tokensOf(machine string, tokens []kv.AccessToken) []kv.AccessToken {
 	return slices.DeleteFunc(slices.Clone(tokens), func(t kv.AccessToken) bool { return machine == "" || t.MachineName() != machine })
 }
 
-// strangers returns the names of the members whose machine has no root token. They are suspect because removing a member revokes its
-// token: they may have been removed, and then have rejoined with the cluster secret.
+// strangers returns the names of the members whose machine has no root token. They are suspect
+// because removing a member revokes its token: they may have been removed, and then have rejoined
+// with the cluster secret.
 func strangers(members []participant, tokens []kv.AccessToken) (names []string) {
 	seen := map[string]int{}
 	for _, p := range members {

@@ -15,8 +15,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Fingerprints returns one hash per secret, followed by one hash per certificate authority (CA). A CA's hash covers only its public
-// key. The second argument must contain the CA certificates as valid PEM.
+// Fingerprints returns one hash per secret, followed by one hash per certificate authority (CA). A
+// CA's hash covers only its public key. The second argument must contain the CA certificates as
+// valid PEM.
 func Fingerprints(secrets []string, authorities string) (all [][sha256.Size]byte) {
 	for _, text := range secrets {
 		all = append(all, secret.Fingerprint(text))
@@ -28,7 +29,8 @@ func Fingerprints(secrets []string, authorities string) (all [][sha256.Size]byte
 	return all
 }
 
-// retire tells the cluster never to use the secrets and CAs with the given fingerprints again. It skips those that are still in use.
+// retire tells the cluster never to use the secrets and CAs with the given fingerprints again. It
+// skips those that are still in use.
 func (s *service) retire(ctx context.Context, former [][sha256.Size]byte, current *state) error {
 	inUse := Fingerprints(current.Secrets, current.Authority.Authorities)
 	former = slices.DeleteFunc(former, func(key [sha256.Size]byte) bool { return slices.Contains(inUse, key) })
@@ -38,12 +40,13 @@ func (s *service) retire(ctx context.Context, former [][sha256.Size]byte, curren
 	return nil
 }
 
-// followRetiredKeys compares the original keys, which the setup of the machine has written, with the
-// cluster's list of retired keys. It runs until ctx ends.
+// followRetiredKeys compares the original keys, which the setup of the machine has written, with
+// the cluster's list of retired keys. It runs until ctx ends.
 //
-// If the member still uses the original keys and one of them is retired, followRetiredKeys returns an error. If the
-// member has replaced them, it adds them to the list, together with the secrets that the last rotation has retired. The
-// list can lack these keys because the feature level was too low to record them, or because the cluster was restored.
+// If the member still uses the original keys and one of them is retired, followRetiredKeys returns
+// an error. If the member has replaced them, it adds them to the list, together with the secrets
+// that the last rotation has retired. The list can lack these keys because the feature level was
+// too low to record them, or because the cluster was restored.
 func (s *service) followRetiredKeys(ctx context.Context) error {
 	secretPath, dir := s.SecretFile, s.AuthorityDir
 	if s.Files != nil {
@@ -79,11 +82,11 @@ func (s *service) followRetiredKeys(ctx context.Context) error {
 	return nil
 }
 
-// replaceOldTokens revokes old access tokens again, and restores this member's current root token. This is needed if the cluster was
-// recovered from data that predates the last key rotation.
+// replaceOldTokens revokes old access tokens again, and restores this member's current root token.
+// This is needed if the cluster was recovered from data that predates the last key rotation.
 func (s *service) replaceOldTokens(ctx context.Context, keys *state) error {
-	// Get the ID of this member's current root token, so that it is not mistaken for an old token and revoked. The list keys.Replaced
-	// contains both.
+	// Get the ID of this member's current root token, so that it is not mistaken for an old token
+	// and revoked. The list keys.Replaced contains both.
 	current, invalid := kv.ParseSecretToken(keys.Token)
 	if keys.Phase != checked || invalid != nil {
 		return nil
@@ -106,8 +109,8 @@ func (s *service) replaceOldTokens(ctx context.Context, keys *state) error {
 		former := t.MachineName() != "" && !slices.ContainsFunc(members, func(m kv.Member) bool { return m.Name == t.MachineName() })
 		return !former && !t.IsJoinToken() && !t.OfFirstMachine()
 	})
-	// Revoke this member's old root token last. As long as that token exists, the next call knows that the revocations are incomplete,
-	// and repeats them.
+	// Revoke this member's old root token last. As long as that token exists, the next call knows
+	// that the revocations are incomplete, and repeats them.
 	for _, t := range append(ended, tokens[own]) {
 		if _, err := s.host.Tokens.RevokeAccessToken(ctx, t.ID); err != nil && !errors.Is(err, kv.ErrTokenNotFound) {
 			return err

@@ -22,7 +22,8 @@ type accessToken struct {
 	permissions []kv.Permission
 	provenance
 	limits kv.TokenLimits
-	// The embedded user holds the token's roles and key permissions. Its name is the result of [kv.TokenUser].
+	// The embedded user holds the token's roles and key permissions. Its name is the result of
+	// [kv.TokenUser].
 	*user
 	// lastUsedHour is the [Hour] of the token's last use on this member, or 0. It is not
 	// replicated. The pointer is shared by all later versions of [Tables].
@@ -31,12 +32,13 @@ type accessToken struct {
 
 type accessTokens struct {
 	list []*accessToken // sorted by ID
-	// marks[i] is the short ID ([kv.TokenID.Mark]) of the token list[i]. This separate slice exists because a search in it reads fewer
-	// CPU cache lines than a search in list.
+	// marks[i] is the short ID ([kv.TokenID.Mark]) of the token list[i]. This separate slice exists
+	// because a search in it reads fewer CPU cache lines than a search in list.
 	marks []uint64
 	// nextExpiry is the earliest expiry time, or math.MaxInt64 if no token expires.
 	nextExpiry kv.Time
-	// undated is true if a token has a TTL, but no wall-clock deadline yet; see [Tables.WithDeadlines].
+	// undated is true if a token has a TTL, but no wall-clock deadline yet; see
+	// [Tables.WithDeadlines].
 	undated bool
 }
 
@@ -68,8 +70,9 @@ func (t *Tables) findAccessToken(id kv.TokenID) *accessToken {
 	return nil
 }
 
-// UseAccessToken returns the caller that an access token identifies, and updates the time of the token's last use. Pass the current
-// time as an [Hour] value. ok is false if the token does not exist.
+// UseAccessToken returns the caller that an access token identifies, and updates the time of the
+// token's last use. Pass the current time as an [Hour] value. ok is false if the token does not
+// exist.
 func (t *Tables) UseAccessToken(id kv.TokenID, hour int64) (c kv.Caller, ok bool) {
 	a := t.findAccessToken(id)
 	if a == nil {
@@ -96,8 +99,9 @@ func (t *Tables) accessTokenSubject(name []byte, mark uint64) Subject {
 // math.MaxInt64 if none expires.
 func (t *Tables) NextExpiry() kv.Time { return t.accessTokens.nextExpiry }
 
-// builtInRoles maps the name of each built-in role to the right that the role grants. An access token can always have a built-in role.
-// A user can have a built-in role only after AddRole has created that role.
+// builtInRoles maps the name of each built-in role to the right that the role grants. An access
+// token can always have a built-in role. A user can have a built-in role only after AddRole has
+// created that role.
 var builtInRoles = map[string]kv.Right{
 	kv.ClusterRole:   kv.ManageCluster,
 	kv.AuthAdminRole: kv.ManageAuth,
@@ -163,8 +167,8 @@ func newAccessToken(n *kv.AccessToken, roles []string, permissions []kv.Permissi
 	}
 }
 
-// checkTokenID rejects a token ID whose first eight bytes equal 0 or [kv.NoTokenMark]. A [kv.Caller] identifies its token by these
-// bytes, and reserves both values.
+// checkTokenID rejects a token ID whose first eight bytes equal 0 or [kv.NoTokenMark]. A
+// [kv.Caller] identifies its token by these bytes, and reserves both values.
 func checkTokenID(id kv.TokenID) error {
 	if mark := id.Mark(); mark == 0 || mark == kv.NoTokenMark {
 		return kv.Errorf(kv.InvalidArgument, "invalid access token ID %v: must be the SHA-256 of a random secret", id)
@@ -259,8 +263,8 @@ func (t *Tables) Bootstrap(id kv.TokenID, now kv.Time) (*Tables, error) {
 	return next, nil
 }
 
-// EnsureRootToken returns tables in which the access token with this ID exists, has the
-// role root, does not expire and is not suspended. If this is already true for t, it returns t itself.
+// EnsureRootToken returns tables in which the access token with this ID exists, has the role root,
+// does not expire and is not suspended. If this is already true for t, it returns t itself.
 func (t *Tables) EnsureRootToken(id kv.TokenID, now kv.Time) (*Tables, error) {
 	n := kv.AccessToken{ID: id, Name: rootTokenLabel, Roles: []string{kv.RootName}, Created: now}
 	switch a := t.findAccessToken(id); {
@@ -275,8 +279,8 @@ func (t *Tables) EnsureRootToken(id kv.TokenID, now kv.Time) (*Tables, error) {
 	return t.CreateAccessToken(&n)
 }
 
-// RequiresRoot reports whether only root may make the change c. This keeps a caller with [kv.ManageAuth] from becoming root, or from
-// taking root rights away from another user.
+// RequiresRoot reports whether only root may make the change c. This keeps a caller with
+// [kv.ManageAuth] from becoming root, or from taking root rights away from another user.
 func (t *Tables) RequiresRoot(c *Change) bool {
 	switch c.Op {
 	case Disable:
@@ -333,7 +337,8 @@ func (t *Tables) AccessTokens() []kv.AccessToken {
 	return list
 }
 
-// CopyLastUsed copies each access token's time of last use from old to t. Call it when t was loaded from a snapshot and replaces old.
+// CopyLastUsed copies each access token's time of last use from old to t. Call it when t was loaded
+// from a snapshot and replaces old.
 func (t *Tables) CopyLastUsed(old *Tables) {
 	for _, a := range t.accessTokens.list {
 		if before := old.findAccessToken(a.id); before != nil {

@@ -6,8 +6,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Permissions returns the caller's roles, and all permissions from these roles and from its access token. For a caller with unlimited
-// access, the roles include "root" and the list of permissions is empty.
+// Permissions returns the caller's roles, and all permissions from these roles and from its access
+// token. For a caller with unlimited access, the roles include "root" and the list of permissions
+// is empty.
 func (s *Subject) Permissions() (roles []string, permissions []kv.Permission, err error) {
 	switch err := s.CheckRight(kv.AnyUser); {
 	case err != nil:
@@ -30,7 +31,8 @@ func (s *Subject) Permissions() (roles []string, permissions []kv.Permission, er
 	return slices.Clone(s.user.roles), permissions, nil
 }
 
-// TokenCreated returns the creation time of the caller's access token, or 0 if the caller uses no access token.
+// TokenCreated returns the creation time of the caller's access token, or 0 if the caller uses no
+// access token.
 func (s *Subject) TokenCreated() kv.Time {
 	if s.accessToken == nil {
 		return 0
@@ -38,8 +40,8 @@ func (s *Subject) TokenCreated() kv.Time {
 	return s.accessToken.export().Created
 }
 
-// Prefixes returns a function that reports whether the caller may access at least one key that starts with a given prefix. If
-// onlyWrites is true, the function ignores read-only permissions.
+// Prefixes returns a function that reports whether the caller may access at least one key that
+// starts with a given prefix. If onlyWrites is true, the function ignores read-only permissions.
 func (s *Subject) Prefixes(onlyWrites bool) (permitted func(prefix string) bool, err error) {
 	roles, permissions, err := s.Permissions()
 	return func(prefix string) bool {
@@ -55,8 +57,9 @@ func (s *Subject) Prefixes(onlyWrites bool) (permitted func(prefix string) bool,
 	}, err
 }
 
-// HiddenPrefixes returns a function that reports whether to hide a key prefix and its settings from the caller. A prefix is visible if
-// the caller may access at least one key under it. The [kv.ManageCluster] right makes all prefixes visible.
+// HiddenPrefixes returns a function that reports whether to hide a key prefix and its settings from
+// the caller. A prefix is visible if the caller may access at least one key under it. The
+// [kv.ManageCluster] right makes all prefixes visible.
 func (s *Subject) HiddenPrefixes() (hidden func(prefix string) bool, err error) {
 	permitted, err := s.Prefixes(false)
 	manages := s.CheckRight(kv.ManageCluster) == nil

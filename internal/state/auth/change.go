@@ -10,8 +10,8 @@ import (
 // Op is the type of a [Change]. The numbers are part of the log format.
 type Op uint8
 
-// These operations change users, roles, permissions, or whether authentication is enabled. The comment on each line lists the fields of
-// [Change] that the operation uses.
+// These operations change users, roles, permissions, or whether authentication is enabled. The
+// comment on each line lists the fields of [Change] that the operation uses.
 const (
 	Enable Op = iota + 1
 	Disable
@@ -224,8 +224,8 @@ func (t *Tables) updateGrants(role string, deleted bool) {
 	})
 }
 
-// copyForRoleChange copies the user u after a role was changed or deleted. A deleted role is removed from the copy. The result is nil
-// if u does not have the role.
+// copyForRoleChange copies the user u after a role was changed or deleted. A deleted role is
+// removed from the copy. The result is nil if u does not have the role.
 func (u *user) copyForRoleChange(role string, deleted bool) *user {
 	at, ok := slices.BinarySearch(u.roles, role)
 	if !ok {
@@ -244,11 +244,13 @@ func validRange(p *kv.Permission) bool {
 	return p.Access <= kv.ReadWriteAccess && len(p.Key) > 0 && containsKey
 }
 
-// grant adds a permission to a list that is sorted by key, or updates the permission with the same range.
+// grant adds a permission to a list that is sorted by key, or updates the permission with the same
+// range.
 func grant(list []kv.Permission, p kv.Permission) []kv.Permission {
 	at, _ := slices.BinarySearchFunc(list, p.Key, func(q kv.Permission, key []byte) int { return bytes.Compare(q.Key, key) })
-	// Update the permission if it is already in the list. Like etcd's RoleGrantPermission (server/auth/store.go), look only at the
-	// first entry with the same start key. If this misses a later match, the range is listed twice, and both entries apply.
+	// Update the permission if it is already in the list. Like etcd's RoleGrantPermission
+	// (server/auth/store.go), look only at the first entry with the same start key. If this misses
+	// a later match, the range is listed twice, and both entries apply.
 	if at < len(list) && sameRange(&list[at], &p) {
 		list[at].Access = p.Access
 		return list

@@ -125,8 +125,9 @@ func appendBool(dst []byte, b bool) []byte {
 	return append(dst, 0)
 }
 
-// Decode decodes the auth tables and then the login tokens. Any further data is an error. Set noAccessTokens for the older format,
-// which has no access tokens. The results do not share memory with data.
+// Decode decodes the auth tables and then the login tokens. Any further data is an error. Set
+// noAccessTokens for the older format, which has no access tokens. The results do not share memory
+// with data.
 func Decode(data []byte, noAccessTokens bool) (*Tables, *LoginTokens, error) {
 	r := reader{data: data, noAccessTokens: noAccessTokens}
 	t := r.tables()

@@ -10,11 +10,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Deadline returns when the access token with the given [kv.TokenID.Mark] expires, in Unix milliseconds. It returns 0 for a token
-// without a TTL, and below feature level 4.
+// Deadline returns when the access token with the given [kv.TokenID.Mark] expires, in Unix
+// milliseconds. It returns 0 for a token without a TTL, and below feature level 4.
 //
-// Each member compares the deadline with its own clock. That clock may be wrong, so the member only rejects the token and does not
-// delete it.
+// Each member compares the deadline with its own clock. That clock may be wrong, so the member only
+// rejects the token and does not delete it.
 func (t *Tables) Deadline(mark uint64) int64 {
 	if t.accessTokens.nextExpiry != math.MaxInt64 {
 		if a := t.accessTokenByMark(mark); a != nil {
@@ -24,8 +24,8 @@ func (t *Tables) Deadline(mark uint64) int64 {
 	return 0
 }
 
-// WithDeadlines returns tables in which every access token with a TTL also has a wall-clock deadline. It returns t itself if no
-// deadline is missing.
+// WithDeadlines returns tables in which every access token with a TTL also has a wall-clock
+// deadline. It returns t itself if no deadline is missing.
 //
 // The wall-clock time is in Unix milliseconds. If it is 0 (unknown), no deadlines are added.
 func (t *Tables) WithDeadlines(now kv.Time, wall int64) *Tables {
@@ -40,8 +40,8 @@ func (t *Tables) WithDeadlines(now kv.Time, wall int64) *Tables {
 	})
 }
 
-// editAccessTokens returns new tables that contain only the access tokens for which edit returns true. edit receives a shallow copy of
-// each token, and may modify that copy.
+// editAccessTokens returns new tables that contain only the access tokens for which edit returns
+// true. edit receives a shallow copy of each token, and may modify that copy.
 func (t *Tables) editAccessTokens(edit func(*accessToken) bool) *Tables {
 	var list []*accessToken
 	for _, old := range t.accessTokens.list {
@@ -64,7 +64,8 @@ func (t *Tables) AppendDeadlines(dst []byte) []byte {
 	return dst
 }
 
-// DecodeDeadlines reads the result of [Tables.AppendDeadlines] into t. It modifies t, so call it only directly after [Decode].
+// DecodeDeadlines reads the result of [Tables.AppendDeadlines] into t. It modifies t, so call it
+// only directly after [Decode].
 func (t *Tables) DecodeDeadlines(data []byte) error {
 	r := reader{data: data}
 	for _, a := range t.accessTokens.list {
@@ -79,8 +80,8 @@ func (t *Tables) DecodeDeadlines(data []byte) error {
 	return r.err
 }
 
-// ExpiredToken describes an access token that has expired. Only clusters with feature level 4 or higher keep such records. ID is the
-// short form from [kv.TokenID.String].
+// ExpiredToken describes an access token that has expired. Only clusters with feature level 4 or
+// higher keep such records. ID is the short form from [kv.TokenID.String].
 type ExpiredToken = struct {
 	ID, Name, Creator string
 	Deadline          int64
@@ -103,11 +104,12 @@ func (t *Tables) KnowsToken(id kv.TokenID) bool {
 	return t.findAccessToken(id) != nil || slices.ContainsFunc(t.expired, func(e ExpiredToken) bool { return e.ID == short })
 }
 
-// ExpiredTokens returns the most recently expired tokens, oldest first. The caller must not modify the result.
+// ExpiredTokens returns the most recently expired tokens, oldest first. The caller must not modify
+// the result.
 func (t *Tables) ExpiredTokens() []ExpiredToken { return t.expired }
 
-// Expiring returns the remaining milliseconds of each token that expires soon, by token name. Pass the current time on the cluster's
-// replicated clock and on the wall clock.
+// Expiring returns the remaining milliseconds of each token that expires soon, by token name. Pass
+// the current time on the cluster's replicated clock and on the wall clock.
 func (t *Tables) Expiring(now kv.Time, wall int64) map[string]int64 {
 	all := map[string]int64{}
 	const maxNotice = 14 * 24 * 3600 * 1000

@@ -7,8 +7,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Explain reports whether a user or an access token may access the keys in q, and lists the permissions that lead to this decision. It
-// does not fill in the header of the result.
+// Explain reports whether a user or an access token may access the keys in q, and lists the
+// permissions that lead to this decision. It does not fill in the header of the result.
 func (t *Tables) Explain(q *kv.AccessQuery) kv.AccessDecision {
 	u := t.findUser([]byte(q.User))
 	var own []kv.Permission

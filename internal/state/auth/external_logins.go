@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// ruleSet identifies the login rules that a JWT has matched. It contains eight bytes per rule, its [trust.Rule.Serial]. It is a string,
-// so that it can be a map key.
+// ruleSet identifies the login rules that a JWT has matched. It contains eight bytes per rule, its
+// [trust.Rule.Serial]. It is a string, so that it can be a map key.
 type ruleSet string
 
 func ruleSetOf(serials []uint64) ruleSet {
@@ -22,8 +22,8 @@ func ruleSetOf(serials []uint64) ruleSet {
 	return ruleSet(b)
 }
 
-// resolve looks up login rules by their serial numbers. It returns nil if any number is unknown, because the rule was deleted or
-// renumbered. Logins that used such a rule are no longer valid.
+// resolve looks up login rules by their serial numbers. It returns nil if any number is unknown,
+// because the rule was deleted or renumbered. Logins that used such a rule are no longer valid.
 func (t *trusted) resolve(set ruleSet) (rules []*rule) {
 	for ; len(set) >= 8; set = set[8:] {
 		at, ok := slices.BinarySearchFunc(t.rules, binary.BigEndian.Uint64([]byte(set[:8])), func(r *rule, serial uint64) int {
@@ -37,8 +37,8 @@ func (t *trusted) resolve(set ruleSet) (rules []*rule) {
 	return rules
 }
 
-// userOfRules returns an unnamed user that has the roles of all the given login rules. It returns nil if one of the rules is no longer
-// valid.
+// userOfRules returns an unnamed user that has the roles of all the given login rules. It returns
+// nil if one of the rules is no longer valid.
 func (t *Tables) userOfRules(set ruleSet) *user {
 	if len(t.rules) == 0 {
 		return nil
@@ -60,8 +60,9 @@ func (t *Tables) userOfRules(set ruleSet) *user {
 	return u
 }
 
-// ExternalSubject returns the [Subject] for a caller that has logged in with a JWT from an external issuer. If the login has expired,
-// the Subject is marked as having an invalid token. This also ends the caller's open watches.
+// ExternalSubject returns the [Subject] for a caller that has logged in with a JWT from an external
+// issuer. If the login has expired, the Subject is marked as having an invalid token. This also
+// ends the caller's open watches.
 func (t *Tables) ExternalSubject(name []byte, token *LoginToken, now kv.Time) Subject {
 	s := Subject{tables: t, named: true, invalidToken: true}
 	u := t.userOfRules(token.rules)
@@ -74,10 +75,12 @@ func (t *Tables) ExternalSubject(name []byte, token *LoginToken, now kv.Time) Su
 	return s
 }
 
-// IsExternal reports whether the caller has a valid login that is based on a JWT from an external identity provider.
+// IsExternal reports whether the caller has a valid login that is based on a JWT from an external
+// identity provider.
 func (s *Subject) IsExternal() bool { return s.external != nil }
 
-// ExplainRules is like [Tables.Explain], but for an external caller whose JWT matches the login rules with the given serial numbers.
+// ExplainRules is like [Tables.Explain], but for an external caller whose JWT matches the login
+// rules with the given serial numbers.
 func (t *Tables) ExplainRules(serials []uint64, q *kv.AccessQuery) kv.AccessDecision {
 	return t.explain(t.userOfRules(ruleSetOf(serials)), nil, q)
 }
@@ -101,8 +104,9 @@ func (t *Tables) LogIn(logins *LoginTokens, l *trust.Login, now kv.Time, wall in
 	case l.Renews && !t.canRenew(old, l.Name, wall):
 		return kv.ErrInvalidAuthToken
 	case old == nil && logins.Len() >= MaxLoginTokens:
-		// The login table is full, so evict the login that expires first. Leaving the eviction to logins.Put would be slow: it scans
-		// all user names, and each Kubernetes pod can have its own name.
+		// The login table is full, so evict the login that expires first. Leaving the eviction to
+		// logins.Put would be slow: it scans all user names, and each Kubernetes pod can have its
+		// own name.
 		first, _ := logins.byDeadline.Min()
 		logins.Delete(first.ID)
 	}
@@ -115,12 +119,14 @@ func (t *Tables) LogIn(logins *LoginTokens, l *trust.Login, now kv.Time, wall in
 	return nil
 }
 
-// canRenew reports whether the named caller may renew an existing OpenID Connect login. wall is the current wall-clock time.
+// canRenew reports whether the named caller may renew an existing OpenID Connect login. wall is the
+// current wall-clock time.
 func (t *Tables) canRenew(old *LoginToken, name string, wall int64) bool {
 	return old.User == name && t.userOfRules(old.rules) != nil && wall < old.WallDeadline
 }
 
-// CountLogins maps the name of each login rule to the number of external logins that have matched it.
+// CountLogins maps the name of each login rule to the number of external logins that have matched
+// it.
 func (t *Tables) CountLogins(logins *LoginTokens) map[string]int {
 	counts := map[string]int{}
 	for _, token := range logins.byMark.Values() {
@@ -131,8 +137,9 @@ func (t *Tables) CountLogins(logins *LoginTokens) map[string]int {
 	return counts
 }
 
-// CurrentLogins returns the external logins that are valid at the given wall-clock time, sorted by name and deadline. The argument
-// "who" filters them by login ID or by name; see [trust.Selects]. An empty filter selects all logins.
+// CurrentLogins returns the external logins that are valid at the given wall-clock time, sorted by
+// name and deadline. The argument "who" filters them by login ID or by name; see [trust.Selects].
+// An empty filter selects all logins.
 func (t *Tables) CurrentLogins(logins *LoginTokens, who string, wall int64) (all []trust.CurrentLogin) {
 	for _, token := range logins.byMark.Values() {
 		selected := who == "" || who == token.ID.String() || trust.Selects(who, token.User)
@@ -146,8 +153,8 @@ func (t *Tables) CurrentLogins(logins *LoginTokens, who string, wall int64) (all
 	return all
 }
 
-// DescribeLogin describes a login that was made with an external JWT. The login is no longer valid if one of its login rules was
-// deleted or has a new [trust.Rule.Serial].
+// DescribeLogin describes a login that was made with an external JWT. The login is no longer valid
+// if one of its login rules was deleted or has a new [trust.Rule.Serial].
 func (t *Tables) DescribeLogin(token *LoginToken) (l trust.CurrentLogin, valid bool) {
 	l = trust.CurrentLogin{Token: token.ID, Name: token.User, Deadline: token.WallDeadline, Root: t.loginIsRoot(token)}
 	for _, r := range t.resolve(token.rules) {

@@ -10,30 +10,33 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// cutoff revokes the old JWTs of one [trust.Identity]. The cluster refuses those issued at or before cutoff.time, which is in
-// milliseconds since 1970.
+// cutoff revokes the old JWTs of one [trust.Identity]. The cluster refuses those issued at or
+// before cutoff.time, which is in milliseconds since 1970.
 type cutoff struct {
 	identity string
 	time     int64
 }
 
 const (
-	// maxCutoffs is how many logouts are remembered in order to reject the JWTs issued before them. By the time a logout is forgotten,
-	// its JWTs have long expired.
+	// maxCutoffs is how many logouts are remembered in order to reject the JWTs issued before them.
+	// By the time a logout is forgotten, its JWTs have long expired.
 	maxCutoffs = 1000
-	// issuerClockLead is how far the clock of a JWT issuer may be ahead of the cluster's clock, in milliseconds.
+	// issuerClockLead is how far the clock of a JWT issuer may be ahead of the cluster's clock, in
+	// milliseconds.
 	issuerClockLead = 60_000
 )
 
-// Offboarded reports whether a JWT must be refused because it was issued before its user was logged out; see [Tables.LogOut].
+// Offboarded reports whether a JWT must be refused because it was issued before its user was logged
+// out; see [Tables.LogOut].
 func (t *Tables) Offboarded(name string, issuedAt int64) bool {
 	identity := trust.Identity(name)
-	// Refuse a JWT that was issued up to its user's cutoff time. That time includes a margin, because the issuer's clock may be ahead;
-	// see issuerClockLead.
+	// Refuse a JWT that was issued up to its user's cutoff time. That time includes a margin,
+	// because the issuer's clock may be ahead; see issuerClockLead.
 	return slices.ContainsFunc(t.cutoffs, func(c cutoff) bool { return issuedAt <= c.time && c.identity == identity })
 }
 
-// LogOut deletes all logins of a [trust.Identity]. It returns a copy of t that refuses every JWT issued for this identity so far.
+// LogOut deletes all logins of a [trust.Identity]. It returns a copy of t that refuses every JWT
+// issued for this identity so far.
 func (t *Tables) LogOut(logins *LoginTokens, identity string, by *Subject, wall int64) (*Tables, error) {
 	own := logins.of(identity)
 	if !by.IsRoot() && slices.ContainsFunc(own, t.loginIsRoot) {
@@ -58,8 +61,8 @@ func (t *Tables) loginIsRoot(token *LoginToken) bool {
 	return u != nil && u.grants.root
 }
 
-// ruleNames returns "rule:NAME" for each login rule that the caller's JWT has matched. It returns nil if the caller has not logged in
-// with a JWT.
+// ruleNames returns "rule:NAME" for each login rule that the caller's JWT has matched. It returns
+// nil if the caller has not logged in with a JWT.
 func (s *Subject) ruleNames() (names []string) {
 	if s.external != nil {
 		for _, r := range s.tables.resolve(s.external.rules) {
@@ -69,8 +72,8 @@ func (s *Subject) ruleNames() (names []string) {
 	return names
 }
 
-// Identities returns the known JWT identities that match a name; see [trust.Selects]. An unknown name matches nothing, so that the
-// operator notices a typo.
+// Identities returns the known JWT identities that match a name; see [trust.Selects]. An unknown
+// name matches nothing, so that the operator notices a typo.
 func (t *Tables) Identities(who string, logins *LoginTokens) (found []string) {
 	add := func(names ...string) {
 		for _, name := range names {
@@ -97,8 +100,8 @@ func (t *Tables) Identities(who string, logins *LoginTokens) (found []string) {
 	return found
 }
 
-// trustSteps plans the steps for revoking someone's access through JWTs. The steps cover trusted issuers, login rules and external
-// identities; see [Step].
+// trustSteps plans the steps for revoking someone's access through JWTs. The steps cover trusted
+// issuers, login rules and external identities; see [Step].
 func (t *Tables) trustSteps(o *Offboarding, who []string) (steps []Step) {
 	for _, i := range t.issuers {
 		s := o.step(who, i.lineage.with(issuerPrefix+i.Name), Step{Action: KeepCredential})
@@ -145,8 +148,8 @@ func (o *Offboarding) externalNames() []string {
 	return slices.Compact(slices.Sorted(slices.Values(names)))
 }
 
-// conditionFor returns the condition of a login rule that names one of the given people, such as "sub=alice". It returns "" if there is
-// none.
+// conditionFor returns the condition of a login rule that names one of the given people, such as
+// "sub=alice". It returns "" if there is none.
 func conditionFor(r *rule, names []string) string {
 	for _, condition := range r.Claims {
 		_, value, _ := strings.Cut(condition, "=")

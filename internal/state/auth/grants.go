@@ -66,7 +66,8 @@ func (g *grants) add(list []kv.Permission) {
 	}
 }
 
-// grantsCache maps a list of roles to their combined permissions. Users with the same roles thus share one copy of the permissions.
+// grantsCache maps a list of roles to their combined permissions. Users with the same roles thus
+// share one copy of the permissions.
 type grantsCache map[string]*grants
 
 func (c grantsCache) grantsFor(t *Tables, roles []string) *grants {

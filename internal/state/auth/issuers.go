@@ -11,14 +11,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// trusted contains the trusted JWT issuers, and the rules that give roles to their users. A change of these issuers and rules does not
-// increment the auth revision.
+// trusted contains the trusted JWT issuers, and the rules that give roles to their users. A change
+// of these issuers and rules does not increment the auth revision.
 type trusted struct {
 	issuers []*issuer // sorted by name
 	rules   []*rule   // sorted by serial
 	cutoffs []cutoff  // oldest first
 	counter uint64    // the last number that an issuer has received as its version, or a rule as its serial number
-	// byRules caches the results of [Tables.userOfRules], so that all logins that match the same rules share one set of permissions.
+	// byRules caches the results of [Tables.userOfRules], so that all logins that match the same
+	// rules share one set of permissions.
 	byRules *sync.Map
 }
 
@@ -37,7 +38,8 @@ func (r *rule) grantsRoot() bool { return r != nil && slices.Contains(r.Roles, k
 // TrustOp is the type of a [TrustChange]. The numbers are part of the log format.
 type TrustOp uint8
 
-// The types of changes of issuers and rules. The comment of each constant lists the fields of [TrustChange] that this type uses.
+// The types of changes of issuers and rules. The comment of each constant lists the fields of
+// [TrustChange] that this type uses.
 const (
 	SetIssuer    TrustOp = iota + 1 // Issuer
 	SetKeys                         // Issuer.Name, Issuer.Keys, and the current Issuer.Version
@@ -84,7 +86,8 @@ func (t *trusted) findRule(name string) *rule {
 	return nil
 }
 
-// putIssuer sets the issuer with this name to next, and gives it a new version. If next is nil, it deletes the issuer.
+// putIssuer sets the issuer with this name to next, and gives it a new version. If next is nil, it
+// deletes the issuer.
 func (t *trusted) putIssuer(name string, next *issuer) {
 	t.issuers = slices.DeleteFunc(slices.Clone(t.issuers), func(i *issuer) bool { return i.Name == name })
 	if next != nil {
@@ -94,8 +97,8 @@ func (t *trusted) putIssuer(name string, next *issuer) {
 	}
 }
 
-// editRules keeps the rules for which edit returns true, and adds the rules in more. edit receives a shallow copy, which it
-// may change.
+// editRules keeps the rules for which edit returns true, and adds the rules in more. edit receives
+// a shallow copy, which it may change.
 func (t *trusted) editRules(edit func(*rule) bool, more ...*rule) {
 	for _, old := range t.rules {
 		if r := *old; edit(&r) {
@@ -112,14 +115,14 @@ func (t *trusted) nextNumber() uint64 {
 	return t.counter
 }
 
-// WithTrust applies c, a change of a JWT issuer or of a rule, and returns the new tables. The argument by is the caller
-// that requests the change.
+// WithTrust applies c, a change of a JWT issuer or of a rule, and returns the new tables. The
+// argument by is the caller that requests the change.
 func (t *Tables) WithTrust(c *TrustChange, by *Subject) (_ *Tables, err error) {
 	next := *t
 	oldIssuer := t.findIssuer(c.Issuer.Name)
 	oldRule := t.findRule(c.Rule.Name)
-	// Only root may change a JWT issuer, or a login rule that grants the role root. Otherwise a caller with [kv.ManageAuth] could make
-	// itself root.
+	// Only root may change a JWT issuer, or a login rule that grants the role root. Otherwise a
+	// caller with [kv.ManageAuth] could make itself root.
 	changesIssuer := c.Op < SetRule
 	affectsRoot := oldRule.grantsRoot() || slices.Contains(c.Rule.Roles, kv.RootName)
 	requiresRoot := changesIssuer || affectsRoot
@@ -153,8 +156,8 @@ func (t *Tables) WithTrust(c *TrustChange, by *Subject) (_ *Tables, err error) {
 // acceptsSameJWTs reports whether two JWT issuers are duplicates of each other.
 func (i *issuer) acceptsSameJWTs(other *issuer) bool {
 	sameClaims := i.URL == other.URL && i.Audience == other.Audience
-	// The issuers have the same signing keys if their key URLs or the keys themselves are equal. This also holds for empty URLs, which
-	// stand for the Kubernetes API server.
+	// The issuers have the same signing keys if their key URLs or the keys themselves are equal.
+	// This also holds for empty URLs, which stand for the Kubernetes API server.
 	sameKeys := i.KeysURL == other.KeysURL || i.Keys == other.Keys
 	return sameClaims && sameKeys && i.Browser == other.Browser
 }
@@ -174,10 +177,12 @@ func (t *Tables) setIssuer(old, next *issuer) error {
 	case old.SameAs(next.Issuer):
 		next.lineage = old.lineage
 	default:
-		// The JWT issuer's settings have changed, so end all logins that were accepted under the old settings.
+		// The JWT issuer's settings have changed, so end all logins that were accepted under the
+		// old settings.
 		t.editRules(func(r *rule) bool {
 			if r.Issuer == old.Name {
-				// Give the login rule a new serial number. This invalidates the existing logins, which refer to the old number.
+				// Give the login rule a new serial number. This invalidates the existing logins,
+				// which refer to the old number.
 				r.Serial = t.nextNumber()
 			}
 			return true
@@ -207,8 +212,8 @@ func (t *Tables) setRule(old, next *rule, issuerURL string) error {
 		next.Serial = t.nextNumber()
 	}
 	if sameCallers {
-		// Check whether the update adds a role to the login rule. Only then is the caller recorded as an additional creator of the
-		// rule.
+		// Check whether the update adds a role to the login rule. Only then is the caller recorded
+		// as an additional creator of the rule.
 		addsRole := !slices.Equal(commonRoles(next.Roles, old.Roles), next.Roles)
 		if !addsRole {
 			next.lineage = nil

@@ -9,7 +9,8 @@ import (
 	"github.com/concord-kv/concord/internal/layout/trust"
 )
 
-// The formats of issuers, rules and external logins, from feature level 4. codec.go explains the notation.
+// The formats of issuers, rules and external logins, from feature level 4. codec.go explains the
+// notation.
 //
 //	change = op issuer rule
 //	trust  = counter n (issuer lineage)… n (rule lineage)… n (identity time)… logins
@@ -67,8 +68,8 @@ func DecodeTrustChange(data []byte) (_ TrustChange, ok bool) {
 	return c, r.err == nil && len(r.data) == 0 && c.Op != 0
 }
 
-// AppendTrust encodes the state for logins with external JWTs, and appends it to dst. This state includes the trusted issuers, the
-// login rules and the current logins.
+// AppendTrust encodes the state for logins with external JWTs, and appends it to dst. This state
+// includes the trusted issuers, the login rules and the current logins.
 func (t *Tables) AppendTrust(dst []byte, logins *LoginTokens) []byte {
 	dst = binary.AppendUvarint(binary.AppendUvarint(dst, t.counter), uint64(len(t.issuers)))
 	for _, i := range t.issuers {
@@ -89,8 +90,9 @@ func (t *Tables) AppendTrust(dst []byte, logins *LoginTokens) []byte {
 	return dst
 }
 
-// DecodeTrust decodes JWT issuers, login rules and external logins, as encoded by [Tables.AppendTrust]. It modifies t and logins in
-// place. Tables are otherwise immutable, so call it only directly after [Decode].
+// DecodeTrust decodes JWT issuers, login rules and external logins, as encoded by
+// [Tables.AppendTrust]. It modifies t and logins in place. Tables are otherwise immutable, so call
+// it only directly after [Decode].
 func (t *Tables) DecodeTrust(data []byte, logins *LoginTokens) error {
 	r := reader{data: data}
 	t.counter = r.atMost(math.MaxUint64)

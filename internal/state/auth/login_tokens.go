@@ -11,7 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// These constants limit the number of login tokens. At the limit MaxLoginTokens, the tokens need about 20 MiB of memory.
+// These constants limit the number of login tokens. At the limit MaxLoginTokens, the tokens need
+// about 20 MiB of memory.
 //
 // When a limit is reached, a login deletes an existing token instead of failing, so no user can
 // block the logins of other users. At the limit per user, it deletes a token of the same user. At
@@ -29,8 +30,8 @@ type LoginToken struct {
 	ID       kv.TokenID
 	User     string
 	Revision uint64 // auth revision at which the password was checked
-	// TTL is the lifetime of the token after each renewal, and Deadline is when the token expires. Both are in milliseconds on the
-	// cluster's replicated clock.
+	// TTL is the lifetime of the token after each renewal, and Deadline is when the token expires.
+	// Both are in milliseconds on the cluster's replicated clock.
 	TTL, Deadline kv.Time
 	// WallDeadline is the wall-clock time at which the token expires, or 0; see [Tables.Deadline].
 	WallDeadline int64
@@ -41,12 +42,12 @@ type LoginToken struct {
 // LoginTokens is the set of login tokens. Only one goroutine may change it. Any
 // goroutine may read the result of [LoginTokens.Copy].
 type LoginTokens struct {
-	// External contains the login tokens of identities from JWT issuers. They have separate limits, so that they cannot evict the login
-	// tokens of the cluster's own users.
+	// External contains the login tokens of identities from JWT issuers. They have separate limits,
+	// so that they cannot evict the login tokens of the cluster's own users.
 	External *LoginTokens
 
-	// byMark contains all tokens, sorted by mark. A mark is the first eight bytes of a token's ID. Marks are unique in practice,
-	// because IDs are SHA-256 hashes of random tokens.
+	// byMark contains all tokens, sorted by mark. A mark is the first eight bytes of a token's ID.
+	// Marks are unique in practice, because IDs are SHA-256 hashes of random tokens.
 	byMark *btree.Map[uint64, *LoginToken]
 	// byDeadline and byUser contain all tokens, sorted by deadline and by (user, deadline). These
 	// indexes and countByUser are nil in the result of Copy.
@@ -101,7 +102,8 @@ func (t *LoginTokens) Find(id kv.TokenID, now kv.Time) (token *LoginToken, ok bo
 	return token, token != nil && token.ID == id && now < token.Deadline
 }
 
-// ByMark returns the token whose short ID ([kv.TokenID.Mark]) is mark, or nil. The token may have expired.
+// ByMark returns the token whose short ID ([kv.TokenID.Mark]) is mark, or nil. The token may have
+// expired.
 func (t *LoginTokens) ByMark(mark uint64) *LoginToken {
 	token, _ := t.byMark.Get(mark)
 	return token
@@ -132,8 +134,9 @@ func (t *LoginTokens) Expire(now kv.Time, limit int) {
 	}
 }
 
-// NextExpiry returns when the next login token expires, or math.MaxInt64 if there are no tokens. The time is rounded up to the next
-// full second, so that one log entry can delete all tokens that expire in that second.
+// NextExpiry returns when the next login token expires, or math.MaxInt64 if there are no tokens.
+// The time is rounded up to the next full second, so that one log entry can delete all tokens that
+// expire in that second.
 func (t *LoginTokens) NextExpiry() kv.Time {
 	if first, ok := t.byDeadline.Min(); ok {
 		return first.Deadline - first.Deadline%1000 + 1000
@@ -157,8 +160,9 @@ func (t *LoginTokens) deleteEarliest(user string) {
 	t.delete(first.ID.Mark())
 }
 
-// userWithMostTokens returns the user with the most login tokens. In a tie, the name that sorts first wins. Scanning all users is
-// acceptable, because it takes less time than the password check of one login.
+// userWithMostTokens returns the user with the most login tokens. In a tie, the name that sorts
+// first wins. Scanning all users is acceptable, because it takes less time than the password check
+// of one login.
 func (t *LoginTokens) userWithMostTokens() (name string) {
 	most := 0
 	for user, n := range t.countByUser { // the result does not depend on the order

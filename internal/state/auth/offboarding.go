@@ -18,31 +18,33 @@ const (
 	UnknownOrigin   = "unknown"
 )
 
-// Step is one item in the plan of an [Offboarding]. It describes what happens to one credential, such as a user or a token.
+// Step is one item in the plan of an [Offboarding]. It describes what happens to one credential,
+// such as a user or a token.
 type Step struct {
 	// Credential is the name of the credential, with a prefix for its kind, such as "token:ci".
 	Credential string
-	// Action says what happens to the credential, for example [KeepCredential]. Reason tells the operator why.
+	// Action says what happens to the credential, for example [KeepCredential]. Reason tells the
+	// operator why.
 	Action, Reason string
-	// The fields User, Rule, Identity and Token identify the affected credential, and at most one of them is set. None is set if this
-	// [Step] concerns a JWT issuer.
+	// The fields User, Rule, Identity and Token identify the affected credential, and at most one
+	// of them is set. None is set if this [Step] concerns a JWT issuer.
 	User, Rule, Identity string
 	Token                kv.TokenID
 	// Root is true if the credential has the role root.
 	Root bool
-	// Old is true if the credential stays valid because it, or one of its creators, has not changed recently; see
-	// [Offboarding.Changed].
+	// Old is true if the credential stays valid because it, or one of its creators, has not changed
+	// recently; see [Offboarding.Changed].
 	Old bool
-	// EndsCaller is true if this step deletes the login rule that the caller has logged in with. The caller would be logged out before
-	// finishing the remaining steps.
+	// EndsCaller is true if this step deletes the login rule that the caller has logged in with.
+	// The caller would be logged out before finishing the remaining steps.
 	EndsCaller bool
 
 	members []string // see [MembersToAsk]
 	doubt   string   // see [Step.Undecided]
 }
 
-// Offboarding is a request to end the access of a person or machine. Names in it can have a prefix, as in "user:alice". A plain "alice"
-// selects the user, the token and the machine with this name.
+// Offboarding is a request to end the access of a person or machine. Names in it can have a prefix,
+// as in "user:alice". A plain "alice" selects the user, the token and the machine with this name.
 type Offboarding struct {
 	// Who is the name of the person or machine.
 	Who string
@@ -52,33 +54,36 @@ type Offboarding struct {
 	Members []string
 	// Holdings contains the responses of the [MembersToAsk], by name.
 	Holdings map[string]Holding
-	// Caller is the client that has requested the offboarding. The credential that it uses for this request is never revoked, even if a
-	// person offboards themselves.
+	// Caller is the client that has requested the offboarding. The credential that it uses for this
+	// request is never revoked, even if a person offboards themselves.
 	Caller Subject
 	// Logins contains the external logins.
 	Logins *LoginTokens
-	// Identities lists the JWT identities of the person or machine that loses access (Offboarding.Who); see [Tables.Identities].
+	// Identities lists the JWT identities of the person or machine that loses access
+	// (Offboarding.Who); see [Tables.Identities].
 	Identities []string
-	// Changed contains the names of recently created or modified credentials and JWT issuers. If it is not nil, unchanged credentials
-	// stay valid.
+	// Changed contains the names of recently created or modified credentials and JWT issuers. If it
+	// is not nil, unchanged credentials stay valid.
 	//
-	// The credentials of [Offboarding.Who], machines' root tokens and join tokens can be revoked even if they are unchanged.
+	// The credentials of [Offboarding.Who], machines' root tokens and join tokens can be revoked
+	// even if they are unchanged.
 	Changed map[string]bool
 
 	// Set by [Tables.PlanOffboarding].
 
-	// These sets list credentials that stay valid. Any credential created through one of them stays valid too.
+	// These sets list credentials that stay valid. Any credential created through one of them stays
+	// valid too.
 	//   - old: the credentials that have not changed recently; see [Offboarding.Changed].
 	//   - kept: the credentials that the operator has exempted; see [Offboarding.Keep].
 	old, kept map[string]bool
-	// redirected contains the recently changed JWT issuers and their login rules. An attacker may have changed these issuers to log in
-	// with forged JWTs.
+	// redirected contains the recently changed JWT issuers and their login rules. An attacker may
+	// have changed these issuers to log in with forged JWTs.
 	redirected map[string]bool
 	held       map[string]Holding // has an entry for each current member
 }
 
-// lineageEntries returns the full credential names that a short name or a token ID can stand for. For example, "alice" gives
-// "user:alice", "token:alice" and "machine:alice".
+// lineageEntries returns the full credential names that a short name or a token ID can stand for.
+// For example, "alice" gives "user:alice", "token:alice" and "machine:alice".
 func (t *Tables) lineageEntries(name string) []string {
 	prefix := name[:strings.Index(name, ":")+1] // empty if name has no colon
 	if slices.Contains([]string{userPrefix, machinePrefix, issuerPrefix, rulePrefix}, prefix) {
@@ -96,7 +101,8 @@ func (t *Tables) lineageEntries(name string) []string {
 	return []string{userPrefix + name, tokenPrefix + name, machinePrefix + name}
 }
 
-// PlanOffboarding plans how to lock out the person or machine o.Who, but changes nothing. It returns one step for each credential that:
+// PlanOffboarding plans how to lock out the person or machine o.Who, but changes nothing. It
+// returns one step for each credential that:
 //   - belongs to o.Who,
 //   - was created by o.Who, directly or indirectly, or
 //   - has an unknown creator.
@@ -155,7 +161,8 @@ func (t *Tables) PlanOffboarding(o Offboarding) (steps []Step, err error) {
 	return steps, nil
 }
 
-// oldCredentials returns the credentials that may stay valid because they have not changed recently; see [Offboarding.Changed].
+// oldCredentials returns the credentials that may stay valid because they have not changed
+// recently; see [Offboarding.Changed].
 func (t *Tables) oldCredentials(changed map[string]bool) map[string]bool {
 	if changed == nil {
 		return nil
@@ -163,8 +170,8 @@ func (t *Tables) oldCredentials(changed map[string]bool) map[string]bool {
 	old := map[string]bool{}
 	for _, a := range t.accessTokens.list {
 		token := a.export()
-		// A machine's root token or a join token can be revoked regardless of its age. Machines store their tokens in plain text, so
-		// even an old one may have been stolen recently.
+		// A machine's root token or a join token can be revoked regardless of its age. Machines
+		// store their tokens in plain text, so even an old one may have been stolen recently.
 		forMachine := token.MachineName() != "" || token.IsJoinToken()
 		old[a.name] = !changed[a.name] && !forMachine
 	}
@@ -177,8 +184,9 @@ func (t *Tables) oldCredentials(changed map[string]bool) map[string]bool {
 	return old
 }
 
-// redirected returns the names of the recently changed or deleted JWT issuers, and of their login rules; see [Offboarding.Changed]. An
-// attacker may have redirected these issuers to other signing keys.
+// redirected returns the names of the recently changed or deleted JWT issuers, and of their login
+// rules; see [Offboarding.Changed]. An attacker may have redirected these issuers to other signing
+// keys.
 func (t *Tables) redirected(changed map[string]bool) map[string]bool {
 	names := map[string]bool{}
 	for name := range changed { // the order has no effect
@@ -190,12 +198,12 @@ func (t *Tables) redirected(changed map[string]bool) map[string]bool {
 	return names
 }
 
-// isRedirected reports whether an attacker may have tampered with the named JWT issuer, or with the issuer of the named login rule; see
-// [Tables.redirected].
+// isRedirected reports whether an attacker may have tampered with the named JWT issuer, or with the
+// issuer of the named login rule; see [Tables.redirected].
 func (o *Offboarding) isRedirected(name string) bool { return o.redirected[name] }
 
-// keptCredentials returns the credentials that stay valid when a person or machine loses access. These are the existing credentials
-// that o.Keep names.
+// keptCredentials returns the credentials that stay valid when a person or machine loses access.
+// These are the existing credentials that o.Keep names.
 func (t *Tables) keptCredentials(o *Offboarding) map[string]bool {
 	kept, find := map[string]bool{}, t.tokenFinder()
 	for _, name := range o.Keep {
@@ -209,16 +217,17 @@ func (t *Tables) keptCredentials(o *Offboarding) map[string]bool {
 	return kept
 }
 
-// Ends reports whether this step makes a credential unusable, by revoking, removing or disabling it.
+// Ends reports whether this step makes a credential unusable, by revoking, removing or disabling
+// it.
 func (s *Step) Ends() bool {
 	return s.Action == RevokeToken || s.Action == Remove || s.Action == DisablePassword
 }
 
-// step decides what happens to one credential when a person loses access. The returned Action is empty if the credential is unrelated
-// to that person.
+// step decides what happens to one credential when a person loses access. The returned Action is
+// empty if the credential is unrelated to that person.
 //
-// The parameter "who" lists the person's names. The lineage l shows who created whom, and ends with the credential itself, as in
-// ["user:alice", "token:ci"].
+// The parameter "who" lists the person's names. The lineage l shows who created whom, and ends with
+// the credential itself, as in ["user:alice", "token:ci"].
 func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 	s.Credential = l[len(l)-1]
 	for i, name := range slices.Backward(l) {
@@ -260,7 +269,8 @@ func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 	return s
 }
 
-// keep exempts the named credentials from a plan to revoke access. It reports whether the plan contains any of them.
+// keep exempts the named credentials from a plan to revoke access. It reports whether the plan
+// contains any of them.
 func keep(steps []Step, names []string, reason string) (found bool) {
 	for i := range steps {
 		if s := &steps[i]; slices.Contains(names, s.Credential) {

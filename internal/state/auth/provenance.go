@@ -9,10 +9,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// provenance says where an access token comes from; see [kv.AccessToken]. It was added in feature level 3, so it is encoded separately
-// from the tokens.
+// provenance says where an access token comes from; see [kv.AccessToken]. It was added in feature
+// level 3, so it is encoded separately from the tokens.
 //
-// For each token that has a provenance, the encoding contains the token's index and these three fields.
+// For each token that has a provenance, the encoding contains the token's index and these three
+// fields.
 type provenance struct{ machine, creator, origin string }
 
 func (p *provenance) append(dst []byte) []byte {
@@ -22,7 +23,8 @@ func (p *provenance) append(dst []byte) []byte {
 	return appendString(appendString(appendString(dst, p.machine), p.creator), p.origin)
 }
 
-// AppendProvenances encodes the fields Machine, Creator and Origin of each access token that has any of them, and appends them to dst.
+// AppendProvenances encodes the fields Machine, Creator and Origin of each access token that has
+// any of them, and appends them to dst.
 func (t *Tables) AppendProvenances(dst []byte) []byte {
 	for i, a := range t.accessTokens.list {
 		if a.provenance != (provenance{}) {
@@ -32,7 +34,8 @@ func (t *Tables) AppendProvenances(dst []byte) []byte {
 	return dst
 }
 
-// DecodeProvenances reads the result of [Tables.AppendProvenances] into t. It modifies t, so call it only directly after [Decode].
+// DecodeProvenances reads the result of [Tables.AppendProvenances] into t. It modifies t, so call
+// it only directly after [Decode].
 func (t *Tables) DecodeProvenances(data []byte) error {
 	r, list := reader{data: data}, t.accessTokens.list
 	for next := uint64(0); len(r.data) > 0; next++ {
@@ -47,8 +50,9 @@ func (t *Tables) DecodeProvenances(data []byte) error {
 	return r.err
 }
 
-// Origin traces the caller's access token back to a member's host, and returns that host's name, or "". For example, if the token of
-// host n1 creates token A, and A creates B, all three have the origin "n1".
+// Origin traces the caller's access token back to a member's host, and returns that host's name, or
+// "". For example, if the token of host n1 creates token A, and A creates B, all three have the
+// origin "n1".
 func (s *Subject) Origin() string {
 	if s.accessToken == nil {
 		return ""
@@ -57,7 +61,8 @@ func (s *Subject) Origin() string {
 	return cmp.Or(token.MachineName(), token.Origin)
 }
 
-// CreateMachineToken is like [Tables.CreateAccessToken], but creates the root token for a member's host.
+// CreateMachineToken is like [Tables.CreateAccessToken], but creates the root token for a member's
+// host.
 func (t *Tables) CreateMachineToken(n *kv.AccessToken) (*Tables, error) {
 	validName := n.Machine != "" && checkLabel(n.Machine) == nil
 	permanentRoot := n.Expires == 0 && slices.Contains(n.Roles, kv.RootName)

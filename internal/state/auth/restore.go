@@ -11,18 +11,21 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Ending contains the arguments of [Tables.End]. They determine which credentials and permissions it removes from a restored backup.
+// Ending contains the arguments of [Tables.End]. They determine which credentials and permissions
+// it removes from a restored backup.
 type Ending struct {
-	// Later is a version of the users, roles and tokens that is newer than the backup, or nil. If it is set, [Tables.End] removes all
-	// access that this newer version no longer grants.
+	// Later is a version of the users, roles and tokens that is newer than the backup, or nil. If
+	// it is set, [Tables.End] removes all access that this newer version no longer grants.
 	Later *Tables
 	// Time is what the cluster's replicated clock showed when the backup was made.
 	Time kv.Time
 	// Now is the wall-clock time of the restore, in milliseconds.
 	Now int64
-	// Machines makes [Tables.End] remove the tokens of the machines that ran the old cluster: their root tokens, and all join tokens.
+	// Machines makes [Tables.End] remove the tokens of the machines that ran the old cluster: their
+	// root tokens, and all join tokens.
 	Machines bool
-	// Except contains the join tokens and root tokens to exempt from the removal that [Ending.Machines] requests. It can be nil.
+	// Except contains the join tokens and root tokens to exempt from the removal that
+	// [Ending.Machines] requests. It can be nil.
 	Except *Tables
 }
 
@@ -30,8 +33,8 @@ type Ending struct {
 type Ended struct {
 	// Changes contains one line of text for each changed token, user and role.
 	Changes []string
-	// Root is true if the operator may no longer be able to log in as root. That is the case if [Tables.End] has changed a root
-	// credential, or has enabled authentication.
+	// Root is true if the operator may no longer be able to log in as root. That is the case if
+	// [Tables.End] has changed a root credential, or has enabled authentication.
 	Root bool
 }
 
@@ -42,16 +45,17 @@ func (e *Ended) add(root bool, format string, args ...any) {
 	}
 }
 
-// End ends the credentials and permissions that have expired or were revoked since t was backed up. It returns the corrected tables and
-// a list of the changes.
+// End ends the credentials and permissions that have expired or were revoked since t was backed up.
+// It returns the corrected tables and a list of the changes.
 //
 // It never grants anything, and can remove even the last root credential.
 func (t *Tables) End(e Ending) (*Tables, Ended) {
 	var ended Ended
 	next := *t
 	if e.Later != nil {
-		// Set the auth revision higher than any known revision of the old cluster. This invalidates the old cluster's JWTs, because
-		// each JWT contains the auth revision at which it was issued.
+		// Set the auth revision higher than any known revision of the old cluster. This invalidates
+		// the old cluster's JWTs, because each JWT contains the auth revision at which it was
+		// issued.
 		next.revision = max(t.revision, e.Later.revision) + 1
 		next.limitRoles(e.Later, &ended)
 		next.limitUsers(e.Later, &ended)
@@ -110,8 +114,8 @@ func (a *accessToken) limitLifetime(later *accessToken) (shortened bool) {
 	return old.expires == 0 || a.deadline+tolerance < old.deadline
 }
 
-// limitToken takes away the access that a restored token has lost since the backup. It returns a description of the change, and whether
-// to keep the token at all.
+// limitToken takes away the access that a restored token has lost since the backup. It returns a
+// description of the change, and whether to keep the token at all.
 func (t *Tables) limitToken(a *accessToken, e *Ending) (change string, keep bool) {
 	var later *accessToken
 	if e.Later != nil {
@@ -155,7 +159,8 @@ func (t *Tables) limitToken(a *accessToken, e *Ending) (change string, keep bool
 	return change, true
 }
 
-// limitUsers takes away the access that the users in a restored backup have lost since the backup. Pass the newer auth tables.
+// limitUsers takes away the access that the users in a restored backup have lost since the backup.
+// Pass the newer auth tables.
 func (t *Tables) limitUsers(later *Tables, ended *Ended) {
 	var users []*user
 	cache := grantsCache{}
@@ -165,8 +170,8 @@ func (t *Tables) limitUsers(later *Tables, ended *Ended) {
 			ended.add(old.grants.root, "user %q: removed", u.name)
 			continue
 		}
-		// Disable the password if it has changed since the backup. The old password must stay invalid, and the new one may have been
-		// set by an attacker.
+		// Disable the password if it has changed since the backup. The old password must stay
+		// invalid, and the new one may have been set by an attacker.
 		passwordChanged := l.credentialsRevision != u.credentialsRevision || l.hash != u.hash
 		if passwordChanged && u.hash != "" {
 			u.hash = ""
@@ -183,8 +188,8 @@ func (t *Tables) limitUsers(later *Tables, ended *Ended) {
 	t.users = users
 }
 
-// limitTrust removes from a restored backup the JWT login access that has since been revoked, for example by deleting a login rule.
-// Pass the newer auth tables.
+// limitTrust removes from a restored backup the JWT login access that has since been revoked, for
+// example by deleting a login rule. Pass the newer auth tables.
 func (t *Tables) limitTrust(later *Tables, ended *Ended) {
 	t.cutoffs = later.cutoffs
 	for _, i := range t.issuers {
@@ -215,16 +220,16 @@ func (t *Tables) limitTrust(later *Tables, ended *Ended) {
 	})
 }
 
-// commonWith returns the later version of the JWT issuer i, with only the scopes that both versions have in common. It returns nil if
-// the issuer was removed, or if its other settings have changed.
+// commonWith returns the later version of the JWT issuer i, with only the scopes that both versions
+// have in common. It returns nil if the issuer was removed, or if its other settings have changed.
 func (i *issuer) commonWith(later *issuer) *issuer {
 	if later == nil {
 		return nil
 	}
 	common := *later // without the keys that the issuer has withdrawn
 	common.Scopes = i.Scopes
-	// Drop the JWT issuer if its settings have changed since the backup. The old settings may have been withdrawn on purpose, and the
-	// new ones may come from an attacker.
+	// Drop the JWT issuer if its settings have changed since the backup. The old settings may have
+	// been withdrawn on purpose, and the new ones may come from an attacker.
 	if !common.SameAs(i.Issuer) {
 		return nil
 	}
@@ -234,15 +239,15 @@ func (i *issuer) commonWith(later *issuer) *issuer {
 	return &common
 }
 
-// Lacks compares t with a later version of the auth tables. It returns one line of text for each credential or permission that t lacks.
-// Pass the current time in Unix milliseconds.
+// Lacks compares t with a later version of the auth tables. It returns one line of text for each
+// credential or permission that t lacks. Pass the current time in Unix milliseconds.
 func (t *Tables) Lacks(later *Tables, now int64) (lines []string) {
 	add := func(kind, name, lack string) { lines = append(lines, fmt.Sprintf("%s %q: %s", kind, name, lack)) }
 	for _, token := range later.AccessTokens() {
 		name, deadline := cmp.Or(token.Name, token.ID.String()), later.Deadline(token.ID.Mark())
 		switch own := t.findAccessToken(token.ID); {
-		// Ignore expired tokens. Also ignore the tokens of the cluster's machines, because each machine gets a new token when it
-		// joins.
+		// Ignore expired tokens. Also ignore the tokens of the cluster's machines, because each
+		// machine gets a new token when it joins.
 		case belongsToMachine(&token), deadline != 0 && deadline <= now:
 		case own == nil:
 			add("token", name, "missing")
@@ -289,14 +294,15 @@ func (t *Tables) Lacks(later *Tables, now int64) (lines []string) {
 	return lines
 }
 
-// WithUnseen returns a copy of t with the unseen roles, credentials and JWT issuers of a former cluster added, and a list of the
-// additions. An item is unseen if neither t nor any of the tables in the last argument has it.
+// WithUnseen returns a copy of t with the unseen roles, credentials and JWT issuers of a former
+// cluster added, and a list of the additions. An item is unseen if neither t nor any of the tables
+// in the last argument has it.
 func (t *Tables) WithUnseen(former *Tables, wasRevoked func(kv.TokenID) bool, seen ...*Tables) (_ *Tables, added []string) {
 	next := *t
 	next.revision = max(t.revision, former.revision)
 	seen = append(slices.Clone(seen), t)
-	// unseen reports whether a role or credential is absent from all the "seen" tables. Only such items are imported: the others still
-	// exist, or may have been deleted on purpose.
+	// unseen reports whether a role or credential is absent from all the "seen" tables. Only such
+	// items are imported: the others still exist, or may have been deleted on purpose.
 	unseen := func(has func(*Tables) bool) bool { return !slices.ContainsFunc(seen, has) }
 	note := func(kind, name string) { added = append(added, fmt.Sprintf("%s %q", kind, name)) }
 	existing := func(roles []string) []string {
@@ -358,7 +364,8 @@ func (t *Tables) WithUnseen(former *Tables, wasRevoked func(kv.TokenID) bool, se
 	return &next, added
 }
 
-// SharesCredential reports whether t and other have at least one access token or password hash in common.
+// SharesCredential reports whether t and other have at least one access token or password hash in
+// common.
 func (t *Tables) SharesCredential(other *Tables) bool {
 	hasToken := func(a *accessToken) bool { return other.findAccessToken(a.id) != nil }
 	hasPassword := func(u *user) bool {
@@ -368,8 +375,9 @@ func (t *Tables) SharesCredential(other *Tables) bool {
 	return slices.ContainsFunc(t.accessTokens.list, hasToken) || slices.ContainsFunc(t.users, hasPassword)
 }
 
-// Shifted returns a copy of t with the offset added to each access token's creation and expiry time. This lets tokens keep their
-// remaining lifetime when they move to a cluster with a different clock.
+// Shifted returns a copy of t with the offset added to each access token's creation and expiry
+// time. This lets tokens keep their remaining lifetime when they move to a cluster with a different
+// clock.
 func (t *Tables) Shifted(offset kv.Time) *Tables {
 	return t.editAccessTokens(func(a *accessToken) bool {
 		a.created = max(a.created+offset, 1)
@@ -395,8 +403,8 @@ func commonRoles(a, b []string) []string {
 	})
 }
 
-// limitRoles keeps a restore from bringing back revoked access. It removes from t the roles and permissions that the given newer tables
-// no longer contain.
+// limitRoles keeps a restore from bringing back revoked access. It removes from t the roles and
+// permissions that the given newer tables no longer contain.
 func (t *Tables) limitRoles(later *Tables, ended *Ended) {
 	var roles []*role
 	for _, r := range t.roles {
@@ -419,8 +427,8 @@ func (g *grants) lacks(list []kv.Permission) bool {
 	return changed
 }
 
-// limit returns the intersection of the permissions in list with the access that g grants. changed is true if g does
-// not cover the whole list.
+// limit returns the intersection of the permissions in list with the access that g grants. changed
+// is true if g does not cover the whole list.
 func (g *grants) limit(list []kv.Permission) (kept []kv.Permission, changed bool) {
 	for _, p := range list {
 		reads, writes := p.Access != kv.WriteAccess, p.Access != kv.ReadAccess
@@ -443,8 +451,8 @@ func (g *grants) limit(list []kv.Permission) (kept []kv.Permission, changed bool
 	return kept, changed
 }
 
-// appendOverlaps intersects the key range a with each key range in list. For each overlap, it appends a permission that grants the
-// given access to these keys.
+// appendOverlaps intersects the key range a with each key range in list. For each overlap, it
+// appends a permission that grants the given access to these keys.
 func appendOverlaps(dst []kv.Permission, access kv.Access, a interval, list []interval) []kv.Permission {
 	for _, b := range list {
 		begin, end := max(a.begin, b.begin), min(cmp.Or(a.end, b.end), cmp.Or(b.end, a.end))

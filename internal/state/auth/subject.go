@@ -11,8 +11,8 @@ import (
 type Subject struct {
 	// tables is nil for the zero Subject and while authentication is disabled.
 	tables *Tables
-	// user holds the roles and permissions of the caller: those of its user account, or of its access token. It is nil if the caller
-	// names a user that does not exist.
+	// user holds the roles and permissions of the caller: those of its user account, or of its
+	// access token. It is nil if the caller names a user that does not exist.
 	user        *user
 	accessToken *accessToken // nil if the caller did not use an access token
 	external    *LoginToken  // nil without an external login
@@ -20,13 +20,13 @@ type Subject struct {
 	// for an anonymous caller, and for an access token that does not exist.
 	revision uint64
 	named    bool // whether the caller has a name
-	// invalidToken is true if the caller's token is unknown, has expired, or belongs to another user. It is also true if the user was
-	// deleted or has a new password.
+	// invalidToken is true if the caller's token is unknown, has expired, or belongs to another
+	// user. It is also true if the user was deleted or has a new password.
 	invalidToken bool
 }
 
-// Subject returns the permissions of a user who has logged in with a password. The revision is the auth revision at the time of the
-// login. An empty name means an anonymous caller.
+// Subject returns the permissions of a user who has logged in with a password. The revision is the
+// auth revision at the time of the login. An empty name means an anonymous caller.
 func (t *Tables) Subject(name []byte, revision uint64) Subject {
 	switch {
 	case !t.enabled:
@@ -37,16 +37,17 @@ func (t *Tables) Subject(name []byte, revision uint64) Subject {
 	return Subject{tables: t, user: t.findUser(name), revision: revision, named: true}
 }
 
-// Credentials identify a caller that uses a token. Name is the caller's name, and Mark is the short ID of the token
-// ([kv.TokenID.Mark]). Revision is the auth revision at which the password was checked, or 0 if it is not known.
+// Credentials identify a caller that uses a token. Name is the caller's name, and Mark is the short
+// ID of the token ([kv.TokenID.Mark]). Revision is the auth revision at which the password was
+// checked, or 0 if it is not known.
 type Credentials struct {
 	Name     []byte
 	Revision uint64
 	Mark     uint64
 }
 
-// TokenSubject returns the permissions of a client that has sent a login token or an access token. The token argument is the stored
-// login token with the short ID c.Mark, or nil if there is none.
+// TokenSubject returns the permissions of a client that has sent a login token or an access token.
+// The token argument is the stored login token with the short ID c.Mark, or nil if there is none.
 func (t *Tables) TokenSubject(c Credentials, token *LoginToken, now kv.Time) Subject {
 	s := t.Subject(c.Name, c.Revision)
 	if s.tables == nil {
@@ -59,7 +60,8 @@ func (t *Tables) TokenSubject(c Credentials, token *LoginToken, now kv.Time) Sub
 	if s.invalidToken {
 		return s
 	}
-	// As in etcd, a login token stays valid when the auth revision changes, but not when the user's password changes.
+	// As in etcd, a login token stays valid when the auth revision changes, but not when the user's
+	// password changes.
 	s.revision = token.Revision
 	s.invalidToken = s.user == nil || s.credentialsChanged()
 	if !s.invalidToken {
@@ -79,7 +81,8 @@ func (s *Subject) Restricted() bool {
 	return s.invalidToken || s.outdated() || s.Limits().Suspended
 }
 
-// IsUser reports whether the caller has authenticated as a user, and not with an access token or an external identity.
+// IsUser reports whether the caller has authenticated as a user, and not with an access token or an
+// external identity.
 func (s *Subject) IsUser() bool { return s.revision != 0 && s.accessToken == nil && s.external == nil }
 
 // outdated reports whether users, roles or permissions have changed since the caller
@@ -150,8 +153,9 @@ func (s *Subject) credentialsChanged() bool {
 
 // CheckRight returns nil if the caller has the privilege r, which is not tied to specific keys.
 //
-// Two rules are as in etcd: an outdated auth revision is accepted, and [kv.AnyUser] does not require an existing user. Unlike etcd,
-// CheckRight rejects a login from before the user's last password change.
+// Two rules are as in etcd: an outdated auth revision is accepted, and [kv.AnyUser] does not
+// require an existing user. Unlike etcd, CheckRight rejects a login from before the user's last
+// password change.
 func (s *Subject) CheckRight(r kv.Right) error {
 	switch {
 	case s.tables == nil:
@@ -172,8 +176,8 @@ func (s *Subject) CheckRight(r kv.Right) error {
 	return kv.ErrPermissionDenied
 }
 
-// IsRoot reports whether the caller has the role root. It does not matter whether users or roles have changed since the caller
-// authenticated.
+// IsRoot reports whether the caller has the role root. It does not matter whether users or roles
+// have changed since the caller authenticated.
 //
 // As in etcd, lease operations by root skip the permission checks for the attached keys.
 func (s *Subject) IsRoot() bool {
@@ -183,8 +187,8 @@ func (s *Subject) IsRoot() bool {
 	return s.user != nil && s.user.grants.root && s.CheckRight(kv.AnyUser) == nil
 }
 
-// CheckReadUser returns nil if the caller may read the roles of a user. Every user may read its own roles. To read the roles of
-// another user, the caller needs [kv.ManageAuth].
+// CheckReadUser returns nil if the caller may read the roles of a user. Every user may read its own
+// roles. To read the roles of another user, the caller needs [kv.ManageAuth].
 func (s *Subject) CheckReadUser(name string) error {
 	err := s.CheckRight(kv.ManageAuth)
 	isUser := s.accessToken == nil && s.external == nil
@@ -199,8 +203,9 @@ func (s *Subject) hasValidCredentials() bool {
 	return s.user != nil && !s.invalidToken && !s.credentialsChanged()
 }
 
-// CheckReadAccessTokens says which access tokens the caller may read. If both results are nil, the caller may read all tokens. If a
-// token is returned, the caller may read only that token, which is its own. An error means no access.
+// CheckReadAccessTokens says which access tokens the caller may read. If both results are nil, the
+// caller may read all tokens. If a token is returned, the caller may read only that token, which is
+// its own. An error means no access.
 func (s *Subject) CheckReadAccessTokens() (own *kv.AccessToken, err error) {
 	if err = s.CheckRight(kv.ManageAuth); err != nil && s.accessToken != nil {
 		t := s.accessToken.export()
@@ -209,8 +214,8 @@ func (s *Subject) CheckReadAccessTokens() (own *kv.AccessToken, err error) {
 	return nil, err
 }
 
-// CheckExplain returns nil if the caller may call [Tables.Explain] with q. Every caller may request its own permissions. To request
-// those of someone else, the caller needs [kv.ManageAuth].
+// CheckExplain returns nil if the caller may call [Tables.Explain] with q. Every caller may request
+// its own permissions. To request those of someone else, the caller needs [kv.ManageAuth].
 func (s *Subject) CheckExplain(q *kv.AccessQuery) error {
 	if q.User == "" && s.accessToken != nil && s.accessToken.id == q.Token {
 		return nil
@@ -218,8 +223,8 @@ func (s *Subject) CheckExplain(q *kv.AccessQuery) error {
 	return s.CheckReadUser(q.User)
 }
 
-// CheckReadRole returns nil if the caller may read a role. Every caller may read the roles that it has. To read any other role, the
-// caller needs [kv.ManageAuth].
+// CheckReadRole returns nil if the caller may read a role. Every caller may read the roles that it
+// has. To read any other role, the caller needs [kv.ManageAuth].
 func (s *Subject) CheckReadRole(name string) error {
 	err := s.CheckRight(kv.ManageAuth)
 	if s.hasValidCredentials() && slices.Contains(s.user.roles, name) {

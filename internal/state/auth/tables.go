@@ -120,8 +120,9 @@ func (t *Tables) Users() []string {
 	return names
 }
 
-// Role returns a role, or [kv.ErrRoleNotFound]. The role root may access all keys, whatever was granted to it. For this role, the result
-// therefore always lists a single permission, which covers all keys.
+// Role returns a role, or [kv.ErrRoleNotFound]. The role root may access all keys, whatever was
+// granted to it. For this role, the result therefore always lists a single permission, which covers
+// all keys.
 func (t *Tables) Role(name string) (kv.AuthRole, error) {
 	r := t.findRole(name)
 	if r == nil {

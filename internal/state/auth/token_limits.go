@@ -9,7 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Limits returns the limits of the caller's access token. A caller without an access token has no limits.
+// Limits returns the limits of the caller's access token. A caller without an access token has no
+// limits.
 func (s *Subject) Limits() kv.TokenLimits {
 	if s.accessToken == nil {
 		return kv.TokenLimits{}
@@ -17,8 +18,9 @@ func (s *Subject) Limits() kv.TokenLimits {
 	return s.accessToken.limits
 }
 
-// TokenLimits returns the limits of the access token whose short ID ([kv.TokenID.Mark]) is mark, and whether this token exists. While
-// authentication is disabled, no limits apply, so the returned limits are zero.
+// TokenLimits returns the limits of the access token whose short ID ([kv.TokenID.Mark]) is mark,
+// and whether this token exists. While authentication is disabled, no limits apply, so the returned
+// limits are zero.
 func (t *Tables) TokenLimits(mark uint64) (_ kv.TokenLimits, exists bool) {
 	a := t.accessTokenByMark(mark)
 	if a == nil || !t.enabled {
@@ -27,7 +29,8 @@ func (t *Tables) TokenLimits(mark uint64) (_ kv.TokenLimits, exists bool) {
 	return a.limits, true
 }
 
-// LimitedTokens yields the name ([kv.TokenUser]) and the limits of each access token that has limits.
+// LimitedTokens yields the name ([kv.TokenUser]) and the limits of each access token that has
+// limits.
 func (t *Tables) LimitedTokens() iter.Seq2[string, kv.TokenLimits] {
 	return func(yield func(string, kv.TokenLimits) bool) {
 		for _, a := range t.accessTokens.list {
@@ -40,8 +43,8 @@ func (t *Tables) LimitedTokens() iter.Seq2[string, kv.TokenLimits] {
 
 var errSuspendsItself = kv.Errorf(kv.FailedPrecondition, "an access token cannot suspend itself; use another token")
 
-// LimitAccessToken returns new tables in which the access token id has the given limits. The argument by is the caller
-// that requests the change.
+// LimitAccessToken returns new tables in which the access token id has the given limits. The
+// argument by is the caller that requests the change.
 func (t *Tables) LimitAccessToken(by *Subject, id kv.TokenID, limits kv.TokenLimits) (*Tables, error) {
 	old := t.findAccessToken(id)
 	if old == nil {
@@ -61,7 +64,8 @@ func (t *Tables) LimitAccessToken(by *Subject, id kv.TokenID, limits kv.TokenLim
 	return t.replaceAccessToken(old, &changed), nil
 }
 
-// AppendTokenLimits appends the encoded limits of the access tokens to dst. It skips tokens without limits. The format is:
+// AppendTokenLimits appends the encoded limits of the access tokens to dst. It skips tokens without
+// limits. The format is:
 //
 //	limits = (index-of-token rate watches leases suspended)…
 func (t *Tables) AppendTokenLimits(dst []byte) []byte {
@@ -77,7 +81,8 @@ func (t *Tables) AppendTokenLimits(dst []byte) []byte {
 	return dst
 }
 
-// DecodeTokenLimits reads the result of [Tables.AppendTokenLimits] into t. It modifies t, so call it only directly after [Decode].
+// DecodeTokenLimits reads the result of [Tables.AppendTokenLimits] into t. It modifies t, so call
+// it only directly after [Decode].
 func (t *Tables) DecodeTokenLimits(data []byte) error {
 	r, list := reader{data: data}, t.accessTokens.list
 	limit := func() int64 { return int64(r.atMost(kv.MaxTokenLimit)) }

@@ -13,7 +13,8 @@ type creator struct {
 	leases int64
 }
 
-// SetCreator records name as the creator of the lease id. It returns true if the lease exists and had no creator before.
+// SetCreator records name as the creator of the lease id. It returns true if the lease exists and
+// had no creator before.
 func (t *Table) SetCreator(id kv.LeaseID, name string) bool {
 	r, ok := t.leases.Get(id)
 	if !ok || r.creator != "" {
@@ -24,8 +25,8 @@ func (t *Table) SetCreator(id kv.LeaseID, name string) bool {
 	return true
 }
 
-// countLeases adds n to the lease count of the named creator. It returns an interned copy of name, so that all leases of this creator
-// share one string.
+// countLeases adds n to the lease count of the named creator. It returns an interned copy of name,
+// so that all leases of this creator share one string.
 func (t *Table) countLeases(name string, n int64) string {
 	if name == "" {
 		return ""
@@ -47,7 +48,8 @@ func (t *Table) CreatedBy(name string) int64 {
 	return c.leases
 }
 
-// Creators yields the name of each caller that has created an existing lease, with the number of its leases. The names are sorted.
+// Creators yields the name of each caller that has created an existing lease, with the number of
+// its leases. The names are sorted.
 func (t *Table) Creators() iter.Seq2[string, int64] {
 	return func(yield func(string, int64) bool) {
 		t.creators.Scan(func(name string, c creator) bool { return yield(name, c.leases) })

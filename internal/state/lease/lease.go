@@ -1,7 +1,9 @@
-// Package lease tracks when keys expire. It stores leases with their attached keys, and keys that have their own TTL.
+// Package lease tracks when keys expire. It stores leases with their attached keys, and keys that
+// have their own TTL.
 //
-// The package reads no clock; the caller passes in the cluster time. Nothing expires by itself: a lease exists until [Table.Revoke] is
-// called, even long after its deadline. [Table.Expired] returns the leases that can be revoked.
+// The package reads no clock; the caller passes in the cluster time. Nothing expires by itself: a
+// lease exists until [Table.Revoke] is called, even long after its deadline. [Table.Expired]
+// returns the leases that can be revoked.
 package lease
 
 import (
@@ -25,7 +27,8 @@ type Lease struct {
 	Deadline kv.Time
 	// Generation counts the renewals.
 	Generation uint64
-	// Creator is the name of the caller that has created the lease. It is empty until [Table.SetCreator] is called.
+	// Creator is the name of the caller that has created the lease. It is empty until
+	// [Table.SetCreator] is called.
 	Creator string
 }
 
@@ -39,8 +42,8 @@ func (l Lease) Remaining(now kv.Time) time.Duration { return max(0, l.Deadline.S
 type record struct {
 	ttl      int64
 	deadline kv.Time
-	// indexedDeadline is the deadline under which the sorted index lists this lease. To stay cheap, renewals do not update the index;
-	// [Table.Expired] does that later.
+	// indexedDeadline is the deadline under which the sorted index lists this lease. To stay cheap,
+	// renewals do not update the index; [Table.Expired] does that later.
 	indexedDeadline kv.Time
 	generation      uint64
 	creator         string
@@ -51,13 +54,15 @@ type record struct {
 // goroutines may read the result of [Table.Copy].
 type Table struct {
 	leases *btree.Map[kv.LeaseID, record]
-	// deadlines sorts the leases by deadline. Each element consists of a lease's indexedDeadline and its ID, both big endian.
+	// deadlines sorts the leases by deadline. Each element consists of a lease's indexedDeadline
+	// and its ID, both big endian.
 	deadlines *set
 	// attached has one element per key with a lease: the lease ID (big endian), then the key.
 	attached *set
 	// ttls has one element per key with a TTL: the expiry time (big endian), then the key.
 	ttls *set
-	// creators counts the existing leases per caller that created them. The map key is the caller's name.
+	// creators counts the existing leases per caller that created them. The map key is the caller's
+	// name.
 	creators *btree.Map[string, creator]
 	// scratch is the memory for the strings that deadlineEntry and keyEntry return.
 	scratch []byte
@@ -120,8 +125,8 @@ func (t *Table) insert(l Lease) {
 	t.deadlines.insert(t.deadlineEntry(l.Deadline, l.ID))
 }
 
-// Renew sets the lease's deadline to now + TTL, and increments its renewal counter, [Lease.Generation]. It returns
-// [kv.ErrLeaseNotFound] if the lease does not exist.
+// Renew sets the lease's deadline to now + TTL, and increments its renewal counter,
+// [Lease.Generation]. It returns [kv.ErrLeaseNotFound] if the lease does not exist.
 func (t *Table) Renew(id kv.LeaseID, now kv.Time) (Lease, error) {
 	r, ok := t.leases.Get(id)
 	if !ok {
@@ -188,7 +193,8 @@ func (t *Table) SetTTL(key []byte, old, expires kv.Time) {
 	}
 }
 
-// Expired appends the expired leases to the slice, up to a total length of max. It also reports whether there may be more.
+// Expired appends the expired leases to the slice, up to a total length of max. It also reports
+// whether there may be more.
 //
 // It modifies the table's index of deadlines, which can change the result of NextDeadline.
 func (t *Table) Expired(leases []Lease, now kv.Time, max int) (_ []Lease, more bool) {
@@ -223,8 +229,9 @@ func (t *Table) Expired(leases []Lease, now kv.Time, max int) (_ []Lease, more b
 	return leases, more
 }
 
-// ExpiredKeys yields the keys that have expired by the given time, with their expiry times, earliest first. The keys are not copies. Do
-// not modify them, and do not change the table during the iteration.
+// ExpiredKeys yields the keys that have expired by the given time, with their expiry times,
+// earliest first. The keys are not copies. Do not modify them, and do not change the table during
+// the iteration.
 func (t *Table) ExpiredKeys(now kv.Time) iter.Seq2[kv.Time, []byte] {
 	return func(yield func(kv.Time, []byte) bool) {
 		for e := range t.ttls.from("") {
@@ -258,8 +265,9 @@ func (t *Table) deadlineEntry(deadline kv.Time, id kv.LeaseID) string {
 	return unsafe.String(&t.scratch[0], len(t.scratch))
 }
 
-// keyEntry returns idOrTime in big endian, followed by key. Pass a lease ID for an element of Table.attached, or an expiry time for one
-// of Table.ttls. The result is valid until the next call of deadlineEntry or keyEntry.
+// keyEntry returns idOrTime in big endian, followed by key. Pass a lease ID for an element of
+// Table.attached, or an expiry time for one of Table.ttls. The result is valid until the next call
+// of deadlineEntry or keyEntry.
 func (t *Table) keyEntry(idOrTime uint64, key []byte) string {
 	t.scratch = append(binary.BigEndian.AppendUint64(t.scratch[:0], idOrTime), key...)
 	return unsafe.String(&t.scratch[0], len(t.scratch))

@@ -8,8 +8,8 @@ import (
 	"github.com/tidwall/btree"
 )
 
-// pageBytes is the size above which a page of a [set] is split in two. A page of this size holds about 50 entries, which are searched
-// linearly.
+// pageBytes is the size above which a page of a [set] is split in two. A page of this size holds
+// about 50 entries, which are searched linearly.
 const pageBytes = 2 << 10
 
 // set is an ordered set of byte strings. It is a tree of pages, and each page packs many strings
@@ -17,16 +17,17 @@ const pageBytes = 2 << 10
 // separate heap object. Copying a set takes O(1) time, because a page is copied only when it is
 // modified later.
 type set struct {
-	// pages holds the strings of the set, divided into sorted pages. The B-tree key of a page is less than or equal to all strings in
-	// that page. The first page has the key "".
+	// pages holds the strings of the set, divided into sorted pages. The B-tree key of a page is
+	// less than or equal to all strings in that page. The first page has the key "".
 	pages *btree.Map[string, *page]
-	// epoch is the number of times that the set was copied. It implements copy-on-write: a page from an earlier epoch may be shared
-	// with a copy, and must not be modified.
+	// epoch is the number of times that the set was copied. It implements copy-on-write: a page
+	// from an earlier epoch may be shared with a copy, and must not be modified.
 	epoch uint64
 	count int
 }
 
-// page stores a part of the strings in a [set], in sorted order. Each string is preceded by its length as a varint.
+// page stores a part of the strings in a [set], in sorted order. Each string is preceded by its
+// length as a varint.
 type page struct {
 	epoch uint64
 	data  []byte

@@ -15,8 +15,8 @@ import (
 // errMalformed is wrapped by every error of [Read].
 var errMalformed = errors.New("malformed lease table")
 
-// maxEntryBytes is the maximum size of an entry in a snapshot of the lease table. An entry has 8 bytes for a key's lease ID or expiry
-// time, followed by the key.
+// maxEntryBytes is the maximum size of an entry in a snapshot of the lease table. An entry has 8
+// bytes for a key's lease ID or expiry time, followed by the key.
 const maxEntryBytes = 8 + 64<<10
 
 // Write writes the table in the format that [Read] reads:
@@ -143,7 +143,8 @@ func readSet(r *bufio.Reader) (*set, error) {
 	return s, nil
 }
 
-// appendLast adds an entry that is greater than all others. It leaves a quarter of each page free for later inserts.
+// appendLast adds an entry that is greater than all others. It leaves a quarter of each page free
+// for later inserts.
 func (s *set) appendLast(e []byte) {
 	s.count++
 	_, p, ok := s.pages.Max()

@@ -77,14 +77,15 @@ func (m *Machine) Subject(c *kv.Caller) auth.Subject {
 	return m.access.published.Load().subject(commandCallerOf(c), kv.Time(m.clusterTime.Load()))
 }
 
-// callerName returns the name of the user or token that has sent the command being applied; see [auth.CallerName].
+// callerName returns the name of the user or token that has sent the command being applied; see
+// [auth.CallerName].
 func (m *Machine) callerName() string {
 	_, isAccessToken := m.AuthTables().TokenLimits(m.access.callerMark)
 	return auth.CallerName(string(m.recorder.user), !isAccessToken && !m.access.caller.IsExternal())
 }
 
-// authorizeCommand checks that the sender of the current command may run this kind of command. It saves the sender's permissions in
-// m.access.
+// authorizeCommand checks that the sender of the current command may run this kind of command. It
+// saves the sender's permissions in m.access.
 func (m *Machine) authorizeCommand(d *decoder, k kind, flags byte) error {
 	caller := &m.access.caller
 	c := d.caller(flags)
@@ -98,13 +99,14 @@ func (m *Machine) authorizeCommand(d *decoder, k kind, flags byte) error {
 	if !caller.Restricted() {
 		return nil
 	}
-	// Reject a suspended token before the command runs. The result of a command is cached for retries, and a cached rejection would
-	// outlast the suspension.
+	// Reject a suspended token before the command runs. The result of a command is cached for
+	// retries, and a cached rejection would outlast the suspension.
 	if caller.Limits().Suspended {
 		return kv.ErrTokenSuspended
 	}
 	switch k {
-	// Let puts and transactions pass for now. Their permissions are checked after their keys have been decoded.
+	// Let puts and transactions pass for now. Their permissions are checked after their keys have
+	// been decoded.
 	case kindPut, kindTxn, kindUploadTxn:
 		return nil
 	case kindUploadPiece, kindGrant, kindKeepAlive, kindRevoke:
@@ -196,8 +198,8 @@ func (m *Machine) ViewAs(c *kv.Caller) View {
 	if c == nil {
 		return m.View()
 	}
-	// The view must combine keys and permissions from the same state. Therefore, try again if the permissions change while
-	// the view is being opened.
+	// The view must combine keys and permissions from the same state. Therefore, try again if the
+	// permissions change while the view is being opened.
 	for {
 		before := m.AuthTables()
 		v := m.View()
@@ -220,8 +222,8 @@ func (v View) AuthorizeWatch(w *kv.WatchRequest) error {
 	return v.caller.CheckWatch(kv.ReadAccess, w.Key, w.End)
 }
 
-// AuthorizeTxn returns nil if the caller may run t. If t attaches a key to a lease, the caller also needs permissions for the lease's
-// other keys. Only [Machine.Apply] checks those permissions.
+// AuthorizeTxn returns nil if the caller may run t. If t attaches a key to a lease, the caller also
+// needs permissions for the lease's other keys. Only [Machine.Apply] checks those permissions.
 func (v View) AuthorizeTxn(t *kv.Txn) error {
 	if v.m.managesSchema(&v.caller, t) {
 		return nil
@@ -235,7 +237,8 @@ func (v View) AuthorizeTxn(t *kv.Txn) error {
 	})
 }
 
-// authorizeLeases returns nil if the caller may read all keys that are attached to the given leases.
+// authorizeLeases returns nil if the caller may read all keys that are attached to the given
+// leases.
 func (v View) authorizeLeases(leases *lease.Table, ids ...kv.LeaseID) error {
 	if v.caller.IsRoot() {
 		return nil

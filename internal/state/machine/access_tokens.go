@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// These constants are the operations of an access token command. In the formats below, each list starts with its length, and only
-// accessTokenCreate has the part in brackets.
+// These constants are the operations of an access token command. In the formats below, each list
+// starts with its length, and only accessTokenCreate has the part in brackets.
 //
 //	kindAccessToken  = operation (1 byte), ID (32 bytes), [name, TTL, list of roles, list of permissions]
 //	kindMachineToken = ID (32 bytes), name, TTL, list of roles, list of permissions, machine name
@@ -30,8 +30,8 @@ func EncodeCreateAccessToken(dst []byte, t *kv.NewAccessToken) []byte {
 	return appendNewAccessToken(appendAccessToken(dst, accessTokenCreate, t.ID), t)
 }
 
-// EncodeMachineToken encodes a command that creates an access token with the role root for the host t.Machine; see
-// [auth.Tables.CreateMachineToken].
+// EncodeMachineToken encodes a command that creates an access token with the role root for the host
+// t.Machine; see [auth.Tables.CreateMachineToken].
 func EncodeMachineToken(dst []byte, t *kv.NewAccessToken) []byte {
 	return appendBytes(appendNewAccessToken(append(append(dst, byte(kindMachineToken), 0), t.ID[:]...), t), t.Machine)
 }
@@ -67,8 +67,8 @@ func EncodeEnsureRootToken(dst []byte, id kv.TokenID) []byte {
 	return appendAccessToken(dst, accessTokenEnsureRoot, id)
 }
 
-// tokenOfCommand starts building the access token that the current command describes. It decodes the token's ID, and fills in the
-// details of its creation.
+// tokenOfCommand starts building the access token that the current command describes. It decodes
+// the token's ID, and fills in the details of its creation.
 func (m *Machine) tokenOfCommand(d *decoder) kv.AccessToken {
 	n := kv.AccessToken{Created: m.applied.time}
 	copy(n.ID[:], d.take(uint64(len(n.ID))))
@@ -172,7 +172,8 @@ func (m *Machine) changeAccessTokens(old *auth.Tables, op byte, n *kv.AccessToke
 	return old.EnsureRootToken(n.ID, n.Created)
 }
 
-// affectsRootToken reports whether the operation op creates or revokes an access token with the role root.
+// affectsRootToken reports whether the operation op creates or revokes an access token with the
+// role root.
 func affectsRootToken(tables *auth.Tables, op byte, n *kv.AccessToken) bool {
 	switch op {
 	case accessTokenCreate:
@@ -183,8 +184,9 @@ func affectsRootToken(tables *auth.Tables, op byte, n *kv.AccessToken) bool {
 	return op == accessTokenBootstrap || op == accessTokenEnsureRoot
 }
 
-// expireAccessTokens removes all expired access tokens, and a limited number of expired JWT logins. It runs before each log entry is
-// applied. A lookup of an access token therefore needs no expiry check.
+// expireAccessTokens removes all expired access tokens, and a limited number of expired JWT logins.
+// It runs before each log entry is applied. A lookup of an access token therefore needs no expiry
+// check.
 func (m *Machine) expireAccessTokens() {
 	const maxLogins = 1024
 	m.access.tokens.External.Expire(m.applied.time, maxLogins)

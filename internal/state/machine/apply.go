@@ -119,7 +119,8 @@ func (m *Machine) runOther(d *decoder, k kind, flags byte) any {
 	return nil
 }
 
-// panicCommandError stops the member because of a command that it cannot decode; see [CommandError].
+// panicCommandError stops the member because of a command that it cannot decode; see
+// [CommandError].
 func (m *Machine) panicCommandError(command []byte, err error) {
 	e := &CommandError{Index: m.applied.index, Reason: errUnknown.Error()}
 	if len(command) > 0 {
@@ -131,7 +132,8 @@ func (m *Machine) panicCommandError(command []byte, err error) {
 	panic(e)
 }
 
-// putResult is the result of a single put. The slice TxnResult.Ops points into the field ops, so it needs no allocation of its own.
+// putResult is the result of a single put. The slice TxnResult.Ops points into the field ops, so it
+// needs no allocation of its own.
 type putResult struct {
 	kv.TxnResult
 	ops [1]kv.OpResult
@@ -141,12 +143,13 @@ type putResult struct {
 // caller retains one result, the whole array of 2 KiB remains in memory.
 const resultsPerAllocation = 16
 
-// newPutResult returns a new result for a put. To save allocations, several results share one array.
+// newPutResult returns a new result for a put. To save allocations, several results share one
+// array.
 func (m *Machine) newPutResult(prev []kv.KeyValue) *putResult {
 	var r *putResult
 	if prev != nil {
-		// Allocate a result that holds a previous value separately. Other results share an array, which would keep this possibly large
-		// value in memory as long as any of them is in use.
+		// Allocate a result that holds a previous value separately. Other results share an array,
+		// which would keep this possibly large value in memory as long as any of them is in use.
 		r = &putResult{}
 	} else {
 		if len(m.freeResults) == 0 {

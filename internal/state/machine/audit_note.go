@@ -1,6 +1,7 @@
 package machine
 
-// EncodeAuditNote encodes a command whose only effect is a record in the audit log. Use it for an action that changes no other state.
+// EncodeAuditNote encodes a command whose only effect is a record in the audit log. Use it for an
+// action that changes no other state.
 func EncodeAuditNote(dst []byte, action, target, details string) []byte {
 	return appendBytes(appendBytes(appendBytes(append(dst, byte(kindAuditNote), 0), action), target), details)
 }

@@ -9,9 +9,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// flagAuthor is set if a command has an author trailer, which needs feature level 2. This trailer describes who made the change. It
-// follows the caller trailer, and ends with the length of its other fields (2 bytes, little endian). Each bit in the first byte means
-// that one of the other fields exists.
+// flagAuthor is set if a command has an author trailer, which needs feature level 2. This trailer
+// describes who made the change. It follows the caller trailer, and ends with the length of its
+// other fields (2 bytes, little endian). Each bit in the first byte means that one of the other
+// fields exists.
 //
 //	trailer = bits (1 byte) [interface] [address] [name] [message] [reverts] [restores] [continues] length
 //
@@ -28,12 +29,12 @@ const (
 	authorContinues
 )
 
-// embeddedAuthor identifies the application that embeds the member. The change history attributes a command to it if the command names
-// no sender.
+// embeddedAuthor identifies the application that embeds the member. The change history attributes a
+// command to it if the command names no sender.
 var embeddedAuthor = appendAuthor(nil, &kv.Author{Interface: kv.InterfaceEmbedded})
 
-// AppendAuthor adds details about the sender to an encoded command, if the change history needs them. Call it after [AppendCaller].
-// Fields that are too long are truncated.
+// AppendAuthor adds details about the sender to an encoded command, if the change history needs
+// them. Call it after [AppendCaller]. Fields that are too long are truncated.
 func (m *Machine) AppendAuthor(cmd []byte, a *kv.Author) []byte {
 	if a == nil {
 		return cmd
@@ -50,7 +51,8 @@ func (m *Machine) AppendAuthor(cmd []byte, a *kv.Author) []byte {
 	return appendAuthorTrailer(cmd, a)
 }
 
-// AppendMembersAuthor is like [AppendMembersCaller], but also appends the details about the sender that the change history shows.
+// AppendMembersAuthor is like [AppendMembersCaller], but also appends the details about the sender
+// that the change history shows.
 func (m *Machine) AppendMembersAuthor(context []byte, c *kv.Caller, a *kv.Author) []byte {
 	flagAt := len(context)
 	context = AppendMembersCaller(context, c)
@@ -123,8 +125,8 @@ func shorten(s string, limit int) string {
 	return s[:end]
 }
 
-// author removes the encoded [kv.Author], which says who sent the command, from the end of d.data and returns it. The last 2 bytes of
-// d.data hold its length.
+// author removes the encoded [kv.Author], which says who sent the command, from the end of d.data
+// and returns it. The last 2 bytes of d.data hold its length.
 func (d *decoder) author() []byte {
 	if d.err != nil {
 		return nil

@@ -10,8 +10,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The backup schedule needs feature level 3. A command with an empty destination removes the schedule. From feature level 4 on, the
-// other fields of the removed schedule stay stored for the next schedule.
+// The backup schedule needs feature level 3. A command with an empty destination removes the
+// schedule. From feature level 4 on, the other fields of the removed schedule stay stored for the
+// next schedule.
 //
 //	command  = schedule                  version is that of the schedule which the command replaces
 //	section  = paused (1 byte) string    in a snapshot; the string contains a schedule
@@ -22,11 +23,12 @@ const maxScheduleBytes = (kv.MaxBackupRecipients + 3) * (kv.MaxBackupText + bina
 
 var errScheduleChanged = kv.Errorf(kv.FailedPrecondition, "another request has changed the backup schedule meanwhile; nothing was done")
 
-// BackupSchedule returns the backup schedule that the cluster stores. The caller must not modify its list of encryption recipients.
+// BackupSchedule returns the backup schedule that the cluster stores. The caller must not modify
+// its list of encryption recipients.
 func (m *Machine) BackupSchedule() kv.StoredBackupSchedule { return m.config.Load().backups }
 
-// PauseBackups pauses the backup schedule, if there is one. This keeps a restored cluster from writing to the same destination as the
-// original cluster, which may still be running.
+// PauseBackups pauses the backup schedule, if there is one. This keeps a restored cluster from
+// writing to the same destination as the original cluster, which may still be running.
 //
 // Call it after a restore, or any other state change that bypasses the Raft log.
 func (m *Machine) PauseBackups() {
@@ -36,24 +38,26 @@ func (m *Machine) PauseBackups() {
 	}
 }
 
-// ExtendBackupRetention raises the retention settings of a restored backup schedule to at least those of a later schedule. Pass the
-// newest known schedule, so that the restore does not shorten how long backups are kept.
+// ExtendBackupRetention raises the retention settings of a restored backup schedule to at least
+// those of a later schedule. Pass the newest known schedule, so that the restore does not shorten
+// how long backups are kept.
 func (m *Machine) ExtendBackupRetention(later *kv.BackupSchedule) {
 	if c := *m.config.Load(); c.backups.Interval != 0 {
-		// Copy only the retention settings from the newer backup schedule. Do not copy its encryption keys, because an attacker may
-		// have set them.
+		// Copy only the retention settings from the newer backup schedule. Do not copy its
+		// encryption keys, because an attacker may have set them.
 		c.backups.KeepAtLeast(later)
 		m.setBackupSchedule(&c)
 	}
 }
 
-// EncryptedMarker is a suffix for the Marker field of a backup schedule. It means that the cluster was restored from an encrypted
-// backup, but the schedule has no public keys to encrypt new backups.
+// EncryptedMarker is a suffix for the Marker field of a backup schedule. It means that the cluster
+// was restored from an encrypted backup, but the schedule has no public keys to encrypt new
+// backups.
 const EncryptedMarker = ".encrypted"
 
-// NoteEncryptedSource records that the state was restored from an encrypted backup. It removes the public encryption keys from the
-// backup schedule, because they may be outdated. The operator must then choose new ones; see [EncryptedMarker]. It does nothing below
-// feature level 4.
+// NoteEncryptedSource records that the state was restored from an encrypted backup. It removes the
+// public encryption keys from the backup schedule, because they may be outdated. The operator must
+// then choose new ones; see [EncryptedMarker]. It does nothing below feature level 4.
 func (m *Machine) NoteEncryptedSource() {
 	if c := *m.config.Load(); c.settings.Level >= Level4 {
 		c.backups.Recipients = nil
@@ -67,8 +71,9 @@ func (m *Machine) setBackupSchedule(c *config) {
 	m.applied.hash.bytes(appendSchedule([]byte{boolByte(c.backups.Paused)}, &c.backups))
 }
 
-// EncodeBackupSchedule encodes a command that replaces the backup schedule by s. The command takes effect only if the version of the
-// stored schedule still equals the version in s. The new schedule is not paused.
+// EncodeBackupSchedule encodes a command that replaces the backup schedule by s. The command takes
+// effect only if the version of the stored schedule still equals the version in s. The new schedule
+// is not paused.
 func EncodeBackupSchedule(dst []byte, s *kv.StoredBackupSchedule) []byte {
 	return appendSchedule(append(dst, byte(kindBackupSchedule), 0), s)
 }

@@ -14,8 +14,8 @@ import (
 //	trailer = auth-revision name length                            flagCaller
 //	trailer = mark (8 bytes, little endian) name length            flagToken
 //
-// The trailer of a caller with a token identifies the token only by its short ID ([kv.TokenID.Mark]). Whether the token is valid is
-// decided when the command is applied.
+// The trailer of a caller with a token identifies the token only by its short ID
+// ([kv.TokenID.Mark]). Whether the token is valid is decided when the command is applied.
 //
 // A command without a caller flag comes from the cluster itself or from the embedding
 // program, and is always allowed.
@@ -67,7 +67,8 @@ func appendCaller(dst []byte, c *kv.Caller) (flag byte, _ []byte) {
 	return flag, binary.LittleEndian.AppendUint16(dst, uint16(len(dst)-start))
 }
 
-// commandCaller is a [kv.Caller] that was decoded from a command. To avoid a copy, its name points into the command's bytes.
+// commandCaller is a [kv.Caller] that was decoded from a command. To avoid a copy, its name points
+// into the command's bytes.
 type commandCaller struct {
 	name            []byte
 	revision, token uint64
@@ -77,8 +78,8 @@ func commandCallerOf(c *kv.Caller) commandCaller {
 	return commandCaller{name: []byte(c.User), revision: c.AuthRevision, token: c.Token}
 }
 
-// caller decodes the identity of the client that sent the command. The identity is stored at the end of d.data, and is removed from
-// there.
+// caller decodes the identity of the client that sent the command. The identity is stored at the
+// end of d.data, and is removed from there.
 func (d *decoder) caller(flags byte) (c commandCaller) {
 	if bits.OnesCount8(flags&callerFlags) > 1 {
 		d.fail(errUnknown)

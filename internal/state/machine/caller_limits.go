@@ -14,8 +14,8 @@ var errTokenLimit = kv.Errorf(kv.InvalidArgument, "invalid limit of an access to
 
 // EncodeTokenChange encodes a command that changes the limits of an access token.
 //
-// The 32-byte token ID is followed by the fields Rate, Watches, Leases and Suspended. An unchanged field is a 0 byte. A changed field
-// is a 1 byte and the new value.
+// The 32-byte token ID is followed by the fields Rate, Watches, Leases and Suspended. An unchanged
+// field is a 0 byte. A changed field is a 1 byte and the new value.
 func EncodeTokenChange(dst []byte, id kv.TokenID, c kv.TokenChange) []byte {
 	dst = append(append(dst, byte(kindTokenLimits), 0), id[:]...)
 	for _, n := range [...]*int64{c.Rate, c.Watches, c.Leases} {
@@ -30,7 +30,8 @@ func EncodeTokenChange(dst []byte, id kv.TokenID, c kv.TokenChange) []byte {
 	return append(dst, 1, boolByte(*c.Suspended))
 }
 
-// tokenChange decodes a change of the limits of an access token, and returns l with this change applied.
+// tokenChange decodes a change of the limits of an access token, and returns l with this change
+// applied.
 func (d *decoder) tokenChange(l kv.TokenLimits) kv.TokenLimits {
 	for _, n := range [...]*int64{&l.Rate, &l.Watches, &l.Leases} {
 		if d.byte() == 1 {
@@ -81,7 +82,8 @@ func (m *Machine) auditTokenLimits(token string, old, now kv.TokenLimits) {
 // checkLeaseLimit returns an error if the caller has reached its maximum number of leases.
 func (m *Machine) checkLeaseLimit(id kv.LeaseID) error {
 	limit := m.access.caller.Limits().Leases
-	// Do not apply the lease limit if this lease already exists, because a retried request must get [kv.ErrLeaseExists].
+	// Do not apply the lease limit if this lease already exists, because a retried request must get
+	// [kv.ErrLeaseExists].
 	if limit == 0 || m.leaseExists(id) {
 		return nil
 	}
@@ -115,14 +117,16 @@ func (m *Machine) authorizeRevoke(id kv.LeaseID) error {
 	return nil
 }
 
-// LeaseCreators yields the callers that have leases, with the number of their leases. Any goroutine may call it.
+// LeaseCreators yields the callers that have leases, with the number of their leases. Any goroutine
+// may call it.
 func (m *Machine) LeaseCreators() iter.Seq2[string, int64] {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.shared.leases.Copy().Creators()
 }
 
-// writeCallers writes a snapshot section. Each list in it is sorted, and starts with its length. The section contains:
+// writeCallers writes a snapshot section. Each list in it is sorted, and starts with its length.
+// The section contains:
 //   - the setting ProtectLeases (1 byte)
 //   - the limits of the access tokens, as a byte string encoded by package auth
 //   - a list of lease creators, each with a list of lease IDs

@@ -27,8 +27,8 @@ import (
 //	compact  = revision
 //	expire   = term, n × (zigzag id, generation), n × (key, mod revision)
 //
-// Each other command is described in the file that applies it; see [Machine.runOther]. The trailers are described in
-// caller.go, author.go and trace.go.
+// Each other command is described in the file that applies it; see [Machine.runOther]. The trailers
+// are described in caller.go, author.go and trace.go.
 //
 // The meaning of a kind never changes; a new format needs a new kind. A member
 // rejects commands with unknown kinds or flags.
@@ -74,7 +74,8 @@ const (
 	kindExternalLogout
 )
 
-// flagRequestID marks a transaction with a request ID. Other flags are in caller.go, author.go, trace.go and verdict.go.
+// flagRequestID marks a transaction with a request ID. Other flags are in caller.go, author.go,
+// trace.go and verdict.go.
 const flagRequestID = 1 << 1
 
 // flags returns the flags that a command of this kind can have.

@@ -25,11 +25,11 @@ type decoder struct {
 	// rejected is the error for a well-formed command that exceeds a limit. Such a command does not
 	// stop the member, because all members reject it with the same error.
 	rejected error
-	// upload contains the transaction's large values, which were replicated in pieces before the transaction itself. It is nil if any
-	// piece is missing.
+	// upload contains the transaction's large values, which were replicated in pieces before the
+	// transaction itself. It is nil if any piece is missing.
 	upload []byte
-	// uploadIncomplete is true if the command refers to a large value that was uploaded separately, and [decoder.upload] lacks some or
-	// all of its bytes.
+	// uploadIncomplete is true if the command refers to a large value that was uploaded separately,
+	// and [decoder.upload] lacks some or all of its bytes.
 	uploadIncomplete bool
 }
 
@@ -41,7 +41,8 @@ func (d *decoder) fail(err error) {
 	}
 }
 
-// reject stops decoding a well-formed command that exceeds a limit. The command fails with err, but the member keeps running.
+// reject stops decoding a well-formed command that exceeds a limit. The command fails with err, but
+// the member keeps running.
 func (d *decoder) reject(err error) {
 	if d.err == nil && d.rejected == nil {
 		d.rejected = err
@@ -49,8 +50,8 @@ func (d *decoder) reject(err error) {
 	}
 }
 
-// end returns the first error that occurred during decoding, or nil. Call it after decoding the whole command, because leftover bytes
-// are an error too.
+// end returns the first error that occurred during decoding, or nil. Call it after decoding the
+// whole command, because leftover bytes are an error too.
 func (d *decoder) end() error {
 	if len(d.data) > 0 {
 		d.fail(errTrailing)
@@ -84,7 +85,8 @@ func (d *decoder) uint() uint64 {
 	return n
 }
 
-// atMost decodes a number. If the number is greater than limit, the command is rejected with the error err.
+// atMost decodes a number. If the number is greater than limit, the command is rejected with the
+// error err.
 func (d *decoder) atMost(limit uint64, err error) int64 {
 	n := d.uint()
 	if n > limit {

@@ -18,8 +18,9 @@ import (
 func EncodeTxn(dst []byte, t *kv.Txn) []byte {
 	unconditional := len(t.Compare) == 0 && len(t.Failure) == 0
 	singlePut := unconditional && len(t.Success) == 1 && t.Success[0].Kind == kv.OpPut
-	// Use a shorter encoding for a single put, unless it stores a schema. The permission check that lets administrators write schemas
-	// ([Machine.managesSchema]) runs only for commands that are encoded as transactions.
+	// Use a shorter encoding for a single put, unless it stores a schema. The permission check that
+	// lets administrators write schemas ([Machine.managesSchema]) runs only for commands that are
+	// encoded as transactions.
 	if singlePut && t.ID.IsZero() && !schemakey.Is(t.Success[0].Key) {
 		return appendPut(append(dst, byte(kindPut), 0), &t.Success[0], nil)
 	}
@@ -55,8 +56,8 @@ func EncodeCompact(dst []byte, rev kv.Revision) []byte {
 	return binary.AppendUvarint(append(dst, byte(kindCompact), 0), uint64(rev))
 }
 
-// ExpiredLease identifies an expired lease. Generation increases with each renewal, so it shows whether the lease was renewed after the
-// leader found it expired.
+// ExpiredLease identifies an expired lease. Generation increases with each renewal, so it shows
+// whether the lease was renewed after the leader found it expired.
 type ExpiredLease struct {
 	ID         kv.LeaseID
 	Generation uint64
@@ -94,8 +95,9 @@ func appendRequestID(dst []byte, flagsAt int, id kv.RequestID) []byte {
 	return binary.AppendUvarint(append(dst, id.Client[:]...), id.Seq)
 }
 
-// appendBranches encodes the comparisons of t and the operations of its success and failure branches. If u is not nil, it encodes only
-// a reference to each large value; the values themselves are uploaded in separate log entries.
+// appendBranches encodes the comparisons of t and the operations of its success and failure
+// branches. If u is not nil, it encodes only a reference to each large value; the values themselves
+// are uploaded in separate log entries.
 func appendBranches(dst []byte, t *kv.Txn, u *uploadedValues) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(t.Compare)))
 	for i := range t.Compare {

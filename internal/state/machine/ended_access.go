@@ -9,8 +9,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// From feature level 4, the state contains the wall-clock deadlines of access tokens, and the retired cluster secrets and certificate
-// authorities. Without these records, an expired token or a replaced key could be valid again after downtime or a restore.
+// From feature level 4, the state contains the wall-clock deadlines of access tokens, and the
+// retired cluster secrets and certificate authorities. Without these records, an expired token or a
+// replaced key could be valid again after downtime or a restore.
 //
 //	command = n fingerprint (32 bytes)…
 //	section = string n fingerprint…        the string contains the deadlines of the access tokens
@@ -18,12 +19,12 @@ import (
 // Fingerprint is the SHA-256 that identifies a cluster secret or a certificate authority.
 type Fingerprint = [32]byte
 
-// maxRetiredKeys is the maximum length of [Machine.RetiredKeys]. It is enough to replace both the cluster secret and the certificate
-// authority every day for 20 years.
+// maxRetiredKeys is the maximum length of [Machine.RetiredKeys]. It is enough to replace both the
+// cluster secret and the certificate authority every day for 20 years.
 const maxRetiredKeys = 1 << 14
 
-// RetiredKeys returns the fingerprints of the cluster secrets and certificate authorities that the cluster has replaced. The caller
-// must not modify the result.
+// RetiredKeys returns the fingerprints of the cluster secrets and certificate authorities that the
+// cluster has replaced. The caller must not modify the result.
 func (m *Machine) RetiredKeys() []Fingerprint { return m.config.Load().retired }
 
 // EncodeRetireKeys encodes a command that adds the given fingerprints to [Machine.RetiredKeys].
@@ -50,8 +51,9 @@ func (m *Machine) runRetireKeys(d *decoder) any {
 	return m.headerResult()
 }
 
-// retire records the fingerprints of replaced cluster secrets and certificate authorities in [Machine.RetiredKeys]. A key rotation must
-// never fail because this list is full. So above maxRetiredKeys, retire drops the oldest fingerprints.
+// retire records the fingerprints of replaced cluster secrets and certificate authorities in
+// [Machine.RetiredKeys]. A key rotation must never fail because this list is full. So above
+// maxRetiredKeys, retire drops the oldest fingerprints.
 func (m *Machine) retire(keys []Fingerprint) {
 	c := *m.config.Load()
 	c.retired = slices.Clone(c.retired)
@@ -65,8 +67,9 @@ func (m *Machine) retire(keys []Fingerprint) {
 	m.setConfig(&c)
 }
 
-// setDeadlines gives a wall-clock deadline to each access token that has a TTL but no deadline yet. Normally, this affects only new
-// tokens. When the cluster reaches feature level 4, it also affects the existing ones.
+// setDeadlines gives a wall-clock deadline to each access token that has a TTL but no deadline yet.
+// Normally, this affects only new tokens. When the cluster reaches feature level 4, it also affects
+// the existing ones.
 func (m *Machine) setDeadlines() {
 	if m.ClusterLevel() < Level4 {
 		return
@@ -78,45 +81,49 @@ func (m *Machine) setDeadlines() {
 	}
 }
 
-// recordLineage records that the current caller has created the access token with this ID. It modifies "next", the auth tables after
-// the command. It does nothing if the token already exists in "old".
+// recordLineage records that the current caller has created the access token with this ID. It
+// modifies "next", the auth tables after the command. It does nothing if the token already exists
+// in "old".
 func (m *Machine) recordLineage(old, next *auth.Tables, id kv.TokenID) {
 	if _, existed := old.AccessToken(id); !existed && m.ClusterLevel() >= Level4 {
 		next.RecordTokenCreator(id, &m.access.caller)
 	}
 }
 
-// EndAccess keeps a restored backup from bringing back credentials that have since expired or been revoked; see [auth.Tables.End]. Call
-// it only between Restore and Bootstrap.
+// EndAccess keeps a restored backup from bringing back credentials that have since expired or been
+// revoked; see [auth.Tables.End]. Call it only between Restore and Bootstrap.
 func (m *Machine) EndAccess(e auth.Ending, retired []Fingerprint) auth.Ended {
 	e.Time = m.applied.time
 	next, ended := m.DatedAuthTables().End(e)
-	// End all logins, because the restored state does not show which users have logged out since the backup. Clients log in again by
-	// themselves.
+	// End all logins, because the restored state does not show which users have logged out since
+	// the backup. Clients log in again by themselves.
 	m.access.set(next, auth.NewLoginTokens())
 	m.retire(retired)
 	return ended
 }
 
-// DatedAuthTables is like [Machine.AuthTables], but fills in the tokens' wall-clock expiry times if the wall-clock time is known.
-// Clusters below feature level 4 do not store these times.
+// DatedAuthTables is like [Machine.AuthTables], but fills in the tokens' wall-clock expiry times if
+// the wall-clock time is known. Clusters below feature level 4 do not store these times.
 func (m *Machine) DatedAuthTables() *auth.Tables {
 	return m.AuthTables().WithDeadlines(m.applied.time, m.recorder.wall)
 }
 
-// ReplaceAccess installs the users, roles and tokens from another state machine, and ends all logins. Call it only between Restore and
-// Bootstrap.
+// ReplaceAccess installs the users, roles and tokens from another state machine, and ends all
+// logins. Call it only between Restore and Bootstrap.
 //
-// The argument "at" is the current time of that other state machine. It is needed to preserve the remaining lifetime of each token.
+// The argument "at" is the current time of that other state machine. It is needed to preserve the
+// remaining lifetime of each token.
 func (m *Machine) ReplaceAccess(tables *auth.Tables, at kv.Time) {
 	m.access.set(tables.Shifted(m.applied.time-at), auth.NewLoginTokens())
 }
 
-// EndLogins deletes all login tokens, so that every client must log in again. It may only be called during the offline recovery of a
-// cluster, before the recovery writes the snapshot from which all members start.
+// EndLogins deletes all login tokens, so that every client must log in again. It may only be called
+// during the offline recovery of a cluster, before the recovery writes the snapshot from which all
+// members start.
 func (m *Machine) EndLogins() { m.access.set(m.AuthTables(), auth.NewLoginTokens()) }
 
-// ApplyOffline applies a command outside of the Raft log. It may only be called after Restore and before Bootstrap.
+// ApplyOffline applies a command outside of the Raft log. It may only be called after Restore and
+// before Bootstrap.
 func (m *Machine) ApplyOffline(command []byte) error {
 	var results [1]any
 	m.Apply(Position{Index: uint64(m.applied.index) + 1, Term: uint64(m.applied.term)}, [][]byte{command}, results[:])

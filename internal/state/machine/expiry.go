@@ -10,13 +10,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// maxExpiredKeyBytes limits the total length of the keys in one expiry command, unless the command has only one key. This keeps the
-// command below 1 MiB, a size that every request limit permits. With a larger command, the leader's proposal could fail forever, and
-// then no lease or key would expire.
+// maxExpiredKeyBytes limits the total length of the keys in one expiry command, unless the command
+// has only one key. This keeps the command below 1 MiB, a size that every request limit permits.
+// With a larger command, the leader's proposal could fail forever, and then no lease or key would
+// expire.
 const maxExpiredKeyBytes = 512 << 10
 
-// Expired returns the leases and keys that have expired by the given cluster time, earliest first. Each list has at most max elements;
-// maxExpiredKeyBytes also limits the keys. The last result is true if the lists may be incomplete. Any goroutine may call Expired.
+// Expired returns the leases and keys that have expired by the given cluster time, earliest first.
+// Each list has at most max elements; maxExpiredKeyBytes also limits the keys. The last result is
+// true if the lists may be incomplete. Any goroutine may call Expired.
 func (m *Machine) Expired(now kv.Time, max int) (leases []ExpiredLease, keys []ExpiredKey, more bool) {
 	if m.expirySuspended() {
 		return nil, nil, false
@@ -46,16 +48,17 @@ func (m *Machine) Expired(now kv.Time, max int) (leases []ExpiredLease, keys []E
 	return leases, selected, more || omitted
 }
 
-// selectByQuota selects the keys for one expiry command: either those under a prefix with a quota, or all others. The first key decides
-// which. The change history stores the two kinds separately, so one command must not contain both.
+// selectByQuota selects the keys for one expiry command: either those under a prefix with a quota,
+// or all others. The first key decides which. The change history stores the two kinds separately,
+// so one command must not contain both.
 func (m *Machine) selectByQuota(keys []ExpiredKey) []ExpiredKey {
 	quotas := &m.config.Load().quotas
 	hasQuota := len(keys) > 0 && quotas.of(keys[0].Key) != nil
 	return slices.DeleteFunc(keys, func(k ExpiredKey) bool { return (quotas.of(k.Key) != nil) != hasQuota })
 }
 
-// addModRevisions looks up each key in the store and fills in its ModRevision. It returns only the keys that still exist and whose TTL
-// has ended by the given time.
+// addModRevisions looks up each key in the store and fills in its ModRevision. It returns only the
+// keys that still exist and whose TTL has ended by the given time.
 func (m *Machine) addModRevisions(keys []ExpiredKey, now kv.Time) []ExpiredKey {
 	if len(keys) == 0 {
 		return nil
@@ -112,16 +115,18 @@ func (m *Machine) TimeCommand(term kv.Term, since kv.Time) []byte {
 	return EncodeExpire(nil, term, nil, nil)
 }
 
-// These constants set how often the leader writes its time to the Raft log while any access token has a TTL. The interval is 1/64 of
-// the time until the next expiry, and at most one hour.
+// These constants set how often the leader writes its time to the Raft log while any access token
+// has a TTL. The interval is 1/64 of the time until the next expiry, and at most one hour.
 const (
 	timeCommandFraction    = 64
 	maxTimeCommandInterval = kv.Time(time.Hour / time.Millisecond)
 )
 
-// timeCommandDue reports whether the leader should write its time to the Raft log again; see [Machine.TimeCommand].
+// timeCommandDue reports whether the leader should write its time to the Raft log again; see
+// [Machine.TimeCommand].
 //
-// A new leader resumes the clock from the last logged time. If that time were old, access tokens would expire late.
+// A new leader resumes the clock from the last logged time. If that time were old, access tokens
+// would expire late.
 func (a *publishedAccess) timeCommandDue(last, now kv.Time) bool {
 	next := a.tables.NextExpiry()
 	return next != math.MaxInt64 && now-last >= min((next-last)/timeCommandFraction, maxTimeCommandInterval)

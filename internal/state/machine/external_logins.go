@@ -23,8 +23,8 @@ func EncodeTrustChange(dst []byte, c *auth.TrustChange) []byte {
 	return appendBytes(append(dst, byte(kindTrust), 0), c.Append(nil))
 }
 
-// EncodeExternalLogin encodes a command that adds or renews the login of an external identity. Only a member itself may propose it, so
-// do not add a caller with [AppendCaller].
+// EncodeExternalLogin encodes a command that adds or renews the login of an external identity. Only
+// a member itself may propose it, so do not add a caller with [AppendCaller].
 func EncodeExternalLogin(dst []byte, l *trust.Login) []byte {
 	dst = appendBytes(append(append(dst, byte(kindExternalLogin), 0), l.Token[:]...), l.Name)
 	dst = binary.AppendUvarint(dst, uint64(l.IssuedAt))
@@ -101,13 +101,14 @@ func (m *Machine) runExternalLogout(d *decoder) any {
 	return m.headerResult()
 }
 
-// ExternalLogins returns a read-only copy of the logins that were made through an OpenID Connect provider.
+// ExternalLogins returns a read-only copy of the logins that were made through an OpenID Connect
+// provider.
 func (m *Machine) ExternalLogins() *auth.LoginTokens {
 	return m.access.published.Load().tokens.External
 }
 
-// WallDeadline returns the wall-clock time at which an access token or an external (JWT) login expires; see [auth.Tables.Deadline]. The
-// argument mark is the short ID of the token.
+// WallDeadline returns the wall-clock time at which an access token or an external (JWT) login
+// expires; see [auth.Tables.Deadline]. The argument mark is the short ID of the token.
 func (m *Machine) WallDeadline(mark uint64) int64 {
 	if token := m.ExternalLogins().ByMark(mark); token != nil {
 		return token.WallDeadline
@@ -115,8 +116,9 @@ func (m *Machine) WallDeadline(mark uint64) int64 {
 	return m.AuthTables().Deadline(mark)
 }
 
-// TimeAt estimates what the cluster's replicated clock will show at the given wall-clock time. That time must be later than the timestamp
-// of the last log entry. TimeAt returns 0 if no estimate is possible.
+// TimeAt estimates what the cluster's replicated clock will show at the given wall-clock time. That
+// time must be later than the timestamp of the last log entry. TimeAt returns 0 if no estimate is
+// possible.
 func (m *Machine) TimeAt(wall time.Time) kv.Time {
 	offset := m.wallOffset.Load()
 	if offset == 0 || m.ClusterLevel() < Level4 {

@@ -133,8 +133,8 @@ func FuzzResult(f *testing.F) {
 	})
 }
 
-// FuzzSections decodes arbitrary bytes as the part of a snapshot before the keys. A decoded snapshot
-// must have the same encoding after it is decoded again.
+// FuzzSections decodes arbitrary bytes as the part of a snapshot before the keys. A decoded
+// snapshot must have the same encoding after it is decoded again.
 func FuzzSections(f *testing.F) {
 	g := newGenerator(3)
 	m := newTestMachine(f)

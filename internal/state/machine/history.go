@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// These flags say which optional settings a command from [EncodeHistory] contains. That command and the purge command need feature
-// level 2. Their formats are:
+// These flags say which optional settings a command from [EncodeHistory] contains. That command and
+// the purge command need feature level 2. Their formats are:
 //
 //	history = time, flags, [enabled (1 byte)], [maxAge], [maxBytes], list of removed prefixes, list of added prefixes
 //	purge   = key, range end
@@ -28,43 +28,50 @@ const (
 // HistoryLevel is the feature level that a cluster needs in order to record its history.
 const HistoryLevel = 2
 
-// History is the replicated metadata of the journal, which stores past changes on disk. It contains the journal's settings, and lists
-// events such as purges that affect stored records. A History is immutable; each update creates a new one.
+// History is the replicated metadata of the journal, which stores past changes on disk. It contains
+// the journal's settings, and lists events such as purges that affect stored records. A History is
+// immutable; each update creates a new one.
 type History struct {
 	kv.HistorySettings
-	// ID changes whenever the recorded history is discarded and starts again. Journal records from histories with
-	// different IDs must not be mixed.
+	// ID changes whenever the recorded history is discarded and starts again. Journal records from
+	// histories with different IDs must not be mixed.
 	ID uint64
-	// Start is the revision at which the recording of changes began. Started is the wall-clock time of that moment, in milliseconds.
-	// Started stays 0 until an applied log entry provides a wall-clock time.
+	// Start is the revision at which the recording of changes began. Started is the wall-clock time
+	// of that moment, in milliseconds. Started stays 0 until an applied log entry provides a
+	// wall-clock time.
 	Start   kv.Revision
 	Started int64
 	// Purges lists the most recent requests to erase values from the history, oldest first.
 	Purges []Purge
-	// PurgeCount is the total number of requests to erase values from the history, including those that were dropped from Purges.
+	// PurgeCount is the total number of requests to erase values from the history, including those
+	// that were dropped from Purges.
 	PurgeCount uint64
 	// Forgotten is the revision of the newest entry that was dropped from the Purges list.
 	Forgotten kv.Revision
-	// Losses lists the points in the history at which a disaster recovery may have lost changes, oldest first. A recovery is listed
-	// only if it removed members.
+	// Losses lists the points in the history at which a disaster recovery may have lost changes,
+	// oldest first. A recovery is listed only if it removed members.
 	Losses []Loss
-	// Quotas lists the revision ranges in which a key prefix had a quota, oldest first. It goes back to the start of the history.
+	// Quotas lists the revision ranges in which a key prefix had a quota, oldest first. It goes
+	// back to the start of the history.
 	Quotas []QuotaPeriod
 }
 
-// Loss describes a period whose writes may have been lost in a disaster recovery, because only the removed members had them.
+// Loss describes a period whose writes may have been lost in a disaster recovery, because only the
+// removed members had them.
 type Loss struct {
-	// After is the last revision that survived the disaster recovery. Next is the revision at which the cluster continued. They can be
-	// equal.
+	// After is the last revision that survived the disaster recovery. Next is the revision at which
+	// the cluster continued. They can be equal.
 	After, Next kv.Revision
 	// Writes made between Since and Until may have been lost. Both are in Unix milliseconds.
 	Since, Until int64
 }
 
-// maxLosses is the maximum length of [History.Losses]. If the list grows longer, its two oldest elements are merged into one.
+// maxLosses is the maximum length of [History.Losses]. If the list grows longer, its two oldest
+// elements are merged into one.
 const maxLosses = 64
 
-// Purge is a request to erase old values from the journal. It covers the key range [Key, End), and all revisions up to Revision.
+// Purge is a request to erase old values from the journal. It covers the key range [Key, End), and
+// all revisions up to Revision.
 type Purge struct {
 	Key, End []byte
 	Revision kv.Revision
@@ -78,8 +85,8 @@ const (
 
 // PurgesAfter returns the purges (requests to erase old values) that follow the first count purges.
 //
-// The result is incomplete if some of them were already dropped from h.Purges. The caller must then discard the whole history up to
-// revision h.Forgotten.
+// The result is incomplete if some of them were already dropped from h.Purges. The caller must then
+// discard the whole history up to revision h.Forgotten.
 func (h *History) PurgesAfter(count uint64) (purges []Purge, complete bool) {
 	if count >= h.PurgeCount {
 		return nil, true
@@ -90,7 +97,8 @@ func (h *History) PurgesAfter(count uint64) (purges []Purge, complete bool) {
 	return h.Purges, false
 }
 
-// Excludes reports whether the key has a prefix in h.Exclude. The journal does not record the values of such keys.
+// Excludes reports whether the key has a prefix in h.Exclude. The journal does not record the
+// values of such keys.
 func (h *History) Excludes(key []byte) bool {
 	for _, prefix := range h.Exclude {
 		if hasPrefix(key, prefix) {
@@ -104,11 +112,12 @@ func defaultHistory() *History {
 	return &History{HistorySettings: kv.HistorySettings{MaxAge: kv.DefaultHistoryAge, MaxBytes: kv.DefaultHistoryBytes}}
 }
 
-// History returns the current replicated settings and state of the journal. The caller must not modify the result.
+// History returns the current replicated settings and state of the journal. The caller must not
+// modify the result.
 func (m *Machine) History() *History { return m.config.Load().history }
 
-// EnableHistory enables the journal (the record of changes on disk) in the initial state of a new cluster. Call it before
-// [Machine.Bootstrap].
+// EnableHistory enables the journal (the record of changes on disk) in the initial state of a new
+// cluster. Call it before [Machine.Bootstrap].
 func (m *Machine) EnableHistory() {
 	c := *m.config.Load()
 	c.settings.Level = max(c.settings.Level, HistoryLevel)
@@ -117,20 +126,20 @@ func (m *Machine) EnableHistory() {
 	m.setConfig(&c)
 }
 
-// restartHistory starts a new, empty change history, so the members discard the history on their disks. Call it after changing the
-// state without a Raft log entry, as a restore does.
+// restartHistory starts a new, empty change history, so the members discard the history on their
+// disks. Call it after changing the state without a Raft log entry, as a restore does.
 func (m *Machine) restartHistory() {
 	if h := m.History(); h.Enabled {
 		m.recorder.wall = 0
-		// Clear the samples that map times to revisions. A restored backup has no samples after its creation, so later times would map
-		// to outdated revisions.
+		// Clear the samples that map times to revisions. A restored backup has no samples after its
+		// creation, so later times would map to outdated revisions.
 		m.shared.history = revisionSamples{}
 		m.setHistory(m.newHistory(h.HistorySettings))
 	}
 }
 
-// RecordLoss notes in the change history that a disaster recovery may have lost recent writes; see [Loss]. Pass the revision at which
-// the cluster will continue.
+// RecordLoss notes in the change history that a disaster recovery may have lost recent writes; see
+// [Loss]. Pass the revision at which the cluster will continue.
 //
 // Call it before removing the other members, and before [Machine.AdvanceRevision].
 func (m *Machine) RecordLoss(next kv.Revision, now time.Time) {
@@ -150,8 +159,8 @@ func (m *Machine) RecordLoss(next kv.Revision, now time.Time) {
 	m.setHistory(&h)
 }
 
-// newHistory returns a new [History] with the settings s. If s enables the history, the recording of changes starts at the current
-// revision.
+// newHistory returns a new [History] with the settings s. If s enables the history, the recording
+// of changes starts at the current revision.
 func (m *Machine) newHistory(s kv.HistorySettings) *History {
 	if !s.Enabled {
 		return &History{HistorySettings: s}
@@ -164,8 +173,8 @@ func (m *Machine) newHistory(s kv.HistorySettings) *History {
 	}
 }
 
-// firstMarks returns the journal positions (marks) of an empty history. There is one for each class of records, and all are at revision
-// h.Start.
+// firstMarks returns the journal positions (marks) of an empty history. There is one for each class
+// of records, and all are at revision h.Start.
 func (h *History) firstMarks() (marks Marks) {
 	for i := range marks {
 		marks[i].Revision = h.Start
@@ -184,8 +193,8 @@ func (m *Machine) setHistory(h *History) {
 	m.resetEvents()
 }
 
-// EncodeHistory encodes a command that changes the settings of the change history, such as its maximum age; see [History]. now is the
-// current time.
+// EncodeHistory encodes a command that changes the settings of the change history, such as its
+// maximum age; see [History]. now is the current time.
 func EncodeHistory(dst []byte, c *kv.HistoryChange, now time.Time) []byte {
 	dst = binary.AppendUvarint(append(dst, byte(kindHistory), 0), uint64(max(now.UnixMilli(), 0)))
 	dst = append(dst, boolByte(c.Enabled != nil)*historyEnabled|boolByte(c.MaxAge != nil)*historyMaxAge|
@@ -306,7 +315,8 @@ func describeHistory(h *History) string {
 	return text
 }
 
-// EncodePurge encodes a command that erases old values from the change history on each member. It affects the key range [key, end).
+// EncodePurge encodes a command that erases old values from the change history on each member. It
+// affects the key range [key, end).
 func EncodePurge(dst, key, end []byte) []byte {
 	return appendBytes(appendBytes(append(dst, byte(kindPurge), 0), key), end)
 }

@@ -12,7 +12,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// maxAuditText is the maximum length of each text (action, target, details) in the history record of an administrative change.
+// maxAuditText is the maximum length of each text (action, target, details) in the history record
+// of an administrative change.
 const maxAuditText = 4 << 10
 
 // audit records an administrative change in the history, on behalf of the current command's sender.
@@ -98,7 +99,8 @@ func (m *Machine) auditToken(action string, tables *auth.Tables, id kv.TokenID) 
 	m.audit(action, cmp.Or(t.Name, id.String()), strings.Join(details, ", "))
 }
 
-// auditMembers adds changes of the cluster's membership to the audit log. It omits changes that had no effect.
+// auditMembers adds changes of the cluster's membership to the audit log. It omits changes that had
+// no effect.
 func (m *Machine) auditMembers(changes []MemberChange, before, after *membership) {
 	for _, c := range changes {
 		var old, now kv.Member
@@ -151,7 +153,8 @@ func (m *Machine) auditSettings(old, now Settings) {
 	}
 }
 
-// auditCompaction adds a compaction to the audit log, unless it is one of the leader's automatic compactions.
+// auditCompaction adds a compaction to the audit log, unless it is one of the leader's automatic
+// compactions.
 func (m *Machine) auditCompaction(rev kv.Revision) {
 	if !m.recorder.enabled {
 		return

@@ -8,22 +8,25 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Series identifies one part of the journal, the member's change history on disk. For example, administrative changes form one series.
-// Each series has its own share of the disk space, and its own element in [Marks].
+// Series identifies one part of the journal, the member's change history on disk. For example,
+// administrative changes form one series. Each series has its own share of the disk space, and its
+// own element in [Marks].
 type Series uint8
 
 // The series.
 const (
-	// Main is the part of the change history for ordinary key changes. Revisions that touch only frequently changing keys, such as
-	// locks, go to [Busy] instead.
+	// Main is the part of the change history for ordinary key changes. Revisions that touch only
+	// frequently changing keys, such as locks, go to [Busy] instead.
 	Main Series = iota
-	// Busy is the part of the change history for revisions that touch only frequently changing keys, such as locks. It has its own
-	// share of the disk space, so that these revisions cannot displace ordinary changes.
+	// Busy is the part of the change history for revisions that touch only frequently changing
+	// keys, such as locks. It has its own share of the disk space, so that these revisions cannot
+	// displace ordinary changes.
 	Busy
 	// Admin contains the administrative changes.
 	Admin
-	// QuotaMain and QuotaBusy are the parts of the change history for revisions that change only keys with a quota. QuotaMain has the
-	// ordinary changes, and QuotaBusy the frequent ones, such as those of locks.
+	// QuotaMain and QuotaBusy are the parts of the change history for revisions that change only
+	// keys with a quota. QuotaMain has the ordinary changes, and QuotaBusy the frequent ones, such
+	// as those of locks.
 	QuotaMain
 	QuotaBusy
 	SeriesCount
@@ -32,7 +35,8 @@ const (
 // Public returns s as a [kv.Series].
 func (s Series) Public() kv.Series { return 1 << (s % QuotaMain) }
 
-// OfQuotas reports whether s is QuotaMain or QuotaBusy, the two parts of the change history for keys that have a quota.
+// OfQuotas reports whether s is QuotaMain or QuotaBusy, the two parts of the change history for
+// keys that have a quota.
 func (s Series) OfQuotas() bool { return s >= QuotaMain }
 
 // String returns the name that the files of s have.
@@ -43,11 +47,13 @@ func (s Series) String() string {
 	return s.Public().String()
 }
 
-// KeySeries returns the classes of journal records that describe changes of keys, that is, every [Series] except Admin.
+// KeySeries returns the classes of journal records that describe changes of keys, that is, every
+// [Series] except Admin.
 func KeySeries() []Series { return []Series{Main, Busy, QuotaMain, QuotaBusy} }
 
-// Mark identifies a journal record. Within each [Series], the records are numbered consecutively from 1, and a record has the same
-// number on all members. A member therefore knows exactly which records it lacks.
+// Mark identifies a journal record. Within each [Series], the records are numbered consecutively
+// from 1, and a record has the same number on all members. A member therefore knows exactly which
+// records it lacks.
 type Mark struct {
 	Seq      uint64
 	Revision kv.Revision
@@ -59,40 +65,48 @@ type Mark struct {
 // Marks contains a mark for each series.
 type Marks [SeriesCount]Mark
 
-// Event tells the journal to write one record. The slices in an Event are valid as long as the [Batch] that contains the event.
+// Event tells the journal to write one record. The slices in an Event are valid as long as the
+// [Batch] that contains the event.
 type Event struct {
 	Series Series
-	// Mark is the position of this event in the change history. Prev is the position of the previous event with the same [Series].
+	// Mark is the position of this event in the change history. Prev is the position of the
+	// previous event with the same [Series].
 	Prev, Mark Mark
 	// Author is the input of [DecodeAuthor].
 	Author []byte
-	// Admin is the encoded form of an administrative change, such as a new user; see [DecodeAdmin]. It is empty for all other events.
+	// Admin is the encoded form of an administrative change, such as a new user; see [DecodeAdmin].
+	// It is empty for all other events.
 	Admin []byte
 }
 
-// Bit masks for the first byte of an encoded event of the change history. Up to three fields follow that byte, in this order: the
-// timestamps, who made the change, and the details of an administrative change.
+// Bit masks for the first byte of an encoded event of the change history. Up to three fields follow
+// that byte, in this order: the timestamps, who made the change, and the details of an
+// administrative change.
 const (
-	// eventSeries masks the bits that say which part of the change history ([Series]) the event belongs to.
+	// eventSeries masks the bits that say which part of the change history ([Series]) the event
+	// belongs to.
 	eventSeries = 7
-	// eventTime is set if the encoded event contains timestamps. Otherwise it has the timestamps of the previous event.
+	// eventTime is set if the encoded event contains timestamps. Otherwise it has the timestamps of
+	// the previous event.
 	eventTime = 1 << 3
-	// eventAuthor is set if the encoded event says who made the change. Otherwise the author is that of the previous event.
+	// eventAuthor is set if the encoded event says who made the change. Otherwise the author is
+	// that of the previous event.
 	eventAuthor = 1 << 4
 )
 
 const (
 	// maxWall is the last millisecond of the year 9999.
 	maxWall = 253402300799999
-	// If the wall clock steps back by less than ignoredStep milliseconds, the change history ignores the step. It accepts a larger
-	// step, which may correct a clock that was far ahead.
+	// If the wall clock steps back by less than ignoredStep milliseconds, the change history
+	// ignores the step. It accepts a larger step, which may correct a clock that was far ahead.
 	ignoredStep = 60_000
-	// A key whose version exceeds busyVersion counts as frequently changing; see [Busy]. This catches keys that are rewritten
-	// constantly but have no TTL or lease, as in Kubernetes.
+	// A key whose version exceeds busyVersion counts as frequently changing; see [Busy]. This
+	// catches keys that are rewritten constantly but have no TTL or lease, as in Kubernetes.
 	busyVersion = 1000
 )
 
-// recorder collects the applied changes as events for the change history on disk. Only the goroutine that applies log entries uses it.
+// recorder collects the applied changes as events for the change history on disk. Only the
+// goroutine that applies log entries uses it.
 type recorder struct {
 	// Replicated state.
 	wall int64
@@ -100,19 +114,19 @@ type recorder struct {
 
 	// enabled is a copy of History.Enabled.
 	enabled bool
-	// These fields identify who sent the current command, for the change history: "user" is the user name, and "trailer" is the
-	// command's encoded [kv.Author].
+	// These fields identify who sent the current command, for the change history: "user" is the
+	// user name, and "trailer" is the command's encoded [kv.Author].
 	user, trailer []byte
-	// shownUser is the user name that the change history shows for the current command; see [trust.UserName]. It does not affect the
-	// replicated state.
+	// shownUser is the user name that the change history shows for the current command; see
+	// [trust.UserName]. It does not affect the replicated state.
 	shownUser []byte
 	// This field records which kinds of changes the open transaction has made so far.
 	open changeKinds
 
 	// pending contains the events for the change history that flushEvents has not passed on yet.
 	pending Batch
-	// lastAuthor and nextAuthor encode who made the previous change and who makes the next one. If they are equal, addEvent omits the
-	// author from the next event.
+	// lastAuthor and nextAuthor encode who made the previous change and who makes the next one. If
+	// they are equal, addEvent omits the author from the next event.
 	lastAuthor, nextAuthor []byte
 }
 
@@ -125,7 +139,8 @@ func (m *Machine) advanceWall(wall int64, elapsed kv.Time) {
 	r := &m.recorder
 	switch {
 	case wall <= 0 || wall > maxWall:
-		// The entry has no valid timestamp, so add the time that has passed since the previous entry.
+		// The entry has no valid timestamp, so add the time that has passed since the previous
+		// entry.
 		if r.wall != 0 {
 			r.wall += int64(elapsed)
 		}
@@ -159,8 +174,9 @@ func isTemporaryKey(k *kv.KeyValue) bool { return k.Lease != 0 || k.Expires != 0
 
 func isReservedKey(key []byte) bool { return hasPrefix(key, kv.ReservedPrefix) }
 
-// MayBeBusy reports whether k is a kind of key that tends to change often, such as a lock. The change history may store the creation
-// and deletion of such a key apart from ordinary changes; see [Busy].
+// MayBeBusy reports whether k is a kind of key that tends to change often, such as a lock. The
+// change history may store the creation and deletion of such a key apart from ordinary changes; see
+// [Busy].
 func MayBeBusy(k *kv.KeyValue) bool { return isTemporaryKey(k) || isReservedKey(k.Key) }
 
 func (r *recorder) notePut(now, prev *kv.KeyValue, hasQuota bool) {
@@ -222,7 +238,8 @@ func (m *Machine) commit(tx *mvcc.Tx) kv.Revision {
 	return revision
 }
 
-// addEvent queues an event for the current command. The argument selects the part of the change history that will store the event.
+// addEvent queues an event for the current command. The argument selects the part of the change
+// history that will store the event.
 func (m *Machine) addEvent(series Series) {
 	r := &m.recorder
 	events := append(r.pending.events, byte(series))
@@ -242,7 +259,8 @@ func (m *Machine) addEvent(series Series) {
 	r.last[series] = Mark{Seq: r.last[series].Seq + 1, Revision: m.store.Revision(), Wall: r.wall, Time: m.applied.time}
 }
 
-// flushEvents passes the pending events to the [Feed], from which they are written to the change history on disk.
+// flushEvents passes the pending events to the [Feed], from which they are written to the change
+// history on disk.
 func (m *Machine) flushEvents() {
 	if r := &m.recorder; r.pending.count > 0 {
 		r.pending.written = m.applied.writtenBytes - r.pending.written
@@ -251,8 +269,8 @@ func (m *Machine) flushEvents() {
 	}
 }
 
-// resetEvents tells the writer of the change history where to continue. Call it whenever a command or a snapshot replaces the history's
-// settings or record numbers.
+// resetEvents tells the writer of the change history where to continue. Call it whenever a command
+// or a snapshot replaces the history's settings or record numbers.
 func (m *Machine) resetEvents() {
 	m.recorder.enabled = m.History().Enabled
 	m.feed.add(nil, m.feedPosition())

@@ -9,19 +9,22 @@ import (
 )
 
 const (
-	// These constants limit one [Batch] of events for the journal. batchEventBytes limits the size of the events themselves.
-	// batchWrittenBytes limits the size of the changed keys and values. A batch is full when it reaches either limit.
+	// These constants limit one [Batch] of events for the journal. batchEventBytes limits the size
+	// of the events themselves. batchWrittenBytes limits the size of the changed keys and values. A
+	// batch is full when it reaches either limit.
 	batchEventBytes   = 256 << 10
 	batchWrittenBytes = 8 << 20
-	// maxFeedBytes limits the total size of the events that wait in a [Feed]. Above this size, the feed drops new events.
+	// maxFeedBytes limits the total size of the events that wait in a [Feed]. Above this size, the
+	// feed drops new events.
 	maxFeedBytes = 12 << 20
-	// maxRetainedBytes limits the memory of changes that wait to be written to the journal on disk. Compaction cannot free these
-	// changes. Above the limit, the oldest waiting changes are dropped.
+	// maxRetainedBytes limits the memory of changes that wait to be written to the journal on disk.
+	// Compaction cannot free these changes. Above the limit, the oldest waiting changes are
+	// dropped.
 	maxRetainedBytes = 256 << 20
 )
 
-// FeedPosition identifies a point in the event stream of a [Feed]. It holds the store's revision and the metadata of the change history
-// at that point.
+// FeedPosition identifies a point in the event stream of a [Feed]. It holds the store's revision
+// and the metadata of the change history at that point.
 type FeedPosition struct {
 	History *History
 	// Last contains the marks of the newest records.
@@ -29,9 +32,11 @@ type FeedPosition struct {
 	Revision kv.Revision
 }
 
-// Batch contains consecutive events for the journal. The journal's settings ([History]) are the same for all of them.
+// Batch contains consecutive events for the journal. The journal's settings ([History]) are the
+// same for all of them.
 type Batch struct {
-	// Before and After are the positions in the [Feed] before the first and after the last event of the batch.
+	// Before and After are the positions in the [Feed] before the first and after the last event of
+	// the batch.
 	Before, After FeedPosition
 
 	events  []byte
@@ -42,7 +47,8 @@ type Batch struct {
 	change  mvcc.Change
 }
 
-// Changes calls yield for each key that was changed at revision rev, which must belong to the batch; see [mvcc.View.RevisionChanges].
+// Changes calls yield for each key that was changed at revision rev, which must belong to the
+// batch; see [mvcc.View.RevisionChanges].
 func (b *Batch) Changes(rev kv.Revision, yield func(c *mvcc.Change)) {
 	b.view.RevisionChanges(rev, &b.change, yield)
 }
@@ -50,10 +56,11 @@ func (b *Batch) Changes(rev kv.Revision, yield func(c *mvcc.Change)) {
 // Close releases the batch.
 func (b *Batch) Close() { b.view.Close() }
 
-// Feed is a queue of events from the state machine to the journal, which records changes on disk. A full Feed drops events, so the
-// state machine never waits. A Feed is safe for concurrent use.
+// Feed is a queue of events from the state machine to the journal, which records changes on disk. A
+// full Feed drops events, so the state machine never waits. A Feed is safe for concurrent use.
 //
-// Events contain no keys or values. The journal reads that data from the store, where the Feed protects it from compaction.
+// Events contain no keys or values. The journal reads that data from the store, where the Feed
+// protects it from compaction.
 type Feed struct {
 	m     *Machine
 	ready chan struct{}
@@ -65,11 +72,12 @@ type Feed struct {
 	disables []Disable
 }
 
-// Backlog measures the events in a [Feed] that the journal has not read yet. Events is their number, and EventBytes is their size.
-// WrittenBytes is the size of the changed keys and values.
+// Backlog measures the events in a [Feed] that the journal has not read yet. Events is their
+// number, and EventBytes is their size. WrittenBytes is the size of the changed keys and values.
 type Backlog struct{ Events, EventBytes, WrittenBytes int64 }
 
-// Large reports whether so much data waits in the [Feed] that the journal should read it without delay.
+// Large reports whether so much data waits in the [Feed] that the journal should read it without
+// delay.
 func (b Backlog) Large() bool {
 	return b.EventBytes > maxFeedBytes/8 || b.WrittenBytes > 4*batchWrittenBytes
 }
@@ -80,15 +88,15 @@ func (b *Backlog) add(batch *Batch, sign int64) {
 	b.WrittenBytes += sign * batch.written
 }
 
-// OpenFeed creates the queue through which m passes its history events to the journal. Call it once, before m applies any log entry or
-// snapshot. If it is never called, m discards these events.
+// OpenFeed creates the queue through which m passes its history events to the journal. Call it
+// once, before m applies any log entry or snapshot. If it is never called, m discards these events.
 func (m *Machine) OpenFeed() *Feed {
 	m.feed = &Feed{m: m, ready: make(chan struct{}, 1), position: m.feedPosition()}
 	return m.feed
 }
 
-// add queues a copy of the events in b for the change history, and advances the feed to the given position. If b is nil, only the
-// position changes.
+// add queues a copy of the events in b for the change history, and advances the feed to the given
+// position. If b is nil, only the position changes.
 func (f *Feed) add(b *Batch, after FeedPosition) {
 	if f == nil {
 		return
@@ -130,8 +138,9 @@ func (b *Batch) canAppend(next *Batch) bool {
 	return consecutive && !full
 }
 
-// retainChanges keeps in memory the changes that are not yet written to the history on disk. Call it before a compaction or a restore,
-// which would otherwise discard them. If they exceed maxRetainedBytes, it drops the oldest.
+// retainChanges keeps in memory the changes that are not yet written to the history on disk. Call
+// it before a compaction or a restore, which would otherwise discard them. If they exceed
+// maxRetainedBytes, it drops the oldest.
 func (m *Machine) retainChanges() {
 	m.flushEvents()
 	f := m.feed
@@ -150,8 +159,8 @@ func (m *Machine) retainChanges() {
 	f.Shed(maxRetainedBytes)
 }
 
-// Shed drops the oldest queued batches of events, because they can prevent the store from freeing old values. It stops when the
-// remaining batches keep at most limit bytes of such data in memory.
+// Shed drops the oldest queued batches of events, because they can prevent the store from freeing
+// old values. It stops when the remaining batches keep at most limit bytes of such data in memory.
 func (f *Feed) Shed(limit int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -184,8 +193,8 @@ func (f *Feed) removeFirst() *Batch {
 	return b
 }
 
-// Ready returns a channel that wakes the reader of the feed. The channel receives a value when an empty feed gets new
-// events or a new [FeedPosition].
+// Ready returns a channel that wakes the reader of the feed. The channel receives a value when an
+// empty feed gets new events or a new [FeedPosition].
 func (f *Feed) Ready() <-chan struct{} { return f.ready }
 
 // Waiting returns the number and the total size of the event batches that are queued in f.
@@ -195,8 +204,8 @@ func (f *Feed) Waiting() (batches int, b Backlog) {
 	return len(f.batches), f.backlog
 }
 
-// Take removes the oldest batch of events from the queue and returns it, or nil. It also returns the reader's new position. The caller
-// must close the batch.
+// Take removes the oldest batch of events from the queue and returns it, or nil. It also returns
+// the reader's new position. The caller must close the batch.
 func (f *Feed) Take() (*Batch, FeedPosition) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -217,8 +226,8 @@ func (f *Feed) Take() (*Batch, FeedPosition) {
 	return b, b.After
 }
 
-// Disable records who has turned off the change history, and when. Turning it off deletes the history. The journal stores a Disable as
-// JSON, outside of the replicated state.
+// Disable records who has turned off the change history, and when. Turning it off deletes the
+// history. The journal stores a Disable as JSON, outside of the replicated state.
 type Disable struct {
 	Index    kv.Index    `json:"index"`
 	Revision kv.Revision `json:"revision"`
@@ -235,7 +244,8 @@ func (m *Machine) announceDisable() {
 	}
 }
 
-// TakeDisables returns one [Disable] for each command that has turned the journal off since the last call of TakeDisables.
+// TakeDisables returns one [Disable] for each command that has turned the journal off since the
+// last call of TakeDisables.
 func (f *Feed) TakeDisables() (all []Disable) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

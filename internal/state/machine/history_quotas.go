@@ -13,8 +13,8 @@ import (
 
 // QuotaPeriod records that a key prefix had a quota from revision After+1 to revision Last.
 //
-// Changes of keys with a quota are recorded in separate history files; see [QuotaMain]. If such a file is lost, the quota periods show
-// which keys may be missing from the history.
+// Changes of keys with a quota are recorded in separate history files; see [QuotaMain]. If such a
+// file is lost, the quota periods show which keys may be missing from the history.
 type QuotaPeriod struct {
 	Prefix      string
 	After, Last kv.Revision
@@ -27,7 +27,8 @@ const (
 	maxQuotaPeriods = 2 * kv.MaxQuotas
 )
 
-// currentQuotaPeriods returns the initial value of [History.Quotas]: one entry for each quota that exists now.
+// currentQuotaPeriods returns the initial value of [History.Quotas]: one entry for each quota that
+// exists now.
 func (m *Machine) currentQuotaPeriods() (all []QuotaPeriod) {
 	for _, prefix := range m.config.Load().quotas.prefixes {
 		all = append(all, QuotaPeriod{Prefix: prefix, After: m.store.Revision(), Last: ongoing})
@@ -35,7 +36,8 @@ func (m *Machine) currentQuotaPeriods() (all []QuotaPeriod) {
 	return all
 }
 
-// noteQuotaPeriod records in [History.Quotas] that the quota of a key prefix starts or ends at the current revision.
+// noteQuotaPeriod records in [History.Quotas] that the quota of a key prefix starts or ends at the
+// current revision.
 func (m *Machine) noteQuotaPeriod(prefix string, ends bool) {
 	h := *m.History()
 	if !h.Enabled {
@@ -56,8 +58,8 @@ func (m *Machine) noteQuotaPeriod(prefix string, ends bool) {
 		}
 	}
 	if len(h.Quotas) > maxQuotaPeriods && len(ended) > 1 {
-		// Shorten the list by merging the two oldest entries for removed quotas. The merged entry gets the empty prefix, which covers
-		// all keys.
+		// Shorten the list by merging the two oldest entries for removed quotas. The merged entry
+		// gets the empty prefix, which covers all keys.
 		first := &h.Quotas[ended[0]]
 		first.Prefix = ""
 		first.Last = max(first.Last, h.Quotas[ended[1]].Last)

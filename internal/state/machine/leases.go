@@ -25,8 +25,8 @@ func (m *Machine) HasLease(id kv.LeaseID) bool {
 	return ok
 }
 
-// LeaseLeft returns the time that a lease had left at the last applied entry, or 0 if the lease does not exist. Any
-// goroutine may call it.
+// LeaseLeft returns the time that a lease had left at the last applied entry, or 0 if the lease
+// does not exist. Any goroutine may call it.
 func (m *Machine) LeaseLeft(id kv.LeaseID) time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -132,16 +132,17 @@ func (m *Machine) runExpire(d *decoder) any {
 	if d.end() != nil {
 		return nil
 	}
-	// Ignore an expiry command that the leader of an earlier term has proposed. After a change of the leader, the clients must first get
-	// time to renew their leases.
+	// Ignore an expiry command that the leader of an earlier term has proposed. After a change of
+	// the leader, the clients must first get time to renew their leases.
 	if term != m.applied.term || m.expirySuspended() {
 		return m.headerResult()
 	}
 	m.lock()
 	before := m.store.Revision()
 	for _, e := range leases {
-		// A renewal can be committed after the leader has listed the lease as expired, but before this command. Without the following
-		// check, the lease would expire although its holder has received a confirmation of the renewal.
+		// A renewal can be committed after the leader has listed the lease as expired, but before
+		// this command. Without the following check, the lease would expire although its holder has
+		// received a confirmation of the renewal.
 		l, ok := m.shared.leases.Get(e.ID)
 		unchanged := ok && l.Generation == e.Generation
 		if unchanged && l.Deadline <= m.applied.time {
@@ -153,7 +154,8 @@ func (m *Machine) runExpire(d *decoder) any {
 	return m.headerResult()
 }
 
-// expireKeys deletes the listed keys whose TTL has ended. It skips a key that was written again after the leader listed it.
+// expireKeys deletes the listed keys whose TTL has ended. It skips a key that was written again
+// after the leader listed it.
 func (m *Machine) expireKeys(keys []ExpiredKey) {
 	m.keysToDelete = m.keysToDelete[:0]
 	tx := m.store.Begin()

@@ -6,13 +6,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A feature level is a generation of commands and formats. Each member record contains the level of the member's program. The feature
-// level of the cluster (the cluster level) is a replicated setting. It rises when an operator enables a feature that needs a higher
-// level, and only if all members support that level. A member does not propose a command that needs a higher level. So members can be
-// upgraded one at a time, and downgraded until the cluster level rises.
+// A feature level is a generation of commands and formats. Each member record contains the level of
+// the member's program. The feature level of the cluster (the cluster level) is a replicated
+// setting. It rises when an operator enables a feature that needs a higher level, and only if all
+// members support that level. A member does not propose a command that needs a higher level. So
+// members can be upgraded one at a time, and downgraded until the cluster level rises.
 
-// ProgramLevel is the highest feature level that this program supports. All commands and formats that one release introduces share one
-// level. When you add a command, enter its level in kindLevels.
+// ProgramLevel is the highest feature level that this program supports. All commands and formats
+// that one release introduces share one level. When you add a command, enter its level in
+// kindLevels.
 const ProgramLevel = Level4
 
 // Level4 is feature level 4. A cluster at this level writes snapshots in format version 8.
@@ -21,7 +23,8 @@ const Level4 = 4
 // Level3 is feature level 3. A cluster at this level writes snapshots in format version 7.
 const Level3 = 3
 
-// kindLevels maps each kind of command to the feature level that the cluster needs for such a command. 0 means an unknown kind.
+// kindLevels maps each kind of command to the feature level that the cluster needs for such a
+// command. 0 means an unknown kind.
 var kindLevels = [256]uint8{
 	kindPut:         1,
 	kindTxn:         1,
@@ -71,15 +74,16 @@ func (e *LevelError) Unwrap() error { return kv.ErrUnsupported }
 // ClusterLevel returns the cluster level.
 func (m *Machine) ClusterLevel() uint32 { return m.config.Load().settings.Level }
 
-// SetInitialLevel raises the feature level in the initial state of a new cluster. Call it before [Machine.Bootstrap].
+// SetInitialLevel raises the feature level in the initial state of a new cluster. Call it before
+// [Machine.Bootstrap].
 func (m *Machine) SetInitialLevel(level uint32) {
 	c := *m.config.Load()
 	c.settings.Level = max(c.settings.Level, level)
 	m.setConfig(&c)
 }
 
-// RequireLevel returns [kv.ErrLevelTooLow] if the cluster's feature level is below level. The argument feature names the requested
-// feature in the error message.
+// RequireLevel returns [kv.ErrLevelTooLow] if the cluster's feature level is below level. The
+// argument feature names the requested feature in the error message.
 func (m *Machine) RequireLevel(level uint32, feature string) error {
 	return requireLevel(m.ClusterLevel(), level, feature)
 }
@@ -92,8 +96,9 @@ func requireLevel(has, level uint32, feature string) error {
 	return nil
 }
 
-// CheckProposable returns an error unless the cluster's feature level guarantees that all members support the command. Call it before
-// each proposal: a committed command that a member does not support stops that member.
+// CheckProposable returns an error unless the cluster's feature level guarantees that all members
+// support the command. Call it before each proposal: a committed command that a member does not
+// support stops that member.
 func (m *Machine) CheckProposable(command []byte) error {
 	needs, level := m.kindLevels[command[0]], m.ClusterLevel()
 	if needs != 0 && uint32(needs) <= level {
@@ -105,12 +110,13 @@ func (m *Machine) CheckProposable(command []byte) error {
 		KindName(command), command[0], needs, level, kv.ErrUnsupported)
 }
 
-// LowestMemberLevel returns the feature level of the member that supports the fewest features. This is the highest level that the whole
-// cluster can use.
+// LowestMemberLevel returns the feature level of the member that supports the fewest features. This
+// is the highest level that the whole cluster can use.
 func (m *Machine) LowestMemberLevel() uint32 { return m.config.Load().membership.lowestLevel() }
 
-// lowestLevel returns the highest feature level that all members support, which is the minimum of their levels. It ignores members that
-// have never started. This is safe, because a member can start only if it supports the cluster's level.
+// lowestLevel returns the highest feature level that all members support, which is the minimum of
+// their levels. It ignores members that have never started. This is safe, because a member can
+// start only if it supports the cluster's level.
 func (s *membership) lowestLevel() uint32 {
 	lowest := uint32(0)
 	for i := range s.members {
@@ -126,7 +132,8 @@ func (s *membership) lowestLevel() uint32 {
 	return max(lowest, 1)
 }
 
-// checkLevel returns an error if the program of member m does not support the cluster's feature level.
+// checkLevel returns an error if the program of member m does not support the cluster's feature
+// level.
 func checkLevel(m *kv.Member, level uint32) error {
 	if m.Level != 0 && m.Level < level {
 		return kv.Errorf(kv.Unsupported, "member %q: %w", m.Name, &LevelError{Cluster: level, Program: m.Level})

@@ -118,8 +118,8 @@ func (m *Machine) LoginToken(mark uint64) *auth.LoginToken {
 	return m.access.published.Load().tokens.ByMark(mark)
 }
 
-// TokenCaller returns the owner of a login token or access token, if the token is valid. It also reports whether the token is due for
-// renewal.
+// TokenCaller returns the owner of a login token or access token, if the token is valid. It also
+// reports whether the token is due for renewal.
 //
 // Pass the current [auth.Hour], which is recorded as an access token's last use.
 func (m *Machine) TokenCaller(id kv.TokenID, hour int64) (c kv.Caller, renew, ok bool) {

@@ -19,22 +19,24 @@ type Options struct {
 	// ExpectedKeys is the number of keys for which memory is reserved; 0 means a small
 	// number. It is not a limit.
 	ExpectedKeys int
-	// LoadGoroutines is the number of goroutines that Restore uses; 0 means one per CPU, if the memory limit permits that.
+	// LoadGoroutines is the number of goroutines that Restore uses; 0 means one per CPU, if the
+	// memory limit permits that.
 	LoadGoroutines int
 	// ProgramLevel is the feature level of this program; 0 means the constant
 	// [ProgramLevel]. Tests set the field to simulate another version.
 	ProgramLevel uint32
-	// Prefix is an optional key prefix. [Machine.PrefixWritten] reports when a key with this prefix is first written.
+	// Prefix is an optional key prefix. [Machine.PrefixWritten] reports when a key with this prefix
+	// is first written.
 	Prefix string
 	// MemoryLimit is the memory limit of the process in bytes; 0 means no limit.
 	MemoryLimit int64
-	// Await blocks until the given condition is true, or until a timeout. The state machine uses it to wait until readers have released
-	// memory. It is required if MemoryLimit is set.
+	// Await blocks until the given condition is true, or until a timeout. The state machine uses it
+	// to wait until readers have released memory. It is required if MemoryLimit is set.
 	Await func(func() bool)
 }
 
-// limitPerLoader is how many bytes of the memory limit allow for one goroutine that loads a snapshot. The number of these goroutines is
-// limited because each wastes up to 4 MiB.
+// limitPerLoader is how many bytes of the memory limit allow for one goroutine that loads a
+// snapshot. The number of these goroutines is limited because each wastes up to 4 MiB.
 const limitPerLoader = 128 << 20
 
 func (o *Options) loadGoroutines() int {
@@ -48,8 +50,8 @@ func (o *Options) newStore(maxLoadBytes int64) *mvcc.Store {
 	return mvcc.New(mvcc.Options{Keys: o.ExpectedKeys, TightBytes: o.MemoryLimit * 2 / 3, MaxLoadBytes: maxLoadBytes})
 }
 
-// Position identifies a log entry and says when it was proposed. It is an alias, so that other packages can use the same type without
-// importing this one.
+// Position identifies a log entry and says when it was proposed. It is an alias, so that other
+// packages can use the same type without importing this one.
 type Position = struct {
 	Index, Term uint64
 	// Both timestamps are in milliseconds:
@@ -64,8 +66,8 @@ type appliedState struct {
 	term  kv.Term
 	time  kv.Time
 	hash  runningHash
-	// writtenBytes is the total size of all key versions ever written. It helps the leader to choose where to compact; see
-	// [revisionSamples].
+	// writtenBytes is the total size of all key versions ever written. It helps the leader to
+	// choose where to compact; see [revisionSamples].
 	writtenBytes int64
 }
 
@@ -89,7 +91,8 @@ type Machine struct {
 	scratch
 	holdsMu bool
 	access  accessControl // other goroutines may read access.published
-	// unwrittenPrefix is the key prefix that [Machine.PrefixWritten] is waiting for. The first put under that prefix clears it.
+	// unwrittenPrefix is the key prefix that [Machine.PrefixWritten] is waiting for. The first put
+	// under that prefix clears it.
 	unwrittenPrefix string
 
 	// storeMu guards store and storeReplaced, because Restore replaces them. The
@@ -99,8 +102,8 @@ type Machine struct {
 	storeReplaced chan struct{} // closed when store is replaced
 	loading       chan struct{} // not nil while Restore has closed store early
 
-	// mu guards Machine.shared. A command that changes leases or TTLs holds mu until it has also changed the affected keys. Readers
-	// hold mu only for one lookup or copy.
+	// mu guards Machine.shared. A command that changes leases or TTLs holds mu until it has also
+	// changed the affected keys. Readers hold mu only for one lookup or copy.
 	mu       sync.Mutex
 	shared   shared
 	expiries []revisionRange // ascending; also guarded by mu
@@ -202,10 +205,11 @@ func (m *Machine) Bootstrap(cluster kv.ClusterID, members []kv.Member) {
 	m.publish()
 }
 
-// AdvanceRevision jumps to the given revision and compacts all earlier ones; see [mvcc.Store.AdvanceRevision]. Call it only after
-// Restore.
+// AdvanceRevision jumps to the given revision and compacts all earlier ones; see
+// [mvcc.Store.AdvanceRevision]. Call it only after Restore.
 //
-// The change history must learn about the skipped revisions: call [Machine.RecordLoss] before, or [Machine.Bootstrap] after.
+// The change history must learn about the skipped revisions: call [Machine.RecordLoss] before, or
+// [Machine.Bootstrap] after.
 func (m *Machine) AdvanceRevision(rev kv.Revision) {
 	m.retainChanges()
 	m.store.AdvanceRevision(rev)
@@ -256,8 +260,8 @@ func (m *Machine) prefetch(commands [][]byte) {
 	}
 }
 
-// putKey returns the key of an encoded put command, or nil for other commands. It also returns nil for keys of 128 bytes or more, whose
-// encoded length needs more than one byte.
+// putKey returns the key of an encoded put command, or nil for other commands. It also returns nil
+// for keys of 128 bytes or more, whose encoded length needs more than one byte.
 func putKey(command []byte) []byte {
 	const header = 4 // kind, flags, op bits and key length
 	if len(command) < header {
@@ -271,7 +275,8 @@ func putKey(command []byte) []byte {
 	return command[header:][:keyLength]
 }
 
-// advance moves the state machine to the index, term and time of the next log entry, before that entry is applied.
+// advance moves the state machine to the index, term and time of the next log entry, before that
+// entry is applied.
 func (m *Machine) advance(at Position) {
 	index := kv.Index(at.Index)
 	term := kv.Term(at.Term)

@@ -30,8 +30,8 @@ func compareAlarms(a, b kv.Alarm) int {
 	return cmp.Or(cmp.Compare(a.Type, b.Type), cmp.Compare(a.Member, b.Member))
 }
 
-// EncodeAlarm encodes a command that raises or clears an alarm. Applying the command yields an error, or a *bool that reports whether
-// the alarm changed.
+// EncodeAlarm encodes a command that raises or clears an alarm. Applying the command yields an
+// error, or a *bool that reports whether the alarm changed.
 func EncodeAlarm(dst []byte, a kv.Alarm, raised bool) []byte {
 	dst = append(dst, byte(kindAlarm), 0, boolByte(raised))
 	dst = binary.LittleEndian.AppendUint64(dst, uint64(a.Member))
@@ -133,8 +133,9 @@ func hasPut(t *kv.Txn) bool {
 // expirySuspended reports whether the alarm CORRUPT is active. Leases and keys then do not expire.
 func (m *Machine) expirySuspended() bool { return m.config.Load().isRaised(kv.AlarmCorrupt) }
 
-// ClearMismatchAlarms clears the alarms that report different data on different members. A recovery calls it, because the operator has
-// chosen to keep the data of this member. The alarms would otherwise stay forever, because no other member remains for a comparison.
+// ClearMismatchAlarms clears the alarms that report different data on different members. A recovery
+// calls it, because the operator has chosen to keep the data of this member. The alarms would
+// otherwise stay forever, because no other member remains for a comparison.
 func (m *Machine) ClearMismatchAlarms() {
 	c := *m.config.Load()
 	c.alarms = slices.DeleteFunc(slices.Clone(c.alarms), func(a kv.Alarm) bool {

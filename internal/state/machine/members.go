@@ -19,25 +19,27 @@ const (
 	AddMember MemberOp = iota + 1
 	// PromoteMember makes a learner a voter.
 	//
-	// If an operator has demoted the member, the promotion must set Member.Demoted as a confirmation. Otherwise a delayed automatic
-	// promotion could undo the operator's decision.
+	// If an operator has demoted the member, the promotion must set Member.Demoted as a
+	// confirmation. Otherwise a delayed automatic promotion could undo the operator's decision.
 	PromoteMember
 	// RemoveMember removes a member. It uses only the field Member.ID. A new member can
 	// never have the ID of a removed one.
 	RemoveMember
-	// UpdateMember replaces the name, supported feature level, program version and addresses of a member. Empty fields mean no change.
-	// UpdateMember does not change the voters, so it does not need a Raft configuration change: it can be an ordinary log entry.
+	// UpdateMember replaces the name, supported feature level, program version and addresses of a
+	// member. Empty fields mean no change. UpdateMember does not change the voters, so it does not
+	// need a Raft configuration change: it can be an ordinary log entry.
 	UpdateMember
 
 	// The following types need [Level3].
 
-	// DemoteMember turns the voter Member.ID into a learner. Member.Demoted is true if an operator has requested the demotion.
+	// DemoteMember turns the voter Member.ID into a learner. Member.Demoted is true if an operator
+	// has requested the demotion.
 	DemoteMember
-	// PlaceMember sets the fields Zone and NeverVote of the member Member.ID. It does not change the voters, so it can be an ordinary log
-	// entry instead of a Raft configuration change.
+	// PlaceMember sets the fields Zone and NeverVote of the member Member.ID. It does not change
+	// the voters, so it can be an ordinary log entry instead of a Raft configuration change.
 	PlaceMember
-	// RemoveAbsentMember is like RemoveMember, but marks the removal as automatic, not requested by an operator; see
-	// [Machine.RemovalOf].
+	// RemoveAbsentMember is like RemoveMember, but marks the removal as automatic, not requested by
+	// an operator; see [Machine.RemovalOf].
 	RemoveAbsentMember
 )
 
@@ -54,8 +56,8 @@ const (
 	maxMemberBytes = 64 << 10 // encoded size of one member
 )
 
-// EncodeMembers encodes membership changes as the context of a Raft ConfChange. [Machine.ApplyMembers] applies either all of them or
-// none.
+// EncodeMembers encodes membership changes as the context of a Raft ConfChange.
+// [Machine.ApplyMembers] applies either all of them or none.
 //
 // In this format, brackets mark optional parts, and each list starts with its length:
 //
@@ -72,8 +74,8 @@ func EncodeMembers(dst []byte, changes ...MemberChange) []byte {
 	return dst
 }
 
-// EncodeUpdateMember encodes one command that updates all given members; see [UpdateMember]. The command is a normal log entry, not a
-// Raft configuration change.
+// EncodeUpdateMember encodes one command that updates all given members; see [UpdateMember]. The
+// command is a normal log entry, not a Raft configuration change.
 func EncodeUpdateMember(dst []byte, members ...kv.Member) []byte {
 	changes := make([]MemberChange, len(members))
 	for i, m := range members {
@@ -82,8 +84,8 @@ func EncodeUpdateMember(dst []byte, members ...kv.Member) []byte {
 	return EncodeMembers(append(dst, byte(kindMembers), 0), changes...)
 }
 
-// EncodePlaceMember encodes a command that sets a member's zone and whether it may vote; see [PlaceMember]. The command is a normal log
-// entry, not a Raft configuration change.
+// EncodePlaceMember encodes a command that sets a member's zone and whether it may vote; see
+// [PlaceMember]. The command is a normal log entry, not a Raft configuration change.
 func EncodePlaceMember(dst []byte, id kv.MemberID, zone string, neverVote bool) []byte {
 	dst = append(dst, byte(kindMembers), 0)
 	return EncodeMembers(dst, MemberChange{Op: PlaceMember, Member: kv.Member{ID: id, Zone: zone, NeverVote: neverVote}})

@@ -7,24 +7,26 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Removal says why a member was removed. Its numeric values must not change, because members send them to each other.
+// Removal says why a member was removed. Its numeric values must not change, because members send
+// them to each other.
 type Removal uint8
 
 const (
-	// NotRemoved means that no removal is known for a member ID: the member is still in the cluster, or the ID is unknown.
+	// NotRemoved means that no removal is known for a member ID: the member is still in the
+	// cluster, or the ID is unknown.
 	NotRemoved Removal = iota
-	// RemovedForUnknownCause means that the member was removed while the cluster's feature level was below [Level3],
-	// so no cause was recorded.
+	// RemovedForUnknownCause means that the member was removed while the cluster's feature level
+	// was below [Level3], so no cause was recorded.
 	RemovedForUnknownCause
 	// RemovedPermanently means that the member was removed with [RemoveMember].
 	RemovedPermanently
-	// RemovedWhileAbsent means that the member was removed by [RemoveAbsentMember], because it was unreachable. If that member comes back
-	// online, it joins the cluster again.
+	// RemovedWhileAbsent means that the member was removed by [RemoveAbsentMember], because it was
+	// unreachable. If that member comes back online, it joins the cluster again.
 	RemovedWhileAbsent
 )
 
-// memberLog records which member was promoted last, and why members were removed. It covers only changes at feature level 3 or higher.
-// It is immutable.
+// memberLog records which member was promoted last, and why members were removed. It covers only
+// changes at feature level 3 or higher. It is immutable.
 type memberLog struct {
 	lastPromoted      kv.MemberID
 	permanent, absent []kv.MemberID // removed by RemoveMember, and by RemoveAbsentMember
@@ -81,12 +83,13 @@ func (m *Machine) RemovalOf(id kv.MemberID) Removal {
 	return RemovedForUnknownCause
 }
 
-// LastPromoted returns the member that was most recently promoted from learner to voter, or 0 if there is none. It always returns 0 while
-// the cluster's feature level is below [Level3].
+// LastPromoted returns the member that was most recently promoted from learner to voter, or 0 if
+// there is none. It always returns 0 while the cluster's feature level is below [Level3].
 func (m *Machine) LastPromoted() kv.MemberID { return m.config.Load().membership.log.lastPromoted }
 
-// AbsentRemoval returns the change with which the autopilot removes a member that has been unreachable for too long. The change is a
-// [RemoveAbsentMember] if the cluster's feature level is at least 3, and otherwise a [RemoveMember].
+// AbsentRemoval returns the change with which the autopilot removes a member that has been
+// unreachable for too long. The change is a [RemoveAbsentMember] if the cluster's feature level is
+// at least 3, and otherwise a [RemoveMember].
 func (m *Machine) AbsentRemoval(id kv.MemberID) MemberChange {
 	if m.ClusterLevel() < Level3 {
 		return MemberChange{Op: RemoveMember, Member: kv.Member{ID: id}}

@@ -67,7 +67,8 @@ func TestSettings(t *testing.T) {
 	wantEqual(t, "settings after a restart", m.Settings(), want)
 }
 
-// The facts about members that level 3 adds are rejected at lower levels, and a snapshot contains them.
+// The facts about members that level 3 adds are rejected at lower levels, and a snapshot contains
+// them.
 func TestMembersAtLevel3(t *testing.T) {
 	for _, level := range []uint32{HistoryLevel, Level3} {
 		m := New(Options{})

@@ -40,8 +40,8 @@ func (s *membership) find(id kv.MemberID) (int, bool) {
 	return slices.BinarySearchFunc(s.members, kv.Member{ID: id}, compareMembers)
 }
 
-// apply applies changes to the member table; after an error, the table is invalid. level is the cluster's feature level. If
-// updatesOnly is true, only UpdateMember and PlaceMember are allowed.
+// apply applies changes to the member table; after an error, the table is invalid. level is the
+// cluster's feature level. If updatesOnly is true, only UpdateMember and PlaceMember are allowed.
 func (s *membership) apply(changes []MemberChange, level uint32, updatesOnly bool) error {
 	s.members = slices.Clone(s.members)
 	s.removed = slices.Clone(s.removed)

@@ -74,7 +74,8 @@ func (g *generator) newerCommand(m *Machine) []byte {
 	return EncodeTxn(nil, &t)
 }
 
-// TestRestoredMemberEqualsRunningMemberAtAllLevels extends TestDeterminism to the commands of all feature levels.
+// TestRestoredMemberEqualsRunningMemberAtAllLevels extends TestDeterminism to the commands of all
+// feature levels.
 func TestRestoredMemberEqualsRunningMemberAtAllLevels(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(3) {

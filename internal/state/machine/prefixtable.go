@@ -8,15 +8,16 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// prefixTable maps key prefixes to rules, such as quotas or schemas. No prefix in the table starts with another prefix in the table. A
-// table is immutable; the zero value is empty.
+// prefixTable maps key prefixes to rules, such as quotas or schemas. No prefix in the table starts
+// with another prefix in the table. A table is immutable; the zero value is empty.
 type prefixTable[T any] struct {
 	prefixes []string // sorted
 	rules    []*T
-	// filter is a Bloom filter that quickly rules out most keys that match no prefix. Each prefix sets one bit, chosen by a hash of its
-	// first bytes.
+	// filter is a Bloom filter that quickly rules out most keys that match no prefix. Each prefix
+	// sets one bit, chosen by a hash of its first bytes.
 	filter *[1024]uint64
-	// shortest is the length in bytes of the shortest prefix in the table. The Bloom filter hashes only key[:shortest].
+	// shortest is the length in bytes of the shortest prefix in the table. The Bloom filter hashes
+	// only key[:shortest].
 	shortest int
 }
 
@@ -85,8 +86,9 @@ func (t *prefixTable[T]) with(prefix string, rule *T) prefixTable[T] {
 	return newPrefixTable(prefixes, rules)
 }
 
-// admit checks whether a rule can be stored for the prefix. It returns an error if the prefix is invalid or overlaps another one, or if
-// the number of rules would exceed the limit. Error messages call the rule by the given noun, such as "quota".
+// admit checks whether a rule can be stored for the prefix. It returns an error if the prefix is
+// invalid or overlaps another one, or if the number of rules would exceed the limit. Error messages
+// call the rule by the given noun, such as "quota".
 func (t *prefixTable[T]) admit(prefix, noun string, limit int) error {
 	if prefix == "" || len(prefix) > kv.MaxRulePrefix || !utf8.ValidString(prefix) {
 		return kv.Errorf(kv.InvalidArgument, "the prefix of a %s must be 1 to %d bytes of UTF-8", noun, kv.MaxRulePrefix)

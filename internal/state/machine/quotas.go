@@ -11,8 +11,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Quotas need feature level 3. A command without limits removes the quota. A snapshot does not contain how much of a quota is in use;
-// a member computes this from the keys when it restores the snapshot.
+// Quotas need feature level 3. A command without limits removes the quota. A snapshot does not
+// contain how much of a quota is in use; a member computes this from the keys when it restores the
+// snapshot.
 //
 //	command = prefix limit limit                         bytes and keys
 //	limit   = changed (1 byte) [number]
@@ -22,8 +23,8 @@ type quota struct {
 	prefix            string
 	maxBytes, maxKeys int64
 	initial           growth // the use when the quota was set
-	// These counters are the current usage of the quota. Only the goroutine that applies entries writes them; any goroutine may read
-	// them.
+	// These counters are the current usage of the quota. Only the goroutine that applies entries
+	// writes them; any goroutine may read them.
 	bytes, keys, idleBytes atomic.Int64
 }
 
@@ -39,7 +40,8 @@ func (m *Machine) Quotas() (all []kv.Quota) {
 	return all
 }
 
-// QuotaOf finds the largest value that t puts into a prefix with a quota, and returns this prefix. It returns "" if t has no such put.
+// QuotaOf finds the largest value that t puts into a prefix with a quota, and returns this prefix.
+// It returns "" if t has no such put.
 func (m *Machine) QuotaOf(t *kv.Txn) (prefix string) {
 	quotas := &m.config.Load().quotas
 	if quotas.filter == nil { // there are no quotas
@@ -69,8 +71,8 @@ func (q *quota) count(store *mvcc.Store) (total growth) {
 	return total
 }
 
-// EncodeQuota encodes a command that sets a quota, whose result is a *kv.Quota. If both limits of c are nil,
-// the command removes the quota.
+// EncodeQuota encodes a command that sets a quota, whose result is a *kv.Quota. If both limits of c
+// are nil, the command removes the quota.
 func EncodeQuota(dst []byte, c *kv.QuotaChange) []byte {
 	dst = appendBytes(append(dst, byte(kindQuota), 0), c.Prefix)
 	for _, limit := range [...]*int64{c.MaxBytes, c.MaxKeys} {
@@ -82,7 +84,8 @@ func EncodeQuota(dst []byte, c *kv.QuotaChange) []byte {
 	return dst
 }
 
-// ErrNoQuotaLimit is returned for a change that would leave a quota with neither a limit on bytes nor a limit on keys.
+// ErrNoQuotaLimit is returned for a change that would leave a quota with neither a limit on bytes
+// nor a limit on keys.
 var ErrNoQuotaLimit = kv.Errorf(kv.InvalidArgument, "a quota needs a limit above 0 for bytes or for keys; 0 means no limit")
 
 func (m *Machine) runQuota(d *decoder) any {

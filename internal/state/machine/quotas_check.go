@@ -10,7 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// weight describes a key for quota accounting. weight.size is len(key) + len(value), or 0 if the key does not exist.
+// weight describes a key for quota accounting. weight.size is len(key) + len(value), or 0 if the
+// key does not exist.
 type weight struct {
 	size  int64
 	lease kv.LeaseID
@@ -20,12 +21,13 @@ func weightOf(r *mvcc.Record) weight {
 	return weight{size: int64(len(r.Key) + len(r.Value)), lease: r.Lease}
 }
 
-// maxIdleBytes is extra space that each storage quota provides for idle queue workers, each of which stores a key while it waits for a
-// job. Without the extra space, these keys could leave no room for new jobs.
+// maxIdleBytes is extra space that each storage quota provides for idle queue workers, each of
+// which stores a key while it waits for a job. Without the extra space, these keys could leave no
+// room for new jobs.
 const maxIdleBytes = 128 << 10
 
-// isIdleWorker reports whether key is a lock key of an idle queue worker. The idle workers of a queue wait for a common lock, and each
-// of them has one such key, which is attached to its lease.
+// isIdleWorker reports whether key is a lock key of an idle queue worker. The idle workers of a
+// queue wait for a common lock, and each of them has one such key, which is attached to its lease.
 func isIdleWorker(key []byte, lease kv.LeaseID) bool {
 	return lease != 0 && bytes.HasSuffix(key, strconv.AppendInt([]byte(queuekey.Waiting+"/"), int64(lease), 16))
 }
@@ -47,8 +49,8 @@ func (g *growth) add(key []byte, before, after weight) {
 	count(after, 1)
 }
 
-// updateQuotaUse updates the usage of a quota after one of its keys has changed from before to after. It reports
-// whether the key has a quota.
+// updateQuotaUse updates the usage of a quota after one of its keys has changed from before to
+// after. It reports whether the key has a quota.
 func (m *Machine) updateQuotaUse(key []byte, before, after weight) (hasQuota bool) {
 	q := m.config.Load().quotas.of(key)
 	if q == nil {
@@ -62,28 +64,30 @@ func (m *Machine) updateQuotaUse(key []byte, before, after weight) (hasQuota boo
 	return true
 }
 
-// Allowance states how far a transaction may exceed a quota. It exists because the workers of a queue must write keys to finish a job.
-// Without an allowance, they could never empty a queue whose quota is full.
+// Allowance states how far a transaction may exceed a quota. It exists because the workers of a
+// queue must write keys to finish a job. Without an allowance, they could never empty a queue whose
+// quota is full.
 type Allowance uint8
 
 const (
 	// WithinQuota is the allowance of ordinary writes.
 	WithinQuota Allowance = iota
-	// StoresReason lets a queue worker exceed a quota to save the error text of a failed job. Usage may grow to about twice the quota;
-	// see [quotaUse.exceeds].
+	// StoresReason lets a queue worker exceed a quota to save the error text of a failed job. Usage
+	// may grow to about twice the quota; see [quotaUse.exceeds].
 	StoresReason
-	// WorksOnJob lets a worker process jobs even if the queue has used up its storage quota. The worker must write a lock key, which
-	// can be as large as the job. [quotaUse.exceeds] limits the extra space.
+	// WorksOnJob lets a worker process jobs even if the queue has used up its storage quota. The
+	// worker must write a lock key, which can be as large as the job. [quotaUse.exceeds] limits the
+	// extra space.
 	WorksOnJob
-	// AnySize lets a write exceed a quota by any amount. It is for the writes of the cluster itself, such as the
-	// results of health checks.
+	// AnySize lets a write exceed a quota by any amount. It is for the writes of the cluster
+	// itself, such as the results of health checks.
 	AnySize
 )
 
 const claimKeys, claimBytes = 1000, 1 << 20
 
-// admit returns an error if adding the keys and bytes in g would exceed the quota. The [Allowance] says how far this transaction may go
-// over the limit.
+// admit returns an error if adding the keys and bytes in g would exceed the quota. The [Allowance]
+// says how far this transaction may go over the limit.
 func (q *quota) admit(g growth, a Allowance) error {
 	if g.idleBytes > 0 && q.idleBytes.Load()+g.idleBytes > maxIdleBytes {
 		return kv.Errorf(kv.ResourceExhausted, "%w: the locks named \"waiting\" in the prefix %q may use %d bytes",
@@ -101,8 +105,8 @@ func (q *quota) admit(g growth, a Allowance) error {
 	return nil
 }
 
-// quotaUse describes how a transaction affects one limit of a quota. That is either the limit on the number of keys or the limit on
-// bytes.
+// quotaUse describes how a transaction affects one limit of a quota. That is either the limit on
+// the number of keys or the limit on bytes.
 type quotaUse struct {
 	unit    string
 	used    int64 // before the transaction
@@ -112,7 +116,8 @@ type quotaUse struct {
 	claims  int64 // claimKeys or claimBytes
 }
 
-// exceeds reports whether the transaction would exceed the quota. Some writes may go above the quota; the [Allowance] says how far.
+// exceeds reports whether the transaction would exceed the quota. Some writes may go above the
+// quota; the [Allowance] says how far.
 func (u *quotaUse) exceeds(a Allowance) bool {
 	if u.limit <= 0 || u.added <= 0 {
 		return false
@@ -130,8 +135,9 @@ func (u *quotaUse) exceeds(a Allowance) bool {
 	return u.used+u.added > max(u.limit, allowed)
 }
 
-// CheckUpload returns an error if t puts a value that can never fit into its key's quota. Call it before a large value is replicated in
-// pieces, which would occupy memory on all members in vain. It skips transactions with comparisons, because their puts may not run.
+// CheckUpload returns an error if t puts a value that can never fit into its key's quota. Call it
+// before a large value is replicated in pieces, which would occupy memory on all members in vain.
+// It skips transactions with comparisons, because their puts may not run.
 func (m *Machine) CheckUpload(t *kv.Txn) error {
 	if len(t.Compare) > 0 {
 		return nil
@@ -151,8 +157,8 @@ func (m *Machine) CheckUpload(t *kv.Txn) error {
 	return nil
 }
 
-// checkQuotas returns an error if the net change of the writes exceeds a quota. The store cannot roll a transaction
-// back, so checkQuotas computes their effect beforehand.
+// checkQuotas returns an error if the net change of the writes exceeds a quota. The store cannot
+// roll a transaction back, so checkQuotas computes their effect beforehand.
 func (m *Machine) checkQuotas(tx *mvcc.Tx, writes []*kv.Op) error {
 	quotas := &m.config.Load().quotas
 	for _, op := range writes {
@@ -164,7 +170,8 @@ func (m *Machine) checkQuotas(tx *mvcc.Tx, writes []*kv.Op) error {
 	return nil
 }
 
-// forecast contains the effect that the writes of a transaction will have on the quotas, computed before the writes are executed.
+// forecast contains the effect that the writes of a transaction will have on the quotas, computed
+// before the writes are executed.
 type forecast struct {
 	tx     *mvcc.Tx
 	quotas *prefixTable[quota]

@@ -7,9 +7,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// This file records two things for the service registry of this member: whether a key of the registry was
-// written, and which revisions were caused by an expiry. These records are not part of the replicated state, and
-// no command reads them.
+// This file records two things for the service registry of this member: whether a key of the
+// registry was written, and which revisions were caused by an expiry. These records are not part of
+// the replicated state, and no command reads them.
 
 // PrefixWritten returns a channel that is closed when a command first puts a key that starts with
 // [Options.Prefix]. A restored snapshot does not close the channel.
@@ -29,8 +29,8 @@ type revisionRange struct{ first, last kv.Revision }
 // can remember up to twice as many.
 const maxExpiries = 1024
 
-// noteExpiry records that the revisions in the range (before, current] come from the expiry of leases or keys. [Machine.IsExpiry] uses
-// this record. The caller holds m.mu.
+// noteExpiry records that the revisions in the range (before, current] come from the expiry of
+// leases or keys. [Machine.IsExpiry] uses this record. The caller holds m.mu.
 func (m *Machine) noteExpiry(before kv.Revision) {
 	last := m.store.Revision()
 	if last == before {
@@ -42,8 +42,8 @@ func (m *Machine) noteExpiry(before kv.Revision) {
 	m.expiries = append(m.expiries, revisionRange{first: before + 1, last: last})
 }
 
-// IsExpiry reports whether an expired lease or TTL caused the changes of a revision. It returns false for a
-// revision that is old or came from a snapshot. IsExpiry is safe for concurrent use.
+// IsExpiry reports whether an expired lease or TTL caused the changes of a revision. It returns
+// false for a revision that is old or came from a snapshot. IsExpiry is safe for concurrent use.
 func (m *Machine) IsExpiry(rev kv.Revision) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

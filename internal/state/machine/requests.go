@@ -6,28 +6,30 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Members save the results of requests, so that they can answer a retry without executing it again. These constants limit the saved
-// results.
+// Members save the results of requests, so that they can answer a retry without executing it again.
+// These constants limit the saved results.
 const (
-	// windowSlots is the maximum number of request results that are kept per client, to answer retries. The results with the highest
-	// sequence numbers are kept.
+	// windowSlots is the maximum number of request results that are kept per client, to answer
+	// retries. The results with the highest sequence numbers are kept.
 	windowSlots = 64
-	// resultLifetime is how long the result of a request is kept to answer retries, in milliseconds on the cluster's replicated clock.
+	// resultLifetime is how long the result of a request is kept to answer retries, in milliseconds
+	// on the cluster's replicated clock.
 	resultLifetime = 5 * 60_000
-	// maxRequestClients limits the number of clients whose request IDs are remembered. At the limit, a new client evicts the least
-	// recently active one. A client that was active within resultLifetime is never evicted. Each client uses about 200 bytes, plus its
-	// stored results.
+	// maxRequestClients limits the number of clients whose request IDs are remembered. At the
+	// limit, a new client evicts the least recently active one. A client that was active within
+	// resultLifetime is never evicted. Each client uses about 200 bytes, plus its stored results.
 	maxRequestClients = 100_000
-	// maxTotalResultBytes limits the total size of the results that are saved to answer retried requests. Above the limit, the results
-	// of the least recently active clients are discarded. Retries of those requests are then rejected.
+	// maxTotalResultBytes limits the total size of the results that are saved to answer retried
+	// requests. Above the limit, the results of the least recently active clients are discarded.
+	// Retries of those requests are then rejected.
 	maxTotalResultBytes = 128 << 20
 	// maxResultBytes is the maximum size of a retained result. If the result was larger, a
 	// repeated request returns an error and does not run again.
 	maxResultBytes = 64 << 10
 	// slotBytes is the size of the type slot in bytes.
 	slotBytes = 64
-	// maxSmallResultBytes is the maximum size of a saved request result that is stored inline, in the slot struct. The result of a put
-	// has 16 to 25 bytes.
+	// maxSmallResultBytes is the maximum size of a saved request result that is stored inline, in
+	// the slot struct. The result of a put has 16 to 25 bytes.
 	maxSmallResultBytes = 31
 	// maxExpiredPerEntry limits the time to apply one log entry. Each log entry discards the
 	// expired results of at most this many clients.
@@ -45,33 +47,35 @@ const (
 // between members, but do not affect any result.
 type requestResults struct {
 	byID map[[16]byte]int32
-	// The recent request results of each client, indexed by client number. Modify them only through writableWindow, because a snapshot
-	// may still be reading them.
+	// The recent request results of each client, indexed by client number. Modify them only through
+	// writableWindow, because a snapshot may still be reading them.
 	windows []*window
 	// ring orders the clients by their last activity. It is indexed by client number.
 	ring []ringLinks
-	// oldestWithResults is the number of the least recently active client whose request results are still retained; 0 means none.
+	// oldestWithResults is the number of the least recently active client whose request results are
+	// still retained; 0 means none.
 	oldestWithResults int32
 	lastFound         int32 // the result of the last clientNumber, or 0
 	bytes             int64 // total size of all windows
 	recorded          uint64
 	epoch             uint64 // incremented by each copy
 	buf               []byte // for encoding
-	// maxBytes and maxClients limit the stored request results. They are fields only so that tests can override maxTotalResultBytes and
-	// maxRequestClients.
+	// maxBytes and maxClients limit the stored request results. They are fields only so that tests
+	// can override maxTotalResultBytes and maxRequestClients.
 	maxBytes   int64
 	maxClients int
 }
 
-// ringLinks is a client's element in a circular linked list of all clients, which is sorted by the time of their last request. older and
-// newer are the indexes of the neighbors in that list.
+// ringLinks is a client's element in a circular linked list of all clients, which is sorted by the
+// time of their last request. older and newer are the indexes of the neighbors in that list.
 type ringLinks struct{ older, newer int32 }
 
 // window contains the results of one client's recent requests, to answer repeated requests.
 type window struct {
 	id [16]byte
 	// These fields are request sequence numbers:
-	//   - floor: requests up to this number are rejected, because their results may have been discarded.
+	//   - floor: requests up to this number are rejected, because their results may have been
+	//     discarded.
 	//   - highest: the largest number applied so far.
 	floor, highest uint64
 	lastUpdate     kv.Time // when the last result was recorded
@@ -142,12 +146,14 @@ func (r *requestResults) clientNumber(id *[16]byte) int32 {
 	return c
 }
 
-// find returns the stored result of a retried request, or nil if the request is new. After an error, the request must not run.
+// find returns the stored result of a retried request, or nil if the request is new. After an
+// error, the request must not run.
 func (r *requestResults) find(id kv.RequestID, now kv.Time) (*kv.TxnResult, error) {
 	c := r.clientNumber(&id.Client)
 	if c == 0 {
-		// If the table is full, a new client evicts the least recently active one. Refuse this while that client may still retry a
-		// request. With its results evicted, the retry would run a second time.
+		// If the table is full, a new client evicts the least recently active one. Refuse this
+		// while that client may still retry a request. With its results evicted, the retry would
+		// run a second time.
 		oldest := r.ring[0].newer
 		full := r.clientCount() >= r.maxClients
 		if full && now-r.windows[oldest].lastUpdate < resultLifetime {
@@ -173,7 +179,8 @@ func (r *requestResults) find(id kv.RequestID, now kv.Time) (*kv.TxnResult, erro
 	return decodeResult(s.data())
 }
 
-// highest returns the highest request sequence number that id.Client has used, or 0 for an unknown client.
+// highest returns the highest request sequence number that id.Client has used, or 0 for an unknown
+// client.
 func (r *requestResults) highest(id kv.RequestID) uint64 {
 	if c := r.clientNumber(&id.Client); c != 0 {
 		return r.windows[c].highest
@@ -210,7 +217,8 @@ func (r *requestResults) record(id kv.RequestID, now kv.Time, result *kv.TxnResu
 
 func (w *window) slot(seq uint64) *slot { return &w.slots[seq&uint64(len(w.slots)-1)] }
 
-// needsMoreSlots reports whether w.slots must grow before it can store the result of the request with the sequence number seq.
+// needsMoreSlots reports whether w.slots must grow before it can store the result of the request
+// with the sequence number seq.
 func (w *window) needsMoreSlots(seq uint64) bool {
 	if len(w.slots) == 0 {
 		return true
@@ -244,7 +252,8 @@ func (w *window) put(seq uint64, now kv.Time, data []byte) {
 	w.bytes += int64(len(data))
 }
 
-// grow doubles the number of slots for the client's request results. It discards the results with a sequence number <= w.floor.
+// grow doubles the number of slots for the client's request results. It discards the results with a
+// sequence number <= w.floor.
 func (w *window) grow() {
 	old := w.slots
 	w.slots = make([]slot, max(1, 2*len(old)))
@@ -257,8 +266,9 @@ func (w *window) grow() {
 	}
 }
 
-// addClient starts tracking the request results of a new client, and returns its index in r.windows. If there are already r.maxClients
-// clients, it evicts the least recently active one. [requestResults.find] has already checked that this eviction is allowed.
+// addClient starts tracking the request results of a new client, and returns its index in
+// r.windows. If there are already r.maxClients clients, it evicts the least recently active one.
+// [requestResults.find] has already checked that this eviction is allowed.
 func (r *requestResults) addClient(id [16]byte) int32 {
 	w := &window{id: id, epoch: r.epoch}
 	oldest := r.ring[0].newer
@@ -274,8 +284,8 @@ func (r *requestResults) addClient(id [16]byte) int32 {
 	return oldest
 }
 
-// appendWindow appends w, the request results of a new client, to r.windows and returns its index. The caller must then call
-// moveToNewest.
+// appendWindow appends w, the request results of a new client, to r.windows and returns its index.
+// The caller must then call moveToNewest.
 func (r *requestResults) appendWindow(w *window) int32 {
 	c := int32(len(r.windows))
 	r.windows = append(r.windows, w)
@@ -284,7 +294,8 @@ func (r *requestResults) appendWindow(w *window) int32 {
 	return c
 }
 
-// moveToNewest marks a client as the most recently active one, by moving it to the end of the circular list r.ring.
+// moveToNewest marks a client as the most recently active one, by moving it to the end of the
+// circular list r.ring.
 func (r *requestResults) moveToNewest(client int32) {
 	l := &r.ring[client]
 	if r.oldestWithResults == client {
@@ -301,8 +312,8 @@ func (r *requestResults) moveToNewest(client int32) {
 	}
 }
 
-// expire discards the retained request results of clients that have been inactive for at least [resultLifetime]. One call handles at most
-// limit clients.
+// expire discards the retained request results of clients that have been inactive for at least
+// [resultLifetime]. One call handles at most limit clients.
 func (r *requestResults) expire(now kv.Time, limit int) {
 	for ; limit > 0 && r.oldestWithResults != 0; limit-- {
 		inactive := now - r.windows[r.oldestWithResults].lastUpdate

@@ -41,8 +41,8 @@ func (w *window) write(s *sectionWriter) {
 	}
 }
 
-// read loads the saved request results from a snapshot into r, which must be empty. Its memory use is at most r.maxBytes plus the size
-// of the snapshot data.
+// read loads the saved request results from a snapshot into r, which must be empty. Its memory use
+// is at most r.maxBytes plus the size of the snapshot data.
 func (r *requestResults) read(s *sectionReader) {
 	s.repeat(uint64(r.maxClients), func() {
 		w := &window{}
@@ -53,8 +53,9 @@ func (r *requestResults) read(s *sectionReader) {
 	})
 }
 
-// appendRestored adds w, the saved request results of one client, while a snapshot is loaded. Call it for each client, from the least
-// to the most recently active. It returns false if w is out of order or a duplicate, or if the total size exceeds r.maxBytes.
+// appendRestored adds w, the saved request results of one client, while a snapshot is loaded. Call
+// it for each client, from the least to the most recently active. It returns false if w is out of
+// order or a duplicate, or if the total size exceeds r.maxBytes.
 func (r *requestResults) appendRestored(w *window) bool {
 	newest := r.windows[r.ring[0].older]
 	_, duplicate := r.byID[w.id]

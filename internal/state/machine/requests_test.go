@@ -232,7 +232,8 @@ func BenchmarkRecordResult(b *testing.B) {
 	}
 }
 
-// BenchmarkCopyResults measures how long a snapshot delays Apply with the maximum number of clients.
+// BenchmarkCopyResults measures how long a snapshot delays Apply with the maximum number of
+// clients.
 func BenchmarkCopyResults(b *testing.B) {
 	r, h := newRequestResults(), runningHash(0)
 	for n := range uint64(maxRequestClients) {

@@ -13,8 +13,9 @@ import (
 // Restore replaces the state by a snapshot. Readers see the old state until Restore returns. Views
 // of the old state remain valid until they are closed. After an error, the state is unchanged.
 //
-// There is one exception: if the old and the new state together might exceed the memory limit, Restore first frees the old keys.
-// Readers of keys then wait for Restore, and an error leaves the machine closed.
+// There is one exception: if the old and the new state together might exceed the memory limit,
+// Restore first frees the old keys. Readers of keys then wait for Restore, and an error leaves the
+// machine closed.
 //
 // Even for a damaged snapshot, Restore allocates at most the size of the snapshot data plus
 // MaxUploadBytes plus maxTotalResultBytes.
@@ -68,7 +69,8 @@ func (m *Machine) Restore(r io.Reader) error {
 	return nil
 }
 
-// SnapshotMembers returns the member list in a snapshot. It neither loads the keys nor changes the machine.
+// SnapshotMembers returns the member list in a snapshot. It neither loads the keys nor changes the
+// machine.
 func (m *Machine) SnapshotMembers(r io.Reader) ([]kv.Member, error) {
 	c, err := m.readSnapshot(bufio.NewReader(r))
 	if err != nil {
@@ -77,11 +79,13 @@ func (m *Machine) SnapshotMembers(r io.Reader) ([]kv.Member, error) {
 	return c.config.members, nil
 }
 
-// LimitRestore makes later calls of Restore fail if the keys need more than 9/8 of Options.MemoryLimit. The extra eighth lets this
-// member load a snapshot from a member that was close to the limit. Do not call LimitRestore while Restore runs.
+// LimitRestore makes later calls of Restore fail if the keys need more than 9/8 of
+// Options.MemoryLimit. The extra eighth lets this member load a snapshot from a member that was
+// close to the limit. Do not call LimitRestore while Restore runs.
 func (m *Machine) LimitRestore() { m.maxLoad = m.options.MemoryLimit + m.options.MemoryLimit/8 }
 
-// dropKeys frees the memory of all keys. Goroutines that want to read keys then block until resume is called.
+// dropKeys frees the memory of all keys. Goroutines that want to read keys then block until resume
+// is called.
 func (m *Machine) dropKeys() (resume func()) {
 	m.retainChanges()
 	m.storeMu.Lock()
@@ -97,7 +101,8 @@ func (m *Machine) dropKeys() (resume func()) {
 	}
 }
 
-// lockKeys read-locks storeMu once the store's keys are available. It may have to wait for a running Restore.
+// lockKeys read-locks storeMu once the store's keys are available. It may have to wait for a
+// running Restore.
 //
 // Reading the store's statistics needs no such wait, because that also works on a closed store.
 func (m *Machine) lockKeys() {
@@ -179,7 +184,8 @@ func (s *sectionReader) hasSection(tag byte) bool {
 	case tag == tagBackups:
 		return s.version > level2Snapshot
 	case tag > tagBackups:
-		// Sections after tagBackups are optional. Such a section is present only if its tag is the next byte.
+		// Sections after tagBackups are optional. Such a section is present only if its tag is the
+		// next byte.
 		return s.version > level2Snapshot && s.startsWith(tag)
 	}
 	return true

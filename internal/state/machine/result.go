@@ -88,8 +88,9 @@ func appendKeys(dst []byte, keys []kv.KeyValue) []byte {
 	return dst
 }
 
-// decodeResult decodes a transaction result that was saved to answer retries of the request. If the result was too large and only its
-// revision was saved, the error wraps [kv.ErrRequestTooOld]. If data is invalid, the error wraps [kv.ErrCorrupt].
+// decodeResult decodes a transaction result that was saved to answer retries of the request. If the
+// result was too large and only its revision was saved, the error wraps [kv.ErrRequestTooOld]. If
+// data is invalid, the error wraps [kv.ErrCorrupt].
 func decodeResult(data string) (*kv.TxnResult, error) {
 	d := decoder{data: []byte(data)}
 	r := &kv.TxnResult{}

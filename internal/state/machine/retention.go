@@ -25,7 +25,8 @@ type revisionSample struct {
 	written int64
 }
 
-// isRecent reports whether the sample x is younger than [sampleTime], and less than [sampleBytes] has been written since x was taken.
+// isRecent reports whether the sample x is younger than [sampleTime], and less than [sampleBytes]
+// has been written since x was taken.
 func (x revisionSample) isRecent(now kv.Time, written int64) bool {
 	return written-x.written < sampleBytes && now-x.time < sampleTime
 }
@@ -43,8 +44,9 @@ func (s *revisionSamples) add(now kv.Time, rev kv.Revision, written int64) {
 	if n > 0 && rev == s.list[n-1].revision {
 		return
 	}
-	// If the second-to-last sample is still recent, overwrite the last one instead of growing the list. Do not just drop the new
-	// sample: if writes stop now, the newest revision would never get one.
+	// If the second-to-last sample is still recent, overwrite the last one instead of growing the
+	// list. Do not just drop the new sample: if writes stop now, the newest revision would never
+	// get one.
 	if n > 1 && s.list[n-2].isRecent(now, written) {
 		s.list[n-1] = revisionSample{time: now, revision: rev, written: written}
 		return
@@ -81,8 +83,8 @@ func (s *revisionSamples) relativeGap(from, to revisionSample) float64 {
 	return max(inTime, inBytes)
 }
 
-// at estimates the store's revision at time t from the (time, revision) pairs in s. It uses the newest pair at or before t, and returns
-// 0 if there is none.
+// at estimates the store's revision at time t from the (time, revision) pairs in s. It uses the
+// newest pair at or before t, and returns 0 if there is none.
 func (s *revisionSamples) at(t kv.Time) (rev kv.Revision) {
 	for _, x := range s.list {
 		if x.time <= t {
@@ -92,8 +94,9 @@ func (s *revisionSamples) at(t kv.Time) (rev kv.Revision) {
 	return rev
 }
 
-// within returns the revision at which to compact, so that the remaining history fits into the given number of bytes. It picks the
-// oldest such revision in s.list, or else the current revision. It returns 0 if the history already fits.
+// within returns the revision at which to compact, so that the remaining history fits into the
+// given number of bytes. It picks the oldest such revision in s.list, or else the current revision.
+// It returns 0 if the history already fits.
 func (s *revisionSamples) within(bytes, written int64, current kv.Revision) kv.Revision {
 	if len(s.list) == 0 || written-s.list[0].written <= bytes {
 		return 0
@@ -112,8 +115,9 @@ func (s *revisionSamples) dropBefore(rev kv.Revision) {
 
 func (s *revisionSamples) copy() revisionSamples { return revisionSamples{list: slices.Clone(s.list)} }
 
-// Retention returns the maximum age and size of the old key versions that the store retains before it compacts them. The maximum size is
-// the greater of [Settings.HistoryBytes] and the size of the current keys.
+// Retention returns the maximum age and size of the old key versions that the store retains before
+// it compacts them. The maximum size is the greater of [Settings.HistoryBytes] and the size of the
+// current keys.
 func (m *Machine) Retention() (age time.Duration, bytes int64) {
 	s := m.config.Load().settings
 	m.storeMu.RLock()
@@ -122,16 +126,17 @@ func (m *Machine) Retention() (age time.Duration, bytes int64) {
 	return s.Retention, max(s.HistoryBytes, live)
 }
 
-// RevisionAt estimates the revision at time t from samples of past revisions. It returns the newest sample that is not after t, or 0 if
-// there is none.
+// RevisionAt estimates the revision at time t from samples of past revisions. It returns the newest
+// sample that is not after t, or 0 if there is none.
 func (m *Machine) RevisionAt(t kv.Time) kv.Revision {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.shared.history.at(t)
 }
 
-// RevisionWithin returns the revision at which to compact, so that at most the given number of bytes of history remain. The result is
-// approximate, because sizes are recorded only for some revisions. It is 0 if the history is small enough already.
+// RevisionWithin returns the revision at which to compact, so that at most the given number of
+// bytes of history remain. The result is approximate, because sizes are recorded only for some
+// revisions. It is 0 if the history is small enough already.
 func (m *Machine) RevisionWithin(bytes int64) kv.Revision {
 	m.mu.Lock()
 	defer m.mu.Unlock()

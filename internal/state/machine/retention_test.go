@@ -9,7 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// TestRevisionBeforeIdlePeriod checks that the last of several fast writes is the revision of the following hour.
+// TestRevisionBeforeIdlePeriod checks that the last of several fast writes is the revision of the
+// following hour.
 func TestRevisionBeforeIdlePeriod(t *testing.T) {
 	var s revisionSamples
 	for i, at := range []kv.Time{0, 100, 200, 300, hourMillis} {

@@ -4,7 +4,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// roomInterval sets how often the state machine checks its memory usage: each time it has applied this many bytes of commands.
+// roomInterval sets how often the state machine checks its memory usage: each time it has applied
+// this many bytes of commands.
 const roomInterval = 4 << 20
 
 // memoryCheck is the state of [Machine.makeRoom].
@@ -13,8 +14,9 @@ type memoryCheck struct {
 	awaited   kv.Revision // the last compacted revision for which the machine has waited until old views are closed
 }
 
-// makeRoom frees compacted key versions if memory is nearly full. A follower that is catching up cannot refuse writes, and could
-// otherwise fill its memory faster than the regular cleanup frees it.
+// makeRoom frees compacted key versions if memory is nearly full. A follower that is catching up
+// cannot refuse writes, and could otherwise fill its memory faster than the regular cleanup frees
+// it.
 func (m *Machine) makeRoom(commands [][]byte) {
 	for _, command := range commands {
 		m.room.unchecked += len(command)
@@ -24,8 +26,9 @@ func (m *Machine) makeRoom(commands [][]byte) {
 		return
 	}
 	m.room.unchecked = 0
-	// cleanUp frees compacted key versions until memory usage is at most 7/8 of the limit, or nothing more can be freed. It returns
-	// false if it has to wait for readers that still use these versions.
+	// cleanUp frees compacted key versions until memory usage is at most 7/8 of the limit, or
+	// nothing more can be freed. It returns false if it has to wait for readers that still use
+	// these versions.
 	cleanUp := func() bool {
 		for m.store.Stats().MemoryBytes > limit-limit/8 {
 			if !m.Maintain() {

@@ -55,7 +55,8 @@ func TestQuotaJudgesNetChange(t *testing.T) {
 	}
 }
 
-// A revision with both kinds of keys would put the values of a quota into the history of the other keys.
+// A revision with both kinds of keys would put the values of a quota into the history of the other
+// keys.
 func TestKeysWithQuotaExpireApart(t *testing.T) {
 	m := newTestMachine(t).atLevel3()
 	m.mustApply(quotaOf("a/", 100, 0))

@@ -11,8 +11,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The state machine stores schemas, but never interprets them; see [Verdict]. Schemas need feature level 3. A command with an empty
-// document removes the schema. From feature level 4 on, ordinary transactions change schemas instead of this command; see [Effect].
+// The state machine stores schemas, but never interprets them; see [Verdict]. Schemas need feature
+// level 3. A command with an empty document removes the schema. From feature level 4 on, ordinary
+// transactions change schemas instead of this command; see [Effect].
 //
 //	command = prefix document warn (1 byte)
 //	section = revision n (prefix document mode (1 byte: enforce, warn, strict; plus 4 for since) revision [since])…
@@ -21,16 +22,19 @@ import (
 type Schema struct {
 	kv.Schema
 	revision uint64 // the value of [Schemas.Revision] after this schema was set
-	// This is the revision at which the key prefix first got a schema. It is 0 if the cluster's feature level was below 4 at the time.
+	// This is the revision at which the key prefix first got a schema. It is 0 if the cluster's
+	// feature level was below 4 at the time.
 	since uint64
 
-	// These fields cache the result of [Schema.Compiled]. They are not part of the replicated state.
+	// These fields cache the result of [Schema.Compiled]. They are not part of the replicated
+	// state.
 	once  sync.Once
 	check func(*kv.Op) *kv.Violation
 	err   error
 }
 
-// Compiled compiles the schema with the function compile at the first call, and returns the cached result at all later calls.
+// Compiled compiles the schema with the function compile at the first call, and returns the cached
+// result at all later calls.
 func (s *Schema) Compiled(compile kv.SchemaCompiler) (check func(*kv.Op) *kv.Violation, err error) {
 	s.once.Do(func() { s.check, s.err = compile(s.Schema) })
 	return s.check, s.err
@@ -58,7 +62,8 @@ func (s *Schemas) For(op *kv.Op) *Schema {
 	if !setsValue(op) && !deletesOneKey {
 		return nil
 	}
-	// A schema in strict mode validates all keys under its prefix together, so it cannot check a single write.
+	// A schema in strict mode validates all keys under its prefix together, so it cannot check a
+	// single write.
 	if one := s.table.of(op.Key); one != nil && !one.Strict {
 		return one
 	}
@@ -110,8 +115,8 @@ func (m *Machine) runSchema(d *decoder) any {
 	return m.headerResult()
 }
 
-// with returns a copy of s in which the given schema is added or replaced. If change.Document is empty, it removes the schema for
-// change.Prefix instead.
+// with returns a copy of s in which the given schema is added or replaced. If change.Document is
+// empty, it removes the schema for change.Prefix instead.
 func (s *Schemas) with(change *kv.Schema, now kv.Revision) (*Schemas, error) {
 	var rule *Schema
 	if change.Document != "" {

@@ -13,22 +13,24 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// maxSchemaChanges is the maximum number of schemas that one transaction can change. The limit exists because each change
-// copies the table of schemas.
+// maxSchemaChanges is the maximum number of schemas that one transaction can change. The limit
+// exists because each change copies the table of schemas.
 const maxSchemaChanges = 100
 
 // Effect describes the changes of a transaction that matter for schema validation.
 //
-// It is computed before the transaction is proposed, and again when it is applied. Comparing the two values of the hash [Effect.Basis]
-// shows whether the validation is outdated.
+// It is computed before the transaction is proposed, and again when it is applied. Comparing the
+// two values of the hash [Effect.Basis] shows whether the validation is outdated.
 type Effect struct {
-	// Schemas contains all schemas after the transaction. Changes contains the schemas that it sets or removes.
+	// Schemas contains all schemas after the transaction. Changes contains the schemas that it sets
+	// or removes.
 	Schemas *Schemas
 	Changes []kv.Schema
-	// Strict lists the affected schemas that have the option [kv.Schema.Strict]. A schema is affected if the transaction sets it, or
-	// writes a key under its prefix.
+	// Strict lists the affected schemas that have the option [kv.Schema.Strict]. A schema is
+	// affected if the transaction sets it, or writes a key under its prefix.
 	Strict []*Schema
-	// Basis detects an outdated schema validation: if it changes, the transaction must be validated again. It is a hash of:
+	// Basis detects an outdated schema validation: if it changes, the transaction must be validated
+	// again. It is a hash of:
 	//   - the revision of the schemas
 	//   - the results of the transaction's comparisons
 	//   - the version of the keys under each schema in [Effect.Strict]
@@ -38,12 +40,14 @@ type Effect struct {
 	writes []*kv.Op
 }
 
-// SetsValue reports whether one of the writes that the transaction will execute gives key a new value.
+// SetsValue reports whether one of the writes that the transaction will execute gives key a new
+// value.
 func (e *Effect) SetsValue(key string) bool {
 	return slices.ContainsFunc(e.writes, func(op *kv.Op) bool { return setsValue(op) && string(op.Key) == key })
 }
 
-// strictFor appends each schema that has the option [kv.Schema.Strict] and applies to a key that op can change.
+// strictFor appends each schema that has the option [kv.Schema.Strict] and applies to a key that op
+// can change.
 func (s *Schemas) strictFor(all []*Schema, op *kv.Op) []*Schema {
 	if one := s.table.of(op.Key); one != nil && one.Strict {
 		all = append(all, one)
@@ -65,7 +69,8 @@ func rangeContains(op *kv.Op, key string) bool {
 	return key >= string(op.Key) && beforeEnd
 }
 
-// Concern reports whether op changes a schema or a key that has a schema. The member must check such a write before it proposes it.
+// Concern reports whether op changes a schema or a key that has a schema. The member must check
+// such a write before it proposes it.
 func (s *Schemas) Concern(op *kv.Op) bool {
 	return schemakey.Changes(op) || s.For(op) != nil || s.strictFor(nil, op) != nil
 }
@@ -76,8 +81,9 @@ func CheckSchemaOwner(caller *auth.Subject, prefix string) error {
 	if err == nil {
 		return nil
 	}
-	// Require a write permission specifically for schema keys, not a broad one such as for all keys. Broad permissions may date from
-	// before schemas were stored in keys (feature level 4), and must not gain control over them.
+	// Require a write permission specifically for schema keys, not a broad one such as for all
+	// keys. Broad permissions may date from before schemas were stored in keys (feature level 4),
+	// and must not gain control over them.
 	mayWrite := func(key string) bool { return caller.CheckKeys(kv.WriteAccess, []byte(key), nil) == nil }
 	outsideSchemas := schemakey.Prefix[:len(schemakey.Prefix)-1] // only a wider permission includes this key
 	if mayWrite(schemakey.Prefix+prefix) && !mayWrite(outsideSchemas) {
@@ -87,8 +93,8 @@ func CheckSchemaOwner(caller *auth.Subject, prefix string) error {
 		err, kv.ClusterRole, schemakey.Prefix+prefix)
 }
 
-// managesSchema reports whether the caller is an administrator, and t does nothing but change one schema. In that case, the caller
-// needs no permission for the key in which the schema is stored.
+// managesSchema reports whether the caller is an administrator, and t does nothing but change one
+// schema. In that case, the caller needs no permission for the key in which the schema is stored.
 func (m *Machine) managesSchema(caller *auth.Subject, t *kv.Txn) bool {
 	singleOp := len(t.Success) == 1 && len(t.Compare)+len(t.Failure) == 0
 	if !singleOp || !schemakey.Changes(&t.Success[0]) {
@@ -132,8 +138,8 @@ func (m *Machine) effectOf(t *kv.Txn, p *plan, caller *auth.Subject) (Effect, er
 	return e, nil
 }
 
-// versionOf returns two numbers: how many keys start with prefix, and the highest mod revision of these keys. Every write in the
-// prefix changes at least one of the two numbers.
+// versionOf returns two numbers: how many keys start with prefix, and the highest mod revision of
+// these keys. Every write in the prefix changes at least one of the two numbers.
 func versionOf(keys txnReader, prefix string) (version [2]int64) {
 	keys.Ascend([]byte(prefix), kv.Prefix([]byte(prefix)), func(r mvcc.Record) bool {
 		version = [2]int64{version[0] + 1, max(version[1], int64(r.ModRevision))}
@@ -142,7 +148,8 @@ func versionOf(keys txnReader, prefix string) (version [2]int64) {
 	return version
 }
 
-// change records in e that op sets or removes a schema. op must put or delete one of the special keys in which schemas are stored.
+// change records in e that op sets or removes a schema. op must put or delete one of the special
+// keys in which schemas are stored.
 func (e *Effect) change(t *kv.Txn, p *plan, op *kv.Op, caller *auth.Subject) error {
 	s, err := schemakey.Parse(op)
 	if err != nil {
@@ -158,12 +165,12 @@ func (e *Effect) change(t *kv.Txn, p *plan, op *kv.Op, caller *auth.Subject) err
 	if len(e.Changes) == maxSchemaChanges {
 		return kv.Errorf(kv.InvalidArgument, "a transaction can change at most %d schemas", maxSchemaChanges)
 	}
-	// A conditional removal of a schema may be an undo of the write that first stored the schema in a key. The undo must keep a schema
-	// that already existed before that write.
+	// A conditional removal of a schema may be an undo of the write that first stored the schema in
+	// a key. The undo must keep a schema that already existed before that write.
 	if removes && len(t.Compare) > 0 {
 		key, _ := p.Get(op.Key)
-		// Check whether the schema was created together with the key that stores it. A schema from before feature level 4 got its key
-		// only later.
+		// Check whether the schema was created together with the key that stores it. A schema from
+		// before feature level 4 got its key only later.
 		createdTogether := uint64(key.CreateRevision) == old.since && key.Version > 0
 		switch {
 		case createdTogether: // remove the schema
@@ -186,8 +193,9 @@ func (e *Effect) change(t *kv.Txn, p *plan, op *kv.Op, caller *auth.Subject) err
 	return nil
 }
 
-// After predicts the keys and values under prefix after the transaction that e describes. It returns one put per key, sorted by key. It
-// may omit keys once the result exceeds [kv.MaxStrictKeys] or [kv.MaxStrictBytes].
+// After predicts the keys and values under prefix after the transaction that e describes. It
+// returns one put per key, sorted by key. It may omit keys once the result exceeds
+// [kv.MaxStrictKeys] or [kv.MaxStrictBytes].
 func (v View) After(e *Effect, prefix string) []kv.Op {
 	keys := map[string]kv.Op{}
 	gone := map[string]bool{}

@@ -12,16 +12,19 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// From feature level 4 on, the state contains the rules that define which keys hold secrets. Only clients evaluate these rules.
+// From feature level 4 on, the state contains the rules that define which keys hold secrets. Only
+// clients evaluate these rules.
 //
 //	command = remove (1 byte) rules
 //	section = rules
 //	rules   = n prefix… n pattern…
 
-// SecretKeys returns the rules that select the keys with secret values. The caller must not modify them.
+// SecretKeys returns the rules that select the keys with secret values. The caller must not modify
+// them.
 func (m *Machine) SecretKeys() keyclass.SecretRules { return m.config.Load().secrets }
 
-// EncodeSecretKeys encodes a command that adds or removes the rules r. These rules say which keys have secret values.
+// EncodeSecretKeys encodes a command that adds or removes the rules r. These rules say which keys
+// have secret values.
 func EncodeSecretKeys(dst []byte, r keyclass.SecretRules, remove bool) []byte {
 	return appendSecretKeys(append(dst, byte(kindSecretKeys), 0, boolByte(remove)), r)
 }

@@ -15,31 +15,33 @@ type Settings struct {
 	LeaderReads bool
 	// Retention is how long history is retained. Default: 10 minutes.
 	Retention time.Duration
-	// HistoryBytes limits the size of the retained old revisions, in bytes. The effective limit is max(HistoryBytes, total size of the
-	// current data). Default: 256 MiB.
+	// HistoryBytes limits the size of the retained old revisions, in bytes. The effective limit is
+	// max(HistoryBytes, total size of the current data). Default: 256 MiB.
 	HistoryBytes int64
 	// Autopilot lets the leader promote, replace and remove members automatically. Default: true.
 	Autopilot bool
-	// Voters is the odd number of voters that the autopilot tries to reach. The default is the cluster's initial size, rounded down to
-	// an odd number, but at least 3. Below feature level 3, the default is at most 5. See [Machine.VoterTarget].
+	// Voters is the odd number of voters that the autopilot tries to reach. The default is the
+	// cluster's initial size, rounded down to an odd number, but at least 3. Below feature level 3,
+	// the default is at most 5. See [Machine.VoterTarget].
 	Voters int
 	// DeadAfter is how long a member must be unreachable before the autopilot
 	// replaces it. Default: 5 minutes.
 	DeadAfter time.Duration
-	// Level is the feature level of the cluster. All members support it, and it never decreases. Default: 1.
+	// Level is the feature level of the cluster. All members support it, and it never decreases.
+	// Default: 1.
 	Level uint32
 	// RemoveAfter is how long a learner must be unreachable before the autopilot removes it.
 	// 0 means [DefaultRemoveAfter]. It needs [Level3].
 	RemoveAfter time.Duration
 	// LeaderZone is the zone in which the autopilot keeps the leader, or empty. It needs [Level3].
 	LeaderZone string
-	// ProtectLeases restricts who may revoke a lease that has no keys; see [kv.LeaseRules.Protect]. It requires the feature level
-	// [Level3].
+	// ProtectLeases restricts who may revoke a lease that has no keys; see [kv.LeaseRules.Protect].
+	// It requires the feature level [Level3].
 	ProtectLeases bool
 }
 
-// DefaultRemoveAfter is the default of [Settings.RemoveAfter]. It is longer than a weekend, so that an operator can notice an
-// unreachable member before the autopilot removes it.
+// DefaultRemoveAfter is the default of [Settings.RemoveAfter]. It is longer than a weekend, so that
+// an operator can notice an unreachable member before the autopilot removes it.
 const DefaultRemoveAfter = 72 * time.Hour
 
 // DefaultSettings returns the settings of a new cluster.
@@ -59,8 +61,8 @@ type SettingsChange struct {
 	Autopilot    *bool
 	Voters       *int
 	DeadAfter    *time.Duration
-	// Level is the requested feature level of the cluster. If a member does not support it, the cluster uses the highest level
-	// that all members support.
+	// Level is the requested feature level of the cluster. If a member does not support it, the
+	// cluster uses the highest level that all members support.
 	Level *uint32
 	// These fields need [Level3].
 	RemoveAfter   *time.Duration
@@ -68,7 +70,8 @@ type SettingsChange struct {
 	ProtectLeases *bool
 }
 
-// Bits in a command that changes settings. Each set bit means that the command contains this setting.
+// Bits in a command that changes settings. Each set bit means that the command contains this
+// setting.
 const (
 	settingLeaderReads = 1 << iota
 	settingRetention
@@ -187,8 +190,8 @@ func (m *Machine) runSettings(d *decoder) any {
 	if d.end() != nil {
 		return nil
 	}
-	// The cluster's feature level never decreases. It can rise only to a level that all members support, because any other member would
-	// have to stop.
+	// The cluster's feature level never decreases. It can rise only to a level that all members
+	// support, because any other member would have to stop.
 	c.settings.Level = max(level, min(c.settings.Level, c.membership.lowestLevel()))
 	if c.settings.Level > m.options.ProgramLevel {
 		panic(&LevelError{Cluster: c.settings.Level, Program: m.options.ProgramLevel})
@@ -208,8 +211,8 @@ func (s *Settings) hash(h *runningHash) {
 	h.mix(uint64(boolByte(s.LeaderReads)), 0)
 	h.bytes(nil) // a removed setting
 	h.mix(uint64(s.Retention), uint64(s.HistoryBytes))
-	// Hash newer settings only if they differ from their defaults. As long as nobody changes them, members of older releases then
-	// compute the same hash.
+	// Hash newer settings only if they differ from their defaults. As long as nobody changes them,
+	// members of older releases then compute the same hash.
 	d := DefaultSettings()
 	defaultAutopilot := s.Autopilot == d.Autopilot && s.Voters == d.Voters && s.DeadAfter == d.DeadAfter
 	if !defaultAutopilot || s.Level != d.Level {
@@ -235,8 +238,9 @@ func (m *Machine) VoterTarget() int {
 	case c.settings.Voters != 0:
 		return c.settings.Voters
 	case c.initialSize >= 7 && c.settings.Level >= Level3:
-		// The cluster was created with at least 7 members, so aim for that many voters, rounded down to an odd number. The usual target
-		// of 5 would make the autopilot demote the extra voters.
+		// The cluster was created with at least 7 members, so aim for that many voters, rounded
+		// down to an odd number. The usual target of 5 would make the autopilot demote the extra
+		// voters.
 		return (c.initialSize - 1) | 1 // the largest odd number up to initialSize
 	case c.initialSize >= 5:
 		return 5

@@ -32,11 +32,12 @@ func (m *Machine) runTxn(d *decoder, k kind, flags byte) any {
 		return m.runNewTxn(t, d.uploadIncomplete)
 	}
 	if requestid.IsFingerprint(t.ID.Seq) && m.Settings().Level >= Level4 {
-		// Reject a request that reuses an ID with different content. Here, t.ID.Client is the request's ID, and t.ID.Seq is a hash of
-		// its content; see package requestid.
+		// Reject a request that reuses an ID with different content. Here, t.ID.Client is the
+		// request's ID, and t.ID.Seq is a hash of its content; see package requestid.
 		switch used := m.requests.highest(t.ID); {
 		case used == 1:
-			// This request first ran before the cluster was upgraded to feature level 4, so its result was saved with sequence number
+			// This request first ran before the cluster was upgraded to feature level 4, so its
+			// result was saved with sequence number
 			// 1. Use the same number for the retry, so that the request does not run twice.
 			t.ID.Seq = 1
 		case used != 0 && used != t.ID.Seq:
@@ -141,18 +142,20 @@ type txnReader interface {
 	Range(r *kv.Range) (kv.RangeResult, error)
 }
 
-// plan is the first phase of a transaction: it selects the branches (success or failure) by evaluating the comparisons, and checks their
-// operations. No key changes until all checks have succeeded.
+// plan is the first phase of a transaction: it selects the branches (success or failure) by
+// evaluating the comparisons, and checks their operations. No key changes until all checks have
+// succeeded.
 type plan struct {
 	txnReader
 	revision, compacted kv.Revision
 	// checkPut returns an error if a put cannot be applied. The function is nil for
 	// read-only transactions.
 	checkPut func(r txnReader, op *kv.Op) error
-	// outcomes has one element for the transaction and one for each nested transaction, in the order of execution. An element is true
-	// if all comparisons of that transaction hold.
+	// outcomes has one element for the transaction and one for each nested transaction, in the
+	// order of execution. An element is true if all comparisons of that transaction hold.
 	outcomes []bool
-	// writes contains the puts and deletions of the transaction branches (success or failure) that will run, in the order of execution.
+	// writes contains the puts and deletions of the transaction branches (success or failure) that
+	// will run, in the order of execution.
 	writes []*kv.Op
 }
 
@@ -222,8 +225,9 @@ func (p *plan) holds(c *kv.Compare) bool {
 	return holds
 }
 
-// compare evaluates the comparison c for a single key, whose stored state is r. For a missing key, the version, revisions and lease are
-// 0, and every comparison of the value is false. This matches etcd (server/etcdserver/txn/txn.go, applyCompare).
+// compare evaluates the comparison c for a single key, whose stored state is r. For a missing key,
+// the version, revisions and lease are 0, and every comparison of the value is false. This matches
+// etcd (server/etcdserver/txn/txn.go, applyCompare).
 func compare(c *kv.Compare, r *mvcc.Record, exists bool) bool {
 	order := 0
 	switch c.Target {
@@ -313,8 +317,8 @@ func (x *execution) delete(op *kv.Op, out *kv.OpResult) {
 	}
 }
 
-// listKeys puts one batch of keys from the given range into Machine.keysToDelete. If keys remain, it returns the first of them, and
-// true.
+// listKeys puts one batch of keys from the given range into Machine.keysToDelete. If keys remain,
+// it returns the first of them, and true.
 func (x *execution) listKeys(from, end []byte) (next []byte, more bool) {
 	const batch = 1024 // a list of all keys could exceed the memory of a full member
 	m := x.m

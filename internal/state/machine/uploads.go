@@ -11,45 +11,48 @@ import (
 // proposed as separate commands. Then a transaction refers to the uploaded bytes.
 
 const (
-	// PieceBytes is the maximum size of the pieces into which a large value is split for the Raft log. A piece is small enough that
-	// writing it does not delay heartbeats.
+	// PieceBytes is the maximum size of the pieces into which a large value is split for the Raft
+	// log. A piece is small enough that writing it does not delay heartbeats.
 	PieceBytes = 1 << 20
-	// DirectBytes is the maximum size of a transaction that is proposed as a single command. It equals etcd's default request limit.
-	// For a larger transaction, the values are first uploaded in pieces. That costs additional log entries, and one more copy of each
-	// value.
+	// DirectBytes is the maximum size of a transaction that is proposed as a single command. It
+	// equals etcd's default request limit. For a larger transaction, the values are first uploaded
+	// in pieces. That costs additional log entries, and one more copy of each value.
 	DirectBytes = 1536 << 10
-	// MaxUploadBytes limits the total size of the large values that are being uploaded in pieces at one time. No single value can be
-	// larger either.
+	// MaxUploadBytes limits the total size of the large values that are being uploaded in pieces at
+	// one time. No single value can be larger either.
 	MaxUploadBytes = 512 << 20
 	// MaxUploads limits the number of uploads.
 	MaxUploads = 1024
-	// uploadTimeout is how long an unfinished upload is kept after its latest piece, in milliseconds of [kv.Time].
+	// uploadTimeout is how long an unfinished upload is kept after its latest piece, in
+	// milliseconds of [kv.Time].
 	uploadTimeout = 60_000
 )
 
-// EncodeDiscard encodes a command that cancels the upload of a large value, and discards the pieces received so far.
+// EncodeDiscard encodes a command that cancels the upload of a large value, and discards the pieces
+// received so far.
 func EncodeDiscard(dst []byte, id UploadID) []byte { return EncodeUploadTxn(dst, &kv.Txn{}, id, 1) }
 
-// ErrUploadIncomplete means that a transaction refers to a large value whose pieces were not all uploaded. An upload expires after a
-// minute without a new piece.
+// ErrUploadIncomplete means that a transaction refers to a large value whose pieces were not all
+// uploaded. An upload expires after a minute without a new piece.
 var ErrUploadIncomplete = &kv.Error{
 	Code:    kv.Unavailable,
 	Message: "the upload of a large value is incomplete or has timed out; nothing was done, try again",
 }
 
-// UploadID identifies an upload, which sends the values of a large transaction through the Raft log in pieces. The member that receives
-// the transaction chooses the ID at random.
+// UploadID identifies an upload, which sends the values of a large transaction through the Raft log
+// in pieces. The member that receives the transaction chooses the ID at random.
 type UploadID [16]byte
 
-// Piece describes one part of a large value that is uploaded in parts. Offset is where the part starts, and Total is the size of all
-// parts together, both in bytes.
+// Piece describes one part of a large value that is uploaded in parts. Offset is where the part
+// starts, and Total is the size of all parts together, both in bytes.
 type Piece struct {
 	Upload        UploadID
 	Offset, Total int64
 }
 
-// EncodePiece encodes a command that carries one piece of an upload. An upload sends large values in several log entries. Pieces may
-// arrive in any order and more than once, but different pieces must not overlap.
+// EncodePiece encodes a command that carries one piece of an upload. An upload sends large values
+// in several log entries. Pieces may arrive in any order and more than once, but different pieces
+// must not overlap.
 func EncodePiece(dst []byte, p Piece, data []byte) []byte {
 	dst = append(append(dst, byte(kindUploadPiece), 0), p.Upload[:]...)
 	dst = binary.AppendUvarint(dst, uint64(p.Offset))
@@ -57,8 +60,9 @@ func EncodePiece(dst []byte, p Piece, data []byte) []byte {
 	return append(dst, data...)
 }
 
-// EncodeUploadTxn encodes the transaction t as a command, but omits each value that has at least minBytes bytes. The caller must send
-// the omitted values in the upload with the given ID, in the order of [UploadedValues].
+// EncodeUploadTxn encodes the transaction t as a command, but omits each value that has at least
+// minBytes bytes. The caller must send the omitted values in the upload with the given ID, in the
+// order of [UploadedValues].
 //
 // Applying the command returns the result of t. It also removes the upload, even if t fails.
 func EncodeUploadTxn(dst []byte, t *kv.Txn, id UploadID, minBytes int) []byte {
@@ -67,8 +71,9 @@ func EncodeUploadTxn(dst []byte, t *kv.Txn, id UploadID, minBytes int) []byte {
 	return appendBranches(dst, t, &uploadedValues{minBytes: minBytes})
 }
 
-// UploadedValues returns the large values of t, which are sent separately from the transaction. A value is large if it has at least
-// minBytes bytes. The order is the one that [EncodeUploadTxn] expects.
+// UploadedValues returns the large values of t, which are sent separately from the transaction. A
+// value is large if it has at least minBytes bytes. The order is the one that [EncodeUploadTxn]
+// expects.
 func UploadedValues(t *kv.Txn, minBytes int) [][]byte {
 	var values [][]byte
 	for _, ops := range [...][]kv.Op{t.Success, t.Failure} {
@@ -84,8 +89,8 @@ func UploadedValues(t *kv.Txn, minBytes int) [][]byte {
 	return values
 }
 
-// uploadedValues helps to encode a transaction whose large values are uploaded in separate log entries. Each such value is encoded as
-// its offset in the upload.
+// uploadedValues helps to encode a transaction whose large values are uploaded in separate log
+// entries. Each such value is encoded as its offset in the upload.
 type uploadedValues struct {
 	// Values of at least this size are uploaded.
 	minBytes int
@@ -119,8 +124,8 @@ func (s span) end() uint64 { return s.offset + uint64(len(s.data)) }
 
 type upload struct {
 	id UploadID
-	// buf holds the uploaded data. It has its full size from the start, so later pieces cannot run out of space. Received bytes never
-	// change, so a snapshot can read them at any time.
+	// buf holds the uploaded data. It has its full size from the start, so later pieces cannot run
+	// out of space. Received bytes never change, so a snapshot can read them at any time.
 	buf []byte
 	// spans lists the received ranges of buf, sorted and merged. It is replaced, never modified.
 	spans     []span
@@ -129,8 +134,8 @@ type upload struct {
 
 func (u *upload) complete() bool { return len(u.spans) == 1 && len(u.spans[0].data) == len(u.buf) }
 
-// uploads contains the unfinished uploads of large values, which arrive in several log entries. They are sorted by the time of their first
-// piece.
+// uploads contains the unfinished uploads of large values, which arrive in several log entries.
+// They are sorted by the time of their first piece.
 type uploads struct {
 	list     []*upload
 	reserved uint64 // total size of all uploads in bytes
@@ -140,8 +145,8 @@ func (s *uploads) find(id UploadID) int {
 	return slices.IndexFunc(s.list, func(u *upload) bool { return u.id == id })
 }
 
-// add stores one piece of an upload, which is a large block of data that arrives in several pieces. A duplicate piece only restarts the
-// timeout of the upload.
+// add stores one piece of an upload, which is a large block of data that arrives in several pieces.
+// A duplicate piece only restarts the timeout of the upload.
 func (s *uploads) add(id UploadID, piece span, total uint64, now kv.Time) error {
 	insideUpload := piece.offset <= total && uint64(len(piece.data)) <= total-piece.offset
 	if len(piece.data) == 0 || total > MaxUploadBytes || !insideUpload {
@@ -173,8 +178,8 @@ func (u *upload) add(piece span) error {
 		}
 		return 1
 	}) // the first span that ends at or after the start of the piece
-	// u.spans lists the byte ranges received so far. Merge the new piece with the ranges that touch it, u.spans[first:last], into one
-	// range [begin, end).
+	// u.spans lists the byte ranges received so far. Merge the new piece with the ranges that touch
+	// it, u.spans[first:last], into one range [begin, end).
 	begin := piece.offset
 	end := piece.end()
 	last := first
@@ -203,8 +208,8 @@ func (u *upload) add(piece span) error {
 	return nil
 }
 
-// take removes the upload (a large value that arrives in several log entries) with the given ID, and returns its bytes. It returns nil if
-// the upload does not exist or is incomplete.
+// take removes the upload (a large value that arrives in several log entries) with the given ID,
+// and returns its bytes. It returns nil if the upload does not exist or is incomplete.
 func (s *uploads) take(id UploadID) []byte {
 	i := s.find(id)
 	if i < 0 {
@@ -232,8 +237,8 @@ func (s *uploads) expire(now kv.Time) {
 	}
 }
 
-// UploadBytes returns how many bytes of the Go heap are held by unfinished uploads. An upload is a large value that arrives in several
-// log entries. Any goroutine may call UploadBytes.
+// UploadBytes returns how many bytes of the Go heap are held by unfinished uploads. An upload is a
+// large value that arrives in several log entries. Any goroutine may call UploadBytes.
 func (m *Machine) UploadBytes() int64 { return m.uploadBytes.Load() }
 
 // copy returns the uploads for a snapshot.

@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// flagVerdict is set if a put or a transaction ends with the result of its schema check ([Verdict]). It needs feature level 3. The
-// Verdict is encoded in this order:
+// flagVerdict is set if a put or a transaction ends with the result of its schema check
+// ([Verdict]). It needs feature level 3. The Verdict is encoded in this order:
 //   - the flag bits defined below (1 byte)
 //   - Allowance (1 byte)
 //   - Schemas (uvarint)
@@ -27,32 +27,35 @@ const (
 	verdictHasBasis
 )
 
-// Verdict is the result of validating a transaction against the schemas. Only the member that proposes the transaction validates it.
-// All members accept this result, so that their states stay equal even if their validators differ.
+// Verdict is the result of validating a transaction against the schemas. Only the member that
+// proposes the transaction validates it. All members accept this result, so that their states stay
+// equal even if their validators differ.
 type Verdict struct {
-	// Schemas says which version of the schemas was used to validate the writes; see [Schemas.Revision]. It is 0 if nothing was
-	// validated.
+	// Schemas says which version of the schemas was used to validate the writes; see
+	// [Schemas.Revision]. It is 0 if nothing was validated.
 	Schemas uint64
-	// Invalid identifies the transaction's writes that violate their schema. Each element is an index into the sequence of writes that
-	// [EachWrite] visits.
+	// Invalid identifies the transaction's writes that violate their schema. Each element is an
+	// index into the sequence of writes that [EachWrite] visits.
 	Invalid []uint64
-	// Override accepts all writes, even those that violate a schema. The caller needs the right [kv.ManageCluster], and the audit
-	// log records the override.
+	// Override accepts all writes, even those that violate a schema. The caller needs the right
+	// [kv.ManageCluster], and the audit log records the override.
 	Override  bool
 	Allowance Allowance
-	// Basis is a hash of the data on which the schema check was based. If that data has changed by the time the transaction is applied,
-	// the check must be repeated; see [Effect.Basis].
+	// Basis is a hash of the data on which the schema check was based. If that data has changed by
+	// the time the transaction is applied, the check must be repeated; see [Effect.Basis].
 	Basis uint64
-	// Rejected is true if the transaction as a whole has failed the schema check on the proposing member; see [Effect].
+	// Rejected is true if the transaction as a whole has failed the schema check on the proposing
+	// member; see [Effect].
 	Rejected bool
 }
 
-// ErrSchemasChanged means that a write must be validated again. Since its validation, the schema or other data that the validation
-// depends on has changed.
+// ErrSchemasChanged means that a write must be validated again. Since its validation, the schema or
+// other data that the validation depends on has changed.
 var ErrSchemasChanged = kv.Errorf(kv.Unavailable, "the schema has changed during the write; nothing was done, try again")
 
-// InvalidWrite is the error for a write that violates a schema. The integer identifies the write: it is an index into
-// [Verdict.Invalid]. An index just past the end of that list stands for the whole transaction.
+// InvalidWrite is the error for a write that violates a schema. The integer identifies the write:
+// it is an index into [Verdict.Invalid]. An index just past the end of that list stands for the
+// whole transaction.
 type InvalidWrite int
 
 func (InvalidWrite) Error() string { return kv.ErrSchemaViolation.Message }
@@ -75,8 +78,8 @@ func EachWrite(t *kv.Txn, f func(*kv.Op)) {
 	}
 }
 
-// Append adds the schema validation result v to the encoded transaction cmd. Call it before appending other trailers,
-// such as the client's identity.
+// Append adds the schema validation result v to the encoded transaction cmd. Call it before
+// appending other trailers, such as the client's identity.
 func (v *Verdict) Append(cmd []byte) []byte {
 	if v.Schemas == 0 && v.Allowance == WithinQuota {
 		return cmd
@@ -115,8 +118,8 @@ func (d *decoder) verdict(flags byte) (v Verdict) {
 	return v
 }
 
-// invalidWrites returns an [InvalidWrite] error for each write in t that violates a schema. v.Invalid lists the positions of these
-// writes.
+// invalidWrites returns an [InvalidWrite] error for each write in t that violates a schema.
+// v.Invalid lists the positions of these writes.
 func (v *Verdict) invalidWrites(t *kv.Txn) map[*kv.Op]error {
 	if len(v.Invalid) == 0 {
 		return nil
@@ -131,16 +134,17 @@ func (v *Verdict) invalidWrites(t *kv.Txn) map[*kv.Op]error {
 	return invalid
 }
 
-// hasRule reports whether a quota or a schema applies to the key, or whether the key itself stores a schema.
+// hasRule reports whether a quota or a schema applies to the key, or whether the key itself stores
+// a schema.
 func (c *config) hasRule(key []byte) bool {
 	return c.quotas.of(key) != nil || c.schemas.table.of(key) != nil || schemakey.Is(key)
 }
 
-// checkSchemas returns an error if t would violate a schema. It also returns the writes that bypass a schema at the client's request;
-// see [Verdict.Override].
+// checkSchemas returns an error if t would violate a schema. It also returns the writes that bypass
+// a schema at the client's request; see [Verdict.Override].
 func (m *Machine) checkSchemas(tx *mvcc.Tx, t *kv.Txn, e *Effect) (overriding []*kv.Op, _ error) {
-	// Use m.verdict, the result of the schema check by the member that proposed the transaction. Fail if the data on which that check
-	// was based has changed since.
+	// Use m.verdict, the result of the schema check by the member that proposed the transaction.
+	// Fail if the data on which that check was based has changed since.
 	switch {
 	case e.Basis != m.verdict.Basis:
 		return nil, ErrSchemasChanged
@@ -172,12 +176,14 @@ func (m *Machine) checkSchemas(tx *mvcc.Tx, t *kv.Txn, e *Effect) (overriding []
 	return overriding, nil
 }
 
-// affectsStrict reports whether op changes a schema, or can change a key whose schema has the option [kv.Schema.Strict].
+// affectsStrict reports whether op changes a schema, or can change a key whose schema has the
+// option [kv.Schema.Strict].
 func (s *Schemas) affectsStrict(op *kv.Op) bool {
 	return schemakey.Changes(op) || s.strictFor(nil, op) != nil
 }
 
-// auditOverride adds a record to the audit log for writes that have bypassed their schema because of [Verdict.Override].
+// auditOverride adds a record to the audit log for writes that have bypassed their schema because
+// of [Verdict.Override].
 func (m *Machine) auditOverride(writes []*kv.Op, strict []*Schema) {
 	const listed = 10
 	var prefixes, keys []string

@@ -11,8 +11,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// View is an immutable view of the keys and their history. Opening it takes constant time, and it blocks no other goroutine. It must be
-// closed exactly once. Leases are not frozen: a View always returns their current state.
+// View is an immutable view of the keys and their history. Opening it takes constant time, and it
+// blocks no other goroutine. It must be closed exactly once. Leases are not frozen: a View always
+// returns their current state.
 type View struct {
 	m      *Machine
 	keys   mvcc.View
@@ -22,8 +23,9 @@ type View struct {
 
 // View returns a view of the keys after the last applied entry. Any goroutine may call it.
 func (m *Machine) View() View {
-	// Read the time before opening the view of the keys. A time that is read afterwards could be past the expiry of a key that is still
-	// in the view. An earlier time only makes TTLs appear slightly too long.
+	// Read the time before opening the view of the keys. A time that is read afterwards could be
+	// past the expiry of a key that is still in the view. An earlier time only makes TTLs appear
+	// slightly too long.
 	now := kv.Time(m.clusterTime.Load())
 	m.lockKeys()
 	keys := m.store.View()
@@ -34,7 +36,8 @@ func (m *Machine) View() View {
 // Close releases the view.
 func (v View) Close() { v.keys.Close() }
 
-// Header returns the revision of the view, and its time according to the cluster's replicated clock.
+// Header returns the revision of the view, and its time according to the cluster's replicated
+// clock.
 func (v View) Header() kv.Header { return kv.Header{Revision: v.keys.Revision(), Time: v.time} }
 
 // CompactRevision returns the oldest revision that the view can read.
@@ -61,7 +64,8 @@ func (v View) Changes(
 	return v.keys.Changes(from, to, w, limit, yield)
 }
 
-// SharedChanges is like Changes, but does not copy each event for each caller. Several callers can receive the same event.
+// SharedChanges is like Changes, but does not copy each event for each caller. Several callers can
+// receive the same event.
 func (v View) SharedChanges(from, to kv.Revision, w *kv.WatchRequest, limit mvcc.ChangeLimit, yield func(*kv.SharedEvent) bool) error {
 	if err := v.AuthorizeWatch(w); err != nil {
 		return err
@@ -102,8 +106,8 @@ type viewReader struct {
 	err             error // first error of reserve
 }
 
-// minReserve is a size in bytes. A transaction reserves memory for its result, with [kv.Txn.Reserve], only if the result is larger than
-// this.
+// minReserve is a size in bytes. A transaction reserves memory for its result, with
+// [kv.Txn.Reserve], only if the result is larger than this.
 const minReserve = 16 << 10
 
 func (r *viewReader) Range(q *kv.Range) (kv.RangeResult, error) {
@@ -128,8 +132,8 @@ func (r *viewReader) Range(q *kv.Range) (kv.RangeResult, error) {
 // add counts the bytes of one more result, and reserves memory for the total.
 func (r *viewReader) add(bytes int64) error {
 	r.total += bytes
-	// Reserve more memory only when the total has grown well beyond the reserved amount. This avoids a call of r.reserve for each small
-	// result.
+	// Reserve more memory only when the total has grown well beyond the reserved amount. This
+	// avoids a call of r.reserve for each small result.
 	if r.total > r.reserved+max(minReserve, r.reserved/8) {
 		r.err = r.reserve(r.total)
 		r.reserved = r.total
@@ -161,8 +165,9 @@ func (r *viewReader) Ascend(key, end []byte, yield func(mvcc.Record) bool) {
 	}
 }
 
-// ReserveResult reserves memory for the estimated result of a write transaction, by calling t.Reserve. Call it before the transaction
-// runs, because the result's size cannot be limited later.
+// ReserveResult reserves memory for the estimated result of a write transaction, by calling
+// t.Reserve. Call it before the transaction runs, because the result's size cannot be limited
+// later.
 func (v View) ReserveResult(t *kv.Txn) error {
 	if t.Reserve == nil {
 		return nil

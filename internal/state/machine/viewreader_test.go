@@ -8,7 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A read-only transaction reserves memory for all its results together, also if each result is small.
+// A read-only transaction reserves memory for all its results together, also if each result is
+// small.
 func TestReserveResultsOfTxn(t *testing.T) {
 	m := newTestMachine(t)
 	const keys, size = 100, 10 << 10

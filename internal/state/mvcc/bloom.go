@@ -2,8 +2,8 @@ package mvcc
 
 import "math/bits"
 
-// bloomFilter quickly rules out keys that have no watcher. It is a Bloom filter with one hash function, small enough for the CPU cache;
-// see BenchmarkWatchedPut.
+// bloomFilter quickly rules out keys that have no watcher. It is a Bloom filter with one hash
+// function, small enough for the CPU cache; see BenchmarkWatchedPut.
 //
 // The zero value is empty and has no room for hashes.
 type bloomFilter struct {
@@ -15,7 +15,8 @@ type bloomFilter struct {
 // mayContain returns true for at most 1 of 16 hashes that were not added.
 const bloomBitsPerHash = 16
 
-// newBloomFilter returns a Bloom filter that contains the keys of the given map. The filter is sized for twice that number of keys.
+// newBloomFilter returns a Bloom filter that contains the keys of the given map. The filter is
+// sized for twice that number of keys.
 func newBloomFilter[V any](of map[uint32]V) bloomFilter {
 	m := bloomFilter{words: make([]uint64, 1<<bits.Len(uint(len(of)*2*bloomBitsPerHash/64)))}
 	for hash := range of { // the order does not change the resulting set

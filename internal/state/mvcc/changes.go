@@ -28,8 +28,9 @@ func (v View) Changes(from, to kv.Revision, w *kv.WatchRequest, limit ChangeLimi
 	})
 }
 
-// ChangeLimit decides whether a key change is included in a result. Its arguments are the change's revision and the size of its keys
-// and values. Return skip=true to omit the change. Also return more=false to omit all later changes.
+// ChangeLimit decides whether a key change is included in a result. Its arguments are the change's
+// revision and the size of its keys and values. Return skip=true to omit the change. Also return
+// more=false to omit all later changes.
 type ChangeLimit func(rev kv.Revision, bytes int) (skip, more bool)
 
 func (v View) checkLimit(limit ChangeLimit, k keyRecord, c version, prev bool) (skip, more bool) {
@@ -45,7 +46,8 @@ func (v View) checkLimit(limit ChangeLimit, k keyRecord, c version, prev bool) (
 	return limit(c.mod(), size)
 }
 
-// SharedChanges is like Changes, but does not copy each event for each caller. Several callers can receive the same event.
+// SharedChanges is like Changes, but does not copy each event for each caller. Several callers can
+// receive the same event.
 func (v View) SharedChanges(from, to kv.Revision, w *kv.WatchRequest, limit ChangeLimit, yield func(*kv.SharedEvent) bool) error {
 	return v.changes(from, to, w, func(r ref, k keyRecord, c version) bool {
 		if skip, more := v.checkLimit(limit, k, c, w.PrevKV); skip {
@@ -85,7 +87,8 @@ func (v View) changes(from, to kv.Revision, w *kv.WatchRequest, yield func(ref, 
 	return nil
 }
 
-// hasAtMostOneChange reports whether from and to are the same revision, and this revision contains at most one change of a key.
+// hasAtMostOneChange reports whether from and to are the same revision, and this revision contains
+// at most one change of a key.
 func (s *Store) hasAtMostOneChange(from, to kv.Revision) bool {
 	return from == to && s.index.get(from)&entryIsList == 0
 }
@@ -97,8 +100,8 @@ func matchesFilter(w *kv.WatchRequest, c version) bool {
 	return !w.NoPut
 }
 
-// keyChanges is [View.changes] for a watch of a single key. It yields the key's matching versions in the revisions [from, to], oldest
-// first.
+// keyChanges is [View.changes] for a watch of a single key. It yields the key's matching versions
+// in the revisions [from, to], oldest first.
 func (v View) keyChanges(from, to kv.Revision, w *kv.WatchRequest, yield func(ref, keyRecord, version) bool) {
 	s := v.store
 	r := s.hash.find(s.hash.sum(w.Key), w.Key)
@@ -144,10 +147,11 @@ func (v View) event(k keyRecord, c version, prev bool) (ev kv.Event) {
 	return ev
 }
 
-// previous returns the version that a key had just before the given change. ok is false if the key did not exist then, or if that
-// revision is compacted.
+// previous returns the version that a key had just before the given change. ok is false if the key
+// did not exist then, or if that revision is compacted.
 func (v View) previous(c version) (p version, ok bool) {
-	// Never return a compacted version. Other members may already have freed it, and all members must give the same answer.
+	// Never return a compacted version. Other members may already have freed it, and all members
+	// must give the same answer.
 	if c.mod() <= v.compacted {
 		return p, false
 	}

@@ -7,18 +7,21 @@ import (
 )
 
 const (
-	// maxChainWalk limits the cost of defragmenting memory. To move a key or one of its versions, compaction must walk the key's linked
-	// list of versions. If the walk needs more than maxChainWalk steps, the move is postponed.
+	// maxChainWalk limits the cost of defragmenting memory. To move a key or one of its versions,
+	// compaction must walk the key's linked list of versions. If the walk needs more than
+	// maxChainWalk steps, the move is postponed.
 	maxChainWalk = 128
-	// stuckRevisions is the retry delay after a failed attempt to free a memory page. It is measured in compacted revisions.
+	// stuckRevisions is the retry delay after a failed attempt to free a memory page. It is
+	// measured in compacted revisions.
 	stuckRevisions = 1024
-	// Compaction defragments memory when more than 1/deadShare of the memory for keys and versions is garbage. The value 7 limits the
-	// overhead to 17% without moving many records.
+	// Compaction defragments memory when more than 1/deadShare of the memory for keys and versions
+	// is garbage. The value 7 limits the overhead to 17% without moving many records.
 	deadShare = 7
 	// Less garbage than minDeadBytes is not worth defragmenting.
 	minDeadBytes = 2 * pageSize
-	// When memory use exceeds Options.TightBytes, defragmentation starts early: as soon as 1/tightDeadShare of the memory is garbage.
-	// Waiting longer could block writes at the memory limit.
+	// When memory use exceeds Options.TightBytes, defragmentation starts early: as soon as
+	// 1/tightDeadShare of the memory is garbage. Waiting longer could block writes at the memory
+	// limit.
 	tightDeadShare = 40
 )
 
@@ -34,10 +37,11 @@ type compaction struct {
 
 	// The revision at which the next call of removeHistory continues.
 	next kv.Revision
-	// nextVersion is the index of the key version at which removeHistory continues, among the versions written at revision
-	// compaction.next.
+	// nextVersion is the index of the key version at which removeHistory continues, among the
+	// versions written at revision compaction.next.
 	nextVersion int
-	// withTombstones is true if removeHistory also frees tombstones in the revision that it is working on, compaction.next.
+	// withTombstones is true if removeHistory also frees tombstones in the revision that it is
+	// working on, compaction.next.
 	withTombstones bool
 	prunedRevision kv.Revision // last revision that is done except for its tombstones
 
@@ -48,10 +52,11 @@ type compaction struct {
 	evacuating uint32
 	// The position of the next record to move, in the memory page that compaction is emptying.
 	offset uint32
-	// stuck is true if a record could not be moved out of the memory page that compaction is emptying.
+	// stuck is true if a record could not be moved out of the memory page that compaction is
+	// emptying.
 	stuck bool
-	// If compaction finds no memory page to free, it stops searching for a while. It searches again once there are retryAtDead bytes of
-	// garbage, or compaction has reached retryAtRevision.
+	// If compaction finds no memory page to free, it stops searching for a while. It searches again
+	// once there are retryAtDead bytes of garbage, or compaction has reached retryAtRevision.
 	retryAtDead     int64
 	retryAtRevision kv.Revision
 }
@@ -68,12 +73,12 @@ func (s *Store) SetCompacted(rev kv.Revision) {
 	s.advanceTarget()
 }
 
-// AwaitsViews reports whether CompactStep must wait for open views to close before it can free more memory.
-// Only the writer may call it.
+// AwaitsViews reports whether CompactStep must wait for open views to close before it can free more
+// memory. Only the writer may call it.
 func (s *Store) AwaitsViews() bool { return s.compact.pending != 0 || s.retired.pages > 0 }
 
-// advanceTarget allows removeHistory to free more compacted revisions, by raising s.compact.target. It does so only when no open read
-// view can still access these revisions.
+// advanceTarget allows removeHistory to free more compacted revisions, by raising s.compact.target.
+// It does so only when no open read view can still access these revisions.
 func (s *Store) advanceTarget() {
 	c := &s.compact
 	for range 2 {
@@ -85,8 +90,9 @@ func (s *Store) advanceTarget() {
 			c.queued = 0
 			c.pendingEpoch = s.epochs.current.Load()
 		}
-		// Views that were opened in c.pendingEpoch or earlier may still read the compacted revisions. Free these revisions only two
-		// epochs later, when all such views are closed (epoch-based reclamation).
+		// Views that were opened in c.pendingEpoch or earlier may still read the compacted
+		// revisions. Free these revisions only two epochs later, when all such views are closed
+		// (epoch-based reclamation).
 		for s.epochs.current.Load() < c.pendingEpoch+2 {
 			if !s.epochs.advance() {
 				return
@@ -97,8 +103,8 @@ func (s *Store) advanceTarget() {
 	}
 }
 
-// CompactStep does one step of freeing compacted history and defragmenting memory, and reports whether work remains. The argument is
-// roughly how many records to process.
+// CompactStep does one step of freeing compacted history and defragmenting memory, and reports
+// whether work remains. The argument is roughly how many records to process.
 //
 // Memory that a [View] uses is freed only after the View is closed.
 func (s *Store) CompactStep(budget int) (more bool) {
@@ -124,8 +130,8 @@ func (s *Store) removeHistory(budget *int) (more bool) {
 	c := &s.compact
 	var buf [1]uint64
 	for c.next <= c.target {
-		// final is false for c.target, the revision of the compaction. A watch can still start at that revision, so everything written
-		// there must stay, even tombstones.
+		// final is false for c.target, the revision of the compaction. A watch can still start at
+		// that revision, so everything written there must stay, even tombstones.
 		final := c.next < c.target
 		if !final && c.prunedRevision == c.next {
 			return false
@@ -166,12 +172,13 @@ func (s *Store) removeHistory(budget *int) (more bool) {
 	return false
 }
 
-// removeSuperseded frees the key version that version r has replaced. Pass final=true if r is older than the compacted revision.
+// removeSuperseded frees the key version that version r has replaced. Pass final=true if r is older
+// than the compacted revision.
 func (s *Store) removeSuperseded(r ref, final bool) {
 	v := s.version(r)
 	if p := v.prev(); p != 0 {
-		// The previous version is still readable if both versions were written at the compacted revision itself. A watch can start at
-		// that revision, and must then receive both.
+		// The previous version is still readable if both versions were written at the compacted
+		// revision itself. A watch can start at that revision, and must then receive both.
 		stillReadable := !final && s.version(p).mod() == v.mod()
 		if !stillReadable {
 			v.setPrev(0)
@@ -200,8 +207,9 @@ func (s *Store) discardVersion(r ref) {
 	s.freeVersion(r)
 }
 
-// chooseSparsePage selects the memory page with the lowest share of live records, so that compaction can move these records and free the
-// page. It returns false if no page would free enough memory.
+// chooseSparsePage selects the memory page with the lowest share of live records, so that
+// compaction can move these records and free the page. It returns false if no page would free
+// enough memory.
 func (s *Store) chooseSparsePage() bool {
 	c := &s.compact
 	if c.evacuating != 0 {
@@ -270,8 +278,8 @@ func (s *Store) chooseSparsePage() bool {
 	return true
 }
 
-// evacuatePage moves live records out of the memory page s.compact.evacuating, so that the page can be freed. One call handles at most
-// *budget records.
+// evacuatePage moves live records out of the memory page s.compact.evacuating, so that the page can
+// be freed. One call handles at most *budget records.
 func (s *Store) evacuatePage(budget *int) {
 	c := &s.compact
 	p := s.mem.info(c.evacuating)
@@ -320,8 +328,8 @@ func (s *Store) evacuatePage(budget *int) {
 	c.evacuating = 0
 }
 
-// moveVersion moves one version of a key to another memory page, and reports whether it could. Running reads may keep using the old
-// copy.
+// moveVersion moves one version of a key to another memory page, and reports whether it could.
+// Running reads may keep using the old copy.
 func (s *Store) moveVersion(r ref, v version, size int64) bool {
 	k := s.key(v.key())
 	at := k.newest()
@@ -345,8 +353,8 @@ func (s *Store) moveVersion(r ref, v version, size int64) bool {
 	return true
 }
 
-// moveKey moves a key record to another memory page, and updates all references to it. It returns false if the key has too many
-// versions to move.
+// moveKey moves a key record to another memory page, and updates all references to it. It returns
+// false if the key has too many versions to move.
 func (s *Store) moveKey(r ref, k keyRecord) bool {
 	if k.words[1]&keySeparator != 0 {
 		to, _ := writeKey(&s.keys, k.bytes(), 0, keySeparator)
@@ -362,7 +370,8 @@ func (s *Store) moveKey(r ref, k keyRecord) bool {
 		}
 	}
 	key := k.bytes()
-	// Copy the key record to its new place. The original stays unchanged, so reads that are in progress can keep using it.
+	// Copy the key record to its new place. The original stays unchanged, so reads that are in
+	// progress can keep using it.
 	to, copied := writeKey(&s.keys, key, k.hash(), 0)
 	copied.setNewest(k.newest())
 	for v := k.newest(); v != 0; v = s.version(v).prev() {

@@ -11,12 +11,14 @@ import (
 // its newest version is not a tombstone. The time to count the keys in a range therefore depends
 // only on the height of the tree.
 //
-// The writer changes the numbers one after the other, so keyCount is odd during each transaction that creates or
-// deletes keys. A reader that finds the same even keyCount before and after its search has a correct number. Source:
-// Lameter, "Effective synchronization on Linux/NUMA systems", 2005 (sequence locks).
+// The writer changes the numbers one after the other, so keyCount is odd during each transaction
+// that creates or deletes keys. A reader that finds the same even keyCount before and after its
+// search has a correct number. Source: Lameter, "Effective synchronization on Linux/NUMA systems",
+// 2005 (sequence locks).
 
-// beginCount tells concurrent readers that the key counts are about to change. As in a seqlock, an odd value of Store.keyCount means
-// "update in progress". Call it before a transaction creates or deletes a key.
+// beginCount tells concurrent readers that the key counts are about to change. As in a seqlock, an
+// odd value of Store.keyCount means "update in progress". Call it before a transaction creates or
+// deletes a key.
 func (t *Tx) beginCount() {
 	if !t.counting {
 		t.counting = true
@@ -24,8 +26,9 @@ func (t *Tx) beginCount() {
 	}
 }
 
-// endCount tells readers that the key counts are consistent again. It does so by making the sequence number Store.keyCount even, as in
-// a seqlock. Call it after the transaction has become visible.
+// endCount tells readers that the key counts are consistent again. It does so by making the
+// sequence number Store.keyCount even, as in a seqlock. Call it after the transaction has become
+// visible.
 func (t *Tx) endCount() {
 	if t.counting {
 		t.counting = false
@@ -93,8 +96,9 @@ const (
 	// countAttempts is how often Store.count tries to get a consistent result while concurrent
 	// transactions create or delete keys.
 	countAttempts = 64
-	// Store.count gets a past number of keys by correcting the current number for later creations and deletions. maxCountCorrection is
-	// the most revisions that it corrects for; beyond that, it scans the keys.
+	// Store.count gets a past number of keys by correcting the current number for later creations
+	// and deletions. maxCountCorrection is the most revisions that it corrects for; beyond that, it
+	// scans the keys.
 	maxCountCorrection = 1024
 )
 
@@ -117,7 +121,8 @@ func (s *Store) count(key, end []byte, rev kv.Revision) (n int64, ok bool) {
 		}
 		n = max(s.tree.liveBefore(last)-s.liveBeforeFirst(key), 0) // negative if end is before key
 		if s.keyCount.Load() == before {
-			// n is the current count. Correct it for the keys that were created or deleted after rev.
+			// n is the current count. Correct it for the keys that were created or deleted after
+			// rev.
 			return n - s.createdAfter(rev, current, key, end), true
 		}
 	}
@@ -131,7 +136,8 @@ type oldCount struct {
 	n        int64
 }
 
-// contains reports whether the cached count can be reused to count the keys in [key, end) at revision rev. The receiver can be nil.
+// contains reports whether the cached count can be reused to count the keys in [key, end) at
+// revision rev. The receiver can be nil.
 func (c *oldCount) contains(key, end []byte, rev kv.Revision) bool {
 	if c == nil || c.rev != rev {
 		return false
@@ -139,14 +145,15 @@ func (c *oldCount) contains(key, end []byte, rev kv.Revision) bool {
 	return bytes.Equal(c.end, end) && kv.InRange(key, c.key, end)
 }
 
-// oldCounts caches the number of keys in ranges at past revisions; see [Store.countOld]. The array is indexed by a hash of (range end,
-// revision).
+// oldCounts caches the number of keys in ranges at past revisions; see [Store.countOld]. The array
+// is indexed by a hash of (range end, revision).
 type oldCounts [64]atomic.Pointer[oldCount]
 
 // maxOldCountBytes is the maximum of len(key)+len(end) for a range that countOld caches.
 const maxOldCountBytes = 4 << 10
 
-// countOld counts the keys of a range at an old revision. It caches the result to speed up paginated reads.
+// countOld counts the keys of a range at an old revision. It caches the result to speed up
+// paginated reads.
 func (s *Store) countOld(key, end []byte, rev kv.Revision) (n int64) {
 	visit := func(key, end []byte) (n int64) {
 		s.scan(key, end, rev, func(found []keyVersion) bool {
@@ -164,7 +171,8 @@ func (s *Store) countOld(key, end []byte, rev kv.Revision) (n int64) {
 	case kv.FromKey(key): // as the end of a range, this key would mean all keys
 		n = visit(key, end)
 	default:
-		// The cached count last.n is for a range with the same end but an earlier start. Subtract the keys between the two start keys.
+		// The cached count last.n is for a range with the same end but an earlier start. Subtract
+		// the keys between the two start keys.
 		n = last.n - visit(last.key, key)
 	}
 	if len(key)+len(end) <= maxOldCountBytes {

@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// TestCountDuringWrites counts keys while another goroutine creates and deletes keys. Each count must be the one of the
-// requested revision.
+// TestCountDuringWrites counts keys while another goroutine creates and deletes keys. Each count
+// must be the one of the requested revision.
 func TestCountDuringWrites(t *testing.T) {
 	t.Parallel()
 	const keys, writes, readers = 500, 20_000, 4
@@ -26,7 +26,8 @@ func TestCountDuringWrites(t *testing.T) {
 		change(func(tx *Tx) { tx.Put(fmt.Appendf(nil, "k%03d", i), nil, 0, 0) })
 	}
 	base := s.Revision()
-	// Each even revision after base creates a key, and each odd one deletes a key and overwrites another one.
+	// Each even revision after base creates a key, and each odd one deletes a key and overwrites
+	// another one.
 	want := func(rev kv.Revision) int64 { return keys + int64(rev-base)%2 }
 	var done atomic.Bool
 	var group sync.WaitGroup
@@ -61,7 +62,8 @@ func TestCountDuringWrites(t *testing.T) {
 	checkStore(t, s)
 }
 
-// TestCountReadsFewKeys checks that the first keys of a long range are found without visiting the others.
+// TestCountReadsFewKeys checks that the first keys of a long range are found without visiting the
+// others.
 func TestCountReadsFewKeys(t *testing.T) {
 	t.Parallel()
 	const keys = 100_000
@@ -83,8 +85,8 @@ func TestCountReadsFewKeys(t *testing.T) {
 	}
 }
 
-// TestCountAtOldRevisions compares the counts of limited ranges at old revisions with the complete ranges. Most
-// requests continue an earlier one.
+// TestCountAtOldRevisions compares the counts of limited ranges at old revisions with the complete
+// ranges. Most requests continue an earlier one.
 func TestCountAtOldRevisions(t *testing.T) {
 	t.Parallel()
 	const seed, keys = 1, 300

@@ -256,8 +256,9 @@ func (d *decoder) writeVersion(head uint64, mod kv.Revision, f *fields, large *l
 	return r
 }
 
-// addToIndex adds a change of a key to the index that finds changes by revision. r points to the stored change, and mod is its
-// revision. sub is its position among the changes of that revision, starting at 0.
+// addToIndex adds a change of a key to the index that finds changes by revision. r points to the
+// stored change, and mod is its revision. sub is its position among the changes of that revision,
+// starting at 0.
 func (d *decoder) addToIndex(mod kv.Revision, sub int64, r ref) {
 	if sub > 0 {
 		d.job.subs = append(d.job.subs, subChange{rev: mod, sub: sub, ref: r})

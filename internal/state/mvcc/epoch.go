@@ -35,7 +35,8 @@ type stripe struct {
 // closedEpoch is the value of current after Close.
 const closedEpoch = ^uint64(0)
 
-// pin is a reader's handle that keeps the memory it reads from being reused. It identifies a counter in [epochs]:
+// pin is a reader's handle that keeps the memory it reads from being reused. It identifies a
+// counter in [epochs]:
 //   - bits 0-1: the epoch modulo 3
 //   - other bits: the index in epochs.stripes
 type pin uint32
@@ -47,11 +48,13 @@ func newEpochs() *epochs {
 	return e
 }
 
-// pin registers a reader in the current epoch, so that the memory that it reads is not freed; see the type epochs. ok is false after Close.
+// pin registers a reader in the current epoch, so that the memory that it reads is not freed; see
+// the type epochs. ok is false after Close.
 func (e *epochs) pin() (p pin, ok bool) {
 	var here byte
-	// Spread concurrent readers over several sets of counters (stripes), by hashing a stack address. Goroutine stacks are at least 2
-	// KiB apart, so two goroutines usually get different stripes.
+	// Spread concurrent readers over several sets of counters (stripes), by hashing a stack
+	// address. Goroutine stacks are at least 2 KiB apart, so two goroutines usually get different
+	// stripes.
 	h := uintptr(unsafe.Pointer(&here)) >> 11
 	s := uint32(h*0x9E3779B1>>8) & uint32(len(e.stripes)-1)
 	for {
@@ -70,8 +73,8 @@ func (e *epochs) pin() (p pin, ok bool) {
 
 func (e *epochs) unpin(p pin) { e.stripes[p>>2].readers[p&3].Add(-1) }
 
-// advance starts the next epoch of memory reclamation (see the type epochs), unless a reader from the previous epoch is still active. It
-// reports whether it has done so.
+// advance starts the next epoch of memory reclamation (see the type epochs), unless a reader from
+// the previous epoch is still active. It reports whether it has done so.
 func (e *epochs) advance() bool {
 	now := e.current.Load()
 	if e.count((now-1)%3) != 0 {

@@ -23,8 +23,9 @@ const (
 	migrateSlots = 32 // slots of the old table that each insert migrates
 )
 
-// table is the slot array of a hash table. To resize the hash table, its keys are gradually copied to a new array. The old array keeps
-// its keys until it is freed, so a reader finds each key in at least one of the two.
+// table is the slot array of a hash table. To resize the hash table, its keys are gradually copied
+// to a new array. The old array keeps its keys until it is freed, so a reader finds each key in at
+// least one of the two.
 type table struct {
 	mem   unsafe.Pointer
 	slots uint64
@@ -35,7 +36,8 @@ type tables struct {
 	old     table // slots is 0 if there is no old table
 }
 
-// hashIndex is a hash table that maps each key to its stored data. Only the goroutine that writes to the store changes it.
+// hashIndex is a hash table that maps each key to its stored data. Only the goroutine that writes
+// to the store changes it.
 type hashIndex struct {
 	store     *Store
 	seed      maphash.Seed
@@ -169,8 +171,8 @@ func (h *hashIndex) insertConcurrently(t table, sum uint64, r ref) {
 	}
 }
 
-// replace points a key's entry in the hash table to a new record. Pass the key's hash, its old record and its new record. A new record
-// of 0 removes the key.
+// replace points a key's entry in the hash table to a new record. Pass the key's hash, its old
+// record and its new record. A new record of 0 removes the key.
 func (h *hashIndex) replace(sum uint64, from, to ref) {
 	both := h.tables.Load()
 	entry := sum<<tagShift | uint64(to)
@@ -196,7 +198,8 @@ func (h *hashIndex) replace(sum uint64, from, to ref) {
 	}
 }
 
-// resize creates a new hash table, in which the keys will use about half of the slots. Later calls of migrate move the keys to it.
+// resize creates a new hash table, in which the keys will use about half of the slots. Later calls
+// of migrate move the keys to it.
 func (h *hashIndex) resize() {
 	both := h.tables.Load()
 	t := newTable(slotsFor(h.keys.Load()))
@@ -230,8 +233,8 @@ func (h *hashIndex) migrate(n uint64) {
 	}
 }
 
-// shrink does one step of moving the keys to a smaller hash table, if most slots are unused. It returns true if more steps may be
-// needed.
+// shrink does one step of moving the keys to a smaller hash table, if most slots are unused. It
+// returns true if more steps may be needed.
 func (h *hashIndex) shrink() (more bool) {
 	both := h.tables.Load()
 	if both.old.slots != 0 {

@@ -50,7 +50,8 @@ func (v View) History(to kv.Revision, yield func(sub int64, ev kv.Event) bool) e
 	return nil
 }
 
-// baseVersions yields the key versions that were written before the compacted revision, and were still current at that revision.
+// baseVersions yields the key versions that were written before the compacted revision, and were
+// still current at that revision.
 func (v View) baseVersions(yield func(sub int64, ev kv.Event) bool) bool {
 	if v.compacted == 0 {
 		return true

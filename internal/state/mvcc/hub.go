@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// maxTakenRevisions is how many revisions with changes a watcher can remember until the next TakeRevisions call. If there are more,
-// that call reports that its list is incomplete.
+// maxTakenRevisions is how many revisions with changes a watcher can remember until the next
+// TakeRevisions call. If there are more, that call reports that its list is incomplete.
 const maxTakenRevisions = 16
 
 // Hub is the registry of watchers. It finds watchers of single keys in a map and
@@ -38,8 +38,8 @@ type Watcher struct {
 	// Guarded by hub.mu.
 	node       *intervalNode // nil for a single key
 	next, prev *Watcher      // watchers of the same range or the same hash
-	// These fields list the revisions at which a watched key has changed since the last call of TakeRevisions. If there are more than
-	// maxTakenRevisions, the list is incomplete.
+	// These fields list the revisions at which a watched key has changed since the last call of
+	// TakeRevisions. If there are more than maxTakenRevisions, the list is incomplete.
 	first, last kv.Revision
 	between     []kv.Revision
 	count       int // number of these revisions
@@ -135,8 +135,9 @@ func (w *Watcher) Close() {
 	}
 }
 
-// TakeRevisions appends to dst the revisions in which a watched key has changed since the last call, oldest first. If there are too
-// many, it appends only the first and the last one, and returns false. The caller must then read every revision between these two.
+// TakeRevisions appends to dst the revisions in which a watched key has changed since the last
+// call, oldest first. If there are too many, it appends only the first and the last one, and
+// returns false. The caller must then read every revision between these two.
 func (w *Watcher) TakeRevisions(dst []kv.Revision) (revs []kv.Revision, all bool) {
 	w.hub.mu.Lock()
 	defer w.hub.mu.Unlock()

@@ -10,15 +10,16 @@ import (
 // entryIsList is set in each entry of a revisionIndex that refers to a list of versions.
 const entryIsList = 1 << 63
 
-// revisionIndex finds the key versions that a revision has written. It is a paged array with one entry per retained revision, oldest
-// first. An entry points to a single version or to a list of versions. The entry is 0 if the revision has no versions in memory.
+// revisionIndex finds the key versions that a revision has written. It is a paged array with one
+// entry per retained revision, oldest first. An entry points to a single version or to a list of
+// versions. The entry is 0 if the revision has no versions in memory.
 type revisionIndex struct {
 	mem       *arena
 	directory atomic.Pointer[indexPages]
 }
 
-// indexPages lists the memory pages that hold the entries of a revisionIndex. The writer publishes a new list every 2^18 revisions, and
-// readers load the list atomically.
+// indexPages lists the memory pages that hold the entries of a revisionIndex. The writer publishes
+// a new list every 2^18 revisions, and readers load the list atomically.
 type indexPages struct {
 	first uint64 // pages[0] starts at revision first << offBits
 	pages []ref
@@ -91,8 +92,8 @@ func (x *revisionIndex) dropBelow(s *Store, rev kv.Revision) {
 	}
 }
 
-// entryRefs decodes an entry of the revisionIndex. Each entry refers to the key versions that one revision has written. A single
-// reference is returned in buf, to avoid an allocation.
+// entryRefs decodes an entry of the revisionIndex. Each entry refers to the key versions that one
+// revision has written. A single reference is returned in buf, to avoid an allocation.
 func (s *Store) entryRefs(entry uint64, buf *[1]uint64) []uint64 {
 	switch {
 	case entry == 0:
@@ -105,8 +106,8 @@ func (s *Store) entryRefs(entry uint64, buf *[1]uint64) []uint64 {
 	return unsafe.Slice((*uint64)(unsafe.Add(unsafe.Pointer(w), 32)), w[3])
 }
 
-// writeList stores refs, the list of key versions written at revision rev. It returns a reference to the stored list, encoded as an
-// entry for the revisionIndex.
+// writeList stores refs, the list of key versions written at revision rev. It returns a reference
+// to the stored list, encoded as an entry for the revisionIndex.
 func (s *Store) writeList(refs []ref, rev kv.Revision) uint64 {
 	size := 32 + 8*int64(len(refs))
 	var r ref

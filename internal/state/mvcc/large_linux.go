@@ -21,7 +21,8 @@ type largeMemory struct {
 	free   map[int64][]*sharedMapping // mappings with free blocks, by block size
 }
 
-// sharedMapping is a region from mmap that several large records share. It is divided into blocks of equal size.
+// sharedMapping is a region from mmap that several large records share. It is divided into blocks
+// of equal size.
 type sharedMapping struct {
 	base   unsafe.Pointer
 	free   []unsafe.Pointer // blocks without a record; they use no physical memory

@@ -45,8 +45,8 @@ type loader struct {
 	builder treeBuilder
 	totals  loadTotals
 	subs    []subChange
-	// The oldest version loaded so far for the current key. If the key continues in the next snapshot chunk, its remaining versions are
-	// linked to this one.
+	// The oldest version loaded so far for the current key. If the key continues in the next
+	// snapshot chunk, its remaining versions are linked to this one.
 	oldest ref
 }
 
@@ -310,8 +310,8 @@ func (l *loader) addChunk(job *loadChunk) error {
 	return nil
 }
 
-// addContinued handles a key whose versions are split across two snapshot chunks. It links the versions from this chunk to those from
-// the previous one.
+// addContinued handles a key whose versions are split across two snapshot chunks. It links the
+// versions from this chunk to those from the previous one.
 func (l *loader) addContinued(newest ref) error {
 	s := l.s
 	if l.oldest == 0 {
@@ -328,7 +328,8 @@ func (l *loader) addContinued(newest ref) error {
 	return nil
 }
 
-// finish ends the loading of a snapshot. It completes the key tree and the revision index, and makes the state visible to readers.
+// finish ends the loading of a snapshot. It completes the key tree and the revision index, and
+// makes the state visible to readers.
 func (l *loader) finish() error {
 	s := l.s
 	slices.SortFunc(l.subs, func(a, b subChange) int {

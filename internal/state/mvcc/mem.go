@@ -10,8 +10,9 @@ const (
 	// pageSize is the unit in which memory is allocated from the system and returned to
 	// it. It is the size of a huge page on x86-64, and on arm64 with 4 KiB pages.
 	pageSize = 1 << pageShift
-	// pageShift is log2 of the memory page size, 2 MiB. The size follows from the 40-bit address of a record; see [ref]. 22 bits select
-	// the page. The other 18 bits count units of 8 bytes, and 2^18 * 8 bytes is 2 MiB.
+	// pageShift is log2 of the memory page size, 2 MiB. The size follows from the 40-bit address of
+	// a record; see [ref]. 22 bits select the page. The other 18 bits count units of 8 bytes, and
+	// 2^18 * 8 bytes is 2 MiB.
 	pageShift = 21
 	unitShift = 3
 	offBits   = pageShift - unitShift
@@ -23,23 +24,24 @@ const (
 	// Smaller records share pages. With this limit, at most an eighth of a shared page remains
 	// unused.
 	largeRecord = 256 << 10
-	// hugePageThreshold is the number of memory pages above which the store uses the kernel's huge pages. In a smaller store, huge
-	// pages would waste memory.
+	// hugePageThreshold is the number of memory pages above which the store uses the kernel's huge
+	// pages. In a smaller store, huge pages would waste memory.
 	//
-	// Allocating a huge page directly would block the writer for milliseconds. So the store first fills ordinary memory, and then lets
-	// the kernel convert it in the background.
+	// Allocating a huge page directly would block the writer for milliseconds. So the store first
+	// fills ordinary memory, and then lets the kernel convert it in the background.
 	hugePageThreshold = 16
 	// The store keeps some freed pages mapped for reuse, to avoid page faults under a steady load.
 	// It keeps at most minSparePages + (number of mapped pages / spareShare) of them.
 	minSparePages = 2
 	spareShare    = 32
-	// populateBytes is the amount of memory that is pre-faulted with one system call; see [populate]. Pre-faulting takes a third less
-	// time than one page fault per page.
+	// populateBytes is the amount of memory that is pre-faulted with one system call; see
+	// [populate]. Pre-faulting takes a third less time than one page fault per page.
 	populateBytes = 64 << 10
 )
 
-// ref is a compact pointer to a record or tree node. It consists of the number of a memory page, and the offset in that page in units
-// of 8 bytes. Page number 0 is never used, so the ref 0 means nil.
+// ref is a compact pointer to a record or tree node. It consists of the number of a memory page,
+// and the offset in that page in units of 8 bytes. Page number 0 is never used, so the ref 0 means
+// nil.
 type ref uint64
 
 func (r ref) slot() uint32 { return uint32(r >> offBits) }
@@ -57,7 +59,8 @@ const (
 	pageKinds
 )
 
-// pageInfo contains the allocation state of one memory page. Only the goroutine that writes to the store uses it.
+// pageInfo contains the allocation state of one memory page. Only the goroutine that writes to the
+// store uses it.
 type pageInfo struct {
 	kind pageKind
 	// The state of the page:
@@ -83,8 +86,9 @@ const pageInfoSize = int64(unsafe.Sizeof(pageInfo{}))
 type arena struct {
 	table unsafe.Pointer // addresses of the pages, maxSlots entries
 
-	// infos points to an array with one pageInfo per entry of the page table. The array never moves. The goroutines of Store.Load
-	// therefore need no lock, as long as each uses only its own pages.
+	// infos points to an array with one pageInfo per entry of the page table. The array never
+	// moves. The goroutines of Store.Load therefore need no lock, as long as each uses only its own
+	// pages.
 	infos unsafe.Pointer
 
 	mu    sync.Mutex // needed because Load allocates from several goroutines
@@ -247,7 +251,8 @@ func (b *bumpAllocator) alloc(n int64) (ref, unsafe.Pointer) {
 	return r, p
 }
 
-// closePage ends allocation from the current page. Afterwards, compaction may move the records out of this page.
+// closePage ends allocation from the current page. Afterwards, compaction may move the records out
+// of this page.
 func (b *bumpAllocator) closePage() {
 	if b.openSlot == 0 {
 		return

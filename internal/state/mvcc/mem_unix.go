@@ -19,8 +19,8 @@ func tryMapMemory(n int64) (unsafe.Pointer, error) {
 
 // mapAligned maps n bytes at an address that is divisible by n. n must be a power of two.
 func mapAligned(n int64) unsafe.Pointer {
-	// Try a plain mmap first. Its address is usually a multiple of n already, because the kernel places it directly below the previous
-	// mapping, which was aligned too.
+	// Try a plain mmap first. Its address is usually a multiple of n already, because the kernel
+	// places it directly below the previous mapping, which was aligned too.
 	p := mapMemory(n)
 	if int64(uintptr(p))%n == 0 {
 		return p

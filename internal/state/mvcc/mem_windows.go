@@ -15,7 +15,8 @@ func tryMapMemory(n int64) (unsafe.Pointer, error) {
 	return *(*unsafe.Pointer)(unsafe.Pointer(&p)), nil // the address is not in the Go heap
 }
 
-// mapAligned is the same as mapMemory on Windows. Alignment matters only for huge pages, which are used only on Linux.
+// mapAligned is the same as mapMemory on Windows. Alignment matters only for huge pages, which are
+// used only on Linux.
 func mapAligned(n int64) unsafe.Pointer { return mapMemory(n) }
 
 func unmapMemory(p unsafe.Pointer, n int64) {

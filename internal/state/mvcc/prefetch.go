@@ -6,8 +6,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// PrefetchBatch is the maximum number of keys per call of [Store.Prefetch]. More would not help: a CPU overlaps only about a dozen
-// cache misses, and later keys would evict earlier ones.
+// PrefetchBatch is the maximum number of keys per call of [Store.Prefetch]. More would not help: a
+// CPU overlaps only about a dozen cache misses, and later keys would evict earlier ones.
 const PrefetchBatch = 32
 
 // Prefetch loads the data that the writer needs to look up the keys into the processor
@@ -44,8 +44,8 @@ func (s *Store) Prefetch(keys [][]byte) {
 	s.hash.prefetched = sum
 }
 
-// findByTag returns the first record whose tag matches the key hash sum, or 0. A tag is only the low 24 bits of a hash, so the record
-// may belong to a different key.
+// findByTag returns the first record whose tag matches the key hash sum, or 0. A tag is only the
+// low 24 bits of a hash, so the record may belong to a different key.
 func (h *hashIndex) findByTag(t table, sum, first uint64) ref {
 	tag := sum & (1<<24 - 1)
 	for i, x := t.firstSlot(uint32(sum>>32)), first; x != 0; x = atomic.LoadUint64(t.slot(i)) {

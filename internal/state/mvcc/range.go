@@ -21,7 +21,8 @@ const copyBlockSize = 1 << 20
 // Header.Revision is the view's revision. The caller sets Header.Time. Keys and values
 // are copies.
 //
-// The error is a [kv.CompactedError], [kv.ErrFutureRevision], [kv.ErrClosed] or an error of r.Reserve.
+// The error is a [kv.CompactedError], [kv.ErrFutureRevision], [kv.ErrClosed] or an error of
+// r.Reserve.
 func (v View) Range(r *kv.Range) (kv.RangeResult, error) {
 	result := kv.RangeResult{Header: kv.Header{Revision: v.rev}}
 	rev := r.Revision
@@ -69,7 +70,8 @@ func (v View) Range(r *kv.Range) (kv.RangeResult, error) {
 	return result, err
 }
 
-// countsFromTree reports whether a range request should get its key count from [Store.count], to avoid scanning the whole range.
+// countsFromTree reports whether a range request should get its key count from [Store.count], to
+// avoid scanning the whole range.
 func countsFromTree(r *kv.Range) bool {
 	if len(r.End) == 0 {
 		return false
@@ -78,20 +80,23 @@ func countsFromTree(r *kv.Range) bool {
 	return r.CountOnly || endsAtLimit
 }
 
-// maxUnreservedKeys is the maximum number of keys that a read can list before it has reserved memory for its result.
+// maxUnreservedKeys is the maximum number of keys that a read can list before it has reserved
+// memory for its result.
 const maxUnreservedKeys = 1 << 15
 
 func isFiltered(r *kv.Range) bool { return r.MinMod|r.MaxMod|r.MinCreate|r.MaxCreate != 0 }
 func isSorted(r *kv.Range) bool   { return r.Sort.By != kv.SortByKey || r.Sort.Order == kv.Descending }
 
-// selection contains the keys that a range read has found, before [Store.sort] puts them into the requested order.
+// selection contains the keys that a range read has found, before [Store.sort] puts them into the
+// requested order.
 type selection struct {
 	keys    []keyVersion
 	more    bool // the limit has excluded keys
 	scanned int64
 }
 
-// find appends the keys that match r to buffer. It stops early once their number exceeds the limit "most".
+// find appends the keys that match r to buffer. It stops early once their number exceeds the limit
+// "most".
 func (s *Store) find(r *kv.Range, rev kv.Revision, countAll bool, buffer []keyVersion, most int) selection {
 	out := selection{keys: buffer}
 	filtered := isFiltered(r)
@@ -122,8 +127,8 @@ func (s *Store) find(r *kv.Range, rev kv.Revision, countAll bool, buffer []keyVe
 	return out
 }
 
-// applyLimit keeps only the first r.Limit keys in the requested sort order. It is safe to call during a scan: finding more keys cannot
-// bring a dropped key back into the result.
+// applyLimit keeps only the first r.Limit keys in the requested sort order. It is safe to call
+// during a scan: finding more keys cannot bring a dropped key back into the result.
 func (s *Store) applyLimit(found *selection, r *kv.Range) {
 	excess := int64(len(found.keys)) - r.Limit
 	switch {
@@ -140,8 +145,8 @@ func (s *Store) applyLimit(found *selection, r *kv.Range) {
 
 // findMany is like [Store.find], but for any number of keys.
 func (s *Store) findMany(r *kv.Range, rev kv.Revision, countAll bool) (selection, error) {
-	// Let only one read at a time build a long list of keys. This bounds memory use, because a read reserves the memory for its list
-	// only after building it.
+	// Let only one read at a time build a long list of keys. This bounds memory use, because a read
+	// reserves the memory for its list only after building it.
 	s.longList.Lock()
 	defer s.longList.Unlock()
 	var size int64
@@ -169,7 +174,8 @@ func inBounds(rev, lowest, highest kv.Revision) bool {
 	return !tooLow && !tooHigh
 }
 
-// sort puts the results of a range read into the requested order. Results that compare as equal remain in key order.
+// sort puts the results of a range read into the requested order. Results that compare as equal
+// remain in key order.
 func (s *Store) sort(all []keyVersion, by kv.Sort) {
 	if by.By == kv.SortByKey {
 		slices.Reverse(all)

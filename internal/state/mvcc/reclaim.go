@@ -133,7 +133,8 @@ type nodeAllocator struct {
 	searchAbove int    // number of free nodes from which on to search for sparse pages
 }
 
-// hasSparsePages reports whether unused tree nodes waste enough memory to justify a search for pages to free.
+// hasSparsePages reports whether unused tree nodes waste enough memory to justify a search for
+// pages to free.
 func (b *nodeAllocator) hasSparsePages() bool {
 	free, all := int64(len(b.free))*b.size, b.store.mem.kindBytes[b.kind].Load()
 	if free < pageSize/2 {
@@ -142,8 +143,8 @@ func (b *nodeAllocator) hasSparsePages() bool {
 	return free > max(pageSize, all/4) && len(b.free) > b.searchAbove
 }
 
-// postponeSearch pauses the search for memory pages to free, until another page's worth of tree nodes is unused. Call it after a search
-// has found nothing.
+// postponeSearch pauses the search for memory pages to free, until another page's worth of tree
+// nodes is unused. Call it after a search has found nothing.
 func (b *nodeAllocator) postponeSearch() { b.searchAbove = len(b.free) + int(pageSize/b.size) }
 
 func (b *nodeAllocator) alloc() ref {
@@ -194,8 +195,8 @@ func (b *nodeAllocator) head(r ref) *uint64 {
 	return &b.store.tree.inner(r).head
 }
 
-// dropFreeNodes removes the tree nodes in one memory page from the free list. They are then not allocated again while compaction
-// empties the page.
+// dropFreeNodes removes the tree nodes in one memory page from the free list. They are then not
+// allocated again while compaction empties the page.
 func (b *nodeAllocator) dropFreeNodes(slot uint32) {
 	kept := b.free[:0]
 	for _, r := range b.free {

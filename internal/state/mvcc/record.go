@@ -35,7 +35,8 @@ const maxVersionHeader = 9 * 8
 
 func roundUp8(n int64) int64 { return (n + 7) &^ 7 }
 
-// version points to one stored version of a key, as an array of 64-bit words. The package comment describes the layout.
+// version points to one stored version of a key, as an array of 64-bit words. The package comment
+// describes the layout.
 type version struct{ words *[8]uint64 }
 
 func (s *Store) version(r ref) version { return version{words: (*[8]uint64)(s.mem.at(r))} }
@@ -121,8 +122,9 @@ func (v version) size() int64 {
 // prefetchBytes is the maximum number of value bytes that version.prefetch loads.
 const prefetchBytes = 512
 
-// prefetch loads the start of the value into the CPU cache by reading one byte of each cache line. Prefetching several values in a row
-// lets their cache misses overlap. The returned sum has no meaning.
+// prefetch loads the start of the value into the CPU cache by reading one byte of each cache line.
+// Prefetching several values in a row lets their cache misses overlap. The returned sum has no
+// meaning.
 func (v version) prefetch() (sum byte) {
 	for at, end := int64(64), min(24+int64(v.words[1]>>40), prefetchBytes); at < end; at += 64 {
 		sum += *(*byte)(unsafe.Add(unsafe.Pointer(v.words), at))
@@ -138,7 +140,8 @@ func newRecord(k keyRecord, v version) Record {
 	}}
 }
 
-// encodeHead computes the header flags and the total size in bytes of the record that stores one version of a key.
+// encodeHead computes the header flags and the total size in bytes of the record that stores one
+// version of a key.
 func encodeHead(f *fields, mod kv.Revision, tombstone bool) (head uint64, size int64) {
 	switch {
 	case tombstone:
@@ -156,8 +159,8 @@ func encodeHead(f *fields, mod kv.Revision, tombstone bool) (head uint64, size i
 		head |= flagSub
 	}
 	size = fixedSize(head) + roundUp8(int64(len(f.value)))
-	// Decide whether the record counts as large. Assume the maximum header size, so that the answer stays the same after a restore from
-	// a snapshot, which can shrink the header.
+	// Decide whether the record counts as large. Assume the maximum header size, so that the answer
+	// stays the same after a restore from a snapshot, which can shrink the header.
 	if roundUp8(int64(len(f.value)))+maxVersionHeader >= largeRecord {
 		head |= flagLarge
 		size += 8
@@ -165,8 +168,8 @@ func encodeHead(f *fields, mod kv.Revision, tombstone bool) (head uint64, size i
 	return head, size
 }
 
-// writeFields writes the record of one key version at address p. The caller must then fill in the links to other records (the first two
-// 64-bit words).
+// writeFields writes the record of one key version at address p. The caller must then fill in the
+// links to other records (the first two 64-bit words).
 func writeFields(p unsafe.Pointer, head uint64, mod kv.Revision, f *fields) {
 	v, at := version{words: (*[8]uint64)(p)}, 3
 	put := func(x uint64) {
@@ -223,8 +226,8 @@ func writeKey(b *bumpAllocator, key []byte, hash uint32, flags uint64) (ref, key
 	return r, k
 }
 
-// fragment returns key[prefix:prefix+8] as a number, padded with zeros if the key is shorter. Tree nodes use this number to compare
-// keys. Different keys can have the same fragment.
+// fragment returns key[prefix:prefix+8] as a number, padded with zeros if the key is shorter. Tree
+// nodes use this number to compare keys. Different keys can have the same fragment.
 func fragment(key []byte, prefix int) uint64 {
 	if len(key) >= prefix+8 {
 		return binary.BigEndian.Uint64(key[prefix:])

@@ -5,17 +5,18 @@ import "github.com/concord-kv/concord/kv"
 // Change is the effect of one revision on one key.
 type Change struct {
 	Key []byte
-	// Prev and New are the key before and after the revision. Their Version is 0 if the key does not exist.
+	// Prev and New are the key before and after the revision. Their Version is 0 if the key does
+	// not exist.
 	Prev, New kv.KeyValue
 	// Total is the number of different keys that were changed in this revision.
 	Total int
 }
 
-// RevisionChanges calls yield once for each key that the revision rev changed, in transaction order. It does nothing if rev <=
-// CompactRevision, or if rev is newer than the view.
+// RevisionChanges calls yield once for each key that the revision rev changed, in transaction
+// order. It does nothing if rev <= CompactRevision, or if rev is newer than the view.
 //
-// Each change is stored in *c and passed to yield. Its data points into the store's memory: do not modify it, or use it after yield
-// returns.
+// Each change is stored in *c and passed to yield. Its data points into the store's memory: do not
+// modify it, or use it after yield returns.
 func (v View) RevisionChanges(rev kv.Revision, c *Change, yield func(*Change)) {
 	if !v.open || rev <= v.compacted || rev > v.rev {
 		return
@@ -23,8 +24,8 @@ func (v View) RevisionChanges(rev kv.Revision, c *Change, yield func(*Change)) {
 	s := v.store
 	var buf [1]uint64
 	refs := s.entryRefs(s.index.get(rev), &buf)
-	// replaced tracks the keys that the transaction has changed more than once. It maps the key's position in the transaction to the
-	// index in refs of the key's last change.
+	// replaced tracks the keys that the transaction has changed more than once. It maps the key's
+	// position in the transaction to the index in refs of the key's last change.
 	var replaced map[int64]int
 	c.Total = 1
 	if len(refs) > 1 {

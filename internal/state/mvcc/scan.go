@@ -13,8 +13,9 @@ type leafKeys struct {
 	refs [leafItems]ref
 }
 
-// walk visits the keys in the range [key, end) in order. It calls yield once per leaf of the tree. Call epochs.pin first, so that the
-// memory being read is not freed. Only the goroutine that writes to the store may skip that call.
+// walk visits the keys in the range [key, end) in order. It calls yield once per leaf of the tree.
+// Call epochs.pin first, so that the memory being read is not freed. Only the goroutine that writes
+// to the store may skip that call.
 func (t *tree) walk(key, end []byte, yield func(b *leafKeys) bool) {
 	if kv.FromKey(end) {
 		end = nil
@@ -43,7 +44,8 @@ func (t *tree) walk(key, end []byte, yield func(b *leafKeys) bool) {
 		if last {
 			return
 		}
-		// Go up to the lowest node that has another child, and then down to the first leaf of that child.
+		// Go up to the lowest node that has another child, and then down to the first leaf of that
+		// child.
 		d := height - 1
 		for d >= 0 && at[d]+1 >= nodes[d].count() {
 			d--
@@ -64,7 +66,8 @@ func (t *tree) walk(key, end []byte, yield func(b *leafKeys) bool) {
 	}
 }
 
-// trimToEnd removes all keys that are greater than or equal to end from b, and reports whether it has removed any.
+// trimToEnd removes all keys that are greater than or equal to end from b, and reports whether it
+// has removed any.
 func (t *tree) trimToEnd(b *leafKeys, end []byte) bool {
 	if len(end) == 0 || b.n == 0 || bytes.Compare(t.store.key(b.refs[b.n-1]).bytes(), end) < 0 {
 		return false
@@ -95,8 +98,8 @@ func (s *Store) visibleVersion(k keyRecord, rev kv.Revision) ref {
 	return 0
 }
 
-// scan calls yield with the keys in a range, as of revision rev. It loads all keys of a tree leaf in one batch, so that the CPU can
-// serve their cache misses in parallel.
+// scan calls yield with the keys in a range, as of revision rev. It loads all keys of a tree leaf
+// in one batch, so that the CPU can serve their cache misses in parallel.
 func (s *Store) scan(key, end []byte, rev kv.Revision, yield func(found []keyVersion) bool) {
 	if len(end) == 0 {
 		if r := s.hash.find(s.hash.sum(key), key); r != 0 {

@@ -44,8 +44,9 @@ const (
 	headerSize  = 32
 	chunkHeader = 16
 	chunkBytes  = 256 << 10
-	// maxChunk is the maximum size of a snapshot chunk of records, in bytes. A chunk can exceed chunkBytes by one record. That record
-	// has a key of at most maxKey bytes, and a value of less than largeRecord bytes.
+	// maxChunk is the maximum size of a snapshot chunk of records, in bytes. A chunk can exceed
+	// chunkBytes by one record. That record has a key of at most maxKey bytes, and a value of less
+	// than largeRecord bytes.
 	maxChunk = chunkBytes + largeRecord + maxKey + 128
 	// entryContinued is larger than any shared length.
 	entryContinued = maxKey + 1
@@ -90,8 +91,8 @@ func (v View) WriteTo(w io.Writer) (int64, error) {
 	header := append(make([]byte, 0, headerSize), streamMagic...)
 	header = binary.LittleEndian.AppendUint64(header, uint64(v.rev))
 	header = binary.LittleEndian.AppendUint64(header, uint64(v.compacted))
-	// Write an upper bound for the number of keys in the snapshot. The key count of the hash table is such a bound, because the table
-	// contains all these keys and possibly newer ones.
+	// Write an upper bound for the number of keys in the snapshot. The key count of the hash table
+	// is such a bound, because the table contains all these keys and possibly newer ones.
 	header = binary.LittleEndian.AppendUint64(header, uint64(v.store.hash.keys.Load()))
 	e.write(header)
 	v.store.tree.walk(nil, []byte{0}, func(b *leafKeys) bool {
@@ -145,7 +146,8 @@ func (e *snapshotWriter) flush() {
 	e.previousKey = nil
 }
 
-// collectVersions finds the key versions that the snapshot needs from one tree leaf, and prefetches their values.
+// collectVersions finds the key versions that the snapshot needs from one tree leaf, and prefetches
+// their values.
 func (e *snapshotWriter) collectVersions(b *leafKeys) {
 	s := e.view.store
 	rev := e.view.rev
@@ -156,8 +158,8 @@ func (e *snapshotWriter) collectVersions(b *leafKeys) {
 		e.chains[i] = e.chains[i][:0]
 		at[i] = s.key(b.refs[i]).newest()
 	}
-	// Each iteration reads one more version of every key. Alternating between the keys lets the CPU overlap the cache misses, which
-	// makes a snapshot with many old versions three times as fast.
+	// Each iteration reads one more version of every key. Alternating between the keys lets the CPU
+	// overlap the cache misses, which makes a snapshot with many old versions three times as fast.
 	for more := true; more; {
 		more = false
 		for i, r := range at[:b.n] {
@@ -184,7 +186,8 @@ func (e *snapshotWriter) collectVersions(b *leafKeys) {
 	}
 }
 
-// writeKey writes the key k and its versions to the snapshot. chain refers to these versions, newest first, and must not be empty.
+// writeKey writes the key k and its versions to the snapshot. chain refers to these versions,
+// newest first, and must not be empty.
 func (e *snapshotWriter) writeKey(k keyRecord, chain []ref) {
 	s := e.view.store
 	e.keys++

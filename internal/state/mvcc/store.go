@@ -12,11 +12,11 @@ type Options struct {
 	// Keys is the expected number of keys. It determines the initial size of the hash table,
 	// which grows if necessary.
 	Keys int
-	// TightBytes is a threshold for the memory usage of the store, in bytes. Above it, compaction spends more CPU time to return
-	// unused memory to the system. 0 means no threshold.
+	// TightBytes is a threshold for the memory usage of the store, in bytes. Above it, compaction
+	// spends more CPU time to return unused memory to the system. 0 means no threshold.
 	TightBytes int64
-	// MaxLoadBytes limits the memory that [Store.Load] may use; 0 means no limit. If Load needs more, it fails with the code
-	// ResourceExhausted.
+	// MaxLoadBytes limits the memory that [Store.Load] may use; 0 means no limit. If Load needs
+	// more, it fails with the code ResourceExhausted.
 	MaxLoadBytes int64
 }
 
@@ -24,8 +24,8 @@ type Options struct {
 // SetCompacted, AdvanceRevision, Prefetch, CompactStep, Load, Close, and the methods of [Tx].
 // All other methods may be called concurrently.
 type Store struct {
-	// mem is the memory that holds all keys and their versions. Readers may only call mem.at. Everything else in mem is reserved for
-	// the goroutine that writes to the store.
+	// mem is the memory that holds all keys and their versions. Readers may only call mem.at.
+	// Everything else in mem is reserved for the goroutine that writes to the store.
 	mem       *arena
 	epochs    *epochs
 	retired   retireList
@@ -88,7 +88,8 @@ func (s *Store) Close() {
 	s.unmapIfIdle()
 }
 
-// Freed reports whether the store has released its memory. This happens once the store and all its views are closed.
+// Freed reports whether the store has released its memory. This happens once the store and all its
+// views are closed.
 func (s *Store) Freed() bool { return s.unmapped.Load() }
 
 func (s *Store) unmapIfIdle() {
@@ -131,10 +132,11 @@ func (s *Store) CompactRevision() kv.Revision { return kv.Revision(s.compacted.L
 // Hub returns the registry of watchers.
 func (s *Store) Hub() *Hub { return s.hub }
 
-// AdvanceRevision jumps to a higher revision without changing any keys. A restored cluster uses it to start above the revisions of the
-// old cluster.
+// AdvanceRevision jumps to a higher revision without changing any keys. A restored cluster uses it
+// to start above the revisions of the old cluster.
 //
-// It marks all earlier revisions as compacted, but does not free their memory. Use it only just before writing a snapshot.
+// It marks all earlier revisions as compacted, but does not free their memory. Use it only just
+// before writing a snapshot.
 func (s *Store) AdvanceRevision(rev kv.Revision) {
 	if rev <= s.Revision() || s.tx.open {
 		panic("mvcc: AdvanceRevision to a lower revision or during a transaction")
@@ -155,8 +157,8 @@ func (s *Store) Get(key []byte) (kv.KeyValue, bool) {
 	return s.get(key, s.Revision())
 }
 
-// get reads a key at revision rev. Any goroutine other than the store's writer must first call epochs.pin, so that the memory is not
-// freed during the read.
+// get reads a key at revision rev. Any goroutine other than the store's writer must first call
+// epochs.pin, so that the memory is not freed during the read.
 func (s *Store) get(key []byte, rev kv.Revision) (kv.KeyValue, bool) {
 	r := s.hash.find(s.hash.sum(key), key)
 	if r == 0 {

@@ -38,8 +38,9 @@ const (
 	levelShift       = 40 // inner nodes: level, 1 is directly above the leaves
 	comparePrefixBit = 1 << 20
 
-	// A leaf with fewer than minLeafItems keys is merged with a neighbor if the result has at most maxMergedItems keys. minChildren and
-	// maxMergedChildren are the corresponding limits for inner nodes.
+	// A leaf with fewer than minLeafItems keys is merged with a neighbor if the result has at most
+	// maxMergedItems keys. minChildren and maxMergedChildren are the corresponding limits for inner
+	// nodes.
 	minLeafItems, maxMergedItems   = 5, 12
 	minChildren, maxMergedChildren = 10, 26
 )
@@ -53,7 +54,8 @@ type leaf struct {
 	refs      [leafItems]uint64 // key records, atomic
 }
 
-// inner is an inner node of the tree. It contains up to 32 children, and the separator keys that divide the key ranges of these children.
+// inner is an inner node of the tree. It contains up to 32 children, and the separator keys that
+// divide the key ranges of these children.
 type inner struct {
 	head      uint64 // nodeLive, level, number of children, comparePrefixBit, prefix length
 	fragments [fanout - 1]uint64
@@ -73,8 +75,8 @@ type tree struct {
 func permCount(p uint64) int     { return int(p & 15) }
 func permAt(p uint64, i int) int { return int(p >> (4 + 4*i) & 15) }
 
-// permInsert returns the permutation p with the array index "place" inserted at position i. A permutation lists the indexes of
-// leaf.refs in key order; see leaf.perm.
+// permInsert returns the permutation p with the array index "place" inserted at position i. A
+// permutation lists the indexes of leaf.refs in key order; see leaf.perm.
 func permInsert(p uint64, i, place int) uint64 {
 	low := uint64(1)<<(4+4*i) - 1
 	return (p&low | p&^low<<4 | uint64(place)<<(4+4*i)) + 1
@@ -127,8 +129,9 @@ func (t *tree) childIndex(n *inner, key []byte) int {
 		return 0
 	}
 	if n.head&comparePrefixBit != 0 {
-		// The keys that separate this node's children have a common prefix. A search key without this prefix sorts before or after all
-		// of them, so it belongs to the first or the last child.
+		// The keys that separate this node's children have a common prefix. A search key without
+		// this prefix sorts before or after all of them, so it belongs to the first or the last
+		// child.
 		first := t.store.key(n.sep(0)).bytes()
 		switch c := bytes.Compare(key[:min(prefix, len(key))], first[:prefix]); {
 		case c < 0:
@@ -198,7 +201,8 @@ func (t *tree) keyAt(l *leaf, place int) []byte {
 	return t.store.key(ref(atomic.LoadUint64(&l.refs[place]))).bytes()
 }
 
-// path lists the tree nodes from the root to a leaf. For each node, it also stores the lower and upper bound of the node's key range.
+// path lists the tree nodes from the root to a leaf. For each node, it also stores the lower and
+// upper bound of the node's key range.
 type path struct {
 	nodes   [maxDepth]ref
 	childAt [maxDepth]int
@@ -207,8 +211,8 @@ type path struct {
 	leaf    ref
 }
 
-// descend walks from the root to the leaf for the given key, and records the path in p. To end the walk at an inner node instead, pass
-// that node as the second argument.
+// descend walks from the root to the leaf for the given key, and records the path in p. To end the
+// walk at an inner node instead, pass that node as the second argument.
 func (t *tree) descend(key []byte, stop ref, p *path) {
 	r, height := t.rootAndHeight()
 	p.depth = 0
@@ -234,7 +238,8 @@ func (t *tree) descend(key []byte, stop ref, p *path) {
 	p.leaf = r
 }
 
-// sharedPrefix returns the length of the common prefix of the separator keys lo and hi. Every key between them has this prefix too.
+// sharedPrefix returns the length of the common prefix of the separator keys lo and hi. Every key
+// between them has this prefix too.
 func (t *tree) sharedPrefix(lo, hi ref) int {
 	if lo == 0 || hi == 0 {
 		return 0
@@ -301,7 +306,8 @@ func (t *tree) buildLeaf(items []uint64, lo, hi ref) ref {
 	return r
 }
 
-// childList contains the children and separators of an inner node while they are changed. It can hold more children than a node.
+// childList contains the children and separators of an inner node while they are changed. It can
+// hold more children than a node.
 type childList struct {
 	n        int // number of children
 	children [2 * fanout]ref
@@ -336,12 +342,13 @@ type nodeChange struct {
 	nodes [2]ref
 	// sep is the separator key between the new nodes, if there are two.
 	sep ref
-	// The field live counts the undeleted keys under each new node. The counts are not needed if a single new node replaces a single
-	// old one.
+	// The field live counts the undeleted keys under each new node. The counts are not needed if a
+	// single new node replaces a single old one.
 	live [2]uint32
 }
 
-// replace applies a [nodeChange] at depth d of the given path. It splits or merges the ancestor nodes as needed.
+// replace applies a [nodeChange] at depth d of the given path. It splits or merges the ancestor
+// nodes as needed.
 func (t *tree) replace(p *path, d int, c nodeChange) {
 	n := c.n
 	nodes := c.nodes
@@ -388,8 +395,8 @@ func (t *tree) replace(p *path, d int, c nodeChange) {
 	t.store.retire(retired{kind: retiredInner, ref: old})
 }
 
-// replaceInner rebuilds the inner node p.nodes[d] with the children in k. It splits the node if it has too many children, and tries to
-// merge it if it has too few.
+// replaceInner rebuilds the inner node p.nodes[d] with the children in k. It splits the node if it
+// has too many children, and tries to merge it if it has too few.
 func (t *tree) replaceInner(p *path, d int, k *childList) {
 	lo, hi := p.lo[d], p.hi[d]
 	switch {
@@ -419,8 +426,8 @@ func (t *tree) replaceInner(p *path, d int, k *childList) {
 	}
 }
 
-// mergeInner merges the inner node at depth d of the path with a neighbor. Pass the node's updated children. It returns false if the
-// merged node would be too large.
+// mergeInner merges the inner node at depth d of the path with a neighbor. Pass the node's updated
+// children. It returns false if the merged node would be too large.
 func (t *tree) mergeInner(p *path, d int, k *childList) bool {
 	parent, at := t.inner(p.nodes[d-1]), p.childAt[d-1]
 	if at+1 < parent.count() && t.inner(parent.child(at+1)).count()+k.n <= maxMergedChildren {
@@ -463,7 +470,8 @@ func (t *tree) mergeInner(p *path, d int, k *childList) bool {
 	return false
 }
 
-// fences are the two separator keys that bound the key range of a tree node. 0 means that the range has no bound on that side.
+// fences are the two separator keys that bound the key range of a tree node. 0 means that the range
+// has no bound on that side.
 type fences struct{ lo, hi ref }
 
 // buildInner creates an inner node with the children k.children[from:to].
@@ -526,8 +534,8 @@ func copyItems(dst []uint64, l *leaf, skip int) (n int) {
 	return n
 }
 
-// mergeLeaf merges p.leaf with a neighbor. Pass the leaf's updated keys in items[:n]. It returns false if the merged leaf would be too
-// large.
+// mergeLeaf merges p.leaf with a neighbor. Pass the leaf's updated keys in items[:n]. It returns
+// false if the merged leaf would be too large.
 func (t *tree) mergeLeaf(p *path, items []uint64, n int) bool {
 	d := p.depth
 	parent, at := t.inner(p.nodes[d-1]), p.childAt[d-1]

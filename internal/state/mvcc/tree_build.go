@@ -1,6 +1,7 @@
 package mvcc
 
-// treeBuilder builds the tree of an empty store from keys in ascending order: first the leaves, then each level above them.
+// treeBuilder builds the tree of an empty store from keys in ascending order: first the leaves,
+// then each level above them.
 type treeBuilder struct {
 	s     *Store
 	items []uint64 // keys of the next leaves

@@ -15,8 +15,8 @@ func (t *tree) moveKey(key []byte, from, to ref) {
 	panic("mvcc: cannot move a key that is not in the tree")
 }
 
-// moveSeparator is called after a separator key of the B-tree was moved in memory. It updates the one inner node that points to this
-// key.
+// moveSeparator is called after a separator key of the B-tree was moved in memory. It updates the
+// one inner node that points to this key.
 func (t *tree) moveSeparator(key []byte, from, to ref) {
 	r, height := t.rootAndHeight()
 	for range height {
@@ -50,11 +50,12 @@ func (t *tree) moveLeaf(r ref) bool {
 	return true
 }
 
-// moveInner moves an inner node of the tree to newly allocated memory. It returns false if it cannot.
+// moveInner moves an inner node of the tree to newly allocated memory. It returns false if it
+// cannot.
 func (t *tree) moveInner(r ref) bool {
 	n := t.inner(r)
-	// A node with a single child cannot be moved. Finding a node's parent requires one of the node's separator keys, and this node has
-	// none.
+	// A node with a single child cannot be moved. Finding a node's parent requires one of the
+	// node's separator keys, and this node has none.
 	if n.count() < 2 {
 		return false
 	}

@@ -160,7 +160,8 @@ func (t *Tx) checkWrite(key []byte) {
 	}
 }
 
-// write adds a new version of a key. k is the key's record in the store, and r points to k. Readers see the version only after Commit.
+// write adds a new version of a key. k is the key's record in the store, and r points to k. Readers
+// see the version only after Commit.
 func (t *Tx) write(k keyRecord, r ref, f *fields, tombstone bool) {
 	s := t.s
 	mod := t.Revision()
@@ -222,8 +223,8 @@ func (t *Tx) Commit() kv.Revision {
 	}
 	s.rev.Store(int64(rev))
 	t.endCount()
-	// Notify the watchers only after the new revision was published in s.rev. A watcher that registers too late for the notification
-	// then sees the changes when it reads the store.
+	// Notify the watchers only after the new revision was published in s.rev. A watcher that
+	// registers too late for the notification then sees the changes when it reads the store.
 	s.hub.notify(rev, t.versions)
 	s.hub.notified.Store(int64(rev))
 	t.versions = t.versions[:0]

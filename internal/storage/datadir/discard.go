@@ -14,12 +14,12 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
-// Discard moves the data in dir to a new directory, whose path it returns. Afterwards, the data in dir consists only of a
-// member.json with the content next.
+// Discard moves the data in dir to a new directory, whose path it returns. Afterwards, the data in
+// dir consists only of a member.json with the content next.
 //
-// Discard uses [Replace], so after a crash and [FinishReplace], dir contains either the old data or next. If Discard first
-// moved the data and then wrote the file, a crash between these two steps would leave a directory that looks new, and the
-// member could form a second cluster.
+// Discard uses [Replace], so after a crash and [FinishReplace], dir contains either the old data or
+// next. If Discard first moved the data and then wrote the file, a crash between these two steps
+// would leave a directory that looks new, and the member could form a second cluster.
 func Discard(fsys vfs.FS, dir string, next memberfile.File) (aside string, err error) {
 	lock, err := fsys.Lock(filepath.Join(dir, "LOCK"))
 	if err != nil {
@@ -40,16 +40,17 @@ func Discard(fsys vfs.FS, dir string, next memberfile.File) (aside string, err e
 	return Replace(fsys, dir)
 }
 
-// markPrefix starts the name of the empty file with which [MarkAutomatic] marks a discarded data directory. The rest of the name
-// consists of the cluster ID and the member's new ID.
+// markPrefix starts the name of the empty file with which [MarkAutomatic] marks a discarded data
+// directory. The rest of the name consists of the cluster ID and the member's new ID.
 const markPrefix = "superseded-"
 
 func markOf(cluster, successor uint64) string {
 	return fmt.Sprintf("%s%016x-%016x", markPrefix, cluster, successor)
 }
 
-// MarkAutomatic marks an old data directory as discarded automatically, rather than by an operator. A member may delete old data only
-// if it has this mark. The parameter successor is the member's new ID.
+// MarkAutomatic marks an old data directory as discarded automatically, rather than by an operator.
+// A member may delete old data only if it has this mark. The parameter successor is the member's
+// new ID.
 func MarkAutomatic(fsys vfs.FS, aside string, cluster, successor uint64) error {
 	f, err := fsys.OpenFile(filepath.Join(aside, markOf(cluster, successor)), os.O_RDWR|os.O_CREATE)
 	if err != nil {
@@ -58,11 +59,12 @@ func MarkAutomatic(fsys vfs.FS, aside string, cluster, successor uint64) error {
 	return errors.Join(f.Close(), fsys.SyncDir(aside))
 }
 
-// OlderCopies returns the directories with discarded data of dir that may be deleted. These are the directories that [MarkAutomatic]
-// has marked for this cluster, except the one that was discarded when the member got its current ID.
+// OlderCopies returns the directories with discarded data of dir that may be deleted. These are the
+// directories that [MarkAutomatic] has marked for this cluster, except the one that was discarded
+// when the member got its current ID.
 //
-// If no marker contains the current ID of the member, the current data has another origin, such as a recovery of the cluster. The
-// discarded data may then still be needed, and the result is empty.
+// If no marker contains the current ID of the member, the current data has another origin, such as
+// a recovery of the cluster. The discarded data may then still be needed, and the result is empty.
 func OlderCopies(fsys vfs.FS, dir string, cluster, member uint64) (older []string) {
 	own := markOf(cluster, member)
 	inCluster := fmt.Sprintf("%s%016x-", markPrefix, cluster)
@@ -98,7 +100,8 @@ func LatestCopy(fsys vfs.FS, dir string, member uint64) string {
 	return ""
 }
 
-// copiesOf returns the directories with old data of the data directory, such as DIR.aside-1; see moveAside. It ignores read errors.
+// copiesOf returns the directories with old data of the data directory, such as DIR.aside-1; see
+// moveAside. It ignores read errors.
 func copiesOf(fsys vfs.FS, dir string) (paths []string) {
 	for _, prefix := range asidePrefixes(dir) {
 		parent, base := filepath.Split(prefix)
@@ -113,7 +116,8 @@ func copiesOf(fsys vfs.FS, dir string) (paths []string) {
 	return paths
 }
 
-// RemoveCopy deletes a discarded data directory that [OlderCopies] has found. Unrelated files in the directory are kept.
+// RemoveCopy deletes a discarded data directory that [OlderCopies] has found. Unrelated files in
+// the directory are kept.
 func RemoveCopy(fsys vfs.FS, aside string) error {
 	names, err := fsys.ReadDir(aside)
 	if err != nil {

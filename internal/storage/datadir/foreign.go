@@ -9,8 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// CheckForeign keeps a new member from overwriting another program's files. It returns an error if such a file in dir has a name that
-// the member needs, such as "history".
+// CheckForeign keeps a new member from overwriting another program's files. It returns an error if
+// such a file in dir has a name that the member needs, such as "history".
 //
 // Call it before the lock file is created.
 func CheckForeign(fsys vfs.FS, dir string) error {
@@ -34,11 +34,12 @@ func CheckForeign(fsys vfs.FS, dir string) error {
 	return nil
 }
 
-// provesUse reports whether a file with this name identifies its directory as a Concord data directory.
+// provesUse reports whether a file with this name identifies its directory as a Concord data
+// directory.
 func provesUse(name string) bool {
 	switch name {
-	// A "wal" or "snap" entry identifies a data directory even if member.json is missing. The member reports the missing file at
-	// startup.
+	// A "wal" or "snap" entry identifies a data directory even if member.json is missing. The
+	// member reports the missing file at startup.
 	case "LOCK", memberfile.Name, memberfile.Name + ".tmp", "wal", "snap", BuildingDir, CompleteDir, InstallingDir:
 		return true
 	}

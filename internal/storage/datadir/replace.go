@@ -14,10 +14,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// These subdirectories are used to replace a member's data. Their names record the current step, so that [FinishReplace] can continue
-// after a crash.
+// These subdirectories are used to replace a member's data. Their names record the current step, so
+// that [FinishReplace] can continue after a crash.
 //
-// Swapping the data directory itself would not work if it is a mount point or a symlink, or if its parent is read-only.
+// Swapping the data directory itself would not work if it is a mount point or a symlink, or if its
+// parent is read-only.
 const (
 	BuildingDir   = "new.building"   // Step 1: the new data is being written. The existing data is still valid.
 	CompleteDir   = "new.complete"   // Step 2: the new data is valid. The old data is being moved to replacedDir.
@@ -25,15 +26,16 @@ const (
 	replacedDir   = "replaced"       // Step 4, if only this name remains: the old data is being moved aside.
 )
 
-// KeysDir is the directory in which a key rotation stores this machine's new cryptographic keys. It can be inside the data directory,
-// but does not count as member data.
+// KeysDir is the directory in which a key rotation stores this machine's new cryptographic keys. It
+// can be inside the data directory, but does not count as member data.
 const KeysDir = "rotated-keys"
 
-// DiagnosisDir contains the member's log of diagnostic events. It is kept when the data is replaced, because these events explain why
-// the replacement happened.
+// DiagnosisDir contains the member's log of diagnostic events. It is kept when the data is
+// replaced, because these events explain why the replacement happened.
 const DiagnosisDir = "diagnosis"
 
-// isData reports whether name belongs to the data of a member. An application can keep other files in the directory.
+// isData reports whether name belongs to the data of a member. An application can keep other files
+// in the directory.
 func isData(name string) bool {
 	switch name {
 	case memberfile.Name, memberfile.Name + ".tmp", memberfile.BranchesName, memberfile.BranchesName + ".tmp", memberfile.ReserveName,
@@ -49,14 +51,15 @@ func DataNames(fsys vfs.FS, dir string) ([]string, error) {
 	return slices.DeleteFunc(names, func(name string) bool { return !isData(name) }), err
 }
 
-// Contents lists all names in dir, including the files of other programs. It omits only Concord's auxiliary files, such as the lock
-// file.
+// Contents lists all names in dir, including the files of other programs. It omits only Concord's
+// auxiliary files, such as the lock file.
 func Contents(fsys vfs.FS, dir string) ([]string, error) {
 	names, err := fsys.ReadDir(dir)
 	return slices.DeleteFunc(names, isAuxiliary), err
 }
 
-// isAuxiliary reports whether name is a file that Concord or the file system keeps beside the data of a member.
+// isAuxiliary reports whether name is a file that Concord or the file system keeps beside the data
+// of a member.
 func isAuxiliary(name string) bool {
 	switch name {
 	case "LOCK", "lost+found", DiagnosisDir, KeysDir, KeysDir + ".old", BuildingDir, CompleteDir, InstallingDir, replacedDir:
@@ -68,8 +71,8 @@ func isAuxiliary(name string) bool {
 // Replace replaces the data in dir by the data in the subdirectory BuildingDir. It returns the new
 // path of the old data, or "" if there was none. dir must be locked.
 func Replace(fsys vfs.FS, dir string) (aside string, err error) {
-	// The rename below marks the new data as complete, so that data must be durable first. The caller has synced the files. Sync their
-	// directory too.
+	// The rename below marks the new data as complete, so that data must be durable first. The
+	// caller has synced the files. Sync their directory too.
 	if err := fsys.SyncDir(filepath.Join(dir, BuildingDir)); err != nil {
 		return "", err
 	}
@@ -79,8 +82,8 @@ func Replace(fsys vfs.FS, dir string) (aside string, err error) {
 	return FinishReplace(fsys, dir)
 }
 
-// renameStage durably records which step of [Replace] comes next, by renaming the staging directory. Call it before the step moves any
-// files, so that the step is resumed after a crash.
+// renameStage durably records which step of [Replace] comes next, by renaming the staging
+// directory. Call it before the step moves any files, so that the step is resumed after a crash.
 func renameStage(fsys vfs.FS, dir, from, to string) error {
 	if err := fsys.Rename(filepath.Join(dir, from), filepath.Join(dir, to)); err != nil {
 		return err
@@ -88,8 +91,8 @@ func renameStage(fsys vfs.FS, dir, from, to string) error {
 	return fsys.SyncDir(dir)
 }
 
-// FinishReplace runs the remaining steps of [Replace], and may be repeated after a crash. It never installs incomplete data. It returns
-// the new path of the old data, or "". dir must be locked.
+// FinishReplace runs the remaining steps of [Replace], and may be repeated after a crash. It never
+// installs incomplete data. It returns the new path of the old data, or "". dir must be locked.
 func FinishReplace(fsys vfs.FS, dir string) (aside string, err error) {
 	names, err := fsys.ReadDir(dir)
 	if err != nil {
@@ -99,13 +102,15 @@ func FinishReplace(fsys vfs.FS, dir string) (aside string, err error) {
 	if err != nil {
 		return "", err
 	}
-	// Find out which steps of replacing the data remain. Each unfinished step leaves a subdirectory with a known name.
+	// Find out which steps of replacing the data remain. Each unfinished step leaves a subdirectory
+	// with a known name.
 	mustMoveOld := slices.Contains(names, CompleteDir)
 	mustInstallNew := mustMoveOld || slices.Contains(names, InstallingDir)
 	mustMoveAside := mustMoveOld || slices.Contains(names, replacedDir)
 
-	// Report an error if dir contains only the incomplete data of an interrupted restore. Otherwise, the directory would look new, and
-	// the member would start empty instead of with the backup.
+	// Report an error if dir contains only the incomplete data of an interrupted restore.
+	// Otherwise, the directory would look new, and the member would start empty instead of with the
+	// backup.
 	onlyIncompleteData := !mustInstallNew && len(data) == 0 && slices.Contains(names, BuildingDir)
 	if onlyIncompleteData {
 		return "", kv.Errorf(kv.FailedPrecondition, "%s has no data, because a backup restore was interrupted; "+
@@ -116,8 +121,9 @@ func FinishReplace(fsys vfs.FS, dir string) (aside string, err error) {
 		if err := moveFiles(fsys, dir, filepath.Join(dir, replacedDir), data); err != nil {
 			return "", err
 		}
-		// Rename the staging directory to record that all old data files have left dir. Old and new files can have the same names, so a
-		// recovery after a crash could not otherwise tell them apart.
+		// Rename the staging directory to record that all old data files have left dir. Old and new
+		// files can have the same names, so a recovery after a crash could not otherwise tell them
+		// apart.
 		if err := renameStage(fsys, dir, CompleteDir, InstallingDir); err != nil {
 			return "", err
 		}
@@ -133,8 +139,8 @@ func FinishReplace(fsys vfs.FS, dir string) (aside string, err error) {
 	return "", nil
 }
 
-// installNew moves the files in InstallingDir to dir, and removes InstallingDir. The removal needs no sync: if the empty
-// directory returns after a power failure, FinishReplace removes it again.
+// installNew moves the files in InstallingDir to dir, and removes InstallingDir. The removal needs
+// no sync: if the empty directory returns after a power failure, FinishReplace removes it again.
 func installNew(fsys vfs.FS, dir string) error {
 	installing := filepath.Join(dir, InstallingDir)
 	names, err := fsys.ReadDir(installing)
@@ -161,8 +167,8 @@ func moveFiles(fsys vfs.FS, from, to string, names []string) error {
 			return err
 		}
 	}
-	// Sync the target directory before the source directory. In the opposite order, a power failure could leave a moved
-	// file in neither directory.
+	// Sync the target directory before the source directory. In the opposite order, a power failure
+	// could leave a moved file in neither directory.
 	if err := fsys.SyncDir(to); err != nil {
 		return err
 	}
@@ -176,7 +182,8 @@ func moveAside(fsys vfs.FS, dir string) (aside string, err error) {
 	if err != nil || len(names) == 0 {
 		return "", errors.Join(err, fsys.Remove(old))
 	}
-	// Fall back to DIR/aside-N if the data cannot leave DIR, for example because DIR is a mount point.
+	// Fall back to DIR/aside-N if the data cannot leave DIR, for example because DIR is a mount
+	// point.
 	for _, prefix := range asidePrefixes(dir) {
 		aside, err = unusedPath(fsys, prefix)
 		if err == nil {
@@ -203,8 +210,8 @@ func unusedPath(fsys vfs.FS, prefix string) (string, error) {
 	}
 }
 
-// asidePrefixes returns where the old data of dir can be moved, best choice first: "DIR.aside-" and "DIR/aside-". Appending a number
-// gives a complete path, such as "DIR.aside-1".
+// asidePrefixes returns where the old data of dir can be moved, best choice first: "DIR.aside-" and
+// "DIR/aside-". Appending a number gives a complete path, such as "DIR.aside-1".
 func asidePrefixes(dir string) []string {
 	inside := filepath.Join(dir, "aside-")
 	if strings.HasSuffix(filepath.Clean(dir), ".") { // "." and ".." have no name
@@ -213,8 +220,8 @@ func asidePrefixes(dir string) []string {
 	return []string{filepath.Clean(dir) + ".aside-", inside}
 }
 
-// SetAside moves the data in dir to a new directory, and returns its path. The member can then start
-// without data. The files are not changed.
+// SetAside moves the data in dir to a new directory, and returns its path. The member can then
+// start without data. The files are not changed.
 func SetAside(fsys vfs.FS, dir string) (string, error) {
 	unlock, err := fsys.Lock(filepath.Join(dir, "LOCK"))
 	if err != nil {
@@ -228,7 +235,8 @@ func SetAside(fsys vfs.FS, dir string) (string, error) {
 	return aside, errors.Join(err, unlock.Close())
 }
 
-// CheckInterrupted returns an error if an older Concord release was interrupted while it replaced the data directory.
+// CheckInterrupted returns an error if an older Concord release was interrupted while it replaced
+// the data directory.
 func CheckInterrupted(fsys vfs.FS, dir string) error {
 	names, err := fsys.ReadDir(dir)
 	unreadable := err != nil && !errors.Is(err, fs.ErrNotExist)
@@ -236,8 +244,8 @@ func CheckInterrupted(fsys vfs.FS, dir string) error {
 		return nil // the caller reports an error when it opens the directory
 	}
 	dir = filepath.Clean(dir)
-	// Look for a replacement data directory that was never renamed to dir. Older releases built the replacement under one of these
-	// names.
+	// Look for a replacement data directory that was never renamed to dir. Older releases built the
+	// replacement under one of these names.
 	for _, created := range []string{dir + ".tmp", dir + ".aside-1", dir + ".aside-2"} {
 		names, _ := fsys.ReadDir(created)
 		isNewData := created == dir+".tmp" || slices.Contains(names, "BUILDING")

@@ -18,7 +18,8 @@ import (
 // Name is the name of the file in a data directory.
 const Name = "member.json"
 
-// ReserveName is the name of a placeholder file. On a full disk, [Save] deletes it to make room for member.json.
+// ReserveName is the name of a placeholder file. On a full disk, [Save] deletes it to make room for
+// member.json.
 const ReserveName = "reserve"
 
 // Format is the format version that Save writes, and the newest one that Load accepts.
@@ -43,27 +44,30 @@ type File struct {
 	// Left is set when the member has left the cluster or was removed. It cannot start
 	// again from this directory.
 	Left bool `json:"left,omitempty"`
-	// RejoinAt is set if the cluster has removed this member while the member was unreachable. It contains peer addresses of that
-	// cluster. The member contacts these addresses to join with a new ID, and then clears the field.
+	// RejoinAt is set if the cluster has removed this member while the member was unreachable. It
+	// contains peer addresses of that cluster. The member contacts these addresses to join with a
+	// new ID, and then clears the field.
 	RejoinAt []string `json:"rejoin_at,omitempty"`
-	// JoinOnly is true from the moment at which a member discards its data until it has joined again. Its cluster
-	// still exists, so the member must not form a new one.
+	// JoinOnly is true from the moment at which a member discards its data until it has joined
+	// again. Its cluster still exists, so the member must not form a new one.
 	JoinOnly bool `json:"join_only,omitempty"`
 	// DataMismatch is set if the member's state differed from the state of a majority, or from the
 	// state of another cluster with the same name. The member then discards the data in this
 	// directory when it rejoins.
 	DataMismatch bool `json:"divergent,omitempty"`
-	// LostIndex is the index of a committed entry that a later leader lacked, or 0 if there is none. This member may have the only copy
-	// of that entry, so no snapshot from a leader may replace its data.
+	// LostIndex is the index of a committed entry that a later leader lacked, or 0 if there is
+	// none. This member may have the only copy of that entry, so no snapshot from a leader may
+	// replace its data.
 	LostIndex uint64 `json:"lost_index,omitempty"`
-	// LogLost is set if a message from a leader has proved that the member's log lacks entries that the member had acknowledged. The
-	// flag stays set until the data is discarded or recovered.
+	// LogLost is set if a message from a leader has proved that the member's log lacks entries that
+	// the member had acknowledged. The flag stays set until the data is discarded or recovered.
 	LogLost bool `json:"lost,omitempty"`
-	// LossIsFinal is a copy of LogLost, set by Save. It makes releases up to 0.4.0 reject the file, because they do not know this
-	// field. Those releases would otherwise let the member vote despite its lost log.
+	// LossIsFinal is a copy of LogLost, set by Save. It makes releases up to 0.4.0 reject the file,
+	// because they do not know this field. Those releases would otherwise let the member vote
+	// despite its lost log.
 	LossIsFinal bool `json:"lost_final,omitempty"`
-	// HealedAt is when the member last discarded damaged data without an operator, in seconds since 1970. Using this field requires
-	// feature level 4.
+	// HealedAt is when the member last discarded damaged data without an operator, in seconds
+	// since 1970. Using this field requires feature level 4.
 	HealedAt int64 `json:"healed_at,omitempty"`
 	// StartCount is the number of times that the member has started. If this number decreases, the
 	// data directory was replaced by an old copy.
@@ -74,7 +78,8 @@ type File struct {
 	// Bootstrap is the encoded state of the bootstrap protocol. It is empty if the
 	// protocol never ran.
 	Bootstrap json.RawMessage `json:"founding,omitempty"`
-	// Checksum is the CRC-32C of the file's content, computed while this field is 0. [Save] fills it in.
+	// Checksum is the CRC-32C of the file's content, computed while this field is 0. [Save] fills
+	// it in.
 	Checksum uint32 `json:"checksum"`
 }
 
@@ -111,8 +116,8 @@ func (e *ClusterError) Error() string {
 		"check the data directory: one of them was copied from a different directory", e.File, e.Has, e.Source, e.Want)
 }
 
-// Load reads member.json in dir. If the file is missing, the error wraps fs.ErrNotExist. Other possible errors are [FormatError],
-// [CorruptError] and file system errors.
+// Load reads member.json in dir. If the file is missing, the error wraps fs.ErrNotExist. Other
+// possible errors are [FormatError], [CorruptError] and file system errors.
 func Load(fs vfs.FS, dir string) (File, error) {
 	path := filepath.Join(dir, Name)
 	b, err := read(fs, path)
@@ -122,8 +127,8 @@ func Load(fs vfs.FS, dir string) (File, error) {
 	return parse(path, b)
 }
 
-// LoadPrevious returns the content that member.json had before the last [Save]. That version exists only on file systems that can
-// exchange two files atomically.
+// LoadPrevious returns the content that member.json had before the last [Save]. That version exists
+// only on file systems that can exchange two files atomically.
 func LoadPrevious(fs vfs.FS, dir string) (File, error) {
 	path := filepath.Join(dir, Name+".tmp")
 	b, err := read(fs, path)
@@ -133,7 +138,8 @@ func LoadPrevious(fs vfs.FS, dir string) (File, error) {
 	return parse(path, b)
 }
 
-// ProbeDisk tests the disk: it writes and syncs one byte of the file DIR/reserve. It does not report a full disk as an error.
+// ProbeDisk tests the disk: it writes and syncs one byte of the file DIR/reserve. It does not
+// report a full disk as an error.
 func ProbeDisk(fs vfs.FS, dir string) error {
 	f, err := fs.OpenFile(filepath.Join(dir, ReserveName), os.O_RDWR|os.O_CREATE)
 	if err == nil {
@@ -189,15 +195,16 @@ func parse(path string, b []byte) (File, error) {
 	return f, nil
 }
 
-// hasDamagedVersion reports whether a file only seems to come from a newer release, because its version number is damaged. The
-// difference matters: a member may discard damaged data, but never a newer release's data.
+// hasDamagedVersion reports whether a file only seems to come from a newer release, because its
+// version number is damaged. The difference matters: a member may discard damaged data, but never a
+// newer release's data.
 func hasDamagedVersion(b []byte) bool {
 	var f File
 	if err := json.Unmarshal(b, &f); err != nil {
 		return false
 	}
-	// Encode the file again with the current format version, and compare the bytes. A damaged version number differs in one byte. A
-	// file from a newer release also differs in its checksum.
+	// Encode the file again with the current format version, and compare the bytes. A damaged
+	// version number differs in one byte. A file from a newer release also differs in its checksum.
 	f.Format = Format
 	original, err := f.encode()
 	if err != nil || len(original) != len(b) {
@@ -233,22 +240,22 @@ func (f File) encode() ([]byte, error) {
 // file and tries again.
 const reserveBytes = 1 << 20
 
-// Save atomically and durably replaces member.json in dir. It works even on a full disk. After an error or a crash, either the old or
-// the new file exists.
+// Save atomically and durably replaces member.json in dir. It works even on a full disk. After an
+// error or a crash, either the old or the new file exists.
 func Save(fs vfs.FS, dir string, f File) error {
 	f.Format = Format
 	f.LossIsFinal = f.LogLost
 	err := replace(fs, dir, f)
 	if err == nil && f.DataMismatch {
-		// Save again, so that the fallback copy of member.json also has DataMismatch set. A member that fell back to a copy without
-		// this flag could discard writes that no other member has.
+		// Save again, so that the fallback copy of member.json also has DataMismatch set. A member
+		// that fell back to a copy without this flag could discard writes that no other member has.
 		err = replace(fs, dir, f)
 	}
 	if err != nil {
 		return fmt.Errorf("save %s: %w", filepath.Join(dir, Name), err)
 	}
-	// Reserve disk space, so that the next Save works on a full disk. Copy-on-write file systems need new blocks even to overwrite a
-	// file.
+	// Reserve disk space, so that the next Save works on a full disk. Copy-on-write file systems
+	// need new blocks even to overwrite a file.
 	allocateReserve(fs, dir)
 	return nil
 }
@@ -265,7 +272,8 @@ func replace(fs vfs.FS, dir string, f File) error {
 	path := filepath.Join(dir, Name)
 	temporary := path + ".tmp"
 
-	// The content is synced before the rename. Otherwise, a power failure could leave a member.json without its content.
+	// The content is synced before the rename. Otherwise, a power failure could leave a member.json
+	// without its content.
 	err = writeAndSync(fs, temporary, b)
 	if vfs.IsNoSpace(err) {
 		removeErr := fs.Remove(filepath.Join(dir, ReserveName))
@@ -277,10 +285,11 @@ func replace(fs vfs.FS, dir string, f File) error {
 		return err
 	}
 
-	// Swap the two files, so that the old one survives under the temporary name. LoadPrevious reads it, and the next Save reuses its
-	// disk space.
+	// Swap the two files, so that the old one survives under the temporary name. LoadPrevious reads
+	// it, and the next Save reuses its disk space.
 	if err := vfs.Exchange(fs, temporary, path); err != nil {
-		// Fall back to a plain rename. Exchange fails if there is no old file, or if the file system does not support it.
+		// Fall back to a plain rename. Exchange fails if there is no old file, or if the file
+		// system does not support it.
 		if err := fs.Rename(temporary, path); err != nil {
 			return err
 		}
@@ -288,8 +297,8 @@ func replace(fs vfs.FS, dir string, f File) error {
 	return fs.SyncDir(dir) // until this sync, a power failure can bring back the old file
 }
 
-// allocateReserve creates a file that reserves disk space, so that [Save] can free this space on a full disk. Errors are ignored,
-// because the file is not needed otherwise.
+// allocateReserve creates a file that reserves disk space, so that [Save] can free this space on a
+// full disk. Errors are ignored, because the file is not needed otherwise.
 func allocateReserve(fs vfs.FS, dir string) {
 	f, err := fs.OpenFile(filepath.Join(dir, ReserveName), os.O_RDWR|os.O_CREATE)
 	if err != nil {
@@ -299,7 +308,8 @@ func allocateReserve(fs vfs.FS, dir string) {
 	_ = f.Close()
 }
 
-// writeAndSync overwrites a file in place. It truncates the file only afterwards, so that the write reuses the old blocks.
+// writeAndSync overwrites a file in place. It truncates the file only afterwards, so that the write
+// reuses the old blocks.
 func writeAndSync(fs vfs.FS, path string, b []byte) (err error) {
 	f, err := fs.OpenFile(path, os.O_RDWR|os.O_CREATE)
 	if err != nil {
@@ -315,8 +325,9 @@ func writeAndSync(fs vfs.FS, path string, b []byte) (err error) {
 	return f.Sync()
 }
 
-// CheckCluster returns a [ClusterError] if the file belongs to a cluster other than the given one. The strings are for the error text:
-// the data directory, and where the expected ID comes from, such as "the snapshot".
+// CheckCluster returns a [ClusterError] if the file belongs to a cluster other than the given one.
+// The strings are for the error text: the data directory, and where the expected ID comes from,
+// such as "the snapshot".
 func (f File) CheckCluster(dir, source string, cluster uint64) error {
 	if f.ClusterID == 0 || f.ClusterID == cluster {
 		return nil

@@ -201,7 +201,8 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// Older releases reject a file with an unknown field. They must do so after a loss of entries, and only then.
+// Older releases reject a file with an unknown field. They must do so after a loss of entries, and
+// only then.
 func TestOlderReleasesCannotClearALoss(t *testing.T) {
 	mem := new(vfs.Mem)
 	for _, lost := range []bool{true, false} {
@@ -215,7 +216,8 @@ func TestOlderReleasesCannotClearALoss(t *testing.T) {
 	}
 }
 
-// If member.json is damaged, the previous version decides whether the member may discard its data without an operator.
+// If member.json is damaged, the previous version decides whether the member may discard its data
+// without an operator.
 func TestPreviousVersionProtectsUniqueData(t *testing.T) {
 	disk := &vfs.Mem{CanExchange: true}
 	err := errors.Join(disk.MkdirAll("/d"), Save(disk, "/d", File{ID: 1}), Save(disk, "/d", File{ID: 1, DataMismatch: true}))

@@ -64,8 +64,8 @@ func (e *encoder) finish() error {
 	return e.err
 }
 
-// Write encodes a snapshot to w, which can be a backup file. The callback produces the data of the state machine. Write returns a copy
-// of m that includes the size of this data.
+// Write encodes a snapshot to w, which can be a backup file. The callback produces the data of the
+// state machine. Write returns a copy of m that includes the size of this data.
 func Write(w io.Writer, m Meta, write func(io.Writer) error) (Meta, error) {
 	return encode(w, m, defaultChunkSize, write)
 }

@@ -53,7 +53,8 @@ func appendHeader(m Meta, chunk int) []byte {
 	return le.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
-// readHeader reads and verifies the header. It also returns the bytes of the header. name is used only in errors.
+// readHeader reads and verifies the header. It also returns the bytes of the header. name is used
+// only in errors.
 func readHeader(r io.Reader, name string) (header fileHeader, raw []byte, err error) {
 	le := binary.LittleEndian
 	damaged := func(reason string) (fileHeader, []byte, error) {
@@ -131,8 +132,8 @@ func (t *totals) add(crc uint32, n int) {
 	t.checksum = crc32.Update(t.checksum, castagnoli, binary.LittleEndian.AppendUint32(nil, crc))
 }
 
-// endRecord encodes the last record of a snapshot file. The argument is the checksum of the file header, which seeds the checksum of
-// this record.
+// endRecord encodes the last record of a snapshot file. The argument is the checksum of the file
+// header, which seeds the checksum of this record.
 func (t totals) endRecord(key uint32) []byte {
 	le := binary.LittleEndian
 	b := make([]byte, chunkHeaderSize, endSize)

@@ -20,8 +20,8 @@ type Reader struct {
 	err     error    // result of Read after rest was returned
 }
 
-// NewReader returns a Reader for a snapshot file that no [Store] manages, such as a backup. It verifies the file's header and its final
-// record.
+// NewReader returns a Reader for a snapshot file that no [Store] manages, such as a backup. It
+// verifies the file's header and its final record.
 func NewReader(f vfs.File, name string) (*Reader, error) {
 	size, err := f.Size()
 	if err != nil {
@@ -52,7 +52,8 @@ func NewReader(f vfs.File, name string) (*Reader, error) {
 	return &Reader{name: name, header: header, totals: t, file: f}, nil
 }
 
-// endsAt reports whether the last chunk of a snapshot file ends at the given offset, according to the counts in t and the file header.
+// endsAt reports whether the last chunk of a snapshot file ends at the given offset, according to
+// the counts in t and the file header.
 func (t totals) endsAt(offset int64, header fileHeader) bool {
 	// Check t.bytes and t.chunks first, so that the sum below cannot overflow.
 	chunkSize := uint64(header.chunkSize)

@@ -263,8 +263,8 @@ func TestRetain(t *testing.T) {
 	}
 }
 
-// TestErrorAtEachOperation ends each run with a power failure. The last snapshots that Create returned must exist, all listed
-// snapshots must be valid, and no temporary files may remain.
+// TestErrorAtEachOperation ends each run with a power failure. The last snapshots that Create
+// returned must exist, all listed snapshots must be valid, and no temporary files may remain.
 func TestErrorAtEachOperation(t *testing.T) {
 	crashpoint.Each(t, 50, func(t *testing.T, disk *crashpoint.Disk) {
 		var done []uint64

@@ -71,7 +71,8 @@ func Open(fs vfs.FS, dir string, o Options) (*Store, error) {
 			}
 		}
 	}
-	// Sync the directory, because an earlier process may have ended before it made its last rename durable.
+	// Sync the directory, because an earlier process may have ended before it made its last rename
+	// durable.
 	if err := fs.SyncDir(dir); err != nil {
 		return nil, fmt.Errorf("sync snapshot directory: %w", err)
 	}
@@ -132,8 +133,9 @@ func (s *Store) List() []Meta {
 	return metas
 }
 
-// Incomplete returns the indexes of the snapshots whose files are missing or obviously damaged. It reads only the header and the end of
-// each file, so it is much faster than Check. dir must be a path to the snapshot directory of s.
+// Incomplete returns the indexes of the snapshots whose files are missing or obviously damaged. It
+// reads only the header and the end of each file, so it is much faster than Check. dir must be a
+// path to the snapshot directory of s.
 func (s *Store) Incomplete(dir string) (indexes []uint64) {
 	for _, m := range s.List() {
 		r, err := openReader(s.fs, filepath.Join(dir, filepath.Base(s.path(m.Index))))
@@ -174,8 +176,8 @@ func (s *Store) Create(m Meta, write func(io.Writer) error) (Meta, error) {
 	return s.save(func(w io.Writer) (Meta, error) { return encode(w, m, s.chunkSize, write) })
 }
 
-// Receive reads from r a snapshot that another member has sent with SendTo, and stores it with the same guarantees as Create. It does
-// not read beyond the end of the snapshot.
+// Receive reads from r a snapshot that another member has sent with SendTo, and stores it with the
+// same guarantees as Create. It does not read beyond the end of the snapshot.
 func (s *Store) Receive(r io.Reader) (Meta, error) {
 	return s.save(func(w io.Writer) (Meta, error) {
 		d, err := newDecoder(r, "", w)
@@ -213,11 +215,13 @@ func (s *Store) save(fill func(io.Writer) (Meta, error)) (Meta, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	path := s.path(m.Index)
-	// Rename the file only now that it is synced and verified, so that a crash never leaves an incomplete snapshot.
+	// Rename the file only now that it is synced and verified, so that a crash never leaves an
+	// incomplete snapshot.
 	if err := s.fs.Rename(temp, path); err != nil {
 		return Meta{}, fmt.Errorf("rename snapshot: %w", errors.Join(err, s.fs.Remove(temp)))
 	}
-	// The name must be durable before the store lists the snapshot, because the caller then removes log entries and older snapshots.
+	// The name must be durable before the store lists the snapshot, because the caller then removes
+	// log entries and older snapshots.
 	if err := s.fs.SyncDir(s.dir); err != nil {
 		return Meta{}, fmt.Errorf("rename snapshot: %w", err)
 	}
@@ -225,8 +229,8 @@ func (s *Store) save(fill func(io.Writer) (Meta, error)) (Meta, error) {
 	return m, nil
 }
 
-// MoveTo durably moves the snapshot at index to another store. It needs no disk space, unless the stores are on different
-// file systems.
+// MoveTo durably moves the snapshot at index to another store. It needs no disk space, unless the
+// stores are on different file systems.
 func (s *Store) MoveTo(to *Store, index uint64) error {
 	f, err := s.find(index)
 	if err != nil {
@@ -323,8 +327,8 @@ func (s *Store) Open(index uint64) (*Reader, error) {
 	return r, nil
 }
 
-// SendTo writes the snapshot file to w and verifies it at the same time. If the file is
-// damaged, it stops at the damage and returns a *CorruptError, and List no longer returns the snapshot.
+// SendTo writes the snapshot file to w and verifies it at the same time. If the file is damaged, it
+// stops at the damage and returns a *CorruptError, and List no longer returns the snapshot.
 func (s *Store) SendTo(index uint64, w io.Writer) error {
 	r, err := s.Open(index)
 	if err == nil {
@@ -344,10 +348,12 @@ func isUnreadable(err error) bool {
 // Verify verifies the complete snapshot at index. If it is damaged, List no longer returns it.
 func (s *Store) Verify(index uint64) (Meta, error) { return s.Check(s.dir, index, nil) }
 
-// Check is like Verify, but opens the snapshot file in dir, which must be a path to the store's directory.
+// Check is like Verify, but opens the snapshot file in dir, which must be a path to the store's
+// directory.
 //
 // If w is not nil:
-//   - It receives all bytes that are read. It can block to slow down the check, or return an error to abort it.
+//   - It receives all bytes that are read. It can block to slow down the check, or return an error
+//     to abort it.
 //   - A missing or unreadable file also counts as damaged.
 func (s *Store) Check(dir string, index uint64, w io.Writer) (m Meta, err error) {
 	known, err := s.find(index)
@@ -357,8 +363,8 @@ func (s *Store) Check(dir string, index uint64, w io.Writer) (m Meta, err error)
 	path := filepath.Join(dir, filepath.Base(known.path))
 	m, err = s.readFromDisk(path, w)
 	if _, damaged := errors.AsType[*CorruptError](err); damaged {
-		// Confirm the damage with a second read, because faulty RAM can also cause a checksum error. A needless repair could overwrite
-		// an intact file with data from that RAM.
+		// Confirm the damage with a second read, because faulty RAM can also cause a checksum
+		// error. A needless repair could overwrite an intact file with data from that RAM.
 		m, err = s.readFromDisk(path, w)
 	}
 	if w != nil && isUnreadable(err) {
@@ -382,7 +388,8 @@ func (s *Store) Check(dir string, index uint64, w io.Writer) (m Meta, err error)
 	return m, err
 }
 
-// readFromDisk verifies a snapshot file. It first drops the file from the OS page cache, so that the data really comes from the disk.
+// readFromDisk verifies a snapshot file. It first drops the file from the OS page cache, so that
+// the data really comes from the disk.
 func (s *Store) readFromDisk(path string, w io.Writer) (Meta, error) {
 	r, err := openReader(s.fs, path)
 	if err != nil {
@@ -412,7 +419,8 @@ func (s *Store) Retain(n int) error {
 			}
 			continue
 		}
-		// Do not count a damaged snapshot among the n snapshots to keep. Otherwise, Retain could remove the only intact snapshot.
+		// Do not count a damaged snapshot among the n snapshots to keep. Otherwise, Retain could
+		// remove the only intact snapshot.
 		if f.damage != nil {
 			continue
 		}

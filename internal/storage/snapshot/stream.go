@@ -2,8 +2,9 @@ package snapshot
 
 import "io"
 
-// Read reads a complete snapshot file from r, and streams the state machine's data to the callback. The callback receives only bytes
-// with a verified checksum. If the file is damaged, Read reports the damage instead of the callback's error.
+// Read reads a complete snapshot file from r, and streams the state machine's data to the callback.
+// The callback receives only bytes with a verified checksum. If the file is damaged, Read reports
+// the damage instead of the callback's error.
 func Read(r io.Reader, read func(state io.Reader) error) (Meta, error) {
 	d, err := newDecoder(r, "", nil)
 	if err != nil {

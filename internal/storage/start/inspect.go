@@ -13,10 +13,11 @@ import (
 	"github.com/concord-kv/concord/internal/storage/wal"
 )
 
-// Inspect collects the [Facts] about a data directory. It changes no file, and does not read the content of the log or the snapshots.
+// Inspect collects the [Facts] about a data directory. It changes no file, and does not read the
+// content of the log or the snapshots.
 //
-// A missing or damaged member.json is returned in identityErr, and the Facts are still valid. Any other problem is returned in err, and
-// the member must not start.
+// A missing or damaged member.json is returned in identityErr, and the Facts are still valid. Any
+// other problem is returned in err, and the member must not start.
 func Inspect(fsys vfs.FS, dir string) (f Facts, identityErr, err error) {
 	f.File, identityErr = memberfile.Load(fsys, dir)
 	_, damaged := errors.AsType[*memberfile.CorruptError](identityErr)
@@ -29,8 +30,9 @@ func Inspect(fsys vfs.FS, dir string) (f Facts, identityErr, err error) {
 		return f, nil, identityErr
 	}
 	if f.Identity != Valid {
-		// member.json is missing or damaged, so try its previous version, which some file systems keep. This may recover the cluster
-		// ID. Without that ID, the member cannot automatically fetch a fresh copy of the data.
+		// member.json is missing or damaged, so try its previous version, which some file systems
+		// keep. This may recover the cluster ID. Without that ID, the member cannot automatically
+		// fetch a fresh copy of the data.
 		f.File, _ = memberfile.LoadPrevious(fsys, dir)
 		f.Used, err = wasUsed(fsys, dir, f.File)
 		if err != nil {
@@ -41,8 +43,9 @@ func Inspect(fsys vfs.FS, dir string) (f Facts, identityErr, err error) {
 	if err != nil {
 		return f, nil, err
 	}
-	// branches.json records whether a disaster recovery has split the cluster. If the file is unreadable, assume such a split. The
-	// member reports the read error later, when it opens its state.
+	// branches.json records whether a disaster recovery has split the cluster. If the file is
+	// unreadable, assume such a split. The member reports the read error later, when it opens its
+	// state.
 	branches, branchesErr := memberfile.LoadBranches(fsys, dir)
 	f.Conflict = branchesErr != nil || len(branches.Others) > 0
 	f.Discardable = branches.Discardable
@@ -51,8 +54,9 @@ func Inspect(fsys vfs.FS, dir string) (f Facts, identityErr, err error) {
 
 // wasUsed reports whether the data directory has ever belonged to a cluster.
 func wasUsed(fsys vfs.FS, dir string, previous memberfile.File) (bool, error) {
-	// Look in the previous member.json for evidence that the directory has belonged to a cluster. It is not enough that the file
-	// exists, because a crash during the first start can leave it behind.
+	// Look in the previous member.json for evidence that the directory has belonged to a cluster.
+	// It is not enough that the file exists, because a crash during the first start can leave it
+	// behind.
 	if previous.ClusterID != 0 || hasDiscarded(previous) {
 		return true, nil
 	}

@@ -19,7 +19,8 @@ func ReadFile(fsys FS, name string) (_ []byte, err error) {
 	return io.ReadAll(io.NewSectionReader(f, 0, math.MaxInt64))
 }
 
-// ReplaceFile atomically and durably creates or replaces a file. A crash can leave the file name+".tmp", which the next call removes.
+// ReplaceFile atomically and durably creates or replaces a file. A crash can leave the file
+// name+".tmp", which the next call removes.
 func ReplaceFile(fsys FS, name string, data []byte) error {
 	temporary := name + ".tmp"
 	_ = fsys.Remove(temporary) // O_EXCL reports a file that remains
@@ -31,8 +32,8 @@ func ReplaceFile(fsys FS, name string, data []byte) error {
 	if err == nil { // without this sync before the rename, a power failure could leave the name with incomplete content
 		err = f.Sync()
 	}
-	// Check that no other process has replaced the temporary file with its own. Otherwise, the rename would publish the
-	// incomplete file of that process.
+	// Check that no other process has replaced the temporary file with its own. Otherwise, the
+	// rename would publish the incomplete file of that process.
 	if lostName(fsys, temporary, f) {
 		return errors.Join(fmt.Errorf("%s: another process writes the same file", name), f.Close())
 	}
@@ -47,8 +48,8 @@ func ReplaceFile(fsys FS, name string, data []byte) error {
 	return fsys.SyncDir(filepath.Dir(name))
 }
 
-// lostName reports whether the open file f was replaced, so that its path now leads to a different file. It returns false if it cannot
-// tell.
+// lostName reports whether the open file f was replaced, so that its path now leads to a different
+// file. It returns false if it cannot tell.
 func lostName(fsys FS, name string, f File) bool {
 	named, err := fsys.OpenFile(name, os.O_RDONLY)
 	if err != nil {

@@ -5,15 +5,15 @@ import (
 	"os"
 )
 
-// Identity identifies a file or a directory independently of its name, so that a replacement with the same name can be detected. The
-// zero value means that the identity is unknown.
+// Identity identifies a file or a directory independently of its name, so that a replacement with
+// the same name can be detected. The zero value means that the identity is unknown.
 type Identity struct {
 	info  os.FileInfo // on the real file system
 	entry entry       // in a Mem
 }
 
-// Identify returns the identity of the file or directory with the given name. If the file system does not support it, the
-// error matches errors.ErrUnsupported.
+// Identify returns the identity of the file or directory with the given name. If the file system
+// does not support it, the error matches errors.ErrUnsupported.
 func Identify(fsys FS, name string) (Identity, error) {
 	if i, ok := fsys.(interface {
 		Identify(name string) (Identity, error)
@@ -36,13 +36,14 @@ func (i Identity) Same(other Identity) bool {
 
 func (osFS) Identify(name string) (Identity, error) {
 	info, err := os.Stat(name)
-	// On Windows, the file's ID is looked up by name only at the first call of os.SameFile. Force this lookup now, because the name can
-	// later refer to another file.
+	// On Windows, the file's ID is looked up by name only at the first call of os.SameFile. Force
+	// this lookup now, because the name can later refer to another file.
 	_ = os.SameFile(info, info)
 	return Identity{info: info}, err
 }
 
-// Identify returns the identity of a file or directory. A file that is deleted and created again gets a different identity.
+// Identify returns the identity of a file or directory. A file that is deleted and created again
+// gets a different identity.
 func (m *Mem) Identify(name string) (Identity, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

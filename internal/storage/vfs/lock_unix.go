@@ -8,7 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lockFile locks f with flock(2) until [closeLocked]. Several processes can hold a shared lock at the same time.
+// lockFile locks f with flock(2) until [closeLocked]. Several processes can hold a shared lock at
+// the same time.
 func lockFile(f *os.File, shared bool) error {
 	how := unix.LOCK_EX | unix.LOCK_NB
 	if shared {
@@ -25,8 +26,8 @@ func lockFile(f *os.File, shared bool) error {
 	}
 }
 
-// closeLocked ends the lock on f, and closes f. Closing alone would keep the lock while a new child process
-// has a copy of the descriptor.
+// closeLocked ends the lock on f, and closes f. Closing alone would keep the lock while a new child
+// process has a copy of the descriptor.
 func closeLocked(f *os.File) error {
 	_ = unix.Flock(int(f.Fd()), unix.LOCK_UN) // after a failure, the lock ends with the last descriptor
 	return f.Close()

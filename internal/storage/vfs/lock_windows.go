@@ -12,7 +12,8 @@ func lockFile(f *os.File, shared bool) error {
 	if !shared {
 		flags |= windows.LOCKFILE_EXCLUSIVE_LOCK
 	}
-	// On Windows, other processes cannot read locked bytes. So lock one byte far beyond the end of the file.
+	// On Windows, other processes cannot read locked bytes. So lock one byte far beyond the end of
+	// the file.
 	err := windows.LockFileEx(windows.Handle(f.Fd()), flags, 0, 1, 0, &windows.Overlapped{OffsetHigh: 1})
 	if err == windows.ERROR_LOCK_VIOLATION {
 		return errLocked

@@ -64,17 +64,17 @@ func (e *ShortWrite) Unwrap() error { return e.Err }
 // The zero Mem is an empty file system without a size limit. Its methods may be called
 // concurrently. Set its fields before the first call.
 type Mem struct {
-	// Hook, if not nil, is called before each operation. It may block, because no locks are held. If it returns an error, the operation
-	// fails, normally without an effect.
+	// Hook, if not nil, is called before each operation. It may block, because no locks are held.
+	// If it returns an error, the operation fails, normally without an effect.
 	//
-	// A *ShortWrite error still writes a part of the data. After a failed sync, the unsynced bytes stay in the cache but never become
-	// durable, as on Linux.
+	// A *ShortWrite error still writes a part of the data. After a failed sync, the unsynced bytes
+	// stay in the cache but never become durable, as on Linux.
 	Hook func(Op) error
 	// Capacity is the maximum number of allocated bytes; 0 means unlimited. Operations
 	// that need more return ENOSPC. Use [Mem.Resize] to change it later.
 	Capacity int64
-	// CanExchange makes this file system support [Exchange], the atomic swap of two files or directories. Some real file systems lack
-	// this operation.
+	// CanExchange makes this file system support [Exchange], the atomic swap of two files or
+	// directories. Some real file systems lack this operation.
 	CanExchange bool
 
 	mu             sync.Mutex
@@ -196,8 +196,8 @@ func (m *Mem) Crash(rng *rand.Rand) { m.crash(rng, func() float64 { return survi
 // LoseUnsynced is like [Mem.Crash], but loses every unsynced change.
 func (m *Mem) LoseUnsynced() { m.crash(rand.New(rand.NewPCG(0, 0)), func() float64 { return 0 }) }
 
-// crash simulates a power failure. For each directory and each file, it calls nextRate to get the probability that an
-// unsynced change survives.
+// crash simulates a power failure. For each directory and each file, it calls nextRate to get the
+// probability that an unsynced change survives.
 func (m *Mem) crash(rng *rand.Rand, nextRate func() float64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -43,7 +43,8 @@ func (p place) entry() entry {
 	return p.dir.current[p.name]
 }
 
-// binding makes a name in a directory refer to a file or subdirectory. Binding a name to the zero entry removes the name.
+// binding makes a name in a directory refer to a file or subdirectory. Binding a name to the zero
+// entry removes the name.
 type binding struct {
 	at place
 	to entry
@@ -57,7 +58,8 @@ func (b binding) apply(names map[string]entry) {
 	}
 }
 
-// nameChange is one atomic change of directory entries. For example, creating a file changes one entry, and a rename changes two.
+// nameChange is one atomic change of directory entries. For example, creating a file changes one
+// entry, and a rename changes two.
 type nameChange struct {
 	bindings []binding
 	// removed is the empty directory that the change has removed, or nil.
@@ -68,8 +70,9 @@ func (c nameChange) touches(d *memDir) bool {
 	return slices.ContainsFunc(c.bindings, func(b binding) bool { return b.at.dir == d })
 }
 
-// needs reports whether the directory change c depends on an earlier one. If a simulated crash loses the earlier change, it must also
-// lose c. Otherwise, a file could end up with two names, or in a removed directory.
+// needs reports whether the directory change c depends on an earlier one. If a simulated crash
+// loses the earlier change, it must also lose c. Otherwise, a file could end up with two names, or
+// in a removed directory.
 func (c nameChange) needs(earlier nameChange) bool {
 	for _, b := range earlier.bindings {
 		sameName := slices.ContainsFunc(c.bindings, func(own binding) bool { return own.at == b.at })
@@ -142,7 +145,8 @@ func (m *Mem) changeDurably(b binding) {
 	m.syncNames(func(c nameChange) bool { return c.bindings[0] == b })
 }
 
-// syncNames makes the selected changes of file names durable, together with the earlier changes on which they depend.
+// syncNames makes the selected changes of file names durable, together with the earlier changes on
+// which they depend.
 func (m *Mem) syncNames(selected func(nameChange) bool) {
 	var synced, left []nameChange // newest first
 	for _, c := range slices.Backward(m.unsynced) {
@@ -160,8 +164,8 @@ func (m *Mem) syncNames(selected func(nameChange) bool) {
 	m.unsynced = left
 }
 
-// crashNames simulates the effect of a power failure on directories. It randomly undoes unsynced creations, renames and deletions. The
-// probability differs for each directory.
+// crashNames simulates the effect of a power failure on directories. It randomly undoes unsynced
+// creations, renames and deletions. The probability differs for each directory.
 func (m *Mem) crashNames(rng *rand.Rand, nextRate func() float64) {
 	lost := make([]bool, len(m.unsynced))
 	needsLost := func(i int) bool {
@@ -237,8 +241,8 @@ func (m *Mem) ReadDir(dir string) ([]string, error) {
 	return append([]string{}, d.names()...), nil
 }
 
-// Rename implements FS. Like [os.Rename], it does not replace a directory. A sync of either directory makes the change
-// durable, as on file systems with a journal.
+// Rename implements FS. Like [os.Rename], it does not replace a directory. A sync of either
+// directory makes the change durable, as on file systems with a journal.
 func (m *Mem) Rename(oldpath, newpath string) error {
 	fail := func(err error) error { return &fs.PathError{Op: "rename", Path: oldpath, Err: err} }
 	if err := m.hook(Op{Kind: OpRename, Name: oldpath}); err != nil {
@@ -318,5 +322,6 @@ func (m *Mem) SyncDir(dir string) error {
 	return nil
 }
 
-// memPath returns the shortest form of name, with slashes. Callers use filepath.Join, which writes backslashes on Windows.
+// memPath returns the shortest form of name, with slashes. Callers use filepath.Join, which writes
+// backslashes on Windows.
 func memPath(name string) string { return path.Clean(filepath.ToSlash(name)) }

@@ -13,8 +13,8 @@ const pageSize = 16 << 10
 // page contains a part of a file. It is nil if this part contains only zeros or is not allocated.
 type page *[pageSize]byte
 
-// inode is the content of a simulated file. It also keeps the data that unsynced writes have overwritten, so that a simulated crash can
-// revert them.
+// inode is the content of a simulated file. It also keeps the data that unsynced writes have
+// overwritten, so that a simulated crash can revert them.
 type inode struct {
 	pages       []page
 	zeroed      []bool // true: the page is allocated although pages has nil
@@ -25,7 +25,8 @@ type inode struct {
 	unlinked    bool // the file has no name; its pages do not count as allocated
 }
 
-// undo saves the bytes that an unsynced write has overwritten. undo.old is nil if they were all zero.
+// undo saves the bytes that an unsynced write has overwritten. undo.old is nil if they were all
+// zero.
 type undo struct {
 	off, n int64
 	old    []byte
@@ -132,8 +133,8 @@ func (n *inode) missingPages(off, k int64) int64 {
 	return count
 }
 
-// sync makes the written data durable. The exception is data for which an earlier sync has failed: such data must be written again
-// before it can become durable.
+// sync makes the written data durable. The exception is data for which an earlier sync has failed:
+// such data must be written again before it can become durable.
 func (n *inode) sync() {
 	if n.failedSync == 0 {
 		n.undo = n.undo[:0]
@@ -180,12 +181,12 @@ func (u undo) slice(lo, hi int64) undo {
 	return v
 }
 
-// crash simulates a power failure for one file, by randomly reverting unsynced writes. The last argument is the probability that a
-// write survives.
+// crash simulates a power failure for one file, by randomly reverting unsynced writes. The last
+// argument is the probability that a write survives.
 func (n *inode) crash(rng *rand.Rand, keep float64) {
 	kept := make(map[int64]bool)
-	// Undo the unsynced writes from newest to oldest. Once a write is randomly chosen to survive in a sector, all older writes to that
-	// sector survive too.
+	// Undo the unsynced writes from newest to oldest. Once a write is randomly chosen to survive in
+	// a sector, all older writes to that sector survive too.
 	for _, u := range slices.Backward(n.undo) {
 		for lo := u.off; lo < u.off+u.n; {
 			hi := min(u.off+u.n, (lo/SectorSize+1)*SectorSize)

@@ -44,8 +44,8 @@ func (osFS) OpenFile(name string, flag int) (File, error) {
 
 // restrict sets the mode of a file that is open for writing to fileMode.
 func restrict(f *os.File) error {
-	// Ignore a permission error. Only a file's owner may set its mode, and the member's user ID may have changed since it created the
-	// file.
+	// Ignore a permission error. Only a file's owner may set its mode, and the member's user ID may
+	// have changed since it created the file.
 	if err := f.Chmod(fileMode); !errors.Is(err, fs.ErrPermission) {
 		return err
 	}
@@ -61,7 +61,8 @@ func mkdirAll(dir string, syncDir func(string) error) error {
 		if !info.IsDir() {
 			return &os.PathError{Op: "mkdir", Path: dir, Err: syscall.ENOTDIR}
 		}
-		// The directory may have just been created, so a power failure could still lose it. Sync its parent to prevent that.
+		// The directory may have just been created, so a power failure could still lose it. Sync
+		// its parent to prevent that.
 		//
 		// Ignore errors, because the parent can be unreadable or on a read-only file system.
 		_ = syncDir(dir + string(filepath.Separator) + "..")
@@ -124,7 +125,8 @@ func (osFS) SyncDir(dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// IsLocked reports whether a process holds the lock file name. If the file does not exist, IsLocked returns false.
+// IsLocked reports whether a process holds the lock file name. If the file does not exist, IsLocked
+// returns false.
 func IsLocked(name string) (bool, error) {
 	f, err := posix.OpenFile(name, os.O_RDONLY)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -185,7 +187,8 @@ type lockSet struct {
 	files sync.Map // the keys have the type *os.File
 }
 
-// contains reports whether f is one of the locked files in s, even if f was opened through a different path.
+// contains reports whether f is one of the locked files in s, even if f was opened through a
+// different path.
 func (s *lockSet) contains(f *os.File) bool {
 	info, err := f.Stat()
 	if err != nil {

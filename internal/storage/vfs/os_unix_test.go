@@ -13,8 +13,8 @@ import (
 	"testing"
 )
 
-// TestMkdirAllOfMissingTarget checks that a symbolic link to a file system that is not mounted causes an
-// error, and not an empty directory.
+// TestMkdirAllOfMissingTarget checks that a symbolic link to a file system that is not mounted
+// causes an error, and not an empty directory.
 func TestMkdirAllOfMissingTarget(t *testing.T) {
 	dir := t.TempDir()
 	link, target := filepath.Join(dir, "link"), filepath.Join(dir, "disk", "data")

@@ -11,15 +11,16 @@ func datasync(f *os.File) error { return unix.Fdatasync(int(f.Fd())) }
 
 func allocate(f *os.File, off, n int64) error { return unix.Fallocate(int(f.Fd()), 0, off, n) }
 
-// disableCopyOnWrite turns off copy-on-write for a file on Btrfs, so that overwriting the file works on a full disk. The file must
-// still be empty.
+// disableCopyOnWrite turns off copy-on-write for a file on Btrfs, so that overwriting the file
+// works on a full disk. The file must still be empty.
 func disableCopyOnWrite(f *os.File) {
 	var s unix.Statfs_t
 	if unix.Fstatfs(int(f.Fd()), &s) != nil || uint32(s.Type) != unix.BTRFS_SUPER_MAGIC {
 		return
 	}
 	const noCopyOnWrite = 0x00800000 // FS_NOCOW_FL in linux/fs.h
-	// Set the file's no-copy-on-write flag. Ignore errors, because the file is also usable without the flag.
+	// Set the file's no-copy-on-write flag. Ignore errors, because the file is also usable without
+	// the flag.
 	if flags, err := unix.IoctlGetInt(int(f.Fd()), unix.FS_IOC_GETFLAGS); err == nil {
 		_ = unix.IoctlSetPointerInt(int(f.Fd()), unix.FS_IOC_SETFLAGS, flags|noCopyOnWrite)
 	}

@@ -20,8 +20,9 @@ import (
 	"github.com/concord-kv/concord/internal/sys/posix"
 )
 
-// IsNoSpace reports whether err means a full disk, an exceeded disk quota, or a lack of file descriptors. A retry may succeed later. To
-// name the right cause in an error message, use [posix.LacksDescriptors].
+// IsNoSpace reports whether err means a full disk, an exceeded disk quota, or a lack of file
+// descriptors. A retry may succeed later. To name the right cause in an error message, use
+// [posix.LacksDescriptors].
 func IsNoSpace(err error) bool {
 	noDiskSpace := posix.IsError(err, syscall.ENOSPC) || posix.IsError(err, syscall.EDQUOT)
 	return noDiskSpace || posix.LacksDescriptors(err)
@@ -89,8 +90,8 @@ type LockedError struct {
 	Name string
 	// PID is the ID of the process that holds the lock, or 0 if it is unknown.
 	PID int
-	// Own means that this process holds the lock. PID cannot show this, because processes in different
-	// containers can have the same ID.
+	// Own means that this process holds the lock. PID cannot show this, because processes in
+	// different containers can have the same ID.
 	Own bool
 }
 

@@ -26,11 +26,12 @@ func (l *Log) Append(batches ...Batch) error {
 	if size == 0 || err != nil {
 		return err
 	}
-	// Keep one sector free for a truncation record, so that the log can be truncated even on a full disk.
+	// Keep one sector free for a truncation record, so that the log can be truncated even on a full
+	// disk.
 	spare := int64(1)
 	if slices.ContainsFunc(batches, func(b Batch) bool { return len(b.Entries) > 0 }) {
-		// Keep more sectors spare when appending entries. To truncate these entries later, the log must first have room to record a
-		// snapshot.
+		// Keep more sectors spare when appending entries. To truncate these entries later, the log
+		// must first have room to record a snapshot.
 		spare = 4
 	}
 	if err := l.beginWrite(size, spare); err != nil {
@@ -106,18 +107,18 @@ func (l *Log) validate(batches []Batch) (int64, error) {
 	return size, nil
 }
 
-// beginWrite starts a write, in a new segment if necessary. Pass the payload size in bytes, and the number of sectors that must remain
-// free in the segment afterwards.
+// beginWrite starts a write, in a new segment if necessary. Pass the payload size in bytes, and the
+// number of sectors that must remain free in the segment afterwards.
 func (l *Log) beginWrite(size, spare int64) error {
 	preparer := l.preparer.Load()
 	if err := preparer.failure(); err != nil {
 		return l.fail(err)
 	}
-	// Besides the log entries, a write can contain five control records: begin, base, snapshot, state and commit. This constant is
-	// their maximum total size in bytes.
+	// Besides the log entries, a write can contain five control records: begin, base, snapshot,
+	// state and commit. This constant is their maximum total size in bytes.
 	const fixed = 5 * maxRecordSize
-	// Convert the size of the write to sectors. Add one sector to round up, and another because each segment must end with an unwritten
-	// sector; see checkLength.
+	// Convert the size of the write to sectors. Add one sector to round up, and another because
+	// each segment must end with an unwritten sector; see checkLength.
 	sectors := (size+fixed)/payloadSize + 2
 	seg, sector := l.current, l.current.used.Load()
 	if sector+sectors+spare > seg.sectors() || l.isDamaged(seg) {
@@ -152,8 +153,8 @@ func (l *Log) beginWrite(size, spare int64) error {
 	return nil
 }
 
-// commitWrite finishes and syncs the current write. Only then does it update l.index, so that no reader sees an entry
-// that a crash could lose.
+// commitWrite finishes and syncs the current write. Only then does it update l.index, so that no
+// reader sees an entry that a crash could lose.
 func (l *Log) commitWrite() error {
 	e := &l.encoder
 	used, err := e.finish()
@@ -177,8 +178,8 @@ func (l *Log) commitWrite() error {
 	l.mu.Unlock()
 	l.baseMoved = false
 	l.end = endAt(e.segment, e.seq)
-	// The file DIR/end records where the log ends, so that Open can detect a deleted last segment. Update that file if this write went
-	// to a new or enlarged segment.
+	// The file DIR/end records where the log ends, so that Open can detect a deleted last segment.
+	// Update that file if this write went to a new or enlarged segment.
 	segmentRecorded := l.recorded.Segment == l.end.Segment && l.recorded.Size == l.end.Size
 	if !segmentRecorded {
 		if err := l.recordEnd(); err != nil {
@@ -189,19 +190,21 @@ func (l *Log) commitWrite() error {
 	return nil
 }
 
-// fail makes the log reject writes. After a failed write or sync, the content of the disk is unknown, even if the next sync succeeds.
+// fail makes the log reject writes. After a failed write or sync, the content of the disk is
+// unknown, even if the next sync succeeds.
 func (l *Log) fail(err error) error {
 	reason := ErrFailed
 	if vfs.IsNoSpace(err) {
-		// Report a full disk as ErrNoSpace, because the log can recover from this failure; see ensureWritable.
+		// Report a full disk as ErrNoSpace, because the log can recover from this failure; see
+		// ensureWritable.
 		reason = ErrNoSpace
 	}
 	l.err = fmt.Errorf("%w: %w", reason, err)
 	return l.err
 }
 
-// ensureWritable returns nil if the log accepts writes. If an earlier write failed with ErrNoSpace, it first reopens the
-// log. Such a failure happens only on copy-on-write file systems.
+// ensureWritable returns nil if the log accepts writes. If an earlier write failed with ErrNoSpace,
+// it first reopens the log. Such a failure happens only on copy-on-write file systems.
 func (l *Log) ensureWritable() error {
 	if errors.Is(l.err, ErrNoSpace) {
 		return l.reopen()
@@ -209,7 +212,8 @@ func (l *Log) ensureWritable() error {
 	return l.err
 }
 
-// reopen reads the files again, as after a crash, because it is unknown which part of the failed write is on disk.
+// reopen reads the files again, as after a crash, because it is unknown which part of the failed
+// write is on disk.
 func (l *Log) reopen() error {
 	oldPreparer := l.preparer.Load()
 	cause := l.err
@@ -256,8 +260,8 @@ func (l *Log) TruncateBefore(i uint64) error {
 	if err := l.ensureWritable(); err != nil {
 		return err
 	}
-	// The last segment is never removed. If it is damaged, first make an empty write, which starts a new segment, so that the damaged
-	// segment is no longer the last one.
+	// The last segment is never removed. If it is damaged, first make an empty write, which starts
+	// a new segment, so that the damaged segment is no longer the last one.
 	for l.isDamaged(l.current) {
 		if err := l.beginWrite(0, 1); err != nil {
 			return err
@@ -289,8 +293,8 @@ func (l *Log) TruncateBefore(i uint64) error {
 	for _, seg := range freed {
 		seg.suspect = l.isDamaged(seg)
 	}
-	// Durably record the new start of the log (a base record) before any segment is removed. Otherwise, Open could find a log that
-	// needs a removed segment, and would report damage.
+	// Durably record the new start of the log (a base record) before any segment is removed.
+	// Otherwise, Open could find a log that needs a removed segment, and would report damage.
 	if err := l.beginWrite(0, 0); err != nil {
 		return err
 	}

@@ -13,8 +13,9 @@ import (
 	"github.com/concord-kv/concord/internal/sys/posix"
 )
 
-// The functions in this file check the files of an open log. They open each file by its name, as the next Open would. Their
-// argument dir is the directory of the log, as a path that does not depend on the working directory.
+// The functions in this file check the files of an open log. They open each file by its name, as
+// the next Open would. Their argument dir is the directory of the log, as a path that does not
+// depend on the working directory.
 
 func (l *Log) inUse() []*segment {
 	l.mu.RLock()
@@ -25,10 +26,12 @@ func (l *Log) inUse() []*segment {
 // Detached reports whether the log writes to a file that was deleted, moved, or replaced by a copy.
 func (l *Log) Detached(dir string) bool { return lostName(l.findCurrent(dir)) }
 
-// lostName reports whether err, a result of findFile, means that the open file was deleted, moved or replaced by another file.
+// lostName reports whether err, a result of findFile, means that the open file was deleted, moved
+// or replaced by another file.
 func lostName(err error) bool { return errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist) }
 
-// findFile checks that path still refers to the given open file. It returns fs.ErrExist if path now refers to a different file.
+// findFile checks that path still refers to the given open file. It returns fs.ErrExist if path now
+// refers to a different file.
 func (l *Log) findFile(path string, file vfs.File) error {
 	named, err := l.fs.OpenFile(path, os.O_RDONLY)
 	if err != nil {
@@ -41,7 +44,8 @@ func (l *Log) findFile(path string, file vfs.File) error {
 	return nil
 }
 
-// findCurrent checks that the file of the newest WAL segment is still in dir, and has not been replaced by another file.
+// findCurrent checks that the file of the newest WAL segment is still in dir, and has not been
+// replaced by another file.
 func (l *Log) findCurrent(dir string) error {
 	segments := l.inUse()
 	if len(segments) == 0 {
@@ -55,8 +59,8 @@ func (l *Log) findCurrent(dir string) error {
 	return err
 }
 
-// AbandonDeleted reports whether someone has deleted or moved the current segment file. If so, it marks all segments as damaged, so
-// that later writes go to a new file.
+// AbandonDeleted reports whether someone has deleted or moved the current segment file. If so, it
+// marks all segments as damaged, so that later writes go to a new file.
 func (l *Log) AbandonDeleted(dir string) bool {
 	if !errors.Is(l.findCurrent(dir), fs.ErrNotExist) {
 		return false
@@ -64,7 +68,8 @@ func (l *Log) AbandonDeleted(dir string) bool {
 	p := l.preparer.Load()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	// Mark all segments as damaged, even the preallocated ones. They were probably deleted along with the current segment.
+	// Mark all segments as damaged, even the preallocated ones. They were probably deleted along
+	// with the current segment.
 	l.markDamaged(p.nextNumber - 1)
 	return true
 }
@@ -78,14 +83,15 @@ func (l *Log) markDamaged(number uint64) {
 
 // Check verifies the checksums of the whole log, and returns a *CorruptError if it finds damage.
 //
-// Check copies the sectors that it reads to w. The writer can block to slow down the check, or return an error to abort it.
+// Check copies the sectors that it reads to w. The writer can block to slow down the check, or
+// return an error to abort it.
 func (l *Log) Check(dir string, w io.Writer) error {
 	for _, seg := range slices.Backward(l.inUse()) {
 		path := segmentPath(dir, seg.header.number)
 		err := l.checkSectors(seg, path, 1, seg.used.Load(), w)
 		if _, damaged := errors.AsType[*CorruptError](err); damaged {
-			// Confirm the damage with a second read. The checksum error may come from faulty RAM instead of the disk. A repair could
-			// then overwrite an intact file with corrupt data.
+			// Confirm the damage with a second read. The checksum error may come from faulty RAM
+			// instead of the disk. A repair could then overwrite an intact file with corrupt data.
 			err = l.checkSectors(seg, path, 1, seg.used.Load(), w)
 		}
 		if err == nil || !slices.Contains(l.inUse(), seg) {
@@ -95,7 +101,8 @@ func (l *Log) Check(dir string, w io.Writer) error {
 			err = &CorruptError{File: path, Reason: err.Error()}
 		}
 		if _, damaged := errors.AsType[*CorruptError](err); damaged {
-			// Send later writes to an intact segment. [Log.Damaged] stays true until TruncateBefore removes the damaged one.
+			// Send later writes to an intact segment. [Log.Damaged] stays true until TruncateBefore
+			// removes the damaged one.
 			l.markDamaged(seg.header.number)
 		}
 		return err
@@ -103,8 +110,8 @@ func (l *Log) Check(dir string, w io.Writer) error {
 	return nil
 }
 
-// Overwritten reports whether the current segment file has lost recent writes, for example because someone has copied an old file over
-// it. If so, it marks the segment as damaged; see [Log.Check].
+// Overwritten reports whether the current segment file has lost recent writes, for example because
+// someone has copied an old file over it. If so, it marks the segment as damaged; see [Log.Check].
 func (l *Log) Overwritten(dir string) bool {
 	segments := l.inUse()
 	if len(segments) == 0 {
@@ -114,7 +121,8 @@ func (l *Log) Overwritten(dir string) bool {
 	const sampleSectors = 128
 	newest := seg.newestWrite.Load()
 	previous := seg.sampledWrite.Swap(newest)
-	// Verify only two short runs of sectors, not the whole file: one where the previous call stopped, and one at the newest write.
+	// Verify only two short runs of sectors, not the whole file: one where the previous call
+	// stopped, and one at the newest write.
 	for _, first := range slices.Compact([]int64{previous, newest}) {
 		end := min(first+sampleSectors, newest) + 1
 		err := l.checkSectors(seg, segmentPath(dir, seg.header.number), max(first, 1), end, io.Discard)

@@ -20,7 +20,8 @@ func overwrite(t *testing.T, fs *vfs.Mem, name string) {
 	must(t, errors.Join(err, f.Truncate(8192), f.Close()))
 }
 
-// Another program has overwritten files of the log. The repair must succeed without free disk space.
+// Another program has overwritten files of the log. The repair must succeed without free disk
+// space.
 func TestRepairAvoidsOverwrittenPreparedSegment(t *testing.T) {
 	for name, test := range map[string]struct {
 		reserve  int64
@@ -73,7 +74,8 @@ func TestCloseKeepsWritesOfAnotherProcess(t *testing.T) {
 	wantIntact(t, fs, last)
 }
 
-// The log reopens itself after a full disk, while the metrics read its size. Only the race detector can see a missing lock.
+// The log reopens itself after a full disk, while the metrics read its size. Only the race detector
+// can see a missing lock.
 func TestDiskSizeWhileTheLogReopens(t *testing.T) {
 	l := mustOpen(t, &vfs.Mem{}, smallSegments)
 	appendEach(t, l, 3, 100)
@@ -87,7 +89,8 @@ func TestDiskSizeWhileTheLogReopens(t *testing.T) {
 	must(t, l.Close())
 }
 
-// A copy that is still in progress, or a bad block, makes the prepared segment unreadable. It has no data, so the repair rewrites it.
+// A copy that is still in progress, or a bad block, makes the prepared segment unreadable. It has
+// no data, so the repair rewrites it.
 func TestRepairRewritesUnreadablePreparedSegment(t *testing.T) {
 	for _, readErr := range []error{io.EOF, syscall.EIO} {
 		t.Run(readErr.Error(), func(t *testing.T) {
@@ -116,7 +119,8 @@ type unreadable struct {
 
 func (f unreadable) ReadAt([]byte, int64) (int, error) { return 0, f.err }
 
-// A segment of another log was copied over the prepared segment, and the log has written to it since.
+// A segment of another log was copied over the prepared segment, and the log has written to it
+// since.
 func TestChecksFindHeaderOfAnotherLog(t *testing.T) {
 	for name, findsDamage := range map[string]func(*Log) bool{
 		"Check":       func(l *Log) bool { return l.Check("wal", io.Discard) != nil },

@@ -1,13 +1,15 @@
 package wal
 
-// writeChecker checks that the records of one write correctly continue the write-ahead log. It also turns each record into updates
-// ([op]) for the in-memory index of log entries.
+// writeChecker checks that the records of one write correctly continue the write-ahead log. It also
+// turns each record into updates ([op]) for the in-memory index of log entries.
 type writeChecker struct {
 	scanner *scanner
-	// The log contains the entries with base < index <= last. Both bounds are updated as each record of the write is checked.
+	// The log contains the entries with base < index <= last. Both bounds are updated as each
+	// record of the write is checked.
 	base, last uint64
-	// nextIndex and nextTerm are the index and the term of the next log entry. nextIndex is 0 if they are unknown. In that case, a WAL
-	// record with the index and the term must come before the next entry.
+	// nextIndex and nextTerm are the index and the term of the next log entry. nextIndex is 0 if
+	// they are unknown. In that case, a WAL record with the index and the term must come before the
+	// next entry.
 	nextIndex, nextTerm uint64
 	lastPending         bool   // last has changed, and no op contains it yet
 	lastLocation        int64  // as in segment
@@ -15,7 +17,8 @@ type writeChecker struct {
 	lowest, highest     uint64 // lowest and highest index in this write
 }
 
-// endEntries appends to ops an update of the log's last index, if w has checked new log entries since the previous such update.
+// endEntries appends to ops an update of the log's last index, if w has checked new log entries
+// since the previous such update.
 func (w *writeChecker) endEntries(ops []op) []op {
 	if w.lastPending {
 		ops = append(ops, op{kind: kindCommit, position: Position{Index: w.last}})
@@ -24,8 +27,8 @@ func (w *writeChecker) endEntries(ops []op) []op {
 	return ops
 }
 
-// add validates r, the next record of a log write that is being read back from disk. It appends to ops the changes that r makes to the
-// log.
+// add validates r, the next record of a log write that is being read back from disk. It appends to
+// ops the changes that r makes to the log.
 func (w *writeChecker) add(r record, ops []op) ([]op, error) {
 	s := w.scanner
 	at := r.position()

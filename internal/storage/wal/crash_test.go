@@ -179,8 +179,8 @@ func runCrashes(seed uint64) error {
 	return s.restart(fs, o)
 }
 
-// TestErrorAtEachOperation checks that the log either reports that nothing was written, or accepts no more writes. After
-// a power failure, all acknowledged writes must exist.
+// TestErrorAtEachOperation checks that the log either reports that nothing was written, or accepts
+// no more writes. After a power failure, all acknowledged writes must exist.
 func TestErrorAtEachOperation(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -206,7 +206,8 @@ func TestErrorAtEachOperation(t *testing.T) {
 	})
 }
 
-// checkFailedLog checks a log whose last call has returned err, after the file system has returned cause.
+// checkFailedLog checks a log whose last call has returned err, after the file system has returned
+// cause.
 func checkFailedLog(t *testing.T, l *Log, err, cause error) {
 	t.Helper()
 	usable := err == nil || errors.Is(err, ErrNoSpace)
@@ -283,8 +284,8 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
-// TestPrepareAfterFullDisk checks that the log prepares segments in the background again when a full
-// disk has space. Otherwise, every new segment would delay an Append.
+// TestPrepareAfterFullDisk checks that the log prepares segments in the background again when a
+// full disk has space. Otherwise, every new segment would delay an Append.
 func TestPrepareAfterFullDisk(t *testing.T) {
 	fs := &vfs.Mem{Capacity: 512 << 10}
 	l := mustOpen(t, fs, Options{SegmentSize: 64 << 10, Reserve: 32 << 10})

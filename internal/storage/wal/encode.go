@@ -11,7 +11,8 @@ const (
 	maxBufferSize = 4 << 20
 )
 
-// encoder encodes the records of one log write into sectors. It also collects the changes that the write causes in the [entryIndex].
+// encoder encodes the records of one log write into sectors. It also collects the changes that the
+// write causes in the [entryIndex].
 type encoder struct {
 	segment     *segment
 	seq         uint64
@@ -76,7 +77,8 @@ func (e *encoder) nextSector() {
 	}
 }
 
-// seal writes the trailer of the current sector, and adds the sector's checksum to the running hash of all sectors (the chain).
+// seal writes the trailer of the current sector, and adds the sector's checksum to the running hash
+// of all sectors (the chain).
 func (e *encoder) seal(typ byte) {
 	sector := e.buf[e.bufOffset : e.bufOffset+sectorSize]
 	crc := sealSector(sector, sectorPlace{key: e.key, seq: e.seq, number: e.sector}, typ)

@@ -17,8 +17,8 @@ const (
 	endMagic = "concord\x00end\x00"
 )
 
-// endRecord identifies a write that is known to be durable. If the log ends before this write, data was lost. The fields are stored on
-// disk in this order.
+// endRecord identifies a write that is known to be durable. If the log ends before this write, data
+// was lost. The fields are stored on disk in this order.
 type endRecord struct {
 	Log     uint64 // log ID
 	Seq     uint64 // write number; 0 for a log without writes
@@ -35,8 +35,8 @@ func (r endRecord) encode() []byte {
 	return sector
 }
 
-// readEndRecord reads the file named "end", which says how far the log is known to be durable. It returns nil if the file is missing or
-// invalid.
+// readEndRecord reads the file named "end", which says how far the log is known to be durable. It
+// returns nil if the file is missing or invalid.
 func readEndRecord(fsys vfs.FS, dir string) (_ *endRecord, err error) {
 	path := filepath.Join(dir, endName)
 	file, err := fsys.OpenFile(path, os.O_RDONLY)
@@ -62,7 +62,8 @@ func readEndRecord(fsys vfs.FS, dir string) (_ *endRecord, err error) {
 	return record, err
 }
 
-// Exists reports whether dir contains a log, even a damaged one. Once Open has succeeded for dir, no crash can make the result false.
+// Exists reports whether dir contains a log, even a damaged one. Once Open has succeeded for dir,
+// no crash can make the result false.
 func Exists(fsys vfs.FS, dir string) (bool, error) {
 	names, err := fsys.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -77,8 +78,8 @@ func Exists(fsys vfs.FS, dir string) (bool, error) {
 	}), nil
 }
 
-// checkEnd returns an error if writes are missing at the end of the log. Without this check, the member would silently forget votes
-// and acknowledged entries.
+// checkEnd returns an error if writes are missing at the end of the log. Without this check, the
+// member would silently forget votes and acknowledged entries.
 func (f *recovery) checkEnd(record *endRecord) error {
 	for _, seg := range f.segments[f.lastUsed:] {
 		if err := f.checkLength(seg); err != nil {
@@ -105,8 +106,8 @@ func (f *recovery) checkEnd(record *endRecord) error {
 	return &CorruptError{File: f.segments[i].path, Offset: f.segments[i].used.Load() * sectorSize, Reason: missing}
 }
 
-// checkLength returns an error if a segment file was truncated. It must work without an [endRecord], because some Concord releases do
-// not write one.
+// checkLength returns an error if a segment file was truncated. It must work without an
+// [endRecord], because some Concord releases do not write one.
 func (f *recovery) checkLength(seg *segment) error {
 	length, err := seg.file.Size()
 	if err != nil {
@@ -119,12 +120,14 @@ func (f *recovery) checkLength(seg *segment) error {
 	used := seg.used.Load()
 	hasNoCompleteWrite := used == 1
 	filledByFirstWrite := used == seg.sectors() && f.lastWriteStart == 1
-	// Skip the truncation check, which expects an unused sector at the end of the file. A very large first write has to grow the file,
-	// so after a crash that sector can be missing even without damage.
+	// Skip the truncation check, which expects an unused sector at the end of the file. A very
+	// large first write has to grow the file, so after a crash that sector can be missing even
+	// without damage.
 	if hasNoCompleteWrite || filledByFirstWrite {
 		return nil
 	}
-	// An intact segment file ends with an unwritten sector. Read the last sector to see whether the file was truncated.
+	// An intact segment file ends with an unwritten sector. Read the last sector to see whether the
+	// file was truncated.
 	reader := sectorReader{file: seg.file, path: seg.path, buf: make([]byte, sectorSize)}
 	last, err := reader.sector(seg.sectors() - 1)
 	if err != nil {
@@ -140,8 +143,8 @@ func (s *segment) shortened(evidence string) error {
 	return &CorruptError{File: s.path, Offset: s.size, Reason: "the file was shortened: " + evidence}
 }
 
-// endAt returns an [endRecord] which states that the log contains at least the writes up to number seq. That write must already be
-// durable in seg.
+// endAt returns an [endRecord] which states that the log contains at least the writes up to number
+// seq. That write must already be durable in seg.
 func endAt(seg *segment, seq uint64) endRecord {
 	r := endRecord{Log: seg.header.log, Seq: seq, Segment: seg.header.number}
 	if seq > 0 { // only the sync of a write makes the size of a grown segment durable
@@ -150,8 +153,8 @@ func endAt(seg *segment, seq uint64) endRecord {
 	return r
 }
 
-// recordEnd durably writes l.end to the file DIR/end. It does not report a full disk as an error, because the previous content of the
-// file is still a valid lower bound for the end of the log.
+// recordEnd durably writes l.end to the file DIR/end. It does not report a full disk as an error,
+// because the previous content of the file is still a valid lower bound for the end of the log.
 func (l *Log) recordEnd() error {
 	err := l.writeEndRecord()
 	if err != nil && !vfs.IsNoSpace(err) {
@@ -160,8 +163,8 @@ func (l *Log) recordEnd() error {
 	return nil
 }
 
-// writeEndRecord saves l.end, which marks how far the log is known to be durable. It overwrites the previous [endRecord] in place, so
-// the write needs no free disk space.
+// writeEndRecord saves l.end, which marks how far the log is known to be durable. It overwrites the
+// previous [endRecord] in place, so the write needs no free disk space.
 func (l *Log) writeEndRecord() error {
 	if err := l.openEndFile(); err != nil && !vfs.IsNoSpace(err) {
 		return err
@@ -179,8 +182,8 @@ func (l *Log) writeEndRecord() error {
 	return nil
 }
 
-// openEndFile ensures that l.endFile is open. This file records where the log ends. It is opened again if another program has deleted
-// or replaced it.
+// openEndFile ensures that l.endFile is open. This file records where the log ends. It is opened
+// again if another program has deleted or replaced it.
 func (l *Log) openEndFile() error {
 	path := filepath.Join(l.dir, endName)
 	if l.endFile != nil {
@@ -188,8 +191,9 @@ func (l *Log) openEndFile() error {
 			return err
 		}
 	}
-	// Check that the current segment file is still in the directory. If it is not, the directory may now hold a different log, which
-	// would look damaged if we saved this log's end position there.
+	// Check that the current segment file is still in the directory. If it is not, the directory
+	// may now hold a different log, which would look damaged if we saved this log's end position
+	// there.
 	err := l.findFile(l.current.path, l.current.file)
 	if lostName(err) {
 		return nil

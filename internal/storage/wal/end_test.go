@@ -25,7 +25,8 @@ func appendEach(t *testing.T, l *Log, count, size int) {
 	}
 }
 
-// stoppedLog returns a log with one write per entry after a clean stop or a crash, and the segment with the last write.
+// stoppedLog returns a log with one write per entry after a clean stop or a crash, and the segment
+// with the last write.
 func stoppedLog(t *testing.T, o Options, clean bool, count, size int) (fs *vfs.Mem, newest string) {
 	t.Helper()
 	fs = &vfs.Mem{}
@@ -47,8 +48,9 @@ func editFile(t *testing.T, fs *vfs.Mem, name string, edit func([]byte) []byte) 
 	must(t, fs.WriteFile(name, edit(b)))
 }
 
-// wantDamage checks that Open, Verify and TruncateDamaged report the same damage, that only TruncateDamaged changes
-// files, and that the log then accepts writes. It returns the last index that remains.
+// wantDamage checks that Open, Verify and TruncateDamaged report the same damage, that only
+// TruncateDamaged changes files, and that the log then accepts writes. It returns the last index
+// that remains.
 func wantDamage(t *testing.T, fs *vfs.Mem, file string) (last uint64) {
 	t.Helper()
 	fs.Hook = func(op vfs.Op) error {
@@ -196,7 +198,8 @@ func TestInvalidEndRecordIsReplaced(t *testing.T) {
 	}
 }
 
-// A release that does not know the end record leaves it unchanged, whatever it does to the segments.
+// A release that does not know the end record leaves it unchanged, whatever it does to the
+// segments.
 func TestOldEndRecordStaysValid(t *testing.T) {
 	fs := &vfs.Mem{}
 	s := &randomCalls{rng: rand.New(rand.NewPCG(2, 2))}
@@ -248,7 +251,8 @@ func TestEndIsRecordedOnFullDisk(t *testing.T) {
 	wantDamage(t, fs, file)
 }
 
-// The first start after an upgrade has to create the file, and a copy-on-write file system needs space to overwrite it.
+// The first start after an upgrade has to create the file, and a copy-on-write file system needs
+// space to overwrite it.
 func TestLogWorksWithoutSpaceForEndRecord(t *testing.T) {
 	for _, kind := range []vfs.OpKind{vfs.OpWrite, vfs.OpSync} {
 		fs, _ := stoppedLog(t, smallSegments, true, 3, 100)
@@ -269,7 +273,8 @@ func TestLogWorksWithoutSpaceForEndRecord(t *testing.T) {
 	}
 }
 
-// A crash can undo the growth of a segment, so that the file ends inside the write or directly after it.
+// A crash can undo the growth of a segment, so that the file ends inside the write or directly
+// after it.
 func TestCrashWhileSegmentGrowsIsNoDamage(t *testing.T) {
 	for size := 6 << 10; size < 10<<10; size += 100 {
 		fs, _ := stoppedLog(t, smallSegments, true, 3, 100)

@@ -18,8 +18,8 @@ const (
 	version     = 1
 	sectorSize  = vfs.SectorSize
 	trailerSize = 8
-	// payloadSize is the number of data bytes in a sector, 504. This size is fast for hash/crc32, whose CRC32C loop processes three
-	// blocks of 168 bytes in parallel.
+	// payloadSize is the number of data bytes in a sector, 504. This size is fast for hash/crc32,
+	// whose CRC32C loop processes three blocks of 168 bytes in parallel.
 	payloadSize = sectorSize - trailerSize
 	magic       = "concord\x00log\x00"
 	// The sizes of the smallest and the largest accepted segment file, in bytes.
@@ -61,7 +61,8 @@ var bodySize = [kindEnd]uint32{
 const (
 	recordHeaderSize = 5 // kind and body length
 	maxBodySize      = 32
-	// maxRecordSize is the maximum size in bytes of a WAL record. It does not apply to records that contain a Raft entry.
+	// maxRecordSize is the maximum size in bytes of a WAL record. It does not apply to records that
+	// contain a Raft entry.
 	maxRecordSize = recordHeaderSize + maxBodySize
 )
 
@@ -78,8 +79,9 @@ func mix(x uint64) uint64 {
 // writeKey returns the seed for the sector checksums of write number seq in a segment.
 func writeKey(segmentKey, seq uint64) uint64 { return mix(segmentKey + seq*0x9e3779b97f4a7c15) }
 
-// checksum returns the CRC32C of a sector's payload. The CRC is seeded with the other arguments, which identify the log write, the
-// sector's position and its type. A stale or misplaced sector therefore fails the check.
+// checksum returns the CRC32C of a sector's payload. The CRC is seeded with the other arguments,
+// which identify the log write, the sector's position and its type. A stale or misplaced sector
+// therefore fails the check.
 func checksum(payload []byte, key uint64, sector int64, typ byte) uint32 {
 	start := uint32(mix(key ^ uint64(sector)<<8 ^ uint64(typ)))
 	return crc32.Update(start, castagnoli, payload[:payloadSize])
@@ -104,8 +106,8 @@ func sealSector(sector []byte, at sectorPlace, typ byte) uint32 {
 	return crc
 }
 
-// writeNumberIn returns the sequence number of a write to the log. The number is in the first record of the write's first sector. The
-// caller must still verify the sector.
+// writeNumberIn returns the sequence number of a write to the log. The number is in the first
+// record of the write's first sector. The caller must still verify the sector.
 func writeNumberIn(firstSector []byte) uint64 {
 	return binary.LittleEndian.Uint64(firstSector[recordHeaderSize:])
 }
@@ -136,13 +138,14 @@ func (h header) encode(sector []byte) {
 	sealSector(sector, sectorPlace{}, sectorHeader)
 }
 
-// decodeHeader decodes a segment header. It returns ErrFormat for an intact header of another format version.
+// decodeHeader decodes a segment header. It returns ErrFormat for an intact header of another
+// format version.
 func decodeHeader(sector []byte, path string) (header, error) {
 	damaged := func(reason string) (header, error) {
 		return header{}, &CorruptError{File: path, Reason: reason}
 	}
-	// Check the magic bytes and the checksum before the format version. This works because all three have the same offsets in every
-	// version.
+	// Check the magic bytes and the checksum before the format version. This works because all
+	// three have the same offsets in every version.
 	if string(sector[:len(magic)]) != magic {
 		return damaged("the file does not start with the magic bytes of a log segment")
 	}

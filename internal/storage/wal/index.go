@@ -16,7 +16,8 @@ type entryLocation struct {
 	segment     *segment
 	offset      int64  // in the payload of the segment
 	seq         uint64 // number of the write that contains the entry
-	// discontinuous is true unless the log entry with the previous index is stored directly before this entry, in the same file.
+	// discontinuous is true unless the log entry with the previous index is stored directly before
+	// this entry, in the same file.
 	discontinuous bool
 }
 
@@ -112,8 +113,8 @@ func (x *entryIndex) dropThrough(base Position) {
 	}
 }
 
-// locationBefore finds a starting point for reading log entry i from disk. It returns the slice index of the last element of
-// x.locations whose log index is at most i, or -1 if there is none.
+// locationBefore finds a starting point for reading log entry i from disk. It returns the slice
+// index of the last element of x.locations whose log index is at most i, or -1 if there is none.
 func (x *entryIndex) locationBefore(i uint64) int {
 	return sort.Search(len(x.locations), func(k int) bool { return x.locations[k].index > i }) - 1
 }
@@ -133,8 +134,8 @@ func (x *entryIndex) term(i uint64) (uint64, error) {
 	return x.termRuns[k-1].term, nil
 }
 
-// countRemovable returns how many of the oldest segments can be removed. All entries with index >= first must be kept. The last segment
-// is never removed.
+// countRemovable returns how many of the oldest segments can be removed. All entries with index >=
+// first must be kept. The last segment is never removed.
 func (x *entryIndex) countRemovable(segs []*segment, first uint64) int {
 	n := 0
 	for n < len(segs)-1 {

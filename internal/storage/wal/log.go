@@ -26,10 +26,11 @@ type Log struct {
 	current   *segment // the last one of segments
 	err       error    // reason why the log accepts no writes; ErrNoSpace is temporary
 	baseMoved bool     // index.base has changed since the last base record
-	// failedAppend is the sequence number of the log write that failed because the disk was full; 0 means none.
+	// failedAppend is the sequence number of the log write that failed because the disk was full; 0
+	// means none.
 	failedAppend uint64
-	// alreadyAppended is true if an Append has failed, but its data turned out to be complete on disk when the log was reopened. The
-	// caller's retry of that Append then writes nothing.
+	// alreadyAppended is true if an Append has failed, but its data turned out to be complete on
+	// disk when the log was reopened. The caller's retry of that Append then writes nothing.
 	alreadyAppended bool
 	lastSync        time.Duration
 	end             endRecord // describes the last durable write
@@ -101,8 +102,9 @@ func (l *Log) DiskSize() int64 {
 	return n
 }
 
-// DiskFull reports whether the disk is full. The log can then write only into the space that it has preallocated: its prepared segments
-// and its reserve file. Meanwhile, the caller should reject all requests that do not free space.
+// DiskFull reports whether the disk is full. The log can then write only into the space that it has
+// preallocated: its prepared segments and its reserve file. Meanwhile, the caller should reject all
+// requests that do not free space.
 func (l *Log) DiskFull() bool { return l.AllocationError() != nil }
 
 // AllocationError returns the reason why DiskFull returns true, or nil if DiskFull returns false.
@@ -113,8 +115,8 @@ func (l *Log) AllocationError() error {
 	return nil
 }
 
-// RetryAllocation tries again to allocate disk space for the log. Afterwards, DiskFull tells whether the disk is still full. Any other
-// error is reported by the next Append.
+// RetryAllocation tries again to allocate disk space for the log. Afterwards, DiskFull tells
+// whether the disk is still full. Any other error is reported by the next Append.
 //
 // With Options.Synchronous, do not call it concurrently with other methods.
 func (l *Log) RetryAllocation() { l.preparer.Load().retry() }
@@ -123,8 +125,8 @@ func (l *Log) RetryAllocation() { l.preparer.Load().retry() }
 // goroutine that calls Append may call it.
 func (l *Log) LastSyncDuration() time.Duration { return l.lastSync }
 
-// Close closes the log. Unless the log has failed, Close first saves the position of the last write. The next Open uses this position
-// to detect lost writes.
+// Close closes the log. Unless the log has failed, Close first saves the position of the last
+// write. The next Open uses this position to detect lost writes.
 func (l *Log) Close() error {
 	l.mu.Lock()
 	if l.closed {

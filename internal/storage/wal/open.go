@@ -39,8 +39,8 @@ func Open(fs vfs.FS, dir string, o Options) (_ *Log, err error) {
 	}
 	l := &Log{fs: fs, dir: dir, options: o, readBuffers: make(chan []byte, pooledBuffers), index: f.index}
 	if f.lastUsed >= 0 {
-		// Compute the end of the log before calling f.repair. endAt needs the real size of the segment file, and f.repair can set
-		// segment.size to a smaller value.
+		// Compute the end of the log before calling f.repair. endAt needs the real size of the
+		// segment file, and f.repair can set segment.size to a smaller value.
 		l.end = endAt(f.segments[f.lastUsed], f.seq)
 	}
 	if err := f.repair(); err != nil {
@@ -60,8 +60,9 @@ func Open(fs vfs.FS, dir string, o Options) (_ *Log, err error) {
 	l.current = l.segments[len(l.segments)-1]
 	l.encoder.seq = f.seq
 	l.encoder.chain = f.chain
-	// Record where the log ends. This must come after repair(), which makes the last write durable. Otherwise, a power failure could
-	// leave the log shorter than recorded, and the next Open would report damage.
+	// Record where the log ends. This must come after repair(), which makes the last write durable.
+	// Otherwise, a power failure could leave the log shorter than recorded, and the next Open would
+	// report damage.
 	if err := l.recordEnd(); err != nil {
 		return nil, errors.Join(err, l.closeFiles(l.segments))
 	}
@@ -83,13 +84,14 @@ func (f *recovery) repair() error {
 			return fmt.Errorf("cannot remove a leftover log file: %w", err)
 		}
 	}
-	// Sync the directory even if no files were removed, because an earlier process may have ended before it made the name
-	// of a new segment durable.
+	// Sync the directory even if no files were removed, because an earlier process may have ended
+	// before it made the name of a new segment durable.
 	if err := f.fs.SyncDir(f.dir); err != nil {
 		return fmt.Errorf("sync log directory: %w", err)
 	}
-	// If the last write is torn (incomplete), leave it in place and continue in a new segment. Erasing it is unsafe: if the erasure
-	// failed to sync, a power failure could bring back old sectors, which would look like corruption.
+	// If the last write is torn (incomplete), leave it in place and continue in a new segment.
+	// Erasing it is unsafe: if the erasure failed to sync, a power failure could bring back old
+	// sectors, which would look like corruption.
 	if f.torn {
 		for _, seg := range f.segments[f.lastUsed : f.lastTouched+1] {
 			seg.size = seg.used.Load() * sectorSize // no free sectors, so the next write takes a new segment
@@ -104,8 +106,8 @@ func (f *recovery) persistLastWrite() error {
 	if !vfs.IsNoSpace(err) || !f.hasReserve {
 		return err
 	}
-	// Delete the reserve file to free disk space, and retry the write. On a copy-on-write file system, even overwriting needs free
-	// space.
+	// Delete the reserve file to free disk space, and retry the write. On a copy-on-write file
+	// system, even overwriting needs free space.
 	f.hasReserve = false
 	if err := f.fs.Remove(filepath.Join(f.dir, reserveName)); err != nil {
 		return err

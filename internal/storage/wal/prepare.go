@@ -20,19 +20,22 @@ const (
 	// zeroStep is the number of bytes between two syncs while a new segment is filled with zeros.
 	// Larger steps would delay the syncs of Append.
 	zeroStep = 512 << 10
-	// zeroLead is the number of bytes of a new segment that are filled with zeros at full speed. The rest is filled at a limited rate;
-	// see [preparer.throttle].
+	// zeroLead is the number of bytes of a new segment that are filled with zeros at full speed.
+	// The rest is filled at a limited rate; see [preparer.throttle].
 	zeroLead = 1 << 20
-	// largeWrite is the average write size, in bytes, at which the log stops pre-filling new segments with zeros. Pre-filling barely
-	// speeds up large writes, and would cost a fifth of the member's CPU time.
+	// largeWrite is the average write size, in bytes, at which the log stops pre-filling new
+	// segments with zeros. Pre-filling barely speeds up large writes, and would cost a fifth of the
+	// member's CPU time.
 	largeWrite = 128 << 10
 )
 
 var errStopped = errors.New("stopped")
 
-// preparer creates the next segment file in advance. It allocates the file, fills it with zeros and makes its name durable.
+// preparer creates the next segment file in advance. It allocates the file, fills it with zeros and
+// makes its name durable.
 //
-// It works in a background goroutine. With Options.Synchronous, the methods of Log do the work instead.
+// It works in a background goroutine. With Options.Synchronous, the methods of Log do the work
+// instead.
 type preparer struct {
 	fs       vfs.FS
 	dir      string
@@ -58,11 +61,12 @@ type preparer struct {
 	stop       bool
 	err        error
 
-	// These fields track how fast the log fills its current segment. The next segment is pre-filled with zeros at twice that speed.
+	// These fields track how fast the log fills its current segment. The next segment is pre-filled
+	// with zeros at twice that speed.
 	currentUsed, currentSize int64 // of the current segment, in bytes
 	averageWrite             int64 // moving average of the size of a write, in bytes
-	// Zero-filling of the next segment pauses until the current segment is fuller than this; 0.25 means 25% full. See
-	// [preparer.throttle].
+	// Zero-filling of the next segment pauses until the current segment is fuller than this; 0.25
+	// means 25% full. See [preparer.throttle].
 	zeroAt float64
 }
 
@@ -190,7 +194,8 @@ func (p *preparer) makeNext() error {
 	p.recycled = ""
 	p.mu.Unlock()
 	seg, err := p.makeSegment(path, size)
-	// Examine only the first system error in err, because err can also contain later errors from the cleanup after the failure.
+	// Examine only the first system error in err, because err can also contain later errors from
+	// the cleanup after the failure.
 	cause, _ := errors.AsType[syscall.Errno](err)
 	fileWasDeleted := cause.Is(os.ErrNotExist) && !errors.Is(err, errStopped)
 	if fileWasDeleted { // another program has deleted the temporary file
@@ -233,15 +238,17 @@ func (p *preparer) makeSegment(recycled string, size int64) (_ *segment, err err
 	return p.publish(f, path, size)
 }
 
-// smallSize returns the size of the emergency segment that the log creates on a full disk. By default, it is 1 MiB.
+// smallSize returns the size of the emergency segment that the log creates on a full disk. By
+// default, it is 1 MiB.
 func (p *preparer) smallSize() int64 {
 	return max(p.options.SegmentSize/16/sectorSize*sectorSize, minSegmentSize)
 }
 
-// allocate allocates size bytes of disk space for f. It fails unless smallSize bytes remain free on the disk afterwards.
+// allocate allocates size bytes of disk space for f. It fails unless smallSize bytes remain free on
+// the disk afterwards.
 func (p *preparer) allocate(f vfs.File, size int64) error {
-	// Allocate extra space and release it again, to make sure that some stays free. Without free space, a file system with quotas
-	// cannot even overwrite data.
+	// Allocate extra space and release it again, to make sure that some stays free. Without free
+	// space, a file system with quotas cannot even overwrite data.
 	if err := f.Allocate(0, size+p.smallSize()); err != nil {
 		return err
 	}
@@ -250,11 +257,11 @@ func (p *preparer) allocate(f vfs.File, size int64) error {
 
 // publish turns a prepared file into a segment. The order of its steps matters:
 //
-//  1. It writes the header and syncs the file. After a crash, Open would report a segment without its header, its length
-//     or its zeros as damaged.
+//  1. It writes the header and syncs the file. After a crash, Open would report a segment without
+//     its header, its length or its zeros as damaged.
 //  2. It renames the file. Until then, Open removes the file or ignores it.
-//  3. It syncs the directory before the log uses the segment. Otherwise, a power failure could lose the name, and with it
-//     acknowledged writes.
+//  3. It syncs the directory before the log uses the segment. Otherwise, a power failure could lose
+//     the name, and with it acknowledged writes.
 func (p *preparer) publish(f vfs.File, path string, size int64) (*segment, error) {
 	p.mu.Lock()
 	number := p.nextNumber
@@ -290,8 +297,8 @@ func (p *preparer) writeZeros(f vfs.File, size int64, hasOldData bool) error {
 		if err != nil {
 			return err
 		}
-		// When in a hurry, skip writing the remaining zeros. This is not allowed for a reused file, because the zeros must erase its
-		// old data.
+		// When in a hurry, skip writing the remaining zeros. This is not allowed for a reused file,
+		// because the zeros must erase its old data.
 		if hurry && !hasOldData {
 			return nil // allocated blocks also read as zeros
 		}
@@ -308,10 +315,11 @@ func (p *preparer) writeZeros(f vfs.File, size int64, hasOldData bool) error {
 	return nil
 }
 
-// throttle limits the rate at which the next segment is filled with zeros. Before the zeros at offset off are written, it waits until
-// the current segment is full enough. If the log is idle, this wait never ends, so throttle also removes obsolete segments while it
-// waits. The result hurry is true if writing the remaining zeros would cost more time than it saves, because a caller waits for the
-// segment or the log's writes are large.
+// throttle limits the rate at which the next segment is filled with zeros. Before the zeros at
+// offset off are written, it waits until the current segment is full enough. If the log is idle,
+// this wait never ends, so throttle also removes obsolete segments while it waits. The result hurry
+// is true if writing the remaining zeros would cost more time than it saves, because a caller waits
+// for the segment or the log's writes are large.
 func (p *preparer) throttle(off, size int64) (hurry bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -336,14 +344,14 @@ func (p *preparer) throttle(off, size int64) (hurry bool, err error) {
 	return p.urgent > 0 || p.averageWrite >= largeWrite, nil
 }
 
-// canWait reports whether preparing the next log segment can wait, because the current segment still has enough free space. The caller
-// holds mu.
+// canWait reports whether preparing the next log segment can wait, because the current segment
+// still has enough free space. The caller holds mu.
 func (p *preparer) canWait() bool {
 	return p.currentSize > 0 && float64(p.currentUsed)/float64(p.currentSize) <= p.zeroAt
 }
 
-// setCurrent tells the preparer how full the current segment is, after a write of the given number of bytes. The preparer uses this to
-// pace its work on the next segment.
+// setCurrent tells the preparer how full the current segment is, after a write of the given number
+// of bytes. The preparer uses this to pace its work on the next segment.
 func (p *preparer) setCurrent(seg *segment, written int64) {
 	p.mu.Lock()
 	p.currentUsed = seg.used.Load() * sectorSize
@@ -382,8 +390,8 @@ func (p *preparer) take(sectors int64) (*segment, error) {
 	return seg, nil
 }
 
-// takeIntact returns a segment with space for the given number of sectors, like [preparer.take]. It also repairs the segment's file if
-// another program has changed it.
+// takeIntact returns a segment with space for the given number of sectors, like [preparer.take]. It
+// also repairs the segment's file if another program has changed it.
 func (p *preparer) takeIntact(sectors int64) (*segment, error) {
 	seg, err := p.take(sectors)
 	if err != nil {
@@ -443,8 +451,8 @@ func (p *preparer) prepareNow() (*segment, error) {
 	return p.makeSegment("", p.smallSize())
 }
 
-// lockUrgent locks fileMu with priority. The current holder of fileMu may be in a long pause in p.throttle. lockUrgent ends that pause,
-// and prevents new ones until unlockUrgent is called.
+// lockUrgent locks fileMu with priority. The current holder of fileMu may be in a long pause in
+// p.throttle. lockUrgent ends that pause, and prevents new ones until unlockUrgent is called.
 func (p *preparer) lockUrgent() {
 	p.mu.Lock()
 	p.urgent++
@@ -479,8 +487,8 @@ func (p *preparer) discard(segs []*segment) error {
 	return p.failure()
 }
 
-// removeFiles removes the files of the given segments. It may keep one file for reuse as a later segment. That file gets
-// a name that Open does not read.
+// removeFiles removes the files of the given segments. It may keep one file for reuse as a later
+// segment. That file gets a name that Open does not read.
 func (p *preparer) removeFiles(segs []*segment) error {
 	for _, seg := range segs {
 		closed, err := seg.release() // a file that a reader still uses must not be overwritten
@@ -514,10 +522,11 @@ func (p *preparer) removeFiles(segs []*segment) error {
 	return nil
 }
 
-// wantsToRecycle reports whether the file of an obsolete segment should be reused for the next segment. The caller holds mu.
+// wantsToRecycle reports whether the file of an obsolete segment should be reused for the next
+// segment. The caller holds mu.
 func (p *preparer) wantsToRecycle(seg *segment) bool {
-	// Check whether new segment files are being pre-filled with zeros. Reusing a file pays off only then, because its old data must
-	// always be overwritten with zeros.
+	// Check whether new segment files are being pre-filled with zeros. Reusing a file pays off only
+	// then, because its old data must always be overwritten with zeros.
 	writesZeros := !p.options.Synchronous && p.averageWrite < largeWrite
 	return writesZeros && p.recycled == "" && seg.size == p.nextSize
 }
@@ -543,8 +552,8 @@ func (p *preparer) close() error {
 	p.ready = nil
 	p.obsolete = nil
 	p.mu.Unlock()
-	// Obsolete segments can normally be left for the next Open to remove. But a damaged one would make Open fail, so in that case
-	// remove them now.
+	// Obsolete segments can normally be left for the next Open to remove. But a damaged one would
+	// make Open fail, so in that case remove them now.
 	if slices.ContainsFunc(obsolete, func(seg *segment) bool { return seg.suspect }) {
 		err := p.removeFiles(obsolete)
 		return releaseAll(err, ready)

@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
-// TestIdleLogRemovesSegments checks that truncated segments are removed without further writes. The preparation of the
-// next segment waits for such writes.
+// TestIdleLogRemovesSegments checks that truncated segments are removed without further writes. The
+// preparation of the next segment waits for such writes.
 func TestIdleLogRemovesSegments(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const segment = 2 * zeroLead
@@ -24,7 +24,8 @@ func TestIdleLogRemovesSegments(t *testing.T) {
 		must(t, l.Append(Batch{State: State{Term: 1, Commit: last}, Snapshot: Position{last, 1}}))
 		must(t, l.TruncateBefore(last+1))
 		synctest.Wait()
-		// The current segment, the next segment if it is complete, one file for reuse, and the reserve file remain.
+		// The current segment, the next segment if it is complete, one file for reuse, and the
+		// reserve file remain.
 		if size, files := l.DiskSize(), walFiles(t, fs); size > 4*segment || len(files) > 3 {
 			t.Errorf("the log uses %d bytes in the files %v, want at most the size of 4 segments", size, files)
 		}
@@ -44,8 +45,8 @@ func TestIdleLogRemovesSegments(t *testing.T) {
 	})
 }
 
-// After large writes, the log prepares the next segment at once, because it writes no zeros. Small writes enable
-// the zeros again.
+// After large writes, the log prepares the next segment at once, because it writes no zeros. Small
+// writes enable the zeros again.
 func TestLargeWritesNeedNoZeros(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := new(vfs.Mem)

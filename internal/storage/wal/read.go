@@ -2,7 +2,8 @@ package wal
 
 const (
 	readBufferSize = 128 << 10
-	// arenaSize is the size in bytes of a buffer that small log entries share when they are read. This saves an allocation per entry.
+	// arenaSize is the size in bytes of a buffer that small log entries share when they are read.
+	// This saves an allocation per entry.
 	arenaSize = 64 << 10
 )
 
@@ -135,7 +136,8 @@ func (c *collector) read(part segmentRange, lo uint64, buf []byte) error {
 	return nil
 }
 
-// readEntry reads the data of the log entry e from s, and appends e to c.entries. It skips an entry whose index is below lo.
+// readEntry reads the data of the log entry e from s, and appends e to c.entries. It skips an entry
+// whose index is below lo.
 func (c *collector) readEntry(s *scanner, e Entry, lo uint64) error {
 	if e.Index < lo {
 		return s.asCorrupt(s.skip())

@@ -36,8 +36,8 @@ type recovery struct {
 	lastWriteStart int64
 	// torn is true if an incomplete write has left sectors on disk.
 	torn bool
-	// segments[lastTouched] is the last segment that an incomplete write has reached. Without such a write, lastTouched equals
-	// lastUsed.
+	// segments[lastTouched] is the last segment that an incomplete write has reached. Without such
+	// a write, lastTouched equals lastUsed.
 	lastTouched int
 	hasReserve  bool   // the reserve file exists
 	hasEndFile  bool   // the file of the end record exists; its content can be invalid
@@ -50,8 +50,9 @@ func scanDir(fsys vfs.FS, dir string, flag int) (*recovery, error) {
 	f := &recovery{fs: fsys, dir: dir, lastUsed: -1, lastTouched: -1}
 	f.index.oldestSegment = 1
 	f.index.lowestFound = 1
-	// The file "end" records how far the log reaches. Read it before scanning the segments, because a running member may append
-	// meanwhile. If it were read afterwards, it could name a write that the scan has not seen.
+	// The file "end" records how far the log reaches. Read it before scanning the segments, because
+	// a running member may append meanwhile. If it were read afterwards, it could name a write that
+	// the scan has not seen.
 	record, err := readEndRecord(fsys, dir)
 	if err != nil {
 		return f, err
@@ -60,8 +61,8 @@ func scanDir(fsys vfs.FS, dir string, flag int) (*recovery, error) {
 	if err != nil {
 		return f, err
 	}
-	// If the file "end" exists but no segment does, the segments were lost. A crash cannot cause this, because Open creates the first
-	// segment before that file.
+	// If the file "end" exists but no segment does, the segments were lost. A crash cannot cause
+	// this, because Open creates the first segment before that file.
 	if len(numbers) == 0 && f.hasEndFile {
 		return f, &CorruptError{File: filepath.Join(dir, endName), Reason: "all segments of the log are lost"}
 	}
@@ -80,8 +81,8 @@ func scanDir(fsys vfs.FS, dir string, flag int) (*recovery, error) {
 	return f, f.checkEnd(record)
 }
 
-// openSegments opens the segment files with the given numbers. It checks that the number in each header matches the file name, and that
-// all segments belong to the same log.
+// openSegments opens the segment files with the given numbers. It checks that the number in each
+// header matches the file name, and that all segments belong to the same log.
 func (f *recovery) openSegments(numbers []uint64, flag int) error {
 	for _, n := range numbers {
 		seg, err := openSegment(f.fs, segmentPath(f.dir, n), flag)
@@ -100,7 +101,8 @@ func (f *recovery) openSegments(numbers []uint64, flag int) error {
 	return nil
 }
 
-// listSegments returns the numbers of the log's segments, consecutive and in ascending order. It adds unneeded files to f.leftovers.
+// listSegments returns the numbers of the log's segments, consecutive and in ascending order. It
+// adds unneeded files to f.leftovers.
 func (f *recovery) listSegments() ([]uint64, error) {
 	names, err := f.fs.ReadDir(f.dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -125,13 +127,14 @@ func (f *recovery) listSegments() ([]uint64, error) {
 		}
 	}
 	slices.Sort(numbers)
-	// Use only the newest segments with consecutive numbers: of 2, 5 and 6, use 5 and 6. A gap does not prove damage, because a deleted
-	// old segment can reappear after a power failure.
+	// Use only the newest segments with consecutive numbers: of 2, 5 and 6, use 5 and 6. A gap does
+	// not prove damage, because a deleted old segment can reappear after a power failure.
 	afterGap := max(len(numbers)-1, 0)
 	for afterGap > 0 && numbers[afterGap-1]+1 == numbers[afterGap] {
 		afterGap--
 	}
-	// Treat the segments before a missing segment number as leftovers. checkComplete later verifies that the log does not need them.
+	// Treat the segments before a missing segment number as leftovers. checkComplete later verifies
+	// that the log does not need them.
 	for _, n := range numbers[:afterGap] {
 		f.leftovers = append(f.leftovers, segmentPath(f.dir, n))
 	}
@@ -157,7 +160,8 @@ func (f *recovery) readWrites(buf []byte) error {
 	return f.checkTail(buf)
 }
 
-// readFirstWrite finds out where the log starts: the sequence number of its first write, and its first entry index.
+// readFirstWrite finds out where the log starts: the sequence number of its first write, and its
+// first entry index.
 func (f *recovery) readFirstWrite(buf []byte) error {
 	if f.segments[0].header.number == 1 {
 		f.chainKnown = true // the log starts with write 1 and the chain 0
@@ -178,7 +182,8 @@ func (f *recovery) readFirstWrite(buf []byte) error {
 		if len(f.segments) == 1 {
 			return f.missingSegment("the next segment does not start with a complete sector")
 		}
-		// Skip this segment, because it has no complete write. checkComplete later verifies that the log does not need it.
+		// Skip this segment, because it has no complete write. checkComplete later verifies that
+		// the log does not need it.
 		if err := f.dropFirstSegment(); err != nil {
 			return err
 		}
@@ -234,8 +239,8 @@ func (f *recovery) readSegment(seg *segment, buf []byte) error {
 
 // checkTail makes sure that the apparent end of the log is not caused by damage.
 //
-// After the last complete write N, only zeros and parts of write N+1 may follow. A sector of write N+2 would prove that N+1 was once
-// complete and acknowledged.
+// After the last complete write N, only zeros and parts of write N+1 may follow. A sector of write
+// N+2 would prove that N+1 was once complete and acknowledged.
 func (f *recovery) checkTail(buf []byte) error {
 	for i := f.lastUsed; i < len(f.segments); i++ {
 		seg := f.segments[i]
@@ -260,8 +265,8 @@ func (f *recovery) checkTail(buf []byte) error {
 	return nil
 }
 
-// addGap adds the position of the first unwritten sector (the gap) to a CorruptError. The damage may begin at that sector, before the
-// place where it was detected.
+// addGap adds the position of the first unwritten sector (the gap) to a CorruptError. The damage
+// may begin at that sector, before the place where it was detected.
 func (f *recovery) addGap(err error) error {
 	var c *CorruptError
 	if f.gap != "" && errors.As(err, &c) {

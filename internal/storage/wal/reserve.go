@@ -20,8 +20,8 @@ func (p *preparer) makeReserve() error {
 	return nil
 }
 
-// allocateReserve creates and syncs the reserve file, which holds spare space for the log in case the disk becomes full. After an
-// error, it removes the incomplete file.
+// allocateReserve creates and syncs the reserve file, which holds spare space for the log in case
+// the disk becomes full. After an error, it removes the incomplete file.
 func (p *preparer) allocateReserve() error {
 	path := filepath.Join(p.dir, reserveName)
 	f, err := p.fs.OpenFile(path, os.O_RDWR|os.O_CREATE)
@@ -52,8 +52,8 @@ func (p *preparer) useReserve() (*segment, error) {
 	seg, err := p.publishReserve(f, path)
 	switch {
 	case vfs.IsNoSpace(err):
-		// Delete the file to free disk space. Although it was preallocated, writing to it can still run out of space on a copy-on-write
-		// file system or under a disk quota.
+		// Delete the file to free disk space. Although it was preallocated, writing to it can still
+		// run out of space on a copy-on-write file system or under a disk quota.
 		err = errors.Join(err, f.Close(), p.fs.Remove(path))
 	case err != nil:
 		return nil, errors.Join(err, f.Close())
@@ -71,8 +71,8 @@ func (p *preparer) publishReserve(f vfs.File, path string) (*segment, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Extend the preallocated file if a crash has left it too short. It is about to become a log segment, and [Open] reports a short
-	// segment as damaged.
+	// Extend the preallocated file if a crash has left it too short. It is about to become a log
+	// segment, and [Open] reports a short segment as damaged.
 	if allocated < size {
 		if err := f.Allocate(0, size); err != nil {
 			return nil, err

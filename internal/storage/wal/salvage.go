@@ -7,9 +7,11 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
-// EntriesAfter salvages the consecutive entries after the given position from a damaged log. It changes no file.
+// EntriesAfter salvages the consecutive entries after the given position from a damaged log. It
+// changes no file.
 //
-// It reads past damage, but stops at the first entry that cannot be proved to follow the previous one.
+// It reads past damage, but stops at the first entry that cannot be proved to follow the previous
+// one.
 func EntriesAfter(fs vfs.FS, dir string, start Position) ([]Entry, error) {
 	names, err := fs.ReadDir(dir)
 	if err != nil {
@@ -35,15 +37,16 @@ type salvage struct {
 
 	logID uint64 // of the first readable segment
 	chain uint64 // after the last intact write
-	// inSync is true while the next entry in the file is known to follow the entries collected so far. Skipping a damaged write, for
-	// example, clears it.
+	// inSync is true while the next entry in the file is known to follow the entries collected so
+	// far. Skipping a damaged write, for example, clears it.
 	inSync bool
 	// logCommit is the highest commit index found in the undamaged parts of the log.
 	logCommit uint64
-	// committed is how many of the salvaged log entries are known to be committed. These are entries[:committed].
+	// committed is how many of the salvaged log entries are known to be committed. These are
+	// entries[:committed].
 	committed uint64
-	// replacedStart is true while the log's entry at the start index is replaced by one with a different term than requested. No
-	// entries are salvaged meanwhile.
+	// replacedStart is true while the log's entry at the start index is replaced by one with a
+	// different term than requested. No entries are salvaged meanwhile.
 	replacedStart bool
 }
 
@@ -54,8 +57,9 @@ type intactWrite struct {
 	commit      uint64 // the highest commit index in the write; its record comes after the entries
 }
 
-// intactRecord is a record from a part of the log whose checksums are valid. Depending on its kind, it contains a log entry, a snapshot
-// position (kindReset and kindSnapshot), or the commit index (kindState).
+// intactRecord is a record from a part of the log whose checksums are valid. Depending on its kind,
+// it contains a log entry, a snapshot position (kindReset and kindSnapshot), or the commit index
+// (kindState).
 type intactRecord struct {
 	kind byte
 	Entry
@@ -103,8 +107,8 @@ func (s *salvage) readSegment(fs vfs.FS, path string) (err error) {
 	return nil
 }
 
-// readIntactWrite decodes the log write that starts at the sector with the given number. It works even if the earlier part of the log
-// has not been read.
+// readIntactWrite decodes the log write that starts at the sector with the given number. It works
+// even if the earlier part of the log has not been read.
 func (s *scanner) readIntactWrite(number int64) (w intactWrite, err error) {
 	sector, err := s.sectors.sector(number)
 	if err != nil {
@@ -148,8 +152,9 @@ func (s *scanner) readIntactWrite(number int64) (w intactWrite, err error) {
 	}
 }
 
-// skipMissingWrites records that the scan has skipped a damaged or missing part of the log. Uncommitted entries read so far can no
-// longer be trusted, because the skipped part may have replaced them.
+// skipMissingWrites records that the scan has skipped a damaged or missing part of the log.
+// Uncommitted entries read so far can no longer be trusted, because the skipped part may have
+// replaced them.
 func (s *salvage) skipMissingWrites() {
 	s.inSync = false
 	if s.logCommit < s.start.Index {
@@ -163,8 +168,8 @@ func (s *salvage) add(r intactRecord) {
 	case r.kind == kindState:
 		s.addCommit(r.Index)
 	case r.kind == kindSnapshot:
-		// A snapshot at the requested start position proves that this log contained that very entry. So the next entry can be trusted,
-		// whatever its term.
+		// A snapshot at the requested start position proves that this log contained that very
+		// entry. So the next entry can be trusted, whatever its term.
 		if isStart && len(s.entries) == 0 {
 			s.inSync = true
 		}
@@ -183,25 +188,27 @@ func (s *salvage) add(r intactRecord) {
 	}
 }
 
-// addReset handles a record that says that a snapshot has replaced the log. The argument is the snapshot's position, which must be
-// after s.start.
+// addReset handles a record that says that a snapshot has replaced the log. The argument is the
+// snapshot's position, which must be after s.start.
 func (s *salvage) addReset(at Entry) {
 	count := at.Index - s.start.Index
 	s.inSync = false
 	switch {
 	case count > uint64(len(s.entries)): // the snapshot is after all collected entries
 	case s.entries[count-1].Term == at.Term:
-		// The snapshot and the salvaged entry at its index have the same term. Keep the entries up to and including that index.
+		// The snapshot and the salvaged entry at its index have the same term. Keep the entries up
+		// to and including that index.
 		s.keep(count)
 		s.inSync = true
 	default:
-		// The snapshot and the salvaged entry at its index have different terms. Keep only the entries before that index.
+		// The snapshot and the salvaged entry at its index have different terms. Keep only the
+		// entries before that index.
 		s.keep(count - 1)
 	}
 }
 
-// keep truncates s.entries, the log entries salvaged so far, to the given length. Call it when a later write in the log has replaced
-// the rest.
+// keep truncates s.entries, the log entries salvaged so far, to the given length. Call it when a
+// later write in the log has replaced the rest.
 func (s *salvage) keep(count uint64) {
 	s.entries = s.entries[:count]
 	s.committed = min(s.committed, count)
@@ -224,8 +231,9 @@ func (s *salvage) addEntry(e Entry) {
 	if before > 0 {
 		previousTerm = s.entries[before-1].Term
 	}
-	// Append the entry only if the previous entry is still valid; a damaged part of the log might have overwritten it. It is valid if
-	// it is committed, or if the same leader created both entries.
+	// Append the entry only if the previous entry is still valid; a damaged part of the log might
+	// have overwritten it. It is valid if it is committed, or if the same leader created both
+	// entries.
 	sameLeader := e.Term == previousTerm
 	followsCommitted := before == s.committed && e.Index-1 <= s.logCommit
 	if s.inSync || sameLeader || followsCommitted {

@@ -80,7 +80,8 @@ func (s *scanner) loadSector(number int64) error {
 	return nil
 }
 
-// expectWrite makes the scanner accept only the sectors that belong to the log write with the given sequence number.
+// expectWrite makes the scanner accept only the sectors that belong to the log write with the given
+// sequence number.
 func (s *scanner) expectWrite(seq uint64) {
 	s.seq = seq
 	s.key = writeKey(s.segment.header.key, seq)
@@ -142,8 +143,8 @@ func (s *scanner) skip() error {
 	return nil
 }
 
-// record is a decoded record of the write-ahead log. For a Raft entry, it contains only the header; the scanner reads the data
-// separately.
+// record is a decoded record of the write-ahead log. For a Raft entry, it contains only the header;
+// the scanner reads the data separately.
 type record struct {
 	kind      byte
 	offset    int64 // in the payload of the segment
@@ -151,11 +152,12 @@ type record struct {
 	numbers   [4]uint64 // the body of the record; the methods below name its parts
 }
 
-// position returns the Raft index and term that r stores. Use it only for records of the types "base", "reset", "position" and
-// "snapshot".
+// position returns the Raft index and term that r stores. Use it only for records of the types
+// "base", "reset", "position" and "snapshot".
 func (r *record) position() Position { return Position{Index: r.numbers[0], Term: r.numbers[1]} }
 
-// oldestSegment returns the number of the oldest segment that the log still needs. r must be a record of kindBase.
+// oldestSegment returns the number of the oldest segment that the log still needs. r must be a
+// record of kindBase.
 func (r *record) oldestSegment() uint64 { return r.numbers[2] }
 
 // lastIndex returns the index of the log's last entry, as stored in a record of kindBase.
@@ -166,13 +168,15 @@ func (r *record) state() State {
 	return State{Term: r.numbers[0], Vote: r.numbers[1], Commit: r.numbers[2]}
 }
 
-// writeNumber returns the sequence number of a log write. r must be the "begin" record with which that write starts.
+// writeNumber returns the sequence number of a log write. r must be the "begin" record with which
+// that write starts.
 func (r *record) writeNumber() uint64 { return r.numbers[0] }
 
 // sectorCount returns the length, in sectors, of the write that ends with the commit record r.
 func (r *record) sectorCount() uint64 { return r.numbers[0] }
 
-// chain returns the running hash of all earlier sectors of the log, as stored in a record of kindBegin or kindCommit.
+// chain returns the running hash of all earlier sectors of the log, as stored in a record of
+// kindBegin or kindCommit.
 func (r *record) chain() uint64 { return r.numbers[1] }
 
 // nextRecord reads the next record. For an entry, it does not read the data.
@@ -233,8 +237,8 @@ func (s *scanner) checkCommit(r record, chainBefore uint64) error {
 	return nil
 }
 
-// readWrite reads the next batch of records from the segment, and appends the resulting index updates to ops. It returns errUnwritten
-// if the batch is missing or incomplete.
+// readWrite reads the next batch of records from the segment, and appends the resulting index
+// updates to ops. It returns errUnwritten if the batch is missing or incomplete.
 func (s *scanner) readWrite(x *entryIndex, ops []op, chainKnown bool) ([]op, error) {
 	r, err := s.nextRecord()
 	if err != nil {

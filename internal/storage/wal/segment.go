@@ -19,16 +19,17 @@ type segment struct {
 	lastLocation int64 // payload offset of the last entryLocation; -1 if there is none
 	// The lowest and the highest entry index in the file. Only recovery sets these fields.
 	lowest, highest uint64
-	// suspect is true if the segment file, which is about to be removed, may be damaged or missing. Such a file is never reused for a
-	// new segment.
+	// suspect is true if the segment file, which is about to be removed, may be damaged or missing.
+	// Such a file is never reused for a new segment.
 	suspect bool
 
 	// used is the number of sectors that contain data, including the header.
 	used atomic.Int64
-	// newestWrite is the number of the sector at which the newest write to this segment starts, or 0 if there was no write since Open.
+	// newestWrite is the number of the sector at which the newest write to this segment starts, or
+	// 0 if there was no write since Open.
 	newestWrite atomic.Int64
-	// sampledWrite is the value that newestWrite had when [Log.Overwritten] last checked the segment for lost writes. The next check
-	// starts at this sector.
+	// sampledWrite is the value that newestWrite had when [Log.Overwritten] last checked the
+	// segment for lost writes. The next check starts at this sector.
 	sampledWrite atomic.Int64
 	// refs is the reference count of the file: one for the log and one for each active reader.
 	refs atomic.Int32

@@ -32,7 +32,8 @@ func TruncateDamaged(fs vfs.FS, dir string) (first *CorruptError, err error) {
 	}
 }
 
-// removeDamage cuts off the damaged part of the log. Each call must change a file, or TruncateDamaged would loop forever.
+// removeDamage cuts off the damaged part of the log. Each call must change a file, or
+// TruncateDamaged would loop forever.
 func (f *recovery) removeDamage(damage *CorruptError) error {
 	endPath := filepath.Join(f.dir, endName)
 	if damage.File != endPath {
@@ -43,7 +44,8 @@ func (f *recovery) removeDamage(damage *CorruptError) error {
 	if !f.hasEndFile {
 		return nil
 	}
-	// This file records where the log ends, so remove it last. Without it, a partly truncated log could look intact.
+	// This file records where the log ends, so remove it last. Without it, a partly truncated log
+	// could look intact.
 	if err := f.fs.Remove(endPath); err != nil {
 		return err
 	}
@@ -59,8 +61,8 @@ func (f *recovery) truncateAfterLastWrite(damage *CorruptError) error {
 	keep := uint64(0) // last segment to retain
 	damaged, _ := parseSegmentName(filepath.Base(damage.File))
 	writesWereRead := f.lastUsed >= 0
-	// Check that the beginning of the log exists. If the damaged segment precedes the first one on disk, the beginning is missing, and
-	// no part of the log can be kept.
+	// Check that the beginning of the log exists. If the damaged segment precedes the first one on
+	// disk, the beginning is missing, and no part of the log can be kept.
 	hasBeginning := writesWereRead && damaged >= f.segments[0].header.number
 	switch {
 	case hasBeginning && f.segments[f.lastUsed].hasWrites():
@@ -82,8 +84,8 @@ func (f *recovery) truncateAfterLastWrite(damage *CorruptError) error {
 	return f.fs.SyncDir(f.dir)
 }
 
-// clearTail cuts the segment off after its last complete write, appends a few zeroed sectors, and syncs the file. Without the zeros,
-// checkLength could report the file as truncated.
+// clearTail cuts the segment off after its last complete write, appends a few zeroed sectors, and
+// syncs the file. Without the zeros, checkLength could report the file as truncated.
 func (s *segment) clearTail() error {
 	end := s.used.Load() * sectorSize
 	if err := s.file.Truncate(end); err != nil {

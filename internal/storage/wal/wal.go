@@ -27,8 +27,9 @@ type Batch struct {
 	Entries []Entry
 	// State replaces the stored hard state of Raft. The zero State changes nothing.
 	State State
-	// Snapshot tells the log that a snapshot on disk covers the entries up to this position. The zero Position means no change. The
-	// index must be between FirstIndex()-1 and the last entry, unless the field Reset is true.
+	// Snapshot tells the log that a snapshot on disk covers the entries up to this position. The
+	// zero Position means no change. The index must be between FirstIndex()-1 and the last entry,
+	// unless the field Reset is true.
 	Snapshot Position
 	// Reset removes all existing entries before Entries are added. Reset requires
 	// Snapshot: the next entry follows the position of that snapshot.
@@ -41,8 +42,8 @@ type Options struct {
 	// has 4 MiB, and each further segment is twice as large, up to this maximum. A segment exceeds
 	// the maximum only if a single Append needs more space.
 	SegmentSize int64
-	// Reserve is the size in bytes of a preallocated file whose space the log uses when the disk is full. 0 means SegmentSize; a
-	// negative value disables the file.
+	// Reserve is the size in bytes of a preallocated file whose space the log uses when the disk is
+	// full. 0 means SegmentSize; a negative value disables the file.
 	Reserve int64
 	// Synchronous makes the methods of the log prepare new segments themselves, without
 	// a background goroutine. Simulations use it.
@@ -58,8 +59,8 @@ var (
 	// ErrFailed means that this or an earlier write or sync failed. The log accepts no
 	// more writes, because the content of the disk is unknown until the next Open.
 	ErrFailed = errors.New("wal: a write failed, and the log accepts no more writes")
-	// ErrNoSpace means that the disk is full, and that the log has used up the space that it had preallocated. Repeat the call when
-	// there is space.
+	// ErrNoSpace means that the disk is full, and that the log has used up the space that it had
+	// preallocated. Repeat the call when there is space.
 	ErrNoSpace = errors.New("wal: no space left on the disk for the log")
 	// ErrClosed means that the log was closed.
 	ErrClosed = errors.New("wal: the log is closed")

@@ -19,8 +19,9 @@ type Access struct {
 	aclOf string
 }
 
-// setFile applies the mode, the owner and the access control list of the receiver to an open file. It skips a mode or owner that the
-// file already has, so that the process needs no permission to set it.
+// setFile applies the mode, the owner and the access control list of the receiver to an open file.
+// It skips a mode or owner that the file already has, so that the process needs no permission to
+// set it.
 func (a Access) setFile(f *os.File) error {
 	if a.aclOf != "" { // copy the list first, because that also changes the mode of the file
 		if err := copyACL(a.aclOf, f); err != nil {
@@ -62,8 +63,8 @@ func (a Access) Set(path string) error {
 	return a.setFile(f)
 }
 
-// HasDefaultOwner reports whether the file at path has the owner and group that a new file would get. It ignores the owner if a.UID is
-// set, and the group if a.GID is set.
+// HasDefaultOwner reports whether the file at path has the owner and group that a new file would
+// get. It ignores the owner if a.UID is set, and the group if a.GID is set.
 func (a Access) HasDefaultOwner(path string) bool {
 	info, fileErr := os.Stat(path)
 	parent, err := os.Stat(filepath.Dir(path))
@@ -87,8 +88,8 @@ func accessOf(info fs.FileInfo) Access {
 	return a
 }
 
-// orThatOf returns a copy of the receiver. It fills the unset fields of the copy with the mode, the owner and the access control list
-// of the existing file at path.
+// orThatOf returns a copy of the receiver. It fills the unset fields of the copy with the mode, the
+// owner and the access control list of the existing file at path.
 func (a Access) orThatOf(path string, info fs.FileInfo) Access {
 	kept := accessOf(info)
 	return Access{Mode: cmp.Or(a.Mode, kept.Mode), UID: cmp.Or(a.UID, kept.UID), GID: cmp.Or(a.GID, kept.GID), aclOf: path}

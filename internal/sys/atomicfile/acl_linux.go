@@ -7,11 +7,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// aclAttribute is the extended attribute that contains the access control list of a file; see acl(5).
+// aclAttribute is the extended attribute that contains the access control list of a file; see
+// acl(5).
 const aclAttribute = "system.posix_acl_access"
 
-// copyACL copies the access control list (ACL) of the file at path to f. Copying only the mode could give the group more permissions.
-// With an ACL, the mode's group bits are an upper limit, not the group's real permissions.
+// copyACL copies the access control list (ACL) of the file at path to f. Copying only the mode
+// could give the group more permissions. With an ACL, the mode's group bits are an upper limit, not
+// the group's real permissions.
 func copyACL(path string, f *os.File) error {
 	absent := func(err error) bool { return errors.Is(err, unix.ENODATA) || errors.Is(err, unix.ENOTSUP) }
 	acl := make([]byte, 64<<10) // the maximum size of an attribute; see xattr(7)

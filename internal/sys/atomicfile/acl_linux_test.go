@@ -12,7 +12,8 @@ import (
 )
 
 func TestReplaceKeepsACL(t *testing.T) {
-	// Version 2; the owner can read and write, the current user can read by name, and the group has no access.
+	// Version 2; the owner can read and write, the current user can read by name, and the group has
+	// no access.
 	acl := []byte{2, 0, 0, 0}
 	const noID = 1<<32 - 1
 	for _, e := range [][3]uint32{{1, 6, noID}, {2, 4, uint32(os.Geteuid())}, {4, 0, noID}, {16, 4, noID}, {32, 0, noID}} {

@@ -1,4 +1,5 @@
-// Package atomicfile replaces files in one step: a reader finds the complete old or the complete new content, also after a power failure.
+// Package atomicfile replaces files in one step: a reader finds the complete old or the complete
+// new content, also after a power failure.
 package atomicfile
 
 import (
@@ -16,12 +17,15 @@ import (
 
 // Options are the options of [Write].
 type Options struct {
-	// Access is the mode and the owner of the written file. By default, only the current user can read the file.
+	// Access is the mode and the owner of the written file. By default, only the current user can
+	// read the file.
 	Access Access
-	// Suffix gives the temporary file a fixed name: the target path plus Suffix. If a crash leaves this file behind, the next write
-	// deletes it. Without Suffix, the temporary file has a hidden, random name, which patterns such as *.conf do not match.
+	// Suffix gives the temporary file a fixed name: the target path plus Suffix. If a crash leaves
+	// this file behind, the next write deletes it. Without Suffix, the temporary file has a hidden,
+	// random name, which patterns such as *.conf do not match.
 	Suffix string
-	// NoSync omits the fsync calls. Use it for a file that need not survive a power failure, because it is written again after each boot.
+	// NoSync omits the fsync calls. Use it for a file that need not survive a power failure,
+	// because it is written again after each boot.
 	NoSync bool
 
 	public bool                    // the default mode is 0644, without the bits of the umask
@@ -30,8 +34,9 @@ type Options struct {
 
 var errSecondWriter = errors.New("another process writes the same file")
 
-// Write replaces the file at the given path atomically. It calls the function write to fill a temporary file, and then renames that
-// file. If the path is a symbolic link, Write replaces the link, not its target.
+// Write replaces the file at the given path atomically. It calls the function write to fill a
+// temporary file, and then renames that file. If the path is a symbolic link, Write replaces the
+// link, not its target.
 func Write(path string, o Options, write func(*os.File) error) error {
 	temporary, mode := filepath.Join(filepath.Dir(path), ".concord-"+rand.Text()+".tmp"), fs.FileMode(0o600)
 	if o.Suffix != "" {
@@ -67,8 +72,8 @@ func Write(path string, o Options, write func(*os.File) error) error {
 	if o.NoSync {
 		return nil
 	}
-	// Tolerate some errors of the directory sync: it requires the permission to list the directory, and some file systems do not
-	// support it; see EINVAL in fsync(2).
+	// Tolerate some errors of the directory sync: it requires the permission to list the directory,
+	// and some file systems do not support it; see EINVAL in fsync(2).
 	if err := vfs.OS().SyncDir(filepath.Dir(path)); !errors.Is(err, fs.ErrPermission) && !errors.Is(err, syscall.EINVAL) {
 		return err
 	}
@@ -90,8 +95,9 @@ func Bytes(data []byte) func(*os.File) error {
 	}
 }
 
-// Replace atomically writes data to the file at path, following a symbolic link. An existing file keeps its mode and its access control
-// list. It also keeps its owner if this process runs as root. A new file is readable only by its owner.
+// Replace atomically writes data to the file at path, following a symbolic link. An existing file
+// keeps its mode and its access control list. It also keeps its owner if this process runs as root.
+// A new file is readable only by its owner.
 func Replace(path string, data []byte) error { return replace(path, data, Access{}) }
 
 // ReplaceSecret is like [Replace], but always sets the mode 0600.

@@ -12,20 +12,21 @@ import (
 	"syscall"
 )
 
-// Output is a generated file that another program reads. The file is rewritten only if its content changes.
+// Output is a generated file that another program reads. The file is rewritten only if its content
+// changes.
 type Output struct {
 	// Path is the path of the file. If it is a symbolic link, the target of the link is replaced.
 	Path string
-	// Access is the mode and the owner of the file. By default, an existing file keeps them, and a new file gets the mode 0644 minus the
-	// umask.
+	// Access is the mode and the owner of the file. By default, an existing file keeps them, and a
+	// new file gets the mode 0644 minus the umask.
 	Access Access
 }
 
 // maxLinks is the number of symbolic links that Linux follows in a path.
 const maxLinks = 40
 
-// Target resolves the symbolic links in o.Path. It returns the resulting path and its file information, which is
-// nil if the file does not exist.
+// Target resolves the symbolic links in o.Path. It returns the resulting path and its file
+// information, which is nil if the file does not exist.
 func (o Output) Target() (string, fs.FileInfo, error) {
 	path := o.Path
 	for range maxLinks {
@@ -58,9 +59,9 @@ func (o Output) Target() (string, fs.FileInfo, error) {
 	return "", nil, fmt.Errorf("%s is not a regular file", o.Path)
 }
 
-// Replace atomically writes data to the file, and reports whether the content has changed. New content first goes to a temporary file
-// in the same directory. The callback accept gets the path of that file, and can reject it with an error. After any error, the old file
-// remains.
+// Replace atomically writes data to the file, and reports whether the content has changed. New
+// content first goes to a temporary file in the same directory. The callback accept gets the path
+// of that file, and can reject it with an error. After any error, the old file remains.
 func (o Output) Replace(data []byte, accept func(path string) error) (changed bool, _ error) {
 	path, old, err := o.Target()
 	if err != nil {

@@ -1,5 +1,6 @@
-// Package attempts finds the background tasks of a member that keep failing. Each task calls [Record] after each attempt to do its work,
-// and 'concord doctor' reports the tasks that keep failing.
+// Package attempts finds the background tasks of a member that keep failing. Each task calls
+// [Record] after each attempt to do its work, and 'concord doctor' reports the tasks that keep
+// failing.
 package attempts
 
 import (
@@ -15,8 +16,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A task counts as failing after minFailures consecutive failed attempts that span at least minDuration. minDuration is longer than a Raft
-// election, so an election alone does not make a task count as failing.
+// A task counts as failing after minFailures consecutive failed attempts that span at least
+// minDuration. minDuration is longer than a Raft election, so an election alone does not make a
+// task count as failing.
 const (
 	minFailures = 2
 	minDuration = 10 * time.Second
@@ -49,7 +51,8 @@ func New(log *slog.Logger) *Tracker { return &Tracker{log: log, failures: map[st
 
 type key struct{}
 
-// NewContext returns a context that carries t. Tasks that run with this context report their attempts to t.
+// NewContext returns a context that carries t. Tasks that run with this context report their
+// attempts to t.
 func NewContext(ctx context.Context, t *Tracker) context.Context {
 	return context.WithValue(ctx, key{}, t)
 }
@@ -61,8 +64,9 @@ func Record(ctx context.Context, task string, err error) {
 	}
 }
 
-// Record stores the result of one attempt of a task. A task must also pass nil if it had nothing to do, for example because its member is
-// no longer the leader. task is the name that operators see, such as "compaction".
+// Record stores the result of one attempt of a task. A task must also pass nil if it had nothing to
+// do, for example because its member is no longer the leader. task is the name that operators see,
+// such as "compaction".
 func (t *Tracker) Record(task string, err error) {
 	f, warns := t.update(task, err)
 	if warns {
@@ -91,8 +95,8 @@ func (t *Tracker) update(task string, err error) (f Failure, warns bool) {
 	return f, warns
 }
 
-// hasOtherCause reports whether err is caused by a shutdown, or by a problem that 'concord doctor' reports separately: a
-// missing leader or a full disk.
+// hasOtherCause reports whether err is caused by a shutdown, or by a problem that 'concord doctor'
+// reports separately: a missing leader or a full disk.
 func hasOtherCause(err error) bool {
 	return errors.Is(err, context.Canceled) || errors.Is(err, kv.ErrNoLeader) || errors.Is(err, kv.ErrNotLeader) || vfs.IsNoSpace(err)
 }

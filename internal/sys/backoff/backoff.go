@@ -1,11 +1,11 @@
-// Package backoff computes pauses that double after each failure. It uses no clock and no random numbers, so all layers
-// can import it. Clients of a store use package retry, which also waits.
+// Package backoff computes pauses that double after each failure. It uses no clock and no random
+// numbers, so all layers can import it. Clients of a store use package retry, which also waits.
 package backoff
 
 import "time"
 
-// Next returns the pause after another failure: twice the previous pause, clamped to [first, limit]. After a success, pass 0 as the
-// previous pause.
+// Next returns the pause after another failure: twice the previous pause, clamped to [first,
+// limit]. After a success, pass 0 as the previous pause.
 func Next(last, first, limit time.Duration) time.Duration {
 	return min(max(Doubled(last, 1, limit), first), limit)
 }

@@ -22,8 +22,8 @@ import (
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 )
 
-// TestMain runs a program with package childprocess if the environment contains RUN_PROGRAM. Tests use
-// this to send signals to the process that calls Run.
+// TestMain runs a program with package childprocess if the environment contains RUN_PROGRAM. Tests
+// use this to send signals to the process that calls Run.
 func TestMain(m *testing.M) {
 	childprocess.RunGuard()
 	if os.Getenv("RUN_PROGRAM") == "" {
@@ -69,7 +69,8 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// interruptSlowly sends SIGTERM to this process, and returns a child of ctx that the cancellation has not reached yet.
+// interruptSlowly sends SIGTERM to this process, and returns a child of ctx that the cancellation
+// has not reached yet.
 func interruptSlowly(ctx context.Context) context.Context {
 	children := make([]context.Context, 200_000)
 	for i := range children {
@@ -191,8 +192,8 @@ func TestContextSendsTerminate(t *testing.T) {
 	}
 }
 
-// TestBackgroundProcess checks that WholeGroup waits for a background process, and that Run otherwise
-// returns although the process has the output open.
+// TestBackgroundProcess checks that WholeGroup waits for a background process, and that Run
+// otherwise returns although the process has the output open.
 func TestBackgroundProcess(t *testing.T) {
 	const script = "cat <&3 & echo started"
 	for _, whole := range []bool{false, true} {

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Raise makes this process die from Ctrl-C or Ctrl-\ if its child did, so that a calling shell script is interrupted too. Call it just
-// before exiting with s.Code.
+// Raise makes this process die from Ctrl-C or Ctrl-\ if its child did, so that a calling shell
+// script is interrupted too. Call it just before exiting with s.Code.
 func (s Status) Raise() {
 	if s.keyboard == 0 {
 		return
@@ -28,15 +28,16 @@ func (s Status) Raise() {
 	exitBy(s.keyboard)
 }
 
-// startedIgnoringInterrupt is true if this process was started with SIGINT ignored, as the background commands of a script are. In that
-// case, [signal.Reset] makes the process ignore SIGINT again.
+// startedIgnoringInterrupt is true if this process was started with SIGINT ignored, as the
+// background commands of a script are. In that case, [signal.Reset] makes the process ignore SIGINT
+// again.
 var startedIgnoringInterrupt = signal.Ignored(syscall.SIGINT)
 
-// exitBy terminates this process by sending it the signal s. If that is not possible, it exits with the code 128+s, which shells report
-// for that signal.
+// exitBy terminates this process by sending it the signal s. If that is not possible, it exits with
+// the code 128+s, which shells report for that signal.
 func exitBy(s syscall.Signal) {
-	// Do not raise SIGQUIT, because Go would print the stacks of all goroutines. Do not raise any signal as PID 1, because that process
-	// cannot end itself with a signal.
+	// Do not raise SIGQUIT, because Go would print the stacks of all goroutines. Do not raise any
+	// signal as PID 1, because that process cannot end itself with a signal.
 	if s != syscall.SIGQUIT && os.Getpid() != 1 && (s != syscall.SIGINT || !startedIgnoringInterrupt) {
 		signal.Reset(s)
 		if syscall.Kill(os.Getpid(), s) == nil {
@@ -46,11 +47,12 @@ func exitBy(s syscall.Signal) {
 	os.Exit(128 + int(s))
 }
 
-// blockedOutputTime is how long stdout or stderr may stay blocked after a signal has interrupted a command. The process then exits.
+// blockedOutputTime is how long stdout or stderr may stay blocked after a signal has interrupted a
+// command. The process then exits.
 const blockedOutputTime = time.Second
 
-// exitIfOutputBlocks ends this process with the given signal if stdout or stderr stays blocked for blockedOutputTime. It returns when
-// ctx ends.
+// exitIfOutputBlocks ends this process with the given signal if stdout or stderr stays blocked for
+// blockedOutputTime. It returns when ctx ends.
 func exitIfOutputBlocks(ctx context.Context, s syscall.Signal) {
 	ticker := time.NewTicker(blockedOutputTime / 10)
 	defer ticker.Stop()
@@ -61,8 +63,8 @@ func exitIfOutputBlocks(ctx context.Context, s syscall.Signal) {
 		case <-ticker.C:
 		}
 		n, err := unix.Poll([]unix.PollFd{{Fd: 1, Events: unix.POLLOUT}, {Fd: 2, Events: unix.POLLOUT}}, 0)
-		// Count the output as blocked only if no child process is running, because this process must not exit before its child. A
-		// running child makes TryLock fail.
+		// Count the output as blocked only if no child process is running, because this process
+		// must not exit before its child. A running child makes TryLock fail.
 		if err == nil && n < 2 && running.TryLock() {
 			running.Unlock()
 			blocked++

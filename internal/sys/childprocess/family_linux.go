@@ -12,17 +12,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// inheritedChildren reports whether this process already had child processes before it started one itself. For example, the shell
-// command 'helper & exec concord' makes helper a child of concord.
+// inheritedChildren reports whether this process already had child processes before it started one
+// itself. For example, the shell command 'helper & exec concord' makes helper a child of concord.
 var inheritedChildren = sync.OnceValue(reapChildren)
 
-// adoptOrphans makes this process the parent of all orphans among its descendants, so that it can still find the program's descendants (the
-// family) after their parents have ended. It is called before the program starts, and excludes the existing descendants, such as the
-// daemons of an earlier program.
+// adoptOrphans makes this process the parent of all orphans among its descendants, so that it can
+// still find the program's descendants (the family) after their parents have ended. It is called
+// before the program starts, and excludes the existing descendants, such as the daemons of an
+// earlier program.
 //
-// An orphan does not show which process has started it. If other processes can also leave orphans to this process, only the process group
-// and the environment entry f.marker identify the family. The exception is PID 1 with a guarded program: all orphans then count as part of
-// the family, because no process may outlive a lock.
+// An orphan does not show which process has started it. If other processes can also leave orphans
+// to this process, only the process group and the environment entry f.marker identify the family.
+// The exception is PID 1 with a guarded program: all orphans then count as part of the family,
+// because no process may outlive a lock.
 func (f *family) adoptOrphans(guarded bool) {
 	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) // without it, only the orphans in the group are found
 	if inheritedChildren() || os.Getpid() == 1 && !guarded {
@@ -47,12 +49,14 @@ func (f *family) members() ([]processInfo, bool) {
 		adopted := f.unrelated != nil && p.parent == self && !f.unrelated[p.group]
 		return p.group == f.group || adopted || f.known[p.id] == p.started || p.hasVariable(f.marker)
 	})
-	// Omit zombie processes that are not our own children, because in many containers nobody ever reaps them.
+	// Omit zombie processes that are not our own children, because in many containers nobody ever
+	// reaps them.
 	//
-	// Keep our own zombie children until we reap them. While they are listed, the caller scans again, and so finds any process that
-	// they forked just before they died.
+	// Keep our own zombie children until we reap them. While they are listed, the caller scans
+	// again, and so finds any process that they forked just before they died.
 	return slices.DeleteFunc(members, func(p processInfo) bool {
-		// Ignore daemons of other users. This process has no permission to kill them, so it would wait forever for their exit.
+		// Ignore daemons of other users. This process has no permission to kill them, so it would
+		// wait forever for their exit.
 		return p.zombie && p.parent != self || p.group != f.group && syscall.Kill(p.id, 0) != nil
 	}), ok
 }
@@ -92,11 +96,12 @@ func (f *family) allEnded() bool {
 	return ok && len(members) == 0 || !ok && f.groupEmpty()
 }
 
-// hidesSuspension reports whether a descendant of the child seems to be suspended, waiting for the terminal. wait4(2) cannot tell,
-// because it sees only the direct child.
+// hidesSuspension reports whether a descendant of the child seems to be suspended, waiting for the
+// terminal. wait4(2) cannot tell, because it sees only the direct child.
 func (f *family) hidesSuspension() bool {
-	// Look at the descendants only if the child ignores or catches SIGTTIN, as timeout(1) does. Any other child is suspended together
-	// with the rest of its process group, and wait4(2) reports that.
+	// Look at the descendants only if the child ignores or catches SIGTTIN, as timeout(1) does. Any
+	// other child is suspended together with the rest of its process group, and wait4(2) reports
+	// that.
 	if program, ok := readProcess(strconv.Itoa(f.group)); !ok || !program.handlesTTIN {
 		return false
 	}
@@ -111,8 +116,8 @@ type processInfo struct {
 	handlesTTIN       bool // the process ignores or catches SIGTTIN
 }
 
-// listProcesses returns all processes. It returns false if /proc is missing, or if it belongs to another
-// PID namespace, whose numbers would identify the wrong processes.
+// listProcesses returns all processes. It returns false if /proc is missing, or if it belongs to
+// another PID namespace, whose numbers would identify the wrong processes.
 func listProcesses() (all []processInfo, ok bool) {
 	if self, err := os.Readlink("/proc/self"); err != nil || self != strconv.Itoa(os.Getpid()) {
 		return nil, false

@@ -83,7 +83,8 @@ func (r *runner) awaitExit(want int) {
 	}
 }
 
-// Run cannot forward a signal that arrived before it installed its handlers, so it must not start the program.
+// Run cannot forward a signal that arrived before it installed its handlers, so it must not start
+// the program.
 func TestSignalJustBeforeRun(t *testing.T) {
 	need.Long(t)
 	for range 5 {
@@ -117,7 +118,8 @@ func TestDaemon(t *testing.T) {
 	}
 }
 
-// TestEarlierDaemon checks that the end of a program does not affect the daemon of an earlier program.
+// TestEarlierDaemon checks that the end of a program does not affect the daemon of an earlier
+// program.
 func TestEarlierDaemon(t *testing.T) {
 	r := newRunner(t, `setsid sh -c "$SLEEPER" & wait`, `RUN_BEFORE=setsid sh -c "$SLEEPER" & read x`).start()
 	earlier := r.readPID()
@@ -130,8 +132,8 @@ func TestEarlierDaemon(t *testing.T) {
 	}
 }
 
-// TestForeignDaemon checks that the end of a program does not affect a daemon of a process that this
-// process has inherited from a script with exec.
+// TestForeignDaemon checks that the end of a program does not affect a daemon of a process that
+// this process has inherited from a script with exec.
 func TestForeignDaemon(t *testing.T) {
 	r := newRunner(t, `sh -c "$SLEEPER" & wait`)
 	r.Path, r.Args = "/bin/sh", append([]string{"sh", "-c", `exec 3<&0; (read x <&3; setsid sh -c "$SLEEPER" &) & exec "$@"`, "sh"}, r.Args...)
@@ -150,7 +152,8 @@ func TestForeignDaemon(t *testing.T) {
 	}
 }
 
-// TestDaemonOfInnerRun checks that the guard of an outer Run finds a daemon that an inner Run has left behind.
+// TestDaemonOfInnerRun checks that the guard of an outer Run finds a daemon that an inner Run has
+// left behind.
 func TestDaemonOfInnerRun(t *testing.T) {
 	dir := t.TempDir()
 	r := newRunner(t, `RUN_PROGRAM=1 EXPIRED_IF=$INNER "$RUN" sh -c 'setsid sh -c "$SLEEPER" & read x'; echo ended; exec sleep 1000`,
@@ -230,7 +233,8 @@ func TestDeadlineWithoutRun(t *testing.T) {
 	processtest.AwaitEnd(t, worker)
 }
 
-// TestSlowShutdown checks that SIGTERM reaches the process group once, and that Run waits for the group.
+// TestSlowShutdown checks that SIGTERM reaches the process group once, and that Run waits for the
+// group.
 func TestSlowShutdown(t *testing.T) {
 	r := newRunner(t, `sh -c "$SERVER"; true`, "WHOLE_GROUP=1",
 		`SERVER=trap "stop=1; trap - TERM" TERM; echo $PPID; until [ "$stop" ]; do sleep 0.01; done; read x; echo done`).start()
@@ -242,7 +246,8 @@ func TestSlowShutdown(t *testing.T) {
 	r.awaitExit(143)
 }
 
-// TestRequestedStopHasNoTimeLimit checks that the server of a script may take longer than Grace, until a further signal.
+// TestRequestedStopHasNoTimeLimit checks that the server of a script may take longer than Grace,
+// until a further signal.
 func TestRequestedStopHasNoTimeLimit(t *testing.T) {
 	for name, stop := range map[string]func(r *runner, program int){
 		"signal": func(r *runner, _ int) { r.signal(syscall.SIGTERM) },
@@ -271,8 +276,8 @@ func TestRequestedStopHasNoTimeLimit(t *testing.T) {
 	}
 }
 
-// TestClosedOutput checks that a message to a closed pipe does not end this process, neither before nor
-// after the end of the group.
+// TestClosedOutput checks that a message to a closed pipe does not end this process, neither before
+// nor after the end of the group.
 func TestClosedOutput(t *testing.T) {
 	need.Long(t)
 	for _, delay := range []string{"0", "300ms"} {
@@ -302,7 +307,8 @@ func testClosedOutput(t *testing.T, delay string) {
 	r.awaitExit(7)
 }
 
-// A closed terminal and timeout(1) can send their signal twice. The second signal must not interrupt the cleanup.
+// A closed terminal and timeout(1) can send their signal twice. The second signal must not
+// interrupt the cleanup.
 func TestRepeatedSignal(t *testing.T) {
 	for _, s := range []syscall.Signal{syscall.SIGHUP, syscall.SIGTERM} {
 		r := newRunner(t, "true", "READ_AFTER=1").start()
@@ -315,7 +321,8 @@ func TestRepeatedSignal(t *testing.T) {
 	}
 }
 
-// TestSuspensionWithoutShell checks that SIGTSTP has no lasting effect if no shell could resume the job.
+// TestSuspensionWithoutShell checks that SIGTSTP has no lasting effect if no shell could resume the
+// job.
 func TestSuspensionWithoutShell(t *testing.T) {
 	r := newRunner(t, `trap "exit 7" CONT; sleep 1000 & echo $!; wait`).start()
 	r.readPID()

@@ -7,18 +7,19 @@ import (
 	"syscall"
 )
 
-// noGroup is a placeholder for the process group ID until the child process has started. No real group has this ID. 0 would be unsafe,
-// because it means the group of this process.
+// noGroup is a placeholder for the process group ID until the child process has started. No real
+// group has this ID. 0 would be unsafe, because it means the group of this process.
 const noGroup = math.MaxInt32
 
 // family identifies a program and its descendants.
 type family struct {
 	group int // the process group; also the process ID of the program
-	// marker is an environment variable (NAME=VALUE) that identifies the child process and its descendants. No other process has it. It
-	// can be empty.
+	// marker is an environment variable (NAME=VALUE) that identifies the child process and its
+	// descendants. No other process has it. It can be empty.
 	marker string
-	// unrelated contains the process groups that are known not to descend from the started program. Children of this process in any
-	// other group are taken to be orphans adopted from the program. If the map is nil, no child is taken to be such an orphan.
+	// unrelated contains the process groups that are known not to descend from the started program.
+	// Children of this process in any other group are taken to be orphans adopted from the program.
+	// If the map is nil, no child is taken to be such an orphan.
 	unrelated map[int]bool
 	// known maps the IDs of descendants to their start times, which reveal the reuse of an ID.
 	// These processes stay in the family after their parents have ended.

@@ -19,10 +19,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// guard is a watchdog process. It kills a child process and its descendants if the child's parent is killed, crashes or is suspended.
+// guard is a watchdog process. It kills a child process and its descendants if the child's parent
+// is killed, crashes or is suspended.
 //
-// The parent sends the child's process group and a deadline through a pipe. The guard kills the group when the deadline passes or the
-// pipe is closed.
+// The parent sends the child's process group and a deadline through a pipe. The guard kills the
+// group when the deadline passes or the pipe is closed.
 //
 // A program without a deadline has a guard too, because it can run below a lock. The guard of that
 // lock does not know the inner process group, and cannot find it after the parents have died.
@@ -33,34 +34,36 @@ type guard struct {
 }
 
 const (
-	// markerVariable is the environment variable that tells the watchdog process ([guard]) which processes to kill. Its value is
-	// family.marker, an entry that these processes have in their environment.
+	// markerVariable is the environment variable that tells the watchdog process ([guard]) which
+	// processes to kill. Its value is family.marker, an entry that these processes have in their
+	// environment.
 	markerVariable = "MARKER"
-	// messageSize is the size in bytes of a message to the watchdog process: a process group and a deadline. It is small enough for an
-	// atomic write to a pipe.
+	// messageSize is the size in bytes of a message to the watchdog process: a process group and a
+	// deadline. It is small enough for an atomic write to a pipe.
 	messageSize = 16
-	// guardPrecision is the timing tolerance of the guard process, which kills the child process at a deadline. The guard may act this
-	// much too early.
+	// guardPrecision is the timing tolerance of the guard process, which kills the child process at
+	// a deadline. The guard may act this much too early.
 	guardPrecision = time.Millisecond
 	// unlimitedTime is the time that the guard grants to a program without a deadline.
 	unlimitedTime = 100 * 365 * 24 * time.Hour
 )
 
-// guardArgs is the command line of the watchdog process; see [guard]. It avoids the word "concord", so that 'pkill -f concord' spares
-// the watchdog.
+// guardArgs is the command line of the watchdog process; see [guard]. It avoids the word "concord",
+// so that 'pkill -f concord' spares the watchdog.
 //
-// If a test binary does not call [RunGuard], the unknown flag --guard makes it exit instead of running all its tests again.
+// If a test binary does not call [RunGuard], the unknown flag --guard makes it exit instead of
+// running all its tests again.
 var guardArgs = []string{"lock-guard", "--guard"}
 
-// guardAvailable is true once this program has called [RunGuard]. Only such a program can start a copy of itself as a watchdog process
-// ([guard]).
+// guardAvailable is true once this program has called [RunGuard]. Only such a program can start a
+// copy of itself as a watchdog process ([guard]).
 var guardAvailable atomic.Bool
 
-// RunGuard is the entry point of the guard process. [Run] starts this executable again as a guard, which kills the child process if its
-// parent dies or is suspended.
+// RunGuard is the entry point of the guard process. [Run] starts this executable again as a guard,
+// which kills the child process if its parent dies or is suspended.
 //
-// Call RunGuard first in main; otherwise Run starts no guard. In a guard process, it never returns. In any other process, it returns at
-// once.
+// Call RunGuard first in main; otherwise Run starts no guard. In a guard process, it never returns.
+// In any other process, it returns at once.
 func RunGuard() {
 	if slices.Equal(os.Args, guardArgs) {
 		guardFamily()
@@ -69,14 +72,15 @@ func RunGuard() {
 	guardAvailable.Store(true)
 }
 
-// newMarker returns an environment variable (NAME=VALUE) by which a child process and its descendants can be found on Linux, even as
-// orphans.
+// newMarker returns an environment variable (NAME=VALUE) by which a child process and its
+// descendants can be found on Linux, even as orphans.
 //
 // The name is random, so that a nested 'concord lock' does not overwrite it.
 func newMarker() string { return markerPrefix + rand.Text() + "=1" }
 
-// startGuard starts a [guard]: a helper process that kills the child process if this process dies or is suspended. It returns nil if
-// the guard cannot start, for example because /proc is missing. The child then runs unguarded.
+// startGuard starts a [guard]: a helper process that kills the child process if this process dies
+// or is suspended. It returns nil if the guard cannot start, for example because /proc is missing.
+// The child then runs unguarded.
 func startGuard(f *family) *guard {
 	if !guardAvailable.Load() {
 		return nil
@@ -110,7 +114,8 @@ func (g *guard) send(group int, deadline time.Time) {
 	_, _ = unix.Write(g.pipe, message) // fails only if the guard was killed or suspended
 }
 
-// stop kills only the watchdog process g. The supervised child process and its descendants keep running. g can be nil.
+// stop kills only the watchdog process g. The supervised child process and its descendants keep
+// running. g can be nil.
 func (g *guard) stop() {
 	if g != nil {
 		_ = g.cmd.Process.Kill()
@@ -138,8 +143,9 @@ func guardFamily() {
 	}
 }
 
-// awaitDeadline runs in the guard, a helper process that kills a process group at a deadline. Each message on standard input sets a new
-// group and deadline. awaitDeadline returns the group once the deadline passes or the input is closed.
+// awaitDeadline runs in the guard, a helper process that kills a process group at a deadline. Each
+// message on standard input sets a new group and deadline. awaitDeadline returns the group once the
+// deadline passes or the input is closed.
 func awaitDeadline() int {
 	group, deadline := noGroup, time.Duration(math.MaxInt64)
 	for {

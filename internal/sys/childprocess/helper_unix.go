@@ -12,14 +12,16 @@ import (
 	"syscall"
 )
 
-// helpers maps the process ID of each running command of [RunHelper] to the channel for its exit status. The map is needed because [Run]
-// waits for any child, and can therefore reap such a command.
+// helpers maps the process ID of each running command of [RunHelper] to the channel for its exit
+// status. The map is needed because [Run] waits for any child, and can therefore reap such a
+// command.
 var helpers = struct {
 	sync.Mutex
 	ended map[int]chan<- syscall.WaitStatus
 }{ended: map[int]chan<- syscall.WaitStatus{}}
 
-// pollChild calls wait4(2) without blocking. If the reported child was started by [RunHelper], pollChild passes its status to RunHelper.
+// pollChild calls wait4(2) without blocking. If the reported child was started by [RunHelper],
+// pollChild passes its status to RunHelper.
 func pollChild(target, options int) (pid int, status syscall.WaitStatus, err error) {
 	helpers.Lock()
 	defer helpers.Unlock()

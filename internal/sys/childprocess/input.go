@@ -13,8 +13,8 @@ func (in input) Read(p []byte) (int, error) {
 	return in.file.Read(p)
 }
 
-// Input wraps f, so that a signal such as SIGINT ends the process during a blocked read; see [ExitOnSignal]. This is needed for pipes
-// and terminals. A regular file is returned unchanged.
+// Input wraps f, so that a signal such as SIGINT ends the process during a blocked read; see
+// [ExitOnSignal]. This is needed for pipes and terminals. A regular file is returned unchanged.
 func Input(f *os.File) io.Reader {
 	if info, err := f.Stat(); err == nil && info.Mode().IsRegular() {
 		return f
@@ -22,7 +22,8 @@ func Input(f *os.File) io.Reader {
 	return input{f}
 }
 
-// File returns the *os.File behind a stream, or nil if there is none. It accepts a plain *os.File, or a wrapper from [Input].
+// File returns the *os.File behind a stream, or nil if there is none. It accepts a plain *os.File,
+// or a wrapper from [Input].
 func File(stream any) *os.File {
 	if in, ok := stream.(input); ok {
 		return in.file

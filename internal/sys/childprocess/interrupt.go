@@ -11,10 +11,12 @@ import (
 	"time"
 )
 
-// These variables are global, because signal handlers and child processes belong to the whole operating system process.
+// These variables are global, because signal handlers and child processes belong to the whole
+// operating system process.
 var (
-	// The variable command holds the signal state of the CLI command. It is nil until main calls NotifyContext. From then on, this
-	// package adopts orphans and may reap any child process, so no other package may start one.
+	// The variable command holds the signal state of the CLI command. It is nil until main calls
+	// NotifyContext. From then on, this package adopts orphans and may reap any child process, so
+	// no other package may start one.
 	command atomic.Pointer[interruption]
 	// running is locked during Run if command is set.
 	running sync.Mutex
@@ -30,17 +32,19 @@ type interruption struct {
 	//   - A send on "idle" blocks while a signal is being handled.
 	//   - "canceled" is closed once ctx and all its child contexts are canceled.
 	idle, canceled chan struct{}
-	// This channel receives SIGHUP and SIGQUIT, unless the process ignores these signals. It receives nothing while [ReleaseHangup] is
-	// in effect, or while a child process runs with [Options.Reloads].
+	// This channel receives SIGHUP and SIGQUIT, unless the process ignores these signals. It
+	// receives nothing while [ReleaseHangup] is in effect, or while a child process runs with
+	// [Options.Reloads].
 	optional        chan os.Signal
 	optionalSignals []os.Signal
 }
 
-// NotifyContext returns a context that ends at SIGINT, SIGTERM, SIGHUP or SIGQUIT. While no child process runs, a second signal ends
-// this process at once. One signal is enough if this process is stuck writing output.
+// NotifyContext returns a context that ends at SIGINT, SIGTERM, SIGHUP or SIGQUIT. While no child
+// process runs, a second signal ends this process at once. One signal is enough if this process is
+// stuck writing output.
 //
-// Only main may call NotifyContext, because it makes [Run] adopt and reap orphaned processes. Afterwards, start children only with Run,
-// one at a time, or with [RunHelper].
+// Only main may call NotifyContext, because it makes [Run] adopt and reap orphaned processes.
+// Afterwards, start children only with Run, one at a time, or with [RunHelper].
 func NotifyContext(parent context.Context) (ctx context.Context, stop func()) {
 	active, stop := context.WithCancel(parent)
 	ctx, cancel := context.WithCancel(active)
@@ -59,7 +63,8 @@ func NotifyContext(parent context.Context) (ctx context.Context, stop func()) {
 		if s == syscall.SIGHUP { // for a closed terminal, both the shell and the system can send it
 			signal.Notify(make(chan os.Signal, 1), s)
 		}
-		// Ignore a second SIGTERM for one second, because timeout(1) sends the signal to the process and again to its group.
+		// Ignore a second SIGTERM for one second, because timeout(1) sends the signal to the
+		// process and again to its group.
 		if s == syscall.SIGTERM {
 			repeated := make(chan os.Signal, 1)
 			signal.Notify(repeated, s)
@@ -72,7 +77,8 @@ func NotifyContext(parent context.Context) (ctx context.Context, stop func()) {
 	return ctx, stop
 }
 
-// await waits until an OS signal interrupts this process, and returns the signal. It returns signal 0 if ctx ends first.
+// await waits until an OS signal interrupts this process, and returns the signal. It returns signal
+// 0 if ctx ends first.
 func (i *interruption) await(ctx context.Context) os.Signal {
 	for {
 		select {
@@ -87,8 +93,8 @@ func (i *interruption) await(ctx context.Context) os.Signal {
 	}
 }
 
-// interrupted reports whether a signal has canceled [Options.Interrupted]. Call it after signal.Notify, to detect a signal that came
-// too early to be forwarded to the child.
+// interrupted reports whether a signal has canceled [Options.Interrupted]. Call it after
+// signal.Notify, to detect a signal that came too early to be forwarded to the child.
 func (o *Options) interrupted() bool {
 	// Wait until pending signals have been handled.
 	if i := command.Load(); i != nil {
@@ -110,8 +116,8 @@ func (i *interruption) notifyOptional() {
 	}
 }
 
-// ReleaseHangup prevents SIGHUP and SIGQUIT from ending the context of [NotifyContext], until restore is called. Use it in a command that
-// handles SIGHUP itself.
+// ReleaseHangup prevents SIGHUP and SIGQUIT from ending the context of [NotifyContext], until
+// restore is called. Use it in a command that handles SIGHUP itself.
 func ReleaseHangup() (restore func()) {
 	i := command.Load()
 	if i == nil {
@@ -121,8 +127,9 @@ func ReleaseHangup() (restore func()) {
 	return i.notifyOptional
 }
 
-// ExitOnSignal lets signals such as SIGINT end the process, instead of only canceling the context of [NotifyContext]. This lasts until
-// stop() is called. Use it around blocking calls that accept no context.
+// ExitOnSignal lets signals such as SIGINT end the process, instead of only canceling the context
+// of [NotifyContext]. This lasts until stop() is called. Use it around blocking calls that accept
+// no context.
 //
 // The optional callback runs before the exit. Deferred functions do not.
 func ExitOnSignal(cleanup func()) (stop func()) {

@@ -18,23 +18,27 @@ import (
 )
 
 const (
-	// Run polls until all descendants of the child process have exited. firstPoll and maxPoll are the shortest and the longest polling
-	// interval.
+	// Run polls until all descendants of the child process have exited. firstPoll and maxPoll are
+	// the shortest and the longest polling interval.
 	firstPoll, maxPoll = time.Millisecond, 100 * time.Millisecond
-	// inspectInterval is how often Run checks whether the child process, or one of its descendants, is waiting to use the terminal.
+	// inspectInterval is how often Run checks whether the child process, or one of its descendants,
+	// is waiting to use the terminal.
 	inspectInterval = 500 * time.Millisecond
 	// outputTime is the maximum time to wait for more output after the program has ended. The limit
 	// is needed because another process can keep the output pipe open.
 	outputTime = time.Second
-	// remainingTime is how long to wait after the child process has exited, before OnRemaining reports descendants that still run. Some
-	// helper processes exit just after their parent, as in Python's multiprocessing, and need no report.
+	// remainingTime is how long to wait after the child process has exited, before OnRemaining
+	// reports descendants that still run. Some helper processes exit just after their parent, as in
+	// Python's multiprocessing, and need no report.
 	remainingTime = time.Second
-	// signalWait is how long Run waits, after a signal has killed the child, to see whether this process is signaled too. systemd sends
-	// SIGTERM to both processes, and the stop must not look like a crash if the child gets it first.
+	// signalWait is how long Run waits, after a signal has killed the child, to see whether this
+	// process is signaled too. systemd sends SIGTERM to both processes, and the stop must not look
+	// like a crash if the child gets it first.
 	signalWait = 200 * time.Millisecond
 )
 
-// process is the state of the child process that [Run] has started. Only the goroutine of Run uses it.
+// process is the state of the child process that [Run] has started. Only the goroutine of Run uses
+// it.
 type process struct {
 	Options
 	family
@@ -55,14 +59,16 @@ type process struct {
 	status  Status    // valid if ended
 	endedAt time.Time // valid if ended
 	ended   bool      // whether the program has ended; other processes can still run
-	// sent contains the signals that Run has sent to the program, either to forward them or to terminate the program.
+	// sent contains the signals that Run has sent to the program, either to forward them or to
+	// terminate the program.
 	sent map[syscall.Signal]bool
-	// finishingSince is when Run called [Options.Finish]. Run does this at the first SIGINT or SIGTERM, instead of forwarding that
-	// signal to the child process.
+	// finishingSince is when Run called [Options.Finish]. Run does this at the first SIGINT or
+	// SIGTERM, instead of forwarding that signal to the child process.
 	finishingSince time.Time
 	// stoppingSince is when the user first asked the program to end, or zero.
 	stoppingSince time.Time
-	// sparesOthers is true while Run terminates only the process group. The other descendants follow.
+	// sparesOthers is true while Run terminates only the process group. The other descendants
+	// follow.
 	sparesOthers bool
 	// killed is true if Run has sent SIGKILL to a process that was still running.
 	killed bool
@@ -70,8 +76,8 @@ type process struct {
 	halted bool
 	// suspending is true if this process has forwarded a suspend signal to the child process.
 	suspending bool
-	// foreground is true if the child process needs the terminal. It then gets the terminal whenever this process is the shell's
-	// foreground job.
+	// foreground is true if the child process needs the terminal. It then gets the terminal
+	// whenever this process is the shell's foreground job.
 	foreground bool
 }
 
@@ -132,7 +138,8 @@ func printLine(cmd *exec.Cmd, format string, args ...any) {
 	}
 }
 
-// killReason explains why the program or its descendants were killed with SIGKILL. It returns "" if this package did not kill them.
+// killReason explains why the program or its descendants were killed with SIGKILL. It returns "" if
+// this package did not kill them.
 func (p *process) killReason() string {
 	expired := p.Deadline != nil && time.Until(p.Deadline()) < guardPrecision
 	endedByForce := p.kill != nil || p.status.Code == 128+int(syscall.SIGKILL)
@@ -177,13 +184,15 @@ func withShell(cmd *exec.Cmd) *exec.Cmd {
 	}
 }
 
-// wait blocks until the child process has ended. If the child's descendants are being stopped too, it also waits for them.
+// wait blocks until the child process has ended. If the child's descendants are being stopped too,
+// it also waits for them.
 func (p *process) wait(ctx context.Context) {
 	canceled := ctx.Done()
 	for {
 		select {
 		case <-p.children:
-			// Signals go first: their sender may have signaled the program too, and caused its exit.
+			// Signals go first: their sender may have signaled the program too, and caused its
+			// exit.
 			for len(p.signals) > 0 {
 				p.forward(ctx, (<-p.signals).(syscall.Signal))
 			}
@@ -217,8 +226,8 @@ func (p *process) wait(ctx context.Context) {
 	}
 }
 
-// collect checks whether the child process has exited or was suspended, and handles both cases. It also reaps other children that have
-// exited. It does not block.
+// collect checks whether the child process has exited or was suspended, and handles both cases. It
+// also reaps other children that have exited. It does not block.
 func (p *process) collect(ctx context.Context) {
 	for {
 		target := p.group
@@ -242,7 +251,8 @@ func (p *process) collect(ctx context.Context) {
 	}
 }
 
-// reapBetweenPrograms starts a goroutine that reaps orphaned child processes between calls of [Run]. The goroutine never ends.
+// reapBetweenPrograms starts a goroutine that reaps orphaned child processes between calls of
+// [Run]. The goroutine never ends.
 var reapBetweenPrograms = sync.OnceFunc(func() {
 	children := make(chan os.Signal, 1)
 	signal.Notify(children, syscall.SIGCHLD)
@@ -308,8 +318,8 @@ func (p *process) setStopping() {
 // lastSignal is the highest number of a standard signal.
 const lastSignal = 31
 
-// finished is called after the program has ended, and reports whether Run can return. If Run must still wait for descendants,
-// finished schedules the next check.
+// finished is called after the program has ended, and reports whether Run can return. If Run must
+// still wait for descendants, finished schedules the next check.
 func (p *process) finished(ctx context.Context) bool {
 	p.collect(ctx)
 	if ctx.Err() != nil {
@@ -341,11 +351,12 @@ func (p *process) finished(ctx context.Context) bool {
 	return false
 }
 
-// report calls write, a function that prints a message for the user, in another goroutine, because the output can block.
+// report calls write, a function that prints a message for the user, in another goroutine, because
+// the output can block.
 func (p *process) report(write func()) {
 	p.reports.Go(func() {
-		// Catch SIGPIPE, so that a write to a closed pipe cannot kill this process. Run may already have removed its own signal
-		// handlers.
+		// Catch SIGPIPE, so that a write to a closed pipe cannot kill this process. Run may already
+		// have removed its own signal handlers.
 		closed := make(chan os.Signal, 1)
 		signal.Notify(closed, syscall.SIGPIPE)
 		defer signal.Stop(closed)
@@ -409,8 +420,9 @@ func (p *process) terminateGroup() {
 	p.signalGroup(syscall.SIGCONT) // a suspended process does not receive SIGTERM
 }
 
-// extendGuard sends the current deadline to the guard, and schedules the next update well before that deadline. The guard is a helper
-// process. It kills the child process at the deadline, in case the parent process cannot.
+// extendGuard sends the current deadline to the guard, and schedules the next update well before
+// that deadline. The guard is a helper process. It kills the child process at the deadline, in case
+// the parent process cannot.
 func (p *process) extendGuard() {
 	if p.guard == nil {
 		return

@@ -13,9 +13,11 @@ import (
 
 // run is the implementation for Windows, which has no process groups and no SIGTERM. A job object
 // contains the program and all processes that it starts. The differences from other systems are:
-//   - When ctx ends, Windows ends all processes of the job immediately. Grace and Deadline have no effect.
+//   - When ctx ends, Windows ends all processes of the job immediately. Grace and Deadline have no
+//     effect.
 //   - All processes of the job end when the program has ended, and when this process ends.
-//   - Ctrl-C reaches the program directly, because both processes use the same console. BeforeStop and Finish have no effect.
+//   - Ctrl-C reaches the program directly, because both processes use the same console. BeforeStop
+//     and Finish have no effect.
 func run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, os.Interrupt) // only the program decides whether Ctrl-C ends it
@@ -78,10 +80,12 @@ func assign(job windows.Handle, pid int) error {
 	return os.NewSyscallError("AssignProcessToJobObject", windows.AssignProcessToJobObject(job, process))
 }
 
-// RunGuard does nothing on Windows. No watchdog process is needed, because a job object kills the children when this process ends.
+// RunGuard does nothing on Windows. No watchdog process is needed, because a job object kills the
+// children when this process ends.
 func RunGuard() {}
 
-// Raise does nothing on Windows. The calling shell receives Ctrl-C directly there, so this process need not pass it on.
+// Raise does nothing on Windows. The calling shell receives Ctrl-C directly there, so this process
+// need not pass it on.
 func (Status) Raise() {}
 
 // prepareSignals does nothing, because Run forwards no signals on Windows.

@@ -7,11 +7,12 @@ import (
 	"syscall"
 )
 
-// Shell returns the program and the arguments with which [Run] runs command in the shell of the system.
+// Shell returns the program and the arguments with which [Run] runs command in the shell of the
+// system.
 func Shell(command string) (name string, args []string) { return "cmd", []string{"/s", "/c", command} }
 
-// quoteForShell makes a command from [Shell] reach cmd.exe unchanged. Package exec would escape quotes with backslashes, which cmd.exe
-// does not understand.
+// quoteForShell makes a command from [Shell] reach cmd.exe unchanged. Package exec would escape
+// quotes with backslashes, which cmd.exe does not understand.
 func quoteForShell(cmd *exec.Cmd) {
 	last := len(cmd.Args) - 1
 	name, args := Shell(cmd.Args[last])

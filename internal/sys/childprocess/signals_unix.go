@@ -12,8 +12,8 @@ import (
 )
 
 var (
-	// endSignals are the signals that end a Go program by default. Run catches them, so that this process does not die before its
-	// child. It forwards all of them except SIGPIPE.
+	// endSignals are the signals that end a Go program by default. Run catches them, so that this
+	// process does not die before its child. It forwards all of them except SIGPIPE.
 	endSignals = []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGPIPE}
 	// quietSignals have no effect on a Go program by default.
 	quietSignals = []os.Signal{syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM, syscall.SIGWINCH, syscall.SIGCONT}
@@ -21,8 +21,8 @@ var (
 	suspendSignals = []os.Signal{syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU}
 )
 
-// prepareSignals speeds up Run by installing some signal handlers permanently. Installing or removing a handler costs two OS thread
-// switches.
+// prepareSignals speeds up Run by installing some signal handlers permanently. Installing or
+// removing a handler costs two OS thread switches.
 func prepareSignals() {
 	// Go ignores these signals by default, so a permanent handler does no harm.
 	signal.Notify(make(chan os.Signal, 1), append(slices.Clone(quietSignals), syscall.SIGCHLD)...)
@@ -46,11 +46,12 @@ func (p *process) releaseSignals() {
 	signal.Stop(p.children)
 }
 
-// repeatedSignal is the interval within which two SIGTERMs count as one. Under timeout(1), a process gets the signal twice: once
-// directly, and once through its process group.
+// repeatedSignal is the interval within which two SIGTERMs count as one. Under timeout(1), a
+// process gets the signal twice: once directly, and once through its process group.
 const repeatedSignal = 50 * time.Millisecond
 
-// forward passes a received signal on to the child process. SIGTERM and terminal signals such as SIGINT go to its whole process group.
+// forward passes a received signal on to the child process. SIGTERM and terminal signals such as
+// SIGINT go to its whole process group.
 func (p *process) forward(ctx context.Context, s syscall.Signal) {
 	switch s {
 	case syscall.SIGPIPE:
@@ -84,12 +85,14 @@ func (p *process) forward(ctx context.Context, s syscall.Signal) {
 			p.status.StopForwarded = true
 		}
 		p.sent[s] = true
-		// Signal only the child. A server may handle SIGHUP or SIGUSR1, while the same signal would kill its worker processes.
+		// Signal only the child. A server may handle SIGHUP or SIGUSR1, while the same signal would
+		// kill its worker processes.
 		p.signalProgram(s)
 	}
 }
 
-// forwardEnd sends s, a terminating signal such as SIGINT or SIGTERM, to the program's process group.
+// forwardEnd sends s, a terminating signal such as SIGINT or SIGTERM, to the program's process
+// group.
 func (p *process) forwardEnd(s syscall.Signal) {
 	if !p.ended || !p.groupEnded() {
 		p.status.StopForwarded = true
@@ -121,7 +124,8 @@ func (p *process) endRemaining() {
 	if p.sparesOthers { // Grace already limits the time
 		return
 	}
-	// Do not escalate to SIGKILL if a signal is repeated quickly. It may be a duplicate: timeout(1) sends each signal twice.
+	// Do not escalate to SIGKILL if a signal is repeated quickly. It may be a duplicate: timeout(1)
+	// sends each signal twice.
 	if time.Since(p.stoppingSince) < remainingTime {
 		p.terminateGroup() // background processes of a shell script ignore SIGINT
 	} else {
@@ -129,12 +133,13 @@ func (p *process) endRemaining() {
 	}
 }
 
-// forwardSuspension handles a suspend signal, such as the one from Ctrl-Z. The child process must be suspended first, because this
-// process cannot send signals once it is suspended itself.
+// forwardSuspension handles a suspend signal, such as the one from Ctrl-Z. The child process must
+// be suspended first, because this process cannot send signals once it is suspended itself.
 func (p *process) forwardSuspension(s syscall.Signal) {
 	switch {
 	case s != syscall.SIGTSTP && p.terminal.isLent():
-		// Take the terminal back from the child process. Another process in the same shell job needs it, for example a pager.
+		// Take the terminal back from the child process. Another process in the same shell job
+		// needs it, for example a pager.
 		p.foreground = false
 		p.terminal.reclaim()
 		_ = syscall.Kill(0, syscall.SIGCONT)
@@ -149,8 +154,8 @@ func (p *process) forwardSuspension(s syscall.Signal) {
 	}
 }
 
-// suspend is called when a signal has suspended the child process, for example after Ctrl-Z. It suspends this process too, so that the
-// shell regains control of the terminal.
+// suspend is called when a signal has suspended the child process, for example after Ctrl-Z. It
+// suspends this process too, so that the shell regains control of the terminal.
 func (p *process) suspend(ctx context.Context, by syscall.Signal) {
 	p.halted = true
 	needsTerminal := by == syscall.SIGTTIN || by == syscall.SIGTTOU
@@ -159,8 +164,8 @@ func (p *process) suspend(ctx context.Context, by syscall.Signal) {
 	case p.suspending:
 		p.suspendSelf(by)
 	case p.terminal == nil, by == syscall.SIGSTOP && !p.terminal.isLent():
-		// The child process was not suspended through the terminal, so this process keeps running. Whoever has suspended the child is
-		// responsible for resuming it.
+		// The child process was not suspended through the terminal, so this process keeps running.
+		// Whoever has suspended the child is responsible for resuming it.
 	case needsTerminal && p.terminal.isForeground():
 		p.foreground = true
 		p.continueProgram(ctx)
@@ -170,7 +175,8 @@ func (p *process) suspend(ctx context.Context, by syscall.Signal) {
 	}
 }
 
-// inspectGroup gives the terminal to the child's process group if a process in that group is waiting for it.
+// inspectGroup gives the terminal to the child's process group if a process in that group is
+// waiting for it.
 func (p *process) inspectGroup(ctx context.Context) {
 	if !p.foreground && !p.halted && p.terminal.isForeground() && p.hidesSuspension() {
 		p.suspend(ctx, syscall.SIGTTIN)
@@ -187,17 +193,17 @@ func (p *process) suspendSelf(by syscall.Signal) {
 	if p.Deadline == nil || p.guard != nil { // only the guard can enforce the deadline in the meantime
 		p.terminal.reclaim()
 		p.extendGuard()
-		// Suspend this process. If the child got the signal directly, not from this process, also suspend the rest of our process
-		// group, as Ctrl-Z would.
+		// Suspend this process. If the child got the signal directly, not from this process, also
+		// suspend the rest of our process group, as Ctrl-Z would.
 		suspendProcess(by, !p.suspending, p.signals)
 	}
-	// Resume the suspended child after maxPoll, even if this process receives no SIGCONT. Without a shell that has job control, that
-	// signal never comes.
+	// Resume the suspended child after maxPoll, even if this process receives no SIGCONT. Without a
+	// shell that has job control, that signal never comes.
 	p.resume = time.After(maxPoll)
 }
 
-// continueProgram resumes the child process after this process was suspended. If p.Deadline has passed in the meantime, it kills the
-// child instead.
+// continueProgram resumes the child process after this process was suspended. If p.Deadline has
+// passed in the meantime, it kills the child instead.
 func (p *process) continueProgram(ctx context.Context) {
 	p.suspending, p.halted, p.resume = false, false, nil
 	if p.Deadline != nil && !time.Now().Before(p.Deadline()) {

@@ -85,8 +85,8 @@ const (
 	runCat       = `RUN_PROGRAM=1 "$RUN" sh -c 'echo rea''dy; exec cat'` + "\n"
 )
 
-// TestTerminal checks that a program can read from the terminal, and that Ctrl-C, Ctrl-Z, fg and bg have
-// their usual effects.
+// TestTerminal checks that a program can read from the terminal, and that Ctrl-C, Ctrl-Z, fg and bg
+// have their usual effects.
 func TestTerminal(t *testing.T) {
 	c := openConsole(t)
 	c.send(runCat, "ready\r\n")
@@ -115,8 +115,8 @@ func TestInterruptScript(t *testing.T) {
 	}
 }
 
-// TestDeadlineWhileSuspended checks that a program does not continue if its deadline has passed while it
-// was suspended.
+// TestDeadlineWhileSuspended checks that a program does not continue if its deadline has passed
+// while it was suspended.
 func TestDeadlineWhileSuspended(t *testing.T) {
 	expired := filepath.Join(t.TempDir(), "expired")
 	c := openConsole(t, "EXPIRED_IF="+expired)
@@ -182,22 +182,24 @@ func TestPipelineKeys(t *testing.T) {
 	processtest.AwaitEnd(t, program)
 }
 
-// TestTerminalBelowTimeout checks that a process gets the terminal although its parent ignores SIGTTIN.
+// TestTerminalBelowTimeout checks that a process gets the terminal although its parent ignores
+// SIGTTIN.
 func TestTerminalBelowTimeout(t *testing.T) {
 	c := openConsole(t, `PROGRAM=echo ready; read x; echo "program:$x"`)
 	c.send(`RUN_PROGRAM=1 "$RUN" timeout 1000 sh -c "$PROGRAM" | cat`+"\n", "ready")
 	c.send("a\n", "program:a")
 }
 
-// TestNestedTerminal checks that the terminal reaches a program through two calls of Run in a pipeline.
+// TestNestedTerminal checks that the terminal reaches a program through two calls of Run in a
+// pipeline.
 func TestNestedTerminal(t *testing.T) {
 	c := openConsole(t, `PROGRAM=echo ready; read x; echo "program:$x"`)
 	c.send(`RUN_PROGRAM=1 "$RUN" env RUN_PROGRAM=1 "$RUN" sh -c "$PROGRAM" | cat`+"\n", "ready")
 	c.send("a\n", "program:a")
 }
 
-// TestSignalsAfterTerminal checks that a second program inherits no ignored signal of job control, and
-// that Ctrl-Z still works when no program runs.
+// TestSignalsAfterTerminal checks that a second program inherits no ignored signal of job control,
+// and that Ctrl-Z still works when no program runs.
 func TestSignalsAfterTerminal(t *testing.T) {
 	c := openConsole(t, "RUN_BEFORE=true", "READ_AFTER=1")
 	c.send(`RUN_PROGRAM=1 "$RUN" grep SigIgn /proc/self/status`+"\n", "SigIgn:\t")

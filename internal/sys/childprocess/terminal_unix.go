@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// terminal is the controlling terminal of this process. A nil *terminal means that there is none. All methods except lend work on a nil
-// receiver.
+// terminal is the controlling terminal of this process. A nil *terminal means that there is none.
+// All methods except lend work on a nil receiver.
 type terminal struct {
 	fd      int
 	own     int              // the process group of this process
@@ -34,8 +34,8 @@ func (t *terminal) close() {
 	}
 }
 
-// foregroundGroup returns the foreground process group of the terminal fd. It fails if fd is not the
-// controlling terminal, or if the terminal was closed.
+// foregroundGroup returns the foreground process group of the terminal fd. It fails if fd is not
+// the controlling terminal, or if the terminal was closed.
 func foregroundGroup(fd int) (int, error) { return unix.IoctlGetInt(fd, unix.TIOCGPGRP) }
 
 func (t *terminal) isForeground() bool {
@@ -54,7 +54,8 @@ func (t *terminal) isClosed() bool {
 	return err != nil
 }
 
-// isShared reports whether other processes of the same shell job may use the terminal while the child runs.
+// isShared reports whether other processes of the same shell job may use the terminal while the
+// child runs.
 func (t *terminal) isShared() bool {
 	if t == nil {
 		return false
@@ -66,16 +67,17 @@ func (t *terminal) isShared() bool {
 			return true
 		}
 	}
-	// Check whether standard input is the terminal. If it is not, this process may be running in the background of a script that still
-	// uses the terminal.
+	// Check whether standard input is the terminal. If it is not, this process may be running in
+	// the background of a script that still uses the terminal.
 	_, err := foregroundGroup(0)
 	return err != nil
 }
 
 func (t *terminal) isLent() bool { return t != nil && t.lent }
 
-// checkLent checks whether the terminal is still lent to the child, that is, whether the child is still in the foreground, and updates
-// t.lent. The shell can take the terminal back at any time, for example after SIGSTOP.
+// checkLent checks whether the terminal is still lent to the child, that is, whether the child is
+// still in the foreground, and updates t.lent. The shell can take the terminal back at any time,
+// for example after SIGSTOP.
 func (t *terminal) checkLent(group int) {
 	if !t.isLent() {
 		return
@@ -101,8 +103,8 @@ func (t *terminal) reclaim() {
 	}
 }
 
-// setForeground makes the given process group the terminal's foreground group. It ignores errors: if the terminal was closed, the
-// group's processes receive SIGHUP anyway.
+// setForeground makes the given process group the terminal's foreground group. It ignores errors:
+// if the terminal was closed, the group's processes receive SIGHUP anyway.
 func (t *terminal) setForeground(group int) {
 	signal.Ignore(syscall.SIGTTOU) // otherwise the call fails in a background process
 	defer signal.Notify(t.signals, syscall.SIGTTOU)

@@ -1,5 +1,5 @@
-// Package cmdline removes credentials from the command line of this process, so that they appear neither on HTTP
-// pages nor in the process list.
+// Package cmdline removes credentials from the command line of this process, so that they appear
+// neither on HTTP pages nor in the process list.
 package cmdline
 
 import (
@@ -23,8 +23,9 @@ func Redact(args []string) []string {
 	return shown
 }
 
-// Hide keeps credentials on the command line from showing in ps(1) on Unix. It overwrites them with asterisks in the original argument
-// strings, and gives os.Args intact copies. Call Hide before other code saves or replaces an element of os.Args.
+// Hide keeps credentials on the command line from showing in ps(1) on Unix. It overwrites them with
+// asterisks in the original argument strings, and gives os.Args intact copies. Call Hide before
+// other code saves or replaces an element of os.Args.
 func Hide() {
 	if runtime.GOOS == "windows" { // os.Args is a copy there
 		return
@@ -66,8 +67,8 @@ func hasToken(arg string) bool {
 	return false
 }
 
-// isSecretFlag reports whether arg is the name of a flag with a secret value. The path of a file with a
-// secret is not secret.
+// isSecretFlag reports whether arg is the name of a flag with a secret value. The path of a file
+// with a secret is not secret.
 func isSecretFlag(arg string) bool {
 	flag := strings.TrimLeft(arg, "-")
 	if flag == arg || strings.Contains(flag, "=") {

@@ -1,5 +1,5 @@
-// Package dialhook lets a test redirect all Concord clients in its process to an in-memory network. This avoids a test-only option in
-// package client.
+// Package dialhook lets a test redirect all Concord clients in its process to an in-memory network.
+// This avoids a test-only option in package client.
 package dialhook
 
 import (

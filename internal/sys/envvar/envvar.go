@@ -1,5 +1,5 @@
-// Package envvar is the table of the environment variables of Concord. A member rejects unknown variables that start with CONCORD_, so that
-// a misspelled setting is not ignored.
+// Package envvar is the table of the environment variables of Concord. A member rejects unknown
+// variables that start with CONCORD_, so that a misspelled setting is not ignored.
 package envvar
 
 import "strings"
@@ -26,7 +26,8 @@ var (
 	BackupIdentity      = define("CONCORD_BACKUP_IDENTITY")
 )
 
-// Environment variables that configure a member. Most settings are not listed here; [OfSetting] returns the names of their variables.
+// Environment variables that configure a member. Most settings are not listed here; [OfSetting]
+// returns the names of their variables.
 var (
 	Config = define("CONCORD_CONFIG")
 	// The following variables are read by CLI commands as well as by a member.

@@ -1,4 +1,5 @@
-// Package logqueue passes log records to a handler in the background, so that a blocked handler does not block the code that logs.
+// Package logqueue passes log records to a handler in the background, so that a blocked handler
+// does not block the code that logs.
 package logqueue
 
 import (
@@ -17,14 +18,14 @@ const (
 	flushTimeout = time.Second
 )
 
-// Wrap returns a logger that queues its records for the handler of l. The records keep their order and their time. If the queue is full,
-// further records are lost, and a warning reports their number later. A goroutine runs only while records are queued, so the
-// logger needs no Close.
+// Wrap returns a logger that queues its records for the handler of l. The records keep their order
+// and their time. If the queue is full, further records are lost, and a warning reports their
+// number later. A goroutine runs only while records are queued, so the logger needs no Close.
 //
 // Wrap returns l itself if l is nil or already has a queue.
 //
-// The handler reads the attributes after the log call has returned. The queue copies slices, but the caller must not change
-// a logged map, or the target of a logged pointer.
+// The handler reads the attributes after the log call has returned. The queue copies slices, but
+// the caller must not change a logged map, or the target of a logged pointer.
 func Wrap(l *slog.Logger) *slog.Logger {
 	if l == nil {
 		return nil
@@ -35,7 +36,8 @@ func Wrap(l *slog.Logger) *slog.Logger {
 	return slog.New(handler{next: l.Handler(), queue: &queue{root: l.Handler()}})
 }
 
-// Flush waits up to one second until the logger's queued records are written. It does nothing if the logger has no queue.
+// Flush waits up to one second until the logger's queued records are written. It does nothing if
+// the logger has no queue.
 func Flush(l *slog.Logger) {
 	if l == nil {
 		return
@@ -50,8 +52,8 @@ func Flush(l *slog.Logger) {
 	if drained == nil {
 		return
 	}
-	// Wait until the log queue is empty, but at most flushTimeout from the start of the current write. If that write is stuck, later
-	// calls of Flush thus return at once.
+	// Wait until the log queue is empty, but at most flushTimeout from the start of the current
+	// write. If that write is stuck, later calls of Flush thus return at once.
 	select {
 	case <-drained:
 	case <-time.After(flushTimeout - time.Since(busySince)):
@@ -119,7 +121,8 @@ type entry struct {
 	ctx     context.Context
 	handler slog.Handler
 	record  slog.Record
-	// lostAfter is the number of log records that were dropped directly after this one, because the queue was full.
+	// lostAfter is the number of log records that were dropped directly after this one, because the
+	// queue was full.
 	lostAfter int
 }
 
@@ -161,7 +164,8 @@ func (q *queue) drain() {
 	}
 }
 
-// take removes the oldest entry. If there is none, it marks the queue as drained, and returns false.
+// take removes the oldest entry. If there is none, it marks the queue as drained, and returns
+// false.
 func (q *queue) take() (entry, bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -6,10 +6,11 @@ import (
 	"runtime"
 )
 
-// AbsPath converts path to an absolute path, based on the current working directory. The file need not exist. An empty path stays empty.
+// AbsPath converts path to an absolute path, based on the current working directory. The file need
+// not exist. An empty path stays empty.
 //
-// After 'sudo -u', for example, the process may lack access to a parent of its working directory. An absolute path would not work then,
-// so AbsPath returns path unchanged.
+// After 'sudo -u', for example, the process may lack access to a parent of its working directory.
+// An absolute path would not work then, so AbsPath returns path unchanged.
 func AbsPath(path string) string {
 	if path == "" || filepath.IsAbs(path) {
 		return path
@@ -29,8 +30,8 @@ func joinWithWorkingDir(path string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	// Resolve symbolic links before joining the paths. If dir is a link, filepath.Join takes ".." to mean the parent of the link. The
-	// kernel uses the parent of the link's target.
+	// Resolve symbolic links before joining the paths. If dir is a link, filepath.Join takes ".."
+	// to mean the parent of the link. The kernel uses the parent of the link's target.
 	dir, err = filepath.EvalSymlinks(dir)
 	return filepath.Join(dir, path), err
 }

@@ -9,7 +9,8 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// equivalent translates the Windows error in err to the matching POSIX error. It returns err unchanged if it knows no translation.
+// equivalent translates the Windows error in err to the matching POSIX error. It returns err
+// unchanged if it knows no translation.
 func equivalent(err error) error {
 	number, _ := errors.AsType[syscall.Errno](err)
 	switch number {
@@ -51,8 +52,8 @@ func openFile(name string, flag int) (*os.File, error) {
 	return f, nil
 }
 
-// openHandle opens a file so that it can be deleted or renamed while it is open. This needs FILE_SHARE_DELETE, which os.OpenFile does
-// not set.
+// openHandle opens a file so that it can be deleted or renamed while it is open. This needs
+// FILE_SHARE_DELETE, which os.OpenFile does not set.
 func openHandle(name string, flag int) (windows.Handle, error) {
 	path, err := windows.UTF16PtrFromString(name)
 	if err != nil {

@@ -13,7 +13,8 @@ func OpenDescriptors() int {
 	return max(0, len(open)-1) // without the descriptor that reads the directory
 }
 
-// DescriptorLimit returns the maximum number of open file descriptors, or 0 if the limit is unknown.
+// DescriptorLimit returns the maximum number of open file descriptors, or 0 if the limit is
+// unknown.
 func DescriptorLimit() int {
 	var l unix.Rlimit
 	if unix.Getrlimit(unix.RLIMIT_NOFILE, &l) != nil {

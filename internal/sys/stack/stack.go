@@ -1,8 +1,10 @@
-// Package stack enlarges the stack of a new goroutine in one step; see design decision 9 in docs/contributing/adr.
+// Package stack enlarges the stack of a new goroutine in one step; see design decision 9 in
+// docs/contributing/adr.
 package stack
 
-// Grow makes sure that the calling goroutine has 4 KiB of free stack. Go enlarges a stack by copying it.
-// With an early call of Grow, this happens only once, while the stack is still almost empty.
+// Grow makes sure that the calling goroutine has 4 KiB of free stack. Go enlarges a stack by
+// copying it. With an early call of Grow, this happens only once, while the stack is still almost
+// empty.
 func Grow() { useFrame(false) }
 
 //go:noinline
@@ -14,7 +16,8 @@ func useFrame(use bool) byte {
 	return 0
 }
 
-// touch writes and reads every byte of its argument, so that the compiler cannot optimize away the array on the caller's stack.
+// touch writes and reads every byte of its argument, so that the compiler cannot optimize away the
+// array on the caller's stack.
 func touch(frame []byte) byte {
 	for i := range frame {
 		frame[i] = byte(i) ^ frame[i/2]

@@ -10,8 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// measure returns a lower bound of the time for which the machine was suspended. It subtracts a clock that stops during a suspension from
-// one that keeps running. The result is too low by the delay between the two clock readings.
+// measure returns a lower bound of the time for which the machine was suspended. It subtracts a
+// clock that stops during a suspension from one that keeps running. The result is too low by the
+// delay between the two clock readings.
 func measure() time.Duration {
 	var running, stopping int32 = 7, 1 // CLOCK_BOOTTIME, CLOCK_MONOTONIC
 	if runtime.GOOS == "darwin" {

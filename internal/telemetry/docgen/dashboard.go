@@ -18,8 +18,8 @@ type panel struct {
 	series                   []series
 }
 
-// series is a Prometheus query with its legend. In the query, $S stands for the label selector of the members that the dashboard shows.
-// $L is the same selector without braces.
+// series is a Prometheus query with its legend. In the query, $S stands for the label selector of
+// the members that the dashboard shows. $L is the same selector without braces.
 type series struct{ expr, legend string }
 
 // query returns the expression with the selector.

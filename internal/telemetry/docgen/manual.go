@@ -14,7 +14,8 @@ import (
 	"github.com/concord-kv/concord/internal/telemetry/metrics"
 )
 
-// withTables regenerates the tables of alerts and metrics in a page of the manual, and returns the new text.
+// withTables regenerates the tables of alerts and metrics in a page of the manual, and returns the
+// new text.
 func withTables(page []byte) ([]byte, error) {
 	alerts, err := alertTable()
 	if err != nil {

@@ -10,7 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Method counts the calls of one gRPC method. Its metrics are named like those of the library go-grpc-prometheus, which etcd uses.
+// Method counts the calls of one gRPC method. Its metrics are named like those of the library
+// go-grpc-prometheus, which etcd uses.
 type Method struct {
 	epoch time.Time // time zero of Begin; time.Since is cheaper than time.Now
 
@@ -43,7 +44,8 @@ func newMethod(service, name, kind string) *Method {
 	return &Method{kind: kind, service: service, name: name, epoch: time.Now()}
 }
 
-// Begin counts a started call and returns its start time. Pass this time to End when the call has finished.
+// Begin counts a started call and returns its start time. Pass this time to End when the call has
+// finished.
 func (c *Method) Begin() time.Duration {
 	c.started.Add(1)
 	return time.Since(c.epoch)
@@ -123,8 +125,9 @@ func (m *Metrics) MethodStats(service string, methods ...string) (stats kv.CallS
 
 var methodLabels = []string{"grpc_type", "grpc_service", "grpc_method"}
 
-// exported reports whether a call counter with the value n appears in the metrics. Zero counters are omitted, except for streaming
-// methods. etcd's dashboards compute "started streams minus finished streams", so both counters must exist.
+// exported reports whether a call counter with the value n appears in the metrics. Zero counters
+// are omitted, except for streaming methods. etcd's dashboards compute "started streams minus
+// finished streams", so both counters must exist.
 func (c *Method) exported(n uint64) bool { return n > 0 || c.kind != unary }
 
 func perMethod(value func(c *methodCounts) uint64) func(s *sample, put func(v float64, labels ...string)) {

@@ -273,8 +273,8 @@ func counter(i int) func(s *sample) float64 {
 	return func(s *sample) float64 { return float64(s.events.counters[i].Load()) }
 }
 
-// labeledCounters returns a function that exports one counter for each label value. The counters are consecutive elements of
-// Events.counters, starting at the given index.
+// labeledCounters returns a function that exports one counter for each label value. The counters
+// are consecutive elements of Events.counters, starting at the given index.
 func labeledCounters(first int, names ...string) func(s *sample, put func(v float64, labels ...string)) {
 	return func(s *sample, put func(v float64, labels ...string)) {
 		for i, name := range names {

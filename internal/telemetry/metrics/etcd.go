@@ -9,9 +9,9 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// etcdFamilies are metrics with etcd's names, help texts, kinds and labels. docs/reference/telemetry.md
-// lists the metrics whose meaning is different in Concord. Source: etcd 3.7,
-// server/etcdserver, server/storage, server/lease.
+// etcdFamilies are metrics with etcd's names, help texts, kinds and labels.
+// docs/reference/telemetry.md lists the metrics whose meaning is different in Concord. Source: etcd
+// 3.7, server/etcdserver, server/storage, server/lease.
 var etcdFamilies = []Family{
 	etcd(Gauge, "etcd_server_has_leader", "Whether or not a leader exists. 1 is existence, 0 is not.",
 		func(s *sample) float64 { return oneIf(s.status.Leader != 0) }),

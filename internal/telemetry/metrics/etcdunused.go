@@ -5,8 +5,9 @@ import "github.com/concord-kv/concord/kv"
 // TopicUnused is the topic of etcd's metrics that are always 0 in Concord.
 const TopicUnused = "Metrics of etcd that are always 0"
 
-// etcdUnusedFamilies are etcd's metrics for components that Concord does not have, such as bbolt and the gRPC proxy. Concord
-// exports them with the constant value 0, so that dashboards and alerts written for etcd find data.
+// etcdUnusedFamilies are etcd's metrics for components that Concord does not have, such as bbolt
+// and the gRPC proxy. Concord exports them with the constant value 0, so that dashboards and alerts
+// written for etcd find data.
 var etcdUnusedFamilies = []Family{
 	unused(Gauge, "etcd_debugging_mvcc_total_put_size_in_bytes", "The total size of put kv pairs seen by this member."),
 	unused(Counter, "etcd_debugging_mvcc_db_compaction_keys_total", "Total number of db keys compacted."),

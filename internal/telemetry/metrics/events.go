@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// Events collects a member's counters and latencies for the metrics, such as failed proposals and log sync times. The zero value is
-// ready to use. Events is safe for concurrent use.
+// Events collects a member's counters and latencies for the metrics, such as failed proposals and
+// log sync times. The zero value is ready to use. Events is safe for concurrent use.
 type Events struct {
 	operations      [observe.OpCount + 1]operation
 	phases          [len(phaseNames)]kv.DurationRecorder
@@ -88,8 +88,8 @@ const (
 	timestampCount
 )
 
-// maxLimitNames is the maximum number of label values in the metric for reached limits. Each label value is the name of a limit. Any
-// further names are counted as "other".
+// maxLimitNames is the maximum number of label values in the metric for reached limits. Each label
+// value is the name of a limit. Any further names are counted as "other".
 const maxLimitNames = 32
 
 // Observer returns an observer that counts all events except finished calls. Call CountCall for
@@ -120,8 +120,8 @@ func (e *Events) CountCall(a observe.API) {
 	}
 }
 
-// countPhases records in e.phases how long each phase of a write took, such as waiting in the queue or for the commit. A phase whose
-// end time is unknown (0) is counted as part of the next phase.
+// countPhases records in e.phases how long each phase of a write took, such as waiting in the queue
+// or for the commit. A phase whose end time is unknown (0) is counted as part of the next phase.
 func (e *Events) countPhases(a *observe.API) {
 	p, start := &a.Phases, time.Duration(0)
 	for i, end := range [...]time.Duration{p.Queued, p.Logged, p.Committed, p.Applied, a.Duration} {
@@ -179,8 +179,8 @@ func (e *Events) membership(m observe.Membership) {
 	e.countKind(membersAdded, int(m.Kind), int(observe.MemberDemoted))
 }
 
-// countKind increments the counter for the given kind of event. Kinds are numbered from 1, and their counters start at
-// e.counters[first]. A kind outside the range [1, last] is ignored.
+// countKind increments the counter for the given kind of event. Kinds are numbered from 1, and
+// their counters start at e.counters[first]. A kind outside the range [1, last] is ignored.
 func (e *Events) countKind(first, kind, last int) {
 	if kind >= 1 && kind <= last {
 		e.counters[first+kind-1].Add(1)

@@ -70,8 +70,8 @@ func (f *Family) collect(s *sample, desc *prometheus.Desc, to chan<- prometheus.
 	}
 }
 
-// validLabels replaces invalid UTF-8 in labels, for example in a member name. Prometheus rejects the
-// whole response otherwise.
+// validLabels replaces invalid UTF-8 in labels, for example in a member name. Prometheus rejects
+// the whole response otherwise.
 func validLabels(labels []string) []string {
 	for i := range labels {
 		labels[i] = strings.ToValidUTF8(labels[i], "\uFFFD")
@@ -112,8 +112,9 @@ func (h *histogram) Write(out *dto.Metric) error {
 // nativeSchema is the resolution of native histograms: 2^3 buckets per power of two.
 const nativeSchema = 3
 
-// addNativeBuckets copies the counts of a duration histogram to a Prometheus native histogram. Our histogram has extra bucket bounds at
-// 1 ms, 2 ms, 4 ms and so on. The two buckets around each extra bound are merged.
+// addNativeBuckets copies the counts of a duration histogram to a Prometheus native histogram. Our
+// histogram has extra bucket bounds at 1 ms, 2 ms, 4 ms and so on. The two buckets around each
+// extra bound are merged.
 //
 // Source: Prometheus, "Native Histograms" (specification); client_model, metrics.proto.
 func addNativeBuckets(p *dto.Histogram, d *kv.DurationHistogram) {

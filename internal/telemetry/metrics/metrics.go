@@ -24,8 +24,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Source provides the data for the metrics. Each of its functions is called once per scrape. The field Member may be nil; the member's
-// statistics are then 0.
+// Source provides the data for the metrics. Each of its functions is called once per scrape. The
+// field Member may be nil; the member's statistics are then 0.
 type Source struct {
 	Status func() kv.Status
 	Member func() kv.Stats
@@ -56,7 +56,8 @@ type Metrics struct {
 	source   Source
 	events   *Events
 	registry *prometheus.Registry
-	// Both fields serve the metrics over HTTP. The handler in the field restricted omits the names and prefixes of stored keys.
+	// Both fields serve the metrics over HTTP. The handler in the field restricted omits the names
+	// and prefixes of stored keys.
 	handler, restricted http.Handler
 
 	descs []*prometheus.Desc // descs[i] describes families[i]
@@ -88,7 +89,8 @@ func (m *Metrics) Events() *Events { return m.events }
 // OpenMetrics or protocol buffers. Only protocol buffers contain native histograms.
 func (m *Metrics) ServeHTTP(w http.ResponseWriter, r *http.Request) { m.handler.ServeHTTP(w, r) }
 
-// ServeRestricted is like ServeHTTP, but hides the key prefixes of quotas. It is for clients that have no right to see them.
+// ServeRestricted is like ServeHTTP, but hides the key prefixes of quotas. It is for clients that
+// have no right to see them.
 func (m *Metrics) ServeRestricted(w http.ResponseWriter, r *http.Request) {
 	m.restricted.ServeHTTP(w, r)
 }
@@ -105,7 +107,8 @@ func (m *Metrics) gatherRestricted() ([]*dto.MetricFamily, error) {
 
 func (m *Metrics) Gather() ([]*dto.MetricFamily, error) { return m.registry.Gather() }
 
-// WriteText writes the metrics in the text format of Prometheus. It omits the quota metrics, because they reveal key prefixes.
+// WriteText writes the metrics in the text format of Prometheus. It omits the quota metrics,
+// because they reveal key prefixes.
 func (m *Metrics) WriteText(w io.Writer) error {
 	all, err := m.Gather()
 	all = slices.DeleteFunc(all, func(f *dto.MetricFamily) bool { return strings.HasPrefix(f.GetName(), "concord_quota_") })

@@ -45,8 +45,9 @@ var ruleFamilies = []Family{
 	},
 }
 
-// hidePrefixes removes the key prefixes from a quota metric. For each kind of limit (bytes and keys), it keeps only the quota with
-// the highest usage, and replaces its prefix with "(hidden)". An alert about a full quota therefore still fires.
+// hidePrefixes removes the key prefixes from a quota metric. For each kind of limit (bytes and
+// keys), it keeps only the quota with the highest usage, and replaces its prefix with "(hidden)".
+// An alert about a full quota therefore still fires.
 func hidePrefixes(f *dto.MetricFamily) {
 	slices.SortStableFunc(f.Metric, func(a, b *dto.Metric) int { return cmp.Compare(b.GetGauge().GetValue(), a.GetGauge().GetValue()) })
 	var fullest []*dto.Metric

@@ -208,7 +208,8 @@ func spanName(r *http.Request) string {
 	return r.Method + " " + r.URL.Path
 }
 
-// unsampledParent is a dummy trace ID and span ID. A "traceparent" header needs both, even if it only says "do not trace this call".
+// unsampledParent is a dummy trace ID and span ID. A "traceparent" header needs both, even if it
+// only says "do not trace this call".
 const unsampledParent = "00000000000000000000000000000001-0000000000000001"
 
 func setGatewayParent(r *http.Request, parent string) {

@@ -68,8 +68,9 @@ func (c Config) metricExporter(ctx context.Context) (metric.Exporter, error) {
 // Shutdown returns an error.
 func (m *MetricExporter) Shutdown(ctx context.Context) error { return m.provider.Shutdown(ctx) }
 
-// SendsMetrics reports whether metrics are exported. This requires an endpoint for metrics, set in c or in the environment. The
-// variables OTEL_SDK_DISABLED and OTEL_METRICS_EXPORTER can turn the export off.
+// SendsMetrics reports whether metrics are exported. This requires an endpoint for metrics, set in
+// c or in the environment. The variables OTEL_SDK_DISABLED and OTEL_METRICS_EXPORTER can turn the
+// export off.
 func (c Config) SendsMetrics() bool {
 	kind := os.Getenv("OTEL_METRICS_EXPORTER")
 	return c.enabled("METRICS") && (kind == "" || kind == "otlp")
@@ -90,7 +91,8 @@ func (c Config) protocolOf(signal string) string {
 	return "grpc"
 }
 
-// endpointURL returns the URL of the collector, c.Endpoint. If this URL has no path, endpointURL appends the given default path.
+// endpointURL returns the URL of the collector, c.Endpoint. If this URL has no path, endpointURL
+// appends the given default path.
 func (c Config) endpointURL(path string) (string, error) {
 	u, err := url.Parse(c.Endpoint)
 	if err != nil {
@@ -140,8 +142,8 @@ func unitOf(name string) string {
 	return ""
 }
 
-// converter converts Prometheus metrics to OpenTelemetry's format. Its fields say when the counters started at 0, and when they were
-// read.
+// converter converts Prometheus metrics to OpenTelemetry's format. Its fields say when the counters
+// started at 0, and when they were read.
 type converter struct{ start, now time.Time }
 
 // data converts a metric, or returns nil if its type is unknown. Source: OpenTelemetry,

@@ -36,8 +36,8 @@ func unpack(t *observe.Trace) trace.SpanContext {
 	return trace.NewSpanContext(c)
 }
 
-// Observer returns an observer that creates trace spans for the work inside a member. It covers only sampled calls. Pass it to
-// concord.Observe.
+// Observer returns an observer that creates trace spans for the work inside a member. It covers
+// only sampled calls. Pass it to concord.Observe.
 func (t *Tracer) Observer() observe.Observer {
 	return observe.Observer{Traces: observe.Traces{Traced: t.recordCall, Proposal: t.recordProposal}}
 }
@@ -55,8 +55,8 @@ func (t *Tracer) recordCall(e observe.API) {
 	}
 	ctx := trace.ContextWithSpanContext(context.Background(), unpack(&e.Trace))
 	ctx = t.record(ctx, e.Name(), e.Start, e.Duration, attributes...)
-	// If the call was a write that was applied, record trace spans for its first and last phases: waiting in the queue, and answering
-	// the caller. recordProposal traces the phases in between.
+	// If the call was a write that was applied, record trace spans for its first and last phases:
+	// waiting in the queue, and answering the caller. recordProposal traces the phases in between.
 	if p := &e.Phases; p.Applied != 0 {
 		t.record(ctx, "queue", e.Start, p.Queued)
 		t.record(ctx, "answer", e.Start.Add(p.Applied), p.Answered-p.Applied)
@@ -71,8 +71,8 @@ func (t *Tracer) recordProposal(e observe.Proposal) {
 	ctx = t.record(ctx, e.Name(), e.Start, e.Phases.Applied,
 		attribute.String("concord.member", formatID(e.Member)), attribute.String("concord.role", e.Role),
 		attribute.Int64("concord.index", int64(e.Index)), attribute.Int64("concord.term", int64(e.Term)))
-	// Record one span per phase of the write. If the end of a phase is unknown (0), skip that phase; its time is added to the next
-	// span.
+	// Record one span per phase of the write. If the end of a phase is unknown (0), skip that
+	// phase; its time is added to the next span.
 	start := time.Duration(0)
 	for _, phase := range [...]struct {
 		name string

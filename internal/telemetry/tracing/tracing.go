@@ -54,19 +54,20 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Enabled reports whether tracing is on. Tracing needs an endpoint, from c or from the environment. It can be turned off with
-// OTEL_SDK_DISABLED or OTEL_TRACES_EXPORTER=none.
+// Enabled reports whether tracing is on. Tracing needs an endpoint, from c or from the environment.
+// It can be turned off with OTEL_SDK_DISABLED or OTEL_TRACES_EXPORTER=none.
 func (c Config) Enabled() bool {
 	return c.enabled("TRACES") && os.Getenv("OTEL_TRACES_EXPORTER") != "none"
 }
 
 func sdkDisabled() bool {
-	// Only "true" disables the SDK. OpenTelemetry specifies that other values, such as "1", mean false.
+	// Only "true" disables the SDK. OpenTelemetry specifies that other values, such as "1", mean
+	// false.
 	return strings.EqualFold(os.Getenv("OTEL_SDK_DISABLED"), "true")
 }
 
-// Check returns an error if the configuration is invalid. Invalid environment variables cause only a
-// warning, as OpenTelemetry specifies.
+// Check returns an error if the configuration is invalid. Invalid environment variables cause only
+// a warning, as OpenTelemetry specifies.
 func (c Config) Check() error {
 	if c.Endpoint != "" {
 		if u, err := url.Parse(c.Endpoint); err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
@@ -86,7 +87,8 @@ func (c Config) Check() error {
 
 type sampling struct {
 	ratio float64 // of the requests without a parent span
-	// ignoreParent ignores the sampling decision of a parent span. All requests are then sampled with the configured ratio.
+	// ignoreParent ignores the sampling decision of a parent span. All requests are then sampled
+	// with the configured ratio.
 	ignoreParent bool
 }
 

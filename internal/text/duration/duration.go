@@ -1,4 +1,5 @@
-// Package duration parses the durations that users write in flags, settings, requests and configuration values.
+// Package duration parses the durations that users write in flags, settings, requests and
+// configuration values.
 package duration
 
 import (
@@ -9,13 +10,14 @@ import (
 	"unicode"
 )
 
-// ErrSyntax is the error for an invalid duration. Its text is meant to follow "invalid value X for Y: ". It does not contain
-// the value, which can be a secret.
+// ErrSyntax is the error for an invalid duration. Its text is meant to follow "invalid value X for
+// Y: ". It does not contain the value, which can be a secret.
 var ErrSyntax = errors.New("must be a duration, for example 500ms, 30s, 5m or 7d")
 
 const digits = "0123456789."
 
-// Parse accepts the syntax of [time.ParseDuration], and also days of 24 hours (1d12h), weeks (2w), and units as words (90 minutes).
+// Parse accepts the syntax of [time.ParseDuration], and also days of 24 hours (1d12h), weeks (2w),
+// and units as words (90 minutes).
 func Parse(text string) (time.Duration, error) {
 	if d, err := time.ParseDuration(text); err == nil {
 		return d, nil
@@ -47,8 +49,8 @@ func ParseOrSeconds(text string) (time.Duration, error) {
 	return Parse(text)
 }
 
-// unitOf converts the name of a time unit to a unit that package time knows. For example, "days" gives ("h", 24). The factor is 0 for
-// an unknown name.
+// unitOf converts the name of a time unit to a unit that package time knows. For example, "days"
+// gives ("h", 24). The factor is 0 for an unknown name.
 func unitOf(word string) (unit string, factor time.Duration) {
 	if word == "M" { // rejected, because it could mean minutes or months
 		return "", 0
@@ -66,7 +68,8 @@ func unitOf(word string) (unit string, factor time.Duration) {
 	return "", 0
 }
 
-// Value is a duration that can be used as a command-line flag. It accepts the same syntax as [Parse].
+// Value is a duration that can be used as a command-line flag. It accepts the same syntax as
+// [Parse].
 type Value time.Duration
 
 // Flag sets *p to initial, and returns a flag value that changes *p.
@@ -81,7 +84,8 @@ func (v *Value) Set(text string) error {
 	return err
 }
 
-// String formats the duration. For zero, it returns "0" instead of "0s", because the help text of a flag would show "0s" as a default.
+// String formats the duration. For zero, it returns "0" instead of "0s", because the help text of a
+// flag would show "0s" as a default.
 func (v *Value) String() string {
 	if *v == 0 {
 		return "0"

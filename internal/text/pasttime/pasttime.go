@@ -29,13 +29,14 @@ var (
 // Moment is a moment in the past.
 type Moment struct {
 	Time time.Time
-	// Relative is true if the text was a duration, which is then stored in Ago. Unlike Time, Ago does not depend on this machine's clock.
+	// Relative is true if the text was a duration, which is then stored in Ago. Unlike Time, Ago
+	// does not depend on this machine's clock.
 	Relative bool
 	Ago      time.Duration
 }
 
-// Parse converts a text such as "14:05" or "2d" to a moment. A date alone means the start of that day. A plain number means seconds
-// ago, and "1d" is 24 hours.
+// Parse converts a text such as "14:05" or "2d" to a moment. A date alone means the start of that
+// day. A plain number means seconds ago, and "1d" is 24 hours.
 //
 // The location applies to times without a time zone. If it is nil, such times are an error.
 func Parse(text string, now time.Time, local *time.Location) (Moment, error) {
@@ -50,9 +51,11 @@ func Parse(text string, now time.Time, local *time.Location) (Moment, error) {
 	return Moment{Time: t}, err
 }
 
-// Format returns t with its time zone. [Parse] accepts the result if it is given the location of t as the local time zone.
+// Format returns t with its time zone. [Parse] accepts the result if it is given the location of t
+// as the local time zone.
 func Format(t time.Time) string {
-	// With a rule such as TZ=UTC-3, the zone has the name UTC but another offset. Print the offset instead of the name.
+	// With a rule such as TZ=UTC-3, the zone has the name UTC but another offset. Print the offset
+	// instead of the name.
 	if name, offset := t.Zone(); offset != 0 && (strings.EqualFold(name, "UTC") || strings.EqualFold(name, "GMT")) {
 		return t.Format("2006-01-02 15:04:05 -07:00")
 	}
@@ -67,8 +70,8 @@ func parseAgo(text string) (time.Duration, bool) {
 	return d, err == nil && !strings.ContainsAny(text, "+-")
 }
 
-// timePattern matches a time such as "yesterday 3:04:05.6 pm UTC". It captures the day, hour, minute, second, fraction of a second, am
-// or pm, and time zone.
+// timePattern matches a time such as "yesterday 3:04:05.6 pm UTC". It captures the day, hour,
+// minute, second, fraction of a second, am or pm, and time zone.
 var timePattern = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`(?i)^(?:(today|yesterday|\d{1,4}[-/.]\d{1,2}[-/.]\d{1,4})(?:$|,? (?:at )?|T))?` +
 		`(?:(\d{1,2})(?::(\d\d)(?::(\d\d)(?:[.,](\d+))?)?)?(?: ?([ap]m)\b)?)? ?([-+][\d:]+|[a-z][-+\w/]*)?$`)
@@ -124,7 +127,8 @@ func parseClock(hour, minute, second, fraction, half string) (time.Duration, err
 	return time.Duration(h*3600+m*60+s)*time.Second + time.Duration(number((fraction + "000000000")[:9])), nil
 }
 
-// parseDay parses a date, "today" or "yesterday". It returns midnight of that day in UTC; the caller applies the real time zone later.
+// parseDay parses a date, "today" or "yesterday". It returns midnight of that day in UTC; the
+// caller applies the real time zone later.
 func parseDay(text string, now time.Time) (time.Time, error) {
 	today := time.Date(now.Year(), now.Month(), now.Day(), 0, 0, 0, 0, time.UTC)
 	switch text {

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// parseZone parses a time zone such as UTC, +02:00 or Europe/Berlin. Abbreviations such as CST are ambiguous, so it assumes that they
-// mean the local zone. [inZone] verifies this later.
+// parseZone parses a time zone such as UTC, +02:00 or Europe/Berlin. Abbreviations such as CST are
+// ambiguous, so it assumes that they mean the local zone. [inZone] verifies this later.
 func parseZone(text string, local *time.Location) (zone *time.Location, abbreviation string, err error) {
 	switch upper := strings.ToUpper(text); {
 	case upper == "Z", upper == "UTC", upper == "GMT":
@@ -52,7 +52,8 @@ func inZone(wall time.Time, zone *time.Location, abbreviation string) (time.Time
 		return time.Time{}, fmt.Errorf("%s does not exist in this time zone, because the clocks were set forward; write an earlier or later time",
 			wall.Format("2006-01-02 15:04"))
 	}
-	// When daylight saving time ends, a local time can occur twice. An abbreviation such as CEST selects one of the two.
+	// When daylight saving time ends, a local time can occur twice. An abbreviation such as CEST
+	// selects one of the two.
 	if abbreviation != "" {
 		found = slices.DeleteFunc(found, func(t time.Time) bool { return !strings.EqualFold(t.Format("MST"), abbreviation) })
 	}

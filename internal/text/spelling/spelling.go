@@ -1,4 +1,5 @@
-// Package spelling compares names, so that an error can contain the name that the user probably meant.
+// Package spelling compares names, so that an error can contain the name that the user probably
+// meant.
 package spelling
 
 // Distance returns the Levenshtein distance between a and b: the number of letters

@@ -10,7 +10,8 @@ import (
 	"github.com/concord-kv/concord/internal/text/textfile"
 )
 
-// Reader reads the values of a JSON text one by one. It accepts duplicate names in an object; the caller must handle them.
+// Reader reads the values of a JSON text one by one. It accepts duplicate names in an object; the
+// caller must handle them.
 type Reader struct {
 	text []byte
 	dec  *jsontext.Decoder
@@ -18,12 +19,13 @@ type Reader struct {
 
 // NewReader returns a reader that does not copy text.
 func NewReader(text []byte) *Reader {
-	// Allow duplicate names and invalid UTF-8, so that [Reader.Raw] accepts the same values as encoding/json. The other methods of
-	// Reader validate their strings themselves.
+	// Allow duplicate names and invalid UTF-8, so that [Reader.Raw] accepts the same values as
+	// encoding/json. The other methods of Reader validate their strings themselves.
 	return &Reader{text, jsontext.NewDecoder(bytes.NewBuffer(text), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))}
 }
 
-// Peek returns the first byte of the next value, or '0' for a number. It returns 0 if no valid value follows.
+// Peek returns the first byte of the next value, or '0' for a number. It returns 0 if no valid
+// value follows.
 func (r *Reader) Peek() byte { return byte(r.dec.PeekKind()) }
 
 // Offset returns the position of the next value or name in the text.
@@ -31,7 +33,8 @@ func (r *Reader) Offset() int {
 	return len(r.text) - len(bytes.TrimLeft(r.text[r.dec.InputOffset():], " \t\r\n,:"))
 }
 
-// Raw reads the next JSON value, and returns its bytes as they appear in the input, without copying them.
+// Raw reads the next JSON value, and returns its bytes as they appear in the input, without copying
+// them.
 func (r *Reader) Raw() ([]byte, error) {
 	if kind := r.Peek(); kind == '{' || kind == '[' {
 		start := r.Offset()
@@ -45,7 +48,8 @@ func (r *Reader) Raw() ([]byte, error) {
 	return r.text[end-len(value) : end], err
 }
 
-// Text reads the next JSON value. It returns a string without quotes and escapes, and any other value as raw JSON.
+// Text reads the next JSON value. It returns a string without quotes and escapes, and any other
+// value as raw JSON.
 func (r *Reader) Text() (string, error) {
 	raw, err := r.Raw()
 	if err != nil || raw[0] != '"' {
@@ -58,8 +62,8 @@ func (r *Reader) Text() (string, error) {
 	return string(text), nil
 }
 
-// Each iterates over a JSON object or array, and calls the callback for each element. The callback must consume exactly one value from
-// r. It receives the name of the field, or "" in an array.
+// Each iterates over a JSON object or array, and calls the callback for each element. The callback
+// must consume exactly one value from r. It receives the name of the field, or "" in an array.
 func (r *Reader) Each(read func(name string) error) error {
 	isObject := r.Peek() == '{'
 	_, err := r.dec.ReadToken()

@@ -1,5 +1,6 @@
-// Package strictjson reads JSON, and rejects the input that encoding/json would drop or change: repeated names, unknown fields,
-// invalid UTF-8 and unpaired surrogates. Syntax errors have the type [json.SyntaxError].
+// Package strictjson reads JSON, and rejects the input that encoding/json would drop or change:
+// repeated names, unknown fields, invalid UTF-8 and unpaired surrogates. Syntax errors have the
+// type [json.SyntaxError].
 package strictjson
 
 import (
@@ -28,10 +29,12 @@ var (
 	unmarshalerType = reflect.TypeFor[json.Unmarshaler]()
 )
 
-// Unmarshal is a strict [json.Unmarshal]. Objects and arrays in a [json.RawMessage] stay unchanged, and only their syntax is checked.
+// Unmarshal is a strict [json.Unmarshal]. Objects and arrays in a [json.RawMessage] stay unchanged,
+// and only their syntax is checked.
 //
-// For fields with omitempty, "" and 0 are errors, because they would look like an absent field. The struct tag `input:"zero"` allows ""
-// and 0. `input:"nonzero"` forbids them even in a pointer field. `input:"nonnull"` forbids null.
+// For fields with omitempty, "" and 0 are errors, because they would look like an absent field. The
+// struct tag `input:"zero"` allows "" and 0. `input:"nonzero"` forbids them even in a pointer
+// field. `input:"nonnull"` forbids null.
 func Unmarshal(text []byte, into any) error { return Limits{}.Unmarshal(text, into) }
 
 // Unmarshal is like the function [Unmarshal], within the limits.
@@ -100,7 +103,8 @@ type field struct {
 	nonzero, nonnull bool
 }
 
-// check reads the next JSON value. It returns an error if the value is not acceptable for the destination field f.
+// check reads the next JSON value. It returns an error if the value is not acceptable for the
+// destination field f.
 func (r *checker) check(f field) error {
 	for f.Kind() == reflect.Pointer {
 		f.Type = f.Elem()
@@ -164,7 +168,8 @@ func (f field) checkScalar(raw []byte) error {
 	case raw[0] == 'n' && f.nonnull:
 		return fmt.Errorf("the field %s contains null; set a value, or omit it", f.name)
 	case raw[0] == 'n':
-	// A field marked as nonzero rejects only "" and the number 0. It accepts a string such as the duration "0s".
+	// A field marked as nonzero rejects only "" and the number 0. It accepts a string such as the
+	// duration "0s".
 	case f.nonzero && (string(raw) == `""` || isNumber && !bytes.ContainsAny(raw, "123456789")):
 		return fmt.Errorf("the field %s cannot be %.20s; to use the default, omit it", f.name, raw)
 	case raw[0] == '"':
@@ -173,8 +178,9 @@ func (f field) checkScalar(raw []byte) error {
 	return nil
 }
 
-// element returns the type and the rules for the elements of f, which is a slice, array or map. An element may be null only if its type
-// can represent null. Otherwise null would silently become a zero value such as "".
+// element returns the type and the rules for the elements of f, which is a slice, array or map. An
+// element may be null only if its type can represent null. Otherwise null would silently become a
+// zero value such as "".
 func (f field) element() field {
 	if k := f.Kind(); k != reflect.Slice && k != reflect.Array && k != reflect.Map {
 		return field{Type: anyType}
@@ -189,7 +195,8 @@ func foldName(name string) string { return strings.ToLower(strings.ToUpper(name)
 // structFields caches the results of fieldsOf.
 var structFields sync.Map
 
-// fieldsOf returns the JSON fields of a struct type. The map keys are the field names in lower case; see foldName.
+// fieldsOf returns the JSON fields of a struct type. The map keys are the field names in lower
+// case; see foldName.
 func fieldsOf(t reflect.Type) map[string]field {
 	if cached, ok := structFields.Load(t); ok {
 		return cached.(map[string]field)

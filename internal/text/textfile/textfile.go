@@ -22,8 +22,8 @@ const TypographicQuotes = "“”„‟‘’‚‛«»‹›″′〝〞＂＇`
 
 const byteOrderMark = "\uFEFF"
 
-// Decode converts the content of a Unicode text file to UTF-8, with "\n" line ends and no byte-order mark. Other content, such as
-// Latin-1 text or binary data, is returned unchanged.
+// Decode converts the content of a Unicode text file to UTF-8, with "\n" line ends and no
+// byte-order mark. Other content, such as Latin-1 text or binary data, is returned unchanged.
 func Decode(data []byte) string {
 	text := DecodeCharacters(data)
 	switch {
@@ -50,8 +50,8 @@ func DecodeCharacters(data []byte) string {
 	return strings.TrimPrefix(text, byteOrderMark)
 }
 
-// BrokenUTF16 reports whether data is UTF-16 text with an incomplete character, and returns the first affected line number. [Decode]
-// replaces or omits such characters.
+// BrokenUTF16 reports whether data is UTF-16 text with an incomplete character, and returns the
+// first affected line number. [Decode] replaces or omits such characters.
 func BrokenUTF16(data []byte) (line int, broken bool) {
 	order := utf16Order(data)
 	if order == nil {
@@ -71,8 +71,9 @@ func BrokenUTF16(data []byte) (line int, broken bool) {
 	return line, len(data) > 0
 }
 
-// UnpairedSurrogate searches valid JSON for half of a UTF-16 surrogate pair, such as a lone \ud800. It returns the offset of the first
-// such escape, or -1. Package json would silently replace the escape by U+FFFD.
+// UnpairedSurrogate searches valid JSON for half of a UTF-16 surrogate pair, such as a lone \ud800.
+// It returns the offset of the first such escape, or -1. Package json would silently replace the
+// escape by U+FFFD.
 func UnpairedSurrogate(json []byte) int {
 	const size = len(`\ud800`)
 	unitAt := func(i int) rune {
@@ -143,8 +144,8 @@ func Content(line string) string {
 	return line
 }
 
-// FirstLine cleans each line of r with the callback, and returns the first non-empty result, or "". It does not wait for the end of the
-// input, so it also works on a terminal.
+// FirstLine cleans each line of r with the callback, and returns the first non-empty result, or "".
+// It does not wait for the end of the input, so it also works on a terminal.
 func FirstLine(r io.Reader, content func(line string) string) (string, error) {
 	var data []byte
 	buf := make([]byte, 4<<10)

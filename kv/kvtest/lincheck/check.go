@@ -47,8 +47,8 @@ func (h *History) Check(o Options) error {
 	return notLinearizable(model, info, ops, o.Picture)
 }
 
-// notLinearizable returns an error that lists the operations on each key whose history is not linearizable. Given a file name, it also
-// writes a diagram to that file.
+// notLinearizable returns an error that lists the operations on each key whose history is not
+// linearizable. Given a file name, it also writes a diagram to that file.
 func notLinearizable(model porcupine.Model, info porcupine.LinearizationInfo, ops []Operation, picture string) error {
 	var b strings.Builder
 	fmt.Fprintf(&b, "not linearizable: %d operations", len(ops))
@@ -150,8 +150,8 @@ func checkRevisions(ops []Operation) error {
 		slices.Sort(revs)
 	}
 	for _, op := range ops {
-		// Check only the reads that found their key (Done) at a known revision. A missing key is no error, because a delete with an
-		// unknown outcome may have removed it.
+		// Check only the reads that found their key (Done) at a known revision. A missing key is no
+		// error, because a delete with an unknown outcome may have removed it.
 		if op.Kind != Get || !op.Answer.Done || op.Answer.Revision == 0 {
 			continue
 		}

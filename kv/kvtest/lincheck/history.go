@@ -44,8 +44,8 @@ type Operation struct {
 	// Call and Return are the times when the operation started and ended. Its changes
 	// were made between these times. All operations of a history use the same clock.
 	Call, Return int64
-	// Unknown is true if the operation may or may not have been executed. Return and Answer are then
-	// ignored. Do not add failed reads, or writes that were certainly not executed.
+	// Unknown is true if the operation may or may not have been executed. Return and Answer are
+	// then ignored. Do not add failed reads, or writes that were certainly not executed.
 	Unknown bool
 	Answer  Answer
 }
@@ -85,8 +85,8 @@ type History struct {
 	ops []Operation
 }
 
-// NewHistory returns an empty history. The callback supplies the timestamps of operations, and must be safe for concurrent use. If it
-// is nil, the history uses monotonic time in nanoseconds.
+// NewHistory returns an empty history. The callback supplies the timestamps of operations, and must
+// be safe for concurrent use. If it is nil, the history uses monotonic time in nanoseconds.
 func NewHistory(clock func() int64) *History {
 	if clock == nil {
 		start := time.Now()

@@ -16,8 +16,8 @@ type Recorder struct {
 	level   kv.ReadLevel
 }
 
-// Recorder returns a recorder for a client. The recorder reads at the given read level, which must be linearizable. h must come from
-// [NewHistory].
+// Recorder returns a recorder for a client. The recorder reads at the given read level, which must
+// be linearizable. h must come from [NewHistory].
 func (h *History) Recorder(s kv.KV, client int, level kv.ReadLevel) *Recorder {
 	return &Recorder{store: s, history: h, client: client, level: level}
 }
@@ -59,8 +59,8 @@ func (r *Recorder) Delete(ctx context.Context, key string) (bool, error) {
 	return res.Deleted == 1, err
 }
 
-// Swap writes a key if it has the expected modification revision, and reports whether it did. The revision 0 means that the key must
-// not exist.
+// Swap writes a key if it has the expected modification revision, and reports whether it did. The
+// revision 0 means that the key must not exist.
 func (r *Recorder) Swap(ctx context.Context, key, value string, expect kv.Revision) (bool, error) {
 	o := r.begin(Swap, key)
 	o.Value, o.Expect = value, expect

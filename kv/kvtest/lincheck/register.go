@@ -26,8 +26,8 @@ func (r register) may(rev kv.Revision) bool {
 	return rev == r.at
 }
 
-// before reports whether the key's last known change is older than the revision rev. It also returns true if rev is 0, which means
-// unknown.
+// before reports whether the key's last known change is older than the revision rev. It also
+// returns true if rev is 0, which means unknown.
 func (r register) before(rev kv.Revision) bool { return rev == 0 || rev > r.at }
 
 // registers returns a porcupine model in which each key is an independent register.
@@ -148,5 +148,6 @@ func (o Operation) remove(r register) register {
 	return register{at: o.at(r), loose: o.Answer.Revision == 0}
 }
 
-// at returns the revision at which the operation changed the key, or a lower bound if that is unknown.
+// at returns the revision at which the operation changed the key, or a lower bound if that is
+// unknown.
 func (o Operation) at(r register) kv.Revision { return max(o.Answer.Revision, r.at) }

@@ -22,15 +22,22 @@ type Nested = ConfigOptions & { nested: true };
 type Flat = ConfigOptions & { nested?: false };
 
 export interface ClientOptions extends ConnectionOptions {
-  /** The time for which a request is repeated while no member completes it. The default is 15 seconds. */
+  /**
+   * The time for which a request is repeated while no member completes it. The default is 15
+   * seconds.
+   */
   timeoutMs?: number;
-  /** Receives the errors after which background work continues, such as a failed job. The default prints them to standard error. */
+  /**
+   * Receives the errors after which background work continues, such as a failed job. The default
+   * prints them to standard error.
+   */
   onError?: (error: Error) => void;
 }
 
 /**
- * A client of a cluster. Without options, it finds the cluster as the command line does: in CONCORD_PROFILE, in
- * CONCORD_ENDPOINTS and the related variables, in the user's only profile, or at 127.0.0.1:2379. It connects at the first call.
+ * A client of a cluster. Without options, it finds the cluster as the command line does: in
+ * CONCORD_PROFILE, in CONCORD_ENDPOINTS and the related variables, in the user's only profile, or
+ * at 127.0.0.1:2379. It connects at the first call.
  */
 export class Client implements AsyncDisposable {
   readonly #transport: Transport;
@@ -57,7 +64,10 @@ export class Client implements AsyncDisposable {
     return body && new Entry(body);
   }
 
-  /** Yields the keys that start with `prefix`, in order. They are read in pages, all at the same revision. */
+  /**
+   * Yields the keys that start with `prefix`, in order. They are read in pages, all at the same
+   * revision.
+   */
   async *scan(prefix: Bytes, options: Abortable = {}): AsyncGenerator<Entry, undefined> {
     let page = await this.#read<Schemas['KeyList']>('/v1/keys', { prefix: toBuffer(prefix), limit: pageKeys }, options);
     for (;;) {
@@ -85,8 +95,9 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Replaces a value with the result of `change`, and returns that result. The key keeps its lease and its TTL.
-   * If another client writes the key in the meantime, `change` is called again with the new entry.
+   * Replaces a value with the result of `change`, and returns that result. The key keeps its lease
+   * and its TTL. If another client writes the key in the meantime, `change` is called again with
+   * the new entry.
    */
   async update<V extends Bytes>(key: Bytes, change: (old: Entry | undefined) => V | Promise<V>, options: WriteOptions = {}): Promise<V> {
     for (let pauseMs = 4; ; pauseMs = Math.min(2 * pauseMs, 250)) {
@@ -102,7 +113,10 @@ export class Client implements AsyncDisposable {
     }
   }
 
-  /** Executes `then` if all conditions are true, or else `else`. All operations happen at one revision. */
+  /**
+   * Executes `then` if all conditions are true, or else `else`. All operations happen at one
+   * revision.
+   */
   async txn(transaction: Transaction, options: WriteOptions = {}): Promise<TxnResult> {
     const request: Request = { method: 'POST', path: '/v1/txn', body: encodeTransaction(transaction) };
     const body = await this.#write<Schemas['TxnResult']>(request, options).catch((error: unknown): Schemas['TxnResult'] => {
@@ -112,7 +126,10 @@ export class Client implements AsyncDisposable {
     return { ...body, results: body.results.map(({ keys = [], deleted = 0 }) => ({ entries: keys.map((k) => new Entry(k)), deleted })) };
   }
 
-  /** Starts a watch of a key or a prefix. It delivers each later change once and in order, also if members fail. */
+  /**
+   * Starts a watch of a key or a prefix. It delivers each later change once and in order, also if
+   * members fail.
+   */
   async watch({ key, prefix, initial, after, signal, ...rest }: WatchOptions): Promise<Watch> {
     rejectUnknown(rest);
     if (key === undefined && prefix === undefined) throw new TypeError('watch needs the option key or prefix');
@@ -121,9 +138,10 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Follows the keys that start with `prefix`. `parse` receives the values of one revision. If it throws for the first state,
-   * this call rejects. Later, the last valid value remains in use. It also remains if the last keys vanish at once or the
-   * cluster is new and empty, but not after the deletion or expiry of the last single key. Locks and queues are ignored.
+   * Follows the keys that start with `prefix`. `parse` receives the values of one revision. If it
+   * throws for the first state, this call rejects. Later, the last valid value remains in use. It
+   * also remains if the last keys vanish at once or the cluster is new and empty, but not after the
+   * deletion or expiry of the last single key. Locks and queues are ignored.
    */
   config(prefix: string, parse: undefined, options: Nested): Promise<Live<NestedValues>>;
   config(prefix: string, parse?: undefined, options?: Flat): Promise<Live<ConfigValues>>;
@@ -164,16 +182,17 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Acquires the lock that `concord lock NAME` uses. Clients receive it in the order in which their requests arrive.
-   * It is not reentrant. Rejects with `LockHeldError` after `waitMs`. The signal ends only the wait.
+   * Acquires the lock that `concord lock NAME` uses. Clients receive it in the order in which their
+   * requests arrive. It is not reentrant. Rejects with `LockHeldError` after `waitMs`. The signal
+   * ends only the wait.
    */
   async lock(name: string, { shared, slots, ...options }: LockOptions = {}): Promise<Lock> {
     return new Lock(...(await this.#acquire(name, { shared, slots, owner: `node on ${hostname()}, pid ${process.pid}` }, options)));
   }
 
   /**
-   * Runs `action` with a lock, and returns its result. Rejects with `LostError` if the lock was lost before the end of `action`.
-   * An error of `action` is then its `cause`.
+   * Runs `action` with a lock, and returns its result. Rejects with `LostError` if the lock was
+   * lost before the end of `action`. An error of `action` is then its `cause`.
    */
   async withLock<T>(name: string, action: (lock: Lock) => T | Promise<T>, options: LockOptions = {}): Promise<T> {
     const lock = await this.lock(name, options);
@@ -189,7 +208,10 @@ export class Client implements AsyncDisposable {
     }
   }
 
-  /** Waits until this process is the leader of an election, and publishes `value`. Rejects with `LockHeldError` after `waitMs`. */
+  /**
+   * Waits until this process is the leader of an election, and publishes `value`. Rejects with
+   * `LockHeldError` after `waitMs`.
+   */
   async elect(name: string, value = '', options: WaitOptions = {}): Promise<Leadership> {
     return new Leadership(...(await this.#acquire(name, { value: toBuffer(value) }, options)));
   }

@@ -20,7 +20,10 @@ export interface ConfigOptions extends Abortable {
 /** The settings below a prefix. */
 export class ConfigKeys {
   readonly #texts = new Map<string, string>();
-  /** The last change of a setting. Locks and jobs do not advance it, because each of them would cause a report. */
+  /**
+   * The last change of a setting. Locks and jobs do not advance it, because each of them would
+   * cause a report.
+   */
   revision = 0;
   /** The last settings have vanished at once, or together with their cluster. */
   lost = false;
@@ -72,7 +75,10 @@ function isSetting(prefix: string, { key, value, lease }: Entry): boolean {
   return !isJobID && !job.test(key);
 }
 
-/** Keys have no types. If the model rejects the type of a value, it receives the other reading of the text. */
+/**
+ * Keys have no types. If the model rejects the type of a value, it receives the other reading of
+ * the text.
+ */
 export async function parseNested<T>(parse: (values: NestedValues) => T | Promise<T>, texts: ConfigValues): Promise<T> {
   const names = Object.keys(texts).sort();
   for (const second = new Set<string>(); ; ) {
@@ -99,7 +105,10 @@ function valueAt(root: unknown, name: string): unknown {
   return name.split('/').reduce((node, level) => (node as NestedValues | undefined)?.[level], root);
 }
 
-/** A problem in an error of zod. The alternatives of a union are in `unionErrors` in version 3, and in `errors` in version 4. */
+/**
+ * A problem in an error of zod. The alternatives of a union are in `unionErrors` in version 3, and
+ * in `errors` in version 4.
+ */
 interface Issue {
   code?: string;
   path?: unknown[];
@@ -123,7 +132,10 @@ export function issuesOf(error: unknown, parent: unknown[] = []): { name: string
   ]);
 }
 
-/** Returns the key whose other reading may solve each problem. It refuses to choose between the alternatives of a union. */
+/**
+ * Returns the key whose other reading may solve each problem. It refuses to choose between the
+ * alternatives of a union.
+ */
 function mistyped(error: unknown, hasSecond: (name: string) => boolean, parent: unknown[] = []): (string | undefined)[] {
   return ownIssues(error).flatMap(({ code = '', path = [], errors = [], unionErrors = [] }) => {
     const name = parent.concat(path).map(String).join('/');
@@ -138,7 +150,10 @@ function mistyped(error: unknown, hasSecond: (name: string) => boolean, parent: 
   });
 }
 
-/** Returns the values that a text can mean. A number or boolean is first only if it converts back to the same text. */
+/**
+ * Returns the values that a text can mean. A number or boolean is first only if it converts back to
+ * the same text.
+ */
 function readingsOf(text: string): unknown[] {
   if (/^(0x[\da-fA-F_]+|0o[0-7_]+|[1-9]\d*(_\d+)+|\+[\d.]+|-?\.\d+)$/.test(text)) { // a number of YAML or TOML
     const number = Number(text.replaceAll('_', ''));

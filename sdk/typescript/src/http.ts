@@ -1,4 +1,5 @@
-// Single HTTP requests. Unlike node:http, fetch has no TLS options, and removes dot segments from the names of locks.
+// Single HTTP requests. Unlike node:http, fetch has no TLS options, and removes dot segments from
+// the names of locks.
 
 import http, { type IncomingMessage } from 'node:http';
 import https from 'node:https';

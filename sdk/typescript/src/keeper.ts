@@ -1,7 +1,7 @@
 // Renews one lease, and computes until when this process can rely on it.
 //
-// Each lock, job and registration has a new lease, which is revoked at its end. A delayed copy of a request
-// therefore cannot affect a later owner.
+// Each lock, job and registration has a new lease, which is revoked at its end. A delayed copy of a
+// request therefore cannot affect a later owner.
 
 import { randomBytes } from 'node:crypto';
 import { LockHeldError, LostError, toError, UnavailableError } from './errors.js';
@@ -17,7 +17,10 @@ const resumeCheckMs = 250;
 const expired = 'it was not renewed in time';
 
 export interface LeaseOptions extends Abortable {
-  /** The time after which the cluster notices that this process has crashed. The default is 10 seconds, the minimum 1 second. */
+  /**
+   * The time after which the cluster notices that this process has crashed. The default is 10
+   * seconds, the minimum 1 second.
+   */
   ttlMs?: number | undefined;
 }
 
@@ -30,7 +33,10 @@ export class Keeper {
   readonly id = ((randomBytes(8).readBigUInt64BE() >> 1n) | 1n).toString(16).padStart(16, '0'); // members print 16 digits
   renewal: Request = { method: 'PUT', path: `/v1/leases/${this.id}` };
   cleanup: Request[] = [{ method: 'DELETE', path: `/v1/leases/${this.id}` }];
-  /** Returns a job without counting the attempt. After the delivery, only an orderly stop may do this. */
+  /**
+   * Returns a job without counting the attempt. After the delivery, only an orderly stop may do
+   * this.
+   */
   undo: Request | undefined;
   delivered = false;
   /** The owner has ended the lease before its loss. */
@@ -158,7 +164,10 @@ export async function acquire<T extends object>(
   }
 }
 
-/** Uses short waits, which reveal a paused member. The lease keeps the place among the waiting clients. */
+/**
+ * Uses short waits, which reveal a paused member. The lease keeps the place among the waiting
+ * clients.
+ */
 async function poll<T extends object>(keeper: Keeper, request: Request, deadline: number, signal?: AbortSignal): Promise<T | undefined> {
   do {
     const waitMs = Math.min(pollMs, Math.max(0, deadline - performance.now()));

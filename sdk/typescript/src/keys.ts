@@ -42,12 +42,18 @@ export class Entry {
 }
 
 export interface WriteOptions extends Abortable {
-  /** Rejects with `LostError` unless this lock or job is still held when the cluster applies the write. */
+  /**
+   * Rejects with `LostError` unless this lock or job is still held when the cluster applies the
+   * write.
+   */
   fence?: { readonly fence: string } | undefined;
 }
 
 export interface DeleteOptions extends WriteOptions {
-  /** Rejects with `ConditionFailedError` unless the key has this `modRevision`. 0 requires a missing key. */
+  /**
+   * Rejects with `ConditionFailedError` unless the key has this `modRevision`. 0 requires a missing
+   * key.
+   */
   ifRevision?: number;
 }
 
@@ -60,7 +66,10 @@ export interface Expiry {
 
 export type PutOptions = DeleteOptions & Expiry;
 
-/** True if the key has all the given properties. The revisions and the version of a missing key are 0. */
+/**
+ * True if the key has all the given properties. The revisions and the version of a missing key
+ * are 0.
+ */
 export interface Condition {
   key: Bytes;
   exists?: boolean;

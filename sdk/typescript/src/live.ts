@@ -1,4 +1,5 @@
-// Values that follow the cluster: configuration, the leader of an election, and the instances of a service.
+// Values that follow the cluster: configuration, the leader of an election, and the instances of a
+// service.
 
 import { isDeepStrictEqual } from 'node:util';
 import { ClosedError, toError } from './errors.js';
@@ -10,8 +11,9 @@ import { defaultPatienceMs } from './transport.js';
 export type Decoder<Data, T> = (data: Data) => Promise<{ value: T } | undefined>;
 
 /**
- * A value that is updated in the background. Iteration yields the current value, and then the latest value after each change.
- * A slow reader skips values. The `signal` of the call ends only the wait for the first value; `close` stops the updates.
+ * A value that is updated in the background. Iteration yields the current value, and then the
+ * latest value after each change. A slow reader skips values. The `signal` of the call ends only
+ * the wait for the first value; `close` stops the updates.
  */
 export class Live<T> implements AsyncIterable<T>, Disposable {
   readonly #stream: Stream<unknown>;
@@ -47,7 +49,10 @@ export class Live<T> implements AsyncIterable<T>, Disposable {
     return this.#current.value;
   }
 
-  /** The reason why `value` is outdated: the newest state is invalid, no member provides it, or the updates were stopped. */
+  /**
+   * The reason why `value` is outdated: the newest state is invalid, no member provides it, or the
+   * updates were stopped.
+   */
   get error(): Error | undefined {
     const { since = Infinity, error } = this.#stream.interruption ?? {};
     return this.#disconnected ?? (performance.now() - since > defaultPatienceMs ? error : this.#invalid);
@@ -94,7 +99,10 @@ export class Live<T> implements AsyncIterable<T>, Disposable {
   }
 }
 
-/** Returns a decoder that converts each new state. It compares states, because the results of `convert` can have private fields. */
+/**
+ * Returns a decoder that converts each new state. It compares states, because the results of
+ * `convert` can have private fields.
+ */
 export function decoder<Data, State, T>(stateOf: (data: Data) => State, convert: (state: State) => T | Promise<T>): Decoder<Data, T> {
   let last: [State] | undefined;
   return async (data) => {

@@ -25,17 +25,26 @@ export class Owned implements AsyncDisposable {
     return this.#keeper;
   }
 
-  /** Aborts with a `LostError` at the end of the ownership, at the latest a fifth of the TTL before the lease can expire. */
+  /**
+   * Aborts with a `LostError` at the end of the ownership, at the latest a fifth of the TTL before
+   * the lease can expire.
+   */
   get signal(): AbortSignal {
     return this.#keeper.signal;
   }
 
-  /** Whether this process is still the owner. The result is also correct in code that blocks the event loop. */
+  /**
+   * Whether this process is still the owner. The result is also correct in code that blocks the
+   * event loop.
+   */
   get held(): boolean {
     return !this.signal.aborted;
   }
 
-  /** Gives up the ownership, and never rejects. If no member is available, the ownership ends after the TTL. */
+  /**
+   * Gives up the ownership, and never rejects. If no member is available, the ownership ends after
+   * the TTL.
+   */
   release(): Promise<void> {
     return this.#keeper.release();
   }
@@ -54,7 +63,10 @@ export class Lease extends Owned {
   }
 }
 
-/** A lock that this process holds. A write with `{ fence: lock }` happens only while the lock exists. */
+/**
+ * A lock that this process holds. A write with `{ fence: lock }` happens only while the lock
+ * exists.
+ */
 export class Lock extends Owned {
   /** The fencing token for other systems. Each later holder has a higher one. */
   readonly token: number;

@@ -67,7 +67,10 @@ export class Members {
     }
   }
 
-  /** Reads the profile again, and starts lookups. They outlive the call, because a dead name server delays each by seconds. */
+  /**
+   * Reads the profile again, and starts lookups. They outlive the call, because a dead name server
+   * delays each by seconds.
+   */
   refresh(): void {
     if (performance.now() - this.#refreshedAt < refreshPauseMs) return;
     this.#refreshedAt = performance.now();

@@ -9,9 +9,14 @@ import type { Bytes, Query, Request, Schemas } from './wire.js';
 
 /** The options apply to the jobs that one `Queue` object claims. */
 export interface QueueOptions {
-  /** The time after which another worker receives the job of a crashed process. The default is 10 seconds. */
+  /**
+   * The time after which another worker receives the job of a crashed process. The default is 10
+   * seconds.
+   */
   ttlMs?: number;
-  /** The delay after the first failure, by default 1 second. It doubles after each further failure. */
+  /**
+   * The delay after the first failure, by default 1 second. It doubles after each further failure.
+   */
   retryDelayMs?: number;
   /** The default is 5 minutes. */
   maxRetryDelayMs?: number;
@@ -26,7 +31,10 @@ export interface AddOptions extends WriteOptions {
   rememberMs?: number;
 }
 
-/** A job that this process has claimed. End it with `done` or `fail`. `release` returns it without counting the attempt. */
+/**
+ * A job that this process has claimed. End it with `done` or `fail`. `release` returns it without
+ * counting the attempt.
+ */
 export class Job extends Lock {
   /** The ID, which is the same in each delivery. */
   readonly id: string;
@@ -86,7 +94,9 @@ export class Job extends Lock {
   }
 }
 
-/** A queue, shared with `concord queue`. Each job runs at least once, and has one worker at a time. */
+/**
+ * A queue, shared with `concord queue`. Each job runs at least once, and has one worker at a time.
+ */
 export class Queue {
   readonly name: string;
   readonly #transport: Transport;
@@ -102,7 +112,9 @@ export class Queue {
     this.#retries = { 'retry-delay': duration(retryDelayMs), 'max-retry-delay': duration(maxRetryDelayMs), 'max-attempts': maxAttempts };
   }
 
-  /** Adds a job, and returns its ID. Returns undefined if a job with the same `id` was added before. */
+  /**
+   * Adds a job, and returns its ID. Returns undefined if a job with the same `id` was added before.
+   */
   async add(data: Bytes, { id, rememberMs, signal, ...options }: AddOptions = {}): Promise<string | undefined> {
     const job = await this.#transport.call<Schemas['AddedJob']>({
       method: 'POST', path: route('queues', this.name), query: { id, remember: duration(rememberMs) },
@@ -122,8 +134,9 @@ export class Queue {
   }
 
   /**
-   * Runs one job after another. An error of the handler is reported to `onError`, and fails the job.
-   * When the signal aborts or the client is closed, the promise resolves after the end of the running handler.
+   * Runs one job after another. An error of the handler is reported to `onError`, and fails the
+   * job. When the signal aborts or the client is closed, the promise resolves after the end of the
+   * running handler.
    */
   async work(handler: (job: Job) => unknown, { signal, ...rest }: Abortable = {}): Promise<void> {
     rejectUnknown(rest);

@@ -1,4 +1,5 @@
-// Tells the cluster which revision of a configuration this process uses. A failure never affects the program.
+// Tells the cluster which revision of a configuration this process uses. A failure never affects
+// the program.
 
 import { randomBytes } from 'node:crypto';
 import { hostname } from 'node:os';
@@ -24,7 +25,10 @@ export class Reporter {
     this.#state = { name, prefixes: [prefix], instance: `${hostname()}, pid ${process.pid}`, revision: 0, rejected: 0, reason: '' };
   }
 
-  /** Returns the result of `parse`, and notes the reason of its failure. The message of an error can contain values. */
+  /**
+   * Returns the result of `parse`, and notes the reason of its failure. The message of an error can
+   * contain values.
+   */
   async judge<T>(texts: ConfigValues, parse: () => T): Promise<Awaited<T>> {
     try {
       const value = await parse();

@@ -8,7 +8,9 @@ import { route, type Request, type Schemas } from './wire.js';
 /** An instance of a service. */
 export type Instance = Required<Pick<Schemas['Instance'], 'id' | 'address' | 'port' | 'tags' | 'meta' | 'weight'>>;
 
-/** An instance to register. The default `id` is `ADDRESS:PORT`. The members run its health `check`. */
+/**
+ * An instance to register. The default `id` is `ADDRESS:PORT`. The members run its health `check`.
+ */
 export type NewInstance = Pick<Schemas['Instance'], keyof Instance | 'check'>;
 
 export interface LookupOptions extends Abortable {
@@ -18,7 +20,10 @@ export interface LookupOptions extends Abortable {
 
 type Register = (signal: AbortSignal | undefined) => Promise<Presence>;
 
-/** Keeps an instance registered, and registers it again after an outage, unless another client has deregistered it. */
+/**
+ * Keeps an instance registered, and registers it again after an outage, unless another client has
+ * deregistered it.
+ */
 export class Registration implements AsyncDisposable {
   readonly id: string;
   readonly #scope: Scope;

@@ -16,7 +16,10 @@ export interface ConnectionOptions {
   token?: string | undefined;
   /** The client reads this file again when a member rejects the token. */
   tokenFile?: string | undefined;
-  /** The identity of a pod or a CI job: `file:PATH`, `env:VARIABLE` or `github:AUDIENCE`. The client renews its login. */
+  /**
+   * The identity of a pod or a CI job: `file:PATH`, `env:VARIABLE` or `github:AUDIENCE`. The client
+   * renews its login.
+   */
   jwtSource?: string | undefined;
   user?: string | undefined;
   password?: string | undefined;
@@ -91,7 +94,10 @@ export function resolve(options: ConnectionOptions): Settings {
   return { ...settings, followed: followable.filter((name) => settings[name] && !(name in given)) };
 }
 
-/** Returns the settings with the changes of the profile, unless it has become invalid, or belongs to another cluster. */
+/**
+ * Returns the settings with the changes of the profile, unless it has become invalid, or belongs to
+ * another cluster.
+ */
 export function reloaded(settings: Settings): Settings {
   const { source, followed = [] } = settings;
   try {
@@ -144,7 +150,8 @@ function defaultProfile(given: Settings): string | undefined {
     if (conflict) throw new SettingsError(`both CONCORD_PROFILE and ${conflict[1]} are set; unset one of them`);
     return process.env.CONCORD_PROFILE;
   }
-  // An empty variable counts: a script that has failed to compute its endpoints must not reach another cluster.
+  // An empty variable counts: a script that has failed to compute its endpoints must not reach
+  // another cluster.
   if (variables.some(([name, variable]) => name in given || variable in process.env)) return undefined;
   let names: string[];
   try {
@@ -178,7 +185,10 @@ function readProfile(name: string, ownLogin: boolean): Settings {
   return { endpoints, authorities, token, user, jwtSource: profile.jwt_source, tlsServerName, tlsCert, tlsKey, source, ...replaced };
 }
 
-/** Returns the keys with which `concord cluster rotate-keys` has replaced those in the profile of a member's machine. */
+/**
+ * Returns the keys with which `concord cluster rotate-keys` has replaced those in the profile of a
+ * member's machine.
+ */
 function rotatedKeys(directory: string, oldToken = ''): Settings {
   const path = join(directory === '/etc/concord/profiles' ? '/var/lib/concord' : directory, 'rotated-keys', 'login.json');
   try {
@@ -189,7 +199,10 @@ function rotatedKeys(directory: string, oldToken = ''): Settings {
   }
 }
 
-/** Returns the credentials with which a parent such as `concord run --token-file` has replaced those of the profile. */
+/**
+ * Returns the credentials with which a parent such as `concord run --token-file` has replaced those
+ * of the profile.
+ */
 function parentCredentials(profile: string, ownLogin: boolean): Settings {
   if (!process.env.CONCORD_PROFILE_CALLER) return {};
   const caller = parseObject(process.env.CONCORD_PROFILE_CALLER, 'value for CONCORD_PROFILE_CALLER') as Caller;

@@ -3,21 +3,27 @@ import os from 'node:os';
 import { setTimeout } from 'node:timers/promises';
 
 export interface Abortable {
-  /** Ends the call, which then rejects with the reason of the signal. An aborted write may still happen. */
+  /**
+   * Ends the call, which then rejects with the reason of the signal. An aborted write may still
+   * happen.
+   */
   signal?: AbortSignal | undefined;
 }
 
 /** Node.js runs a timer with a longer delay immediately. */
 export const maxDelayMs = 2 ** 31 - 1;
 
-/** Reads a monotonic clock in milliseconds. On Linux, it also runs while the machine is suspended, and has steps of 10 ms. */
+/**
+ * Reads a monotonic clock in milliseconds. On Linux, it also runs while the machine is suspended,
+ * and has steps of 10 ms.
+ */
 export function leaseNow(): number {
   return process.platform === 'linux' ? os.uptime() * 1000 : performance.now();
 }
 
 /**
- * A controller that also aborts with one of its parents, and then removes its listeners from them. In Node.js 20,
- * `AbortSignal.any` instead uses memory for as long as a parent exists.
+ * A controller that also aborts with one of its parents, and then removes its listeners from them.
+ * In Node.js 20, `AbortSignal.any` instead uses memory for as long as a parent exists.
  */
 export class Scope extends AbortController {
   readonly #parents: (AbortSignal | undefined)[];

@@ -28,7 +28,10 @@ export class Stream<Data> {
     this.scope = new Scope(signal, transport.closing.signal);
   }
 
-  /** Returns the data of the next event, or undefined if it has only a position. The stream remains usable after an error. */
+  /**
+   * Returns the data of the next event, or undefined if it has only a position. The stream remains
+   * usable after an error.
+   */
   async read(): Promise<Data | undefined> {
     const { id, data } = await this.#readEvent();
     this.position = id ?? this.position;

@@ -8,15 +8,21 @@ import { SettingsError } from './errors.js';
 export interface Member extends AsyncDisposable {
   endpoint: string;
   client: Client;
-  /** The variables of this process, changed so that they lead a client without options to this member. */
+  /**
+   * The variables of this process, changed so that they lead a client without options to this
+   * member.
+   */
   env: NodeJS.ProcessEnv;
-  /** Closes the client, stops the member, and deletes its data. The member also ends with this process. */
+  /**
+   * Closes the client, stops the member, and deletes its data. The member also ends with this
+   * process.
+   */
   close(this: void): Promise<void>;
 }
 
 /**
- * Starts an empty cluster of one member on a free port of 127.0.0.1.
- * `program` is the path of Concord. The default is the variable CONCORD, or else the program concord in PATH.
+ * Starts an empty cluster of one member on a free port of 127.0.0.1. `program` is the path of
+ * Concord. The default is the variable CONCORD, or else the program concord in PATH.
  */
 export async function startMember(program = process.env.CONCORD || 'concord'): Promise<Member> {
   const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('CONCORD_')));

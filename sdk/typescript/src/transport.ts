@@ -9,7 +9,10 @@ import { readToken, reloaded, type Settings } from './settings.js';
 import { leaseNow, Scope, Semaphore, sleep, unlessAborted, type Abortable } from './signals.js';
 import { delayMs, withQuery, type Request, type Schemas } from './wire.js';
 
-/** The time without data after which a member counts as paused. It grows if all members are that slow. */
+/**
+ * The time without data after which a member counts as paused. It grows if all members are that
+ * slow.
+ */
 export const defaultPatienceMs = 2000;
 const maxCalls = 32;
 
@@ -28,7 +31,8 @@ export class Transport {
   readonly #closed = new Scope();
   readonly #members: Members;
   readonly #calls = new Semaphore(maxCalls);
-  // Members retain only the latest results of each client ID, so each sequence has one open request at most.
+  // Members retain only the latest results of each client ID, so each sequence has one open request
+  // at most.
   readonly #sequences: { client: string; last: number }[] = [];
   readonly #readJWT: ((patienceMs: number) => Promise<string>) | undefined;
   readonly #logsIn: boolean;
@@ -57,7 +61,10 @@ export class Transport {
     queueMicrotask(() => this.onError(new Error(`${message}: ${toError(cause).message}`, { cause })));
   }
 
-  /** Returns the JSON response. The wait behind other calls counts towards the timeout only while these calls fail. */
+  /**
+   * Returns the JSON response. The wait behind other calls counts towards the timeout only while
+   * these calls fail.
+   */
   async call<T>(request: Request, signal?: AbortSignal): Promise<T> {
     const started = performance.now();
     return this.#calls.run(async () => {
@@ -67,7 +74,10 @@ export class Transport {
     }, signal);
   }
 
-  /** Returns the JSON response, and `leaseNow` before the successful attempt. The request does not wait behind others. */
+  /**
+   * Returns the JSON response, and `leaseNow` before the successful attempt. The request does not
+   * wait behind others.
+   */
   async send<T>(request: Request, limits: Limits = {}): Promise<{ body: T; sentAt: number }> {
     const sequence = request.once && (this.#sequences.pop() ?? { client: randomUUID(), last: 0 });
     // An old member would ignore the header for request IDs, but it rejects the parameter.
@@ -86,7 +96,9 @@ export class Transport {
     }
   }
 
-  /** Calls `run` for one member after another, until it succeeds, fails permanently or times out. */
+  /**
+   * Calls `run` for one member after another, until it succeeds, fails permanently or times out.
+   */
   async retry<T>(limits: Limits & { signal: AbortSignal; request?: Request }, run: (attempt: Attempt) => Promise<T>): Promise<T> {
     const { signal, timeoutMs = this.timeoutMs, patienceMs = defaultPatienceMs, request } = limits;
     const writes = request !== undefined && request.method !== 'GET';
@@ -105,7 +117,8 @@ export class Transport {
         continue;
       }
       if (outcomeUnknown && request?.once && lastToken !== this.#token && !this.#logsIn) {
-        // Members store the result of a request ID for one token or user, so another token would repeat the write.
+        // Members store the result of a request ID for one token or user, so another token would
+        // repeat the write.
         throw unavailable('the token was replaced during the call; the write may or may not have happened', { outcomeUnknown });
       }
       const leastMs = Math.min(patienceMs, timeoutMs / Math.min(3, endpoints.length));
@@ -123,7 +136,8 @@ export class Transport {
         if (signal.aborted) break;
         if (error instanceof AccessError && ++rejections <= 3 && this.#replaceToken(attempt.token, error)) continue;
         if (!isTemporary(error)) {
-          // An earlier attempt can still wait in a member that is cut off, and members do not retain errors.
+          // An earlier attempt can still wait in a member that is cut off, and members do not
+          // retain errors.
           error.outcomeUnknown ||= outcomeUnknown;
           throw error;
         }
@@ -165,7 +179,10 @@ export class Transport {
     this.#token = /^concord[^=]*=([^;]*)/m.exec(response.cookies.join('\n'))?.[1] ?? '';
   }
 
-  /** Logs in, or extends the token of the attempt. An extended token remains the same, so streams continue. */
+  /**
+   * Logs in, or extends the token of the attempt. An extended token remains the same, so streams
+   * continue.
+   */
   async #sendJWT(attempt: Attempt): Promise<void> {
     const jwt = await this.#readJWT?.(Math.max(attempt.patienceMs, defaultPatienceMs));
     const body = { jwt, token: attempt.token, awaits_jwt: Boolean(this.#renewal && this.#settings.jwtSource?.startsWith('file:')) };
@@ -202,7 +219,10 @@ export class Transport {
   }
 }
 
-/** The signals of a client and of a lock have a ConcordError as their reason, which must not claim that nothing was changed. */
+/**
+ * The signals of a client and of a lock have a ConcordError as their reason, which must not claim
+ * that nothing was changed.
+ */
 function abortReason(signal: AbortSignal, outcomeUnknown: boolean): unknown {
   const reason: unknown = signal.reason;
   if (!outcomeUnknown || !(reason instanceof ConcordError)) return reason;

@@ -7,7 +7,10 @@ import type { Bytes, Schemas } from './wire.js';
 export interface WatchOptions extends Abortable {
   key?: Bytes;
   prefix?: Bytes;
-  /** Starts with the current keys. If changes are no longer available, the watch delivers the current keys again instead of failing. */
+  /**
+   * Starts with the current keys. If changes are no longer available, the watch delivers the
+   * current keys again instead of failing.
+   */
   initial?: boolean;
   /** Continues after the `position` of a batch, or after a revision. */
   after?: string | number | undefined;
@@ -20,13 +23,19 @@ export type Change = Entry & { readonly deleted: boolean };
 export interface Batch {
   changes: Change[];
   revision: number;
-  /** The batch contains the complete state, which replaces all earlier keys. This happens only with `initial`. */
+  /**
+   * The batch contains the complete state, which replaces all earlier keys. This happens only with
+   * `initial`.
+   */
   reset: boolean;
   /** A new watch continues after this batch if it receives the position as `after`. */
   position: string;
 }
 
-/** An iterator over batches of changes. It waits while the cluster is unavailable. Leaving a `for await` loop closes it. */
+/**
+ * An iterator over batches of changes. It waits while the cluster is unavailable. Leaving a `for
+ * await` loop closes it.
+ */
 export class Watch implements AsyncIterableIterator<Batch>, Disposable {
   readonly #stream: Stream<Schemas['Changes']>;
   readonly #batches: AsyncGenerator<Batch, undefined>;

@@ -42,7 +42,10 @@ export function contentOf({ body }: Request): Uint8Array {
   return types.isUint8Array(body) ? body : Buffer.from(body ? JSON.stringify(body) : '');
 }
 
-/** The time by which a request can take longer than others. A large body gets one millisecond per KiB. */
+/**
+ * The time by which a request can take longer than others. A large body gets one millisecond per
+ * KiB.
+ */
 export function delayMs(request: Request): number {
   return (request.waitMs ?? 0) + contentOf(request).length / 1024;
 }
@@ -78,7 +81,10 @@ export function decodeText(data: Uint8Array): string {
   return new TextDecoder().decode(data);
 }
 
-/** Throws for the remaining properties of an options object. In JavaScript, a misspelled condition would otherwise be ignored. */
+/**
+ * Throws for the remaining properties of an options object. In JavaScript, a misspelled condition
+ * would otherwise be ignored.
+ */
 export function rejectUnknown(rest: Record<string, never>): void {
   const [name] = Object.keys(rest);
   if (name) throw new TypeError(`unknown option ${name}`);

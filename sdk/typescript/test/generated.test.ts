@@ -1,4 +1,5 @@
-// A client that is generated from api/openapi.yaml, without this library. ESLint forbids casts in this file.
+// A client that is generated from api/openapi.yaml, without this library. ESLint forbids casts in
+// this file.
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';

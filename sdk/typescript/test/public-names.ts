@@ -1,4 +1,5 @@
-// Prints the public names of the library with their members, for the comparison with released versions.
+// Prints the public names of the library with their members, for the comparison with released
+// versions.
 
 import assert from 'node:assert/strict';
 import { fileURLToPath } from 'node:url';

@@ -27,7 +27,10 @@ export async function until(condition: () => unknown): Promise<void> {
   for (const deadline = Date.now() + longMs; !condition(); await sleep(20)) assert(Date.now() < deadline, String(condition));
 }
 
-/** Returns a client with an open connection through a relay, which can discard all data, or lose responses. */
+/**
+ * Returns a client with an open connection through a relay, which can discard all data, or lose
+ * responses.
+ */
 export async function relayed(t: TestContext, others: string[], options: ClientOptions = {}) {
   const relay = { silent: false, losesResponses: false };
   const server = createServer((socket) => {

@@ -28,14 +28,14 @@ type servers struct {
 	program   string
 	endpoints []string // URLs
 	conns     []*clientv3.Client
-	// These fields hold the test data and the clients for benchmarks that use Concord's Go client instead of etcd's. The first such
-	// benchmark sets them.
+	// These fields hold the test data and the clients for benchmarks that use Concord's Go client
+	// instead of etcd's. The first such benchmark sets them.
 	own        *bench.Data
 	ownClients []*client.Client
 }
 
-// withCluster starts a new cluster of the named product, such as etcd or Concord, and calls f. Afterwards, it stops the cluster,
-// cancels the context of f, and deletes the data.
+// withCluster starts a new cluster of the named product, such as etcd or Concord, and calls f.
+// Afterwards, it stops the cluster, cancels the context of f, and deletes the data.
 func (s *settings) withCluster(ctx context.Context, name string, members int, f func(context.Context, *servers) error) error {
 	dir, err := os.MkdirTemp(s.dir, "cluster-")
 	if err != nil {
@@ -70,7 +70,8 @@ func (s *settings) withCluster(ctx context.Context, name string, members int, f 
 
 func prepareCommand(cmd *exec.Cmd) {
 	cmd.Stderr = os.Stderr
-	// Members of version 0.1.0 reject the environment variables that select a client profile, so remove these variables.
+	// Members of version 0.1.0 reject the environment variables that select a client profile, so
+	// remove these variables.
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "CONCORD_PROFILE") })
 }
 

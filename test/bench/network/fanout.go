@@ -76,8 +76,8 @@ func fanOut(ctx context.Context, c *servers, receivers []*eventCounter) (*bench.
 	return m, nil
 }
 
-// eventCounter counts the events of one stream. It does not decode whole responses, because the clients share
-// the processors with the servers.
+// eventCounter counts the events of one stream. It does not decode whole responses, because the
+// clients share the processors with the servers.
 type eventCounter struct {
 	stream    grpc.ClientStream
 	revisions map[int64]int64 // last revision of each watch
@@ -109,8 +109,8 @@ func openCounter(ctx context.Context, c *servers, n int) (*eventCounter, error) 
 	return &eventCounter{stream, map[int64]int64{}}, nil
 }
 
-// receive waits for n events and records the latency of each event. It returns an error if an event is missing
-// or arrives twice.
+// receive waits for n events and records the latency of each event. It returns an error if an event
+// is missing or arrives twice.
 func (e *eventCounter) receive(n int, latency *bench.Histogram) error {
 	for data := []byte(nil); n > 0; {
 		if err := e.stream.RecvMsg(&data); err != nil {
@@ -139,8 +139,9 @@ func (e *eventCounter) receive(n int, latency *bench.Histogram) error {
 	return nil
 }
 
-// parseEvent returns the revision of an encoded watch event, and the time at which the benchmark began the put that caused it. The
-// benchmark stores this time, in nanoseconds, at the start of the value.
+// parseEvent returns the revision of an encoded watch event, and the time at which the benchmark
+// began the put that caused it. The benchmark stores this time, in nanoseconds, at the start of the
+// value.
 func parseEvent(event []byte) (revision, put int64) {
 	eachField(event, func(num protowire.Number, pair []byte, _ uint64) {
 		if num != 2 { // Event.kv

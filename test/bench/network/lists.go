@@ -15,7 +15,8 @@ var listRows = []string{
 	"lists per second", "one writer beside these lists: median in ms", "one writer beside these lists: 99th percentile in ms",
 }
 
-// measureLists runs the benchmarks in listRows, and appends their table rows to lines. Each round starts new members.
+// measureLists runs the benchmarks in listRows, and appends their table rows to lines. Each round
+// starts new members.
 func (s *settings) measureLists(ctx context.Context, lines []string) ([]string, error) {
 	values := make([][2][]float64, len(listRows))
 	for range s.rounds {

@@ -67,7 +67,8 @@ func get(ctx context.Context, c *clientv3.Client, key, value string) error {
 
 func keyOf(n int) string { return fmt.Sprintf("%08d", n) }
 
-// etcdClient returns a benchmark in which the given number of goroutines repeat a call with etcd's Go client.
+// etcdClient returns a benchmark in which the given number of goroutines repeat a call with etcd's
+// Go client.
 func (s *settings) etcdClient(do call, callers int) measureRound {
 	return func(ctx context.Context, c *servers) (result, error) {
 		if err := fill(ctx, c); err != nil {
@@ -86,8 +87,8 @@ func (s *settings) etcdClient(do call, callers int) measureRound {
 	}
 }
 
-// ownClient returns a benchmark that calls each store through that store's own Go client. The argument op names the operation for
-// Concord, and onEtcd is the equivalent call for etcd.
+// ownClient returns a benchmark that calls each store through that store's own Go client. The
+// argument op names the operation for Concord, and onEtcd is the equivalent call for etcd.
 func (s *settings) ownClient(op string, onEtcd call) measureRound {
 	const callers = 1000
 	return func(ctx context.Context, c *servers) (result, error) {
@@ -98,7 +99,8 @@ func (s *settings) ownClient(op string, onEtcd call) measureRound {
 	}
 }
 
-// measureConcordClient measures an operation of 'concord bench' with Concord's Go client. The callers share one client per member.
+// measureConcordClient measures an operation of 'concord bench' with Concord's Go client. The
+// callers share one client per member.
 func (s *settings) measureConcordClient(ctx context.Context, c *servers, op string, callers int) (r result, err error) {
 	i := slices.IndexFunc(bench.Operations(), func(o bench.Operation) bool { return o.Name == op })
 	if i < 0 {

@@ -1,5 +1,6 @@
-// Command network compares Concord with its earlier commits and with etcd, or with ZooKeeper. It prints the figures of
-// docs/contributing/benchmarks.md. Every member is a process, and the stores run in alternating rounds.
+// Command network compares Concord with its earlier commits and with etcd, or with ZooKeeper. It
+// prints the figures of docs/contributing/benchmarks.md. Every member is a process, and the stores
+// run in alternating rounds.
 //
 //	go run ./network -concord ../../bin/concord -releases f068fbe3
 //	go run ./network -concord ../../bin/concord -zookeeper
@@ -83,7 +84,8 @@ func median[R any](all []R, of func(R) float64) float64 {
 	return bench.SpreadOf(v).Median
 }
 
-// ratioOf divides the result of one store by that of another for each benchmark round, and formats these ratios.
+// ratioOf divides the result of one store by that of another for each benchmark round, and formats
+// these ratios.
 func ratioOf[R any](own, other []R, value func(R) float64) string {
 	var ratios []float64
 	for round := range other {

@@ -10,7 +10,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// releaseRow is one benchmark in the table that compares Concord with its earlier commits and with etcd (flag -releases).
+// releaseRow is one benchmark in the table that compares Concord with its earlier commits and with
+// etcd (flag -releases).
 type releaseRow struct {
 	name    string
 	members []int
@@ -18,7 +19,8 @@ type releaseRow struct {
 	measure measureRound
 }
 
-// measureRound is a function that runs a benchmark once on a cluster. The result has no latencies if the benchmark does not measure them.
+// measureRound is a function that runs a benchmark once on a cluster. The result has no latencies
+// if the benchmark does not measure them.
 type measureRound func(context.Context, *servers) (result, error)
 
 func (s *settings) releaseRows() []releaseRow {
@@ -82,11 +84,11 @@ func (s *settings) measureReleases(ctx context.Context) (err error) {
 	return err
 }
 
-// compareStores runs one benchmark against each store, and prints the results. The argument "clusters" is for recursive calls; pass
-// nil.
+// compareStores runs one benchmark against each store, and prints the results. The argument
+// "clusters" is for recursive calls; pass nil.
 func (s *settings) compareStores(ctx context.Context, r releaseRow, members int, clusters []*servers) error {
-	// Start a new cluster for each store. If benchmarks shared their clusters, a faster store would begin the next benchmark with more
-	// data.
+	// Start a new cluster for each store. If benchmarks shared their clusters, a faster store would
+	// begin the next benchmark with more data.
 	if len(clusters) < len(r.stores) {
 		return s.withCluster(ctx, r.stores[len(clusters)], members, func(ctx context.Context, c *servers) error {
 			return s.compareStores(ctx, r, members, append(clusters, c))

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// runClient runs a program with the endpoints of the cluster. It returns the standard output, and the
-// resources that the members have used meanwhile.
+// runClient runs a program with the endpoints of the cluster. It returns the standard output, and
+// the resources that the members have used meanwhile.
 func (c *servers) runClient(ctx context.Context, program, args string) (out []byte, used usage, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
@@ -28,8 +28,9 @@ func (c *servers) runClient(ctx context.Context, program, args string) (out []by
 	return out, after.since(before), err
 }
 
-// etcdTool returns a measurement that runs etcd's tool "benchmark" with args. The parameter operations is the number of calls or events
-// in that run. It is used to compute the CPU time per operation.
+// etcdTool returns a measurement that runs etcd's tool "benchmark" with args. The parameter
+// operations is the number of calls or events in that run. It is used to compute the CPU time per
+// operation.
 func (s *settings) etcdTool(operations float64, args string) measureRound {
 	return func(ctx context.Context, c *servers) (r result, err error) {
 		out, used, err := c.runClient(ctx, s.programs["benchmark"], args)
@@ -37,8 +38,9 @@ func (s *settings) etcdTool(operations float64, args string) measureRound {
 			return r, err
 		}
 		r = used.per(operations)
-		// Look for errors in the output, because the benchmark tool exits with 0 even if calls have failed. Use the last rate that it
-		// prints. In a watch benchmark, that is the rate of events.
+		// Look for errors in the output, because the benchmark tool exits with 0 even if calls have
+		// failed. Use the last rate that it prints. In a watch benchmark, that is the rate of
+		// events.
 		parts := strings.Split(string(out), "Requests/sec:")
 		if _, err := fmt.Sscan(parts[len(parts)-1], &r.rate); err != nil || strings.Contains(string(out), "Error distribution") {
 			return r, fmt.Errorf("benchmark %s has failed: %s", args, out)
@@ -47,8 +49,8 @@ func (s *settings) etcdTool(operations float64, args string) measureRound {
 	}
 }
 
-// benchCommand returns a benchmark that runs 'concord bench'. It uses the members' binary, so that the client and the servers have the
-// same version.
+// benchCommand returns a benchmark that runs 'concord bench'. It uses the members' binary, so that
+// the client and the servers have the same version.
 func (s *settings) benchCommand(op string, callers int) measureRound {
 	return func(ctx context.Context, c *servers) (result, error) {
 		args := fmt.Sprintf("bench %s --clients %d --keys %d --connections %d --duration %v -o json",

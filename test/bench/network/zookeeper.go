@@ -25,7 +25,8 @@ const (
 //go:embed Puts.java
 var putsSource []byte
 
-// compareWithZooKeeper compares the put rates of Concord and ZooKeeper. It runs as many concurrent writers as there are members.
+// compareWithZooKeeper compares the put rates of Concord and ZooKeeper. It runs as many concurrent
+// writers as there are members.
 func (s *settings) compareWithZooKeeper(ctx context.Context, concord *servers) error {
 	zooKeeper, err := cluster.New(cluster.Config{Program: "java", Dir: s.dir, Size: len(concord.Members)})
 	if err != nil {
@@ -71,7 +72,8 @@ func (s *settings) compareWithZooKeeper(ctx context.Context, concord *servers) e
 	return nil
 }
 
-// startZooKeeper starts the members with a common configuration, and waits until each is a leader or a follower.
+// startZooKeeper starts the members with a common configuration, and waits until each is a leader
+// or a follower.
 func startZooKeeper(ctx context.Context, c *cluster.Cluster, config string) error {
 	for i, m := range c.Members {
 		configFile := m.DataDir + ".cfg"

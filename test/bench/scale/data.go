@@ -19,7 +19,8 @@ const (
 
 func keyOf(n int) []byte { return fmt.Appendf(nil, "key/%09d", n) }
 
-// valueOf returns the value of key number n. Values differ from each other, and cannot be compressed.
+// valueOf returns the value of key number n. Values differ from each other, and cannot be
+// compressed.
 func valueOf(n int) []byte {
 	random := rand.NewPCG(uint64(n), 0)
 	value := make([]byte, 0, valueBytes)
@@ -41,7 +42,8 @@ func (b *benchmark) fill(ctx context.Context) error {
 	})
 }
 
-// check verifies the data of each member by reading all keys. This includes the keys that were written while the benchmark ran.
+// check verifies the data of each member by reading all keys. This includes the keys that were
+// written while the benchmark ran.
 func (b *benchmark) check(ctx context.Context) error {
 	return bench.ForEach(ctx, len(b.Members), len(b.Members), func(i int) error {
 		m := b.Members[i]

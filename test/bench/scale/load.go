@@ -25,7 +25,8 @@ type load struct {
 	errs     [writers]error
 }
 
-// startLoad starts writers that alternate between new keys and existing ones. A failed put fails the benchmark.
+// startLoad starts writers that alternate between new keys and existing ones. A failed put fails
+// the benchmark.
 func (b *benchmark) startLoad(ctx context.Context) *load {
 	l := &load{stopping: make(chan struct{})}
 	for i := range writers {

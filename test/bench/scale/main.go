@@ -1,6 +1,7 @@
-// Command scale fills three members with keys. Under load, it then restarts a member, adds one, changes the leader and creates a
-// backup. Finally it restores the backup. For each step, it prints the duration, the peak memory and the longest pause of writes.
-// It fails if a key is missing or has a wrong value.
+// Command scale fills three members with keys. Under load, it then restarts a member, adds one,
+// changes the leader and creates a backup. Finally it restores the backup. For each step, it prints
+// the duration, the peak memory and the longest pause of writes. It fails if a key is missing or
+// has a wrong value.
 //
 //	go run ./scale -keys 10000000
 package main

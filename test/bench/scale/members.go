@@ -26,7 +26,8 @@ type benchmark struct {
 	commandPeak int64           // highest resident memory of a command in the current step, in bytes
 }
 
-// memoryLimit returns the limit of each member in bytes. A member that needs more rejects writes, which fails the benchmark.
+// memoryLimit returns the limit of each member in bytes. A member that needs more rejects writes,
+// which fails the benchmark.
 func (b *benchmark) memoryLimit() int64 { return 512<<20 + 2*valueBytes*int64(b.keys) }
 
 // form starts an empty cluster.
@@ -64,7 +65,8 @@ func (b *benchmark) close() {
 	b.Cluster.Close()
 }
 
-// awaitWrite retries a put on the member m until it succeeds. The success proves that m has applied all earlier writes.
+// awaitWrite retries a put on the member m until it succeeds. The success proves that m has applied
+// all earlier writes.
 func (b *benchmark) awaitWrite(ctx context.Context, m *cluster.Member) error {
 	return cluster.Retry(ctx, stepTimeout, func(ctx context.Context) error {
 		_, err := kv.Put(ctx, b.direct[m], "ready", m.Name)
@@ -108,7 +110,8 @@ func (b *benchmark) resetPeakMemory() error {
 	return nil
 }
 
-// peakMemory returns the highest resident memory of one member or command since resetPeakMemory, in bytes.
+// peakMemory returns the highest resident memory of one member or command since resetPeakMemory, in
+// bytes.
 func (b *benchmark) peakMemory() (int64, error) {
 	highest := b.commandPeak
 	for _, m := range b.Members {

@@ -8,7 +8,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// growToThree starts the stopped members, and waits until all three members are voters and accept writes.
+// growToThree starts the stopped members, and waits until all three members are voters and accept
+// writes.
 func (b *benchmark) growToThree(ctx context.Context) error {
 	if err := b.Launch(); err != nil {
 		return err
@@ -56,8 +57,8 @@ func (b *benchmark) transferLeadership(ctx context.Context) error {
 	return err
 }
 
-// checkAndRemoveFollower runs b.check, and then destroys one follower and removes it from the cluster. This frees memory and disk space
-// for a new member.
+// checkAndRemoveFollower runs b.check, and then destroys one follower and removes it from the
+// cluster. This frees memory and disk space for a new member.
 func (b *benchmark) checkAndRemoveFollower(ctx context.Context) error {
 	if err := b.check(ctx); err != nil {
 		return err

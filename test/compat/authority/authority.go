@@ -85,8 +85,8 @@ func (a *Authority) sign(name string, template *x509.Certificate, key *ecdsa.Pri
 	return cert
 }
 
-// Issue creates a server and client certificate for localhost, with the given Common Name (CN). It replaces any earlier certificate
-// with that name.
+// Issue creates a server and client certificate for localhost, with the given Common Name (CN). It
+// replaces any earlier certificate with that name.
 func (a *Authority) Issue(name string) {
 	a.tb.Helper()
 	a.sign(name, &x509.Certificate{
@@ -101,8 +101,9 @@ func (a *Authority) Path(name string) string { return filepath.Join(a.dir, name+
 // Key returns the name of the file that contains a certificate's private key.
 func (a *Authority) Key(name string) string { return filepath.Join(a.dir, name+".key") }
 
-// Flags returns the TLS flags for an etcd member. The member presents this authority's certificate named "server" to clients, and the
-// one named "peer" to other members. Both clients and members must present a certificate from this authority.
+// Flags returns the TLS flags for an etcd member. The member presents this authority's certificate
+// named "server" to clients, and the one named "peer" to other members. Both clients and members
+// must present a certificate from this authority.
 func (a *Authority) Flags() []string {
 	return []string{
 		"--cert-file", a.Path("server"), "--key-file", a.Key("server"),

@@ -209,7 +209,8 @@ func useWatchCompacted(t *testing.T, ctx context.Context, c *clientv3.Client) {
 	first := put(t, ctx, c, "compacted/a", "1").Header.Revision
 	rev := put(t, ctx, c, "compacted/a", "2").Header.Revision
 	get[*clientv3.CompactResponse](t)(c.Compact(ctx, rev, clientv3.WithCompactPhysical()))
-	// A watch does not wait until its member has applied the compaction, as in etcd. A linearizable read does.
+	// A watch does not wait until its member has applied the compaction, as in etcd. A linearizable
+	// read does.
 	for _, endpoint := range c.Endpoints() {
 		member := get[*clientv3.Client](t)(clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, Logger: zap.NewNop()}))
 		value(t, ctx, member, "compacted/a")

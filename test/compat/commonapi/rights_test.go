@@ -379,7 +379,8 @@ func doMemberRights(t *testing.T, ctx context.Context, w *world) {
 	if f.Members > 1 {
 		status := get[*clientv3.StatusResponse](t)(root.Status(ctx, f.Endpoints()[0]))
 		list := members(t, ctx, root)
-		// Remove a follower. After the removal of its leader, etcd can fail the next login with "leader changed".
+		// Remove a follower. After the removal of its leader, etcd can fail the next login with
+		// "leader changed".
 		at := slices.IndexFunc(list, func(m *pb.Member) bool { return m.ID != status.Header.MemberId && m.ID != status.Leader })
 		_, err := user.MemberRemove(ctx, list[at].ID)
 		wantError(t, "removal by a user", err, permissionDenied)

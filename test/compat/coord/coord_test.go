@@ -99,8 +99,8 @@ func (c *store) lockers() map[string]locker {
 	}
 }
 
-// hold runs an etcdctl command that prints its key when it holds a lock or leads an election. It holds it
-// until the returned function sends an interrupt.
+// hold runs an etcdctl command that prints its key when it holds a lock or leads an election. It
+// holds it until the returned function sends an interrupt.
 func (c *store) hold(ctx context.Context, args ...string) (end func() error, err error) {
 	cmd := exec.CommandContext(ctx, c.etcdctl, append([]string{"--endpoints", strings.Join(c.Endpoints, ",")}, args...)...)
 	cmd.Stderr = os.Stderr
@@ -153,8 +153,8 @@ func TestLock(t *testing.T) {
 	})
 }
 
-// A shared lock of Concord and the locks of etcd's clients exclude each other, because a client of etcd
-// waits for all earlier keys.
+// A shared lock of Concord and the locks of etcd's clients exclude each other, because a client of
+// etcd waits for all earlier keys.
 func TestSharedLock(t *testing.T) {
 	onEach(t, func(t *testing.T, ctx context.Context, c *store) {
 		var readers []*coord.Lock

@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
-// TestJoinedClusterHealth connects to the advertised address of each member, and verifies its certificate. The
-// members have different addresses, of which the first member knew only its own.
+// TestJoinedClusterHealth connects to the advertised address of each member, and verifies its
+// certificate. The members have different addresses, of which the first member knew only its own.
 func TestJoinedClusterHealth(t *testing.T) {
 	p := &prod{T: t, dir: t.TempDir(), concord: cluster.ConcordFor(t), etcdctl: cluster.BuildFor(t, "etcdctl", ".", cluster.EtcdctlPackage)}
 	c := p.newCluster(4)

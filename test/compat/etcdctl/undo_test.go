@@ -12,8 +12,9 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// TestUndo repairs a prefix that etcdctl has deleted and a wrong apply, each with one command. Before that, the
-// old revisions are compacted, all members are restarted, and the member that serves the undo is replaced.
+// TestUndo repairs a prefix that etcdctl has deleted and a wrong apply, each with one command.
+// Before that, the old revisions are compacted, all members are restarted, and the member that
+// serves the undo is replaced.
 func TestUndo(t *testing.T) {
 	p := &prod{T: t, dir: t.TempDir(), concord: cluster.ConcordFor(t), etcdctl: cluster.BuildFor(t, "etcdctl", ".", cluster.EtcdctlPackage)}
 	c := p.newCluster(3, "--dns-addr", "off")

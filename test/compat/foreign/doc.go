@@ -7,5 +7,7 @@
 //
 //   - ENDPOINTS contains the URLs of the servers, separated by commas.
 //   - SERVER is etcd or concord.
-//   - CONTROL is the URL of an HTTP server that controls the members. POST CONTROL/restart?member=N kills a member with SIGKILL, starts it again, and responds when the member serves. The paths /kill, /launch and /ready do these three steps separately.
+//   - CONTROL is the URL of an HTTP server that controls the members. POST CONTROL/restart?member=N
+//     kills a member with SIGKILL, starts it again, and responds when the member serves. The paths
+//     /kill, /launch and /ready do these three steps separately.
 package foreign

@@ -83,8 +83,9 @@ func testMetrics(t *testing.T, servers []*server) {
 // Patterns of log messages.
 var (
 	aboutStore = regexp.MustCompile(`etcd|rpc error|watch chan error|mvcc|grpc|transport:|storage error`)
-	// Errors that the tests cause on purpose, with oversized requests and compactions. kube-apiserver logs the "digest" error if it
-	// compares its watch cache with the store at a revision that a test has compacted.
+	// Errors that the tests cause on purpose, with oversized requests and compactions.
+	// kube-apiserver logs the "digest" error if it compares its watch cache with the store at a
+	// revision that a test has compacted.
 	intentional = regexp.MustCompile(`etcdserver: (request is too large|mvcc: required revision has been compacted)|` +
 		`failed calculating etcd digest: The resourceVersion for the provided list is too old`)
 	// Errors that are permitted while members are stopped.

@@ -44,8 +44,8 @@ func TestMain(m *testing.M) {
 // runs is the number of times that each client acquires the lock in TestExclusion.
 const runs = 15
 
-// world is a cluster and a file that at most one holder of the lock can lock with flock(2). The system
-// releases this file lock when all processes of the holder have ended.
+// world is a cluster and a file that at most one holder of the lock can lock with flock(2). The
+// system releases this file lock when all processes of the holder have ended.
 type world struct {
 	*processes.Cluster
 	t       *testing.T
@@ -184,8 +184,8 @@ func TestExclusion(t *testing.T) {
 	}
 }
 
-// TestFrozenHolder suspends 'concord lock' until another client has acquired the lock. The program of the
-// suspended process must have ended by then, and a write with its fencing token must fail.
+// TestFrozenHolder suspends 'concord lock' until another client has acquired the lock. The program
+// of the suspended process must have ended by then, and a write with its fencing token must fail.
 func TestFrozenHolder(t *testing.T) {
 	for _, server := range []string{processes.Concord, processes.Etcd} {
 		t.Run(server, func(t *testing.T) {

@@ -24,8 +24,8 @@ import (
 	"github.com/concord-kv/concord/server"
 )
 
-// request is a request, the expected status, and the schema of the response if the description allows
-// several responses. The requests run in this order.
+// request is a request, the expected status, and the schema of the response if the description
+// allows several responses. The requests run in this order.
 type request struct {
 	line, header, body string
 	status             int
@@ -185,7 +185,8 @@ func text(all []*errors.ValidationError) string {
 
 type object = map[string]any
 
-// withVariants returns the description with the forms in x-variants, which the validator would ignore.
+// withVariants returns the description with the forms in x-variants, which the validator would
+// ignore.
 func withVariants(t *testing.T) []byte {
 	t.Helper()
 	var document object
@@ -282,8 +283,8 @@ func TestDescription(t *testing.T) {
 	}
 }
 
-// events returns the data of the events of a stream. After the first event, it writes the key at a URL,
-// deletes it, and then reads two further events.
+// events returns the data of the events of a stream. After the first event, it writes the key at a
+// URL, deletes it, and then reads two further events.
 func events(t *testing.T, stream, key string) (out []string) {
 	t.Helper()
 	send := func(method, url, body string) *http.Response {

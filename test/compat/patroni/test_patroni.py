@@ -196,7 +196,8 @@ class Patroni(unittest.TestCase):
 
     def leader(self, among=None):
         def only():
-            # The nodes are queried one after another. During a change, two of them may report leadership.
+            # The nodes are queried one after another. During a change, two of them may report
+            # leadership.
             leaders = [n for n in among or self.nodes if n.is_leader()]
             return len(leaders) == 1 and leaders[0]
         return until("one leader", only)

@@ -54,8 +54,8 @@ type Security string
 const (
 	// Plain uses no TLS.
 	Plain Security = "plain"
-	// TLS means that every client and every member must present a certificate. The client certificate has no common name, so it does
-	// not identify a user.
+	// TLS means that every client and every member must present a certificate. The client
+	// certificate has no common name, so it does not identify a user.
 	TLS Security = "tls"
 	// AutoTLS uses certificates that the servers create. Clients need no certificate.
 	AutoTLS Security = "auto"
@@ -121,8 +121,8 @@ func (p Programs) Start(tb testing.TB, cfg Config) *Cluster {
 // Endpoints returns the client URLs in the order of the members.
 func (c *Cluster) Endpoints() []string { return slices.Clone(c.clients) }
 
-// Authority returns the certificate authority that the members trust, or nil without TLS. This CA has already issued a certificate with
-// the common name "client".
+// Authority returns the certificate authority that the members trust, or nil without TLS. This CA
+// has already issued a certificate with the common name "client".
 func (c *Cluster) Authority() *authority.Authority { return c.keys }
 
 // ClientTLS returns the TLS configuration for clients, or nil without TLS.

@@ -147,7 +147,8 @@ class Client(Case):
         c.defragment()
         snapshot = io.BytesIO()
         c.snapshot(snapshot)
-        # The snapshot is a bbolt file, which has a magic number in its first page, followed by a SHA-256 of 32 bytes.
+        # The snapshot is a bbolt file, which has a magic number in its first page, followed by a
+        # SHA-256 of 32 bytes.
         self.assertEqual(snapshot.getvalue()[16:20], bytes.fromhex("edda0ced"))
         self.assertEqual(len(snapshot.getvalue()) % 512, 32)
 
@@ -194,7 +195,8 @@ class Users(Case):
         token = auth.Authenticate(rpc.AuthenticateRequest(name="root", password="secret")).token
         try:
             with etcd3.client(host=self.host, port=self.port, timeout=PATIENCE) as c:
-                # With a password, the client would use call credentials, which Debian's gRPC sends only over TLS.
+                # With a password, the client would use call credentials, which Debian's gRPC sends
+                # only over TLS.
                 c.metadata = (("token", token),)
                 c.put(self.at, "1")
                 self.assertEqual(c.get(self.at)[0], b"1")

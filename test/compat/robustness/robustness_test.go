@@ -29,7 +29,8 @@ import (
 var realEtcd = flag.String("etcd", "", "the program of etcd, for a control")
 
 const (
-	// minRate replaces etcd's 100 requests per second before the fault, which a shared machine does not always reach.
+	// minRate replaces etcd's 100 requests per second before the fault, which a shared machine does
+	// not always reach.
 	minRate = 10
 	// calm is the time with traffic before and after the fault.
 	calm = 2 * time.Second
@@ -133,7 +134,8 @@ func stopCluster(cluster *e2e.EtcdProcessCluster) {
 	_ = cluster.ConcurrentStop() // reports the kills
 }
 
-// runTraffic injects the fault while the clients work and watch, and compares the hashes of the members afterwards.
+// runTraffic injects the fault while the clients work and watch, and compares the hashes of the
+// members afterwards.
 func runTraffic(t *testing.T, cluster *e2e.EtcdProcessCluster, s scenarios.TestScenario, fault failpoint.Failpoint) []report.ClientReport {
 	must(t, failpoint.Validate(cluster, fault, s.Profile))
 	log, ids, begin := newLogger(t), identity.NewIDProvider(), time.Now()
@@ -179,8 +181,8 @@ func runTraffic(t *testing.T, cluster *e2e.EtcdProcessCluster, s scenarios.TestS
 	return slices.Concat(workers.Reports(), watchers.Reports())
 }
 
-// untilServing extends a fault until all members serve. Concord reports this only when a member has a leader, and etcd's
-// tests ask only once.
+// untilServing extends a fault until all members serve. Concord reports this only when a member has
+// a leader, and etcd's tests ask only once.
 type untilServing struct{ failpoint.Failpoint }
 
 func (f untilServing) Inject(

@@ -38,7 +38,8 @@ func (o operation) readsLatest() bool {
 
 // evidence is what the clients know about one revision.
 type evidence struct {
-	// txns and revocations have this revision in their responses. All except one have changed nothing.
+	// txns and revocations have this revision in their responses. All except one have changed
+	// nothing.
 	txns, revocations []operation
 	reads             []operation
 	events            []model.Event
@@ -115,8 +116,9 @@ func (e *evidence) add(op operation) {
 	}
 }
 
-// rebuildWrites returns the stored writes in their order, and the reports with the outcome of each unanswered write. Without
-// these outcomes, the validation can take too long. A wrong outcome only adds a constraint, so it cannot hide a fault.
+// rebuildWrites returns the stored writes in their order, and the reports with the outcome of each
+// unanswered write. Without these outcomes, the validation can take too long. A wrong outcome only
+// adds a constraint, so it cannot hide a fault.
 func rebuildWrites(reports []report.ClientReport) ([]model.EtcdRequest, []report.ClientReport, error) {
 	h := newHistory(reports)
 	state, err := emptyState(reports)
@@ -141,8 +143,9 @@ func emptyState(reports []report.ClientReport) (model.EtcdState, error) {
 	return model.NewReplayFromOperations(all).StateForRevision(1)
 }
 
-// extend chooses the writes of all revisions after state. If a compaction has removed the events of an unanswered write,
-// only a later read can show a wrong choice, so extend then tries the next candidate.
+// extend chooses the writes of all revisions after state. If a compaction has removed the events of
+// an unanswered write, only a later read can show a wrong choice, so extend then tries the next
+// candidate.
 func (h *history) extend(state model.EtcdState) bool {
 	revision := state.Revision + 1
 	if revision >= int64(len(h.revisions)) {
@@ -194,7 +197,8 @@ func makesRevision(state model.EtcdState, op operation) (next model.EtcdState, m
 	return next, next.Revision > state.Revision
 }
 
-// agrees reports whether the change that op makes from before to after explains the reads and the events.
+// agrees reports whether the change that op makes from before to after explains the reads and the
+// events.
 func (e *evidence) agrees(before, after model.EtcdState, op operation) bool {
 	for _, read := range e.reads {
 		if _, response := after.Step(read.request); !model.Match(response, read.response) {
@@ -216,7 +220,8 @@ func (e *evidence) agrees(before, after model.EtcdState, op operation) bool {
 	return true
 }
 
-// withOutcomes omits the unanswered writes that have made no revision. The others end when their revision was known.
+// withOutcomes omits the unanswered writes that have made no revision. The others end when their
+// revision was known.
 func (h *history) withOutcomes(reports []report.ClientReport) (decided []report.ClientReport) {
 	for _, r := range reports {
 		ops := operationsOf([]report.ClientReport{r})

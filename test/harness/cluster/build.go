@@ -17,7 +17,8 @@ func Build(ctx context.Context, module, pkg, file string, flags ...string) error
 	if err != nil {
 		return err
 	}
-	// Copy the cached executable to the output path to save time: 'go build' skips linking if its output file is already up to date.
+	// Copy the cached executable to the output path to save time: 'go build' skips linking if its
+	// output file is already up to date.
 	_ = copyProgram(cached, file)
 	if err := goBuild(ctx, module, pkg, file, flags...); err != nil {
 		return err
@@ -25,8 +26,9 @@ func Build(ctx context.Context, module, pkg, file string, flags ...string) error
 	return copyProgram(file, cached)
 }
 
-// BuildCommit builds the concord executable from a git commit. The last two arguments are a new directory for the source code, and the
-// path for the executable. Each commit is compiled only once per machine.
+// BuildCommit builds the concord executable from a git commit. The last two arguments are a new
+// directory for the source code, and the path for the executable. Each commit is compiled only once
+// per machine.
 func BuildCommit(ctx context.Context, commit, source, file string) error {
 	root, err := Root()
 	if err != nil {
@@ -72,8 +74,8 @@ func goBuild(ctx context.Context, module, pkg, file string, flags ...string) err
 	return nil
 }
 
-// cachePath returns where to cache the executable that is built with the given name and flags. The path lies inside Go's build cache
-// directory.
+// cachePath returns where to cache the executable that is built with the given name and flags. The
+// path lies inside Go's build cache directory.
 func cachePath(name string, flags ...string) (string, error) {
 	cache, err := Run("go", "env", "GOCACHE")
 	if err != nil {
@@ -83,15 +85,16 @@ func cachePath(name string, flags ...string) (string, error) {
 	return filepath.Join(dir, fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, name, flags)))), os.MkdirAll(dir, 0o755)
 }
 
-// copyProgram copies an executable file. It replaces the destination atomically, because tests run in parallel.
+// copyProgram copies an executable file. It replaces the destination atomically, because tests run
+// in parallel.
 func copyProgram(from, to string) error {
 	dir, err := os.MkdirTemp(filepath.Dir(to), "copy-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	// Let cp write the copy. If this process opened the file for writing, a child process could inherit the descriptor, and running the
-	// copy would fail with ETXTBSY.
+	// Let cp write the copy. If this process opened the file for writing, a child process could
+	// inherit the descriptor, and running the copy would fail with ETXTBSY.
 	if _, err := Run("cp", from, dir); err != nil {
 		return err
 	}

@@ -22,15 +22,18 @@ type Config struct {
 	Size    int      // number of members
 	Flags   []string // additional flags of 'concord serve'
 
-	// Network provides a simulated host for each member. If it is nil, the members listen on loopback addresses.
+	// Network provides a simulated host for each member. If it is nil, the members listen on
+	// loopback addresses.
 	Network *Network
 	// Proxy connects the members through a [Proxy], which [Cluster.Cut] needs.
 	// The members must then use no TLS among themselves.
 	Proxy bool
-	// Customize can change the name, paths and addresses of member i before they are used. It may be nil.
+	// Customize can change the name, paths and addresses of member i before they are used. It may
+	// be nil.
 	Customize func(i int, m *Member)
 
-	// Client configures the client that [Cluster.Start] creates. Without endpoints, it uses all members.
+	// Client configures the client that [Cluster.Start] creates. Without endpoints, it uses all
+	// members.
 	Client client.Config
 	// Timeout limits each wait for the cluster; 0 means two minutes.
 	Timeout time.Duration
@@ -47,8 +50,8 @@ type Cluster struct {
 	releases []func() // end the reservations of the addresses
 }
 
-// New configures a cluster with the members n1, n2 and so on, but does not start them. The caller may change each member's Args before
-// the start, and must call Close.
+// New configures a cluster with the members n1, n2 and so on, but does not start them. The caller
+// may change each member's Args before the start, and must call Close.
 func New(config Config) (_ *Cluster, err error) {
 	config.Timeout = cmp.Or(config.Timeout, startTimeout)
 	c := &Cluster{config: config}
@@ -73,8 +76,8 @@ func New(config Config) (_ *Cluster, err error) {
 	return c, nil
 }
 
-// Add assigns a name, paths and addresses to a new member. The caller must set the member's Args and start it. Do not call Add on a
-// cluster that uses a [Proxy].
+// Add assigns a name, paths and addresses to a new member. The caller must set the member's Args
+// and start it. Do not call Add on a cluster that uses a [Proxy].
 func (c *Cluster) Add() (_ *Member, err error) {
 	i := len(c.Members)
 	m := &Member{Name: fmt.Sprint("n", i+1), Program: c.config.Program}
@@ -136,7 +139,8 @@ func (c *Cluster) Peers() string {
 	return strings.Join(peers, ",")
 }
 
-// EtcdArgs returns the etcd command-line flags for a member. The last two arguments are URL schemes, such as "http".
+// EtcdArgs returns the etcd command-line flags for a member. The last two arguments are URL
+// schemes, such as "http".
 func (c *Cluster) EtcdArgs(m *Member, clientScheme, peerScheme string) []string {
 	clientURL := clientScheme + "://" + m.ClientAddr
 	peerURL := peerScheme + "://" + m.PeerAddr
@@ -246,8 +250,8 @@ const (
 	Outbound
 )
 
-// Cut blocks the traffic between m and the other members until Heal is called. Clients still reach m.
-// Only one member can be cut off at a time.
+// Cut blocks the traffic between m and the other members until Heal is called. Clients still reach
+// m. Only one member can be cut off at a time.
 func (c *Cluster) Cut(ctx context.Context, m *Member, d Direction) error {
 	if c.proxy == nil {
 		return errors.New("a cut needs Config.Proxy")
@@ -265,7 +269,8 @@ func (c *Cluster) Cut(ctx context.Context, m *Member, d Direction) error {
 // Heal ends a cut.
 func (c *Cluster) Heal() { c.proxy.Heal() }
 
-// Terminate stops the running members one after the other with SIGTERM. Each must exit with the code 0.
+// Terminate stops the running members one after the other with SIGTERM. Each must exit with the
+// code 0.
 func (c *Cluster) Terminate() error {
 	var errs []error
 	for _, m := range c.Members {

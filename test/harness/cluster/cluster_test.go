@@ -10,7 +10,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
-// Each fault must make the other members elect a new leader, and the old leader must return afterwards.
+// Each fault must make the other members elect a new leader, and the old leader must return
+// afterwards.
 func TestClusterFaults(t *testing.T) {
 	need.Long(t)
 	ctx := t.Context()

@@ -11,8 +11,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// EqualHistories waits until all members return the same change history without gaps, and returns the number of history records.
-// It compares the records up to the revision that is current at the time of the call.
+// EqualHistories waits until all members return the same change history without gaps, and returns
+// the number of history records. It compares the records up to the revision that is current at the
+// time of the call.
 func EqualHistories(ctx context.Context, timeout time.Duration, members []*Member) (records int, err error) {
 	var last kv.Revision
 	err = Retry(ctx, timeout, func(ctx context.Context) error {
@@ -33,8 +34,8 @@ func EqualHistories(ctx context.Context, timeout time.Duration, members []*Membe
 	return records, err
 }
 
-// historySum returns a checksum of the member's history records up to the revision *last. If *last is 0, historySum first sets
-// it to the current revision.
+// historySum returns a checksum of the member's history records up to the revision *last. If *last
+// is 0, historySum first sets it to the current revision.
 func historySum(ctx context.Context, m *Member, last *kv.Revision) (sum string, records int, err error) {
 	c, err := client.New(client.Config{Endpoints: []string{m.ClientAddr}})
 	if err != nil {

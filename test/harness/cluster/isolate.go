@@ -9,8 +9,9 @@ import (
 
 const isolatedVariable = "ISOLATED_TEST"
 
-// RunIsolated starts this executable again in a new network namespace that has only the loopback device. The new process has an empty
-// home directory, and inherits only the environment variable PATH.
+// RunIsolated starts this executable again in a new network namespace that has only the loopback
+// device. The new process has an empty home directory, and inherits only the environment variable
+// PATH.
 func RunIsolated(args ...string) (err error) {
 	if os.Getenv(isolatedVariable) != "" {
 		return errors.New("the new network namespace has another device than loopback")

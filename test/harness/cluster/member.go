@@ -21,13 +21,15 @@ type Member struct {
 	LogFile    string    // Start appends the output to this file
 	Namespace  Namespace // where the process runs
 
-	// BeforeStart can change the command before each start, for example its environment. It may be nil.
+	// BeforeStart can change the command before each start, for example its environment. It may be
+	// nil.
 	BeforeStart func(*exec.Cmd)
 
 	*Process // nil while the member is stopped
 }
 
-// ServeArgs returns the command serve with the member's name, data directory and client address, followed by flags.
+// ServeArgs returns the command serve with the member's name, data directory and client address,
+// followed by flags.
 func (m *Member) ServeArgs(flags ...string) []string {
 	return append([]string{"serve", "--name", m.Name, "--data-dir", m.DataDir, "--client-addr", m.ClientAddr}, flags...)
 }

@@ -38,8 +38,8 @@ type entry struct {
 
 const (
 	noMember = -1
-	// TheClient can be passed to [Proxy.Cut] instead of a member index, to disconnect the client. The proxy must come from
-	// [NewClientProxy].
+	// TheClient can be passed to [Proxy.Cut] instead of a member index, to disconnect the client.
+	// The proxy must come from [NewClientProxy].
 	TheClient = -2
 )
 
@@ -89,7 +89,8 @@ func (p *Proxy) Cut(member int, in, out bool) {
 	p.changed.Broadcast()
 }
 
-// Heal ends the network partition that [Proxy.Cut] has started, and forwards the data that was held back.
+// Heal ends the network partition that [Proxy.Cut] has started, and forwards the data that was held
+// back.
 func (p *Proxy) Heal() { p.Cut(noMember, false, false) }
 
 // route identifies the two members of a connection.
@@ -98,8 +99,8 @@ type route struct {
 	to     int
 }
 
-// isCut reports whether the proxy currently blocks data from the member that opened a connection. If the argument "back" is true, it
-// checks the opposite direction.
+// isCut reports whether the proxy currently blocks data from the member that opened a connection.
+// If the argument "back" is true, it checks the opposite direction.
 func (p *Proxy) isCut(r route, back bool) bool {
 	if p.isolated == noMember {
 		return false
@@ -150,7 +151,8 @@ func (p *Proxy) closeConns(conns ...net.Conn) {
 	}
 }
 
-// Close closes all connections, discards the data that is held back by a simulated partition, and waits until all goroutines have ended.
+// Close closes all connections, discards the data that is held back by a simulated partition, and
+// waits until all goroutines have ended.
 func (p *Proxy) Close() {
 	p.mu.Lock()
 	p.closed = true

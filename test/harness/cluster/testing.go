@@ -34,7 +34,8 @@ func BuildFor(tb testing.TB, name, module, pkg string, flags ...string) string {
 	return program
 }
 
-// StartFor starts a process and stops it at the end of the test. If the test fails, it logs the end of the process's output.
+// StartFor starts a process and stops it at the end of the test. If the test fails, it logs the end
+// of the process's output.
 func StartFor(tb testing.TB, cmd *exec.Cmd) *Process {
 	tb.Helper()
 	p, err := Start(cmd, "")
@@ -55,8 +56,8 @@ func StartFor(tb testing.TB, cmd *exec.Cmd) *Process {
 	return p
 }
 
-// NewFor is [New] for tests. By default, it builds Concord and uses a directory of the test. It closes
-// the cluster at the end of the test, and prints the end of each log if the test has failed.
+// NewFor is [New] for tests. By default, it builds Concord and uses a directory of the test. It
+// closes the cluster at the end of the test, and prints the end of each log if the test has failed.
 func NewFor(tb testing.TB, config Config) *Cluster {
 	tb.Helper()
 	if config.Program == "" {
@@ -85,8 +86,8 @@ func NewFor(tb testing.TB, config Config) *Cluster {
 // Until is [Retry] for tests: it ends the test if try does not succeed within two minutes.
 func Until(tb testing.TB, what string, try func(context.Context) error) {
 	tb.Helper()
-	// Ignore the cancellation of the test's context, because cleanup functions may also need to wait, and this context has already
-	// ended when they run.
+	// Ignore the cancellation of the test's context, because cleanup functions may also need to
+	// wait, and this context has already ended when they run.
 	if err := Retry(context.WithoutCancel(tb.Context()), startTimeout, try); err != nil {
 		tb.Fatalf("%s: %v", what, err)
 	}

@@ -10,7 +10,8 @@ import (
 	"syscall"
 )
 
-// Memory returns a field of /proc/PID/status in bytes. VmRSS is the resident memory, and VmHWM is its peak.
+// Memory returns a field of /proc/PID/status in bytes. VmRSS is the resident memory, and VmHWM is
+// its peak.
 func (p *Process) Memory(field string) (int64, error) {
 	kib, err := sumFields(p.procFile("status"), field)
 	return kib << 10, err
@@ -21,7 +22,8 @@ func (p *Process) ResetPeakMemory() error {
 	return os.WriteFile(p.procFile("clear_refs"), []byte("5"), 0) // see proc_pid_clear_refs(5)
 }
 
-// ContextSwitches returns the voluntary and involuntary context switches of all threads that still exist. It needs Linux.
+// ContextSwitches returns the voluntary and involuntary context switches of all threads that still
+// exist. It needs Linux.
 func (p *Process) ContextSwitches() (total int64, err error) {
 	threads, err := filepath.Glob(p.procFile("task/*/status"))
 	if err != nil {

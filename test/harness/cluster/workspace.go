@@ -31,8 +31,8 @@ func (w *Workspace) AddFlags() {
 	flag.BoolVar(&w.Keep, "keep", false, "keep data and logs after a successful run")
 }
 
-// Prepare changes the working directory to the root of the repository, so that all relative paths start there. It then creates w.Dir,
-// and builds the concord binary unless w.Program is set.
+// Prepare changes the working directory to the root of the repository, so that all relative paths
+// start there. It then creates w.Dir, and builds the concord binary unless w.Program is set.
 func (w *Workspace) Prepare(ctx context.Context) error {
 	root, err := Root()
 	if err != nil {

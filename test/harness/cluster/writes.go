@@ -48,7 +48,8 @@ func (w *Writes) keys() []string {
 	return w.acked
 }
 
-// Check reads the written keys through c. It returns an error if a write that was acknowledged before the call is missing.
+// Check reads the written keys through c. It returns an error if a write that was acknowledged
+// before the call is missing.
 func (w *Writes) Check(ctx context.Context, c *client.Client) error {
 	acked := w.keys()
 	got, err := c.Range(ctx, kv.Range{Key: []byte("write/"), End: []byte("write0")})

@@ -13,7 +13,8 @@ import (
 	"github.com/concord-kv/concord/internal/api/extension"
 )
 
-// Call sends one request for a method of etcd's service KV on the stream, and returns the error of that request.
+// Call sends one request for a method of etcd's service KV on the stream, and returns the error of
+// that request.
 func Call(stream grpc.ClientStream, method string, request proto.Message) error {
 	data, err := proto.Marshal(request)
 	if err != nil {

@@ -1,5 +1,5 @@
-// Package crashpoint tests how an operation copes with interruptions. At each file system call that the operation makes, it injects a
-// crash in one run and an error in another.
+// Package crashpoint tests how an operation copes with interruptions. At each file system call that
+// the operation makes, it injects a crash in one run and an error in another.
 package crashpoint
 
 import (
@@ -22,7 +22,8 @@ import (
 // Fault is what happens at one call.
 type Fault string
 
-// The faults that a test can inject. The first three are crashes, after which all further file system calls fail too.
+// The faults that a test can inject. The first three are crashes, after which all further file
+// system calls fail too.
 const (
 	Kill             Fault = "kill"               // unsynced changes remain
 	PowerLoss        Fault = "power loss"         // all unsynced changes are lost
@@ -47,8 +48,9 @@ func (f Fault) err() error {
 	return syscall.ENOSPC
 }
 
-// faultsAt returns the faults to inject into a file system call of the given kind. It returns no crashes for reads, because a
-// read changes nothing: a crash there has the same result as a crash at the next call.
+// faultsAt returns the faults to inject into a file system call of the given kind. It returns no
+// crashes for reads, because a read changes nothing: a crash there has the same result as a crash
+// at the next call.
 func faultsAt(kind vfs.OpKind) []Fault {
 	switch {
 	case kind == vfs.OpRead, kind == vfs.OpReadDir:
@@ -63,8 +65,8 @@ func mayNeedSpace(kind vfs.OpKind) bool {
 	return slices.Contains([]vfs.OpKind{vfs.OpWrite, vfs.OpAllocate, vfs.OpSync, vfs.OpSyncDir, vfs.OpMkdir, vfs.OpRename}, kind)
 }
 
-// call identifies a file system call across test runs, for example "the third write to file X". Calls are counted per kind and file, so
-// goroutines that use other files do not affect the count.
+// call identifies a file system call across test runs, for example "the third write to file X".
+// Calls are counted per kind and file, so goroutines that use other files do not affect the count.
 type call struct {
 	kind    vfs.OpKind
 	name    string
@@ -76,10 +78,11 @@ var randomID = regexp.MustCompile(`-[0-9a-f]{16}`)
 
 var all = flag.Bool("crashpoints.all", false, "inject every fault at every call also in the tests that need much time")
 
-// Each runs a test once for every fault at every file system call inside [Disk.Interrupt]. Every run has a new disk and uses virtual
-// time.
+// Each runs a test once for every fault at every file system call inside [Disk.Interrupt]. Every
+// run has a new disk and uses virtual time.
 //
-// The calls are first recorded without faults. There must be at least minCalls, and they must be the same in every run.
+// The calls are first recorded without faults. There must be at least minCalls, and they must be
+// the same in every run.
 func Each(t *testing.T, minCalls int, test func(*testing.T, *Disk)) {
 	t.Helper()
 	if missed := each(t, minCalls, test, true); missed > 0 {
@@ -87,20 +90,22 @@ func Each(t *testing.T, minCalls int, test func(*testing.T, *Disk)) {
 	}
 }
 
-// EachOnce is a cheaper [Each] for slow tests. It tries only one kind of fault per file system call, unless -crashpoints.all is set.
+// EachOnce is a cheaper [Each] for slow tests. It tries only one kind of fault per file system
+// call, unless -crashpoints.all is set.
 //
-// The test need not make the same calls in every run. EachOnce requires only that three quarters of the faults can be injected.
+// The test need not make the same calls in every run. EachOnce requires only that three quarters of
+// the faults can be injected.
 func EachOnce(t *testing.T, minCalls int, test func(*testing.T, *Disk)) {
 	t.Helper()
 	each(t, minCalls, test, *all)
 }
 
-// attemptsPerCall limits how often a test is run to inject one fault. The fault is planned for a specific file system call. If a run
-// passes without making that call, the test is run again.
+// attemptsPerCall limits how often a test is run to inject one fault. The fault is planned for a
+// specific file system call. If a run passes without making that call, the test is run again.
 const attemptsPerCall = 3
 
-// each implements [Each]. If allFaults is false, it tries only one fault per file system call. It returns the number of faults that it
-// could not inject.
+// each implements [Each]. If allFaults is false, it tries only one fault per file system call. It
+// returns the number of faults that it could not inject.
 func each(t *testing.T, minCalls int, test func(*testing.T, *Disk), allFaults bool) (missed int) {
 	t.Helper()
 	calls := typicalCalls(t, test)
@@ -122,8 +127,8 @@ func each(t *testing.T, minCalls int, test func(*testing.T, *Disk), allFaults bo
 			}
 		}
 	}
-	// Require that three quarters of the runs have reached the file system call that was meant to fail. Some runs miss it, because the
-	// calls depend on goroutine scheduling.
+	// Require that three quarters of the runs have reached the file system call that was meant to
+	// fail. Some runs miss it, because the calls depend on goroutine scheduling.
 	if reached < runs*3/4 {
 		t.Fatalf("only %d of %d runs have reached their call", reached, runs)
 	}
@@ -144,8 +149,9 @@ func runUntilInjected(t *testing.T, test func(*testing.T, *Disk), fault Fault, a
 	return false
 }
 
-// typicalCalls returns the file system calls of a typical run without faults. It runs the test five times, and picks the run with the
-// median number of calls. A single run could include a periodic background task by chance.
+// typicalCalls returns the file system calls of a typical run without faults. It runs the test five
+// times, and picks the run with the median number of calls. A single run could include a periodic
+// background task by chance.
 func typicalCalls(t *testing.T, test func(*testing.T, *Disk)) []call {
 	t.Helper()
 	var recorded [][]call
@@ -169,18 +175,22 @@ func run(t *testing.T, test func(*testing.T, *Disk), fault Fault, at call, seed 
 	return d
 }
 
-// Disk is the in-memory file system for one test run with an injected fault. Do not change Disk.Hook.
+// Disk is the in-memory file system for one test run with an injected fault. Do not change
+// Disk.Hook.
 type Disk struct {
 	*vfs.Mem
-	// Rand is a source of random numbers. Its seed depends on the file system call at which this run injects its fault.
+	// Rand is a source of random numbers. Its seed depends on the file system call at which this
+	// run injects its fault.
 	Rand *rand.Rand
-	// MountPoint, if not empty, is a directory that simulates a mount point: renaming a file to a path outside it fails.
+	// MountPoint, if not empty, is a directory that simulates a mount point: renaming a file to a
+	// path outside it fails.
 	MountPoint string
-	// FullFor says how long the simulated disk stays full after the fault [FullDisk]. It is the number of further file system calls
-	// that fail. By default, the disk stays full forever.
+	// FullFor says how long the simulated disk stays full after the fault [FullDisk]. It is the
+	// number of further file system calls that fail. By default, the disk stays full forever.
 	FullFor int
-	// OnCrash, if not nil, is called at the moment of a simulated crash. The crash stops only the disk, and the goroutines of
-	// the operation keep running. OnCrash should therefore stop anything else that they could affect.
+	// OnCrash, if not nil, is called at the moment of a simulated crash. The crash stops only the
+	// disk, and the goroutines of the operation keep running. OnCrash should therefore stop
+	// anything else that they could affect.
 	OnCrash func()
 
 	fault Fault // empty in the first run
@@ -201,8 +211,8 @@ func (d *Disk) String() string {
 	return fmt.Sprintf("the fault %q at %v number %d of %s", d.fault, d.at.kind, d.at.earlier+1, d.at.name)
 }
 
-// Rename renames a file. If d.MountPoint is set and the new path is outside it, Rename fails with EXDEV, like a rename across file
-// systems.
+// Rename renames a file. If d.MountPoint is set and the new path is outside it, Rename fails with
+// EXDEV, like a rename across file systems.
 func (d *Disk) Rename(from, to string) error {
 	if d.MountPoint != "" && !strings.HasPrefix(to, d.MountPoint+"/") {
 		return syscall.EXDEV
@@ -210,8 +220,9 @@ func (d *Disk) Rename(from, to string) error {
 	return d.Mem.Rename(from, to)
 }
 
-// Interrupt calls operation, and injects d.fault into the file system calls that operation makes. It then simulates the end of the
-// process: all open files and locks become invalid. Afterwards, the disk works normally again.
+// Interrupt calls operation, and injects d.fault into the file system calls that operation makes.
+// It then simulates the end of the process: all open files and locks become invalid. Afterwards,
+// the disk works normally again.
 func (d *Disk) Interrupt(operation func()) {
 	d.setInterrupting(true)
 	operation()
@@ -232,8 +243,8 @@ func (d *Disk) setInterrupting(on bool) {
 	d.interrupting = on
 }
 
-// Injected returns the error of the injected fault. It returns nil if the operation under test has not reached the file system
-// call at which the fault is injected.
+// Injected returns the error of the injected fault. It returns nil if the operation under test has
+// not reached the file system call at which the fault is injected.
 func (d *Disk) Injected() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -83,8 +83,8 @@ func (i *Issuer) ReplaceKey() {
 	i.key.Store(&jose.JSONWebKey{Key: key, KeyID: rand.Text()})
 }
 
-// Sign returns a JWT that is valid for an hour, with the subject "web" and the audience "concord". The given claims override these
-// defaults.
+// Sign returns a JWT that is valid for an hour, with the subject "web" and the audience "concord".
+// The given claims override these defaults.
 func (i *Issuer) Sign(changes Claims) string {
 	signer, _ := jose.NewSigner(jose.SigningKey{Algorithm: jose.EdDSA, Key: i.key.Load()}, nil)
 	claims := Claims{"iss": i.URL, "aud": "concord", "sub": "web", "exp": time.Now().Add(time.Hour).Unix()}

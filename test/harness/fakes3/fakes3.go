@@ -14,16 +14,16 @@ import (
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 )
 
-// These constants are the name of the fake S3 server's only bucket, and the credentials in [CredentialsFile]. The server accepts any
-// other credentials too.
+// These constants are the name of the fake S3 server's only bucket, and the credentials in
+// [CredentialsFile]. The server accepts any other credentials too.
 const (
 	Bucket    = "backups"
 	AccessKey = "test-access-key"
 	SecretKey = "test/secret+key"
 )
 
-// Fault is a function that handles a request in place of the S3 server, to simulate a failure. It can also pass the request on to
-// the normal handler, which is its last argument.
+// Fault is a function that handles a request in place of the S3 server, to simulate a failure. It
+// can also pass the request on to the normal handler, which is its last argument.
 type Fault func(w http.ResponseWriter, r *http.Request, server http.Handler)
 
 // Server is a running server.
@@ -72,8 +72,9 @@ func Refuse(w http.ResponseWriter, status int, code, message string) {
 	fmt.Fprintf(w, "<Error><Code>%s</Code><Message>%s</Message></Error>", code, message)
 }
 
-// CredentialsFile writes a file with credentials. A test must pass it to the client: without such a file, the
-// client searches the machine for credentials, and could contact the metadata service of a cloud.
+// CredentialsFile writes a file with credentials. A test must pass it to the client: without such a
+// file, the client searches the machine for credentials, and could contact the metadata service of
+// a cloud.
 func CredentialsFile(tb testing.TB) string {
 	tb.Helper()
 	tb.Setenv("AWS_PROFILE", "")

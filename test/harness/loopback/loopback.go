@@ -22,8 +22,9 @@ const (
 // maxAttempts limits the number of ports that Reserve tries.
 const maxAttempts = 1000
 
-// Reserve returns a free TCP address on 127.0.0.1. No other call of Reserve, in any process, returns this address until release() is
-// called or this process exits. It is safe for concurrent use.
+// Reserve returns a free TCP address on 127.0.0.1. No other call of Reserve, in any process,
+// returns this address until release() is called or this process exits. It is safe for concurrent
+// use.
 func Reserve() (addr string, release func(), err error) {
 	for range maxAttempts {
 		addr := net.JoinHostPort("127.0.0.1", strconv.Itoa(firstPort+rand.IntN(lastPort-firstPort)))

@@ -1,4 +1,5 @@
-// Package oddkeys generates keys and values that file systems and file formats treat in a special way.
+// Package oddkeys generates keys and values that file systems and file formats treat in a special
+// way.
 package oddkeys
 
 import (
@@ -7,7 +8,8 @@ import (
 	"strings"
 )
 
-// Parts are building blocks for test keys and values. They include strings that have a special meaning in file systems or file formats.
+// Parts are building blocks for test keys and values. They include strings that have a special
+// meaning in file systems or file formats.
 var Parts = []string{
 	"/", "//", ".", "..", "a", "A", "b", "a/b", "aux", "CON.txt", "é", "É", "e\u0301", "\xff", "\x00", "\n", "\r\n", " ", "%", "%41",
 	"%2F", "~", "~$x", "Thumbs.db", ".git",

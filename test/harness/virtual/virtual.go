@@ -1,7 +1,8 @@
-// Package virtual runs a test of servers and clients in virtual time, on a network in memory. Timeouts then take no real time, and
-// a busy machine causes no elections.
+// Package virtual runs a test of servers and clients in virtual time, on a network in memory.
+// Timeouts then take no real time, and a busy machine causes no elections.
 //
-// Outside of such a test, [Listen], [Dial] and [Transport] use real sockets, so one fixture can serve both kinds of tests.
+// Outside of such a test, [Listen], [Dial] and [Transport] use real sockets, so one fixture can
+// serve both kinds of tests.
 package virtual
 
 import (
@@ -32,8 +33,9 @@ func (n *network) newAddr() string {
 	return fmt.Sprintf("127.0.0.1:%d", firstPort+n.usedPorts.Add(1))
 }
 
-// Run runs test in a bubble of testing/synctest. Meanwhile, all Concord clients of the process use the network in memory, so t
-// must not be a parallel test. Start members with package concordtest, because concord.Open would use the real clock.
+// Run runs test in a bubble of testing/synctest. Meanwhile, all Concord clients of the process use
+// the network in memory, so t must not be a parallel test. Start members with package concordtest,
+// because concord.Open would use the real clock.
 func Run(t *testing.T, test func(*testing.T)) {
 	t.Helper()
 	t.Setenv("VIRTUAL_TEST", t.Name()) // Nothing reads this variable. Setenv panics if t is a parallel test.
@@ -57,7 +59,8 @@ func Subtest(t *testing.T, name string, test func(*testing.T)) {
 	t.Run(name, func(t *testing.T) { Run(t, test) })
 }
 
-// Listen returns a listener on 127.0.0.1. No other test gets its address before t ends, even if the listener is closed.
+// Listen returns a listener on 127.0.0.1. No other test gets its address before t ends, even if the
+// listener is closed.
 func Listen(t testing.TB) net.Listener {
 	t.Helper()
 	n := current.Load()

@@ -1,4 +1,5 @@
-// Command manifests writes the plain manifests in deploy/kubernetes. 'go generate' runs it in test/kubernetes.
+// Command manifests writes the plain manifests in deploy/kubernetes. 'go generate' runs it in
+// test/kubernetes.
 package main
 
 import (

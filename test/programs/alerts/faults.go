@@ -24,10 +24,11 @@ type fault struct {
 	alerts       []alert
 	// readyzOf is the member whose page /readyz?verbose is checked, or nil if no member runs.
 	readyzOf *cluster.Member
-	// readyz is a text that /readyz?verbose must contain. If the text starts with "[-]" (a failed check), the test expects an HTTP
-	// error instead of 200.
+	// readyz is a text that /readyz?verbose must contain. If the text starts with "[-]" (a failed
+	// check), the test expects an HTTP error instead of 200.
 	readyz string
-	// statusOf is the member against which the test runs 'concord cluster status' and 'concord top'.
+	// statusOf is the member against which the test runs 'concord cluster status' and 'concord
+	// top'.
 	statusOf *cluster.Member
 	// status is a text that 'concord cluster status' and 'concord top' must print.
 	status string
@@ -122,7 +123,8 @@ func (c *testCluster) fillMemory(ctx context.Context) (*fault, error) {
 		description: "puts of 256 KiB until the memory limit of " + memoryLimit + " is reached",
 		inject: func(ctx context.Context) error {
 			err := c.putUntilFull(ctx)
-			// A member frees its buffers soon after it has reached the limit. Without more puts, the fault could end by itself.
+			// A member frees its buffers soon after it has reached the limit. Without more puts,
+			// the fault could end by itself.
 			refill.Go(func() {
 				for retry.Sleep(refilling, time.Second) {
 					_ = c.putUntilFull(refilling) // the reports show whether the memory is full

@@ -67,5 +67,6 @@ func (d *slowDisk) unfreeze() error {
 	return err
 }
 
-// remove deletes the disk and its cgroup. Call it only after all processes have stopped using the disk.
+// remove deletes the disk and its cgroup. Call it only after all processes have stopped using the
+// disk.
 func (d *slowDisk) remove() error { return errors.Join(d.Remove(), os.Remove(d.group)) }

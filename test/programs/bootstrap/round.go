@@ -183,8 +183,8 @@ func (r *round) formWithFaults(ctx context.Context) (time.Duration, error) {
 	return time.Since(end).Round(time.Millisecond), err
 }
 
-// formByJoining forms a cluster by starting its members at random times. It returns the time from the start of the last member until
-// all members serve requests.
+// formByJoining forms a cluster by starting its members at random times. It returns the time from
+// the start of the last member until all members serve requests.
 func (r *round) formByJoining(ctx context.Context) (time.Duration, error) {
 	order := r.rng.Perm(r.processes)
 	written := make(chan error, 1)

@@ -126,7 +126,8 @@ func write(ctx context.Context, c *client.Client, leader *cluster.Member, change
 
 func keyName(i int) string { return fmt.Sprintf("k/%05d", i) }
 
-// findChromium returns the path of Chromium. If necessary and possible, it installs Debian's package.
+// findChromium returns the path of Chromium. If necessary and possible, it installs Debian's
+// package.
 func findChromium(ctx context.Context) (string, error) {
 	if path, err := exec.LookPath("chromium"); err == nil {
 		return path, nil
@@ -165,7 +166,8 @@ type stream struct {
 	Closed bool
 }
 
-// page is the HTTP server that serves the test's web page. The browser reports the state of its event streams back to this server.
+// page is the HTTP server that serves the test's web page. The browser reports the state of its
+// event streams back to this server.
 type page struct {
 	server   *http.Server
 	listener net.Listener
@@ -216,8 +218,8 @@ func (p *page) show(endpoints []string, first int) {
 	list, _ := json.Marshal(members) // possible for all strings
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	// Fill in the page template. MEMBERS is the list of member URLs. START is an index into that list: the event stream that tests
-	// failover connects to this member first.
+	// Fill in the page template. MEMBERS is the list of member URLs. START is an index into that
+	// list: the event stream that tests failover connects to this member first.
 	p.text = strings.NewReplacer("MEMBERS", string(list), "START", fmt.Sprint(first)).Replace(pageText)
 }
 

@@ -1,5 +1,6 @@
-// Catchup tests that a follower catches up over a slow network. It stops the follower, writes data, and restarts the follower while
-// clients read and write. The traffic must not exceed twice the size of the missed data. The program needs root and iproute2.
+// Catchup tests that a follower catches up over a slow network. It stops the follower, writes data,
+// and restarts the follower while clients read and write. The traffic must not exceed twice the
+// size of the missed data. The program needs root and iproute2.
 package main
 
 import (
@@ -119,7 +120,8 @@ func catchUp(ctx context.Context, c *client.Client, members []*cluster.Member) e
 	return errors.Join(failure, err)
 }
 
-// repeat calls f at most perSecond times per second until ctx ends. The result counts the successful calls.
+// repeat calls f at most perSecond times per second until ctx ends. The result counts the
+// successful calls.
 func repeat(ctx context.Context, clients *sync.WaitGroup, perSecond int, f func() error) *atomic.Int64 {
 	const concurrent = 10
 	var count atomic.Int64
@@ -137,7 +139,8 @@ func repeat(ctx context.Context, clients *sync.WaitGroup, perSecond int, f func(
 	return &count
 }
 
-// waitCaughtUp waits until the restarted follower, members[2], has applied the log up to a recent commit index of the first member.
+// waitCaughtUp waits until the restarted follower, members[2], has applied the log up to a recent
+// commit index of the first member.
 func waitCaughtUp(ctx context.Context, members []*cluster.Member, timeout time.Duration) error {
 	c, err := client.New(client.Config{Endpoints: []string{members[0].ClientAddr, members[2].ClientAddr}})
 	if err != nil {

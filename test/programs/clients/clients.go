@@ -79,7 +79,8 @@ type process struct {
 	killGroup func()
 }
 
-// waitEvents waits until check returns nil for the output lines of the client programs. It fails early if a client has ended.
+// waitEvents waits until check returns nil for the output lines of the client programs. It fails
+// early if a client has ended.
 func (s *scenario) waitEvents(ctx context.Context, check func(events) error) (all events, _ error) {
 	var ended error
 	err := cluster.Retry(ctx, timeout, func(context.Context) error {
@@ -98,8 +99,9 @@ func (s *scenario) waitEvents(ctx context.Context, check func(events) error) (al
 	return all, cmp.Or(ended, err)
 }
 
-// waitProgress waits until each client has made progress and all service instances are registered. It requires several events
-// per client, because a single event can come from a request that was already in progress.
+// waitProgress waits until each client has made progress and all service instances are registered.
+// It requires several events per client, because a single event can come from a request that was
+// already in progress.
 func (s *scenario) waitProgress(ctx context.Context) error {
 	before, err := s.waitEvents(ctx, func(events) error { return nil })
 	if err != nil {
@@ -158,8 +160,8 @@ func (s *scenario) finish(ctx context.Context) error {
 	return err
 }
 
-// checkFence checks that the fencing token has increased with each write under the lock. If two tokens are equal, a write was executed
-// twice.
+// checkFence checks that the fencing token has increased with each write under the lock. If two
+// tokens are equal, a write was executed twice.
 func (s *scenario) checkFence(ctx context.Context) error {
 	end, err := kv.Put(ctx, s.Client, fencedKey, "end")
 	if err != nil {

@@ -41,7 +41,8 @@ func (all events) atLeast(n int, kind string) error {
 	return nil
 }
 
-// checkCounter checks that each increment was acknowledged once, and that each watcher has received it once and in order.
+// checkCounter checks that each increment was acknowledged once, and that each watcher has received
+// it once and in order.
 func (all events) checkCounter(final string) error {
 	counted := len(all.values("", "counted"))
 	if strconv.Itoa(counted) != final {
@@ -57,8 +58,8 @@ func (all events) checkCounter(final string) error {
 	return all.atLeast(counted, "saw")
 }
 
-// checkLock checks that no two clients have held the lock at once. It uses the "holds" lines, which a client prints each time it has
-// verified its lock.
+// checkLock checks that no two clients have held the lock at once. It uses the "holds" lines, which
+// a client prints each time it has verified its lock.
 func (all events) checkLock() error {
 	newest, holder, late := 0, "", map[event]bool{}
 	for _, e := range all {
@@ -70,8 +71,8 @@ func (all events) checkLock() error {
 		case late[e] || token == newest && e.client != holder:
 			return fmt.Errorf("%s with the token %d and %s with the token %d have held the lock together", e.client, token, holder, newest)
 		case token < newest:
-			// Allow a former lock holder to report once more that it holds the lock. It may have been suspended between verifying its
-			// lock and printing the report.
+			// Allow a former lock holder to report once more that it holds the lock. It may have
+			// been suspended between verifying its lock and printing the report.
 			late[e] = true
 		}
 	}

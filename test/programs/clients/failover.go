@@ -15,14 +15,16 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// With -failover, the clients know only one name for all members. The program then needs its own hosts file and firewall.
+// With -failover, the clients know only one name for all members. The program then needs its own
+// hosts file and firewall.
 
 const (
 	clusterName = "members.test"
 	insideMark  = "CLIENTS_IN_NAMESPACE"
 )
 
-// addresses contains three sets of client addresses, each with one address per member. The members move from one set to the next.
+// addresses contains three sets of client addresses, each with one address per member. The members
+// move from one set to the next.
 var addresses = strings.Fields("127.0.0.8 127.0.0.9 127.0.0.10 127.0.0.16 127.0.0.17 127.0.0.18 127.0.0.32 127.0.0.33 127.0.0.34")
 
 func withPort(hosts ...string) (all []string) {
@@ -32,7 +34,8 @@ func withPort(hosts ...string) (all []string) {
 	return all
 }
 
-// enterNamespace executes this program again in new user, network and mount namespaces, unless it already runs there.
+// enterNamespace executes this program again in new user, network and mount namespaces, unless it
+// already runs there.
 func enterNamespace() error {
 	if os.Getenv(insideMark) != "" {
 		return nil
@@ -67,7 +70,8 @@ func (s *scenario) failOver(ctx context.Context) error {
 		name   string
 		inject func() error
 	}{
-		// The clients fail over from member to member, so each of the next three faults hits the member that they are using.
+		// The clients fail over from member to member, so each of the next three faults hits the
+		// member that they are using.
 		{"a member is paused", func() error { return s.pause(ctx, s.Members[0]) }},
 		{"a member drops packets", func() error { return s.drop(ctx, addresses[1]) }},
 		{"a member has no leader", func() error { return s.disconnect(ctx, s.Members[2]) }},
@@ -92,8 +96,8 @@ func (s *scenario) drop(ctx context.Context, ip string) error {
 	return errors.Join(command("nft", rules), s.waitProgress(ctx), command("nft", "delete table ip f"))
 }
 
-// move restarts all members with new client addresses. It restarts them at the same time, so that no client can learn the new addresses
-// from a member.
+// move restarts all members with new client addresses. It restarts them at the same time, so that
+// no client can learn the new addresses from a member.
 func (s *scenario) move(ctx context.Context, ips []string) (err error) {
 	s.Kill()
 	for i, addr := range withPort(ips...) {

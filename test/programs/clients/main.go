@@ -1,20 +1,24 @@
 //go:build unix
 
-// Command clients runs Go, Python, TypeScript and shell clients together on three members, while it kills, pauses and
-// disconnects members. The clients use TLS and a restricted token. 'make clients' prepares the libraries and runs it.
+// Command clients runs Go, Python, TypeScript and shell clients together on three members, while it
+// kills, pauses and disconnects members. The clients use TLS and a restricted token. 'make clients'
+// prepares the libraries and runs it.
 //
-// Each client is a process with the arguments NAME and REVISION. It appends lines of the form "NAME EVENT VALUE" to a shared
-// file, which is its standard output, and does these things at the same time:
+// Each client is a process with the arguments NAME and REVISION. It appends lines of the form "NAME
+// EVENT VALUE" to a shared file, which is its standard output, and does these things at the same
+// time:
 //
-//   - It increments the key s/counter with compare-and-swap, unless the shell client has created the file "turn": "counted N".
+//   - It increments the key s/counter with compare-and-swap, unless the shell client has created
+//     the file "turn": "counted N".
 //   - It watches this key after REVISION: "saw N".
-//   - It acquires the lock s/lock, and writes its token to s/fenced with a fence. Before and after the write, it prints
-//     "holds TOKEN", and then checks that it still holds the lock.
+//   - It acquires the lock s/lock, and writes its token to s/fenced with a fence. Before and after
+//     the write, it prints "holds TOKEN", and then checks that it still holds the lock.
 //   - It adds jobs to the queue s/jobs, and runs jobs: "added DATA" and "ran DATA".
-//   - It registers an instance of the service NAME with a TTL of five seconds, and one of NAME-orderly with a TTL of one hour.
+//   - It registers an instance of the service NAME with a TTL of five seconds, and one of
+//     NAME-orderly with a TTL of one hour.
 //
-// When the file "stop" exists, the client stops counting, locking and adding, deregisters the second instance, and prints
-// "stopped -". It ends after any error except the loss of its lock.
+// When the file "stop" exists, the client stops counting, locking and adding, deregisters the
+// second instance, and prints "stopped -". It ends after any error except the loss of its lock.
 //
 // With -table, the command instead runs the table of failures in table.go: each client alone,
 // behind a proxy that loses, delays or rejects its calls.

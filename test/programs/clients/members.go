@@ -36,8 +36,8 @@ func (s *scenario) stop() {
 	}
 }
 
-// startMembers starts the cluster. The members use no TLS among themselves, because the proxy between them must read which member has
-// opened each connection.
+// startMembers starts the cluster. The members use no TLS among themselves, because the proxy
+// between them must read which member has opened each connection.
 func (s *scenario) startMembers(ctx context.Context) (err error) {
 	hosts := []string{"localhost"}
 	if s.failover {
@@ -120,7 +120,8 @@ func (s *scenario) waitLeader(ctx context.Context) (*cluster.Member, error) {
 	return s.Leader(ctx)
 }
 
-// Each of the following faults lasts until all clients have made progress without the affected member.
+// Each of the following faults lasts until all clients have made progress without the affected
+// member.
 
 func (s *scenario) kill(ctx context.Context, m *cluster.Member) error {
 	m.Kill()

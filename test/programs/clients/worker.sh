@@ -3,7 +3,8 @@
 set -euo pipefail
 export name=$1 patient=--timeout=3m
 
-# A command needs longer than the pause between the increments of the other clients. After a conflict, the file "turn" stops them.
+# A command needs longer than the pause between the increments of the other clients. After a
+# conflict, the file "turn" stops them.
 count() {
 	local entry next status=0
 	entry=$("$CONCORD" get s/counter -o json $patient)

@@ -1,5 +1,5 @@
-// Command consul copies keys from a real Consul with 'concord import consul', and with 'consul kv export' and
-// 'concord load'. It installs Consul from conda-forge, and needs micromamba for this.
+// Command consul copies keys from a real Consul with 'concord import consul', and with 'consul kv
+// export' and 'concord load'. It installs Consul from conda-forge, and needs micromamba for this.
 //
 //	go -C test/programs run ./consul
 package main
@@ -30,7 +30,8 @@ import (
 
 const token = "7d1c0a52-0000-4000-8000-000000000001"
 
-// agentConfig configures a Consul agent that denies requests without the test's token, and contacts no other host.
+// agentConfig configures a Consul agent that denies requests without the test's token, and contacts
+// no other host.
 const agentConfig = `{"disable_update_check": true, "log_level": "warn", "primary_datacenter": "dc1",
 	"ports": {"http": %s, "server": %s, "serf_lan": %s, "serf_wan": -1, "dns": -1, "grpc": -1},
 	"acl": {"enabled": true, "default_policy": "deny", "tokens": {"master": "` + token + `", "agent": "` + token + `"}}}`

@@ -29,8 +29,8 @@ type member struct {
 	*cluster.Process
 	t          *testing.T
 	addr, root string
-	// callers are the tokens of the costly clients: none, one without a permission for the keys that
-	// they use, and one with it.
+	// callers are the tokens of the costly clients: none, one without a permission for the keys
+	// that they use, and one with it.
 	callers    []string
 	goroutines int // without clients
 	responses  atomic.Int64

@@ -101,7 +101,8 @@ func (t *test) put(ctx context.Context) error {
 	return err
 }
 
-// writeUntilFull writes until the disk is full, but at most 1000 times. It is not an error if the disk never fills up.
+// writeUntilFull writes until the disk is full, but at most 1000 times. It is not an error if the
+// disk never fills up.
 func (t *test) writeUntilFull(ctx context.Context) error {
 	for range 1000 {
 		err := t.put(ctx)
@@ -129,10 +130,12 @@ func (t *test) compact(ctx context.Context) error {
 	return err
 }
 
-// checkDiskUse returns an error if the data directory is larger than docs/reference/limits.md permits.
+// checkDiskUse returns an error if the data directory is larger than docs/reference/limits.md
+// permits.
 func (t *test) checkDiskUse() error {
-	// The documented limit is three times the data plus 256 MiB, and a tenth of the disk for the change history. The data includes up
-	// to 100 old values, because the test compacts after every 100 writes.
+	// The documented limit is three times the data plus 256 MiB, and a tenth of the disk for the
+	// change history. The data includes up to 100 old values, because the test compacts after every
+	// 100 writes.
 	const limit = 3*(keys+100)*valueSize + 256<<20 + diskSize/10
 	used, err := diskUse(filepath.Join(t.dir, "data"))
 	if err == nil && used > limit {
@@ -174,11 +177,11 @@ func (t *test) checkData(ctx context.Context) error {
 	return nil
 }
 
-// checkHistory checks that the member has resumed recording its history of changes. Each revision must be either recorded or reported
-// as missing.
+// checkHistory checks that the member has resumed recording its history of changes. Each revision
+// must be either recorded or reported as missing.
 func (t *test) checkHistory(ctx context.Context) error {
-	// The member records its change history only while the disk has room for the next snapshot. Compact the store, so that this
-	// snapshot needs less room.
+	// The member records its change history only while the disk has room for the next snapshot.
+	// Compact the store, so that this snapshot needs less room.
 	if err := t.compact(ctx); err != nil {
 		return err
 	}

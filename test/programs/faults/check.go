@@ -16,7 +16,8 @@ import (
 // errViolation is wrapped by the error for a history that is not linearizable.
 var errViolation = errors.New("violation")
 
-// historyChecks checks the recorded client operations of each finished test round. The checks run in the background.
+// historyChecks checks the recorded client operations of each finished test round. The checks run
+// in the background.
 type historyChecks struct {
 	dir         string                  // for histories with a violation
 	onViolation context.CancelCauseFunc // nil: continue after a violation

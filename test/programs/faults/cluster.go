@@ -66,8 +66,8 @@ func (c *testCluster) inject(ctx context.Context, m *cluster.Member, kind string
 	case isCut(kind):
 		return c.Cut(ctx, m, cutDirections[kind])
 	case kind == powerCut:
-		// Suspend the member before shutting down its file system. During the shutdown, ext4 can report a successful sync for data that
-		// it loses, which cannot happen in a real power cut.
+		// Suspend the member before shutting down its file system. During the shutdown, ext4 can
+		// report a successful sync for data that it loses, which cannot happen in a real power cut.
 		//
 		// This ext4 behavior was seen in 21 of 300 shutdowns, with preallocated files.
 		if err := errors.Join(m.Pause(), cutPower(c.disks[m])); err != nil {

@@ -42,8 +42,8 @@ func isSilent(kind string) bool { return kind == pauseLeader || isCut(kind) }
 // timeout. It is long enough for the election of a new leader.
 const silentDuration = 3
 
-// maxSilentOutage is the longest expected write outage after a member is paused or disconnected. It counts half election timeouts, so 5
-// means 2.5 timeouts.
+// maxSilentOutage is the longest expected write outage after a member is paused or disconnected. It
+// counts half election timeouts, so 5 means 2.5 timeouts.
 const maxSilentOutage = 5
 
 // injectFault injects a fault under load. It waits until writes succeed and all members are
@@ -149,8 +149,8 @@ func (c *testCluster) selectMembers(kind string, leader *cluster.Member, rng *ra
 // duration is the longest time without an acknowledged write after the fault.
 type outages map[string][]time.Duration
 
-// summary returns one line that says how long writes were unavailable after each kind of fault: the median, the 99th percentile and the
-// maximum.
+// summary returns one line that says how long writes were unavailable after each kind of fault: the
+// median, the 99th percentile and the maximum.
 func (o outages) summary(electionTimeout time.Duration) string {
 	var parts []string
 	for kind, all := range o {

@@ -9,7 +9,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// checkEqualHistories waits until all members have recorded the same history of changes, with no revisions missing.
+// checkEqualHistories waits until all members have recorded the same history of changes, with no
+// revisions missing.
 func (c *testCluster) checkEqualHistories(ctx context.Context) error {
 	records, err := cluster.EqualHistories(ctx, timeout, c.Members)
 	if err == nil {

@@ -69,7 +69,8 @@ func startLoad(ctx context.Context, c *testCluster, o options, round int) *load 
 			id := l.callers
 			l.callers++
 			l.group.Go(func() {
-				// Stagger the clients. If all of them paused between calls at the same time, the pause would count as an outage.
+				// Stagger the clients. If all of them paused between calls at the same time, the
+				// pause would count as an outage.
 				time.Sleep(interval * time.Duration(i) / time.Duration(o.clients))
 				l.runCaller(ctx, cl, id, rand.New(rand.NewPCG(o.seed, uint64(round*1000+id))), interval)
 			})
@@ -144,8 +145,8 @@ func (l *load) count(err error, write, interrupted bool) {
 	}
 }
 
-// counts returns three numbers: the acknowledged writes, the requests whose result is unknown, and the calls that ended early
-// because their own context ended.
+// counts returns three numbers: the acknowledged writes, the requests whose result is unknown, and
+// the calls that ended early because their own context ended.
 func (l *load) counts() (acked, unknown, interrupted int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

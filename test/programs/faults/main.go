@@ -1,11 +1,11 @@
 //go:build unix
 
-// Command faults runs a cluster of real processes under load and injects faults: it kills,
-// pauses and disconnects members, and cuts the power of their disks. It checks that the
-// history of requests is linearizable, that no acknowledged write is lost, and that all
-// members have the same state and journal at the end. After each group of faults it prints the longest
-// times without an acknowledged write. After a pause or a cut it also prints them as a
-// multiple of the election timeout.
+// Command faults runs a cluster of real processes under load and injects faults: it kills, pauses
+// and disconnects members, and cuts the power of their disks. It checks that the history of
+// requests is linearizable, that no acknowledged write is lost, and that all members have the same
+// state and journal at the end. After each group of faults it prints the longest times without an
+// acknowledged write. After a pause or a cut it also prints them as a multiple of the election
+// timeout.
 //
 //	go -C test/programs run ./faults -faults 100 -kinds leader,member,all -seed 1
 //	go -C test/programs run ./faults -faults 100 -kinds pause,cut -round 25 -seed 1

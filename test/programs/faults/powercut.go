@@ -47,8 +47,8 @@ func restorePower(d *cluster.Disk) error {
 	var other error
 	err := cluster.Retry(context.Background(), time.Minute, func(context.Context) error {
 		other = errors.Join(d.Mount(), checkWritable(d.Dir))
-		// Retry on EIO, which means that another mount namespace still uses the old mount. Each "ip netns exec" briefly creates a mount
-		// namespace.
+		// Retry on EIO, which means that another mount namespace still uses the old mount. Each "ip
+		// netns exec" briefly creates a mount namespace.
 		if errors.Is(other, unix.EIO) {
 			return other
 		}

@@ -192,8 +192,8 @@ func (b *badClients) sendIncompleteMessages(ctx context.Context) error {
 	return err
 }
 
-// sendIncomplete starts a large gRPC message on each of 16 streams, but never finishes these messages. It returns the number of bytes
-// sent.
+// sendIncomplete starts a large gRPC message on each of 16 streams, but never finishes these
+// messages. It returns the number of bytes sent.
 func sendIncomplete(f *http2.Framer, headers []byte) (sent int) {
 	data := make([]byte, 16<<10)
 	for id := uint32(1); id < 32; id += 2 {

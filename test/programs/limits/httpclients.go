@@ -39,7 +39,8 @@ func (b *badClients) deleteStepKeys(ctx context.Context) error {
 	return err
 }
 
-// request sends an HTTP request and discards the response. It returns the size of the response and the status.
+// request sends an HTTP request and discards the response. It returns the size of the response and
+// the status.
 func (b *badClients) request(ctx context.Context, method, path, body string) (size int64, status string, err error) {
 	req, err := http.NewRequestWithContext(ctx, method, "http://"+b.ClientAddr+path, strings.NewReader(body))
 	if err != nil {
@@ -110,7 +111,8 @@ func (b *badClients) sendManyOperations(ctx context.Context) error {
 	)
 }
 
-// manyFields returns a JSON object of almost 1 MiB with very short fields. Their names start with prefix.
+// manyFields returns a JSON object of almost 1 MiB with very short fields. Their names start with
+// prefix.
 func manyFields(prefix string) string {
 	var out strings.Builder
 	for i := 0; out.Len() < 1<<20-100; i++ {
@@ -119,8 +121,8 @@ func manyFields(prefix string) string {
 	return "{" + out.String() + `"last":0}`
 }
 
-// evaluateConditions stores JSON values that need much memory when they are decoded. It then sends many concurrent queries whose
-// filters make the member decode these values.
+// evaluateConditions stores JSON values that need much memory when they are decoded. It then sends
+// many concurrent queries whose filters make the member decode these values.
 func (b *badClients) evaluateConditions(ctx context.Context) error {
 	if _, err := b.put(ctx, "objects", `{"a":[`+strings.Repeat(`{"":0},`, 140_000)+`{}]}`); err != nil {
 		return err
@@ -146,7 +148,8 @@ func (b *badClients) evaluateConditions(ctx context.Context) error {
 	)
 }
 
-// patchValues sends HTTP PATCH requests for two JSON values: one with very many fields, and one with deeply nested objects.
+// patchValues sends HTTP PATCH requests for two JSON values: one with very many fields, and one
+// with deeply nested objects.
 func (b *badClients) patchValues(ctx context.Context) error {
 	nested := func(inner string) string { return strings.Repeat(`{"a":`, 90) + inner + strings.Repeat("}", 90) }
 	_, err := b.put(ctx, "patch/fields", manyFields(""))

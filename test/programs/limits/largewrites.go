@@ -20,8 +20,9 @@ const (
 	largeWrites = 5
 )
 
-// writeLargeValues lets many clients write values of b.largeValue MiB to one key at the same time. Every write must succeed, because a
-// member that lacks the memory for a large request delays it instead of rejecting it.
+// writeLargeValues lets many clients write values of b.largeValue MiB to one key at the same time.
+// Every write must succeed, because a member that lacks the memory for a large request delays it
+// instead of rejecting it.
 func (b *badClients) writeLargeValues(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -11,10 +11,10 @@
 //   - watches with large events that are never read, and thousands of requests that wait for a lock
 //   - streams with thousands of small requests whose responses are never read
 //
-// The writes must continue, also those of new clients, and the resident memory of the process must stay
-// below 1.5 times its limit. The
-// member must close the slow connections with the documented errors. When all these clients
-// have ended, the process must have as many sockets and goroutines as before.
+// The writes must continue, also those of new clients, and the resident memory of the process must
+// stay below 1.5 times its limit. The member must close the slow connections with the documented
+// errors. When all these clients have ended, the process must have as many sockets and goroutines
+// as before.
 //
 //	go -C test/programs run ./limits
 //	go -C test/programs run ./limits -memory-limit 256MiB -only 'large|watches on one'

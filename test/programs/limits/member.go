@@ -42,8 +42,8 @@ func startMember(o options) (*member, error) {
 	return m, err
 }
 
-// measureResident measures the resident memory of the member until stop is called. stop returns the highest value in
-// bytes.
+// measureResident measures the resident memory of the member until stop is called. stop returns the
+// highest value in bytes.
 func (m *member) measureResident() (stop func() int64) {
 	end, result := make(chan struct{}), make(chan int64)
 	go func() {
@@ -126,8 +126,8 @@ const reconnectTime = 5 * time.Second
 func (m *member) metric(name string) (int, error) {
 	client := http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 	resp, err := client.Get("http://" + m.ClientAddr + "/metrics")
-	// Retry the metrics request, because it comes from the same IP address as the misbehaving clients. A member that is short of memory
-	// may close new connections from that address.
+	// Retry the metrics request, because it comes from the same IP address as the misbehaving
+	// clients. A member that is short of memory may close new connections from that address.
 	for start := time.Now(); err != nil && time.Since(start) < reconnectTime; {
 		time.Sleep(reconnectTime / 50)
 		resp, err = client.Get("http://" + m.ClientAddr + "/metrics")

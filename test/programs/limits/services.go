@@ -10,7 +10,8 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// readServices reads a service with 2 MiB of metadata. It then opens watches for this service and never reads their events.
+// readServices reads a service with 2 MiB of metadata. It then opens watches for this service and
+// never reads their events.
 func (b *badClients) readServices(ctx context.Context) error {
 	tags := make([]string, 10)
 	for i := range tags {
@@ -26,7 +27,8 @@ func (b *badClients) readServices(ctx context.Context) error {
 		return err
 	}
 	err := b.sendUnread(b.streams, func(i int) (method, path, body string) {
-		// Give the watches different tag filters, so that the member cannot share one copy of an event among them.
+		// Give the watches different tag filters, so that the member cannot share one copy of an
+		// event among them.
 		return "GET", "/v1/services/web?watch&" + url.Values{"tag": {tags[i%10], tags[i/10%10], tags[i/100%10]}}.Encode(), ""
 	})
 	if err != nil {

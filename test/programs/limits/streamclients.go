@@ -17,7 +17,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// settleTime is how long the test's misbehaving clients keep their connections open after their last request.
+// settleTime is how long the test's misbehaving clients keep their connections open after their
+// last request.
 const settleTime = 3 * time.Second
 
 func (b *badClients) settle(ctx context.Context) error {
@@ -25,8 +26,8 @@ func (b *badClients) settle(ctx context.Context) error {
 	return cluster.Pause(ctx, settleTime)
 }
 
-// sendUnread sends n HTTP requests, each on a new connection, and does not read the responses. request returns the
-// method, the path and the body.
+// sendUnread sends n HTTP requests, each on a new connection, and does not read the responses.
+// request returns the method, the path and the body.
 func (b *badClients) sendUnread(n int, request func(i int) (method, path, body string)) error {
 	for i := range n {
 		c, err := b.dial()
@@ -60,8 +61,8 @@ func (b *badClients) openUnreadStreams(ctx context.Context) error {
 	return b.settle(ctx)
 }
 
-// openUnreadGatewayWatches writes large values, and opens watches for them through the JSON gateway. It never reads the events of these
-// watches.
+// openUnreadGatewayWatches writes large values, and opens watches for them through the JSON
+// gateway. It never reads the events of these watches.
 func (b *badClients) openUnreadGatewayWatches(ctx context.Context) error {
 	rev, err := b.putEvents(ctx)
 	if err != nil {
@@ -76,7 +77,8 @@ func (b *badClients) openUnreadGatewayWatches(ctx context.Context) error {
 	return b.settle(ctx)
 }
 
-// openUnreadWatches writes large values, and opens gRPC watches that must replay these writes. It never reads the events.
+// openUnreadWatches writes large values, and opens gRPC watches that must replay these writes. It
+// never reads the events.
 func (b *badClients) openUnreadWatches(ctx context.Context) error {
 	var first kv.Revision
 	for i := range 24 {
@@ -113,7 +115,8 @@ func longCondition(i int) string {
 	return fmt.Sprintf("version == %d", i) + strings.Repeat(` || raw matches "\\d{400}"`, 4)
 }
 
-// openExpensiveWatches opens watches that use much server memory, because they have long filter expressions or many key ranges.
+// openExpensiveWatches opens watches that use much server memory, because they have long filter
+// expressions or many key ranges.
 func (b *badClients) openExpensiveWatches(ctx context.Context) error {
 	var ranges strings.Builder
 	for i := range 64 {
@@ -175,7 +178,8 @@ func (b *badClients) waitForLock(ctx context.Context) error {
 	return errors.Join(b.writeAsNewClient(ctx), b.requestAtOnce(ctx, b.readers, "GET", "/v1/locks", ""))
 }
 
-// blockManyWatches opens many watches of one key on one stream. The client stops reading, and then the key changes.
+// blockManyWatches opens many watches of one key on one stream. The client stops reading, and then
+// the key changes.
 func (b *badClients) blockManyWatches(ctx context.Context) error {
 	w, err := b.openWatchStream(ctx)
 	if err != nil {

@@ -40,8 +40,8 @@ func (b *badClients) leaveResponsesUnread(ctx context.Context) error {
 	return nil
 }
 
-// combinedReads returns one gRPC stream message that contains many small Range requests. n is the position of the message in the
-// stream, and keeps the requests' IDs unique.
+// combinedReads returns one gRPC stream message that contains many small Range requests. n is the
+// position of the message in the stream, and keeps the requests' IDs unique.
 func combinedReads(n uint64) any {
 	var batch extension.Batch
 	read, _ := proto.Marshal(&pb.RangeRequest{Key: []byte("none"), Serializable: true})
@@ -84,7 +84,8 @@ func (b *badClients) leaveGatewayResponsesUnread(context.Context) error {
 // floodTime is how long a flood lasts.
 const floodTime = 10 * time.Second
 
-// flood repeats a request on each of many streams until flow control blocks the stream, or the member closes it.
+// flood repeats a request on each of many streams until flow control blocks the stream, or the
+// member closes it.
 func (b *badClients) flood(ctx context.Context, method string, request any) error {
 	c, err := grpc.NewClient(b.ClientAddr, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithStaticStreamWindowSize(64<<10), grpc.WithStaticConnWindowSize(64<<20))

@@ -1,15 +1,16 @@
 //go:build unix
 
-// Command locks tests the locks of package coord with real processes. Workers acquire locks and write
-// with them, while the command kills, suspends and disconnects workers, and kills the leader of the
-// cluster. At the end, it reports overlaps: two workers that held the same lock at the same time. It
-// also reports fenced writes of a worker that had lost its lock but were accepted. Both are errors.
+// Command locks tests the locks of package coord with real processes. Workers acquire locks and
+// write with them, while the command kills, suspends and disconnects workers, and kills the leader
+// of the cluster. At the end, it reports overlaps: two workers that held the same lock at the same
+// time. It also reports fenced writes of a worker that had lost its lock but were accepted. Both
+// are errors.
 //
 //	go -C test/programs run ./locks -duration 2m -workers 8 -seed 1
 //
-// A suspended worker can continue after another worker has acquired its lock, until it notices the end
-// of its context. The command therefore ignores overlaps with workers that were suspended while they
-// held the lock. The store must reject their writes.
+// A suspended worker can continue after another worker has acquired its lock, until it notices the
+// end of its context. The command therefore ignores overlaps with workers that were suspended while
+// they held the lock. The store must reject their writes.
 package main
 
 import (

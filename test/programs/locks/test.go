@@ -149,8 +149,8 @@ func (t *test) killLeader(ctx context.Context) error {
 	return m.Start()
 }
 
-// lateWrites returns an error for each write that the store accepted from a worker that had lost its lock. It also returns the number
-// of writes that it has checked.
+// lateWrites returns an error for each write that the store accepted from a worker that had lost
+// its lock. It also returns the number of writes that it has checked.
 func (t *test) lateWrites(ctx context.Context) (late []error, writes int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
@@ -170,7 +170,8 @@ func (t *test) lateWrites(ctx context.Context) (late []error, writes int, err er
 				return nil, 0, err
 			}
 			key := string(e.KV.Key)
-			// A fencing token that is lower than an earlier token for the same key comes from a former lock holder.
+			// A fencing token that is lower than an earlier token for the same key comes from a
+			// former lock holder.
 			if token < highest[key] {
 				late = append(late, fmt.Errorf("revision %d: write to %s with token %d was accepted after token %d", b.Revision, key, token, highest[key]))
 			}

@@ -23,8 +23,8 @@ import (
 // workerArgument makes the command run as a worker.
 const workerArgument = "worker"
 
-// fenceKeys is the prefix of the keys that workers write with a lock. The rest of the key is the name of
-// the lock, and the value is the fencing token.
+// fenceKeys is the prefix of the keys that workers write with a lock. The rest of the key is the
+// name of the lock, and the value is the fencing token.
 const fenceKeys = "fence/"
 
 // A worker prints holdStart when it starts to use a lock, and holdEnd when it stops. The line
@@ -63,7 +63,8 @@ func runWorker(args []string) error {
 	return c.Close()
 }
 
-// use simulates the work of a lock holder. For a random time, it sends writes with the lock's fencing token.
+// use simulates the work of a lock holder. For a random time, it sends writes with the lock's
+// fencing token.
 func use(l *coord.Lock, c *client.Client, name string, ttl time.Duration) {
 	print := func(what string) { fmt.Println(what, name, int64(l.Token()), time.Now().UnixNano()) }
 	write := func(ctx context.Context) error {

@@ -31,7 +31,8 @@ go() {
 	esac
 }
 
-# mock_consul returns one key on the port of Consul. 'make consul' tests the import with a real Consul.
+# mock_consul returns one key on the port of Consul. 'make consul' tests the import with a real
+# Consul.
 mock_consul() {
 	python3 - <<'EOF'
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -47,7 +48,8 @@ HTTPServer(("127.0.0.1", 8500), Handler).serve_forever()
 EOF
 }
 
-# start_s3 runs an S3 server with the bucket "backups" as https://s3.example.com. All machines trust it.
+# start_s3 runs an S3 server with the bucket "backups" as https://s3.example.com. All machines trust
+# it.
 start_s3() {
 	local name dist=$MANUAL_HOME/../dist
 	openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=s3 -addext subjectAltName=DNS:s3.example.com \
@@ -78,7 +80,8 @@ use_s3() {
 		printf "backup-s3-%s\n" "credentials: /etc/concord/s3-credentials" "endpoint: https://s3.example.com" >>/etc/concord/concord.yaml'
 }
 
-# local_time_is creates the time zone "Manual" on a machine, in which a minute starts now: local_time_is MACHINE HH:MM
+# local_time_is creates the time zone "Manual" on a machine, in which a minute starts now:
+# local_time_is MACHINE HH:MM
 local_time_is() {
 	local offset=$(($(date -d "$2" +%s) - $(date +%s))) sign=
 	[ $offset -ge 0 ] || { sign=- && offset=$((-offset)); }

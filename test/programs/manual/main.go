@@ -1,7 +1,8 @@
 //go:build linux
 
-// Command manual runs the commands of one page of the manual, and compares their output with the page.
-// Start it with .ci/manual, which isolates it from the machine. docs/contributing/manual.md describes the format.
+// Command manual runs the commands of one page of the manual, and compares their output with the
+// page. Start it with .ci/manual, which isolates it from the machine. docs/contributing/manual.md
+// describes the format.
 package main
 
 import (
@@ -74,14 +75,16 @@ func runPage(path string) error {
 	return errors.Join(append(failures, r.awaitServers())...)
 }
 
-// replaces reports whether an example output in the manual should be overwritten with the command's actual output. This requires the
-// flag -update. An example that omits lines with "..." is never overwritten.
+// replaces reports whether an example output in the manual should be overwritten with the command's
+// actual output. This requires the flag -update. An example that omits lines with "..." is never
+// overwritten.
 func replaces(shown []string) bool { return *update && !slices.Contains(shown, omission) }
 
 func display(output string) []string { return displayed(output, os.Getenv("MANUAL_HOME")) }
 
 func (r *reader) run(s step, shown []string) ([]string, error) {
-	// Wait until the running servers are ready, unless this command starts another server. They may need that server for a quorum.
+	// Wait until the running servers are ready, unless this command starts another server. They may
+	// need that server for a quorum.
 	if !server.MatchString(s.command) {
 		if err := r.awaitServers(); err != nil {
 			return nil, err
@@ -162,7 +165,8 @@ func (r *reader) runToEnd(s step, shown []string) (got []string, err error) {
 }
 
 func (r *reader) runOnce(t *terminal, s step) ([]string, error) {
-	// Like a reader of the manual, replace the placeholder by the join token or login code that an earlier command has printed.
+	// Like a reader of the manual, replace the placeholder by the join token or login code that an
+	// earlier command has printed.
 	command := strings.ReplaceAll(s.command, "join TOKEN", "join "+r.secrets["sk_concord_join_"])
 	if command == "concord login" {
 		command += " <<<" + r.secrets["sk_concord_login_"]

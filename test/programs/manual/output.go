@@ -14,11 +14,13 @@ const omission = "..."
 var (
 	secret  = regexp.MustCompile(`(sk_concord_(?:join_|login_)?)[\w-]{20,}`)
 	lineEnd = regexp.MustCompile(`\r+\n`)
-	// controls matches terminal escape sequences, such as colours, and text that is overwritten after a carriage return.
+	// controls matches terminal escape sequences, such as colours, and text that is overwritten
+	// after a carriage return.
 	controls = regexp.MustCompile(`\x1b\[[0-9;?]*[A-Za-z]|[^\n]*\r`)
 	// ids matches IDs, cryptographic keys and fingerprints in a command's output.
 	ids = regexp.MustCompile(`\b([0-9a-f]{8,}|[A-Z2-7]{26}|age1\w+|[0-9A-F:]{95})\b`)
-	// varying matches the parts of a command's output that differ between two runs, such as times, sizes and revisions.
+	// varying matches the parts of a command's output that differ between two runs, such as times,
+	// sizes and revisions.
 	varying = regexp.MustCompile(strings.Join([]string{
 		`\d{4}-\d\d-\d\d([T ]\d\d:\d\d(:[\d.]+)?Z?)?|\b\d\d:\d\d:\d\d\b`, // times
 		`\b(\d[\d.]* ?([nµm]?s|[mhd]|[KMGT]i?B|[BKMGT]|bytes))+\b`,       // durations and sizes
@@ -29,8 +31,8 @@ var (
 	}, "|"))
 )
 
-// displayed converts raw terminal output to the form in which the manual prints it. It removes control sequences, replaces the home
-// directory by ~, and shortens secrets.
+// displayed converts raw terminal output to the form in which the manual prints it. It removes
+// control sequences, replaces the home directory by ~, and shortens secrets.
 func displayed(output, home string) []string {
 	output = controls.ReplaceAllString(lineEnd.ReplaceAllString(output, "\n"), "")
 	output = secret.ReplaceAllString(strings.ReplaceAll(output, home, "~"), "$1…")
@@ -41,8 +43,8 @@ func displayed(output, home string) []string {
 	return lines
 }
 
-// matches reports whether a command's actual output (got) equals the output in the manual (shown). It ignores spacing, and text that
-// differs between runs, such as times and IDs.
+// matches reports whether a command's actual output (got) equals the output in the manual (shown).
+// It ignores spacing, and text that differs between runs, such as times and IDs.
 func matches(shown, got []string) bool {
 	var pattern strings.Builder
 	for _, line := range normalized(shown) {

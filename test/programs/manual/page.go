@@ -14,8 +14,8 @@ import (
 type step struct {
 	line    int    // of the command, counted from 1
 	machine string // "" for the machine of the reader
-	// command is the shell command to run. It is empty if this step only shows more output from the most recent command that is still
-	// running.
+	// command is the shell command to run. It is empty if this step only shows more output from the
+	// most recent command that is still running.
 	command string
 	repeat  bool // until it succeeds
 
@@ -27,7 +27,8 @@ var (
 	prompt    = regexp.MustCompile(`^(n\d)?\$ (.*)`)
 	directive = regexp.MustCompile(`^<!-- (test|wait): (?:(n\d)\$ )?(.*) -->$`)
 	exitCode  = regexp.MustCompile(`# exit code (\d+)$`)
-	// query matches read-only commands whose output may show a preceding change only after a delay. The test repeats such commands.
+	// query matches read-only commands whose output may show a preceding change only after a delay.
+	// The test repeats such commands.
 	query  = regexp.MustCompile(`^(sudo )?(dig |cat [^>]*$|curl .*readyz|concord (cluster (status|members)|(service|lock|backup) ls))`)
 	server = regexp.MustCompile(`concord (serve|dev)\b[^&]*$`)
 )
@@ -64,7 +65,8 @@ func parse(lines []string) (steps []step, err error) {
 	return steps, nil
 }
 
-// parseBlock returns the shell commands in a code block of the manual. The block starts at lines[i].
+// parseBlock returns the shell commands in a code block of the manual. The block starts at
+// lines[i].
 func parseBlock(lines []string, i int, withOutput bool) (steps []step) {
 	for i < len(lines) {
 		s := step{line: i + 1, compare: withOutput}

@@ -16,8 +16,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// terminal is the shell that runs the examples of a manual page. It writes to a pseudo-terminal, because many commands print less to a
-// pipe. The shell is killed when the test's PID namespace ends.
+// terminal is the shell that runs the examples of a manual page. It writes to a pseudo-terminal,
+// because many commands print less to a pipe. The shell is killed when the test's PID namespace
+// ends.
 type terminal struct {
 	shell *exec.Cmd
 	input io.Writer
@@ -26,7 +27,8 @@ type terminal struct {
 	output []byte
 }
 
-// endMark matches the marker that the shell prints after the output of each command. The marker contains the exit code.
+// endMark matches the marker that the shell prints after the output of each command. The marker
+// contains the exit code.
 var endMark = regexp.MustCompile("\x01(\\d+)\x01")
 
 func openTerminal(machine string) (*terminal, error) {
@@ -99,8 +101,8 @@ func (t *terminal) result() (output string, code int) {
 	return string(t.output[:m[0]]), code
 }
 
-// await waits until the current shell command ends or times out, and returns its output and exit code. It returns earlier if the
-// optional callback returns true for the output so far.
+// await waits until the current shell command ends or times out, and returns its output and exit
+// code. It returns earlier if the optional callback returns true for the output so far.
 func (t *terminal) await(enough func(output string) bool) (output string, code int) {
 	eventually(func() bool {
 		output, code = t.result()

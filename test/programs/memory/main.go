@@ -1,5 +1,6 @@
-// Command memory fills two members with data, each in a cgroup with a memory limit of 1 GiB. The members must survive large
-// range reads, a backup, a restart and a snapshot transfer. The command needs root.
+// Command memory fills two members with data, each in a cgroup with a memory limit of 1 GiB. The
+// members must survive large range reads, a backup, a restart and a snapshot transfer. The command
+// needs root.
 package main
 
 import (
@@ -78,7 +79,8 @@ func (r *run) catchUp(m *member) {
 	}))
 }
 
-// peak returns the highest resident memory of the member in MiB. It panics if the process has ended.
+// peak returns the highest resident memory of the member in MiB. It panics if the process has
+// ended.
 func (m *member) peak() int {
 	bytes, err := m.Memory("VmHWM")
 	if err != nil {
@@ -156,7 +158,8 @@ func (r *run) fill() {
 	}
 }
 
-// list sends concurrent range reads of increasing size to the leader. The leader may refuse only reads of more than 64 MiB.
+// list sends concurrent range reads of increasing size to the leader. The leader may refuse only
+// reads of more than 64 MiB.
 func (r *run) list() {
 	for _, mib := range []int{64, 90, 180, 1024} {
 		count, errs := int64(mib<<20/(len(r.value)+140)), make([]error, 6)

@@ -29,8 +29,8 @@ const (
 	etcdAddr    = "127.0.0.1:12379"
 )
 
-// benchCorefile configures two CoreDNS servers, one without a cache and one with a cache. Concord does not have to beat the caching
-// server, whose answers can be 30 seconds out of date.
+// benchCorefile configures two CoreDNS servers, one without a cache and one with a cache. Concord
+// does not have to beat the caching server, whose answers can be 30 seconds out of date.
 const benchCorefile = `concord:1053 {
     etcd {
         endpoint http://` + etcdAddr + `
@@ -51,7 +51,8 @@ type dnsServer struct {
 	processes  []*cluster.Process
 }
 
-// benchDNS measures one member and CoreDNS alternately with dnsperf. Both servers have the same records.
+// benchDNS measures one member and CoreDNS alternately with dnsperf. Both servers have the same
+// records.
 func (t *test) benchDNS(ctx context.Context) error {
 	servers, err := t.startDNSServers(ctx)
 	if err != nil {

@@ -106,7 +106,8 @@ func (t *test) addInstances(ctx context.Context, running []*instance, n int) ([]
 
 var instanceAddr = regexp.MustCompile(`\b10\.1\.\d+\.\d+`)
 
-// addrsIn returns the addresses of service instances that occur in a text, sorted and without duplicates.
+// addrsIn returns the addresses of service instances that occur in a text, sorted and without
+// duplicates.
 func addrsIn(text string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(instanceAddr.FindAllString(text, -1))))
 }
@@ -119,8 +120,8 @@ func awaitClients(ctx context.Context, event string, running []*instance) error 
 	for i, c := range realClients {
 		group.Go(func() {
 			errs[i] = cluster.Retry(ctx, patience, func(context.Context) error {
-				// Do not use the context that Retry passes in. That context can expire during the last attempt, and the timeout error
-				// would hide the real problem.
+				// Do not use the context that Retry passes in. That context can expire during the
+				// last attempt, and the timeout error would hide the real problem.
 				ctx, cancel := context.WithTimeout(ctx, patience)
 				defer cancel()
 				text, err := c.find(ctx)

@@ -25,7 +25,8 @@ type answer struct {
 
 func (a answer) String() string { return fmt.Sprintf("%v (mass failure: %t)", a.addrs, a.massFailure) }
 
-// query returns the A records of a service from one DNS server. An unknown service has no addresses.
+// query returns the A records of a service from one DNS server. An unknown service has no
+// addresses.
 func query(ctx context.Context, server, name string) (a answer, _ error) {
 	question := new(dns.Msg).SetQuestion(name+".service.concord.", dns.TypeA).SetEdns0(1232, false)
 	response, _, err := (&dns.Client{Timeout: queryTimeout}).ExchangeContext(ctx, question, server)
@@ -50,7 +51,8 @@ func query(ctx context.Context, server, name string) (a answer, _ error) {
 	return a, nil
 }
 
-// checkAnswer returns an error unless each running member returns the expected DNS answer for the named service.
+// checkAnswer returns an error unless each running member returns the expected DNS answer for the
+// named service.
 func (t *test) checkAnswer(ctx context.Context, name string, want answer) error {
 	for i, m := range t.Members {
 		if m.Process == nil {
@@ -67,7 +69,8 @@ func (t *test) checkAnswer(ctx context.Context, name string, want answer) error 
 	return nil
 }
 
-// awaitAnswer waits until each running member returns the expected DNS answer for the named service.
+// awaitAnswer waits until each running member returns the expected DNS answer for the named
+// service.
 func (t *test) awaitAnswer(ctx context.Context, name string, want answer) error {
 	return cluster.Retry(ctx, patience, func(ctx context.Context) error { return t.checkAnswer(ctx, name, want) })
 }

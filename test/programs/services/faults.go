@@ -19,8 +19,9 @@ import (
 )
 
 const (
-	// faultInstances is the number of service instances in the fault test. It is large enough that no majority of them fails within 10
-	// s, which would make Concord keep the crashed instances in DNS.
+	// faultInstances is the number of service instances in the fault test. It is large enough that
+	// no majority of them fails within 10 s, which would make Concord keep the crashed instances in
+	// DNS.
 	faultInstances = 12
 	queryInterval  = 5 * time.Millisecond
 )
@@ -78,7 +79,8 @@ func between(rng *rand.Rand, low, high time.Duration) time.Duration {
 func (t *test) replaceInstances(ctx context.Context, end time.Time, running []*instance) error {
 	rng := rand.New(rand.NewPCG(t.seed, 1))
 	for time.Now().Before(end) {
-		// There are four cases: two signals that stop a service instance, times two ways to register it.
+		// There are four cases: two signals that stop a service instance, times two ways to
+		// register it.
 		for _, kind := range rng.Perm(4) {
 			if err := cluster.Pause(ctx, between(rng, 500*time.Millisecond, time.Second)); err != nil {
 				return err

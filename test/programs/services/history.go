@@ -38,11 +38,11 @@ type fault struct {
 	member int
 	leader bool
 	signal syscall.Signal
-	// The field "began" is the time just before the member was sent the signal. The field "elected" is the time at which the test saw a
-	// new leader. For a follower, the two times are equal.
+	// The field "began" is the time just before the member was sent the signal. The field "elected"
+	// is the time at which the test saw a new leader. For a follower, the two times are equal.
 	began, elected time.Time
-	// The field "resumed" is the time at which the member was restarted or received SIGCONT. The field "current" is the time at which
-	// the member had caught up with the cluster.
+	// The field "resumed" is the time at which the member was restarted or received SIGCONT. The
+	// field "current" is the time at which the member had caught up with the cluster.
 	resumed, current time.Time
 }
 
@@ -50,13 +50,15 @@ func (f fault) String() string {
 	return fmt.Sprintf("%s of n%d (leader: %t) at %s", unix.SignalName(f.signal), f.member+1, f.leader, f.began.Format(clockFormat))
 }
 
-// absence returns the period in which a member is out of service because of the fault f. DNS queries to this member may fail or return
-// stale data in this period.
+// absence returns the period in which a member is out of service because of the fault f. DNS
+// queries to this member may fail or return stale data in this period.
 func (f fault) absence() period { return period{f.began, f.current.Add(cleanLimit)} }
 
-// excuses reports whether this fault is an acceptable reason for a member's failed or stale DNS response.
+// excuses reports whether this fault is an acceptable reason for a member's failed or stale DNS
+// response.
 func (f fault) excuses(s sample) bool {
-	// A restarted member may reject DNS queries until it has caught up, but must not return stale data.
+	// A restarted member may reject DNS queries until it has caught up, but must not return stale
+	// data.
 	afterRestart := f.signal != syscall.SIGSTOP && s.from.After(f.resumed)
 	return f.absence().overlaps(s.period) && (s.err != nil || !afterRestart)
 }
@@ -75,11 +77,11 @@ type result struct {
 	missing  []error // a running instance disappeared
 	failed   []error // a query failed, or its response reported a mass failure
 
-	// These fields record how long a service instance stayed in DNS after its clean exit or crash. The fields ending in InFault hold
-	// the times measured while a cluster member was failing.
+	// These fields record how long a service instance stayed in DNS after its clean exit or crash.
+	// The fields ending in InFault hold the times measured while a cluster member was failing.
 	cleanExits, crashes, cleanExitsInFault, crashesInFault []time.Duration
-	// The field "responses" counts the checked DNS responses. The field "lagging" counts the stale responses from members that were
-	// catching up after being suspended.
+	// The field "responses" counts the checked DNS responses. The field "lagging" counts the stale
+	// responses from members that were catching up after being suspended.
 	responses, lagging int
 }
 
@@ -91,7 +93,8 @@ func (h *history) check() (r result) {
 			absent := slices.ContainsFunc(h.faults, func(f fault) bool { return f.member == member && f.excuses(s) })
 			switch {
 			case absent && s.err == nil && h.lags(s):
-				// A member that was suspended is allowed to return stale DNS responses for a short time after SIGCONT.
+				// A member that was suspended is allowed to return stale DNS responses for a short
+				// time after SIGCONT.
 				r.lagging++
 			case absent:
 			case s.err != nil:
@@ -115,21 +118,23 @@ func (h *history) check() (r result) {
 	return r
 }
 
-// lags reports whether a DNS response still contains a stopped service instance after the deadline for removing this instance from
-// DNS.
+// lags reports whether a DNS response still contains a stopped service instance after the deadline
+// for removing this instance from DNS.
 func (h *history) lags(s sample) bool {
 	return slices.ContainsFunc(h.instances, func(in *instance) bool {
 		return !in.stopped.IsZero() && slices.Contains(s.addrs, in.addr) && s.from.After(h.deadline(in))
 	})
 }
 
-// deadline returns the time by which a stopped service instance must have disappeared from all DNS responses.
+// deadline returns the time by which a stopped service instance must have disappeared from all DNS
+// responses.
 func (h *history) deadline(in *instance) time.Time {
 	deadline := in.exited.Add(cleanLimit)
 	if in.crashed {
 		deadline = in.exited.Add(h.ttl + crashMargin)
 	}
-	// An election extends the deadline for removing the instance, because leases do not expire while there is no leader.
+	// An election extends the deadline for removing the instance, because leases do not expire
+	// while there is no leader.
 	for _, f := range h.faults {
 		if election := (period{f.began, f.elected}); election.overlaps(period{in.exited, deadline}) {
 			deadline = deadline.Add(min(f.elected.Sub(f.began), f.elected.Sub(in.exited)))
@@ -138,8 +143,8 @@ func (h *history) deadline(in *instance) time.Time {
 	return deadline
 }
 
-// checkPresence checks that a running instance never disappears from DNS. Once a member has returned the instance, it must keep
-// returning it until the instance stops.
+// checkPresence checks that a running instance never disappears from DNS. Once a member has
+// returned the instance, it must keep returning it until the instance stops.
 func (h *history) checkPresence(in *instance, samples [memberCount][]sample) error {
 	for member := range samples {
 		seen := false
@@ -167,8 +172,9 @@ func (h *history) checkRemoval(in *instance, samples [memberCount][]sample, r *r
 			if slices.Contains(s.addrs, in.addr) {
 				if s.from.After(last) {
 					last, removed = s.from, s.to
-					// Take the removal time from the next DNS response, the first that lacks the instance. Do so only if that query
-					// followed within cleanLimit; a longer interval would measure the member's downtime instead.
+					// Take the removal time from the next DNS response, the first that lacks the
+					// instance. Do so only if that query followed within cleanLimit; a longer
+					// interval would measure the member's downtime instead.
 					if i+1 < len(samples) && samples[i+1].from.Sub(s.to) < cleanLimit {
 						removed = samples[i+1].to
 					}

@@ -19,7 +19,8 @@ func TestHistoryDetectsViolations(t *testing.T) {
 		name    string
 		crashed bool
 		faults  []fault
-		// The times of the last response with the instance, of a response without it, and of a failed query.
+		// The times of the last response with the instance, of a response without it, and of a
+		// failed query.
 		last, omitted, failed int
 		want                  [3]int // outdated, missing, failed
 	}{

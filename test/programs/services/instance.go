@@ -87,8 +87,9 @@ func (t *test) startProcess(in *instance, name, endpoints string) error {
 	return err
 }
 
-// startService starts n instances of a service. They register alternately through 'concord service run' and through service.Register.
-// startService waits until all running members return them in DNS responses.
+// startService starts n instances of a service. They register alternately through 'concord service
+// run' and through service.Register. startService waits until all running members return them in
+// DNS responses.
 func (t *test) startService(ctx context.Context, name string, n int) (instances []*instance, _ error) {
 	for i := range n {
 		in, err := t.startInstance(name, registrar(i%2))
@@ -128,7 +129,8 @@ func endAll(instances []*instance, signal syscall.Signal) (err error) {
 	return err
 }
 
-// runInstance is the main function of a dummy service that the test starts. It serves HTTP and gRPC health checks until ctx ends.
+// runInstance is the main function of a dummy service that the test starts. It serves HTTP and gRPC
+// health checks until ctx ends.
 func runInstance(ctx context.Context, args []string) error {
 	address := flag.String("address", "", "IP address of the instance")
 	name := flag.String("register", "", "register the instance for this service")

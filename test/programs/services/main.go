@@ -136,8 +136,8 @@ func parseFlags(args []string) (o options) {
 	return o
 }
 
-// run installs the programs that the tests need, and then runs the tests in a sandbox. The installation happens outside the sandbox,
-// because the sandbox has no network.
+// run installs the programs that the tests need, and then runs the tests in a sandbox. The
+// installation happens outside the sandbox, because the sandbox has no network.
 func run(ctx context.Context, o options) error {
 	if os.Geteuid() != 0 {
 		return errors.New("this program must run as root, because it creates Linux namespaces")

@@ -22,8 +22,8 @@ import (
 // forwarders contains the addresses of dnsmasq, Unbound and CoreDNS.
 var forwarders = []string{"127.0.0.1:5301", "127.0.0.1:5302", "127.0.0.1:" + forwarderPort}
 
-// partition checks that DNS resolvers and HAProxy avoid a member that is cut off from the leader. It also checks that they keep working
-// when the whole cluster has no leader.
+// partition checks that DNS resolvers and HAProxy avoid a member that is cut off from the leader.
+// It also checks that they keep working when the whole cluster has no leader.
 func (t *test) partition(ctx context.Context) (failure error) {
 	defer func() { failure = errors.Join(failure, reconnect()) }() // later parts use the same addresses
 	var in [2]*instance
@@ -63,7 +63,8 @@ func (t *test) partition(ctx context.Context) (failure error) {
 		}},
 		step{"all clients receive the last addresses from the only running member", func() error {
 			t.killMembers(t.Members[1])
-			// Unbound needs seconds to try the killed members, and by default drops each query that takes more than 1.9 s.
+			// Unbound needs seconds to try the killed members, and by default drops each query that
+			// takes more than 1.9 s.
 			return holdForwarded(ctx, queryUntilAnswered, moved, 3, "web")
 		}},
 	)
@@ -79,8 +80,8 @@ func (t *test) startCoreDNS(members string) error {
 	return err
 }
 
-// firstGroup is the Unix group ID of the first member's process. The firewall uses it to recognize that member's connections, because
-// all members share one network device.
+// firstGroup is the Unix group ID of the first member's process. The firewall uses it to recognize
+// that member's connections, because all members share one network device.
 const firstGroup = "4001"
 
 func (t *test) restartWithGroup(ctx context.Context) error {
@@ -93,8 +94,8 @@ func (t *test) restartWithGroup(ctx context.Context) error {
 
 // cutOff isolates the given members with firewall rules, and waits until they have no leader.
 func (t *test) cutOff(ctx context.Context, members ...int) error {
-	// Block the outgoing peer connections of the first member, n1, whichever members were requested. The loop below blocks the incoming
-	// peer connections of the requested members.
+	// Block the outgoing peer connections of the first member, n1, whichever members were
+	// requested. The loop below blocks the incoming peer connections of the requested members.
 	rules := "add table inet cut; add chain inet cut out { type filter hook output priority 0; };" +
 		"add rule inet cut out meta skgid " + firstGroup + " tcp dport " + peerPort + " drop;"
 	for _, i := range members {
@@ -139,8 +140,8 @@ func queryUntilAnswered(ctx context.Context, server, name string) (a answer, err
 	return a, err
 }
 
-// holdForwarded waits until all DNS forwarders and HAProxy direct clients only to the given service instance. It then checks repeatedly
-// that this stays true.
+// holdForwarded waits until all DNS forwarders and HAProxy direct clients only to the given service
+// instance. It then checks repeatedly that this stays true.
 func holdForwarded(ctx context.Context, ask queryFunc, want *instance, rounds int, names ...string) error {
 	check := func(ctx context.Context) error {
 		for _, server := range forwarders {

@@ -16,8 +16,8 @@ import (
 	"strings"
 )
 
-// prometheusConfig uses one service discovery URL, whose host name resolves to all members. With one URL per member, Prometheus would
-// keep stale targets from a stopped member.
+// prometheusConfig uses one service discovery URL, whose host name resolves to all members. With
+// one URL per member, Prometheus would keep stale targets from a stopped member.
 const prometheusConfig = `scrape_configs:
   - job_name: web
     scrape_interval: 1s
@@ -40,8 +40,8 @@ func (t *test) startPrometheus() error {
 	return err
 }
 
-// findWithPrometheus returns the targets that Prometheus reports as up. For each target, the result of the last scrape must agree with the
-// state of the instance in Concord.
+// findWithPrometheus returns the targets that Prometheus reports as up. For each target, the result
+// of the last scrape must agree with the state of the instance in Concord.
 func findWithPrometheus(ctx context.Context) (string, error) {
 	body, err := get(ctx, "http://127.0.0.1:9090/api/v1/targets")
 	if err != nil {
@@ -68,7 +68,8 @@ func findWithPrometheus(ctx context.Context) (string, error) {
 	return fmt.Sprint(running), err
 }
 
-// nginxSandbox is the part of nginx's configuration that avoids Debian's default directories, which do not exist in the test's sandbox.
+// nginxSandbox is the part of nginx's configuration that avoids Debian's default directories, which
+// do not exist in the test's sandbox.
 const nginxSandbox = `access_log off;
 client_body_temp_path /run/nginx-body;
 proxy_temp_path /run/nginx-proxy;

@@ -23,8 +23,8 @@ const (
 	haproxyHold = 30 * time.Second
 )
 
-// proxyFaults tests the example configurations in deploy/nginx and deploy/haproxy. The proxies must honor the weights of service
-// instances, and handle failures as the examples describe.
+// proxyFaults tests the example configurations in deploy/nginx and deploy/haproxy. The proxies must
+// honor the weights of service instances, and handle failures as the examples describe.
 func (t *test) proxyFaults(ctx context.Context) error {
 	var in [3]*instance
 	for i := range in {
@@ -76,7 +76,8 @@ func (t *test) proxyFaults(ctx context.Context) error {
 	)
 }
 
-// awaitProxies waits until the given check succeeds for the URL of nginx and for the URL of HAProxy.
+// awaitProxies waits until the given check succeeds for the URL of nginx and for the URL of
+// HAProxy.
 func awaitProxies(ctx context.Context, timeout time.Duration, check func(url string) error) error {
 	return cluster.Retry(ctx, timeout, func(context.Context) error { return errors.Join(check(nginxURL), check(haproxyURL)) })
 }
@@ -85,7 +86,8 @@ func awaitBackends(ctx context.Context, want ...*instance) error {
 	return awaitProxies(ctx, patience, func(url string) error { return checkProxy(ctx, url, addrsOf(want)) })
 }
 
-// checkShare checks that all requests to a proxy succeed, and that the service instance at addr receives the given fraction of them.
+// checkShare checks that all requests to a proxy succeed, and that the service instance at addr
+// receives the given fraction of them.
 func checkShare(ctx context.Context, url, addr string, share float64) error {
 	const requests, tolerance = 100, 5
 	got := 0
@@ -104,8 +106,8 @@ func checkShare(ctx context.Context, url, addr string, share float64) error {
 	return nil
 }
 
-// failNginxCheck tests that nginx.conf is not updated while nginx's configuration check fails. The callback must register a new service
-// instance at addr.
+// failNginxCheck tests that nginx.conf is not updated while nginx's configuration check fails. The
+// callback must register a new service instance at addr.
 func (t *test) failNginxCheck(ctx context.Context, addr string, register func() error) error {
 	const invalid = "/etc/nginx/conf.d/invalid.conf"
 	if err := errors.Join(os.WriteFile(invalid, []byte("invalid;"), 0o644), register()); err != nil {

@@ -18,7 +18,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// forwardedRecords lists DNS questions for the forwarding resolvers, each with the expected response code and sorted answers.
+// forwardedRecords lists DNS questions for the forwarding resolvers, each with the expected
+// response code and sorted answers.
 var forwardedRecords = []struct{ question, want string }{
 	{"A api.service.concord", "NOERROR 10.1.0.1"},
 	{"AAAA api.service.concord", "NOERROR fd00::1"},
@@ -38,8 +39,8 @@ var forwardedRecords = []struct{ question, want string }{
 	{"SOA concord", "NOERROR concord. hostmaster.concord. 1 3600 600 86400 0"},
 }
 
-// records tests that every type of DNS record can be resolved through dnsmasq and Unbound. Both resolvers use the configuration from
-// 'concord dns setup'.
+// records tests that every type of DNS record can be resolved through dnsmasq and Unbound. Both
+// resolvers use the configuration from 'concord dns setup'.
 func (t *test) records(ctx context.Context) error {
 	for _, in := range []service.Instance{
 		{Service: "api", Address: "10.1.0.1", Port: 80, Tags: []string{"v1.2"}}, {Service: "api", Address: "fd00::1", Port: 80},

@@ -44,7 +44,8 @@ func prepareSandbox() error {
 		{"mount", "--no-mtab", "--bind", "/run/etc", "/etc"},
 		{"ip", "link", "set", "lo", "up"},
 		{"ip", "addr", "add", "10.0.0.1/8", "dev", "lo"},
-		// systemd-resolved sends no queries unless a device other than the loopback device has an address.
+		// systemd-resolved sends no queries unless a device other than the loopback device has an
+		// address.
 		{"ip", "link", "add", "eth0", "up", "type", "veth", "peer", "name", "eth1"},
 		{"ip", "link", "set", "eth1", "up"},
 		{"ip", "addr", "add", "192.168.0.1/24", "dev", "eth0"},

@@ -22,8 +22,8 @@ func (t *test) quorum(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// Wait until the members have written the commit index to disk. After a restart without a quorum,
-	// a member applies its log only up to the stored commit index.
+	// Wait until the members have written the commit index to disk. After a restart without a
+	// quorum, a member applies its log only up to the stored commit index.
 	if err := cluster.Pause(ctx, time.Second); err != nil {
 		return err
 	}
@@ -113,8 +113,8 @@ func (t *test) massFailure(ctx context.Context) error {
 	)
 }
 
-// retention kills most instances of a service at once. It checks that DNS keeps returning the killed instances for 5 minutes, and then
-// drops them.
+// retention kills most instances of a service at once. It checks that DNS keeps returning the
+// killed instances for 5 minutes, and then drops them.
 func (t *test) retention(ctx context.Context) error {
 	const limit, early = 5 * time.Minute, 10 * time.Second
 	survivors, retained, err := t.startMassFailure(ctx)

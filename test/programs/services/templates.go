@@ -21,7 +21,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// followExample runs the example shell commands in the first comment of a template file. It leaves the last of these commands running.
+// followExample runs the example shell commands in the first comment of a template file. It leaves
+// the last of these commands running.
 func (t *test) followExample(name, template string) error {
 	text, err := os.ReadFile(template)
 	if err != nil {
@@ -49,8 +50,8 @@ func (t *test) followExample(name, template string) error {
 	return err
 }
 
-// templates tests the configuration templates for nginx and HAProxy. It continuously sends requests through both proxies while the
-// service instances change.
+// templates tests the configuration templates for nginx and HAProxy. It continuously sends requests
+// through both proxies while the service instances change.
 func (t *test) templates(ctx context.Context) error {
 	var in []*instance
 	add := func() error {
@@ -63,8 +64,8 @@ func (t *test) templates(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// reach waits until the proxies forward requests to the given service instances. It samples many responses, because it cannot
-	// predict which instance a proxy picks for one request.
+	// reach waits until the proxies forward requests to the given service instances. It samples
+	// many responses, because it cannot predict which instance a proxy picks for one request.
 	reach := func(want ...*instance) error {
 		return awaitProxies(ctx, patience, func(url string) error { return checkProxyWith(ctx, url, addrsOf(want), 40) })
 	}
@@ -94,8 +95,8 @@ func (t *test) templates(ctx context.Context) error {
 	return runSteps(step{"HAProxy loads a file that changes during a reload", func() error { return changeDuringReload(ctx) }})
 }
 
-// changeDuringReload checks that HAProxy does not miss a configuration change that is made just after a reload. It tries delays from 0
-// to 95 ms.
+// changeDuringReload checks that HAProxy does not miss a configuration change that is made just
+// after a reload. It tries delays from 0 to 95 ms.
 func changeDuringReload(ctx context.Context) error {
 	const file = "/etc/haproxy/haproxy.cfg"
 	example, err := os.ReadFile("deploy/haproxy/haproxy.cfg.tmpl")
@@ -105,7 +106,8 @@ func changeDuringReload(ctx context.Context) error {
 	_, reload, _ := strings.Cut(string(example), "--reload '")
 	reload, _, _ = strings.Cut(reload, "'")
 	for i := range 20 {
-		// HAProxy creates this socket when it loads the changed configuration file, so the socket proves that the reload has worked.
+		// HAProxy creates this socket when it loads the changed configuration file, so the socket
+		// proves that the reload has worked.
 		socket := fmt.Sprintf("/run/haproxy-%d.sock", i)
 		script := fmt.Sprintf(`reload() { for i in 1 2 3; do %s && return; sleep 1; done; }
 			{ cat %s; printf '\nglobal\n stats socket %s\n'; } >%[2]s.new
@@ -118,8 +120,9 @@ func changeDuringReload(ctx context.Context) error {
 	return nil
 }
 
-// startRequests sends up to 200 requests per second to each URL. Each request has its own connection, so that the HTTP client never retries
-// a request. The function stop returns the errors.
+// startRequests sends up to 200 requests per second to each URL. Each request has its own
+// connection, so that the HTTP client never retries a request. The function stop returns the
+// errors.
 func startRequests(ctx context.Context, urls ...string) (stop func() error) {
 	ctx, cancel := context.WithCancel(ctx)
 	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: patience}
@@ -153,8 +156,8 @@ func startRequests(ctx context.Context, urls ...string) (stop func() error) {
 	}
 }
 
-// benchTemplate measures how long it takes until a newly registered service instance appears in the file that 'concord template'
-// renders.
+// benchTemplate measures how long it takes until a newly registered service instance appears in the
+// file that 'concord template' renders.
 func (t *test) benchTemplate(ctx context.Context) error {
 	const instances, changes = 1000, 30
 	put := func(port int) error {

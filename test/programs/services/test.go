@@ -52,7 +52,8 @@ type test struct {
 	options
 	*cluster.Cluster
 	dir string
-	// pidFiles contains the paths of the daemons' PID files. Each PID is also the ID of that daemon's process group.
+	// pidFiles contains the paths of the daemons' PID files. Each PID is also the ID of that
+	// daemon's process group.
 	pidFiles []string
 
 	mu        sync.Mutex // guards the following fields

@@ -17,8 +17,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// voterZones lists the zones that must each have one voter when the cluster is healthy. The test's output calls this layout the
-// "planned shape".
+// voterZones lists the zones that must each have one voter when the cluster is healthy. The test's
+// output calls this layout the "planned shape".
 var (
 	voterZones  = []string{"a", "b", "c"}
 	memberNames = []string{"a1", "a2", "b1", "b2", "c1", "c2", distantZone}
@@ -48,8 +48,8 @@ type testCluster struct {
 	root      client.Config // credentials of the first member
 	writes    cluster.Writes
 
-	// claims is the number of cluster status responses that the test has verified. claimsAtRisk is how many of them arrived while the
-	// cluster could not survive another failure.
+	// claims is the number of cluster status responses that the test has verified. claimsAtRisk is
+	// how many of them arrived while the cluster could not survive another failure.
 	claims, claimsAtRisk int
 }
 
@@ -105,7 +105,8 @@ func (c *testCluster) start(ctx context.Context) (err error) {
 	return nil
 }
 
-// configure sets up the autopilot on the first member, and returns a join token. These are the only operator commands of the run.
+// configure sets up the autopilot on the first member, and returns a join token. These are the only
+// operator commands of the run.
 func (c *testCluster) configure(first *member) (token string, err error) {
 	profile := filepath.Join(first.dir, "profile.json")
 	if c.root, err = client.LoadProfile(profile); err != nil {
@@ -160,7 +161,8 @@ func (c *testCluster) close() error {
 	return errors.Join(append(errs, c.network.close())...)
 }
 
-// checkProcesses returns an error if a member's process has exited although the test did not kill it.
+// checkProcesses returns an error if a member's process has exited although the test did not kill
+// it.
 func (c *testCluster) checkProcesses() error {
 	for _, m := range c.members {
 		if m.Process != nil && m.HasEnded() {

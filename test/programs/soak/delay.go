@@ -13,14 +13,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// delayedLink simulates network latency. It copies frames between two virtual network devices (TAP) with a delay. Linux's netem could
-// do the same, but some kernels lack it.
+// delayedLink simulates network latency. It copies frames between two virtual network devices (TAP)
+// with a delay. Linux's netem could do the same, but some kernels lack it.
 type delayedLink struct {
 	ends    [2]*os.File
 	running sync.WaitGroup
 }
 
-// maxQueuedFrames is how many network frames the simulated slow link can hold in each direction. The kernel drops further frames.
+// maxQueuedFrames is how many network frames the simulated slow link can hold in each direction.
+// The kernel drops further frames.
 const maxQueuedFrames = 4096
 
 func newDelayedLink(a, b string, delay time.Duration) (_ *delayedLink, err error) {

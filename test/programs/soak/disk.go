@@ -14,8 +14,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// diskBytes is the size of a member's disk. It is large enough for the old, renamed data directories that accumulate when a member rejoins
-// many times.
+// diskBytes is the size of a member's disk. It is large enough for the old, renamed data
+// directories that accumulate when a member rejoins many times.
 const diskBytes = 1 << 30
 
 func freeze(_ *testCluster, m *member) error {
@@ -23,7 +23,8 @@ func freeze(_ *testCluster, m *member) error {
 	return fsfreeze("--freeze", m)
 }
 
-// slowDown simulates a slow disk: the disk of m is blocked, except for a short moment every two election timeouts.
+// slowDown simulates a slow disk: the disk of m is blocked, except for a short moment every two
+// election timeouts.
 func slowDown(_ *testCluster, m *member) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
@@ -52,8 +53,8 @@ func fsfreeze(flag string, m *member) error {
 	return err
 }
 
-// fill makes the disk of m full. It allocates all free space, and then writes large values until the space that the Raft log
-// has preallocated is used up too.
+// fill makes the disk of m full. It allocates all free space, and then writes large values until
+// the space that the Raft log has preallocated is used up too.
 func fill(c *testCluster, m *member) error {
 	f, err := os.Create(filepath.Join(m.disk.Dir, "filler"))
 	if err != nil {

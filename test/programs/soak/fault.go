@@ -47,8 +47,8 @@ type kind struct {
 	scope      scope
 	length     length
 	begin, end action // end is nil if nothing ends the fault
-	// mayRecover is true if the affected member can recover at any time and keep its ID. The test then cannot assume that the member is
-	// down.
+	// mayRecover is true if the affected member can recover at any time and keep its ID. The test
+	// then cannot assume that the member is down.
 	mayRecover bool
 }
 
@@ -145,8 +145,8 @@ func move(c *testCluster, m *member) error {
 	return errors.Join(c.network.SetAddr(m.host, m.ip), c.connect(m))
 }
 
-// eraseData deletes the member's data directory. It keeps the settings and the cryptographic keys, which a real installation stores
-// separately in /etc.
+// eraseData deletes the member's data directory. It keeps the settings and the cryptographic keys,
+// which a real installation stores separately in /etc.
 func eraseData(_ *testCluster, m *member) error {
 	dir := filepath.Join(m.dir, "data")
 	if _, err := os.Stat(dir); err != nil {
@@ -163,13 +163,15 @@ type fault struct {
 	failed   []string  // member IDs that cannot acknowledge the log during the fault
 }
 
-// newFault creates a fault that affects randomly selected members. The cluster must be healthy, with one voter per zone.
+// newFault creates a fault that affects randomly selected members. The cluster must be healthy,
+// with one voter per zone.
 func (c *testCluster) newFault(k kind, shape *client.ClusterStatus, rng *rand.Rand) *fault {
 	f := &fault{kind: k}
 	if k.length == untilEither {
 		f.length = []length{untilDemoted, untilRemoved}[rng.IntN(2)]
 	}
-	// Pick a zone and a role instead of a member's name, because the cluster itself decides which members vote.
+	// Pick a zone and a role instead of a member's name, because the cluster itself decides which
+	// members vote.
 	zone, learner := voterZones[rng.IntN(len(voterZones))], rng.IntN(3) == 0
 	if k.scope == distantSite || k.scope == oneMember && learner && rng.IntN(3) == 0 {
 		zone, learner = distantZone, true

@@ -12,7 +12,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// These constants define the test load. Each writer goroutine sends one write at a time, and sleeps for writePause between two writes.
+// These constants define the test load. Each writer goroutine sends one write at a time, and sleeps
+// for writePause between two writes.
 const (
 	writers    = 3
 	writePause = 100 * time.Millisecond
@@ -46,7 +47,8 @@ func (c *testCluster) checkWrites(ctx context.Context) error {
 	return c.checkProcesses()
 }
 
-// checkProgress writes a value through each of the members. The value is large enough to need several network packets.
+// checkProgress writes a value through each of the members. The value is large enough to need
+// several network packets.
 func (c *testCluster) checkProgress(ctx context.Context, members []*member) error {
 	return cluster.Retry(ctx, progressLimit, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, electionTimeout)

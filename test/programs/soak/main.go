@@ -1,19 +1,20 @@
 //go:build linux
 
 // Command soak checks that a cluster of real processes repairs itself. It starts seven members with
-// 'concord init --start' and 'concord join', each in its own network namespace: two in each of three
-// zones, and one without a vote at a distant site. The network forwards no multicast.
+// 'concord init --start' and 'concord join', each in its own network namespace: two in each of
+// three zones, and one without a vote at a distant site. The network forwards no multicast.
 //
 // While clients write, the program injects one failure after another. During each failure, writes
-// must resume through the other voters, and no member may claim more tolerance than the cluster has.
-// After it, the cluster must return to its planned
-// shape. The program starts killed processes again, as a service manager does, but sends no command
-// of an operator after the setup. At the end, each member must return all acknowledged writes.
+// must resume through the other voters, and no member may claim more tolerance than the cluster
+// has. After it, the cluster must return to its planned shape. The program starts killed processes
+// again, as a service manager does, but sends no command of an operator after the setup. At the
+// end, each member must return all acknowledged writes.
 //
 //	sudo go -C test/programs run ./soak -faults 30 -seed 1
 //	sudo go -C test/programs run ./soak -faults 2 -kinds zone-cut,disk -binary bin/concord
 //
-// The program needs root, the commands ip, nft, mkfs.ext4 and fsfreeze, loop devices and /dev/net/tun.
+// The program needs root, the commands ip, nft, mkfs.ext4 and fsfreeze, loop devices and
+// /dev/net/tun.
 package main
 
 import (
@@ -34,18 +35,19 @@ import (
 
 const (
 	electionTimeout = 1500 * time.Millisecond
-	// claimDelay is how long after a failure the cluster status may still claim that a failed member is healthy.
+	// claimDelay is how long after a failure the cluster status may still claim that a failed
+	// member is healthy.
 	claimDelay = 3 * electionTimeout
 	// progressLimit is the maximum time from a failure until writes succeed again.
 	progressLimit = 10 * electionTimeout
-	// deadAfter is the time after which the autopilot replaces a failed voter by a learner. It is long enough for the test to
-	// check the cluster status before the replacement.
+	// deadAfter is the time after which the autopilot replaces a failed voter by a learner. It is
+	// long enough for the test to check the cluster status before the replacement.
 	deadAfter   = 8 * time.Second
 	removeAfter = 16 * time.Second
 	// timeout limits each wait for the cluster, such as a recovery.
 	timeout = 90 * time.Second
-	// standardFaults is the number of faults that a run must complete within standardTime. A run with more faults gets proportionally more
-	// time.
+	// standardFaults is the number of faults that a run must complete within standardTime. A run
+	// with more faults gets proportionally more time.
 	standardFaults = 30
 	standardTime   = 20 * time.Minute
 )

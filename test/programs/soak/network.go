@@ -14,9 +14,11 @@ import (
 // siteDelay is the one-way latency between the two sites of the simulated network.
 const siteDelay = 40 * time.Millisecond
 
-// network simulates a main site (bridge br0) and a distant site (bridge br1). Only the last host is at the distant site.
+// network simulates a main site (bridge br0) and a distant site (bridge br1). Only the last host is
+// at the distant site.
 //
-// Network faults affect only the traffic between hosts, so the test program can always reach all members.
+// Network faults affect only the traffic between hosts, so the test program can always reach all
+// members.
 type network struct {
 	*cluster.Network
 	link  *delayedLink
@@ -47,8 +49,8 @@ func (n *network) close() error {
 	return errors.Join(n.link.close(), n.Close())
 }
 
-// drop replaces the packet filter of the bridges. The new filter drops multicast packets, and the packets that match one of the nft
-// expressions.
+// drop replaces the packet filter of the bridges. The new filter drops multicast packets, and the
+// packets that match one of the nft expressions.
 func (n *network) drop(matches ...string) error {
 	commands := []string{"flush chain bridge soak faults"}
 	for _, match := range append(matches, "ip daddr 224.0.0.0/4", "ip6 daddr ff00::/8") {
@@ -62,7 +64,8 @@ func nft(commands ...string) error {
 	return err
 }
 
-// ports lists the ports of the network bridge br0 that lead to the given members. The result is an nftables set, such as "{ p1, p2 }".
+// ports lists the ports of the network bridge br0 that lead to the given members. The result is an
+// nftables set, such as "{ p1, p2 }".
 func ports(members []*member) string {
 	var names []string
 	for _, m := range members {
@@ -75,18 +78,20 @@ func ports(members []*member) string {
 	return "{ " + strings.Join(names, ", ") + " }"
 }
 
-// cut separates the given members from all other members. The given members can still reach each other.
+// cut separates the given members from all other members. The given members can still reach each
+// other.
 func (n *network) cut(members []*member) error {
 	return n.drop(fmt.Sprintf("iifname %s oifname != %[1]s", ports(members)), fmt.Sprintf("iifname != %s oifname %[1]s", ports(members)))
 }
 
-// blockIncoming drops the traffic to the Raft and gossip ports of the given members. Their outgoing connections still work.
+// blockIncoming drops the traffic to the Raft and gossip ports of the given members. Their outgoing
+// connections still work.
 func (n *network) blockIncoming(members []*member) error {
 	return n.drop("oifname " + ports(members) + " meta l4proto { tcp, udp } th dport { 2380, 7946 }")
 }
 
-// newAddr returns a new IP address for a host. It differs from the initial addresses of all hosts, and from the last 199
-// addresses that newAddr has returned.
+// newAddr returns a new IP address for a host. It differs from the initial addresses of all hosts,
+// and from the last 199 addresses that newAddr has returned.
 func (n *network) newAddr() string {
 	n.moves++
 	return cluster.Addr(0, len(n.Hosts)+n.moves%200)

@@ -14,8 +14,8 @@ import (
 	"github.com/concord-kv/concord/client"
 )
 
-// awaitShape waits until the cluster is healthy and has settled on the expected voters and learners. The result "last" describes the
-// last problem seen while waiting.
+// awaitShape waits until the cluster is healthy and has settled on the expected voters and
+// learners. The result "last" describes the last problem seen while waiting.
 func (c *testCluster) awaitShape(ctx context.Context) (status client.ClusterStatus, last string, err error) {
 	err = c.await(ctx, func(ctx context.Context) (err error) {
 		if status, err = c.checkMembers(ctx); err != nil {
@@ -55,19 +55,19 @@ func (c *testCluster) checkMembers(ctx context.Context) (client.ClusterStatus, e
 	return all[0], err
 }
 
-// isLongPause reports whether the autopilot's status message announces a leadership transfer that is too far off for the test to wait
-// for.
+// isLongPause reports whether the autopilot's status message announces a leadership transfer that
+// is too far off for the test to wait for.
 func isLongPause(judgement string) bool {
-	// Extract the waiting time that is left. A voter that has often failed as leader must wait before the leadership is transferred to
-	// it again.
+	// Extract the waiting time that is left. A voter that has often failed as leader must wait
+	// before the leadership is transferred to it again.
 	_, left, _ := strings.Cut(judgement, "must wait for another ")
 	pause, _ := time.ParseDuration(left)
 	onlyVoterKnows := strings.Contains(judgement, "recently given up")
 	return pause > timeout/2 || onlyVoterKnows
 }
 
-// checkShape returns an error unless the status s shows a healthy cluster with the expected members (memberNames), and with voters in
-// the expected zones (voterZones).
+// checkShape returns an error unless the status s shows a healthy cluster with the expected members
+// (memberNames), and with voters in the expected zones (voterZones).
 func (c *testCluster) checkShape(s *client.ClusterStatus, anyLeader bool) error {
 	var names, votes []string
 	for _, m := range s.Members {

@@ -11,7 +11,8 @@ import (
 	"github.com/concord-kv/concord/client"
 )
 
-// role describes one member of the cluster. Its field "failed" is based on the faults that the test has injected.
+// role describes one member of the cluster. Its field "failed" is based on the faults that the test
+// has injected.
 type role struct {
 	name, zone    string
 	voter, failed bool
@@ -21,12 +22,13 @@ func (r role) String() string {
 	return fmt.Sprintf("%s (voter %t, failed %t)", r.name, r.voter, r.failed)
 }
 
-// checkClaims requests the cluster status from all running members, and compares it with the true state of the cluster. It returns
-// the true state.
+// checkClaims requests the cluster status from all running members, and compares it with the true
+// state of the cluster. It returns the true state.
 //
-// The set of failed members does not change during the call. However, the autopilot can replace a failed voter, which can only
-// raise the failure tolerance. checkClaims therefore reads the member list after it has received the responses, so that it never
-// rejects a status that was true when it was sent.
+// The set of failed members does not change during the call. However, the autopilot can replace a
+// failed voter, which can only raise the failure tolerance. checkClaims therefore reads the member
+// list after it has received the responses, so that it never rejects a status that was true when it
+// was sent.
 func (c *testCluster) checkClaims(ctx context.Context, f *fault) ([]role, error) {
 	claims := make([]*client.ClusterStatus, len(c.members))
 	var requests sync.WaitGroup
@@ -62,8 +64,8 @@ func (c *testCluster) checkClaims(ctx context.Context, f *fault) ([]role, error)
 	return members, nil
 }
 
-// trueState returns the actual state of each member. It combines the test's list of failed members with the member list, which it reads
-// linearizably through a working member.
+// trueState returns the actual state of each member. It combines the test's list of failed members
+// with the member list, which it reads linearizably through a working member.
 func (c *testCluster) trueState(ctx context.Context, f *fault) (members []role, err error) {
 	source := c.members[slices.IndexFunc(c.members, func(m *member) bool { return !slices.Contains(f.victims, m) })]
 	err = c.await(ctx, func(ctx context.Context) error {
@@ -77,8 +79,9 @@ func (c *testCluster) trueState(ctx context.Context, f *fault) (members []role, 
 	return members, err
 }
 
-// checkClaim returns an error if a status overstates how many failures the cluster survives. It also returns an error if the
-// status wrongly claims that the cluster survives the loss of any one zone.
+// checkClaim returns an error if a status overstates how many failures the cluster survives. It
+// also returns an error if the status wrongly claims that the cluster survives the loss of any one
+// zone.
 func checkClaim(s *client.ClusterStatus, members []role) error {
 	if have := tolerance(members, ""); s.Health.Survives > have {
 		return fmt.Errorf("claims %q, but the tolerance is %d", s.Health.Summary, have)
@@ -94,7 +97,8 @@ func checkClaim(s *client.ClusterStatus, members []role) error {
 	return nil
 }
 
-// tolerance returns how many more voters can fail without a loss of the quorum. The result is negative if the quorum is already lost.
+// tolerance returns how many more voters can fail without a loss of the quorum. The result is
+// negative if the quorum is already lost.
 func tolerance(members []role, lost string) int {
 	voters, up := 0, 0
 	for _, m := range members {

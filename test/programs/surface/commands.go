@@ -108,12 +108,12 @@ func (p program) parseHelp(ctx context.Context, path []string) (*command, error)
 	return c, nil
 }
 
-// unlistedFlags contains flags that may be hidden from a command's help. The test tries each of them to find out whether the command
-// accepts it.
+// unlistedFlags contains flags that may be hidden from a command's help. The test tries each of
+// them to find out whether the command accepts it.
 var unlistedFlags = []string{"--expect", "--level", "--prefix", "--slow-reader", "--slow-request", "--timeout"}
 
-// listCommands returns one line of text for each CLI command, each flag and each setting that the program accepts. The package
-// comment describes the format.
+// listCommands returns one line of text for each CLI command, each flag and each setting that the
+// program accepts. The package comment describes the format.
 func (p program) listCommands(ctx context.Context) ([]string, error) {
 	root, err := p.commandTree(ctx)
 	if err != nil {
@@ -155,10 +155,12 @@ func (p program) listCommand(ctx context.Context, c *command, path []string) (li
 	return lines
 }
 
-// unknownSetting matches the error message with which any release of Concord rejects the name of an unknown setting.
+// unknownSetting matches the error message with which any release of Concord rejects the name of an
+// unknown setting.
 var unknownSetting = regexp.MustCompile(`unknown setting|unknown environment variable|is no setting`)
 
-// hasSetting reports whether the program accepts the named setting both in its settings file and as an environment variable.
+// hasSetting reports whether the program accepts the named setting both in its settings file and as
+// an environment variable.
 func (p program) hasSetting(ctx context.Context, name string) (bool, error) {
 	file := filepath.Join(p.dir, "settings.yaml")
 	if err := os.WriteFile(file, []byte(name+":\n"), 0o600); err != nil {
@@ -173,7 +175,8 @@ var quotedName = regexp.MustCompile(`"([a-z][a-z0-9-]*)"`)
 
 // listEtcdFlags returns one line of text for each flag that 'concord etcd' accepts.
 func (p program) listEtcdFlags(ctx context.Context, source string) (lines []string, err error) {
-	// Look for flag names in the source code, because the help of 'concord etcd' omits the flags of older etcd versions.
+	// Look for flag names in the source code, because the help of 'concord etcd' omits the flags of
+	// older etcd versions.
 	var text []byte
 	err = filepath.WalkDir(source, func(path string, d os.DirEntry, err error) error {
 		if err == nil && strings.HasSuffix(path, "flags.go") && strings.Contains(path[len(source):], "etcd") {

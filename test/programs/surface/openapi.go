@@ -13,7 +13,8 @@ import (
 // object is a mapping in an OpenAPI document.
 type object = map[string]any
 
-// api contains the routes and the JSON types that an OpenAPI document declares, with all $ref references resolved.
+// api contains the routes and the JSON types that an OpenAPI document declares, with all $ref
+// references resolved.
 type api struct {
 	document object
 	routes   []string            // METHOD PATH
@@ -45,7 +46,8 @@ func parseAPI(text []byte) (*api, error) {
 	return a, nil
 }
 
-// list returns one line of text for each route of the HTTP API, and for each of its parameters and fields.
+// list returns one line of text for each route of the HTTP API, and for each of its parameters and
+// fields.
 func (a *api) list() (lines []string) {
 	for _, route := range a.routes {
 		lines = append(lines, "route "+route)
@@ -56,8 +58,8 @@ func (a *api) list() (lines []string) {
 	return lines
 }
 
-// resolve returns the YAML mapping v or, if v contains a $ref, the mapping that the reference points to. It returns nil if v is
-// not a mapping.
+// resolve returns the YAML mapping v or, if v contains a $ref, the mapping that the reference
+// points to. It returns nil if v is not a mapping.
 func (a *api) resolve(v any) object {
 	o, _ := v.(object)
 	ref, ok := o["$ref"].(string)
@@ -71,7 +73,8 @@ func (a *api) resolve(v any) object {
 	return a.resolve(target)
 }
 
-// elements returns the elements of the YAML sequence v. It treats any other value, except nil, as a sequence with one element.
+// elements returns the elements of the YAML sequence v. It treats any other value, except nil, as a
+// sequence with one element.
 func elements(v any) []any {
 	if list, ok := v.([]any); ok || v == nil {
 		return list
@@ -109,7 +112,8 @@ func (a *api) addSchema(place string, v any, parents []string) {
 	if schema == nil {
 		return
 	}
-	// A schema can refer to itself. To avoid endless recursion, skip a $ref that was already followed on the way to this schema.
+	// A schema can refer to itself. To avoid endless recursion, skip a $ref that was already
+	// followed on the way to this schema.
 	if ref, ok := schema["$ref"].(string); ok && !slices.Contains(parents, ref) {
 		a.addSchema(place, a.resolve(schema), append(slices.Clone(parents), ref))
 	}

@@ -10,7 +10,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// program is a concord executable whose command line is being inspected. Its methods never start a server or connect to one.
+// program is a concord executable whose command line is being inspected. Its methods never start a
+// server or connect to one.
 type program struct {
 	path string
 	dir  string // working directory
@@ -26,8 +27,8 @@ func (p program) run(ctx context.Context, env []string, args ...string) (string,
 	return string(out), err
 }
 
-// parse tests whether a command accepts a flag, by running "COMMAND --help FLAG". The flag comes last, so that it cannot consume --help
-// as its value.
+// parse tests whether a command accepts a flag, by running "COMMAND --help FLAG". The flag comes
+// last, so that it cannot consume --help as its value.
 func (p program) parse(ctx context.Context, path []string, flag string) (string, error) {
 	exit := "--help"
 	if slices.Equal(path, []string{"etcd"}) {
@@ -36,13 +37,14 @@ func (p program) parse(ctx context.Context, path []string, flag string) (string,
 	return p.run(ctx, nil, append(slices.Clone(path), exit, flag)...)
 }
 
-// samples contains an example value for each flag type. The first value that a flag accepts reveals its type. The order matters: "text"
-// must precede "7", because a string flag accepts both.
+// samples contains an example value for each flag type. The first value that a flag accepts reveals
+// its type. The order matters: "text" must precede "7", because a string flag accepts both.
 var samples = []struct{ typ, value string }{
 	{"string", "text"}, {"int", "7"}, {"duration", "3s"}, {"urls", "http://127.0.0.1:7"},
 }
 
-// probeType finds out the type of a flag by passing sample values to the command. It returns "" if the command accepts none of them.
+// probeType finds out the type of a flag by passing sample values to the command. It returns "" if
+// the command accepts none of them.
 func (p program) probeType(ctx context.Context, path []string, flag string) string {
 	switch out, err := p.parse(ctx, path, flag); {
 	case err == nil:
@@ -58,14 +60,16 @@ func (p program) probeType(ctx context.Context, path []string, flag string) stri
 	return ""
 }
 
-// loadSettings runs 'concord serve' with a settings file and environment variables, and returns its error message. It passes an invalid
-// flag, so that the command exits after it has read its settings.
+// loadSettings runs 'concord serve' with a settings file and environment variables, and returns its
+// error message. It passes an invalid flag, so that the command exits after it has read its
+// settings.
 func (p program) loadSettings(ctx context.Context, env []string, file string) string {
 	out, _ := p.run(ctx, env, "serve", "--config", file, "--log-format=invalid", "--client-addr=127.0.0.1:0", "--data-dir=data")
 	return out
 }
 
-// etcdTypes returns the value type of each given flag of 'concord etcd'. It finds the types by trying sample values; see probeType.
+// etcdTypes returns the value type of each given flag of 'concord etcd'. It finds the types by
+// trying sample values; see probeType.
 func (p program) etcdTypes(ctx context.Context, flags []string) []string {
 	types := make([]string, len(flags))
 	var group errgroup.Group

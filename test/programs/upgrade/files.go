@@ -13,7 +13,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
-// openFiles checks that the new version of Concord can read the files of the old release, such as data directories and backups.
+// openFiles checks that the new version of Concord can read the files of the old release, such as
+// data directories and backups.
 func (t *upgradeTest) openFiles(ctx context.Context) error {
 	addr, release, err := loopback.Reserve()
 	if err != nil {
@@ -52,8 +53,8 @@ func (t *upgradeTest) openFiles(ctx context.Context) error {
 	return nil
 }
 
-// withMember runs concord commands in order against a temporary member, and retries each one until it succeeds. The parameter start
-// holds the member's command-line arguments.
+// withMember runs concord commands in order against a temporary member, and retries each one until
+// it succeeds. The parameter start holds the member's command-line arguments.
 func (t *upgradeTest) withMember(ctx context.Context, program, start string, commands []string) (err error) {
 	command := func(args string) *exec.Cmd {
 		cmd := exec.CommandContext(ctx, program, strings.Fields(args)...)

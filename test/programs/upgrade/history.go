@@ -11,7 +11,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// enableHistory upgrades the three members and turns on the history of changes. It checks that a downgrade fails afterwards.
+// enableHistory upgrades the three members and turns on the history of changes. It checks that a
+// downgrade fails afterwards.
 func (t *upgradeTest) enableHistory(ctx context.Context) error {
 	n1, n2, n3 := t.Members[0], t.Members[1], t.Members[2]
 	c, err := client.New(client.Config{Endpoints: []string{n1.ClientAddr}, Timeout: timeout})
@@ -41,7 +42,8 @@ func (t *upgradeTest) enableHistory(ctx context.Context) error {
 	return t.compareHistories(ctx)
 }
 
-// keepHistory upgrades three members on which the history of changes is already enabled, and checks that its records survive the upgrade.
+// keepHistory upgrades three members on which the history of changes is already enabled, and checks
+// that its records survive the upgrade.
 func (t *upgradeTest) keepHistory(ctx context.Context) error {
 	if _, err := t.concord(ctx, "", "put before 1 -m released"); err != nil {
 		return err

@@ -1,12 +1,13 @@
 // Command upgrade tests a rolling upgrade from each released version of Concord to the version
 // in the current directory. It builds the released version from the history of git.
 //
-// The program replaces three released members one after the other while clients write. It stops a member as soon as 'concord cluster
-// status' reports that the next member can be replaced. It downgrades to the released version during the upgrade, and also afterwards if
-// the status reports that this is possible. No write may fail, and each member must return every write. A second test enables history after
-// the upgrade. A third test forms a new cluster from members of both versions, and a fourth opens
-// backups and profiles. For version 0.4.0 and later, the second test upgrades, downgrades and
-// upgrades again instead, with clean stops and kills.
+// The program replaces three released members one after the other while clients write. It stops a
+// member as soon as 'concord cluster status' reports that the next member can be replaced. It
+// downgrades to the released version during the upgrade, and also afterwards if the status reports
+// that this is possible. No write may fail, and each member must return every write. A second test
+// enables history after the upgrade. A third test forms a new cluster from members of both
+// versions, and a fourth opens backups and profiles. For version 0.4.0 and later, the second test
+// upgrades, downgrades and upgrades again instead, with clean stops and kills.
 //
 //	go -C test/programs run ./upgrade
 package main
@@ -120,8 +121,8 @@ func (t *upgradeTest) test(ctx context.Context) error {
 	})
 }
 
-// withCluster forms a cluster with one member for each of the given executables. It then calls the given function while clients
-// write to the cluster.
+// withCluster forms a cluster with one member for each of the given executables. It then calls the
+// given function while clients write to the cluster.
 func (t *upgradeTest) withCluster(ctx context.Context, name string, programs []string, steps func(context.Context) error) (err error) {
 	t.name = name
 	dir := filepath.Join(t.Dir, "cluster-"+name)

@@ -31,8 +31,8 @@ func (t *upgradeTest) roll(ctx context.Context) error {
 	}
 	fmt.Printf("before the upgrade, the new program reports reversible: %v\n", before.Reversible)
 	n1, n2, n3 := t.Members[0], t.Members[1], t.Members[2]
-	// Upgrade n1 and n2, downgrade n1, and then upgrade n1 and n3. The downgrade is possible because one member, n3, still runs the old
-	// version.
+	// Upgrade n1 and n2, downgrade n1, and then upgrade n1 and n3. The downgrade is possible
+	// because one member, n3, still runs the old version.
 	for _, step := range []struct {
 		program string
 		members []*cluster.Member
@@ -73,8 +73,8 @@ func (t *upgradeTest) roll(ctx context.Context) error {
 	return err
 }
 
-// replace performs a rolling restart with the given binary. It stops each member as soon as 'concord cluster status' reports that this
-// is safe.
+// replace performs a rolling restart with the given binary. It stops each member as soon as
+// 'concord cluster status' reports that this is safe.
 func (t *upgradeTest) replace(ctx context.Context, program string, members ...*cluster.Member) error {
 	for _, m := range members {
 		waited, err := t.stopWhenAdvised(ctx, m)
@@ -90,7 +90,8 @@ func (t *upgradeTest) replace(ctx context.Context, program string, members ...*c
 	return nil
 }
 
-// awaitAdvice waits until the cluster status says that a member can be replaced (the field can_replace).
+// awaitAdvice waits until the cluster status says that a member can be replaced (the field
+// can_replace).
 func (t *upgradeTest) awaitAdvice(ctx context.Context, m *cluster.Member) error {
 	err := cluster.Retry(ctx, timeout, func(ctx context.Context) error {
 		a, err := t.advice(ctx)
@@ -164,8 +165,9 @@ func (t *upgradeTest) concord(ctx context.Context, input, args string) (string, 
 	return string(out), nil
 }
 
-// writeAllFormats writes sample leases, users, tokens, settings and large values. It does this before and after a snapshot, so that
-// both the snapshot and the Raft log contain each kind of data.
+// writeAllFormats writes sample leases, users, tokens, settings and large values. It does this
+// before and after a snapshot, so that both the snapshot and the Raft log contain each kind of
+// data.
 func (t *upgradeTest) writeAllFormats(ctx context.Context) error {
 	large := strings.Repeat("large value ", 3<<20/12)
 	write := func(name string) error {

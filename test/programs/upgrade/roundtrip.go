@@ -17,14 +17,16 @@ import (
 // roundTripReleases contains the commits of the released versions that roundTrip tests.
 var roundTripReleases = []string{"bdbc6257", "f068fbe3"}
 
-// writePause slows down the writing clients in the longest upgrade test. Under full load, that test takes minutes on a busy machine.
+// writePause slows down the writing clients in the longest upgrade test. Under full load, that test
+// takes minutes on a busy machine.
 const writePause = 40 * time.Millisecond
 
 // damageLine matches a line of a log in which a member reports damaged, lost or different data.
 var damageLine = regexp.MustCompile(`(?m)^.*level=(WARN|ERROR).*(damaged|were lost|lost entries|data mismatch|renam).*$`)
 
-// roundTrip upgrades three members, downgrades them to the released version, and upgrades them again. In each direction, some members stop
-// cleanly and some are killed. Neither version may report the files of the other version as damaged.
+// roundTrip upgrades three members, downgrades them to the released version, and upgrades them
+// again. In each direction, some members stop cleanly and some are killed. Neither version may
+// report the files of the other version as damaged.
 func (t *upgradeTest) roundTrip(ctx context.Context) error {
 	ids, err := t.memberIDs(ctx)
 	if err != nil {
@@ -48,8 +50,8 @@ func (t *upgradeTest) roundTrip(ctx context.Context) error {
 	return nil
 }
 
-// checkAndReplace stops a member, and runs 'concord check' of both Concord versions on its data directory. It then restarts the
-// member with the given executable.
+// checkAndReplace stops a member, and runs 'concord check' of both Concord versions on its data
+// directory. It then restarts the member with the given executable.
 func (t *upgradeTest) checkAndReplace(ctx context.Context, m *cluster.Member, program string, kill bool) error {
 	if err := t.awaitAdvice(ctx, m); err != nil {
 		return err
@@ -69,8 +71,8 @@ func (t *upgradeTest) checkAndReplace(ctx context.Context, m *cluster.Member, pr
 	return m.Start()
 }
 
-// checkUndamaged checks that no member has treated its data as damaged. The argument ids contains the member IDs, which must not have
-// changed.
+// checkUndamaged checks that no member has treated its data as damaged. The argument ids contains
+// the member IDs, which must not have changed.
 func (t *upgradeTest) checkUndamaged(ctx context.Context, ids map[string]string) error {
 	now, err := t.memberIDs(ctx)
 	if err != nil {

@@ -14,7 +14,8 @@ import (
 // writers is the number of concurrent writes.
 const writers = 8
 
-// writer keeps writing new keys through all members until stop is called. Each failed write is retried until its timeout.
+// writer keeps writing new keys through all members until stop is called. Each failed write is
+// retried until its timeout.
 type writer struct {
 	stop   func()
 	writes cluster.Writes
@@ -61,8 +62,8 @@ func (w *writer) write(ctx context.Context, c *client.Client, pause time.Duratio
 	}
 }
 
-// check returns an error if a write has failed, or if an acknowledged write cannot be read back from every member. Call it after
-// w.stop.
+// check returns an error if a write has failed, or if an acknowledged write cannot be read back
+// from every member. Call it after w.stop.
 func (w *writer) check(ctx context.Context, members []*cluster.Member) error {
 	if w.writes.Acknowledged() == 0 {
 		return errors.New("no write was acknowledged during the upgrade")

@@ -11,8 +11,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// anonymousBytes is the largest request body that the gateway accepts without valid credentials. Small requests must reach gRPC for two
-// reasons: clients must be able to log in, and invalid requests must get the same errors as in etcd.
+// anonymousBytes is the largest request body that the gateway accepts without valid credentials.
+// Small requests must reach gRPC for two reasons: clients must be able to log in, and invalid
+// requests must get the same errors as in etcd.
 const anonymousBytes = 64 << 10
 
 // admit returns an error if the body of r is large and its caller is not authenticated.

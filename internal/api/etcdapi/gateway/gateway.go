@@ -1,5 +1,6 @@
 // Package gateway serves the gRPC methods as JSON over HTTP and websockets, in the format of etcd's
-// gateway. It calls them through an in-process gRPC connection, so that all checks and limits apply.
+// gateway. It calls them through an in-process gRPC connection, so that all checks and limits
+// apply.
 package gateway
 
 import (
@@ -33,8 +34,8 @@ import (
 const (
 	// pipeBytes is the buffer size of the in-process connection from the gateway to gRPC.
 	pipeBytes = 256 << 10
-	// jsonGrowth is the factor by which the size limit of a JSON request exceeds that of a protobuf request. JSON is larger because
-	// base64 encodes 3 bytes as 4, and numbers grow even more.
+	// jsonGrowth is the factor by which the size limit of a JSON request exceeds that of a protobuf
+	// request. JSON is larger because base64 encodes 3 bytes as 4, and numbers grow even more.
 	jsonGrowth = 2
 	// jsonElementsPerOp is the number of objects and lists in an operation that is a transaction.
 	jsonElementsPerOp = 5
@@ -45,14 +46,17 @@ const Prefix = "/v3/"
 
 // Limits limits the memory of requests and responses. Its methods are safe for concurrent use.
 type Limits interface {
-	// LimitBody replaces r.Body with a reader that enforces the server's limits. It is for a request that contains a single message,
-	// which may have at most maxBytes bytes. The caller must call release when the request has ended.
+	// LimitBody replaces r.Body with a reader that enforces the server's limits. It is for a
+	// request that contains a single message, which may have at most maxBytes bytes. The caller
+	// must call release when the request has ended.
 	LimitBody(w http.ResponseWriter, r *http.Request, maxBytes int64) (release func())
-	// LimitStreamBody replaces r.Body like LimitBody, but for a request that contains many messages. The caller must call the body's
-	// MessageComplete method after reading each message. The callback abort must end the request.
+	// LimitStreamBody replaces r.Body like LimitBody, but for a request that contains many
+	// messages. The caller must call the body's MessageComplete method after reading each message.
+	// The callback abort must end the request.
 	LimitStreamBody(r *http.Request, abort func()) (release func())
-	// ResponseSentFunc returns a function that the gateway calls each time it has sent a response of a stream on the given
-	// connection. The function releases the memory that was reserved for the response.
+	// ResponseSentFunc returns a function that the gateway calls each time it has sent a response
+	// of a stream on the given connection. The function releases the memory that was reserved for
+	// the response.
 	ResponseSentFunc(gate.ConnID) func()
 	// MaxElements returns how many elements a message may have.
 	MaxElements() int
@@ -72,8 +76,8 @@ type Gateway struct {
 	limits   Limits
 	log      *slog.Logger
 
-	// These contexts shut down the websockets in two steps. When the first ends, they stop reading requests. When the second ends, they
-	// close.
+	// These contexts shut down the websockets in two steps. When the first ends, they stop reading
+	// requests. When the second ends, they close.
 	stopping, killed  context.Context
 	stopReading, kill context.CancelFunc
 
@@ -82,9 +86,11 @@ type Gateway struct {
 	windows    sync.Map // from the gate.ConnID of a client to the *window of its stream
 }
 
-// New returns a gateway. The caller must run a gRPC server on [Gateway.Listener]. The numeric arguments are:
+// New returns a gateway. The caller must run a gRPC server on [Gateway.Listener]. The numeric
+// arguments are:
 //   - limit: the maximum size of a protobuf request
-//   - elements: the maximum number of comparisons and operations in a transaction, including nested ones
+//   - elements: the maximum number of comparisons and operations in a transaction, including nested
+//     ones
 func New(entrance *gate.Gate, limit int64, elements int, limits Limits, log *slog.Logger) (*Gateway, error) {
 	g := &Gateway{
 		gate: entrance, pipe: bufconn.Listen(pipeBytes), limit: limit * jsonGrowth, elements: elements * jsonElementsPerOp,
@@ -112,8 +118,8 @@ func New(entrance *gate.Gate, limit int64, elements int, limits Limits, log *slo
 // Listener returns the in-process listener on which the gateway calls the gRPC methods.
 func (g *Gateway) Listener() net.Listener { return g.pipe }
 
-// connMetadata returns the gRPC metadata for the HTTP request r. It contains the ID of the client's connection, and the headers that
-// say who makes the change ([kv.Author]).
+// connMetadata returns the gRPC metadata for the HTTP request r. It contains the ID of the client's
+// connection, and the headers that say who makes the change ([kv.Author]).
 func connMetadata(_ context.Context, r *http.Request) metadata.MD {
 	md := metadata.New(wire.AuthorHeaders(new(wire.StatedAuthor(r.Header.Values))))
 	md.Set(etcdapi.ConnHeader, strconv.FormatUint(uint64(gate.ConnOfRequest(r.Context())), 10))
@@ -160,8 +166,8 @@ type httpResponse struct {
 
 type dynamicCall func(context.Context, protoreflect.MethodDescriptor, proto.Message, httpResponse) error
 
-// serveDynamic handles an HTTP request for a gRPC method m that has no generated gateway code. It decodes the request and passes it to
-// the callback.
+// serveDynamic handles an HTTP request for a gRPC method m that has no generated gateway code. It
+// decodes the request and passes it to the callback.
 func (g *Gateway) serveDynamic(w http.ResponseWriter, r *http.Request, m protoreflect.MethodDescriptor, serve dynamicCall) {
 	in, out := runtime.MarshalerForRequest(g.mux, r)
 	ctx, err := runtime.AnnotateContext(r.Context(), g.mux, r, lockpb.FullMethod(m), runtime.WithHTTPPathPattern(lockpb.Route(m)))
@@ -211,8 +217,8 @@ func (g *Gateway) stream(ctx context.Context, m protoreflect.MethodDescriptor, r
 	return nil
 }
 
-// IsStream reports whether r carries a stream of request messages instead of a single one. This applies to WebSockets and to
-// bidirectional gRPC methods.
+// IsStream reports whether r carries a stream of request messages instead of a single one. This
+// applies to WebSockets and to bidirectional gRPC methods.
 func IsStream(r *http.Request) bool { return bidirectional[r.URL.Path] || IsWebsocket(r) }
 
 // ServeHTTP serves one HTTP request or websocket.

@@ -32,11 +32,11 @@ const websocketChunk = 4 << 10
 // offering two subprotocols: first this name, then the token.
 const bearer = "Bearer"
 
-// serveWebsocket translates a websocket connection into a POST request. The client's messages form the request body, and each response
-// line becomes one message.
+// serveWebsocket translates a websocket connection into a POST request. The client's messages form
+// the request body, and each response line becomes one message.
 //
-// As in etcd (grpc-websocket-proxy), the client sends its auth token in a cookie, or as "Sec-Websocket-Protocol: Bearer, TOKEN". The
-// Authorization header works too.
+// As in etcd (grpc-websocket-proxy), the client sends its auth token in a cookie, or as
+// "Sec-Websocket-Protocol: Bearer, TOKEN". The Authorization header works too.
 func (g *Gateway) serveWebsocket(w http.ResponseWriter, r *http.Request) {
 	g.websockets.Add(1)
 	defer g.websockets.Done()
@@ -70,7 +70,8 @@ func (g *Gateway) serveMessages(ws *websocket.Conn, r *http.Request) {
 	request.Header = websocketHeader(r)
 	g.websockets.Go(func() {
 		defer cancel()
-		// Copy the websocket messages into the request body. Add no separators, because one JSON value may span several messages.
+		// Copy the websocket messages into the request body. Add no separators, because one JSON
+		// value may span several messages.
 		part := make([]byte, websocketChunk)
 		for {
 			n, err := ws.Read(part)
@@ -87,8 +88,9 @@ func (g *Gateway) serveMessages(ws *websocket.Conn, r *http.Request) {
 	_ = body.Close()
 }
 
-// websocketHeader returns the headers of the HTTP request into which the websocket request r is translated. An auth token from a cookie
-// or from Sec-Websocket-Protocol becomes the Authorization header.
+// websocketHeader returns the headers of the HTTP request into which the websocket request r is
+// translated. An auth token from a cookie or from Sec-Websocket-Protocol becomes the Authorization
+// header.
 func websocketHeader(r *http.Request) http.Header {
 	h := http.Header{}
 	for _, name := range []string{"Origin", "Referer", "Authorization"} {

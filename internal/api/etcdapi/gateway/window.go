@@ -21,7 +21,8 @@ const WindowMessages = 4
 // that counts the messages in transit.
 type window struct{ requests, responses chan struct{} }
 
-// enter acquires one slot of a semaphore that limits the messages in transit. It returns false if ctx ends first.
+// enter acquires one slot of a semaphore that limits the messages in transit. It returns false if
+// ctx ends first.
 func enter(ctx context.Context, messages chan struct{}) bool {
 	select {
 	case messages <- struct{}{}:
@@ -62,8 +63,8 @@ func (g *Gateway) openStream(
 	return clientStream{s, g.limits.ResponseSentFunc(id), w}, nil
 }
 
-// LimitQueues limits how many messages can queue up between the JSON gateway and a gRPC handler. The server must wrap every stream with
-// it.
+// LimitQueues limits how many messages can queue up between the JSON gateway and a gRPC handler.
+// The server must wrap every stream with it.
 func (g *Gateway) LimitQueues(stream grpc.ServerStream) grpc.ServerStream {
 	if from := etcdapi.OriginOf(stream.Context()); from.Interface == gate.Gateway {
 		if w, ok := g.windows.Load(from.Conn); ok {
@@ -73,7 +74,8 @@ func (g *Gateway) LimitQueues(stream grpc.ServerStream) grpc.ServerStream {
 	return stream
 }
 
-// QueuedRequests returns how many request messages are on their way from the gateway to the gRPC handlers, summed over all streams.
+// QueuedRequests returns how many request messages are on their way from the gateway to the gRPC
+// handlers, summed over all streams.
 func (g *Gateway) QueuedRequests() (n int) {
 	for _, w := range g.windows.Range {
 		n += len(w.(*window).requests)
@@ -88,7 +90,8 @@ func (s clientStream) SendMsg(m any) error {
 	return s.ClientStream.SendMsg(m)
 }
 
-// RecvMsg implements [grpc.ClientStream]. The gateway calls it after it has sent the previous response to the client.
+// RecvMsg implements [grpc.ClientStream]. The gateway calls it after it has sent the previous
+// response to the client.
 func (s clientStream) RecvMsg(m any) error {
 	s.responseSent()
 	defer leave(s.window.responses)

@@ -20,12 +20,15 @@ import (
 	"github.com/concord-kv/concord/internal/api/extension"
 )
 
-// maxTimeout caps the timeout that a client requests for a call. A huge value would overflow a time.Duration.
+// maxTimeout caps the timeout that a client requests for a call. A huge value would overflow a
+// time.Duration.
 const maxTimeout = 365 * 24 * time.Hour
 
-// combinedStream serves one stream of the gRPC method Combined, on which a client sends several calls in one message.
+// combinedStream serves one stream of the gRPC method Combined, on which a client sends several
+// calls in one message.
 //
-// When a call blocks, another goroutine starts the next one. This lets the calls share a Raft log entry or a ReadIndex request.
+// When a call blocks, another goroutine starts the next one. This lets the calls share a Raft log
+// entry or a ReadIndex request.
 type combinedStream struct {
 	// Set by serveCombined, then read only.
 	*kvStreams
@@ -38,13 +41,16 @@ type combinedStream struct {
 	mu sync.Mutex
 	// changed is signaled when a call is removed from the stream, and when the stream is closed.
 	changed sync.Cond
-	// calls contains the calls of this stream that are in progress. A call is removed when its result has been passed to gRPC.
+	// calls contains the calls of this stream that are in progress. A call is removed when its
+	// result has been passed to gRPC.
 	calls map[uint64]*combinedCall
 	// first and last are the ends of the list of calls that no worker has taken.
 	first, last *combinedCall
-	// workerRequested is true if a worker goroutine has been requested, but has not started to run executeAll yet.
+	// workerRequested is true if a worker goroutine has been requested, but has not started to run
+	// executeAll yet.
 	workerRequested bool
-	// timer calls [combinedStream.expire] at nextExpiry. nextExpiry is zero while the timer is not running.
+	// timer calls [combinedStream.expire] at nextExpiry. nextExpiry is zero while the timer is not
+	// running.
 	timer      *time.Timer
 	nextExpiry time.Time
 	// finished contains the calls whose result waits to be sent.
@@ -63,7 +69,8 @@ type combinedCall struct {
 	next    *combinedCall
 	// reserved is the counted memory in bytes.
 	reserved int64
-	// kind and result are set when the call has finished. unsent is the part of result that has not been sent yet.
+	// kind and result are set when the call has finished. unsent is the part of result that has not
+	// been sent yet.
 	kind   extension.ItemKind
 	result mem.BufferSlice
 	unsent [][]byte
@@ -145,7 +152,8 @@ func (s *combinedStream) expireAt(deadline time.Time) {
 	}
 }
 
-// waitForResults waits until the results of all calls have been sent. It returns false if the stream ends first.
+// waitForResults waits until the results of all calls have been sent. It returns false if the
+// stream ends first.
 func (s *combinedStream) waitForResults() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -202,8 +210,8 @@ func (s *combinedStream) startAll(batch extension.Batch) error {
 	return nil
 }
 
-// enqueue adds a call to the queue. It first waits until the limits on memory and on the number of calls permit another call. The
-// caller holds s.mu.
+// enqueue adds a call to the queue. It first waits until the limits on memory and on the number of
+// calls permit another call. The caller holds s.mu.
 func (s *combinedStream) enqueue(item extension.Item, handle grpc.MethodHandler, received time.Time) {
 	c := &combinedCall{id: item.Call, ctx: callContext{parent: s.responses.Context()}, handle: handle, request: item.Data}
 	for !s.closed && len(s.calls) > 0 { // the memory of the stream itself includes one call
@@ -231,8 +239,8 @@ func (s *combinedStream) enqueue(item extension.Item, handle grpc.MethodHandler,
 	s.last, s.calls[c.id] = c, c
 }
 
-// requestWorker makes sure that a worker goroutine picks up the queued calls, even if all running workers are blocked. The caller holds
-// s.mu.
+// requestWorker makes sure that a worker goroutine picks up the queued calls, even if all running
+// workers are blocked. The caller holds s.mu.
 func (s *combinedStream) requestWorker() {
 	if s.first != nil && !s.workerRequested {
 		s.workerRequested = true
@@ -240,8 +248,8 @@ func (s *combinedStream) requestWorker() {
 	}
 }
 
-// executeAll executes calls until the queue is empty. It also sends their results, unless another worker is already sending
-// results.
+// executeAll executes calls until the queue is empty. It also sends their results, unless another
+// worker is already sending results.
 func (s *combinedStream) executeAll() {
 	s.mu.Lock()
 	s.workerRequested = false
@@ -260,7 +268,8 @@ func (s *combinedStream) executeAll() {
 		others := len(s.calls) > len(s.finished)
 		s.mu.Unlock()
 		if others {
-			// Yield first, so that other calls can finish and their results can be sent in the same message.
+			// Yield first, so that other calls can finish and their results can be sent in the same
+			// message.
 			runtime.Gosched()
 		}
 		s.sendResults()
@@ -273,7 +282,8 @@ func (s *combinedStream) executeAll() {
 // execute passes a call to its handler, and encodes the result.
 func (s *combinedStream) execute(c *combinedCall) {
 	response, err := c.handle(s.srv, &c.ctx, func(v any) error {
-		// Drop the encoded request after decoding. Otherwise a blocked call would keep the whole received message in memory.
+		// Drop the encoded request after decoding. Otherwise a blocked call would keep the whole
+		// received message in memory.
 		defer func() { c.request = nil }()
 		if put, ok := v.(*pb.PutRequest); ok && decodePlainPut(c.request, put) {
 			return nil
@@ -309,8 +319,8 @@ func (s *combinedStream) encodeStatus(failure error) mem.BufferSlice {
 	return data
 }
 
-// sendResults sends messages until all finished calls have sent their results. A large result is sent in parts. After each
-// part, the rest of this result moves to the end of the queue.
+// sendResults sends messages until all finished calls have sent their results. A large result is
+// sent in parts. After each part, the rest of this result moves to the end of the queue.
 func (s *combinedStream) sendResults() {
 	batch := extension.NewBatch()
 	defer batch.Free()
@@ -337,8 +347,8 @@ func (s *combinedStream) sendResults() {
 	}
 }
 
-// fill packs the results of the waiting calls into the batch until it is full. It also returns the calls that fit completely, and the
-// call that fit only partly, if any.
+// fill packs the results of the waiting calls into the batch until it is full. It also returns the
+// calls that fit completely, and the call that fit only partly, if any.
 func fill(batch extension.Batch, waiting []*combinedCall) (_ extension.Batch, sent []*combinedCall, unfinished *combinedCall) {
 	for i, c := range waiting {
 		var data []byte
@@ -364,7 +374,8 @@ func fill(batch extension.Batch, waiting []*combinedCall) (_ extension.Batch, se
 	return batch, waiting, nil
 }
 
-// remove deletes the given answered calls from s.calls, and releases the memory that was reserved for them. The caller holds s.mu.
+// remove deletes the given answered calls from s.calls, and releases the memory that was reserved
+// for them. The caller holds s.mu.
 func (s *combinedStream) remove(sent []*combinedCall) {
 	var reserved int64
 	for _, c := range sent {

@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// callContext is a lightweight context for one of the calls that share a gRPC stream. It has no timer and does not monitor its parent.
-// The stream cancels it when the deadline passes or the parent context ends.
+// callContext is a lightweight context for one of the calls that share a gRPC stream. It has no
+// timer and does not monitor its parent. The stream cancels it when the deadline passes or the
+// parent context ends.
 type callContext struct {
 	parent   context.Context
 	deadline time.Time // zero if the call has none

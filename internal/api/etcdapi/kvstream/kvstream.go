@@ -1,6 +1,6 @@
 // Package kvstream serves the gRPC service KVStream (api/kvstream.proto). It passes each request to
-// the handler of the matching unary etcd method, including its rate limit, permission check, metrics
-// and tracing.
+// the handler of the matching unary etcd method, including its rate limit, permission check,
+// metrics and tracing.
 package kvstream
 
 import (
@@ -20,27 +20,31 @@ import (
 	"github.com/concord-kv/concord/internal/api/extension"
 )
 
-// MinStreams is the recommended minimum for a gRPC server's limit of concurrent streams per connection. The KVStream service keeps
-// several streams open. With a lower limit, other calls might have to wait for a free stream.
+// MinStreams is the recommended minimum for a gRPC server's limit of concurrent streams per
+// connection. The KVStream service keeps several streams open. With a lower limit, other calls
+// might have to wait for a free stream.
 const MinStreams = 256
 
-// Limits lets the server enforce its resource limits, such as the memory per connection, on the gRPC streams of this package.
+// Limits lets the server enforce its resource limits, such as the memory per connection, on the
+// gRPC streams of this package.
 type Limits interface {
-	// ServeCalls sends the header of a new stream, and then runs the callback. The callback gets two wrappers of the stream that
-	// enforce the server's limits: one for receiving and one for sending.
+	// ServeCalls sends the header of a new stream, and then runs the callback. The callback gets
+	// two wrappers of the stream that enforce the server's limits: one for receiving and one for
+	// sending.
 	//
 	// responses.Context() is canceled if the client stops reading.
 	ServeCalls(name string, stream grpc.ServerStream, serve func(requests, responses grpc.ServerStream) error) error
 	// Go runs f in a goroutine for which the server waits when it stops.
 	Go(f func())
-	// CallMemory returns the memory account of the client connection that carries a stream. ctx is the context of the stream.
+	// CallMemory returns the memory account of the client connection that carries a stream. ctx is
+	// the context of the stream.
 	CallMemory(ctx context.Context) Memory
 }
 
 // Memory tracks how much memory a connection uses, so that the member can enforce its memory limit.
 type Memory interface {
-	// ReserveCall reserves memory for a call whose request has requestBytes bytes, and returns the number of reserved bytes. It
-	// returns 0 if the server has too little memory left for clients.
+	// ReserveCall reserves memory for a call whose request has requestBytes bytes, and returns the
+	// number of reserved bytes. It returns 0 if the server has too little memory left for clients.
 	ReserveCall(requestBytes int) int64
 	// Add counts bytes, which can be negative.
 	Add(bytes int64)
@@ -54,11 +58,11 @@ type kvStreams struct {
 	workers  *workers
 }
 
-// Add wraps s, so that registering the gRPC service KV also registers the service KVStream. All streams of KVStream end when the given
-// context ends.
+// Add wraps s, so that registering the gRPC service KV also registers the service KVStream. All
+// streams of KVStream end when the given context ends.
 //
-// codec must be the server's codec. If a message type has a KeepEncoded method, the codec must pass the raw bytes to that method
-// instead of decoding them.
+// codec must be the server's codec. If a message type has a KeepEncoded method, the codec must pass
+// the raw bytes to that method instead of decoding them.
 func Add(stopping context.Context, s grpc.ServiceRegistrar, codec encoding.CodecV2, l Limits) grpc.ServiceRegistrar {
 	return &kvStreams{s, codec, l, stopping, newWorkers(stopping, l.Go)}
 }
@@ -102,7 +106,8 @@ func (k *kvStreams) serve(name string, srv any, handle grpc.MethodHandler, strea
 	})
 }
 
-// decode decodes a request into v. If this fails, it returns the error that gRPC itself returns for a malformed message.
+// decode decodes a request into v. If this fails, it returns the error that gRPC itself returns for
+// a malformed message.
 func (k *kvStreams) decode(data mem.BufferSlice, v any) error {
 	if err := k.codec.Unmarshal(data, v); err != nil {
 		return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
@@ -117,7 +122,8 @@ type kvStream struct {
 	handle              grpc.MethodHandler
 	requests, responses grpc.ServerStream
 
-	// The mutex busy is held while a request is executed and answered. It also guards the field "end".
+	// The mutex busy is held while a request is executed and answered. It also guards the field
+	// "end".
 	busy sync.Mutex
 	// end is the final status of the stream. After it is set, no request is executed.
 	end error
@@ -126,7 +132,8 @@ type kvStream struct {
 func (s *kvStream) answerAll() error {
 	var request EncodedMessage
 	decode := func(v any) error {
-		// Free the encoded request after decoding, so that a large request is not in memory twice while its handler waits.
+		// Free the encoded request after decoding, so that a large request is not in memory twice
+		// while its handler waits.
 		defer request.Free()
 		return s.decode(request.Data, v)
 	}

@@ -8,11 +8,13 @@ import (
 	"github.com/concord-kv/concord/internal/api/extension"
 )
 
-// firstConcordField is the lowest protobuf field number that Concord adds to etcd's messages; see api/concord.proto.
+// firstConcordField is the lowest protobuf field number that Concord adds to etcd's messages; see
+// api/concord.proto.
 const firstConcordField = 1000
 
-// decodePlainPut is a fast path for decoding a PutRequest, three times as fast as the protobuf library. It handles only requests with a
-// key, a value and optionally Concord's extension fields, and returns false for others. r does not share the memory of b.
+// decodePlainPut is a fast path for decoding a PutRequest, three times as fast as the protobuf
+// library. It handles only requests with a key, a value and optionally Concord's extension fields,
+// and returns false for others. r does not share the memory of b.
 func decodePlainPut(b []byte, r *pb.PutRequest) bool {
 	var key, value, other extension.Field
 	rest := value.Consume(key.Consume(b))

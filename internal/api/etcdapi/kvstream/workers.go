@@ -7,7 +7,8 @@ import (
 )
 
 const (
-	// maxIdleWorkers limits the number of idle goroutines. Their stacks use memory that the limits per connection do not cover.
+	// maxIdleWorkers limits the number of idle goroutines. Their stacks use memory that the limits
+	// per connection do not cover.
 	maxIdleWorkers = 1024
 	maxIdleTime    = time.Second
 )
@@ -20,12 +21,13 @@ type workers struct {
 	mu sync.Mutex
 	// idle contains the channel on which each idle goroutine waits for a task.
 	idle []chan func()
-	// timer stops the idle goroutines when it fires; see endIdle. It is nil if no goroutine has become idle since it last fired.
+	// timer stops the idle goroutines when it fires; see endIdle. It is nil if no goroutine has
+	// become idle since it last fired.
 	timer *time.Timer
 }
 
-// newWorkers returns a pool of goroutines. The pool calls spawn to start each goroutine. Once the given context has ended, idle
-// goroutines exit.
+// newWorkers returns a pool of goroutines. The pool calls spawn to start each goroutine. Once the
+// given context has ended, idle goroutines exit.
 func newWorkers(stopping context.Context, spawn func(func())) *workers {
 	w := &workers{spawn: spawn, stopping: stopping}
 	context.AfterFunc(stopping, w.endIdle)

@@ -1,8 +1,9 @@
-// Package lockpb describes etcd's gRPC services v3lockpb.Lock and v3electionpb.Election. 'make proto' generates descriptors.binpb from
-// api/lock.proto and api/election.proto. It adds api/kvstream.proto for gRPC reflection.
+// Package lockpb describes etcd's gRPC services v3lockpb.Lock and v3electionpb.Election. 'make
+// proto' generates descriptors.binpb from api/lock.proto and api/election.proto. It adds
+// api/kvstream.proto for gRPC reflection.
 //
-// The message types are dynamic, and are not registered globally. If they were, a program that also links etcd's server would panic on
-// duplicate names.
+// The message types are dynamic, and are not registered globally. If they were, a program that also
+// links etcd's server would panic on duplicate names.
 package lockpb
 
 import (

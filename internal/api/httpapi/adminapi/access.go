@@ -15,8 +15,9 @@ import (
 
 type accessAPI struct{ wiring.Member }
 
-// AccessRoutes returns the routes that revoke the credentials of a user, token or machine (offboarding), list expired tokens, and
-// manage the rules for keys with secret values; see [wiring.Access].
+// AccessRoutes returns the routes that revoke the credentials of a user, token or machine
+// (offboarding), list expired tokens, and manage the rules for keys with secret values; see
+// [wiring.Access].
 func AccessRoutes(m wiring.Member) []httpapi.Route {
 	a := &accessAPI{m}
 	return []httpapi.Route{
@@ -25,7 +26,8 @@ func AccessRoutes(m wiring.Member) []httpapi.Route {
 	}
 }
 
-// managesTokens reports whether the member can manage access tokens. A wrapper around the member can hide this capability.
+// managesTokens reports whether the member can manage access tokens. A wrapper around the member
+// can hide this capability.
 func (a *accessAPI) managesTokens() bool {
 	return a.Access != nil && a.AccessTokens != nil && a.Auth != nil
 }

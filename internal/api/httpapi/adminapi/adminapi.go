@@ -1,5 +1,5 @@
-// Package adminapi implements the HTTP routes that manage a cluster and its access tokens, and those with which a machine joins the
-// cluster. The routes are declared in package wire.
+// Package adminapi implements the HTTP routes that manage a cluster and its access tokens, and
+// those with which a machine joins the cluster. The routes are declared in package wire.
 package adminapi
 
 import (
@@ -22,8 +22,8 @@ type api struct {
 	caps    kv.Capabilities
 }
 
-// Routes returns the routes that manage a cluster and its access tokens. If caps lacks the capability that a
-// route needs, this route returns an error with the code [kv.Unsupported].
+// Routes returns the routes that manage a cluster and its access tokens. If caps lacks the
+// capability that a route needs, this route returns an error with the code [kv.Unsupported].
 func Routes(c kv.Cluster, caps kv.Capabilities) []httpapi.Route {
 	a := &api{c, caps}
 	return []httpapi.Route{
@@ -125,9 +125,11 @@ func (a *api) setAutopilot(ctx context.Context, c *wire.AutopilotChange) (out wi
 	return a.autopilot(ctx, nil)
 }
 
-// changeAutopilot lets a callback edit the settings for automatic member management (the autopilot).
+// changeAutopilot lets a callback edit the settings for automatic member management (the
+// autopilot).
 func changeAutopilot(ctx context.Context, p kv.AutopilotAdmin, edit func(*kv.Autopilot)) error {
-	// Edit the settings atomically if p supports that, as a cluster member does. The fallback below can lose a concurrent change.
+	// Edit the settings atomically if p supports that, as a cluster member does. The fallback below
+	// can lose a concurrent change.
 	if member, ok := p.(interface {
 		ChangeAutopilot(context.Context, func(*kv.Autopilot)) error
 	}); ok {
@@ -153,7 +155,8 @@ func (a *api) add(ctx context.Context, p *wire.NewMember) (wire.MemberChange, er
 	if err := a.checkNewName(ctx, p.Name); err != nil {
 		return wire.MemberChange{}, err
 	}
-	// Add the member as a learner, because a new voter would count as a failed voter until its process has started.
+	// Add the member as a learner, because a new voter would count as a failed voter until its
+	// process has started.
 	m, err := a.cluster.AddMember(ctx, kv.Member{Name: p.Name, PeerAddrs: p.PeerAddrs, Learner: true})
 	return wire.MemberChange{Member: wire.FromMember(&m)}, err
 }
@@ -215,8 +218,9 @@ func (a *api) demote(ctx context.Context, which *wire.MemberRef) (wire.MemberCha
 
 func (a *api) remove(ctx context.Context, which *wire.MemberRef) (wire.MemberChange, error) {
 	m, err := a.find(ctx, which.Member)
-	// Before answering "not found", wait until a majority has stored all membership changes. A client that retries a removal takes this
-	// answer to mean that the removal is complete, and may then destroy the member's data.
+	// Before answering "not found", wait until a majority has stored all membership changes. A
+	// client that retries a removal takes this answer to mean that the removal is complete, and may
+	// then destroy the member's data.
 	if errors.Is(err, kv.ErrMemberNotFound) && a.caps.AwaitMemberChanges != nil {
 		err = cmp.Or(a.caps.AwaitMemberChanges(ctx), err)
 	}

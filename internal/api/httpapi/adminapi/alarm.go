@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// clearAlarm clears an active alarm. The alarm's member need not be in the member list, because alarms stay active after their member
-// was removed.
+// clearAlarm clears an active alarm. The alarm's member need not be in the member list, because
+// alarms stay active after their member was removed.
 func (a *api) clearAlarm(ctx context.Context, which *wire.Alarm) (out wire.ClearedAlarm, err error) {
 	alarms, err := supported(a.caps.Alarms)
 	if err != nil {

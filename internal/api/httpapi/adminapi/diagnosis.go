@@ -9,8 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// DiagnosisRoute returns the HTTP route that diagnoses the cluster and responds with the problems found. If doctor is nil, the route
-// returns an error with the code [kv.Unsupported].
+// DiagnosisRoute returns the HTTP route that diagnoses the cluster and responds with the problems
+// found. If doctor is nil, the route returns an error with the code [kv.Unsupported].
 func DiagnosisRoute(doctor wiring.Doctor) httpapi.Route {
 	_, missing := supported(doctor)
 	return httpapi.BindRequest(&wire.GetDiagnosis, func(r *httpapi.Request, _ *wire.None) (kv.Diagnosis, error) {

@@ -19,16 +19,16 @@ import (
 )
 
 const (
-	// maxClockDifference is how far the clock of a joining machine may differ from this member's clock. New certificates are backdated
-	// by one hour, so the limit must be well below that.
+	// maxClockDifference is how far the clock of a joining machine may differ from this member's
+	// clock. New certificates are backdated by one hour, so the limit must be well below that.
 	maxClockDifference = 10 * time.Minute
 	// quorumTimeout is the time for which a request waits for a leader.
 	quorumTimeout = 3 * time.Second
 	maxNameBytes  = 100
 )
 
-// JoinKeys contains the secrets and settings that a member sends to new members. The type JoinKeys of package server documents
-// the fields.
+// JoinKeys contains the secrets and settings that a member sends to new members. The type JoinKeys
+// of package server documents the fields.
 type JoinKeys struct {
 	Cluster                            string
 	Secrets, Authorities, AuthorityKey string
@@ -74,8 +74,9 @@ func (c *JoinConfig) keysError(err error) error {
 	return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the member cannot read its keys; nothing was done"), "read the log of the member")
 }
 
-// join sends the cluster's secrets to a machine that has a join token. A token has a limited number of uses. A request consumes one
-// only after it has passed all checks, so that the user can correct a mistake and try again.
+// join sends the cluster's secrets to a machine that has a join token. A token has a limited number
+// of uses. A request consumes one only after it has passed all checks, so that the user can correct
+// a mistake and try again.
 func (c *JoinConfig) join(r *httpapi.Request, body *wire.JoinRequest) (out wire.JoinResponse, err error) {
 	ctx := kv.WithoutCaller(r.Context())
 	token, rootToken, err := c.checkRequest(body)
@@ -106,8 +107,8 @@ func (c *JoinConfig) join(r *httpapi.Request, body *wire.JoinRequest) (out wire.
 		return out, err
 	}
 	if err := c.addRootToken(ctx, rootToken, body.Name); err != nil {
-		// The request is partly done: it has already spent one use of the join token. Therefore wrap kv.ErrUnavailable, which tells the
-		// client that the outcome is unknown.
+		// The request is partly done: it has already spent one use of the join token. Therefore
+		// wrap kv.ErrUnavailable, which tells the client that the outcome is unknown.
 		return out, fmt.Errorf("register the root token of %s: %v: %w", body.Name, err, kv.ErrUnavailable)
 	}
 	c.Logger.Info("sent the keys of the cluster to a machine with a join token", "name", body.Name, "address", r.RemoteAddr)
@@ -132,15 +133,17 @@ func (c *JoinConfig) keysFor(token *invitation.Token) (JoinKeys, error) {
 	if err != nil {
 		return JoinKeys{}, c.keysError(err)
 	}
-	// Reject a join token that was created for an earlier CA, by comparing the hashes (pins) of the CAs. A client cannot alter
-	// token.Pin without invalidating the token; see [invitation.Token.Entries].
+	// Reject a join token that was created for an earlier CA, by comparing the hashes (pins) of the
+	// CAs. A client cannot alter token.Pin without invalidating the token; see
+	// [invitation.Token.Entries].
 	if authority.Pin() != token.Pin {
 		return JoinKeys{}, kv.WithNextStep(kv.Errorf(kv.Unauthenticated, "the join token belongs to an authority that was replaced"), newToken)
 	}
 	return keys, nil
 }
 
-// checkRequest validates a join request as far as this is possible without contacting another member.
+// checkRequest validates a join request as far as this is possible without contacting another
+// member.
 func (c *JoinConfig) checkRequest(r *wire.JoinRequest) (token invitation.Token, rootToken kv.TokenID, err error) {
 	if c.Capabilities.Auth == nil || c.Capabilities.AccessTokens == nil || c.Capabilities.ClusterAdmin == nil {
 		return token, rootToken, kv.ErrUnsupported
@@ -151,8 +154,8 @@ func (c *JoinConfig) checkRequest(r *wire.JoinRequest) (token invitation.Token, 
 	if rootToken, err = wire.ToTokenID(r.RootToken); err != nil {
 		return token, rootToken, err
 	}
-	// Check the join token's expiry against the wall clock. The store expires tokens too, but its clock stops while the cluster is
-	// down.
+	// Check the join token's expiry against the wall clock. The store expires tokens too, but its
+	// clock stops while the cluster is down.
 	now, other := time.Now(), time.Unix(r.Time, 0)
 	switch {
 	case r.Name == "" || len(r.Name) > maxNameBytes || strings.ContainsFunc(r.Name, unicode.IsControl):
@@ -173,7 +176,8 @@ func formatTime(t time.Time) string { return t.UTC().Format(time.DateTime + " MS
 
 var errUsedUp = kv.WithNextStep(kv.Errorf(kv.Unauthenticated, "the join token is used up or was revoked"), newToken)
 
-// unusedEntries returns one ID for each remaining use of a join token. The cluster stores each remaining use as an access token.
+// unusedEntries returns one ID for each remaining use of a join token. The cluster stores each
+// remaining use as an access token.
 func (c *JoinConfig) unusedEntries(ctx context.Context, token *invitation.Token) (unused []kv.TokenID, err error) {
 	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()
@@ -182,8 +186,9 @@ func (c *JoinConfig) unusedEntries(ctx context.Context, token *invitation.Token)
 		if err != nil {
 			return nil, errNoMajority
 		}
-		// Accept this access token as part of the join token only if it has the root role. Otherwise, any user who may create access
-		// tokens (role concord:auth) could forge a join token.
+		// Accept this access token as part of the join token only if it has the root role.
+		// Otherwise, any user who may create access tokens (role concord:auth) could forge a join
+		// token.
 		if d.Because == kv.ReasonRoot {
 			unused = append(unused, id)
 		}
@@ -194,19 +199,21 @@ func (c *JoinConfig) unusedEntries(ctx context.Context, token *invitation.Token)
 	return unused, nil
 }
 
-// errNoMajority rejects a join request while the cluster has no quorum. It must not wrap [kv.ErrUnavailable], which means "outcome
-// unknown". The client would then assume that its join token may have been used.
+// errNoMajority rejects a join request while the cluster has no quorum. It must not wrap
+// [kv.ErrUnavailable], which means "outcome unknown". The client would then assume that its join
+// token may have been used.
 var errNoMajority = kv.WithNextStep(kv.Errorf(kv.Unavailable, "the member cannot reach a majority of the voters"),
 	"start the missing members, which 'concord cluster status' names, and repeat the command")
 
-// checkName checks that no running member has the given name, and returns the members of the cluster.
+// checkName checks that no running member has the given name, and returns the members of the
+// cluster.
 func (c *JoinConfig) checkName(ctx context.Context, name string) (members []wire.Member, err error) {
 	o, err := c.Capabilities.ClusterAdmin.Overview(ctx)
 	if err != nil {
 		return nil, errNoMajority
 	}
-	// Reject the name if a member that is up already has it. The name of a member that is down is allowed, so that the new member can
-	// replace it.
+	// Reject the name if a member that is up already has it. The name of a member that is down is
+	// allowed, so that the new member can replace it.
 	if slices.ContainsFunc(o.Members, func(m kv.MemberOverview) bool { return m.Name == name && m.Up() }) {
 		running := &kv.Error{Code: kv.Exists, Message: "a running member already has the name " + name, Err: kv.ErrMemberExists}
 		return nil, kv.WithNextStep(running, "repeat the command with --name and another name")
@@ -217,10 +224,11 @@ func (c *JoinConfig) checkName(ctx context.Context, name string) (members []wire
 	return members, nil
 }
 
-// asInvitation runs the callback with the permissions of a join token (an invitation). The IDs in "unused" identify the token's
-// remaining uses.
+// asInvitation runs the callback with the permissions of a join token (an invitation). The IDs in
+// "unused" identify the token's remaining uses.
 func (c *JoinConfig) asInvitation(ctx context.Context, unused []kv.TokenID, change func(context.Context, kv.TokenID) error) error {
-	// The cluster stores one access token for each remaining use of the join token. Find one that is still valid.
+	// The cluster stores one access token for each remaining use of the join token. Find one that
+	// is still valid.
 	for _, id := range unused {
 		caller, err := c.Capabilities.Auth.TokenCaller(ctx, id)
 		if err == nil {
@@ -236,8 +244,8 @@ func (c *JoinConfig) asInvitation(ctx context.Context, unused []kv.TokenID, chan
 // consume spends one of the remaining uses of a join token.
 func (c *JoinConfig) consume(ctx context.Context, unused []kv.TokenID) error {
 	err := c.asInvitation(ctx, unused, func(ctx context.Context, id kv.TokenID) error {
-		// Spend one use of the join token by revoking the access token that represents this use. Only one request can revoke it, so no
-		// use is spent twice.
+		// Spend one use of the join token by revoking the access token that represents this use.
+		// Only one request can revoke it, so no use is spent twice.
 		_, err := c.Capabilities.AccessTokens.RevokeAccessToken(ctx, id)
 		return err
 	})
@@ -248,8 +256,8 @@ func (c *JoinConfig) consume(ctx context.Context, unused []kv.TokenID) error {
 }
 
 func (c *JoinConfig) addRootToken(ctx context.Context, id kv.TokenID, member string) error {
-	// Let the audit log show the cluster itself as the creator of this root token. An earlier audit record already shows which join
-	// token was used.
+	// Let the audit log show the cluster itself as the creator of this root token. An earlier audit
+	// record already shows which join token was used.
 	ctx = kv.WithAuthor(ctx, kv.Author{Interface: kv.InterfaceCluster})
 	token := kv.NewAccessToken{ID: id, Name: kv.MachineTokenPrefix + member, Roles: []string{kv.RootName}, Machine: member}
 	_, _, err := c.Capabilities.AccessTokens.CreateToken(ctx, token)

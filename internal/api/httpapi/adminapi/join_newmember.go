@@ -14,18 +14,19 @@ import (
 )
 
 const (
-	// dialTimeout is the timeout for a test connection to a new member. It is long enough for one retransmission of a lost
-	// packet.
+	// dialTimeout is the timeout for a test connection to a new member. It is long enough for one
+	// retransmission of a lost packet.
 	dialTimeout = 2 * time.Second
 	// maxPeerAddrs is the maximum number of peer addresses that a member can have.
 	maxPeerAddrs = 8
-	// reservationTTL is how long the name of a joining machine stays reserved. The machine must start its member within this time.
+	// reservationTTL is how long the name of a joining machine stays reserved. The machine must
+	// start its member within this time.
 	reservationTTL = time.Minute
 )
 
-// checkPeerAddrs returns an error if the cluster would reject the peer addresses of the new member, or if this member cannot
-// connect to any of them. The caller must have verified the join token, so that unauthenticated clients cannot make this member
-// open connections.
+// checkPeerAddrs returns an error if the cluster would reject the peer addresses of the new member,
+// or if this member cannot connect to any of them. The caller must have verified the join token, so
+// that unauthenticated clients cannot make this member open connections.
 func checkPeerAddrs(ctx context.Context, r *wire.JoinRequest, members []wire.Member) error {
 	const otherAddr = "repeat the command with --peer-addr and an address of this machine that the members can reach"
 	if len(r.PeerAddrs) > maxPeerAddrs {
@@ -33,8 +34,8 @@ func checkPeerAddrs(ctx context.Context, r *wire.JoinRequest, members []wire.Mem
 	}
 	for _, m := range members {
 		at := slices.IndexFunc(r.PeerAddrs, func(addr string) bool { return slices.Contains(m.PeerAddrs, addr) })
-		// Reject an address that belongs to a voter with another name. A learner's address may be reused, because the cluster removes a
-		// learner that stays unreachable.
+		// Reject an address that belongs to a voter with another name. A learner's address may be
+		// reused, because the cluster removes a learner that stays unreachable.
 		if at >= 0 && m.Name != r.Name && m.Name != "" && !m.Learner {
 			return kv.WithNextStep(kv.Errorf(kv.Exists, "the member %s already has the peer address %s", m.Name, r.PeerAddrs[at]),
 				"to replace that member, add --name "+m.Name+", or remove it first; otherwise "+otherAddr)
@@ -77,16 +78,18 @@ func connectAny(ctx context.Context, addrs []string) error {
 	return errors.New(strings.Join(reasons, ", "))
 }
 
-// reserveName reserves the member name of a joining machine, so that no other machine can take the name before the first one is in the
-// member list. To do so, it creates an access token without permissions whose name contains the member name. This works as a reservation
-// because token names are unique in the cluster. The ID of the token is derived from the machine's peer addresses, so that the same
-// machine can repeat its request.
+// reserveName reserves the member name of a joining machine, so that no other machine can take the
+// name before the first one is in the member list. To do so, it creates an access token without
+// permissions whose name contains the member name. This works as a reservation because token names
+// are unique in the cluster. The ID of the token is derived from the machine's peer addresses, so
+// that the same machine can repeat its request.
 func (c *JoinConfig) reserveName(ctx context.Context, r *wire.JoinRequest, unused []kv.TokenID) (release func(), err error) {
 	tokens := c.Capabilities.AccessTokens
 	own := kv.NewAccessToken{Name: kv.JoiningTokenPrefix + r.Name, TTL: reservationTTL}
 	own.ID = sha256.Sum256([]byte(own.Name + "\n" + strings.Join(r.PeerAddrs, ",")))
-	// Flip one bit of the ID, so that nobody can log in with this token. A token's ID is the hash of its secret, and this ID is the
-	// hash of a guessable name and addresses. Without the flip, they would work as the secret.
+	// Flip one bit of the ID, so that nobody can log in with this token. A token's ID is the hash
+	// of its secret, and this ID is the hash of a guessable name and addresses. Without the flip,
+	// they would work as the secret.
 	own.ID[0] ^= 1
 	err = c.asInvitation(ctx, unused, func(ctx context.Context, _ kv.TokenID) error {
 		_, _, err := tokens.CreateToken(ctx, own)

@@ -45,7 +45,8 @@ func (l *logLevel) set(ctx context.Context, to *wire.LogLevel) (out wire.LogLeve
 	logChange := func() {
 		l.log.Warn("changed the log level", "from", before.Level, "to", wire.FromLogLevel(level).Level)
 	}
-	// Log the change while the more verbose of the two levels is active. The other level could suppress the message.
+	// Log the change while the more verbose of the two levels is active. The other level could
+	// suppress the message.
 	if level > l.level.Level() {
 		logChange()
 		l.level.Set(level)

@@ -8,8 +8,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// ReaderRoutes returns the routes that store, list and remove the reports of applications. In such a report, an application states
-// which revision of its configuration it uses. If registry is nil, the routes return an error with the code [kv.Unsupported].
+// ReaderRoutes returns the routes that store, list and remove the reports of applications. In such
+// a report, an application states which revision of its configuration it uses. If registry is nil,
+// the routes return an error with the code [kv.Unsupported].
 func ReaderRoutes(registry kv.ReaderRegistry) []httpapi.Route {
 	_, missing := supported(registry)
 	param := func(r *httpapi.Request, name string) (string, error) {

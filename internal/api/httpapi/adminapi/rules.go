@@ -27,7 +27,8 @@ func (a *api) setQuota(ctx context.Context, c *wire.QuotaChange) (out wire.Quota
 	return wire.Quota(q), err
 }
 
-// removeRule returns an HTTP handler that removes the quota or the schema of a key prefix, by calling remove(admin, ctx, prefix).
+// removeRule returns an HTTP handler that removes the quota or the schema of a key prefix, by
+// calling remove(admin, ctx, prefix).
 func removeRule[T any](
 	admin T, remove func(T, context.Context, string) error,
 ) func(*httpapi.Request, *wire.None) (wire.RemovedRule, error) {

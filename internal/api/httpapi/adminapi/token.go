@@ -70,8 +70,8 @@ func rejectSecret() error {
 		"use the ID or name of the token; revoke the token if other people can read this command or request")
 }
 
-// findToken looks up an access token by its ID, SHA-256 hash or name. IDs take precedence over names. Otherwise, a user could hide
-// token A by naming token B after A's ID.
+// findToken looks up an access token by its ID, SHA-256 hash or name. IDs take precedence over
+// names. Otherwise, a user could hide token A by naming token B after A's ID.
 func findToken(ctx context.Context, store kv.AccessTokenStore, text string) (found kv.AccessToken, err error) {
 	if trust.IsSecret(text) {
 		return found, rejectSecret()
@@ -86,8 +86,8 @@ func findToken(ctx context.Context, store kv.AccessTokenStore, text string) (fou
 	if at < 0 && text != "" {
 		at = slices.IndexFunc(all, func(t kv.AccessToken) bool { return t.Name == text })
 	}
-	// If nothing has matched, try the forms "token:NAME" and "token:ID", which lists of callers and the history show; see
-	// [kv.TokenUser].
+	// If nothing has matched, try the forms "token:NAME" and "token:ID", which lists of callers and
+	// the history show; see [kv.TokenUser].
 	if at < 0 {
 		at = slices.IndexFunc(all, func(t kv.AccessToken) bool { return kv.TokenUser(t.ID, t.Name) == text })
 	}
@@ -144,8 +144,8 @@ func (a *api) resolveSubject(ctx context.Context, store kv.AccessTokenStore, who
 			"write user:"+name+" or token:"+name)
 	case isToken && errors.Is(err, kv.ErrTokenNotFound):
 		if id, bad := parseID(name); bad == nil {
-			// Accept a well-formed token ID even though the lookup has failed. The ID may belong to a token that is revoked, not
-			// created yet, or hidden from the caller.
+			// Accept a well-formed token ID even though the lookup has failed. The ID may belong to
+			// a token that is revoked, not created yet, or hidden from the caller.
 			q.Token = id
 			return nil
 		}
@@ -155,8 +155,8 @@ func (a *api) resolveSubject(ctx context.Context, store kv.AccessTokenStore, who
 	case errors.Is(err, kv.ErrTokenNotFound) && trust.Identity(name) != "" && !a.isUser(ctx, name):
 		return kv.Errorf(kv.InvalidArgument, "the check of an external identity needs its JWT, because the claims decide its roles")
 	case errors.Is(err, kv.ErrTokenNotFound) || kv.CodeOf(err) == kv.PermissionDenied:
-		// No token with this name was found, so treat it as a user name. This includes callers who may not list tokens, because they
-		// may still check their own access.
+		// No token with this name was found, so treat it as a user name. This includes callers who
+		// may not list tokens, because they may still check their own access.
 		q.User = name
 		return nil
 	}

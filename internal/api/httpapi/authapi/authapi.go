@@ -18,18 +18,21 @@ type Config struct {
 	CookieName func() string
 	// Login checks a password and returns a login token.
 	Login func(r *httpapi.Request, user, password string) (token string, err error)
-	// Identify returns the name of the caller that a token authenticates, or an error if the token is invalid.
+	// Identify returns the name of the caller that a token authenticates, or an error if the token
+	// is invalid.
 	Identify func(ctx context.Context, token string) (name string, err error)
 	// Revoke ends the validity of a login token.
 	Revoke func(ctx context.Context, token string) error
 
-	// OIDC verifies logins through OpenID Connect issuers. It is nil if the member does not support such logins.
+	// OIDC verifies logins through OpenID Connect issuers. It is nil if the member does not support
+	// such logins.
 	OIDC *oidc.Service
-	// Exchange logs in a workload that presents a JWT. To extend a login instead of creating one, also pass a valid login token of the
-	// same identity. Exchange fails if authentication is disabled. See [oidc.Service.Exchange].
+	// Exchange logs in a workload that presents a JWT. To extend a login instead of creating one,
+	// also pass a valid login token of the same identity. Exchange fails if authentication is
+	// disabled. See [oidc.Service.Exchange].
 	Exchange func(ctx context.Context, jwt, token string) (oidc.Login, error)
-	// Admit returns an error if too many logins from the client's address have failed. Otherwise, attempt the login, and then call done
-	// to report whether the credentials were right.
+	// Admit returns an error if too many logins from the client's address have failed. Otherwise,
+	// attempt the login, and then call done to report whether the credentials were right.
 	Admit func(*httpapi.Request) (done func(right bool), err error)
 }
 

@@ -17,8 +17,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// issuerRoutes returns the routes for external identities. The routes return an error if the member does not support
-// external identities.
+// issuerRoutes returns the routes for external identities. The routes return an error if the member
+// does not support external identities.
 func (a *api) issuerRoutes() []httpapi.Route {
 	routes := []httpapi.Route{
 		httpapi.Bind(&wire.ExchangeJWT, a.exchangeJWT), httpapi.Bind(&wire.CheckJWT, a.checkJWT),

@@ -15,8 +15,8 @@ import (
 // revokeTimeout limits how long a logout waits for a quorum.
 const revokeTimeout = 2 * time.Second
 
-// checkHeader rejects a request without [wire.CookieHeader]. A page of another site cannot send this header, and therefore
-// cannot replace or delete the login cookie.
+// checkHeader rejects a request without [wire.CookieHeader]. A page of another site cannot send
+// this header, and therefore cannot replace or delete the login cookie.
 func checkHeader(r *httpapi.Request) error {
 	if r.Header.Get(wire.CookieHeader) != "" {
 		return nil
@@ -72,8 +72,8 @@ func (a *api) logOut(w http.ResponseWriter, r *httpapi.Request, _ *wire.None) er
 	return nil
 }
 
-// cookie returns the login cookie for a token. It also uses the header Origin to detect HTTPS, because a reverse proxy may have
-// terminated TLS.
+// cookie returns the login cookie for a token. It also uses the header Origin to detect HTTPS,
+// because a reverse proxy may have terminated TLS.
 func (a *api) cookie(r *httpapi.Request, token string) *http.Cookie {
 	return &http.Cookie{
 		Name: a.CookieName(), Value: token, HttpOnly: true, SameSite: http.SameSiteStrictMode,

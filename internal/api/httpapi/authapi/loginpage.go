@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// LoginPageRoute returns the public route that tells the login page which login methods to offer. The OpenID Connect service may be
-// nil.
+// LoginPageRoute returns the public route that tells the login page which login methods to offer.
+// The OpenID Connect service may be nil.
 func LoginPageRoute(cluster string, caps kv.Capabilities, external *oidc.Service) httpapi.Route {
 	passwords := &passwordCache{caps: caps}
 	return httpapi.Bind(&wire.GetLoginPage, func(context.Context, *wire.None) (wire.LoginPage, error) {
@@ -23,8 +23,8 @@ func LoginPageRoute(cluster string, caps kv.Capabilities, external *oidc.Service
 	})
 }
 
-// passwordCache caches whether any user has a password. It reads the users only once per auth revision, so that anonymous
-// requests are cheap.
+// passwordCache caches whether any user has a password. It reads the users only once per auth
+// revision, so that anonymous requests are cheap.
 type passwordCache struct {
 	caps kv.Capabilities
 

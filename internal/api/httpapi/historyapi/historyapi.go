@@ -1,5 +1,5 @@
-// Package historyapi implements the routes of Concord's HTTP API for the history of keys, for undo and for the
-// audit. Package wire declares them.
+// Package historyapi implements the routes of Concord's HTTP API for the history of keys, for undo
+// and for the audit. Package wire declares them.
 package historyapi
 
 import (
@@ -21,8 +21,8 @@ type api struct {
 	limits  kv.Limits
 }
 
-// Routes returns the routes of this package. journal is the on-disk history of the keys. If it is nil, the routes return an error with
-// the code [kv.Unsupported].
+// Routes returns the routes of this package. journal is the on-disk history of the keys. If it is
+// nil, the routes return an error with the code [kv.Unsupported].
 func Routes(journal kv.History, schemas kv.SchemaAdmin, limits kv.Limits) []httpapi.Route {
 	a := &api{journal, schemas, limits.WithDefaults()}
 	return []httpapi.Route{
@@ -85,14 +85,16 @@ func (a *api) revision(r *httpapi.Request, _ *wire.None) (wire.Revision, error) 
 	return wire.Revision{Revision: rev}, err
 }
 
-// stateRevision returns the revision that a request asks for, or 0 if it asks for none. The arguments "rev" and "at" name the query
-// parameters that can hold a revision number and a time, respectively.
+// stateRevision returns the revision that a request asks for, or 0 if it asks for none. The
+// arguments "rev" and "at" name the query parameters that can hold a revision number and a time,
+// respectively.
 func (a *api) stateRevision(ctx context.Context, p *params, rev, at string) (kv.Revision, error) {
 	number, t := kv.Revision(p.Positive(rev)), p.time(at)
 	if p.Has(rev) && p.Has(at) {
 		p.fail("set one of them", "the parameters %q and %q cannot be combined", rev, at)
 	}
-	// Fail if any query parameter parsed so far was invalid, including those that the caller has parsed.
+	// Fail if any query parameter parsed so far was invalid, including those that the caller has
+	// parsed.
 	if err := p.Err(); err != nil || !p.Has(at) {
 		return number, err
 	}
@@ -170,7 +172,8 @@ func (a *api) change(r *httpapi.Request, body *wire.HistoryChange) (wire.History
 	return a.status(r, nil)
 }
 
-// params parses the query parameters of a request to the history API. Its method Err returns the first parsing error.
+// params parses the query parameters of a request to the history API. Its method Err returns the
+// first parsing error.
 type params struct {
 	*httpapi.Params
 	err error
@@ -182,7 +185,8 @@ func (p *params) fail(next, format string, args ...any) {
 	p.err = cmp.Or(p.err, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, format, args...), next))
 }
 
-// keys returns the key range that the query parameters "key", "end" and "prefix" select. An empty prefix selects all keys.
+// keys returns the key range that the query parameters "key", "end" and "prefix" select. An empty
+// prefix selects all keys.
 func (p *params) keys() (key, end []byte) {
 	switch prefix := []byte(p.TextOrEmpty("prefix")); {
 	case p.Has("prefix") && (p.Has("key") || p.Has("end")):
@@ -207,7 +211,8 @@ func (p *params) start() []byte {
 	return key
 }
 
-// time parses the query parameter with the given name as a point in time. It returns the zero time if the parameter is missing.
+// time parses the query parameter with the given name as a point in time. It returns the zero time
+// if the parameter is missing.
 func (p *params) time(name string) time.Time {
 	if !p.Has(name) {
 		return time.Time{}
@@ -216,7 +221,8 @@ func (p *params) time(name string) time.Time {
 }
 
 func (p *params) parseTime(name string) time.Time {
-	// Accept an RFC 3339 time even if it is in the future, because the client's clock may be ahead of this member's clock.
+	// Accept an RFC 3339 time even if it is in the future, because the client's clock may be ahead
+	// of this member's clock.
 	if t, err := time.Parse(time.RFC3339, p.Text(name)); err == nil {
 		return t
 	}

@@ -55,8 +55,8 @@ func (a *api) undoRequest(ctx context.Context, body *wire.UndoRequest) (r histor
 	case body.Limit < 0:
 		problem = "the field limit is negative"
 	case body.Revisions != nil && len(body.Revisions) == 0:
-		// Reject an empty list. Otherwise it would be treated like a request without the list, and such a request undoes the last
-		// change.
+		// Reject an empty list. Otherwise it would be treated like a request without the list, and
+		// such a request undoes the last change.
 		problem = "the field revisions is empty"
 	case body.Rev != nil && body.At != nil:
 		problem = "the fields rev and at cannot be combined"
@@ -78,8 +78,8 @@ func (a *api) undoRequest(ctx context.Context, body *wire.UndoRequest) (r histor
 	return r, nil
 }
 
-// withResumption tells the user how to resume an undo that has failed halfway. It returns err together with the JSON request to send
-// next.
+// withResumption tells the user how to resume an undo that has failed halfway. It returns err
+// together with the JSON request to send next.
 func withResumption(err error, r *history.UndoRequest, res *history.UndoResult) error {
 	if res.Keys == 0 {
 		return err
@@ -93,8 +93,8 @@ func withResumption(err error, r *history.UndoRequest, res *history.UndoResult) 
 	return kv.WithNextStep(err, fmt.Sprintf("the undo has written the revisions %v; to resume it, send %s", res.Revisions, text[:len(text)-1]))
 }
 
-// serialStore wraps a store so that only one transaction runs at a time. The store of an HTTP request is not safe for concurrent use,
-// but an undo reads keys concurrently.
+// serialStore wraps a store so that only one transaction runs at a time. The store of an HTTP
+// request is not safe for concurrent use, but an undo reads keys concurrently.
 type serialStore struct {
 	kv.Store
 	kv.SchemaAdmin // used only after a schema has rejected a write

@@ -32,8 +32,9 @@ func (a *api) revisionAt(ctx context.Context, p *httpapi.Params) (kv.Revision, e
 	if !errors.Is(err, kv.ErrHistoryDisabled) && !errors.Is(err, kv.ErrHistoryGap) {
 		return rev, err
 	}
-	// The on-disk history has no record of the requested time. That is an error unless the time is before the start of the history. Do
-	// not fill a later gap from the revisions in memory, because their timestamps are not exact.
+	// The on-disk history has no record of the requested time. That is an error unless the time is
+	// before the start of the history. Do not fill a later gap from the revisions in memory,
+	// because their timestamps are not exact.
 	if errors.Is(err, kv.ErrHistoryGap) {
 		status, failed := a.Capabilities.History.HistoryStatus(ctx)
 		if failed != nil || !status.Started.IsZero() && !at.Time.Before(status.Started) {
@@ -47,7 +48,8 @@ func (a *api) revisionAt(ctx context.Context, p *httpapi.Params) (kv.Revision, e
 	return rev, notRecent
 }
 
-// recentRevision returns the revision that was current at the given time. It searches only the revisions that are still in memory.
+// recentRevision returns the revision that was current at the given time. It searches only the
+// revisions that are still in memory.
 func (a *api) recentRevision(ctx context.Context, at time.Time) (kv.Revision, error) {
 	if a.Capabilities.RevisionAt == nil {
 		return 0, kv.WithNextStep(kv.Errorf(kv.Unsupported, "this member does not support the parameter \"at\""), "use rev")
@@ -66,7 +68,8 @@ func (a *api) recentRevision(ctx context.Context, at time.Time) (kv.Revision, er
 	return rev, nil
 }
 
-// withHistory wraps a handler so that it reads compacted revisions from the on-disk history of the keys (the journal).
+// withHistory wraps a handler so that it reads compacted revisions from the on-disk history of the
+// keys (the journal).
 func (a *api) withHistory(serve httpapi.Handler) httpapi.Handler {
 	return func(w http.ResponseWriter, r *httpapi.Request) error {
 		if a.Capabilities.History != nil && (r.Params.Has("rev") || r.Params.Has("at")) {
@@ -76,8 +79,8 @@ func (a *api) withHistory(serve httpapi.Handler) httpapi.Handler {
 	}
 }
 
-// pastStore is a store that reads compacted revisions from the on-disk history. A read fails if the history does not contain the
-// state of a requested key.
+// pastStore is a store that reads compacted revisions from the on-disk history. A read fails if the
+// history does not contain the state of a requested key.
 type pastStore struct {
 	httpapi.Store
 	reader *history.Reader
@@ -103,11 +106,12 @@ func (s *pastStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, erro
 
 const gapHeader = "Concord-History-Gap"
 
-// clockInterval limits how often [clock] asks the cluster for the current time. Each request costs a log entry.
+// clockInterval limits how often [clock] asks the cluster for the current time. Each request costs
+// a log entry.
 const clockInterval = time.Second
 
-// clock tells the current time on the cluster's replicated clock. The timestamp of the last log entry would not do: in an idle cluster,
-// it can be hours old.
+// clock tells the current time on the cluster's replicated clock. The timestamp of the last log
+// entry would not do: in an idle cluster, it can be hours old.
 type clock struct {
 	last atomic.Pointer[clockReading]
 }
@@ -122,8 +126,8 @@ func (c *clock) now(ctx context.Context, s kv.KV) (kv.Time, error) {
 	if r := c.last.Load(); r != nil && time.Since(r.local) < clockInterval {
 		return r.cluster + kv.Time(time.Since(r.local).Milliseconds()), nil
 	}
-	// Reading the cluster's clock takes a write transaction that changes nothing. Run it in an anonymous context, so that the client
-	// needs no write permission.
+	// Reading the cluster's clock takes a write transaction that changes nothing. Run it in an
+	// anonymous context, so that the client needs no write permission.
 	anonymous, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()

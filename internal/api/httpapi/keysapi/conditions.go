@@ -21,8 +21,8 @@ type conditions struct{ ifMatch, ifNoneMatch etags }
 type etags struct {
 	set bool // the request has this header
 	any bool // *
-	// revisions contains the ETags of the header, parsed as revision numbers. ETags in any other format are omitted, because they
-	// cannot match a key.
+	// revisions contains the ETags of the header, parsed as revision numbers. ETags in any other
+	// format are omitted, because they cannot match a key.
 	revisions []kv.Revision
 }
 
@@ -32,8 +32,8 @@ func etag(rev kv.Revision) string {
 
 func conditionsOf(r *httpapi.Request) (c conditions, err error) {
 	h := r.Header
-	// Reject an empty If-Match or If-None-Match header only in writes. In a read, an empty header can come from a cache that has no ETag
-	// yet.
+	// Reject an empty If-Match or If-None-Match header only in writes. In a read, an empty header
+	// can come from a cache that has no ETag yet.
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		for _, name := range []string{"If-Match", "If-None-Match"} {
 			if len(h[name]) > 0 && strings.Trim(strings.Join(h[name], ""), ", \t") == "" {
@@ -52,8 +52,8 @@ func conditionsOf(r *httpapi.Request) (c conditions, err error) {
 	return c, err
 }
 
-// parseETags parses the values of a header. It also accepts a revision without quotes, which is easier to
-// type in a shell.
+// parseETags parses the values of a header. It also accepts a revision without quotes, which is
+// easier to type in a shell.
 func parseETags(name string, lines []string) (t etags, err error) {
 	t.set = true
 	rest := strings.TrimSpace(strings.Join(lines, ","))
@@ -101,8 +101,8 @@ func errETag(name string) error {
 
 func (t *etags) contains(rev kv.Revision) bool { return t.any || slices.Contains(t.revisions, rev) }
 
-// allow reports whether the conditions are true for the current state of a key; nil means that the key
-// does not exist.
+// allow reports whether the conditions are true for the current state of a key; nil means that the
+// key does not exist.
 func (c *conditions) allow(k *kv.KeyValue) bool {
 	if k == nil {
 		return !c.ifMatch.set
@@ -110,7 +110,8 @@ func (c *conditions) allow(k *kv.KeyValue) bool {
 	return (!c.ifMatch.set || c.ifMatch.contains(k.ModRevision)) && !c.ifNoneMatch.contains(k.ModRevision)
 }
 
-// compares converts the HTTP preconditions to the comparisons of one transaction. It returns false if that is impossible.
+// compares converts the HTTP preconditions to the comparisons of one transaction. It returns false
+// if that is impossible.
 func (c *conditions) compares(key []byte) (out []kv.Compare, single bool) {
 	mod := func(relation kv.Relation, rev kv.Revision) {
 		out = append(out, kv.Compare{Key: key, Target: kv.CompareMod, Relation: relation, Number: int64(rev)})
@@ -177,8 +178,9 @@ func (c *conditions) update(
 		}
 		t := kv.Txn{Compare: unchanged(op.Key, k), Success: []kv.Op{op}, Failure: []kv.Op{{Kind: kv.OpRange, Range: &read}}}
 		if r.Seed() != nil {
-			// Turn a failed comparison into an error, by writing with a lease that does not exist. Otherwise the store would save the
-			// failed result under the request ID, and return it for every retry. Errors are not saved.
+			// Turn a failed comparison into an error, by writing with a lease that does not exist.
+			// Otherwise the store would save the failed result under the request ID, and return it
+			// for every retry. Errors are not saved.
 			t.Failure = []kv.Op{{Kind: kv.OpPut, Key: op.Key, Lease: missingLease()}}
 		}
 		res, failed := r.Store.Txn(r.Context(), t)
@@ -197,12 +199,13 @@ func (c *conditions) update(
 	return kv.TxnResult{}, err
 }
 
-// missingLease returns the ID of a lease that does not exist. The ID is random, so that no client can predict it and grant
-// the lease.
+// missingLease returns the ID of a lease that does not exist. The ID is random, so that no client
+// can predict it and grant the lease.
 func missingLease() kv.LeaseID { return kv.LeaseID(rand.Int64() | 1) }
 
-// storedResult is called before a write is rejected. If the request is a retry of a write that has already succeeded, it returns the
-// saved result of that write. Otherwise it returns the given error.
+// storedResult is called before a write is rejected. If the request is a retry of a write that has
+// already succeeded, it returns the saved result of that write. Otherwise it returns the given
+// error.
 func storedResult(r *httpapi.Request, op kv.Op, refusal error) (kv.TxnResult, error) {
 	if r.Seed() == nil || kv.CodeOf(refusal) != kv.FailedPrecondition {
 		return kv.TxnResult{}, refusal
@@ -232,8 +235,9 @@ func firstKey(res *kv.RangeResult) *kv.KeyValue {
 	return &res.KVs[0]
 }
 
-// conditionFailed returns the error for a failed HTTP precondition, such as If-Match. k is the key's current state, or nil if the key
-// does not exist. For an existing key, it also sets the response header ETag.
+// conditionFailed returns the error for a failed HTTP precondition, such as If-Match. k is the
+// key's current state, or nil if the key does not exist. For an existing key, it also sets the
+// response header ETag.
 func conditionFailed(w http.ResponseWriter, key []byte, k *kv.KeyValue) error {
 	if k == nil {
 		return kv.WithNextStep(fmt.Errorf("%w, because the key %s does not exist; nothing was done", wire.ErrConditionFailed, shown(key)),

@@ -8,16 +8,17 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// With the parameter "interval", a watch combines all changes within an interval into one event. These constants limit the number
-// of keys and bytes in such an event, and the length of the interval.
+// With the parameter "interval", a watch combines all changes within an interval into one event.
+// These constants limit the number of keys and bytes in such an event, and the length of the
+// interval.
 const (
 	maxCombinedKeys  = 1000
 	maxCombinedBytes = 64 << 10
 	maxInterval      = 10 * time.Second // the stream must send keep-alives
 )
 
-// combiner merges the changes that a watch sees during one time interval into a single event. It keeps only the last change of each
-// key. watch.mu guards it.
+// combiner merges the changes that a watch sees during one time interval into a single event. It
+// keeps only the last change of each key. watch.mu guards it.
 type combiner struct {
 	interval time.Duration
 	timer    *time.Timer // nil unless an interval is running
@@ -29,8 +30,8 @@ type combiner struct {
 	omitted  int64
 }
 
-// newCombiner returns a combiner, which merges a watch's changes into one event per interval. It returns nil if the request does not
-// set the query parameter "interval".
+// newCombiner returns a combiner, which merges a watch's changes into one event per interval. It
+// returns nil if the request does not set the query parameter "interval".
 func newCombiner(p *httpapi.Params) (*combiner, error) {
 	interval := p.Duration("interval")
 	switch {
@@ -63,7 +64,8 @@ func (c *combiner) add(ev *kv.Event) {
 	last.KV.Key, last.KV.Value = key, nil
 }
 
-// combine collects the changes of a revision, for a watch that sends at most one event per interval. The caller holds mu.
+// combine collects the changes of a revision, for a watch that sends at most one event per
+// interval. The caller holds mu.
 func (ws *watch) combine(rev kv.Revision, events []kv.Event, progress bool) error {
 	c := ws.combiner
 	if len(events) == 0 && !progress {
@@ -73,15 +75,16 @@ func (ws *watch) combine(rev kv.Revision, events []kv.Event, progress bool) erro
 	for i := range events {
 		c.add(&events[i])
 	}
-	// If the timer is running, it is too early for another event. The timer will send the collected changes.
+	// If the timer is running, it is too early for another event. The timer will send the collected
+	// changes.
 	if c.timer != nil {
 		return nil
 	}
 	return ws.sendCombined()
 }
 
-// sendCombined sends the key changes that ws.combiner has collected, and starts the timer for the next collection interval. The caller
-// holds mu.
+// sendCombined sends the key changes that ws.combiner has collected, and starts the timer for the
+// next collection interval. The caller holds mu.
 func (ws *watch) sendCombined() error {
 	c := ws.combiner
 	c.timer, c.sent = time.AfterFunc(c.interval, ws.endInterval), c.revision

@@ -9,7 +9,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
-// TestInterval checks that a stream with an interval reports the last change of each key, without values.
+// TestInterval checks that a stream with an interval reports the last change of each key, without
+// values.
 func TestInterval(t *testing.T) {
 	need.Long(t)
 	m := start(t)

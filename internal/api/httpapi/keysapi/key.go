@@ -41,7 +41,8 @@ func (a *api) get(w http.ResponseWriter, r *httpapi.Request) error {
 	if err != nil {
 		return err
 	}
-	// A missing key is reported as "not found" even if the request has preconditions (RFC 9110, section 13.2.1).
+	// A missing key is reported as "not found" even if the request has preconditions (RFC 9110,
+	// section 13.2.1).
 	if len(res.KVs) == 0 {
 		return notFound(key)
 	}
@@ -51,8 +52,8 @@ func (a *api) get(w http.ResponseWriter, r *httpapi.Request) error {
 	}
 	h := w.Header()
 	h["Etag"] = []string{etag(k.ModRevision)}
-	// The raw value and its JSON form have the same ETag, so a cache that revalidates one of them could
-	// return the other. Therefore caches must not store either.
+	// The raw value and its JSON form have the same ETag, so a cache that revalidates one of them
+	// could return the other. Therefore caches must not store either.
 	h["Cache-Control"] = noStore
 	h["Vary"] = append(h["Vary"], "Accept")
 	if conditions.ifNoneMatch.contains(k.ModRevision) {
@@ -91,8 +92,9 @@ func shown(key []byte) string {
 	return strconv.Quote(string(key))
 }
 
-// contentType returns the media type of a value. JSON objects and arrays get the JSON type, other valid UTF-8 is text, and everything
-// else is binary. The type is never HTML, so that a browser does not execute scripts in a value.
+// contentType returns the media type of a value. JSON objects and arrays get the JSON type, other
+// valid UTF-8 is text, and everything else is binary. The type is never HTML, so that a browser
+// does not execute scripts in a value.
 func contentType(value []byte) []string {
 	switch {
 	case len(value) > 0 && (value[0] == '{' || value[0] == '[') && json.Valid(value):
@@ -139,10 +141,11 @@ func readValue(r *httpapi.Request) ([]byte, error) {
 	return wire.RequiredBytes("value", v.Value, v.ValueBase64)
 }
 
-// createdAt tells a create from an update: it reports whether the write at revision rev has created the key. It returns false if rev is
-// compacted.
+// createdAt tells a create from an update: it reports whether the write at revision rev has created
+// the key. It returns false if rev is compacted.
 func (a *api) createdAt(key []byte, rev kv.Revision) bool {
-	// Use a.Store, which checks no permissions. The client may be allowed to write the key but not to read it.
+	// Use a.Store, which checks no permissions. The client may be allowed to write the key but not
+	// to read it.
 	res, err := a.Store.Range(context.Background(), kv.Range{Key: key, Revision: rev, Level: kv.Eventual, KeysOnly: true, NoCount: true})
 	return err == nil && len(res.KVs) == 1 && res.KVs[0].CreateRevision == rev
 }
@@ -166,8 +169,8 @@ func parseLease(text string) (kv.LeaseID, error) {
 	return kv.LeaseID(id), nil
 }
 
-// writeRevision responds to a write of one key by sending the revision rev. The HTTP status is 201 if the key was created, and
-// otherwise 200 (RFC 9110, section 9.3.4).
+// writeRevision responds to a write of one key by sending the revision rev. The HTTP status is 201
+// if the key was created, and otherwise 200 (RFC 9110, section 9.3.4).
 func writeRevision(w http.ResponseWriter, created bool, rev kv.Revision) {
 	status := http.StatusOK
 	if created {

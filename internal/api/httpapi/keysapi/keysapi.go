@@ -1,7 +1,7 @@
-// Package keysapi implements the routes of Concord's HTTP API that read, write and watch
-// keys: /v1/keys, /v1/txn, /v1/revision and /v1/watch. In requests for a single key, the body is the
-// value of the key, unless the client requests JSON. In JSON, keys and values are text. Keys and values that
-// are not valid UTF-8 are in a field with the suffix _base64.
+// Package keysapi implements the routes of Concord's HTTP API that read, write and watch keys:
+// /v1/keys, /v1/txn, /v1/revision and /v1/watch. In requests for a single key, the body is the
+// value of the key, unless the client requests JSON. In JSON, keys and values are text. Keys and
+// values that are not valid UTF-8 are in a field with the suffix _base64.
 package keysapi
 
 import (
@@ -17,8 +17,8 @@ import (
 
 // Config contains the member that the routes use.
 type Config struct {
-	// Store is the key-value store without permission checks and per-user limits. The routes use it to check whether a write has
-	// created a key, and to read the cluster's clock.
+	// Store is the key-value store without permission checks and per-user limits. The routes use it
+	// to check whether a write has created a key, and to read the cluster's clock.
 	Store        kv.KV
 	Capabilities kv.Capabilities
 	// Limits contains the limits for requests; zero fields mean the defaults.
@@ -31,8 +31,8 @@ type api struct {
 	clock   clock
 }
 
-// A request can name a key in two ways: /v1/keys/KEY or /v1/keys?key=KEY. The second form exists because clients and proxies rewrite
-// some URL paths.
+// A request can name a key in two ways: /v1/keys/KEY or /v1/keys?key=KEY. The second form exists
+// because clients and proxies rewrite some URL paths.
 const (
 	singlePath = "/v1/keys/{key...}"
 	allPath    = "/v1/keys"
@@ -76,7 +76,8 @@ func Routes(cfg Config) []httpapi.Route {
 	})
 }
 
-// keyOf returns the key that a request addresses. The key is either the end of the URL path, or the query parameter "key".
+// keyOf returns the key that a request addresses. The key is either the end of the URL path, or the
+// query parameter "key".
 func keyOf(r *httpapi.Request) ([]byte, error) {
 	if r.Name != "" {
 		return []byte(r.Name), nil
@@ -105,7 +106,8 @@ func (a *api) readParams(ctx context.Context, p *httpapi.Params) (rev kv.Revisio
 	return rev, level, p.Err()
 }
 
-// appendKey appends k to out as a JSON object. Pass the store's current time to include the key's remaining TTL, or 0 to omit it.
+// appendKey appends k to out as a JSON object. Pass the store's current time to include the key's
+// remaining TTL, or 0 to omit it.
 func appendKey(out []byte, k *kv.KeyValue, now kv.Time, value bool) []byte {
 	return append(appendFields(append(out, '{'), k, now, value), '}')
 }

@@ -73,8 +73,8 @@ func serveStore(t *testing.T, store kv.Store, node *concord.Node) (m *member, st
 	}
 }
 
-// send sends a request. request contains the method, the path and the query. header contains lines such
-// as "If-Match: *".
+// send sends a request. request contains the method, the path and the query. header contains lines
+// such as "If-Match: *".
 func (m *member) send(request, header, body string) *http.Response {
 	m.t.Helper()
 	method, target, _ := strings.Cut(request, " ")
@@ -165,7 +165,8 @@ func TestCreated(t *testing.T) {
 	})
 }
 
-// TestWindowsFiles sends JSON as Windows programs save it: with a byte-order mark, in UTF-8 and in UTF-16.
+// TestWindowsFiles sends JSON as Windows programs save it: with a byte-order mark, in UTF-8 and in
+// UTF-16.
 func TestWindowsFiles(t *testing.T) {
 	start(t).run([]call{
 		{"PUT /v1/keys/a", "", "\uFEFF{\"x\":1}\r\n", 201, `{"revision":2}`, "2"},

@@ -112,8 +112,8 @@ func (l *list) keys(out *listWriter) error {
 	}
 }
 
-// levels lists keys like a directory listing. For example, with the prefix "a/" and the delimiter "/", the keys "a/b/1" and "a/b/2"
-// become one item: "a/b/" with the count 2.
+// levels lists keys like a directory listing. For example, with the prefix "a/" and the delimiter
+// "/", the keys "a/b/1" and "a/b/2" become one item: "a/b/" with the count 2.
 func (l *list) levels(out *listWriter) error {
 	end := l.Rest.End
 	for {
@@ -210,8 +210,9 @@ func (o *listWriter) key(k *kv.KeyValue) bool {
 	return !o.failed
 }
 
-// level adds one entry to the response for a group of count keys with a common prefix, like a subdirectory in a directory listing.
-// size is the total size of their values, or negative if it is unknown.
+// level adds one entry to the response for a group of count keys with a common prefix, like a
+// subdirectory in a directory listing. size is the total size of their values, or negative if it is
+// unknown.
 func (o *listWriter) level(prefix []byte, count, size int64) {
 	o.begin()
 	o.buf = appendNumber(httpapi.AppendText(append(o.buf, '{'), "prefix", prefix), "count", count)
@@ -298,7 +299,8 @@ func (l *list) find(f *filter.Filter) (filter.Result, error) {
 	read := l.Rest
 	for read.Limit, read.Reserve = l.limit, l.store.Reserve; ; read.Limit *= 8 {
 		res, err := filter.Find(l.ctx, l.store, read, f)
-		// Count how many keys are still missing to reach the limit. Keys that are hidden from the response do not count.
+		// Count how many keys are still missing to reach the limit. Keys that are hidden from the
+		// response do not count.
 		missing := l.limit
 		for i := range res.KVs {
 			if !l.hides(&res.KVs[i]) {

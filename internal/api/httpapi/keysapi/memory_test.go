@@ -12,8 +12,8 @@ import (
 // maxStreamMemory is the maximum memory in bytes of an idle event stream, without kernel buffers.
 const maxStreamMemory = 12 << 10
 
-// TestStreamMemory measures the memory of idle event streams. The result includes the client's end of
-// each connection, which is in the same process.
+// TestStreamMemory measures the memory of idle event streams. The result includes the client's end
+// of each connection, which is in the same process.
 func TestStreamMemory(t *testing.T) {
 	m := start(t)
 	const streams = 400

@@ -2,19 +2,20 @@ package keysapi
 
 import "github.com/concord-kv/concord/kv"
 
-// merge adds a batch from the watch of one key range to the client's stream, in revision order. The caller holds mu.
+// merge adds a batch from the watch of one key range to the client's stream, in revision order. The
+// caller holds mu.
 func (ws *watch) merge(s *source, b *kv.WatchBatch) (more bool) {
 	if len(b.Events) == 0 {
 		s.synced = max(s.synced, b.Revision)
-		// Wake the goroutines that watch the other key ranges. Events are sent in revision order, so they may be waiting for this key
-		// range to reach their revision.
+		// Wake the goroutines that watch the other key ranges. Events are sent in revision order,
+		// so they may be waiting for this key range to reach their revision.
 		ws.wake.Broadcast()
 		return ws.deliverPending(true)
 	}
 	s.pending = b
 	s.synced = b.Revision - 1
-	// Wait until the pending batch of events has been sent to the client. This keeps at most one batch in memory for each watched key
-	// range.
+	// Wait until the pending batch of events has been sent to the client. This keeps at most one
+	// batch in memory for each watched key range.
 	for s.pending != nil {
 		if !ws.deliverPending(false) {
 			return false
@@ -35,8 +36,8 @@ func (ws *watch) merge(s *source, b *kv.WatchBatch) (more bool) {
 	return true
 }
 
-// deliverPending sends the buffered events of each revision that all watched key ranges have reached. It returns false if the stream
-// has ended.
+// deliverPending sends the buffered events of each revision that all watched key ranges have
+// reached. It returns false if the stream has ended.
 func (ws *watch) deliverPending(progress bool) bool {
 	for {
 		rev, complete := ws.nextRevision()
@@ -56,14 +57,16 @@ func (ws *watch) deliverPending(progress bool) bool {
 		}
 		progress = false
 	}
-	// If progress was requested and no event was sent, tell the client how far the watch has advanced.
+	// If progress was requested and no event was sent, tell the client how far the watch has
+	// advanced.
 	if progress {
 		return ws.deliver(ws.synced(), nil, true) == nil
 	}
 	return true
 }
 
-// nextRevision returns the next revision to send to the client, and whether its changes have arrived for all watched key ranges.
+// nextRevision returns the next revision to send to the client, and whether its changes have
+// arrived for all watched key ranges.
 func (ws *watch) nextRevision() (rev kv.Revision, complete bool) {
 	rev = ws.synced() + 1
 	for _, s := range ws.parts {

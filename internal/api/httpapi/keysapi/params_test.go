@@ -20,8 +20,8 @@ func (fixedTime) Txn(context.Context, kv.Txn) (kv.TxnResult, error) {
 	return kv.TxnResult{Header: kv.Header{Time: 100_000}}, nil
 }
 
-// TestRevisionAt reads the parameter at. The cluster time is 100 s, and each second has a revision from
-// 50 s on.
+// TestRevisionAt reads the parameter at. The cluster time is 100 s, and each second has a revision
+// from 50 s on.
 func TestRevisionAt(t *testing.T) {
 	a := &api{Config: Config{
 		Store: fixedTime{},

@@ -11,7 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// longText needs escapes in JSON, and has characters of several bytes at the end of each part of a response.
+// longText needs escapes in JSON, and has characters of several bytes at the end of each part of a
+// response.
 func longText() string { return strings.Repeat("é€\x00\"\n", 30_001) }
 
 // TestLongValues checks that values are not changed if a response is sent in parts.

@@ -107,8 +107,8 @@ func merged(op *kv.Op, p *httpapi.Params, k *kv.KeyValue, now kv.Time, change []
 	return err
 }
 
-// mergeJSON applies a JSON merge patch (RFC 7396, section 2) to target. An empty target stands for a missing value. Fields that the
-// patch does not change keep their exact text and their order.
+// mergeJSON applies a JSON merge patch (RFC 7396, section 2) to target. An empty target stands for
+// a missing value. Fields that the patch does not change keep their exact text and their order.
 func mergeJSON(target, patch []byte, depth int) ([]byte, error) {
 	if patch[0] != '{' {
 		return patch, nil
@@ -139,8 +139,8 @@ func mergeJSON(target, patch []byte, depth int) ([]byte, error) {
 	return object.encode(), nil
 }
 
-// jsonObject is a JSON object that retains the order of its fields. names lists the field names in that order. It can also contain
-// the names of deleted fields, which are missing from values.
+// jsonObject is a JSON object that retains the order of its fields. names lists the field names in
+// that order. It can also contain the names of deleted fields, which are missing from values.
 type jsonObject struct {
 	names  []string
 	values map[string]json.RawMessage

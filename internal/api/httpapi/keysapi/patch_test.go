@@ -8,7 +8,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/cost"
 )
 
-// TestMergeJSON contains the examples of RFC 7396, appendix A, and values whose text must not change.
+// TestMergeJSON contains the examples of RFC 7396, appendix A, and values whose text must not
+// change.
 func TestMergeJSON(t *testing.T) {
 	for _, c := range []struct{ target, patch, want string }{
 		{`{"a":"b"}`, `{"a":"c"}`, `{"a":"c"}`},
@@ -67,8 +68,8 @@ func FuzzMergeJSON(f *testing.F) {
 	})
 }
 
-// FuzzETags checks that each header is accepted or rejected, and never matches a revision that it does
-// not contain.
+// FuzzETags checks that each header is accepted or rejected, and never matches a revision that it
+// does not contain.
 func FuzzETags(f *testing.F) {
 	for _, seed := range []string{`"17"`, `W/"17", "18"`, "*", "17", `"a,b" , 3`, `"`} {
 		f.Add(seed)

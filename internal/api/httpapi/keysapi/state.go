@@ -32,7 +32,8 @@ func (ws *watch) beginWithState(w http.ResponseWriter, r *httpapi.Request, range
 				}
 				started, ctx = true, ws.stream.Context()
 			}
-			// Send this page of keys as one event. Every event but the last has the flag "more" and no event ID.
+			// Send this page of keys as one event. Every event but the last has the flag "more" and
+			// no event ID.
 			if ws.sendState(&res, reset, more || i < len(ranges)-1) != nil {
 				return nil // the client has disconnected
 			}

@@ -85,7 +85,8 @@ func toTxn(t *wire.Transaction) (out kv.Txn, err error) {
 		}
 		out.Failure = append(out.Failure, op)
 	}
-	// If the transaction fails, read the compared keys, so that the error can say which condition is false.
+	// If the transaction fails, read the compared keys, so that the error can say which condition
+	// is false.
 	if len(t.Else) == 0 {
 		for i := range t.If {
 			key, _ := conditionKey(&t.If[i]) // appendCompares has checked it
@@ -158,8 +159,8 @@ func appendCompares(out []kv.Compare, c *wire.Condition) ([]kv.Compare, error) {
 	return out, nil
 }
 
-// holds reports whether the condition is true for the current state of its key; nil means that the key
-// does not exist.
+// holds reports whether the condition is true for the current state of its key; nil means that the
+// key does not exist.
 func holds(c *wire.Condition, k *kv.KeyValue) bool {
 	exists := k != nil
 	if !exists {
@@ -240,7 +241,8 @@ func toOp(o *wire.Operation) (op kv.Op, err error) {
 	return op, setPut(&op, o)
 }
 
-// ttlText returns the TTL of the operation as text. The JSON request may give the TTL as a string or as a number.
+// ttlText returns the TTL of the operation as text. The JSON request may give the TTL as a string
+// or as a number.
 func ttlText(o *wire.Operation) (text string) {
 	if json.Unmarshal(o.TTL, &text) != nil {
 		return string(o.TTL)

@@ -18,8 +18,9 @@ import (
 // maxRanges is the maximum number of keys and prefixes that one HTTP request can watch.
 const maxRanges = 64
 
-// watch streams the changes of one or more key ranges to an HTTP client. Each event contains all changes of one revision, and has a
-// [httpapi.Position] as its ID. A client that reconnects with its last event ID receives each change exactly once.
+// watch streams the changes of one or more key ranges to an HTTP client. Each event contains all
+// changes of one revision, and has a [httpapi.Position] as its ID. A client that reconnects with
+// its last event ID receives each change exactly once.
 type watch struct {
 	stream    *httpapi.Stream
 	cluster   kv.ClusterID
@@ -32,12 +33,13 @@ type watch struct {
 	mu    sync.Mutex
 	wake  sync.Cond // signals a change of the field pending of a source
 	parts []*source
-	// combiner collects the changes of each time interval into one event. It is nil if the request has no parameter "interval".
+	// combiner collects the changes of each time interval into one event. It is nil if the request
+	// has no parameter "interval".
 	combiner *combiner
 }
 
-// source watches one key range in the store. An HTTP event stream has one source for each of its ranges. source implements
-// [kv.WatchHandler].
+// source watches one key range in the store. An HTTP event stream has one source for each of its
+// ranges. source implements [kv.WatchHandler].
 type source struct {
 	watch  *watch
 	feed   kv.CallbackWatch
@@ -85,8 +87,8 @@ func (a *api) watch(w http.ResponseWriter, r *httpapi.Request) error {
 	}
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	// Call Fail in a new goroutine to avoid a deadlock. This callback runs with a lock held. Fail ends the stream and thus calls
-	// ws.done, which takes the same lock.
+	// Call Fail in a new goroutine to avoid a deadlock. This callback runs with a lock held. Fail
+	// ends the stream and thus calls ws.done, which takes the same lock.
 	ws.done = r.Member.RequireLeader(func(err error) { go ws.stream.Fail(err) })
 	if err := ws.open(w, r, ranges, initial, resumed, after.Revision); err != nil {
 		ws.stream.Close()
@@ -110,15 +112,16 @@ func (ws *watch) eventID(rev kv.Revision) string {
 // rangeBytes is the approximate number of bytes of memory that a watch of one key range uses.
 const rangeBytes = 1 << 10
 
-// memory estimates how many more bytes this stream needs than a plain watch of one key range. Small differences count as 0.
+// memory estimates how many more bytes this stream needs than a plain watch of one key range. Small
+// differences count as 0.
 func (ws *watch) memory(r *httpapi.Request, ranges []keyRange) int64 {
 	n := int64((len(ranges)-1)*rangeBytes + 3*len(r.URL.RawQuery)) // the keys are copied
 	if ws.selection.Where != nil {
 		n += ws.selection.Where.Bytes()
 	}
 	if ws.combiner != nil {
-		// A stream with the query parameter "interval" buffers changes. It needs memory for the changed keys, for an index of them, and
-		// for the events.
+		// A stream with the query parameter "interval" buffers changes. It needs memory for the
+		// changed keys, for an index of them, and for the events.
 		n += 4 * maxCombinedBytes
 	}
 	if n < rangeBytes {
@@ -137,8 +140,8 @@ func (ws *watch) open(w http.ResponseWriter, r *httpapi.Request, ranges []keyRan
 		start = min(after, math.MaxInt64-1) + 1
 	}
 	err := ws.follow(r, ranges, start)
-	// If the stream cannot resume, start over by sending all current keys. Do so only for a client that has asked for the initial
-	// state.
+	// If the stream cannot resume, start over by sending all current keys. Do so only for a client
+	// that has asked for the initial state.
 	if initial && (errors.Is(err, kv.ErrCompacted) || errors.Is(err, kv.ErrFutureRevision)) {
 		return ws.beginWithState(w, r, ranges)
 	}
@@ -267,7 +270,8 @@ func (s *source) Take(b kv.WatchBatch, err error) (more bool) {
 	return ws.merge(s, &b)
 }
 
-// requestProgress makes the stream send the current revision to the client. This event also serves as a keep-alive.
+// requestProgress makes the stream send the current revision to the client. This event also serves
+// as a keep-alive.
 func (ws *watch) requestProgress() {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
@@ -279,7 +283,8 @@ func (ws *watch) requestProgress() {
 // eventBytes is the size of the buffers in eventBuffers. A larger event allocates memory.
 const eventBytes = 4 << 10
 
-// eventBuffers contains buffers for the data of events, so that thousands of streams produce little garbage.
+// eventBuffers contains buffers for the data of events, so that thousands of streams produce little
+// garbage.
 var eventBuffers = sync.Pool{New: func() any { return new([eventBytes]byte) }}
 
 // deliver sends the changes of revision rev that match the watch's filter.
@@ -302,8 +307,8 @@ func (ws *watch) deliver(rev kv.Revision, events []kv.Event, progress bool) erro
 	return nil
 }
 
-// sendEvents sends changes up to revision rev as one server-sent event. omitted is the number of changes that were left out because
-// they exceeded the size limit of the event.
+// sendEvents sends changes up to revision rev as one server-sent event. omitted is the number of
+// changes that were left out because they exceeded the size limit of the event.
 func (ws *watch) sendEvents(rev kv.Revision, events []kv.Event, omitted int64) error {
 	buf := eventBuffers.Get().(*[eventBytes]byte)
 	defer eventBuffers.Put(buf)
@@ -345,8 +350,8 @@ func (ws *watch) appendEvent(send httpapi.Parts, out []byte, ev *kv.Event) []byt
 // keyRange is a range of keys, see [kv.Range].
 type keyRange struct{ key, end []byte }
 
-// rangesOf returns the key ranges that the query parameters "key" and "prefix" select. The ranges are sorted and do not overlap.
-// Without these parameters, it returns the range of all keys.
+// rangesOf returns the key ranges that the query parameters "key" and "prefix" select. The ranges
+// are sorted and do not overlap. Without these parameters, it returns the range of all keys.
 func rangesOf(p *httpapi.Params) (out []keyRange, err error) {
 	for _, key := range p.All("key") {
 		if key == "" {
@@ -384,8 +389,8 @@ func rangesOf(p *httpapi.Params) (out []keyRange, err error) {
 	return merged, nil
 }
 
-// firstOf returns the start key of the range that contains all keys with the given prefix. For the empty prefix it returns a zero byte,
-// because a start key must not be empty.
+// firstOf returns the start key of the range that contains all keys with the given prefix. For the
+// empty prefix it returns a zero byte, because a start key must not be empty.
 func firstOf(prefix []byte) []byte {
 	if len(prefix) == 0 {
 		return []byte{0}

@@ -174,8 +174,8 @@ func TestWatchManyRanges(t *testing.T) {
 	}
 }
 
-// TestWatchResumes reads a stream like a browser that reconnects to another member after each failure.
-// Meanwhile, the leader is killed. The client must receive each change once.
+// TestWatchResumes reads a stream like a browser that reconnects to another member after each
+// failure. Meanwhile, the leader is killed. The client must receive each change once.
 func TestWatchResumes(t *testing.T) {
 	cluster := concordtest.Start(t, 3)
 	members := make([]*member, 3)

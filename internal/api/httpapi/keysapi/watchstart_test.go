@@ -12,8 +12,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
-// TestWatchStart opens streams over several keys while a client changes all of these keys at once. Each
-// event must contain all changes of its revision, also at the start of the stream.
+// TestWatchStart opens streams over several keys while a client changes all of these keys at once.
+// Each event must contain all changes of its revision, also at the start of the stream.
 func TestWatchStart(t *testing.T) {
 	m := start(t)
 	const keys = 32
@@ -49,8 +49,8 @@ func TestWatchStart(t *testing.T) {
 	<-done
 }
 
-// TestWatchWithoutLeader checks that a browser receives an error, after which it reconnects, if the current
-// keys cannot be read because the cluster has no leader.
+// TestWatchWithoutLeader checks that a browser receives an error, after which it reconnects, if the
+// current keys cannot be read because the cluster has no leader.
 func TestWatchWithoutLeader(t *testing.T) {
 	need.Long(t)
 	cluster := concordtest.Start(t, 3)

@@ -24,7 +24,8 @@ func grant(r *httpapi.Request, _ *wire.None) (wire.GrantedLease, error) {
 	case (l.TTL - g.TTL).Abs() >= time.Millisecond:
 		err = kv.WithNextStep(kv.ErrLeaseExists, "the existing lease has another TTL; choose a random ID")
 	default:
-		// A lease with this ID and TTL already exists. Renew it, because the client assumes that the TTL starts with this request.
+		// A lease with this ID and TTL already exists. Renew it, because the client assumes that
+		// the TTL starts with this request.
 		l, err = r.Store.KeepAlive(r.Context(), g.ID)
 	}
 	return wire.FromRenewal(l), err

@@ -21,8 +21,8 @@ func Routes() []httpapi.Route {
 	}
 }
 
-// parseID parses a hexadecimal lease ID, as [kv.LeaseID.String] formats it. It accepts negative IDs too, because etcd's clients can
-// choose them.
+// parseID parses a hexadecimal lease ID, as [kv.LeaseID.String] formats it. It accepts negative IDs
+// too, because etcd's clients can choose them.
 func parseID(text string) (kv.LeaseID, error) {
 	if id, err := strconv.ParseUint(text, 16, 64); err == nil {
 		return kv.LeaseID(id), nil

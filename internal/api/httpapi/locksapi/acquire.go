@@ -71,15 +71,16 @@ func (q *request) withLease(ctx context.Context, s kv.Store, name string) (_ wir
 	return renewed(ctx, p, name, h)
 }
 
-// withSeed acquires a lock for an HTTP request that can be retried. The seed is a hash of the client's request ID. It determines the
-// lease ID, so all retries share one lease.
+// withSeed acquires a lock for an HTTP request that can be retried. The seed is a hash of the
+// client's request ID. It determines the lease ID, so all retries share one lease.
 func (q *request) withSeed(ctx context.Context, s kv.Store, name string, seed []byte) (wire.Lock, error) {
 	q.lease = kv.LeaseID(binary.BigEndian.Uint64(seed)>>1 | 1)
 	if l, err := q.withLease(ctx, s, name); !errors.Is(err, kv.ErrLeaseNotFound) {
 		return l, err
 	}
-	// The attempt above found the lock free but the lease missing, so create the lease. Creating it up front would leave it behind
-	// whenever the lock is taken: we cannot revoke it, because a retry of the request may be using it.
+	// The attempt above found the lock free but the lease missing, so create the lease. Creating it
+	// up front would leave it behind whenever the lock is taken: we cannot revoke it, because a
+	// retry of the request may be using it.
 	_, err := s.Grant(ctx, kv.Grant{ID: q.lease, TTL: cmp.Or(q.ttl, coord.DefaultTTL)})
 	if err != nil && !errors.Is(err, kv.ErrLeaseExists) {
 		return wire.Lock{}, err
@@ -87,11 +88,12 @@ func (q *request) withSeed(ctx context.Context, s kv.Store, name string, seed []
 	return q.withLease(ctx, s, name)
 }
 
-// withNewLease acquires a lock with a new lease. This member renews the lease until it sends the response. A client that disconnects
-// earlier loses its place in the lock's queue.
+// withNewLease acquires a lock with a new lease. This member renews the lease until it sends the
+// response. A client that disconnects earlier loses its place in the lock's queue.
 func (q *request) withNewLease(ctx context.Context, s *clientStore, r *httpapi.Request) (wire.Lock, error) {
-	// A waiting client has a key in the lock's queue. If this member crashes, that key would stay until its lease expires. So if the
-	// lease has a long TTL, give the key a short TTL of its own; see provisionalTTL.
+	// A waiting client has a key in the lock's queue. If this member crashes, that key would stay
+	// until its lease expires. So if the lease has a long TTL, give the key a short TTL of its own;
+	// see provisionalTTL.
 	s.provisional = q.wait > 0 && q.ttl > coord.DefaultTTL
 	lease, err := coord.NewLease(r.Context(), s, q.ttl)
 	if err != nil {
@@ -102,15 +104,15 @@ func (q *request) withNewLease(ctx context.Context, s *clientStore, r *httpapi.R
 		ctx, cancel = context.WithTimeoutCause(ctx, q.wait, coord.ErrHeld)
 		defer cancel()
 	}
-	// Close revokes the lease only if the client has not acquired the lock; see s.retain. Ignore its error, because a lease that is not
-	// revoked expires anyway.
+	// Close revokes the lease only if the client has not acquired the lock; see s.retain. Ignore
+	// its error, because a lease that is not revoked expires anyway.
 	defer func() { _ = lease.Close(ctx) }()
 	l, err := s.acquire(ctx, r.Name, q.value, append(q.options, coord.WithLeaseOf(lease)))
 	if q.wait > 0 && errors.Is(err, coord.ErrLost) && !time.Now().Before(lease.Deadline()) { // an outage has ended the lease
 		_ = lease.Close(ctx)
 		if l, err = s.acquire(ctx, r.Name, q.value, append(q.options, coord.TTL(q.ttl), coord.KeepWaiting())); err == nil {
-			// The second attempt to acquire the lock has created a new lease. Make the deferred lease.Close apply to that lease. This
-			// is safe, because no other lock shares it.
+			// The second attempt to acquire the lock has created a new lease. Make the deferred
+			// lease.Close apply to that lease. This is safe, because no other lock shares it.
 			lease = l.Lease()
 		}
 	}

@@ -21,10 +21,11 @@ type clientStore struct {
 	kv.Store
 	member kv.Store       // see [Routes]
 	client map[string]any // description of the client; nil in an election, where the client chooses the value
-	// provisional is true if the client's lock key gets a short TTL while the client waits; see [provisionalTTL].
+	// provisional is true if the client's lock key gets a short TTL while the client waits; see
+	// [provisionalTTL].
 	provisional bool
-	// put is a copy of the operation that created the lock key, but without a TTL. It is executed once the client holds the lock, to
-	// remove the key's TTL. It is nil until the key is written.
+	// put is a copy of the operation that created the lock key, but without a TTL. It is executed
+	// once the client holds the lock, to remove the key's TTL. It is nil until the key is written.
 	put    atomic.Pointer[kv.Op]
 	retain atomic.Bool // do not revoke the lease, because the client holds the lock
 }
@@ -64,8 +65,8 @@ func (s *clientStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return s.Store.Txn(ctx, t)
 }
 
-// Revoke revokes a lease with the member's own rights instead of the client's, because the client's token can expire while the
-// client waits for the lock.
+// Revoke revokes a lease with the member's own rights instead of the client's, because the client's
+// token can expire while the client waits for the lock.
 func (s *clientStore) Revoke(ctx context.Context, id kv.LeaseID) (kv.Header, error) {
 	if s.retain.Load() {
 		return kv.Header{}, nil

@@ -19,8 +19,8 @@ func list(r *httpapi.Request, _ *wire.None) (wire.Locks, error) {
 	return clients(r.Context(), r.Store, prefix, func(*coord.LockInfo) bool { return true })
 }
 
-// get responds with the clients that hold or wait for one lock. The list is empty if there are none. If the request asks for an event
-// stream, the events contain only the holders of the lock.
+// get responds with the clients that hold or wait for one lock. The list is empty if there are
+// none. If the request asks for an event stream, the events contain only the holders of the lock.
 func get(w http.ResponseWriter, r *httpapi.Request, _ *wire.None) error {
 	if r.Name == "" {
 		return httpapi.Invalid("the name of the lock is missing", "GET /v1/locks lists all locks")
@@ -59,7 +59,8 @@ func clients(ctx context.Context, s httpapi.Store, prefix string, selected func(
 	return out, err
 }
 
-// clientText returns the size in bytes of k if k belongs to a client that holds or waits for a lock. For other keys, it returns 0.
+// clientText returns the size in bytes of k if k belongs to a client that holds or waits for a
+// lock. For other keys, it returns 0.
 func clientText(k *kv.KeyValue) int {
 	if _, ok := lockkey.Name(k.Key, k.Lease); !ok {
 		return 0

@@ -1,8 +1,8 @@
 // Package locksapi implements the routes of Concord's HTTP API for locks: /v1/locks. They use the
 // same locks as package coord, the commands 'concord lock' and 'concord elect', and etcd's clients.
 //
-// A member stores nothing about the clients of these routes: the lease of a lock identifies its holder,
-// so a client can acquire a lock on one member, and renew and release it on another.
+// A member stores nothing about the clients of these routes: the lease of a lock identifies its
+// holder, so a client can acquire a lock on one member, and renew and release it on another.
 package locksapi
 
 import (
@@ -24,8 +24,8 @@ const minTTL = time.Second
 
 type api struct{ member kv.Store }
 
-// Routes returns the HTTP routes for locks. The argument is the local member's store. This store must be safe for concurrent use, and
-// must accept calls without an authenticated user.
+// Routes returns the HTTP routes for locks. The argument is the local member's store. This store
+// must be safe for concurrent use, and must accept calls without an authenticated user.
 func Routes(member kv.Store) []httpapi.Route {
 	a := &api{member}
 	return []httpapi.Route{
@@ -84,8 +84,8 @@ func parseRequest(r *httpapi.Request) (q request, err error) {
 	return q, nil
 }
 
-// valueOf returns the query parameter "value", or nil if the request does not have it. It also returns the error of any invalid
-// parameter that was read from p earlier.
+// valueOf returns the query parameter "value", or nil if the request does not have it. It also
+// returns the error of any invalid parameter that was read from p earlier.
 func valueOf(p *httpapi.Params) (*string, error) {
 	switch value := p.TextOrEmpty("value"); {
 	case p.Err() != nil || !p.Has("value"):
@@ -97,7 +97,8 @@ func valueOf(p *httpapi.Params) (*string, error) {
 	}
 }
 
-// renewed renews the lease of the lock holder h, and returns the description of the lock for the HTTP response.
+// renewed renews the lease of the lock holder h, and returns the description of the lock for the
+// HTTP response.
 func renewed(ctx context.Context, p coord.Proxy, name string, h coord.Holder) (wire.Lock, error) {
 	l, err := p.Store.KeepAlive(ctx, p.Lease)
 	return wire.Lock{
@@ -138,8 +139,9 @@ func release(r *httpapi.Request, _ *wire.None) (wire.ReleasedLock, error) {
 	}
 	remove := kv.Op{Kind: kv.OpDelete, Key: []byte(key)}
 	t := kv.Txn{Compare: []kv.Compare{{Key: remove.Key, Target: kv.CompareLease, Number: int64(p.Lease)}}}
-	// If the client keeps its lease, release the lock by deleting its key. Require that the key was created by the current revision or
-	// earlier, so that a delayed duplicate of the delete has no effect once the client has acquired the lock again.
+	// If the client keeps its lease, release the lock by deleting its key. Require that the key was
+	// created by the current revision or earlier, so that a delayed duplicate of the delete has no
+	// effect once the client has acquired the lock again.
 	if keepLease {
 		found, err := r.Store.Range(r.Context(), kv.Range{Key: remove.Key, KeysOnly: true})
 		if err != nil {
@@ -148,8 +150,9 @@ func release(r *httpapi.Request, _ *wire.None) (wire.ReleasedLock, error) {
 		t.Compare = append(t.Compare, kv.Compare{Key: remove.Key, Target: kv.CompareCreate, Relation: kv.Less, Number: int64(found.Revision + 1)})
 		t.Success = []kv.Op{remove}
 	} else if r.Seed() != nil {
-		// The client may retry this request, and should then get the original result. The store saves results only for writes, so add a
-		// delete that never runs to make the transaction count as a write.
+		// The client may retry this request, and should then get the original result. The store
+		// saves results only for writes, so add a delete that never runs to make the transaction
+		// count as a write.
 		t.Success = []kv.Op{{Kind: kv.OpTxn, Txn: new(httpapi.Never(remove))}}
 	}
 	res, err := r.Store.Txn(r.Context(), t)
@@ -159,8 +162,8 @@ func release(r *httpapi.Request, _ *wire.None) (wire.ReleasedLock, error) {
 		err = coord.ErrLost
 	case !keepLease:
 		if _, err = r.Store.Revoke(r.Context(), p.Lease); errors.Is(err, kv.ErrLeaseNotFound) {
-			// The lease is already gone. Report success anyway, because the transaction above has confirmed that the client held the
-			// lock.
+			// The lease is already gone. Report success anyway, because the transaction above has
+			// confirmed that the client held the lock.
 			err = nil
 		}
 	}

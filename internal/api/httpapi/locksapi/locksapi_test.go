@@ -160,8 +160,8 @@ func TestLock(t *testing.T) {
 	m.want("POST /v1/locks/s?shared", 200, "")
 }
 
-// TestWait checks that waiting clients acquire a lock in their order, and that a client that disconnects
-// loses its place.
+// TestWait checks that waiting clients acquire a lock in their order, and that a client that
+// disconnects loses its place.
 func TestWait(t *testing.T) {
 	m := start(t)
 	first := m.want("POST /v1/locks/a", 200, "")
@@ -188,7 +188,8 @@ func TestWait(t *testing.T) {
 	}
 }
 
-// A short time to wait is no error of the store, although the store needs more time to create a lease.
+// A short time to wait is no error of the store, although the store needs more time to create a
+// lease.
 func TestShortWait(t *testing.T) {
 	m := start(t)
 	m.want("POST /v1/locks/a", 200, "")
@@ -274,7 +275,8 @@ func TestInvalidRequests(t *testing.T) {
 	m.want("GET /v1/locks", 200, `{"locks":[]}`)
 }
 
-// The key of a waiting client must expire soon unless its member refreshes it. The key of a holder must not.
+// The key of a waiting client must expire soon unless its member refreshes it. The key of a holder
+// must not.
 func TestWaiterWithLongLease(t *testing.T) {
 	need.Long(t)
 	m := start(t)

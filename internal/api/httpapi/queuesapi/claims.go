@@ -15,8 +15,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// These constants are the defaults for the first and the longest delay before a failed job is retried. The command 'concord queue
-// work' has the same defaults.
+// These constants are the defaults for the first and the longest delay before a failed job is
+// retried. The command 'concord queue work' has the same defaults.
 const defaultDelay, defaultMaxDelay = time.Second, 5 * time.Minute
 
 // workerOf parses the lease and the retry options that a queue worker sends as query parameters.
@@ -37,8 +37,8 @@ func workerOf(r *httpapi.Request) (coord.Proxy, []coord.Option, error) {
 	return worker, options(coord.MaxAttempts(int(attempts)), coord.RetryDelay(first, limit)), p.Err()
 }
 
-// delayOf returns the duration in the query parameter with the given name; a duration of 0 is allowed. If the parameter is missing,
-// delayOf returns its last argument as the default.
+// delayOf returns the duration in the query parameter with the given name; a duration of 0 is
+// allowed. If the parameter is missing, delayOf returns its last argument as the default.
 func delayOf(p *httpapi.Params, name string, otherwise time.Duration) time.Duration {
 	if d, err := duration.ParseOrSeconds(p.Text(name)); err == nil && d == 0 {
 		return 0
@@ -60,8 +60,8 @@ func (w *idleWorkers) claim(r *httpapi.Request, _ *wire.None) (out wire.Claim, _
 	j, err := worker.Claim(r.Context(), r.Name, opts...)
 	worker.Wait = wait
 	if j == nil && err == nil && wait > 0 {
-		// Release this request's memory reservation before waiting for a job. This request may wait behind another one that needs the
-		// memory, which would be a deadlock.
+		// Release this request's memory reservation before waiting for a job. This request may wait
+		// behind another one that needs the memory, which would be a deadlock.
 		r.Store.Release()
 		j, err = w.waitForJob(ctx, worker, r.Name, opts)
 	}
@@ -104,8 +104,9 @@ func fail(r *httpapi.Request, body *wire.JobFailure) (wire.ChangedQueue, error) 
 	if r.Params.Flag("interrupted") {
 		if worker, _, err := workerOf(r); err == nil {
 			worker.Store = r.Repeatable()
-			// The worker was interrupted, so stop it from claiming more jobs. Return only temporary errors. A permanent one, such as an
-			// expired lease, is harmless: a worker without a lease cannot claim jobs anyway.
+			// The worker was interrupted, so stop it from claiming more jobs. Return only temporary
+			// errors. A permanent one, such as an expired lease, is harmless: a worker without a
+			// lease cannot claim jobs anyway.
 			if err := worker.StopClaims(r.Context(), r.Name); retry.Temporary(err) {
 				return wire.ChangedQueue{}, err
 			}
@@ -115,8 +116,8 @@ func fail(r *httpapi.Request, body *wire.JobFailure) (wire.ChangedQueue, error) 
 	return endJob(r, func(j *coord.Job, ctx context.Context) error { return j.Fail(ctx, body.Reason) })
 }
 
-// endJob looks up the job that the requesting worker has claimed, and passes it to the callback. If the callback succeeds, endJob
-// revokes the worker's lease.
+// endJob looks up the job that the requesting worker has claimed, and passes it to the callback. If
+// the callback succeeds, endJob revokes the worker's lease.
 func endJob(r *httpapi.Request, end func(*coord.Job, context.Context) error) (wire.ChangedQueue, error) {
 	worker, opts, err := workerOf(r)
 	if err != nil {
@@ -126,8 +127,8 @@ func endJob(r *httpapi.Request, end func(*coord.Job, context.Context) error) (wi
 	if errors.Is(err, coord.ErrLost) {
 		err = r.UnlessDone(r.Name+"/", err)
 	} else if err == nil {
-		// ErrNoSpace does not mean that nothing has changed: if the store is too full to requeue a job, package coord tries to delay
-		// the job instead. So report the outcome as unknown.
+		// ErrNoSpace does not mean that nothing has changed: if the store is too full to requeue a
+		// job, package coord tries to delay the job instead. So report the outcome as unknown.
 		if err = end(j, r.Context()); errors.Is(err, kv.ErrNoSpace) {
 			err = wire.WithOutcome(err, wire.OutcomeUnknown)
 		}

@@ -8,8 +8,9 @@ import (
 	"github.com/concord-kv/concord/coord"
 )
 
-// idleWorkers makes the HTTP requests that wait for a job take turns, so that a new job wakes only one request per member. It works in
-// memory, because a lock in the store would cost two writes per request.
+// idleWorkers makes the HTTP requests that wait for a job take turns, so that a new job wakes only
+// one request per member. It works in memory, because a lock in the store would cost two writes per
+// request.
 type idleWorkers struct {
 	mu      sync.Mutex
 	byQueue map[string]*watchTurn
@@ -20,8 +21,9 @@ type watchTurn struct {
 	requests int           // guarded by idleWorkers.mu
 }
 
-// waitForJob waits for a job and claims it, like [coord.Proxy.Claim]. On this member, only one HTTP request per queue calls Claim at a
-// time, and the others wait in line. A new job therefore wakes only one request.
+// waitForJob waits for a job and claims it, like [coord.Proxy.Claim]. On this member, only one HTTP
+// request per queue calls Claim at a time, and the others wait in line. A new job therefore wakes
+// only one request.
 func (w *idleWorkers) waitForJob(ctx context.Context, p coord.Proxy, name string, opts []coord.Option) (*coord.Job, error) {
 	end, turn := time.Now().Add(p.Wait), w.count(name, 1)
 	defer w.count(name, -1)
@@ -37,7 +39,8 @@ func (w *idleWorkers) waitForJob(ctx context.Context, p coord.Proxy, name string
 	return p.Claim(ctx, name, opts...)
 }
 
-// count adjusts the number of requests that wait for a job in the named queue. It returns the semaphore with which they take turns.
+// count adjusts the number of requests that wait for a job in the named queue. It returns the
+// semaphore with which they take turns.
 func (w *idleWorkers) count(name string, change int) *watchTurn {
 	w.mu.Lock()
 	defer w.mu.Unlock()

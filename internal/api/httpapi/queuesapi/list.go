@@ -15,15 +15,17 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// pageBytes limits one page of a list of jobs. The page ends when the data of its jobs has reached this number of bytes.
+// pageBytes limits one page of a list of jobs. The page ends when the data of its jobs has reached
+// this number of bytes.
 const pageBytes = 1 << 20
 
-// collecting wraps s for a request that lists job queues. Each read through the wrapper reserves memory for the data that the request
-// keeps.
+// collecting wraps s for a request that lists job queues. Each read through the wrapper reserves
+// memory for the data that the request keeps.
 func collecting(s httpapi.Store) httpapi.Store {
 	var last []byte
 	return httpapi.Collecting(s, func(k *kv.KeyValue) int {
-		// Count only the bytes that the listing keeps in memory: each queue's name, and the keys that mark jobs as claimed.
+		// Count only the bytes that the listing keeps in memory: each queue's name, and the keys
+		// that mark jobs as claimed.
 		switch parent := k.Key[:bytes.LastIndexByte(k.Key, '/')+1]; {
 		case bytes.HasSuffix(parent, []byte(queuekey.Claims)):
 			return len(k.Key) + len(k.Value)
@@ -111,11 +113,12 @@ func listJobs(r *httpapi.Request, _ *wire.None) (wire.Jobs, error) {
 	return out, nil
 }
 
-// jsonCopies is the approximate number of bytes of memory that a JSON response needs for each byte of data.
+// jsonCopies is the approximate number of bytes of memory that a JSON response needs for each byte
+// of data.
 const jsonCopies = 4
 
-// truncate returns the first n bytes of data, or all of data if it is shorter. If data is valid UTF-8, truncate returns fewer bytes where
-// necessary to avoid splitting a character.
+// truncate returns the first n bytes of data, or all of data if it is shorter. If data is valid
+// UTF-8, truncate returns fewer bytes where necessary to avoid splitting a character.
 func truncate(data []byte, n int64) []byte {
 	if n >= int64(len(data)) {
 		return data

@@ -1,5 +1,6 @@
-// Package queuesapi implements the HTTP routes for the job queues of package coord and 'concord queue'. A worker may send each request
-// to a different member, because any member can find the job by the worker's lease.
+// Package queuesapi implements the HTTP routes for the job queues of package coord and 'concord
+// queue'. A worker may send each request to a different member, because any member can find the job
+// by the worker's lease.
 package queuesapi
 
 import (
@@ -37,8 +38,8 @@ func bind[Q, A any](e *wire.Endpoint[Q, A], handle func(*httpapi.Request, *Q) (A
 	})
 }
 
-// options appends the queue options that all requests use to the given ones. They disable logging, because the failures of a client's
-// jobs do not belong in the member's log.
+// options appends the queue options that all requests use to the given ones. They disable logging,
+// because the failures of a client's jobs do not belong in the member's log.
 func options(more ...coord.Option) []coord.Option {
 	return append(more, coord.OnlyAddedJobs(), coord.Logger(slog.New(slog.DiscardHandler)))
 }
@@ -63,8 +64,8 @@ func add(r *httpapi.Request, body *wire.NewJob) (wire.AddedJob, error) {
 	return out, err
 }
 
-// changeFailed returns a handler that looks up a failed job and passes it to the callback. The job is either waiting for a retry, or is
-// a dead letter.
+// changeFailed returns a handler that looks up a failed job and passes it to the callback. The job
+// is either waiting for a retry, or is a dead letter.
 func changeFailed(
 	change func(*coord.Queue, context.Context, coord.JobInfo) error,
 ) func(*httpapi.Request, *wire.None) (wire.ChangedQueue, error) {

@@ -1,5 +1,5 @@
-// Package servicesapi implements the routes of Concord's HTTP API for services: /v1/services. The routes use
-// the same keys as package service.
+// Package servicesapi implements the routes of Concord's HTTP API for services: /v1/services. The
+// routes use the same keys as package service.
 package servicesapi
 
 import (
@@ -20,7 +20,8 @@ import (
 
 // Config contains the member that the routes use.
 type Config struct {
-	// Store is the key-value store in which the HTTP handlers watch services, on behalf of all clients.
+	// Store is the key-value store in which the HTTP handlers watch services, on behalf of all
+	// clients.
 	Store kv.Store
 	// Members returns the member list.
 	Members func(context.Context) ([]kv.Member, error)
@@ -168,8 +169,9 @@ func respond(w http.ResponseWriter, format string, body []byte, services ...serv
 	_, _ = w.Write(body) // the client may have closed the connection
 }
 
-// storeWithMembers is a store that also provides the member list. [service.Put] uses the list in two ways. It rejects health checks
-// that target a member's port. It also rejects features that some member does not support.
+// storeWithMembers is a store that also provides the member list. [service.Put] uses the list in
+// two ways. It rejects health checks that target a member's port. It also rejects features that
+// some member does not support.
 type storeWithMembers struct {
 	kv.Store
 	members func(context.Context) ([]kv.Member, error)
@@ -205,7 +207,8 @@ func (a *api) put(r *httpapi.Request, body *service.Instance) (out wire.Register
 	} else if ttl, err = renew(ctx, s, lease); err == nil {
 		in, err = service.PutWithLease(ctx, s, in, lease)
 	}
-	// Report an unknown outcome, because a registration consists of several writes, and the first ones may have succeeded.
+	// Report an unknown outcome, because a registration consists of several writes, and the first
+	// ones may have succeeded.
 	if kv.CodeOf(err) == kv.Unavailable {
 		err = wire.WithOutcome(err, wire.OutcomeUnknown)
 	}
@@ -242,8 +245,8 @@ func renew(ctx context.Context, s kv.Leaser, lease kv.LeaseID) (ttl time.Duratio
 	return l.TTL, err
 }
 
-// addStoredState looks up out.Lease and out.Disabled for a service instance that was just registered. It skips values that the caller
-// may not read.
+// addStoredState looks up out.Lease and out.Disabled for a service instance that was just
+// registered. It skips values that the caller may not read.
 func addStoredState(ctx context.Context, s kv.KV, out *wire.Registered) {
 	ref := servicekey.Ref{Service: out.Service, ID: out.ID}
 	// A local read is enough, because this member has just applied the registration.

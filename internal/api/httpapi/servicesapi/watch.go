@@ -18,7 +18,8 @@ import (
 
 // feeds lets all clients that follow the same service share one watch.
 //
-// A shared watch bypasses permission checks. Each client's stream must therefore check its user's permission before every event.
+// A shared watch bypasses permission checks. Each client's stream must therefore check its user's
+// permission before every event.
 type feeds struct {
 	mu     sync.Mutex
 	byName map[string]*feed
@@ -35,7 +36,8 @@ type feed struct {
 	current *update
 }
 
-// update is a snapshot of a watched service. update.service is nil until the first read has finished.
+// update is a snapshot of a watched service. update.service is nil until the first read has
+// finished.
 type update struct {
 	service  *service.Service
 	bytes    int64 // the approximate size of the longest event
@@ -51,8 +53,8 @@ type encoded struct {
 	hash uint64
 }
 
-// When a service changes, its watch event is cached in encoded form for each distinct client query. This cache holds at most maxEncoded
-// events and about maxEncodedBytes bytes.
+// When a service changes, its watch event is cached in encoded form for each distinct client query.
+// This cache holds at most maxEncoded events and about maxEncodedBytes bytes.
 const maxEncoded, maxEncodedBytes = 16, 1 << 20
 
 // eventBytes estimates the size of the JSON watch event that lists all instances of the service s.
@@ -106,8 +108,8 @@ func (fs *feeds) join(s kv.Store, name string) (f *feed, leave func()) {
 
 func (f *feed) run(ctx context.Context, store kv.Store, name string) {
 	defer close(f.ended)
-	// Eventual consistency is enough for this shared watch. A client that asks for stronger consistency starts with a read of its own,
-	// and its stream ends if the cluster has no leader.
+	// Eventual consistency is enough for this shared watch. A client that asks for stronger
+	// consistency starts with a read of its own, and its stream ends if the cluster has no leader.
 	for s, err := range service.Watch(ctx, store, name, kv.Eventual) {
 		f.mu.Lock()
 		close(f.current.replaced)
@@ -145,8 +147,9 @@ func (q *query) eventData(services []service.Service, single bool) []byte {
 	return []byte("# no instances") // a browser ignores an event without data
 }
 
-// listDelay is how long an event stream waits after a change before it lists all services again. A burst of changes then causes only
-// one event. The wait also lets the leader notice if many instances are failing at once.
+// listDelay is how long an event stream waits after a change before it lists all services again. A
+// burst of changes then causes only one event. The wait also lets the leader notice if many
+// instances are failing at once.
 const listDelay = 100 * time.Millisecond
 
 // watchAll streams the list of all services.
@@ -161,8 +164,8 @@ func watchAll(w http.ResponseWriter, r *httpapi.Request, q query) error {
 // streamBytes is the approximate memory of the goroutines that serve one event stream.
 const streamBytes = 32 << 10
 
-// watch starts an event stream. Each event contains all selected instances, so a client that reconnects needs no
-// earlier events.
+// watch starts an event stream. Each event contains all selected instances, so a client that
+// reconnects needs no earlier events.
 func (a *api) watch(w http.ResponseWriter, r *httpapi.Request, name string, q query) error {
 	ctx, cancel := context.WithTimeout(r.Context(), httpapi.CallTimeout)
 	defer cancel()
@@ -191,7 +194,8 @@ func (a *api) authorize(ctx context.Context, name string, level kv.ReadLevel) er
 	return err
 }
 
-// send streams the changes of the named service to a client. It returns the reason why the stream has ended.
+// send streams the changes of the named service to a client. It returns the reason why the stream
+// has ended.
 func (a *api) send(s *sender, name string, idle <-chan struct{}) error {
 	f, leave := a.feeds.join(a.Store, name)
 	defer leave()
@@ -240,8 +244,8 @@ func (s *sender) sendLatest(ctx context.Context, f *feed, authorize func() error
 		}
 		defer release()
 	}
-	// Get the service's latest state only after the wait for memory above, so that a waiting stream does not keep an outdated state
-	// from being freed.
+	// Get the service's latest state only after the wait for memory above, so that a waiting stream
+	// does not keep an outdated state from being freed.
 	u := f.latest()
 	if err := cmp.Or(u.err, authorize()); err != nil || u.service == nil {
 		return u.replaced, err

@@ -9,7 +9,8 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// TestFeedWithoutQuorum checks that a stream with the parameter consistency=eventual can start without a quorum.
+// TestFeedWithoutQuorum checks that a stream with the parameter consistency=eventual can start
+// without a quorum.
 func TestFeedWithoutQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := concordtest.Start(t, 3)

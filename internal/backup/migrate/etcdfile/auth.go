@@ -17,7 +17,8 @@ func (w *writer) auth() {
 	for i := range img.Users {
 		u := &img.Users[i]
 		hash := u.Hash
-		// etcd supports only bcrypt hashes. A user with another kind of hash will need a new password.
+		// etcd supports only bcrypt hashes. A user with another kind of hash will need a new
+		// password.
 		if !strings.HasPrefix(hash, "$2") {
 			hash = ""
 		}

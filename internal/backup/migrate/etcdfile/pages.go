@@ -10,12 +10,14 @@ import (
 	"os"
 )
 
-// This file writes a new bbolt database from sorted records, one page after the other. It does not use the bbolt library, because that
-// would keep several copies of up to four large values in memory, which can exceed the memory limit of the member. Source of the
-// format: bbolt 1.4, internal/common/page.go and meta.go.
+// This file writes a new bbolt database from sorted records, one page after the other. It does not
+// use the bbolt library, because that would keep several copies of up to four large values in
+// memory, which can exceed the memory limit of the member. Source of the format: bbolt 1.4,
+// internal/common/page.go and meta.go.
 const (
 	pageSize = 4096
-	// A bbolt page starts with a header, followed by one fixed-size descriptor (an element) per record. The keys and values come last.
+	// A bbolt page starts with a header, followed by one fixed-size descriptor (an element) per
+	// record. The keys and values come last.
 	pageHeaderBytes, elementBytes = 16, 16
 	metaPages                     = 2
 

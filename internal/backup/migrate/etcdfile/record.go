@@ -23,8 +23,8 @@ const (
 	bucketRoles   = "authRoles"
 )
 
-// In etcd's bbolt file, a record has a key of 17 bytes: the main revision, "_" and the sub revision. Both numbers are big-endian. The
-// key of a tombstone has an additional "t" at the end.
+// In etcd's bbolt file, a record has a key of 17 bytes: the main revision, "_" and the sub
+// revision. Both numbers are big-endian. The key of a tombstone has an additional "t" at the end.
 const (
 	revisionBytes = 17
 	tombstoneMark = 't'
@@ -49,11 +49,12 @@ const (
 // chooses random IDs.
 const ttlLeaseBits = 0x7cd << 52
 
-// TTLLease returns a lease ID for exporting a key with a TTL to etcd, which has only leases. Keys that expire in the same second share
-// the ID.
+// TTLLease returns a lease ID for exporting a key with a TTL to etcd, which has only leases. Keys
+// that expire in the same second share the ID.
 func TTLLease(expires kv.Time) kv.LeaseID { return ttlLeaseBits | kv.LeaseID(seconds(int64(expires))) }
 
-// ttlLeaseExpiry is the inverse of [TTLLease]: it returns the expiry time that is encoded in the lease ID.
+// ttlLeaseExpiry is the inverse of [TTLLease]: it returns the expiry time that is encoded in the
+// lease ID.
 func ttlLeaseExpiry(id kv.LeaseID) kv.Time { return kv.Time(id&^ttlLeaseBits) * 1000 }
 
 func seconds(ms int64) int64 { return (ms + 999) / 1000 }

@@ -55,7 +55,8 @@ type writer struct {
 	img     *kv.StoreView
 	version string
 
-	// buckets buffers the records of each bbolt bucket, by bucket name. The bucket with the store's keys (bucketKey) is not buffered.
+	// buckets buffers the records of each bbolt bucket, by bucket name. The bucket with the store's
+	// keys (bucketKey) is not buffered.
 	buckets map[string]map[string][]byte
 	ttls    map[kv.LeaseID]bool
 	err     error // the first error

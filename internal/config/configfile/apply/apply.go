@@ -26,10 +26,12 @@ type Request struct {
 	Entries []configfile.Entry
 	// Name identifies the configuration. The list of its keys is stored under this name.
 	Name string
-	// Prune deletes the keys that are no longer in Entries. It affects only keys that were created by an earlier request with the same
-	// Name and Prefix. A key stays if another client has changed it since, or if another configuration contains it.
+	// Prune deletes the keys that are no longer in Entries. It affects only keys that were created
+	// by an earlier request with the same Name and Prefix. A key stays if another client has
+	// changed it since, or if another configuration contains it.
 	Prune bool
-	// Adopt makes this configuration the owner of all keys in [Request.Entries], including keys that another client has created.
+	// Adopt makes this configuration the owner of all keys in [Request.Entries], including keys
+	// that another client has created.
 	Adopt bool
 }
 
@@ -39,7 +41,8 @@ type Change struct {
 	// Old and New are the values before and after the change. Old is nil only for a new key. New is
 	// nil only for a deleted key.
 	Old, New []byte
-	// Temporary is true if the key currently has a lease or a TTL. Writing the new value removes both.
+	// Temporary is true if the key currently has a lease or a TTL. Writing the new value removes
+	// both.
 	Temporary bool
 }
 
@@ -56,23 +59,23 @@ type Plan struct {
 	Shared []string
 	// Adopted lists the keys that a later prune can delete only because [Request.Adopt] is set.
 	Adopted []string
-	// Released lists the keys that were removed from this configuration, but are still part of another configuration. They stay in the
-	// store even with [Request.Prune].
+	// Released lists the keys that were removed from this configuration, but are still part of
+	// another configuration. They stay in the store even with [Request.Prune].
 	Released []string
-	// NoRecord is true if the caller lacks the permission to read the stored list of the keys that this configuration has created
-	// earlier.
+	// NoRecord is true if the caller lacks the permission to read the stored list of the keys that
+	// this configuration has created earlier.
 	NoRecord bool
-	// NoOtherRecords is true if the caller lacks permission to see which keys other configurations own. The plan may then delete keys
-	// that they still use.
+	// NoOtherRecords is true if the caller lacks permission to see which keys other configurations
+	// own. The plan may then delete keys that they still use.
 	NoOtherRecords bool
-	// SchemaLacksKey is true if the schema to be replaced is not also stored as a key. An undo needs that key to restore the schema;
-	// see package schemakey.
+	// SchemaLacksKey is true if the schema to be replaced is not also stored as a key. An undo
+	// needs that key to restore the schema; see package schemakey.
 	SchemaLacksKey bool
 
 	adopt bool
 	now   kv.Time // the cluster time at which New read the keys
-	// before maps each key to its state in the store before the plan runs, or to nil for a new key. It covers the configuration's keys
-	// and the keys to prune.
+	// before maps each key to its state in the store before the plan runs, or to nil for a new key.
+	// It covers the configuration's keys and the keys to prune.
 	before   map[string]*kv.KeyValue
 	record   *record
 	others   otherRecords
@@ -163,11 +166,12 @@ func unchanged(key string, rev kv.Revision) kv.Compare {
 	return kv.Compare{Key: []byte(key), Target: kv.CompareMod, Relation: kv.Equal, Number: int64(rev)}
 }
 
-// DeleteAsRanges rewrites each of the plan's deletes under prefix as a range delete of the same key. Range deletes bypass the schema
-// check, so the caller must have validated the resulting configuration.
+// DeleteAsRanges rewrites each of the plan's deletes under prefix as a range delete of the same
+// key. Range deletes bypass the schema check, so the caller must have validated the resulting
+// configuration.
 //
-// For example, removing an optional section "tls" is valid, but the schema check would reject the delete of its required key
-// "tls/cert".
+// For example, removing an optional section "tls" is valid, but the schema check would reject the
+// delete of its required key "tls/cert".
 func (p *Plan) DeleteAsRanges(prefix string) {
 	for i := range p.ops {
 		if op := &p.ops[i]; op.Kind == kv.OpDelete && bytes.HasPrefix(op.Key, []byte(prefix)) {
@@ -177,7 +181,8 @@ func (p *Plan) DeleteAsRanges(prefix string) {
 	}
 }
 
-// DependOn makes [Plan.Commit] fail with [ErrOutdated] if the keys under prefix change after the plan was made. These changes count:
+// DependOn makes [Plan.Commit] fail with [ErrOutdated] if the keys under prefix change after the
+// plan was made. These changes count:
 //   - A key is created.
 //   - One of the named keys is deleted. The names are relative to prefix.
 //   - A key is overwritten, if the last argument is true.
@@ -193,22 +198,23 @@ func (p *Plan) DependOn(prefix string, names iter.Seq[string], values bool) {
 		compared[string(c.Key)] = true
 	}
 	for name := range names {
-		// The range condition above cannot detect that a key was deleted. So add one condition per key, which requires that the key
-		// still exists.
+		// The range condition above cannot detect that a key was deleted. So add one condition per
+		// key, which requires that the key still exists.
 		if key := prefix + name; !compared[key] {
 			p.related = append(p.related, kv.Compare{Key: []byte(key), Target: kv.CompareVersion, Relation: kv.Greater})
 		}
 	}
 }
 
-// DropDependence removes the commit conditions that [Plan.DependOn] has added, and reports whether there were any.
+// DropDependence removes the commit conditions that [Plan.DependOn] has added, and reports whether
+// there were any.
 func (p *Plan) DropDependence() (had bool) {
 	had, p.related = len(p.related) > 0, nil
 	return had
 }
 
-// Conflict checks that p and a newer plan make the same changes. If not, it returns an error that wraps [ErrConflict]. The error names
-// the first key on which the plans differ.
+// Conflict checks that p and a newer plan make the same changes. If not, it returns an error that
+// wraps [ErrConflict]. The error names the first key on which the plans differ.
 func (p *Plan) Conflict(later *Plan) error {
 	unmatched := map[string]Change{}
 	for _, c := range p.Changes {
@@ -227,15 +233,15 @@ func (p *Plan) Conflict(later *Plan) error {
 	return fmt.Errorf("%s: %w", slices.Min(slices.Collect(maps.Keys(unmatched))), ErrConflict)
 }
 
-// onlyDeletes reports whether the plan only deletes keys. It ignores the final put, which just updates the stored list of the
-// configuration's keys.
+// onlyDeletes reports whether the plan only deletes keys. It ignores the final put, which just
+// updates the stored list of the configuration's keys.
 func (p *Plan) onlyDeletes() bool {
 	firstPut := slices.IndexFunc(p.ops, func(op kv.Op) bool { return op.Kind == kv.OpPut })
 	return firstPut > 0 && firstPut == len(p.ops)-1 && !p.NoRecord && !p.record.recordsVersion()
 }
 
-// CheckSpace returns an error if the store is too full for the puts of [Plan.Commit]. As a test, it sends one put in a transaction
-// whose condition is never true. So no key is changed.
+// CheckSpace returns an error if the store is too full for the puts of [Plan.Commit]. As a test, it
+// sends one put in a transaction whose condition is never true. So no key is changed.
 func (p *Plan) CheckSpace(ctx context.Context, s kv.KV) error {
 	if p.onlyDeletes() {
 		return nil
@@ -255,7 +261,8 @@ func (p *Plan) CheckSpace(ctx context.Context, s kv.KV) error {
 	return nil
 }
 
-// ErrConflict means that another client has changed a key after [New] has read it. Nothing was written.
+// ErrConflict means that another client has changed a key after [New] has read it. Nothing was
+// written.
 var ErrConflict = &kv.Error{
 	Code: kv.FailedPrecondition, Message: "another client has changed the key at the same time; nothing was written",
 }
@@ -264,8 +271,8 @@ var ErrConflict = &kv.Error{
 // it does not write. Nothing was written, and a new plan can succeed.
 var ErrOutdated = fmt.Errorf("a related key: %w", ErrConflict)
 
-// Commit makes all changes at one revision, which it returns. If another client has changed one of the keys
-// since [New], it changes nothing and returns an error that wraps [ErrConflict].
+// Commit makes all changes at one revision, which it returns. If another client has changed one of
+// the keys since [New], it changes nothing and returns an error that wraps [ErrConflict].
 func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
 	txn := kv.Txn{Compare: slices.Concat(p.compare, p.related, p.records, p.read), Success: p.ops}
 	res, err := s.Txn(ctx, txn)
@@ -278,8 +285,8 @@ func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
 		}
 	}
 	if errors.Is(err, kv.ErrNoSpace) && p.onlyDeletes() {
-		// A full cluster accepts only deletes. Retry without the final put, which updates the list of owned keys. Deleted keys that
-		// stay in that list are harmless.
+		// A full cluster accepts only deletes. Retry without the final put, which updates the list
+		// of owned keys. Deleted keys that stay in that list are harmless.
 		txn.Success = p.ops[:len(p.ops)-1]
 		res, err = s.Txn(ctx, txn)
 	}
@@ -305,13 +312,15 @@ func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
 	return 0, ErrConflict
 }
 
-// AwaitsJudgement reports whether the application r has not yet responded to the latest stored change of this configuration. An
-// application responds by accepting or rejecting a change. Keys that r does not read are ignored.
+// AwaitsJudgement reports whether the application r has not yet responded to the latest stored
+// change of this configuration. An application responds by accepting or rejecting a change. Keys
+// that r does not read are ignored.
 func (p *Plan) AwaitsJudgement(r *kv.ConfigReader) bool {
 	for key, k := range p.before { // the order has no effect
 		changed := applyrecord.VersionOf(k).Changed
-		// The key does not exist, and the application r has rejected a change. The key may have been deleted to undo that change, so
-		// treat it as changed at the configuration's last write.
+		// The key does not exist, and the application r has rejected a change. The key may have
+		// been deleted to undo that change, so treat it as changed at the configuration's last
+		// write.
 		if changed == 0 && r.Rejected != 0 {
 			changed = p.record.revision
 		}

@@ -12,15 +12,15 @@ func IsTooLarge(err error) bool {
 	return errors.Is(err, kv.ErrTooManyOps) || errors.Is(err, kv.ErrRequestTooLarge)
 }
 
-// CheckLimits returns an error if the plan's transaction exceeds the request limits l. The comparisons that [Plan.DependOn] adds are
-// not counted, because the caller can drop them.
+// CheckLimits returns an error if the plan's transaction exceeds the request limits l. The
+// comparisons that [Plan.DependOn] adds are not counted, because the caller can drop them.
 func (p *Plan) CheckLimits(l kv.Limits) error {
 	_, err := l.WithDefaults().CheckTxn(&kv.Txn{Compare: p.compare, Success: p.ops})
 	return err
 }
 
-// CheckQuota returns an error that wraps [kv.ErrQuotaExceeded] if the plan increases the number or the size of the keys beyond a limit of
-// q.
+// CheckQuota returns an error that wraps [kv.ErrQuotaExceeded] if the plan increases the number or
+// the size of the keys beyond a limit of q.
 func (p *Plan) CheckQuota(q kv.Quota) error {
 	var keys, bytes int64
 	for _, c := range p.Changes {

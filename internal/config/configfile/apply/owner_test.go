@@ -130,7 +130,8 @@ func (s ownRecordStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, 
 	return s.Model.Range(ctx, r)
 }
 
-// A record does not need the optional prefixes, and a caller needs permission only for its own record.
+// A record does not need the optional prefixes, and a caller needs permission only for its own
+// record.
 func TestMinimalRecord(t *testing.T) {
 	store := ownRecordStore{kvtest.NewModel(kv.Limits{})}
 	if _, err := store.Txn(t.Context(), kv.Txn{Success: []kv.Op{

@@ -36,11 +36,12 @@ func loadRecord(ctx context.Context, s kv.KV, name, prefix string) (*record, err
 	return r, err
 }
 
-// hasPrefix reports whether 'concord apply' wrote the key with exactly the prefix r.prefix. For example, a key written with the prefix
-// "app/db/" does not belong to "app/".
+// hasPrefix reports whether 'concord apply' wrote the key with exactly the prefix r.prefix. For
+// example, a key written with the prefix "app/db/" does not belong to "app/".
 func (r *record) hasPrefix(key string) bool {
 	size := r.keys[key].PrefixBytes
-	// size is the length of the prefix with which the key was written, or nil if that was not recorded.
+	// size is the length of the prefix with which the key was written, or nil if that was not
+	// recorded.
 	sameSize := size == nil || *size == len(r.prefix) || slices.Contains(r.keys[key].OtherPrefixes, len(r.prefix))
 	return strings.HasPrefix(key, r.prefix) && sameSize
 }
@@ -82,13 +83,14 @@ func nextVersion(k *kv.KeyValue) applyrecord.Version {
 	return applyrecord.Version{Created: applyrecord.VersionOf(k).Created}
 }
 
-// describes reports whether k still has a version that 'concord apply' recorded in one of the given entries. If so, nobody has changed
-// k since.
+// describes reports whether k still has a version that 'concord apply' recorded in one of the given
+// entries. If so, nobody has changed k since.
 func describes(entries []applyrecord.Entry, k *kv.KeyValue) bool {
 	return slices.ContainsFunc(entries, func(e applyrecord.Entry) bool { return e.Version == applyrecord.VersionOf(k) })
 }
 
-// otherRecords lists the keys that 'concord apply' manages for other configurations. The lists are read from the store on first use.
+// otherRecords lists the keys that 'concord apply' manages for other configurations. The lists are
+// read from the store on first use.
 type otherRecords struct {
 	store    kv.KV
 	except   string // the key of the configuration's own record
@@ -98,7 +100,8 @@ type otherRecords struct {
 	denied   bool        // the caller has no permission for all records
 }
 
-// entries returns what other configurations have recorded about the key, one entry per configuration that tracks it.
+// entries returns what other configurations have recorded about the key, one entry per
+// configuration that tracks it.
 func (o *otherRecords) entries(ctx context.Context, key string) ([]applyrecord.Entry, error) {
 	if o.keys != nil {
 		return o.keys[key], nil

@@ -13,11 +13,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The methods in this file examine or revert a plan after its commit. Their parameter written is the revision of the commit.
-// They work without the history.
+// The methods in this file examine or revert a plan after its commit. Their parameter written is
+// the revision of the commit. They work without the history.
 
-// Versions returns the ModRevision of each configuration key just after the plan was committed. Pass the revision that [Plan.Commit]
-// returned.
+// Versions returns the ModRevision of each configuration key just after the plan was committed.
+// Pass the revision that [Plan.Commit] returned.
 func (p *Plan) Versions(written kv.Revision) (changed, unchanged map[string]kv.Revision) {
 	changed, unchanged = map[string]kv.Revision{}, map[string]kv.Revision{}
 	for _, c := range p.Changes {
@@ -33,8 +33,9 @@ func (p *Plan) Versions(written kv.Revision) (changed, unchanged map[string]kv.R
 	return changed, unchanged
 }
 
-// StillCurrent returns an error if another client has changed one of the configuration's keys. If the plan is committed, pass the
-// revision of that commit, so that the plan's own writes do not count. Otherwise, pass 0.
+// StillCurrent returns an error if another client has changed one of the configuration's keys. If
+// the plan is committed, pass the revision of that commit, so that the plan's own writes do not
+// count. Otherwise, pass 0.
 func (p *Plan) StillCurrent(ctx context.Context, s kv.KV, written kv.Revision) error {
 	others := maps.Clone(p.before)
 	if written != 0 {
@@ -70,8 +71,8 @@ func (p *Plan) readChanged(ctx context.Context, s kv.KV, written kv.Revision) (m
 	return current, err
 }
 
-// Revert undoes a committed plan in one transaction. Pass the revision that [Plan.Commit] returned. If another client has overwritten
-// any of the plan's changes, Revert writes nothing.
+// Revert undoes a committed plan in one transaction. Pass the revision that [Plan.Commit] returned.
+// If another client has overwritten any of the plan's changes, Revert writes nothing.
 func (p *Plan) Revert(ctx context.Context, s kv.KV, written kv.Revision) (kv.Revision, error) {
 	current, err := p.readChanged(ctx, s, written)
 	record := p.record

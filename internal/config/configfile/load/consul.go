@@ -18,7 +18,8 @@ import (
 type exportEntry struct {
 	Key   *string `json:"key"`
 	Flags *uint64 `json:"flags"`
-	// Value is the key's value in base64. It is null or empty for a Consul folder, which is a key that ends with "/".
+	// Value is the key's value in base64. It is null or empty for a Consul folder, which is a key
+	// that ends with "/".
 	Value     *string `json:"value"`
 	Namespace string  `json:"namespace"`
 	Partition string  `json:"partition"`
@@ -27,7 +28,8 @@ type exportEntry struct {
 var errNoExport = errors.New("the input is a JSON list, but not from 'consul kv export', whose objects have the fields key, flags " +
 	`and value; write one object per line, for example with: jq -c '.[]'`)
 
-// parseExportEntry converts one entry of a Consul export to a put. It also reports whether the entry uses Consul's field "flags".
+// parseExportEntry converts one entry of a Consul export to a put. It also reports whether the
+// entry uses Consul's field "flags".
 func parseExportEntry(data []byte) (op kv.Op, flagged bool, err error) {
 	var e exportEntry
 	switch err := strictjson.Unmarshal(data, &e); {
@@ -36,8 +38,9 @@ func parseExportEntry(data []byte) (op kv.Op, flagged bool, err error) {
 	case err != nil:
 		return op, false, lineError(data, err)
 	case e.Flags == nil:
-		// Without the field "flags", the input is not a Consul export, so its values may not be in base64. Reject it. Plain text such
-		// as "true" is also valid base64, and would silently be decoded to wrong bytes.
+		// Without the field "flags", the input is not a Consul export, so its values may not be in
+		// base64. Reject it. Plain text such as "true" is also valid base64, and would silently be
+		// decoded to wrong bytes.
 		return op, false, errNoExport
 	case e.Namespace != "" && e.Namespace != "default", e.Partition != "" && e.Partition != "default":
 		return op, false, errors.New("the key has a namespace or a partition; remove these fields, and load each with its own --add-prefix")
@@ -73,7 +76,8 @@ func (s *scanner) skipSpace() (byte, error) {
 	}
 }
 
-// nextElement returns the next object of a JSON list, with the number of its first line. At the end it returns [io.EOF].
+// nextElement returns the next object of a JSON list, with the number of its first line. At the end
+// it returns [io.EOF].
 func (s *scanner) nextElement() (data []byte, number int, err error) {
 	expect := func(allowed string) (c byte) {
 		if err != nil {
@@ -112,7 +116,8 @@ func (s *scanner) nextElement() (data []byte, number int, err error) {
 	return data, number, err
 }
 
-// object reads up to the first closing brace outside of a string. The objects of an export contain no other objects.
+// object reads up to the first closing brace outside of a string. The objects of an export contain
+// no other objects.
 func (s *scanner) object() (data []byte, _ error) {
 	for quoted, escaped := false, false; len(data) < configfile.MaxBytes; {
 		c, err := s.in.ReadByte()

@@ -12,11 +12,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// lane is one of the concurrent writers of an import. It writes its share of the input lines in order.
+// lane is one of the concurrent writers of an import. It writes its share of the input lines in
+// order.
 type lane struct {
 	loader *loader
-	// This key stores the number of the last line written. Each transaction compares and updates it, so a retry never writes a line
-	// twice.
+	// This key stores the number of the last line written. Each transaction compares and updates
+	// it, so a retry never writes a line twice.
 	record string
 
 	done     int         // the number of the last input line that the lane has written, or 0
@@ -66,7 +67,8 @@ type earlierImport struct {
 	bytes    int
 }
 
-// repair rewrites the keys that were changed or deleted after an interrupted import had written them.
+// repair rewrites the keys that were changed or deleted after an interrupted import had written
+// them.
 func (l *lane) repair(ctx context.Context, e *earlierImport) error {
 	if len(e.items) == 0 {
 		return nil
@@ -81,8 +83,9 @@ func (l *lane) repair(ctx context.Context, e *earlierImport) error {
 		return fmt.Errorf("read the keys of an earlier import: %w", err)
 	}
 	for i, it := range e.items {
-		// Skip the input line if nobody has changed its key since the interrupted import wrote it. A key that this repair has
-		// rewritten counts as changed, so the last input line for that key still decides its value.
+		// Skip the input line if nobody has changed its key since the interrupted import wrote it.
+		// A key that this repair has rewritten counts as changed, so the last input line for that
+		// key still decides its value.
 		if !unreadable && current.KVs[i] != nil && current.KVs[i].ModRevision <= e.revision {
 			l.loader.count(func(s *Summary) { s.Continued++ })
 		} else if err := l.add(ctx, it); err != nil {
@@ -93,7 +96,8 @@ func (l *lane) repair(ctx context.Context, e *earlierImport) error {
 	return nil
 }
 
-// readRecord loads the saved progress of this import worker from the store. It sets l.done to the number of the last imported line.
+// readRecord loads the saved progress of this import worker from the store. It sets l.done to the
+// number of the last imported line.
 func (l *lane) readRecord(ctx context.Context) error {
 	k, err := kv.Get(ctx, l.loader.store, l.record, kv.Strong)
 	if errors.Is(err, kv.ErrKeyNotFound) {
@@ -167,8 +171,9 @@ func (l *lane) commit(ctx context.Context, t kv.Txn) error {
 			l.revision = res.Revision
 			return nil
 		}
-		// The comparison has failed, so the key that records the import's progress has changed. Either an earlier attempt of this
-		// transaction has succeeded, or another process imports the same lines.
+		// The comparison has failed, so the key that records the import's progress has changed.
+		// Either an earlier attempt of this transaction has succeeded, or another process imports
+		// the same lines.
 		if err == nil {
 			if err = l.readRecord(ctx); err == nil && l.done != l.last {
 				return errOtherImport
@@ -183,8 +188,9 @@ func (l *lane) commit(ctx context.Context, t kv.Txn) error {
 	}
 }
 
-// repeatable reports whether a write that has failed with err may be retried. The error must be temporary. If the write may have
-// succeeded, a retry also needs a request ID, so that no key is written twice.
+// repeatable reports whether a write that has failed with err may be retried. The error must be
+// temporary. If the write may have succeeded, a retry also needs a request ID, so that no key is
+// written twice.
 func (l *lane) repeatable(err error) bool {
 	return retry.Temporary(err) && (l.loader.request.ID != "" || !outcomeUnknown(err))
 }
@@ -194,8 +200,8 @@ func outcomeUnknown(err error) bool {
 	return errors.Is(err, kv.ErrUnavailable) || kv.CodeOf(err) == kv.Canceled
 }
 
-// lineError adds a line number to err, the error of a transaction. The number points to the input line that probably caused the error.
-// If that line is unknown, err is returned unchanged.
+// lineError adds a line number to err, the error of a transaction. The number points to the input
+// line that probably caused the error. If that line is unknown, err is returned unchanged.
 func (l *lane) lineError(err error) error {
 	var size func(op *kv.Op) int
 	switch {

@@ -21,7 +21,8 @@ import (
 type Request struct {
 	// Prefix is added to all keys.
 	Prefix string
-	// If IgnoreLeases is true, keys that have a lease in the input are imported as permanent keys, without the lease.
+	// If IgnoreLeases is true, keys that have a lease in the input are imported as permanent keys,
+	// without the lease.
 	IgnoreLeases bool
 	// Skip, if not nil, selects puts that are omitted.
 	Skip func(context.Context, *kv.Op) bool
@@ -38,16 +39,18 @@ type Summary struct {
 	// written. The field Continued is the number of lines that an earlier, interrupted import
 	// wrote.
 	Lines, Written, Continued int64
-	// Reserved is the number of lines that were ignored, because their key starts with [kv.ReservedPrefix].
+	// Reserved is the number of lines that were ignored, because their key starts with
+	// [kv.ReservedPrefix].
 	Reserved int64
 	// Skipped is the number of input lines that were not imported because of [Request.Skip].
 	Skipped int64
-	// Flagged counts the keys of a Consul export that had flags. The import writes these keys without their flags.
+	// Flagged counts the keys of a Consul export that had flags. The import writes these keys
+	// without their flags.
 	Flagged int64
 }
 
-// Check validates the whole input. It returns the number of lines, and a hash that identifies the input in a [Request]. An invalid line
-// causes a [LineError].
+// Check validates the whole input. It returns the number of lines, and a hash that identifies the
+// input in a [Request]. An invalid line causes a [LineError].
 func Check(ctx context.Context, r io.Reader, prefix string) (lines int64, id string, err error) {
 	hash := sha256.New()
 	fmt.Fprintf(hash, "%d %q ", lanes, prefix)
@@ -66,8 +69,8 @@ func Check(ctx context.Context, r io.Reader, prefix string) (lines int64, id str
 	}
 }
 
-// lanes is the number of goroutines that write the input lines to the store. All lines for one key go to the same goroutine, so that
-// the last line wins.
+// lanes is the number of goroutines that write the input lines to the store. All lines for one key
+// go to the same goroutine, so that the last line wins.
 const lanes = 16
 
 // Limits of one transaction. They are below the limits of etcd (128 operations and 1.5 MiB), so

@@ -128,7 +128,8 @@ func checkContent(t *testing.T, s kv.KV, n int) {
 	}
 }
 
-// faultyStore counts the transactions that have an effect. With err, each second transaction fails after its effect.
+// faultyStore counts the transactions that have an effect. With err, each second transaction fails
+// after its effect.
 type faultyStore struct {
 	*kvtest.Model
 	writes, calls int

@@ -1,5 +1,5 @@
-// Package load imports keys from JSON lines or an export of Consul into a store, in parallel transactions. An
-// interrupted import can be continued, and it then writes no key twice.
+// Package load imports keys from JSON lines or an export of Consul into a store, in parallel
+// transactions. An interrupted import can be continued, and it then writes no key twice.
 package load
 
 import (
@@ -158,7 +158,8 @@ func newScanner(r io.Reader) *scanner {
 
 var errZeroByte = errors.New("the line contains a zero byte; the input is not a text file")
 
-// next returns the put for the next item of the input. At the end of the input, the error is [io.EOF]. Any other error is a [LineError].
+// next returns the put for the next item of the input. At the end of the input, the error is
+// [io.EOF]. Any other error is a [LineError].
 func (s *scanner) next() (it item, err error) {
 	if s.items == 0 {
 		c, err := s.skipSpace()
@@ -194,7 +195,8 @@ func atLine(line int, err error) error {
 	return &LineError{Line: line, Err: err}
 }
 
-// nextLine returns the next line that is not blank, with its number. At the end it returns [io.EOF].
+// nextLine returns the next line that is not blank, with its number. At the end it returns
+// [io.EOF].
 func (s *scanner) nextLine() (data []byte, number int, err error) {
 	for len(data) == 0 {
 		if err != nil {
@@ -206,8 +208,8 @@ func (s *scanner) nextLine() (data []byte, number int, err error) {
 	return data, s.number, nil
 }
 
-// line reads the next line, and fails if its length in bytes exceeds the limit. The last line of the input can come together with
-// [io.EOF]. After any other error, data is nil.
+// line reads the next line, and fails if its length in bytes exceeds the limit. The last line of
+// the input can come together with [io.EOF]. After any other error, data is nil.
 func (s *scanner) line(limit int) (data []byte, err error) {
 	s.number++
 	for {

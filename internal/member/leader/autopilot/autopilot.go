@@ -1,5 +1,5 @@
-// Package autopilot manages the membership of a cluster: it promotes learners, restores
-// the vote of members that have lost their data, replaces dead members, and spreads the voters over the zones.
+// Package autopilot manages the membership of a cluster: it promotes learners, restores the vote of
+// members that have lost their data, replaces dead members, and spreads the voters over the zones.
 //
 // [Decide] returns the next change as a function of the cluster's state. [Autopilot] runs on every
 // member and acts only on the leader. It makes one change at a time, and only in the term in which
@@ -44,7 +44,8 @@ const (
 
 // Report describes the last decision of an Autopilot. Members exchange it as JSON.
 type Report struct {
-	// Term is the Raft term in which the autopilot made its last decision. It is 0 if this member is not the leader.
+	// Term is the Raft term in which the autopilot made its last decision. It is 0 if this member
+	// is not the leader.
 	Term kv.Term `json:"Term"`
 	// Explanation is the same as in [Decision].
 	Explanation []string `json:"Judgement"`

@@ -11,15 +11,17 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Action is a single membership change, which is made completely or not at all, or a leadership transfer.
+// Action is a single membership change, which is made completely or not at all, or a leadership
+// transfer.
 type Action struct {
-	// Promote lists the learners that become voters, and Demote the voters that become learners. Remove lists
-	// the members that leave the cluster.
+	// Promote lists the learners that become voters, and Demote the voters that become learners.
+	// Remove lists the members that leave the cluster.
 	Promote, Demote, Remove []kv.MemberID
-	// Superseded is true if the members to remove have already rejoined under new IDs. It is false if they are offline, and will rejoin
-	// when they return.
+	// Superseded is true if the members to remove have already rejoined under new IDs. It is false
+	// if they are offline, and will rejoin when they return.
 	Superseded bool
-	// Leader is the target of a leadership transfer, or 0. If it is set, the fields Promote, Demote and Remove are empty.
+	// Leader is the target of a leadership transfer, or 0. If it is set, the fields Promote, Demote
+	// and Remove are empty.
 	Leader kv.MemberID
 	// Reason explains the change to operators.
 	Reason string
@@ -29,32 +31,39 @@ type Action struct {
 type Decision struct {
 	// Action is the next change. It is nil if no change is necessary or possible.
 	Action *Action
-	// Explanation tells operators what the next membership change will do, and why other changes have to wait. It is empty if no change
-	// is necessary.
+	// Explanation tells operators what the next membership change will do, and why other changes
+	// have to wait. It is empty if no change is necessary.
 	Explanation []string
 }
 
-// Decide returns the next change that brings the cluster closer to the desired state. It uses the states of members that
-// [View] defines.
+// Decide returns the next change that brings the cluster closer to the desired state. It uses the
+// states of members that [View] defines.
 //
-// There is no change while the autopilot is off, while an earlier change is pending, or without a majority of the voters in
-// contact. Otherwise Decide returns the action of the first rule that has one:
+// There is no change while the autopilot is off, while an earlier change is pending, or without a
+// majority of the voters in contact. Otherwise Decide returns the action of the first rule that has
+// one:
 //
-//  1. restoreVote: a learner with the name and address of a voter is that member after a loss of its data. It replaces the
-//     voter when it has caught up and the voter is out of contact, without a wait for DeadAfter.
-//  2. handOver: a voter that has announced its stop or its leaving hands its vote to a learner that has caught up.
-//  3. reduceVoters: with more voters than TargetVoters, one or two lose their vote, so that an odd number remains.
-//  4. replaceDeadVoter: a learner that has caught up replaces a dead voter, which becomes a learner. Without such a learner,
-//     the dead voter remains a voter. A learner with the name of a silent voter replaces only that voter.
-//  5. promoteLearners: with fewer voters than TargetVoters, one or two learners that have caught up are promoted, so that the
-//     number of voters becomes odd.
-//  6. moveVote: while all voters work, a steady learner takes the vote of a voter that should never vote, or takes a vote to
-//     improve the placement in the zones.
-//  7. removeDeadLearner: a dead learner is removed after RemoveAfter, or at once if a running member has its name.
-//  8. moveLeader: the leadership moves to the leader zone, and away from a member that should never vote.
+//  1. restoreVote: a learner with the name and address of a voter is that member after a loss of
+//     its data. It replaces the voter when it has caught up and the voter is out of contact,
+//     without a wait for DeadAfter.
+//  2. handOver: a voter that has announced its stop or its leaving hands its vote to a learner that
+//     has caught up.
+//  3. reduceVoters: with more voters than TargetVoters, one or two lose their vote, so that an odd
+//     number remains.
+//  4. replaceDeadVoter: a learner that has caught up replaces a dead voter, which becomes a
+//     learner. Without such a learner, the dead voter remains a voter. A learner with the name of a
+//     silent voter replaces only that voter.
+//  5. promoteLearners: with fewer voters than TargetVoters, one or two learners that have caught up
+//     are promoted, so that the number of voters becomes odd.
+//  6. moveVote: while all voters work, a steady learner takes the vote of a voter that should never
+//     vote, or takes a vote to improve the placement in the zones.
+//  7. removeDeadLearner: a dead learner is removed after RemoveAfter, or at once if a running
+//     member has its name.
+//  8. moveLeader: the leadership moves to the leader zone, and away from a member that should never
+//     vote.
 //
-// Decide skips an action after which the cluster would tolerate fewer failures; see keepsFaultTolerance. The only exception is
-// a step towards a lower target.
+// Decide skips an action after which the cluster would tolerate fewer failures; see
+// keepsFaultTolerance. The only exception is a step towards a lower target.
 //
 // Without CanDemote, dead voters are removed instead of demoted, and no other voter loses its vote.
 func Decide(v View) Decision {
@@ -97,8 +106,8 @@ func (d *Decision) explain(format string, args ...any) {
 	d.Explanation = append(d.Explanation, fmt.Sprintf(format, args...))
 }
 
-// cluster extends a [View] with lists of its voters, learners, dead voters and so on. Its methods implement the autopilot's rules; see
-// [Decide].
+// cluster extends a [View] with lists of its voters, learners, dead voters and so on. Its methods
+// implement the autopilot's rules; see [Decide].
 type cluster struct {
 	*View
 	voters, learners []*Member
@@ -106,8 +115,8 @@ type cluster struct {
 	respondingVoters int       // the number of voters in contact
 	deadVoters       []*Member // longest silence first
 	promotable       []*Member // learners that can replace any voter, smallest lag first
-	// namesakes maps an unresponsive voter to a learner with the same name but another address. That learner may replace only this
-	// voter.
+	// namesakes maps an unresponsive voter to a learner with the same name but another address.
+	// That learner may replace only this voter.
 	namesakes map[*Member]*Member // by voter
 }
 
@@ -137,16 +146,17 @@ func newCluster(v *View) *cluster {
 		if c.oldIdentity(m) != nil { // only restoreVote promotes this learner
 			continue
 		}
-		// Avoid two voters with the same name. A learner can have a voter's name if that voter's machine has lost its data and rejoined
-		// from a new address.
+		// Avoid two voters with the same name. A learner can have a voter's name if that voter's
+		// machine has lost its data and rejoined from a new address.
 		sameName := func(o *Member) bool { return o.Name != "" && o.Name == m.Name }
 		silent := slices.IndexFunc(c.voters, func(o *Member) bool { return sameName(o) && !v.inContact(o) })
 		switch {
 		case silent >= 0:
 			c.namesakes[c.voters[silent]] = m
 		case !m.Steady && slices.ContainsFunc(c.voters, sameName):
-			// Do not promote this learner yet. It has the same name as a voter, so it may be that voter, rejoined under a new ID. A new
-			// leader needs time to notice that the old ID no longer responds.
+			// Do not promote this learner yet. It has the same name as a voter, so it may be that
+			// voter, rejoined under a new ID. A new leader needs time to notice that the old ID no
+			// longer responds.
 		default:
 			c.promotable = append(c.promotable, m)
 		}
@@ -158,19 +168,21 @@ func newCluster(v *View) *cluster {
 
 func (c *cluster) hasMajorityInContact() bool { return c.respondingVoters >= quorum(len(c.voters)) }
 
-// inContact reports whether the leader has received a message from the member within ContactTimeout.
+// inContact reports whether the leader has received a message from the member within
+// ContactTimeout.
 func (v *View) inContact(m *Member) bool { return m.ID == v.Self || m.SilentFor < v.ContactTimeout }
 
 // outOfContact reports whether a member has been silent for at least 2*ContactTimeout.
 //
-// A member that has been silent for between one and two timeouts is neither inContact nor outOfContact, and causes no membership
-// change.
+// A member that has been silent for between one and two timeouts is neither inContact nor
+// outOfContact, and causes no membership change.
 func (v *View) outOfContact(m *Member) bool {
 	return m.ID != v.Self && m.SilentFor >= 2*v.ContactTimeout
 }
 
-// works reports whether the member has no known [replica.Fault], and was in contact with the leader within one election timeout. This
-// is stricter than the failure detector of package replica, which allows two election timeouts.
+// works reports whether the member has no known [replica.Fault], and was in contact with the leader
+// within one election timeout. This is stricter than the failure detector of package replica, which
+// allows two election timeouts.
 func (v *View) works(m *Member) bool { return v.inContact(m) && m.Fault == replica.NoFault }
 
 // downFor returns how long the member has been down.
@@ -179,23 +191,25 @@ func (v *View) downFor(m *Member) time.Duration {
 	case m.ID == v.Self:
 		return 0
 	case m.Learner:
-		// A learner counts as down only while it is silent. A learner that responds but reports a fault does no harm, and may still be
-		// copying the data.
+		// A learner counts as down only while it is silent. A learner that responds but reports a
+		// fault does no harm, and may still be copying the data.
 		return m.SilentFor
 	}
 	return max(m.SilentFor, m.FailedFor)
 }
 
-// isDead reports whether the member has been down for at least v.DeadAfter, and also for at least 2*v.ContactTimeout.
+// isDead reports whether the member has been down for at least v.DeadAfter, and also for at least
+// 2*v.ContactTimeout.
 func (v *View) isDead(m *Member) bool { return v.downFor(m) >= max(2*v.ContactTimeout, v.DeadAfter) }
 
-// mayVote reports whether the member may become a voter. It may not if it runs with the option NeverVote, or if an operator has demoted
-// it.
+// mayVote reports whether the member may become a voter. It may not if it runs with the option
+// NeverVote, or if an operator has demoted it.
 func mayVote(m *Member) bool { return !m.NeverVote && !m.Demoted }
 
 func quorum(voters int) int { return voters/2 + 1 }
 
-// oldIdentity returns the voter that this learner used to be before it lost its data and rejoined with a new ID, or nil.
+// oldIdentity returns the voter that this learner used to be before it lost its data and rejoined
+// with a new ID, or nil.
 func (c *cluster) oldIdentity(learner *Member) *Member {
 	for _, m := range c.voters {
 		if m.Name != "" && m.Name == learner.Name && shareAddr(m, learner) {
@@ -209,7 +223,8 @@ func shareAddr(a, b *Member) bool {
 	return slices.ContainsFunc(a.PeerAddrs, func(addr string) bool { return slices.Contains(b.PeerAddrs, addr) })
 }
 
-// isRejoining reports whether the voter has lost its data and come back under a new ID, as a reachable learner that may be promoted.
+// isRejoining reports whether the voter has lost its data and come back under a new ID, as a
+// reachable learner that may be promoted.
 func (c *cluster) isRejoining(voter *Member) bool {
 	return slices.ContainsFunc(c.learners, func(m *Member) bool { return c.isCandidate(m) && c.oldIdentity(m) == voter })
 }
@@ -223,8 +238,8 @@ func (c *cluster) canStay(voter *Member) bool {
 	return c.CanDemote && voter.Name != "" && !slices.ContainsFunc(c.learners, func(m *Member) bool { return shareAddr(m, voter) })
 }
 
-// takeVote plans to demote the voter to a learner, and adds this step to the given Action. If a demotion is not possible, it plans to
-// remove the voter.
+// takeVote plans to demote the voter to a learner, and adds this step to the given Action. If a
+// demotion is not possible, it plans to remove the voter.
 func (c *cluster) takeVote(a *Action, voter *Member) {
 	if c.canStay(voter) {
 		a.Demote = append(a.Demote, voter.ID)
@@ -265,8 +280,9 @@ func (c *cluster) reduceVoters(d *Decision) *Action {
 	}
 	action, remaining := &Action{}, c.voters
 	var demoted []*Member
-	// Demote one voter if their number is even, and two if it is odd, so that an odd number remains. After such a small step, the
-	// remaining voters are usually still a majority of the old configuration.
+	// Demote one voter if their number is even, and two if it is odd, so that an odd number
+	// remains. After such a small step, the remaining voters are usually still a majority of the
+	// old configuration.
 	for range 1 + n%2 {
 		m := c.leastUseful(remaining, func(*Member) bool { return true })
 		if m == nil {
@@ -308,7 +324,8 @@ func (c *cluster) replaceDeadVoter(d *Decision) *Action {
 	}
 	var dead []*Member
 	for _, m := range c.deadVoters {
-		// Skip a voter that has lost its data and is rejoining under a new ID. The method restoreVote handles that case.
+		// Skip a voter that has lost its data and is rejoining under a new ID. The method
+		// restoreVote handles that case.
 		if !c.isRejoining(m) {
 			dead = append(dead, m)
 		}
@@ -381,7 +398,8 @@ func (c *cluster) removeDeadLearner(d *Decision) *Action {
 		case slices.ContainsFunc(c.Members, func(o Member) bool { return o.Name == m.Name && c.inContact(&o) }):
 			dead = append(dead, m)
 		case m.Demoted:
-			// Removing this learner could undo the operator's demotion: it could rejoin as a new member and become a voter again.
+			// Removing this learner could undo the operator's demotion: it could rejoin as a new
+			// member and become a voter again.
 			d.explain("%s; it remains a member, because an operator has demoted it", formatSilence([]*Member{m}))
 		case max(m.SilentFor, m.AbsentFor) >= c.RemoveAfter:
 			dead = append(dead, m)
@@ -395,10 +413,11 @@ func (c *cluster) removeDeadLearner(d *Decision) *Action {
 	return &Action{Remove: ids(dead[0]), Reason: formatSilence(dead[:1]) + " and is not a voter: removed"}
 }
 
-// keepsFaultTolerance reports whether the cluster tolerates at least as many failures after the action as before. It also accepts a
-// demotion that brings the number of voters closer to TargetVoters, if all voters of the new configuration are healthy. The joint
-// configuration during the change needs no separate check. It needs a majority of both the old and the new voters, so it tolerates as
-// many failures as the weaker of these two sets.
+// keepsFaultTolerance reports whether the cluster tolerates at least as many failures after the
+// action as before. It also accepts a demotion that brings the number of voters closer to
+// TargetVoters, if all voters of the new configuration are healthy. The joint configuration during
+// the change needs no separate check. It needs a majority of both the old and the new voters, so it
+// tolerates as many failures as the weaker of these two sets.
 func (c *cluster) keepsFaultTolerance(a *Action) bool {
 	// Count the voters, and the working voters, after the action.
 	voters := len(c.voters)
@@ -418,7 +437,8 @@ func (c *cluster) keepsFaultTolerance(a *Action) bool {
 			working += change
 		}
 	}
-	// Compute how many more voters can fail without a loss of the majority, before and after the membership change.
+	// Compute how many more voters can fail without a loss of the majority, before and after the
+	// membership change.
 	toleranceBefore := c.workingVoters - quorum(len(c.voters))
 	toleranceAfter := working - quorum(voters)
 	if len(a.Remove) > 0 && toleranceBefore < 0 {
@@ -462,8 +482,9 @@ func labels(members []*Member, singular, plural string) string {
 	return strings.Join(all[:len(all)-1], ", ") + " and " + all[len(all)-1] + " " + plural
 }
 
-// formatSilence returns a text such as "a and b have not responded for 5s". The duration is that of the last member. Sort the members
-// by SilentFor, longest first, so that the text is true for all of them.
+// formatSilence returns a text such as "a and b have not responded for 5s". The duration is that of
+// the last member. Sort the members by SilentFor, longest first, so that the text is true for all
+// of them.
 func formatSilence(members []*Member) string {
 	if m := members[len(members)-1]; m.Fault != replica.NoFault && m.Fault != replica.FaultSilent {
 		return fmt.Sprintf("%s not worked for %s (%s %v)",

@@ -150,7 +150,8 @@ func TestDecide(t *testing.T) {
 	}
 }
 
-// A machine that has lost its data and changed its address must not become a second voter with its name.
+// A machine that has lost its data and changed its address must not become a second voter with its
+// name.
 func TestLearnerReplacesItsNamesake(t *testing.T) {
 	for cluster, want := range map[string][]kv.MemberID{"v1 v2 v3 v4:2m v5:1m l6=n5": {5}, "v1 v2 v3 v4:2m v5:9s l6=n5": nil} {
 		v := parseView(t, 5, cluster)

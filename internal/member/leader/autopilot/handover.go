@@ -9,13 +9,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// This file handles planned stops. A member announces its departure to the leader, and continues to run while [View.Needs]
-// returns true. An heir is a learner that can take the vote of such a member.
+// This file handles planned stops. A member announces its departure to the leader, and continues to
+// run while [View.Needs] returns true. An heir is a learner that can take the vote of such a
+// member.
 
 func departs(m *Member) bool { return m.Departure != replica.Staying }
 
-// Needs reports whether the member id, which has announced that it will stop or leave, should keep running for now because the
-// cluster still needs it.
+// Needs reports whether the member id, which has announced that it will stop or leave, should keep
+// running for now because the cluster still needs it.
 func (v *View) Needs(id kv.MemberID) bool {
 	c := newCluster(v)
 	m := v.find(id)
@@ -29,8 +30,9 @@ func (v *View) Needs(id kv.MemberID) bool {
 	case m.Learner:
 		return false
 	}
-	// The voter is still needed while a suitable learner (heir) could replace it. If the majority is at risk, even a learner with a
-	// high latency counts, because its first measurements can be too high.
+	// The voter is still needed while a suitable learner (heir) could replace it. If the majority
+	// is at risk, even a learner with a high latency counts, because its first measurements can be
+	// too high.
 	return slices.ContainsFunc(c.heirs(m), func(heir *Member) bool { return c.suits(heir, m) || c.losesMajority() })
 }
 
@@ -40,14 +42,15 @@ func (v *View) HasMajority() bool {
 	remaining := 0
 	for _, m := range voters {
 		canCommit := v.inContact(m) && !hasLastingFault(m)
-		// Count the working voters that are not about to stop. This includes a voter that has asked to be removed, because it runs
-		// until its removal.
+		// Count the working voters that are not about to stop. This includes a voter that has asked
+		// to be removed, because it runs until its removal.
 		remaining += oneIf(canCommit && m.Departure != replica.Stopping)
 	}
 	return remaining >= quorum(len(voters))
 }
 
-// heirs returns the learners that could replace a voter that wants to stop or leave. These learners may still have to catch up first.
+// heirs returns the learners that could replace a voter that wants to stop or leave. These learners
+// may still have to catch up first.
 func (c *cluster) heirs(voter *Member) []*Member {
 	if !departs(voter) {
 		return nil
@@ -58,12 +61,12 @@ func (c *cluster) heirs(voter *Member) []*Member {
 	return slices.DeleteFunc(slices.Clone(c.learners), func(m *Member) bool { return !c.isHeir(m, voter) })
 }
 
-// mayPromoteBeforeLeave reports whether to promote a learner now, to replace a voter that is leaving. This is needed only below feature
-// level 3, where voters cannot be demoted.
+// mayPromoteBeforeLeave reports whether to promote a learner now, to replace a voter that is
+// leaving. This is needed only below feature level 3, where voters cannot be demoted.
 func (c *cluster) mayPromoteBeforeLeave(voter *Member) bool {
 	leavesNow := voter.Departure == replica.Leaving && c.inContact(voter)
-	// Promote a learner only while the number of voters is odd. An even number means that the leaving voter's replacement was already
-	// promoted: 3 voters have become 4.
+	// Promote a learner only while the number of voters is odd. An even number means that the
+	// leaving voter's replacement was already promoted: 3 voters have become 4.
 	return !c.CanDemote && leavesNow && len(c.voters)%2 == 1
 }
 
@@ -75,15 +78,15 @@ func (c *cluster) isHeir(learner, voter *Member) bool {
 	return !hasNameOfOtherVoter
 }
 
-// hasLastingFault reports whether the learner has a fault that catching up will not fix, such as a storage fault. Waiting for such a
-// learner to replace a voter would be pointless.
+// hasLastingFault reports whether the learner has a fault that catching up will not fix, such as a
+// storage fault. Waiting for such a learner to replace a voter would be pointless.
 func hasLastingFault(learner *Member) bool {
 	hasStorageFault := learner.Fault != replica.NoFault && learner.Fault < replica.FaultApply // includes the quarantine
 	return hasStorageFault || learner.Fault == replica.FaultSilent || learner.Fault == replica.FaultMemory
 }
 
-// losesMajority reports whether the cluster is about to lose its majority. It counts only the healthy voters that have not announced
-// that they will stop or leave.
+// losesMajority reports whether the cluster is about to lose its majority. It counts only the
+// healthy voters that have not announced that they will stop or leave.
 func (c *cluster) losesMajority() bool {
 	staying := 0
 	for _, m := range c.voters {
@@ -97,8 +100,9 @@ func (c *cluster) suits(heir, voter *Member) bool {
 	if voter.Departure == replica.Leaving {
 		return true
 	}
-	// Check that the learner is not much farther from the leader than the current voters. The stopping voter will probably be back
-	// soon, so replacing it is not worth a higher latency or a worse spread over zones.
+	// Check that the learner is not much farther from the leader than the current voters. The
+	// stopping voter will probably be back soon, so replacing it is not worth a higher latency or a
+	// worse spread over zones.
 	isNear := slices.ContainsFunc(c.voters, func(m *Member) bool { return heir.RoundTrip < m.RoundTrip+distanceStep })
 	if !isNear {
 		return false
@@ -114,7 +118,8 @@ func (c *cluster) handOver(*Decision) *Action {
 		ready := slices.DeleteFunc(c.heirs(voter), func(m *Member) bool { return !m.CaughtUp || !c.suits(m, voter) })
 		return c.mostUseful(ready, without(c.voters, voter))
 	}
-	// Replace healthy followers before the leader, so that the leadership moves only once. Unhealthy voters come last.
+	// Replace healthy followers before the leader, so that the leadership moves only once.
+	// Unhealthy voters come last.
 	voter := lowest(c.voters, func(m *Member) []int {
 		return []int{
 			oneIf(heirOf(m) == nil), // voters with an heir first
@@ -137,8 +142,9 @@ func (c *cluster) handOver(*Decision) *Action {
 	return action
 }
 
-// yield returns an action that transfers the leadership to the best other voter, or nil if no other voter can lead. It ignores
-// the usual minimum time between two leadership transfers, because a leader that is stopping cannot wait.
+// yield returns an action that transfers the leadership to the best other voter, or nil if no other
+// voter can lead. It ignores the usual minimum time between two leadership transfers, because a
+// leader that is stopping cannot wait.
 func (c *cluster) yield(self *Member) *Action {
 	next := c.bestLeader(slices.DeleteFunc(without(c.voters, self), func(m *Member) bool { return m.CannotLead }))
 	if next == nil {

@@ -12,8 +12,9 @@ import (
 
 // This file selects the members that vote and lead. Members without a zone count as one zone.
 
-// distanceStep is the smallest difference in round-trip time that makes one member count as more distant than another. Round trips
-// within a region are shorter than this, and most round trips between regions are longer.
+// distanceStep is the smallest difference in round-trip time that makes one member count as more
+// distant than another. Round trips within a region are shorter than this, and most round trips
+// between regions are longer.
 const distanceStep = 10 * time.Millisecond
 
 func distance(m *Member) int { return int(m.RoundTrip / distanceStep) }
@@ -34,8 +35,8 @@ func oneIf(b bool) int {
 	return 0
 }
 
-// lowest returns the member with the lowest sort key, or nil if members is empty. Sort keys are compared lexicographically. In a tie,
-// the first member wins.
+// lowest returns the member with the lowest sort key, or nil if members is empty. Sort keys are
+// compared lexicographically. In a tie, the first member wins.
 func lowest(members []*Member, key func(*Member) []int) *Member {
 	if len(members) == 0 {
 		return nil
@@ -45,7 +46,8 @@ func lowest(members []*Member, key func(*Member) []int) *Member {
 
 func (v *View) inLeaderZone(m *Member) bool { return v.LeaderZone != "" && m.Zone == v.LeaderZone }
 
-// mostUseful returns the learner that is the best one to promote, given the current voters. It returns nil if there is none.
+// mostUseful returns the learner that is the best one to promote, given the current voters. It
+// returns nil if there is none.
 func (c *cluster) mostUseful(learners, voters []*Member) *Member {
 	return lowest(learners, func(m *Member) []int {
 		return []int{
@@ -56,8 +58,8 @@ func (c *cluster) mostUseful(learners, voters []*Member) *Member {
 	})
 }
 
-// leastUseful returns the best voter to demote, or nil if there is none. A voter m is a candidate only if selected(m) is true and m is
-// not the leader.
+// leastUseful returns the best voter to demote, or nil if there is none. A voter m is a candidate
+// only if selected(m) is true and m is not the leader.
 func (c *cluster) leastUseful(voters []*Member, selected func(*Member) bool) *Member {
 	candidates := slices.DeleteFunc(slices.Clone(voters), func(m *Member) bool {
 		mayLoseVote := c.canStay(m) || c.isDead(m) // a voter that cannot stay as a learner would be removed
@@ -76,7 +78,8 @@ func (c *cluster) leastUseful(voters []*Member, selected func(*Member) bool) *Me
 	})
 }
 
-// moveVote replaces a running voter with a better placed learner. The goals are, most important first:
+// moveVote replaces a running voter with a better placed learner. The goals are, most important
+// first:
 //   - No member with NeverVote is a voter.
 //   - The voters are spread evenly over the zones.
 //   - The preferred zone for the leader has a voter.
@@ -102,8 +105,9 @@ func (c *cluster) moveVote(d *Decision) *Action {
 	return nil
 }
 
-// betterVoter looks for a voter that a learner should replace, for example to spread the voters over the zones. It returns the voter,
-// the learner and the reason. The learner is nil if no replacement would help.
+// betterVoter looks for a voter that a learner should replace, for example to spread the voters
+// over the zones. It returns the voter, the learner and the reason. The learner is nil if no
+// replacement would help.
 func (c *cluster) betterVoter(learners []*Member) (from, to *Member, why string) {
 	from = c.leastUseful(c.voters, func(m *Member) bool { return m.NeverVote })
 	if from != nil {
@@ -121,8 +125,8 @@ func (c *cluster) betterVoter(learners []*Member) (from, to *Member, why string)
 	return nil, nil, ""
 }
 
-// misplacement returns a penalty for making m the leader; 0 is best. Being outside the preferred zone for leaders adds 1. The flag
-// NeverVote adds 2.
+// misplacement returns a penalty for making m the leader; 0 is best. Being outside the preferred
+// zone for leaders adds 1. The flag NeverVote adds 2.
 func (v *View) misplacement(m *Member) int {
 	return 2*oneIf(m.NeverVote) + oneIf(v.LeaderZone != "" && !v.inLeaderZone(m))
 }
@@ -134,8 +138,9 @@ func (v *View) find(id kv.MemberID) *Member {
 	return nil
 }
 
-// Successors returns the reachable voters that should lead instead of the current leader. For example, they are in the preferred zone,
-// and the leader is not; see [View.misplacement]. The result is usually empty.
+// Successors returns the reachable voters that should lead instead of the current leader. For
+// example, they are in the preferred zone, and the leader is not; see [View.misplacement]. The
+// result is usually empty.
 func (v *View) Successors() (voters []*Member) {
 	self := v.find(v.Self)
 	if self == nil {
@@ -151,8 +156,9 @@ func (v *View) Successors() (voters []*Member) {
 	return voters
 }
 
-// moveLeader transfers the leadership to a voter that is better placed, for example in the preferred zone. That voter must have been
-// healthy for some time, be caught up, and be able to lead. The placement is only a preference: any voter can still win an election.
+// moveLeader transfers the leadership to a voter that is better placed, for example in the
+// preferred zone. That voter must have been healthy for some time, be caught up, and be able to
+// lead. The placement is only a preference: any voter can still win an election.
 func (c *cluster) moveLeader(d *Decision) *Action {
 	self := c.find(c.Self)
 	if self == nil || c.misplacement(self) == 0 {
@@ -182,7 +188,8 @@ func (c *cluster) moveLeader(d *Decision) *Action {
 	return nil
 }
 
-// bestLeader returns the voter that would be the best leader according to [replica.Standing], or nil if there is none.
+// bestLeader returns the voter that would be the best leader according to [replica.Standing], or
+// nil if there is none.
 func (v *View) bestLeader(voters []*Member) *Member {
 	if len(voters) == 0 {
 		return nil
@@ -195,8 +202,9 @@ func (v *View) bestLeader(voters []*Member) *Member {
 	return slices.MaxFunc(voters, func(a, b *Member) int { return standing(a).Compare(standing(b)) })
 }
 
-// Rank rates a voter as a candidate for leader; lower is better. Voters in the preferred zone rank best. Ties go to the voter with the
-// shortest round trip to the current leader. See [replica.Standing.Rank].
+// Rank rates a voter as a candidate for leader; lower is better. Voters in the preferred zone rank
+// best. Ties go to the voter with the shortest round trip to the current leader. See
+// [replica.Standing.Rank].
 //
 // Rank reads only the fields Member and RoundTrip of each element of v.Members.
 func (v *View) Rank(id kv.MemberID) int {
@@ -205,19 +213,21 @@ func (v *View) Rank(id kv.MemberID) int {
 	return v.misplacement(m)*(maxDistance+1) + min(distance(m), maxDistance)
 }
 
-// steadyAfter returns how long a member must be healthy without interruption before it may replace a running voter or a
-// running leader.
+// steadyAfter returns how long a member must be healthy without interruption before it may replace
+// a running voter or a running leader.
 func (v *View) steadyAfter() time.Duration { return min(10*v.ContactTimeout, v.DeadAfter) }
 
-// Contacts tracks how long each member has been healthy and in contact with this leader. It uses this time to set [Member.Steady]. The
-// purpose is to keep a repeatedly crashing member from replacing a working voter or leader. The zero value is ready to use.
+// Contacts tracks how long each member has been healthy and in contact with this leader. It uses
+// this time to set [Member.Steady]. The purpose is to keep a repeatedly crashing member from
+// replacing a working voter or leader. The zero value is ready to use.
 type Contacts struct {
 	term  kv.Term
 	since map[kv.MemberID]time.Duration
 }
 
-// Update marks the members in v that have worked long enough without interruption ([Member.Steady]). Call it before each decision of
-// the autopilot. The time must come from a monotonic clock.
+// Update marks the members in v that have worked long enough without interruption
+// ([Member.Steady]). Call it before each decision of the autopilot. The time must come from a
+// monotonic clock.
 func (c *Contacts) Update(v *View, now time.Duration) {
 	since := map[kv.MemberID]time.Duration{}
 	for i := range v.Members {

@@ -16,9 +16,10 @@ import (
 //   - In contact: the leader has received a message from it within ContactTimeout.
 //   - Out of contact: the leader has received none for twice that time.
 //   - Working: it is in contact, and has no [replica.Fault], such as a full disk.
-//   - Steady: it has worked for ten times ContactTimeout, or for DeadAfter if that is shorter; see [Contacts].
-//   - Dead: it has been silent for DeadAfter, and at least for twice ContactTimeout. A voter is also dead if it has had a
-//     fault for that time.
+//   - Steady: it has worked for ten times ContactTimeout, or for DeadAfter if that is shorter; see
+//     [Contacts].
+//   - Dead: it has been silent for DeadAfter, and at least for twice ContactTimeout. A voter is
+//     also dead if it has had a fault for that time.
 type View struct {
 	// Term is the current term. Self is the ID of the leader.
 	Term kv.Term
@@ -30,21 +31,23 @@ type View struct {
 	// ContactTimeout is the time without a message after which a member is no longer in
 	// contact with the leader. It is equal to the election timeout.
 	ContactTimeout time.Duration
-	// DeadAfter is the time after which a silent member, or a voter that does not work, counts as dead.
+	// DeadAfter is the time after which a silent member, or a voter that does not work, counts as
+	// dead.
 	DeadAfter time.Duration
 	// RemoveAfter is the time without a message after which a dead learner is removed.
 	RemoveAfter time.Duration
-	// CanDemote is true if the feature level of the cluster allows a voter to be demoted to a learner. Otherwise a voter can
-	// only be removed.
+	// CanDemote is true if the feature level of the cluster allows a voter to be demoted to a
+	// learner. Otherwise a voter can only be removed.
 	CanDemote bool
 	// LeaderZone is the zone in which the leader should be, or empty.
 	LeaderZone string
-	// LastPromoted is the ID of the most recently promoted voter, or 0. The autopilot prefers to demote other voters, because an
-	// operator may have just promoted this one.
+	// LastPromoted is the ID of the most recently promoted voter, or 0. The autopilot prefers to
+	// demote other voters, because an operator may have just promoted this one.
 	LastPromoted kv.MemberID
 	// ChangePending means that an earlier membership change is still in progress.
 	ChangePending bool
-	// Unsettled is true if the last membership change is not complete, or if a healthy voter has not applied that change yet.
+	// Unsettled is true if the last membership change is not complete, or if a healthy voter has
+	// not applied that change yet.
 	Unsettled bool
 	Members   []Member
 }
@@ -68,14 +71,16 @@ type Member struct {
 	RoundTrip time.Duration
 	// Steady means that the member has worked without interruption for some time; see [Contacts].
 	Steady bool
-	// CannotLead means that the member should not become the leader, because it has a problem such as a slow disk.
+	// CannotLead means that the member should not become the leader, because it has a problem such
+	// as a slow disk.
 	CannotLead bool
-	// Unfit says why this learner cannot be promoted even if its log is up to date, or is empty. If Unfit is set, CaughtUp is false.
+	// Unfit says why this learner cannot be promoted even if its log is up to date, or is empty. If
+	// Unfit is set, CaughtUp is false.
 	Unfit string
 }
 
-// NewView returns the leader's [View] of the cluster, which is the input for the autopilot's decisions. It does not set the round-trip
-// times.
+// NewView returns the leader's [View] of the cluster, which is the input for the autopilot's
+// decisions. It does not set the round-trip times.
 func NewView(m *machine.Machine, peers *replica.Peers, electionTimeout time.Duration) View {
 	v := View{
 		Term: kv.Term(peers.Term), Self: kv.MemberID(peers.Self.ID), ContactTimeout: electionTimeout,
@@ -105,7 +110,8 @@ func NewView(m *machine.Machine, peers *replica.Peers, electionTimeout time.Dura
 	return v
 }
 
-// whyUnfit returns why the learner cannot become a voter, or "". The map contains every member of the Raft configuration.
+// whyUnfit returns why the learner cannot become a voter, or "". The map contains every member of
+// the Raft configuration.
 func whyUnfit(learner *replica.Peer, all map[kv.MemberID]replica.Peer) string {
 	stays := func(id uint64) bool { return all[kv.MemberID(id)].Departure == replica.Staying }
 	switch {
@@ -119,7 +125,8 @@ func whyUnfit(learner *replica.Peer, all map[kv.MemberID]replica.Peer) string {
 	return ""
 }
 
-// ReadSettings copies the autopilot's settings from the replicated state m to v. It does not set v.Members.
+// ReadSettings copies the autopilot's settings from the replicated state m to v. It does not set
+// v.Members.
 func (v *View) ReadSettings(m *machine.Machine) {
 	s := m.Settings()
 	v.Enabled = s.Autopilot
@@ -133,7 +140,8 @@ func (v *View) ReadSettings(m *machine.Machine) {
 	}
 }
 
-// Changes converts the action to the membership changes that must be proposed to the state machine m.
+// Changes converts the action to the membership changes that must be proposed to the state machine
+// m.
 func (a *Action) Changes(m *machine.Machine) (changes []machine.MemberChange) {
 	for _, id := range a.Promote {
 		changes = append(changes, machine.MemberChange{Op: machine.PromoteMember, Member: kv.Member{ID: id}})

@@ -14,7 +14,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Leader gives a Scheduler access to Raft and to the clock that stamps log entries. Its methods are safe for concurrent use.
+// Leader gives a Scheduler access to Raft and to the clock that stamps log entries. Its methods are
+// safe for concurrent use.
 type Leader interface {
 	// Leading returns the term of this leader, and the time since it applied the first entry of the
 	// term. The boolean result is false if this member is not the leader.
@@ -25,16 +26,16 @@ type Leader interface {
 	ProposeAsLeader(ctx context.Context, term kv.Term, command []byte) (any, error)
 }
 
-// History tells a Scheduler which old revisions the store holds, and how much of them to retain. Its methods are safe for concurrent
-// use.
+// History tells a Scheduler which old revisions the store holds, and how much of them to retain.
+// Its methods are safe for concurrent use.
 type History interface {
 	// Retention returns the maximum age and size of the history.
 	Retention() (age time.Duration, bytes int64)
 	// RevisionAt returns the latest revision that is known to have existed at time t, or 0 if none
 	// is known.
 	RevisionAt(t kv.Time) kv.Revision
-	// RevisionWithin returns the revision up to which the history must be compacted to fit into the given size. It returns 0 if the
-	// whole history already fits.
+	// RevisionWithin returns the revision up to which the history must be compacted to fit into the
+	// given size. It returns 0 if the whole history already fits.
 	RevisionWithin(bytes int64) kv.Revision
 	// CompactRevision returns the oldest retained revision.
 	CompactRevision() kv.Revision
@@ -51,7 +52,8 @@ type Config struct {
 	OldestWatched func() kv.Revision
 	// Interval is the time between two calls of Step; 0 means 1s.
 	Interval time.Duration
-	// Wake makes the Scheduler check immediately whether a compaction is necessary, for example when memory is low. It may be nil.
+	// Wake makes the Scheduler check immediately whether a compaction is necessary, for example
+	// when memory is low. It may be nil.
 	Wake <-chan struct{}
 	// Logger receives a line for each proposal that fails. It may be nil.
 	Logger *slog.Logger

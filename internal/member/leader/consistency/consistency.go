@@ -29,14 +29,17 @@ type Cluster interface {
 	IsLeader() bool
 	// Members returns all members, including this one.
 	Members() []kv.Member
-	// Hashes asks the member m for the hash of its state at each of the given log indexes. Hashes is called concurrently.
+	// Hashes asks the member m for the hash of its state at each of the given log indexes. Hashes
+	// is called concurrently.
 	Hashes(ctx context.Context, m kv.Member, at []kv.Index) (Hashes, error)
 	// LastApplied returns the index of the last log entry that this member has applied.
 	LastApplied() kv.Index
-	// LastCommitted returns the commit index, confirmed by a majority. No entry that was committed before the call has a higher index.
+	// LastCommitted returns the commit index, confirmed by a majority. No entry that was committed
+	// before the call has a higher index.
 	LastCommitted(context.Context) (kv.Index, error)
-	// Quarantine tells the member m to stop serving clients, because its state differs from the majority's at the given log index.
-	// Unlike an alarm, this direct message needs no committed log entry.
+	// Quarantine tells the member m to stop serving clients, because its state differs from the
+	// majority's at the given log index. Unlike an alarm, this direct message needs no committed
+	// log entry.
 	Quarantine(ctx context.Context, m kv.Member, at kv.Index)
 	// Alarms returns the active alarms.
 	Alarms() []kv.Alarm
@@ -59,14 +62,15 @@ type Hashes struct {
 // from an alarm that an operator raises.
 func NoMajorityAlarm() kv.Alarm { return kv.Alarm{Type: kv.AlarmCorrupt} }
 
-// MismatchAlarm returns the alarm that quarantines a member whose state differs from that of the majority.
+// MismatchAlarm returns the alarm that quarantines a member whose state differs from that of the
+// majority.
 func MismatchAlarm(id kv.MemberID) kv.Alarm { return kv.Alarm{Member: id, Type: kv.AlarmDataMismatch} }
 
 // MaxIndexes is the maximum number of log indexes in one request for hashes.
 const MaxIndexes = 2
 
-// HashInterval is a distance in log entries. If a log index is a multiple of HashInterval, members keep the state hash for this index
-// longer than other hashes.
+// HashInterval is a distance in log entries. If a log index is a multiple of HashInterval, members
+// keep the state hash for this index longer than other hashes.
 const HashInterval = 256
 
 // Config configures a Checker. Cluster is required.
@@ -92,8 +96,8 @@ var errNoHashes = errors.New("no majority of the voters has reported its hash fo
 // Checker compares the replicated state of all members while this member is the leader.
 type Checker struct {
 	cfg Config
-	// disputedAt is the first log index at which the voters' state hashes differed so much that no hash had a majority. It is 0 if
-	// there is no such index. Only Run changes it.
+	// disputedAt is the first log index at which the voters' state hashes differed so much that no
+	// hash had a majority. It is 0 if there is no such index. Only Run changes it.
 	disputedAt atomic.Uint64
 
 	// Owned by Run.
@@ -102,8 +106,9 @@ type Checker struct {
 	failure    error       // of the current round
 	lastLogged string      // last logged difference
 	lastSlow   kv.MemberID // the slow member that was compared last
-	// clearFrom maps each alarm to the lowest log index at which equal state hashes may clear the alarm. Equal hashes at a
-	// lower index prove nothing, because they may be from before the state of the member diverged.
+	// clearFrom maps each alarm to the lowest log index at which equal state hashes may clear the
+	// alarm. Equal hashes at a lower index prove nothing, because they may be from before the state
+	// of the member diverged.
 	clearFrom map[kv.Alarm]kv.Index
 }
 
@@ -136,22 +141,24 @@ func (c *Checker) Run(ctx context.Context) error {
 	}
 }
 
-// follow runs periodically on a follower. It resets the state that only a leader needs for comparing hashes.
+// follow runs periodically on a follower. It resets the state that only a leader needs for
+// comparing hashes.
 func (c *Checker) follow() {
 	c.indexes = nil
 	c.noMajority = 0
 	c.lastLogged = ""
 	clear(c.clearFrom)
-	// Reset c.disputedAt only after an alarm has recorded that the state hashes differ. Until then, the field keeps this member from
-	// sending snapshots of possibly wrong data if it is elected again.
+	// Reset c.disputedAt only after an alarm has recorded that the state hashes differ. Until then,
+	// the field keeps this member from sending snapshots of possibly wrong data if it is elected
+	// again.
 	recordsDifference := func(a kv.Alarm) bool { return a == NoMajorityAlarm() || a.Type == kv.AlarmDataMismatch }
 	if slices.ContainsFunc(c.cfg.Cluster.Alarms(), recordsDifference) {
 		c.disputedAt.Store(0)
 	}
 }
 
-// check runs periodically on the leader, and compares the state hashes of the members. Each call also chooses the log indexes at which
-// the next call compares them.
+// check runs periodically on the leader, and compares the state hashes of the members. Each call
+// also chooses the log indexes at which the next call compares them.
 func (c *Checker) check(ctx context.Context) {
 	members := c.cfg.Cluster.Members()
 	c.clearStaleAlarms(ctx, members)
@@ -184,16 +191,17 @@ func (c *Checker) check(ctx context.Context) {
 	}
 }
 
-// checkMembersAhead quarantines each member that has applied entries that the majority has lost. Comparing state hashes would reveal
-// the loss only later, when the cluster reaches the same log index again.
+// checkMembersAhead quarantines each member that has applied entries that the majority has lost.
+// Comparing state hashes would reveal the loss only later, when the cluster reaches the same log
+// index again.
 func (c *Checker) checkMembersAhead(ctx context.Context, members []kv.Member, responses map[kv.MemberID]Hashes) {
 	applied := c.cfg.Cluster.LastApplied()
 	ahead := slices.DeleteFunc(slices.Clone(members), func(m kv.Member) bool { return responses[m.ID].LastApplied <= applied })
 	if len(ahead) == 0 {
 		return
 	}
-	// Ask a majority to confirm the commit index. This leader's applied index is not enough, because a healthy follower may apply
-	// entries faster, or follow a newer leader.
+	// Ask a majority to confirm the commit index. This leader's applied index is not enough,
+	// because a healthy follower may apply entries faster, or follow a newer leader.
 	readCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	committed, err := c.cfg.Cluster.LastCommitted(readCtx)
@@ -202,8 +210,9 @@ func (c *Checker) checkMembersAhead(ctx context.Context, members []kv.Member, re
 	}
 	for _, m := range ahead {
 		index := responses[m.ID].LastApplied
-		// Only a member that has applied more than the majority has committed holds lost entries. The terms would not reveal the loss,
-		// because a majority that has lost data can reuse a term number.
+		// Only a member that has applied more than the majority has committed holds lost entries.
+		// The terms would not reveal the loss, because a majority that has lost data can reuse a
+		// term number.
 		if index <= committed {
 			continue
 		}
@@ -216,29 +225,31 @@ func (c *Checker) checkMembersAhead(ctx context.Context, members []kv.Member, re
 	}
 }
 
-// trackAlarms records the applied index at which this leader first sees each alarm. State hashes from before that index cannot clear
-// the alarm.
+// trackAlarms records the applied index at which this leader first sees each alarm. State hashes
+// from before that index cannot clear the alarm.
 func (c *Checker) trackAlarms() {
 	alarms := c.cfg.Cluster.Alarms()
 	applied := c.cfg.Cluster.LastApplied() // after the alarms, so that it includes their entries
 	maps.DeleteFunc(c.clearFrom, func(a kv.Alarm, _ kv.Index) bool { return !slices.Contains(alarms, a) })
 	for _, a := range alarms {
 		if _, known := c.clearFrom[a]; !known {
-			// Only state hashes from the current applied index on may clear the alarm. This leader may not know where the data
-			// diverged, but it cannot have been after this index.
+			// Only state hashes from the current applied index on may clear the alarm. This leader
+			// may not know where the data diverged, but it cannot have been after this index.
 			c.clearFrom[a] = applied
 		}
 	}
 }
 
-// FoundNoMajority reports whether the members' state hashes differ, and no hash has a majority. It is true from the first such
-// comparison, before the [NoMajorityAlarm] is raised, until a majority agrees again.
+// FoundNoMajority reports whether the members' state hashes differ, and no hash has a majority. It
+// is true from the first such comparison, before the [NoMajorityAlarm] is raised, until a majority
+// agrees again.
 func (c *Checker) FoundNoMajority() bool { return c.disputedAt.Load() != 0 }
 
-// trackDispute records whether the state is disputed, which means that no state hash has a majority of the voters. The leader sends no
-// snapshots during a dispute.
+// trackDispute records whether the state is disputed, which means that no state hash has a majority
+// of the voters. The leader sends no snapshots during a dispute.
 //
-// The log index must be recent. Members discard old hashes, and missing hashes could look like a dispute.
+// The log index must be recent. Members discard old hashes, and missing hashes could look like a
+// dispute.
 func (c *Checker) trackDispute(index kv.Index, result *Comparison) {
 	switch {
 	case result.NoMajority:
@@ -248,8 +259,8 @@ func (c *Checker) trackDispute(index kv.Index, result *Comparison) {
 	}
 }
 
-// countNoMajority counts the consecutive comparisons in which no majority of the voters had the same state hash. It raises the
-// NoMajorityAlarm when the count reaches [maxNoMajority].
+// countNoMajority counts the consecutive comparisons in which no majority of the voters had the
+// same state hash. It raises the NoMajorityAlarm when the count reaches [maxNoMajority].
 func (c *Checker) countNoMajority(ctx context.Context, noMajority bool) {
 	if !noMajority {
 		c.noMajority = 0
@@ -261,8 +272,8 @@ func (c *Checker) countNoMajority(ctx context.Context, noMajority bool) {
 	}
 }
 
-// checkSlowMember verifies the data of a member that lags too far behind for the regular hash comparison. It uses older log indexes,
-// which that member has applied.
+// checkSlowMember verifies the data of a member that lags too far behind for the regular hash
+// comparison. It uses older log indexes, which that member has applied.
 func (c *Checker) checkSlowMember(ctx context.Context, members []kv.Member, responses map[kv.MemberID]Hashes, compared kv.Index) {
 	var slow []kv.MemberID
 	var responding []kv.Member
@@ -279,7 +290,8 @@ func (c *Checker) checkSlowMember(ctx context.Context, members []kv.Member, resp
 	if len(slow) == 0 {
 		return
 	}
-	// Check the slow members in turn, in the order of their IDs. Checking only one per call limits the number of requests.
+	// Check the slow members in turn, in the order of their IDs. Checking only one per call limits
+	// the number of requests.
 	slices.Sort(slow)
 	next, _ := slices.BinarySearch(slow, c.lastSlow+1)
 	c.lastSlow = slow[next%len(slow)]
@@ -290,14 +302,15 @@ func (c *Checker) checkSlowMember(ctx context.Context, members []kv.Member, resp
 	}
 }
 
-// compareAt compares the hashes at one index, and raises and clears the alarms that follow from the result.
+// compareAt compares the hashes at one index, and raises and clears the alarms that follow from the
+// result.
 func (c *Checker) compareAt(ctx context.Context, members []kv.Member, responses map[kv.MemberID]Hashes, index kv.Index) Comparison {
 	result := Compare(members, hashesAt(responses, index))
 	if len(result.Groups) > 1 {
 		c.logDifference(index, &result)
 	}
-	// Tell each member whose data differs to stop serving clients. Do this before raising the alarms, because the cluster may be unable
-	// to commit an alarm.
+	// Tell each member whose data differs to stop serving clients. Do this before raising the
+	// alarms, because the cluster may be unable to commit an alarm.
 	for _, m := range members {
 		if slices.Contains(result.Differing, m.ID) {
 			c.quarantine(ctx, m, index)
@@ -311,8 +324,8 @@ func (c *Checker) compareAt(ctx context.Context, members []kv.Member, responses 
 	for _, id := range result.Matching {
 		c.clearAlarm(ctx, MismatchAlarm(id), index)
 	}
-	// NoMajorityAlarm blocks all members from serving data. Clear it only after each member with wrong data is blocked by its own
-	// alarm.
+	// NoMajorityAlarm blocks all members from serving data. Clear it only after each member with
+	// wrong data is blocked by its own alarm.
 	if len(result.Matching) > 0 && allRaised {
 		c.clearAlarm(ctx, NoMajorityAlarm(), index)
 	}
@@ -325,25 +338,30 @@ func (c *Checker) quarantine(ctx context.Context, m kv.Member, index kv.Index) {
 	c.cfg.Cluster.Quarantine(ctx, m, index)
 }
 
-// raiseAlarm raises an alarm about differing state hashes. Call it for each mismatch, even if the alarm is already active.
+// raiseAlarm raises an alarm about differing state hashes. Call it for each mismatch, even if the
+// alarm is already active.
 func (c *Checker) raiseAlarm(ctx context.Context, a kv.Alarm) {
 	// Hashes from before this mismatch must not clear the alarm; see trackAlarms.
 	delete(c.clearFrom, a)
 	c.setAlarm(ctx, a, true)
 }
 
-// clearAlarm clears a data mismatch alarm after the members' state hashes have matched at the given log index.
+// clearAlarm clears a data mismatch alarm after the members' state hashes have matched at the given
+// log index.
 func (c *Checker) clearAlarm(ctx context.Context, a kv.Alarm, matched kv.Index) {
 	from, known := c.clearFrom[a]
-	// Ignore state hashes that matched before the log index in c.clearFrom, because the data may have diverged since then.
+	// Ignore state hashes that matched before the log index in c.clearFrom, because the data may
+	// have diverged since then.
 	if known && matched >= from {
 		c.setAlarm(ctx, a, false)
 	}
 }
 
-// AwaitMatch waits until this member has the same state hash as a majority of the voters. It returns false if ctx ends first.
+// AwaitMatch waits until this member has the same state hash as a majority of the voters. It
+// returns false if ctx ends first.
 //
-// It ignores matches at log indexes below from(). The interval is the longest pause between two comparisons.
+// It ignores matches at log indexes below from(). The interval is the longest pause between two
+// comparisons.
 func AwaitMatch(ctx context.Context, cluster Cluster, self kv.MemberID, from func() kv.Index, interval time.Duration) bool {
 	var indexes []kv.Index
 	for pause := time.Millisecond; ; pause = backoff.Next(pause, 0, interval) {
@@ -382,8 +400,8 @@ func requestHashes(ctx context.Context, cluster Cluster, members []kv.Member, in
 	return responses
 }
 
-// majorityApplied returns the highest index that a majority of the voters has applied. Hashes at this index can be compared without
-// waiting for a slow member.
+// majorityApplied returns the highest index that a majority of the voters has applied. Hashes at
+// this index can be compared without waiting for a slow member.
 func majorityApplied(members []kv.Member, responses map[kv.MemberID]Hashes) kv.Index {
 	var applied []kv.Index
 	voters := 0
@@ -401,14 +419,16 @@ func majorityApplied(members []kv.Member, responses map[kv.MemberID]Hashes) kv.I
 	}
 	slices.Sort(applied)
 	majority := voters/2 + 1
-	// If fewer than a majority of the voters have responded, use the lowest applied index among them.
+	// If fewer than a majority of the voters have responded, use the lowest applied index among
+	// them.
 	return applied[max(0, len(applied)-majority)]
 }
 
-// indexesUpTo returns the log indexes at which to compare state hashes, in ascending order. The highest is the given index.
+// indexesUpTo returns the log indexes at which to compare state hashes, in ascending order. The
+// highest is the given index.
 func indexesUpTo(last kv.Index) []kv.Index {
-	// Also compare at the last multiple of HashInterval, in case members have discarded the newer state hash. They retain the hashes at
-	// these multiples longer.
+	// Also compare at the last multiple of HashInterval, in case members have discarded the newer
+	// state hash. They retain the hashes at these multiples longer.
 	retained := last / HashInterval * HashInterval
 	switch {
 	case last == 0:
@@ -476,8 +496,8 @@ type Comparison struct {
 	NoMajority bool
 }
 
-// String shows which members have equal state hashes. For example, "1, 2 against 3" means that members 1 and 2 agree, and member 3
-// differs.
+// String shows which members have equal state hashes. For example, "1, 2 against 3" means that
+// members 1 and 2 agree, and member 3 differs.
 func (c *Comparison) String() string {
 	text := ""
 	for i, group := range c.Groups {

@@ -90,7 +90,8 @@ type fakeCluster struct {
 	mu       sync.Mutex
 	isLeader bool
 	hashes   map[kv.MemberID]uint64
-	// equalBefore is the first index at which the members have the hashes above. Before it, all have the hash 0.
+	// equalBefore is the first index at which the members have the hashes above. Before it, all
+	// have the hash 0.
 	equalBefore kv.Index
 	behind      map[kv.MemberID]kv.Index // the other members have applied fakeLastApplied
 	firstKnown  map[kv.MemberID]kv.Index // a member has no hashes before this index
@@ -286,7 +287,8 @@ func TestAwaitMatch(t *testing.T) {
 	}
 }
 
-// Only the leader still has a hash for the index of a slow member. That member needs the snapshot of the majority.
+// Only the leader still has a hash for the index of a slow member. That member needs the snapshot
+// of the majority.
 func TestSlowMemberStartsNoDispute(t *testing.T) {
 	c := New(Config{Cluster: &fakeCluster{
 		members: []kv.Member{voter(1), voter(2), voter(3)}, isLeader: true, hashes: map[kv.MemberID]uint64{1: 7, 2: 7, 3: 8},
@@ -317,8 +319,9 @@ func TestEarlierMatchEndsNoDispute(t *testing.T) {
 	}
 }
 
-// After a majority has returned to old copies, its leader can have the term of an earlier leader. Raft then sees no conflict
-// on the member that has kept the lost entries, and that member has no hash for the old indexes.
+// After a majority has returned to old copies, its leader can have the term of an earlier leader.
+// Raft then sees no conflict on the member that has kept the lost entries, and that member has no
+// hash for the old indexes.
 func TestMemberWithEntriesThatWereNeverCommitted(t *testing.T) {
 	const ahead = fakeLastApplied + 20
 	for name, test := range map[string]struct {

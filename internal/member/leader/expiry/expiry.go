@@ -1,7 +1,7 @@
-// Package expiry lets the leader expire leases and keys whose TTL has ended. A
-// [Scheduler] runs on every member and acts only on the leader: it proposes a command
-// for the leases and keys that are due. The state machine decides what expires. A lease that is renewed
-// before the command is applied remains, and a command of an old leader has no effect.
+// Package expiry lets the leader expire leases and keys whose TTL has ended. A [Scheduler] runs on
+// every member and acts only on the leader: it proposes a command for the leases and keys that are
+// due. The state machine decides what expires. A lease that is renewed before the command is
+// applied remains, and a command of an old leader has no effect.
 //
 // While there are deadlines, the scheduler also proposes commands that only record the
 // cluster time. Without them, the log would contain no recent time when no other
@@ -24,7 +24,8 @@ type Leader interface {
 	// the first entry of that term. The boolean result is false if this member is not the leader,
 	// or has not applied that entry yet.
 	Leading() (term kv.Term, since time.Duration, leads bool)
-	// ClusterTime returns the current cluster time. The next log entry gets this time or a later one.
+	// ClusterTime returns the current cluster time. The next log entry gets this time or a later
+	// one.
 	ClusterTime() kv.Time
 	// ProposeAsLeader proposes a command as the leader of the given term. It returns
 	// when this member has applied the command. It never forwards the command.
@@ -36,14 +37,17 @@ type Leader interface {
 type Deadlines interface {
 	// NextDeadline returns a time before which no lease or key expires.
 	NextDeadline() kv.Time
-	// Expiry returns a command that deletes expired leases and keys, or nil if there are none. The command is valid only in the given
-	// term.
+	// Expiry returns a command that deletes expired leases and keys, or nil if there are none. The
+	// command is valid only in the given term.
 	//
-	// With max = 100, it covers up to 100 leases and 100 keys. The boolean is true if more may be left.
+	// With max = 100, it covers up to 100 leases and 100 keys. The boolean is true if more may be
+	// left.
 	Expiry(term kv.Term, now kv.Time, max int) (command []byte, more bool)
-	// TimeCommand returns a command that only writes a timestamp to the log. The command is valid only in the given term.
+	// TimeCommand returns a command that only writes a timestamp to the log. The command is valid
+	// only in the given term.
 	//
-	// It returns nil if nothing can expire, or if a timestamp has already been written since the given time.
+	// It returns nil if nothing can expire, or if a timestamp has already been written since the
+	// given time.
 	TimeCommand(term kv.Term, since kv.Time) []byte
 }
 
@@ -54,23 +58,27 @@ type Config struct {
 	// InitialDelay is how long a new leader waits before it expires leases and keys, so that
 	// clients can renew their leases. It equals the election timeout; 0 means 1s.
 	InitialDelay time.Duration
-	// Interval is the maximum time between two checks for expired leases and keys ([Scheduler.Step]). While there is a leader, they
-	// therefore expire at most this much too late. 0 means 100ms.
+	// Interval is the maximum time between two checks for expired leases and keys
+	// ([Scheduler.Step]). While there is a leader, they therefore expire at most this much too
+	// late. 0 means 100ms.
 	Interval time.Duration
-	// TimeInterval is the maximum time between two log entries that carry a timestamp of the cluster's replicated clock; 0 means 1s.
+	// TimeInterval is the maximum time between two log entries that carry a timestamp of the
+	// cluster's replicated clock; 0 means 1s.
 	TimeInterval time.Duration
-	// Activity returns a channel that is closed when the next log entry is applied. An idle Scheduler waits on this channel instead of
-	// polling every Interval, because only a log entry can make a lease or key expire earlier. Activity may be nil.
+	// Activity returns a channel that is closed when the next log entry is applied. An idle
+	// Scheduler waits on this channel instead of polling every Interval, because only a log entry
+	// can make a lease or key expire earlier. Activity may be nil.
 	Activity func() <-chan struct{}
 	// Logger receives a line for each failed proposal to expire leases and keys. It may be nil.
 	Logger *slog.Logger
 }
 
-// MaxBatch limits the size of one expiry command: it covers at most this many leases, and at most this many keys.
+// MaxBatch limits the size of one expiry command: it covers at most this many leases, and at most
+// this many keys.
 const MaxBatch = 1000
 
-// minPause is the minimum time between two commands that expire leases and keys. A backlog that needs several commands is deleted
-// without pauses.
+// minPause is the minimum time between two commands that expire leases and keys. A backlog that
+// needs several commands is deleted without pauses.
 const minPause = 5 * time.Millisecond
 
 // Scheduler proposes commands that expire leases and keys. Its methods must not be
@@ -101,8 +109,9 @@ type Proposal struct {
 	Command []byte
 }
 
-// Step returns the next command to propose, for example to expire leases. After the command is applied, the caller waits for the
-// returned duration and calls Step again. Step does not block, and reads the time only through Config.Leader.
+// Step returns the next command to propose, for example to expire leases. After the command is
+// applied, the caller waits for the returned duration and calls Step again. Step does not block,
+// and reads the time only through Config.Leader.
 func (s *Scheduler) Step() (p Proposal, wait time.Duration) {
 	idle := s.cfg.Interval
 	if s.cfg.Activity != nil {
@@ -156,7 +165,8 @@ func (s *Scheduler) Run(ctx context.Context) error {
 	}
 }
 
-// sleep waits for the given duration, until the next expiry check. A newly applied log entry cuts a long wait short.
+// sleep waits for the given duration, until the next expiry check. A newly applied log entry cuts a
+// long wait short.
 func (s *Scheduler) sleep(ctx context.Context, wait time.Duration, activity <-chan struct{}) error {
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
@@ -167,7 +177,8 @@ func (s *Scheduler) sleep(ctx context.Context, wait time.Duration, activity <-ch
 		case <-timer.C:
 			return nil
 		case <-activity:
-			// A log entry was applied, and may make a lease or key expire earlier. So check for expiries again soon.
+			// A log entry was applied, and may make a lease or key expire earlier. So check for
+			// expiries again soon.
 			timer.Reset(s.cfg.Interval)
 		}
 	}

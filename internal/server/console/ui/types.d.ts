@@ -1,6 +1,9 @@
 // The responses of the HTTP API, as api/openapi.yaml describes them, and types that all files use.
 
-/** A sequence of bytes with one character per byte. Keys have this type, so that they compare as in the store. */
+/**
+ * A sequence of bytes with one character per byte. Keys have this type, so that they compare as in
+ * the store.
+ */
 type Bytes = string;
 type Children = import('preact').ComponentChildren;
 type Params = Record<string, Bytes | number | boolean | Bytes[] | undefined>;

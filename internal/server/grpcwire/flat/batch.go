@@ -8,9 +8,11 @@ import (
 )
 
 const (
-	// prefixBytes is the size of the compression flag and the length that precede each gRPC message.
+	// prefixBytes is the size of the compression flag and the length that precede each gRPC
+	// message.
 	prefixBytes = 5
-	// fullBytes is the size at which a [Batch] of responses is full. It equals the HTTP/2 frame size that gRPC uses.
+	// fullBytes is the size at which a [Batch] of responses is full. It equals the HTTP/2 frame
+	// size that gRPC uses.
 	fullBytes = 16 << 10
 )
 
@@ -54,7 +56,8 @@ func (b *Batch) Add(r Response) {
 // Len returns the number of responses.
 func (b *Batch) Len() int { return b.responses }
 
-// Size returns the number of bytes that gRPC sends for the batch, including the length prefix of each message.
+// Size returns the number of bytes that gRPC sends for the batch, including the length prefix of
+// each message.
 func (b *Batch) Size() int { return len(b.data) }
 
 // IsFull reports whether the caller should send b before it adds more responses.

@@ -12,16 +12,16 @@ import (
 // Response is a response with watch events, or the response to a lease renewal.
 type Response struct {
 	Header *pb.ResponseHeader // not nil
-	// ID is the watch ID or lease ID (protobuf field 2). TTL is the lease's TTL (field 3). Fragment is 1 for a fragment of a watch
-	// response (field 7). Zero values are not sent.
+	// ID is the watch ID or lease ID (protobuf field 2). TTL is the lease's TTL (field 3). Fragment
+	// is 1 for a fragment of a watch response (field 7). Zero values are not sent.
 	ID, TTL, Fragment uint64
-	// Encoded contains additional fields in the protobuf wire format, for example watch events. It corresponds to the "unknown fields"
-	// of a protobuf message.
+	// Encoded contains additional fields in the protobuf wire format, for example watch events. It
+	// corresponds to the "unknown fields" of a protobuf message.
 	Encoded []byte
 }
 
-// Of converts a protobuf watch response or lease keep-alive response to a [Response]. It returns false for any other message, and if v
-// uses a field that Response cannot represent.
+// Of converts a protobuf watch response or lease keep-alive response to a [Response]. It returns
+// false for any other message, and if v uses a field that Response cannot represent.
 func Of(v any) (f Response, ok bool) {
 	switch r := v.(type) {
 	case *pb.WatchResponse:
@@ -41,8 +41,8 @@ func (f *Response) Size() int {
 	return 1 + protowire.SizeBytes(headerSize(f.Header)) + numberSize(f.ID) + numberSize(f.TTL) + numberSize(f.Fragment) + len(f.Encoded)
 }
 
-// headBytes is the initial size of the buffer into which Marshal encodes the header and the numeric fields of a Response. They usually
-// fit.
+// headBytes is the initial size of the buffer into which Marshal encodes the header and the numeric
+// fields of a Response. They usually fit.
 const headBytes = 80
 
 // Marshal encodes f. It does not copy the bytes in f.Encoded, because many responses share them.
@@ -76,8 +76,8 @@ func headerSize(h *pb.ResponseHeader) int {
 		len(h.ProtoReflect().GetUnknown())
 }
 
-// numberSize returns the encoded size of a protobuf varint field, as appendNumber writes it. It assumes a one-byte tag, so the field
-// number must be below 16.
+// numberSize returns the encoded size of a protobuf varint field, as appendNumber writes it. It
+// assumes a one-byte tag, so the field number must be below 16.
 func numberSize(value uint64) int {
 	if value == 0 {
 		return 0

@@ -27,7 +27,8 @@ func NewClient(t *testing.T, conn io.Writer) *Client {
 		{":method", "POST"}, {":scheme", "http"}, {":path", "/etcdserverpb.KV/Put"},
 		{":authority", "x"}, {"content-type", "application/grpc"}, {"te", "trailers"},
 	} {
-		// Sensitive keeps the field out of HPACK's dynamic table, so that every stream can use the same encoded header block.
+		// Sensitive keeps the field out of HPACK's dynamic table, so that every stream can use the
+		// same encoded header block.
 		if err := enc.WriteField(hpack.HeaderField{Name: f[0], Value: f[1], Sensitive: true}); err != nil {
 			t.Fatal(err)
 		}

@@ -12,8 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ResetSignals makes new child processes react normally to terminal signals such as SIGHUP and SIGINT. They would otherwise ignore some
-// of them if the tests run under nohup or inside the shell's $(...).
+// ResetSignals makes new child processes react normally to terminal signals such as SIGHUP and
+// SIGINT. They would otherwise ignore some of them if the tests run under nohup or inside the
+// shell's $(...).
 func ResetSignals() {
 	status, _ := os.ReadFile("/proc/self/status")
 	_, field, _ := bytes.Cut(status, []byte("SigIgn:"))
@@ -26,8 +27,9 @@ func ResetSignals() {
 	}
 }
 
-// OpenTerminal returns the master end and the slave end of a new pseudo-terminal. The test writes input to the master, and reads output
-// from it. The tested process uses the slave. Closing the master closes the terminal.
+// OpenTerminal returns the master end and the slave end of a new pseudo-terminal. The test writes
+// input to the master, and reads output from it. The tested process uses the slave. Closing the
+// master closes the terminal.
 func OpenTerminal(t testing.TB) (keyboard, tty *os.File) {
 	t.Helper()
 	ResetSignals()
@@ -51,8 +53,8 @@ func OpenTerminal(t testing.TB) (keyboard, tty *os.File) {
 	return keyboard, tty
 }
 
-// State returns the state of a process as proc(5) defines it, for example 'T' for a suspended process
-// and 'Z' for a zombie. It returns 0 if the process does not exist.
+// State returns the state of a process as proc(5) defines it, for example 'T' for a suspended
+// process and 'Z' for a zombie. It returns 0 if the process does not exist.
 func State(pid int) byte {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil || len(stat) == 0 {

@@ -24,7 +24,8 @@ _tasks: set[asyncio.Task[Any]] = set()
 
 def _serve(started: Callable[[asyncio.AbstractEventLoop | OSError], object]) -> None:
     try:
-        # A forked child shares an epoll instance with its parent, and its finalizers would change that instance.
+        # A forked child shares an epoll instance with its parent, and its finalizers would change
+        # that instance.
         loop = asyncio.SelectorEventLoop(selectors.PollSelector()) if sys.platform == "linux" else asyncio.new_event_loop()
     except OSError as error:
         started(error)
@@ -88,7 +89,8 @@ def run(awaitable: Awaitable[T]) -> T:
             pass
         return finished.result()
     except BaseException:
-        # The additional step lets the task start. A release that is cancelled before its start would release nothing.
+        # The additional step lets the task start. A release that is cancelled before its start
+        # would release nothing.
         loop.call_soon_threadsafe(loop.call_soon, abandon)
         if not (task and task.done()):
             ended.get(_CLEANUP_SECONDS)

@@ -30,7 +30,8 @@ def close_after(owner: object, close: Callable[[], None]) -> None:
         with suppress(RuntimeError):  # the loop is closed
             loop.call_soon_threadsafe(close)
 
-    # A handler of atexit may still use the owner. The stub of finalize does not declare atexit as a property.
+    # A handler of atexit may still use the owner. The stub of finalize does not declare atexit as a
+    # property.
     weakref.finalize(owner, finalize).atexit = False  # type: ignore[misc]
 
 

@@ -162,7 +162,8 @@ def _default_profile(given: dict[str, str]) -> str:
             if os.environ.get(variable):
                 raise SettingsError(f"both CONCORD_PROFILE and {variable} are set; unset one of them")
         return name
-    # An empty variable counts: a script that has failed to compute its endpoints must not reach another cluster.
+    # An empty variable counts: a script that has failed to compute its endpoints must not reach
+    # another cluster.
     if any(name in given or variable in os.environ for name, variable in _VARIABLES.items()):
         return ""
     try:

@@ -73,7 +73,8 @@ class Transport:
         self._login_lock = asyncio.Lock()
         self._connections: WeakSet[Connection] = WeakSet()
         self._idle: dict[Endpoint, list[Connection]] = {}
-        # Members retain only the latest results of each client ID, so each sequence has one open request at most.
+        # Members retain only the latest results of each client ID, so each sequence has one open
+        # request at most.
         self._sequences: list[Iterator[str]] = []
         self._calls = asyncio.Semaphore(_MAX_CALLS)
 
@@ -153,7 +154,8 @@ class Transport:
                 await asyncio.sleep(min(0.02 * tries, patience / 2, left) * random.uniform(0.5, 1))
                 continue
             if unknown and request and request.once and token != self._token and not self._logs_in:
-                # Members store the result of a request ID for one token or user, so another token would repeat the write.
+                # Members store the result of a request ID for one token or user, so another token
+                # would repeat the write.
                 raise unavailable("the token was replaced during the call; the write may or may not have happened", outcome_unknown=True)
             token = self._token
             limit = min(left, max(min(patience, timeout / min(3, len(endpoints))), (now() - started) / 2))
@@ -165,7 +167,8 @@ class Transport:
                 if isinstance(error, AccessError) and (rejections := rejections + 1) <= 3 and self._replace_token(token, error):
                     continue
                 if not is_temporary(error):
-                    # An earlier attempt can still wait in a member that is cut off, and members do not retain errors.
+                    # An earlier attempt can still wait in a member that is cut off, and members do
+                    # not retain errors.
                     error.outcome_unknown |= unknown
                     raise
                 if limit < left or endpoint not in failures:  # a shortened attempt must not hide the cause

@@ -59,7 +59,8 @@ class AsyncWatch(Resource):
     async def _receive(self, timeout: float | None) -> None:
         async with asyncio.timeout(timeout), self._reading:
             while not self._batch:
-                # The read outlives a timeout. Otherwise, a caller with short timeouts would never notice a paused member.
+                # The read outlives a timeout. Otherwise, a caller with short timeouts would never
+                # notice a paused member.
                 read = self._pending = self._pending or _start_read(self._stream)
                 if not read.done():
                     await asyncio.wait([read])

@@ -1,5 +1,6 @@
-// Command serve runs a fake OpenID Connect issuer until its standard input ends. It prints its URL and a JWT on one line. With
-// the arguments ADDRESS CERTIFICATE KEY, it serves HTTPS until it is killed.
+// Command serve runs a fake OpenID Connect issuer until its standard input ends. It prints its URL
+// and a JWT on one line. With the arguments ADDRESS CERTIFICATE KEY, it serves HTTPS until it is
+// killed.
 package main
 
 import (

@@ -1,4 +1,5 @@
-// Command serve runs an S3 server in memory for the pages of the manual. It accepts all credentials.
+// Command serve runs an S3 server in memory for the pages of the manual. It accepts all
+// credentials.
 //
 //	serve ADDRESS CERTIFICATE KEY
 package main

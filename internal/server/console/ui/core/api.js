@@ -6,7 +6,10 @@ import { Store } from './store.js';
 /** Is true after a response with the status 401, until the next login. */
 export const loginNeeded = new Store(false);
 
-/** The cluster whose data the page shows. Members of another cluster reject the requests of the page. */
+/**
+ * The cluster whose data the page shows. Members of another cluster reject the requests of the
+ * page.
+ */
 export const clusterID = new Store('');
 /** The routes that find out which cluster responds. */
 const anyCluster = ['login', 'auth/self', 'cluster/status', 'cluster/identity', 'cluster/secret-keys'];
@@ -24,7 +27,10 @@ function compareClocks(response) {
 }
 
 export class ApiError extends Error {
-  /** @param {number} status 0 means that no response has arrived. @param {{message: string, next?: string, reason?: string}} body */
+  /**
+   * @param {number} status 0 means that no response has arrived.
+   * @param {{message: string, next?: string, reason?: string}} body
+   */
   constructor(status, { message, next = '', reason = '' }) {
     super(message);
     this.status = status;
@@ -39,10 +45,16 @@ export const statusOf = (error) => (error instanceof ApiError ? error.status : -
 /** @param {unknown} error */
 export const isTemporary = (error) => [0, 429, 502, 503, 504].includes(statusOf(error));
 
-/** Reports whether the member is not open yet, for example because it waits for other members. @param {unknown} error */
+/**
+ * Reports whether the member is not open yet, for example because it waits for other members.
+ * @param {unknown} error
+ */
 export const isStarting = (error) => error instanceof ApiError && error.message.startsWith('the member does not serve requests yet');
 
-/** Returns the address of a route. It is relative to the page, so that it keeps the path of a reverse proxy. */
+/**
+ * Returns the address of a route. It is relative to the page, so that it keeps the path of a
+ * reverse proxy.
+ */
 export const urlOf = (/** @type {string} */ path, /** @type {Params} */ params = {}) =>
   new URL(`../v1/${path}${queryOf(params)}`, location.href).href;
 

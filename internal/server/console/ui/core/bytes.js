@@ -31,19 +31,29 @@ export function toText(bytes) {
 /** @param {string} character @param {number} [digits] */
 export const hex = (character, digits = 2) => (character.codePointAt(0) ?? 0).toString(16).padStart(digits, '0');
 
-/** Characters that are invisible, that look like a space, or that change the order of the text around them. */
+/**
+ * Characters that are invisible, that look like a space, or that change the order of the text
+ * around them.
+ */
 export const invisible = /(?! )[\p{Cc}\p{Cf}\p{Z}\p{Default_Ignorable_Code_Point}\u2800]/gu;
 
 /** @param {string} character */
 const escaped = (character) => (character < '\x80' ? `\\x${hex(character)}` : `\\u{${hex(character)}}`);
 
-/** Escapes letters that look like others: those outside of the normal form NFC, and those of a second alphabet. @param {string} word */
+/**
+ * Escapes letters that look like others: those outside of the normal form NFC, and those of a
+ * second alphabet.
+ * @param {string} word
+ */
 function unmistakable(word) {
   if (word !== word.normalize()) return word.replace(/[^ -~]/gu, escaped);
   return /[a-z]/i.test(word) ? word.replace(/[\p{Script=Cyrillic}\p{Script=Greek}]/gu, escaped) : word;
 }
 
-/** Returns a name for display, with escapes that make different names look different. @param {string} text */
+/**
+ * Returns a name for display, with escapes that make different names look different.
+ * @param {string} text
+ */
 export const showText = (text) => text.replace(/\\(?=x[\da-f]{2}|u\{)|^ | $|(?<= ) /g, escaped)
   .replace(/[\p{L}\p{M}]+/gu, unmistakable).replace(invisible, escaped);
 
@@ -62,13 +72,21 @@ export function field(object, name) {
   return atob(fields[`${name}_base64`] ?? '') || toBytes(fields[name] ?? '');
 }
 
-/** Is the inverse of field. @param {string} name @param {Bytes} bytes @returns {Record<string, string>} */
+/**
+ * Is the inverse of field.
+ * @param {string} name
+ * @param {Bytes} bytes
+ * @returns {Record<string, string>}
+ */
 export function toField(name, bytes) {
   const text = toText(bytes);
   return text === undefined ? { [`${name}_base64`]: btoa(bytes) } : { [name]: text };
 }
 
-/** Returns the first key after all keys with a prefix, or '\0' if there is none. @param {Bytes} prefix */
+/**
+ * Returns the first key after all keys with a prefix, or '\0' if there is none.
+ * @param {Bytes} prefix
+ */
 export function prefixEnd(prefix) {
   let last = prefix.length - 1;
   while (last >= 0 && prefix[last] === '\xff') last--;
@@ -78,7 +96,10 @@ export function prefixEnd(prefix) {
 /** @param {Bytes} bytes */
 export const percentEncode = (bytes) => bytes.replace(/[^\w.~/-]/g, (c) => `%${hex(c).toUpperCase()}`);
 
-/** Returns a query with its question mark, or ''. It omits parameters that are undefined or false. @param {Params} params */
+/**
+ * Returns a query with its question mark, or ''. It omits parameters that are undefined or false.
+ * @param {Params} params
+ */
 export function queryOf(params) {
   const pairs = Object.entries(params).flatMap(([name, value]) => {
     if (value === undefined || value === false) return [];

@@ -4,12 +4,15 @@ import { urlOf } from './api.js';
 import { hex, invisible, toBytes, toText } from './bytes.js';
 import { byCertificate, certificate, identity, ownMember, self } from './session.js';
 
-/** Each certificate of a cluster's own authority contains this name. 'concord profile export curl' maps it to a member. */
+/**
+ * Each certificate of a cluster's own authority contains this name. 'concord profile export curl'
+ * maps it to a member.
+ */
 const memberOrigin = 'https://member.concord.internal';
 
 /**
- * Returns the name under which 'concord login' saves the profile of a cluster with its own authority. The commands
- * name it, so that they cannot reach the cluster of another profile.
+ * Returns the name under which 'concord login' saves the profile of a cluster with its own
+ * authority. The commands name it, so that they cannot reach the cluster of another profile.
  */
 export const profileName = () => (identity.value?.authorities ? toBytes(identity.value.name) || 'default' : undefined);
 
@@ -22,8 +25,8 @@ export function quote(bytes) {
 }
 
 /**
- * Returns the address for the command concord, which cannot use a proxy with a path. Commands name even the default
- * address, because they would otherwise reach the cluster of a profile.
+ * Returns the address for the command concord, which cannot use a proxy with a path. Commands name
+ * even the default address, because they would otherwise reach the cluster of a profile.
  */
 function endpoint() {
   if (location.pathname !== '/ui/') return toBytes(ownMember()?.client_addrs[0] ?? '');
@@ -66,7 +69,11 @@ export function curl(method, path, { params, json, file, header } = {}) {
   return [...words, quote(url)].join(' ');
 }
 
-/** Returns commands that run several operations one after the other. @param {Equivalent[]} all @returns {Equivalent} */
+/**
+ * Returns commands that run several operations one after the other.
+ * @param {Equivalent[]} all
+ * @returns {Equivalent}
+ */
 export function sequence(all) {
   const join = (/** @type {(string | undefined)[]} */ lines) => (lines.every(Boolean) ? lines.join('; ') : undefined);
   return { concord: join(all.map((one) => one.concord)), curl: join(all.map((one) => one.curl)) };

@@ -1,6 +1,9 @@
 // Numbers, sizes and times for people.
 
-/** Separates thousands. The first call of toLocaleString would delay the page by about 25 ms. @param {number} n */
+/**
+ * Separates thousands. The first call of toLocaleString would delay the page by about 25 ms.
+ * @param {number} n
+ */
 export const number = (n) => String(Number(n.toFixed(3))).replace(/(?<=\d)(?=(\d{3})+\b)/g, ',');
 
 /** Returns a text such as "1 key" or "1,200 keys". @param {number} n @param {string} noun */
@@ -40,11 +43,18 @@ export function zonedTime(date) {
   return `${dateTime(date)} ${zone?.value ?? ''}`;
 }
 
-/** Starts a message of the server with a capital letter, unless its first word may be a name. @param {string} text */
+/**
+ * Starts a message of the server with a capital letter, unless its first word may be a name.
+ * @param {string} text
+ */
 export const sentence = (text) => (/^[a-z]+[ ,:]/.test(text) ? text[0].toUpperCase() + text.slice(1) : text);
 
 /** Orders tones, the worst first. @param {Tone} tone */
 export const rankOf = (tone) => ['bad', 'warn', 'plain', 'good'].indexOf(tone);
 
-/** Orders times in the format of RFC 3339, the oldest first and unknown ones last. @param {string} [a] @param {string} [b] */
+/**
+ * Orders times in the format of RFC 3339, the oldest first and unknown ones last.
+ * @param {string} [a]
+ * @param {string} [b]
+ */
 export const byAge = (a, b) => (a && b ? Date.parse(a) - Date.parse(b) : Number(!a) - Number(!b));

@@ -1,7 +1,8 @@
 // The event stream that tells the current view which keys have changed.
 //
 // A browser opens at most six connections to a host, for all tabs together. Therefore a hidden tab
-// closes its stream, and only the three tabs that were used last keep theirs; other visible tabs poll.
+// closes its stream, and only the three tabs that were used last keep theirs; other visible tabs
+// poll.
 
 import { useLayoutEffect, useRef } from '../lib/preact.js';
 import { send } from './api.js';
@@ -35,7 +36,10 @@ addEventListener('focus', () => newerTabs.clear());
 addEventListener('pagehide', () => tabs.postMessage({ tab: ownTab, open: false }));
 document.addEventListener('visibilitychange', () => document.hidden && closeStream());
 
-/** Reports a change that this page has made, without waiting for the stream. @param {Bytes[]} [keys] */
+/**
+ * Reports a change that this page has made, without waiting for the stream.
+ * @param {Bytes[]} [keys]
+ */
 export const announce = (keys) => changes.set(keys ? { all: false, keys } : everything);
 
 /** @param {string} event The lines of a server-sent event. */
@@ -53,7 +57,10 @@ function dispatch(event) {
   changes.set({ all: Boolean(omitted), keys: events.map((change) => field(change, 'key')) });
 }
 
-/** Reads one stream until it ends. EventSource cannot send the header for the cookie. @param {Scope[]} scopes */
+/**
+ * Reads one stream until it ends. EventSource cannot send the header for the cookie.
+ * @param {Scope[]} scopes
+ */
 async function readStream(scopes) {
   const abort = new AbortController();
   const close = () => abort.abort();
@@ -100,7 +107,10 @@ async function follow(scopes, signal) {
   }
 }
 
-/** Watches keys as long as the component exists. Only one component of a view may call it. @param {Scope[]} scopes */
+/**
+ * Watches keys as long as the component exists. Only one component of a view may call it.
+ * @param {Scope[]} scopes
+ */
 export function useStream(scopes) {
   useLayoutEffect(() => {
     const abort = new AbortController();

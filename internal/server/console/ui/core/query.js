@@ -9,8 +9,9 @@ import { untilVisible } from './wait.js';
 const retryMillis = 3000;
 
 /**
- * After a slow request, a live update waits ten times as long as the request took, so that a query that reads
- * all keys cannot keep a core busy. The first milliseconds count as the delay of the network.
+ * After a slow request, a live update waits ten times as long as the request took, so that a query
+ * that reads all keys cannot keep a core busy. The first milliseconds count as the delay of the
+ * network.
  * @param {number} took
  */
 const restAfter = (took) => Math.min(30_000, 10 * Math.max(0, took - 100));
@@ -25,7 +26,8 @@ class Loader {
   timer = 0;
 
   /**
-   * @param {(signal: AbortSignal) => Promise<number>} load Returns the milliseconds until the next request.
+   * @param {(signal: AbortSignal) => Promise<number>} load Returns the milliseconds until the next
+   *   request.
    * @param {boolean} costly Whether a slow request extends this time.
    */
   constructor(load, costly) {
@@ -69,7 +71,8 @@ class Loader {
  * @template T
  * @param {(signal: AbortSignal) => Promise<T>} load
  * @param {unknown[]} inputs
- * @param {{every?: number, costly?: boolean}} options every polls in milliseconds; costly limits the rate of updates.
+ * @param {{every?: number, costly?: boolean}} options every polls in milliseconds; costly limits
+ *   the rate of updates.
  * @returns {Query<T>}
  */
 export function useQuery(load, inputs, { every = Infinity, costly = false } = {}) {
@@ -97,7 +100,8 @@ export function useQuery(load, inputs, { every = Infinity, costly = false } = {}
 }
 
 /**
- * Returns the state of a change that the user starts. run ignores a second click while the change is running.
+ * Returns the state of a change that the user starts. run ignores a second click while the change
+ * is running.
  * @param {string} name Names the change if it fails after the user has left its dialog or view.
  */
 export function useAction(name) {

@@ -1,4 +1,5 @@
-// What the caller may do. The member checks each request; the console only hides buttons that would fail.
+// What the caller may do. The member checks each request; the console only hides buttons that would
+// fail.
 
 import { field, prefixEnd } from './bytes.js';
 import { self } from './session.js';
@@ -10,13 +11,20 @@ export const managesCluster = () => hasRole('concord:cluster');
 export const readsTelemetry = () => hasRole('concord:telemetry');
 export const managesAuth = () => hasRole('concord:auth');
 
-/** Returns the keys of a permission: from key to end, exclusive. The end '\0' means no limit. @param {Permission} permission */
+/**
+ * Returns the keys of a permission: from key to end, exclusive. The end '\0' means no limit.
+ * @param {Permission} permission
+ */
 export function rangeOf(permission) {
   const key = field(permission, 'key');
   return { key, end: field(permission, 'end') || `${key}\0` };
 }
 
-/** Returns undefined for a range that is neither a prefix nor a key. @param {Permission} permission @returns {Scope | undefined} */
+/**
+ * Returns undefined for a range that is neither a prefix nor a key.
+ * @param {Permission} permission
+ * @returns {Scope | undefined}
+ */
 export function scopeOf(permission) {
   const { key, end } = rangeOf(permission);
   if (end === '\0' && key <= '\0') return { name: '', prefix: true };
@@ -27,7 +35,11 @@ export function scopeOf(permission) {
 /** @param {'read' | 'write'} access */
 const permissionsFor = (access) => (self.value?.permissions ?? []).filter((permission) => permission.access.includes(access));
 
-/** Reports whether the caller's permissions together cover a key or a prefix. @param {'read' | 'write'} access @param {Scope} scope */
+/**
+ * Reports whether the caller's permissions together cover a key or a prefix.
+ * @param {'read' | 'write'} access
+ * @param {Scope} scope
+ */
 export function may(access, { name, prefix }) {
   if (isRoot()) return true;
   const last = prefix ? prefixEnd(name) : `${name}\0`;
@@ -45,14 +57,20 @@ export const keyScope = (name) => ({ name, prefix: false });
 /** @param {Bytes} name */
 export const prefixScope = (name) => ({ name, prefix: true });
 
-/** The console compares revisions when it writes, which needs both kinds of access. @param {Scope} scope */
+/**
+ * The console compares revisions when it writes, which needs both kinds of access.
+ * @param {Scope} scope
+ */
 export const mayChange = (scope) => may('read', scope) && may('write', scope);
 /** If two permissions overlap, the first common key is the first key of one of them. */
 export const mayChangeSomething = () =>
   isRoot() || (self.value?.permissions ?? []).some((permission) => mayChange(keyScope(rangeOf(permission).key || '\0')));
 export const readsEverything = () => may('read', prefixScope(''));
 
-/** Returns the largest prefixes and the single keys that the caller may read, in order. @returns {Scope[]} */
+/**
+ * Returns the largest prefixes and the single keys that the caller may read, in order.
+ * @returns {Scope[]}
+ */
 export function readableScopes() {
   if (readsEverything()) return [prefixScope('')];
   const all = permissionsFor('read').map((permission) => {
@@ -69,7 +87,10 @@ export function readableScopes() {
   return largest;
 }
 
-/** Reports whether the caller may read keys outside of readableScopes, because a permission is a range. */
+/**
+ * Reports whether the caller may read keys outside of readableScopes, because a permission is a
+ * range.
+ */
 export function readsUnlisted() {
   const prefixes = readableScopes().filter((scope) => scope.prefix);
   return permissionsFor('read').filter((permission) => !scopeOf(permission)).map(rangeOf).some(({ key, end }) =>

@@ -21,7 +21,10 @@ addEventListener('hashchange', () => route.set(parse()));
 /** @param {string} view @param {Params} [params] */
 export const link = (view, params = {}) => `#/${view}${queryOf(params)}`;
 
-/** Changes parameters of the current view, without a new entry in the history of the browser. @param {Route['params']} changed */
+/**
+ * Changes parameters of the current view, without a new entry in the history of the browser.
+ * @param {Route['params']} changed
+ */
 export function amend(changed) {
   const { view, params } = route.value;
   const next = { ...params, ...changed };

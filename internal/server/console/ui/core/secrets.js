@@ -1,4 +1,5 @@
-// Recognizes the marked and the usual secrets. Views hide them until a click, as a protection against onlookers.
+// Recognizes the marked and the usual secrets. Views hide them until a click, as a protection
+// against onlookers.
 
 import { toArray } from './bytes.js';
 

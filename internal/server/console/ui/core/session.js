@@ -19,7 +19,10 @@ export const certificate = new Store(/** @type {string | undefined} */ (undefine
 export const outage = new Store(/** @type {unknown} */ (undefined));
 /** A problem that no open view or dialog can show. It remains until the user hides it. */
 export const pageProblem = new Store(/** @type {unknown} */ (undefined));
-/** Increases when all views must load their data again, for example after a login or the loss of the quorum. */
+/**
+ * Increases when all views must load their data again, for example after a login or the loss of the
+ * quorum.
+ */
 export const epoch = new Store(0);
 
 /** Returns the level of reads. Without a quorum, the views show the local state of the member. */
@@ -51,7 +54,11 @@ export function verdict({ health, alarms }, outage) {
 
 const circumstances = () => JSON.stringify([self.value, status.value?.cluster_id, consistency(), !outage.value, loginNeeded.value]);
 
-/** Not every program that serves the console has this route. @param {AbortSignal} signal @returns {Promise<Identity>} */
+/**
+ * Not every program that serves the console has this route.
+ * @param {AbortSignal} signal
+ * @returns {Promise<Identity>}
+ */
 const readIdentity = (signal) => get('cluster/identity', {}, signal)
   .catch((error) => (isTemporary(error) || statusOf(error) === 401 ? Promise.reject(error) : { name: '' }));
 
@@ -59,14 +66,20 @@ const readIdentity = (signal) => get('cluster/identity', {}, signal)
 const readLoginPage = (signal) => get('login', {}, signal).then((page) => loginPage.set(page),
   (error) => isTemporary(error) || loginPage.set({ cluster: '', passwords: true }));
 
-/** Without the header Concord-Cookie, a member ignores the login cookie. @param {AbortSignal} signal */
+/**
+ * Without the header Concord-Cookie, a member ignores the login cookie.
+ * @param {AbortSignal} signal
+ */
 async function readCertificate(signal) {
   const response = location.protocol === 'https:' && await fetch(urlOf('auth/self'), { signal, cache: 'no-store' });
   if (!response || response.status === 401) certificate.set('');
   else if (response.ok) certificate.set((await response.json()).name);
 }
 
-/** Makes the page show a cluster. The revisions in the address have another meaning in a new one. @param {string} id */
+/**
+ * Makes the page show a cluster. The revisions in the address have another meaning in a new one.
+ * @param {string} id
+ */
 function adoptCluster(id) {
   if (clusterID.value) {
     if (route.value.view === 'keys') amend({ rev: undefined, from: undefined, to: undefined });
@@ -111,7 +124,10 @@ export async function followCluster() {
   }
 }
 
-/** @param {{user: string, password: string} | {token: string}} [credentials] The default is the client certificate. */
+/**
+ * @param {{user: string, password: string} | {token: string}} [credentials] The default is the
+ *   client certificate.
+ */
 export async function logIn(credentials) {
   await call(credentials ? 'POST' : 'DELETE', 'login', { json: credentials });
   await refreshCluster();

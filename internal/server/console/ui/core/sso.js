@@ -1,4 +1,5 @@
-// The login at an issuer. The whole page goes there and back, because its opener policy prevents a popup.
+// The login at an issuer. The whole page goes there and back, because its opener policy prevents a
+// popup.
 
 import { call, statusOf } from './api.js';
 import { Store } from './store.js';

@@ -1,11 +1,16 @@
-// Light and dark mode. The console follows the operating system until the user chooses the other mode.
+// Light and dark mode. The console follows the operating system until the user chooses the other
+// mode.
 
 import { Store } from './store.js';
 
 const system = matchMedia('(prefers-color-scheme: dark)');
 const systemTheme = () => (system.matches ? 'dark' : 'light');
 
-/** A browser that blocks storage throws an error. @template T @param {(storage: Storage) => T} use */
+/**
+ * A browser that blocks storage throws an error.
+ * @template T
+ * @param {(storage: Storage) => T} use
+ */
 function withStorage(use) {
   try {
     return use(localStorage);

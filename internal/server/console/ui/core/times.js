@@ -3,8 +3,8 @@
 import { dateTime, zonedTime } from './format.js';
 
 /**
- * Returns '' for an empty text, and for numbers with units. The member parses the duration, but would take a bare
- * number for seconds.
+ * Returns '' for an empty text, and for numbers with units. The member parses the duration, but
+ * would take a bare number for seconds.
  * @param {string} text
  */
 export function durationProblem(text) {
@@ -19,9 +19,10 @@ export function durationProblem(text) {
 export const endOfSecond = (param) => param?.replace(/(T\d\d:\d\d:\d\d)(?!\.)/, '$1.999');
 
 /**
- * Converts a duration before now, or a time, to the form for the API. A time without a zone is local.
- * The note names the zone, which matters for an hour that has occurred twice.
- * @param {string} text @param {number} now @returns {{time?: Date, param?: string, note?: string, problem?: string}}
+ * Converts a duration before now, or a time, to the form for the API. A time without a zone is
+ * local. The note names the zone, which matters for an hour that has occurred twice.
+ * @param {string} text @param {number} now @returns {{time?: Date, param?: string, note?: string,
+ *   problem?: string}}
  */
 export function parsePastTime(text, now) {
   if (text.trim() === '') return {};
@@ -32,7 +33,8 @@ export function parsePastTime(text, now) {
   const written = `${day}T${clock}${seconds}`;
   const time = new Date(written + fraction + zone);
   const isLocally = (/** @type {number} */ at) => dateTime(new Date(at)).replace(' ', 'T') === written;
-  // JavaScript turns February 30 into a day in March, and moves a time that a change of the clocks has skipped.
+  // JavaScript turns February 30 into a day in March, and moves a time that a change of the clocks
+  // has skipped.
   if (isNaN(+time) || !(zone ? new Date(`${written}Z`).toISOString().startsWith(written) : isLocally(+time))) {
     return { problem: 'This time does not exist.' };
   }

@@ -1,6 +1,10 @@
 // Pauses of background loops.
 
-/** Waits for some milliseconds, or until the signal aborts. @param {number} ms @param {AbortSignal} [signal] */
+/**
+ * Waits for some milliseconds, or until the signal aborts.
+ * @param {number} ms
+ * @param {AbortSignal} [signal]
+ */
 export function sleep(ms, signal) {
   return new Promise((resolve) => {
     const done = () => {

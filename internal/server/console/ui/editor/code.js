@@ -35,7 +35,9 @@ const languageSlot = new cm.Compartment();
 const takeButton = (className, text, onclick) =>
   Object.assign(document.createElement('button'), { type: 'button', className, textContent: text, title: 'Take their lines', onclick });
 
-/** CodeMirror handles only the event mousedown of this button, which the keyboard does not cause. */
+/**
+ * CodeMirror handles only the event mousedown of this button, which the keyboard does not cause.
+ */
 function takeArrow() {
   const button = takeButton('cm-take', '→', ({ detail }) => {
     if (detail === 0) button.dispatchEvent(new MouseEvent('mousedown', { bubbles: true, cancelable: true }));
@@ -50,7 +52,11 @@ const inlineMerge = (theirs) => cm.unifiedMergeView({
   mergeControls: (type, action) => (type === 'reject' ? takeButton('cm-take', 'Take their lines', action) : document.createElement('span')),
 });
 
-/** @param {HTMLElement | null} host @param {CodeProps} props @param {(text: string) => void} onText */
+/**
+ * @param {HTMLElement | null} host
+ * @param {CodeProps} props
+ * @param {(text: string) => void} onText
+ */
 function create(host, { text, lineEnd, format, label, onText: editable, theirs }, onText) {
   const mode = editable ? [editing, keepLayout(layoutOf(text, lineEnd), theirs, onText)] : readOnly;
   const config = { doc: plain(text), extensions: [common(label), languageSlot.of(language(format)), mode] };
@@ -89,7 +95,10 @@ function useFind(host, editor) {
   }, []);
 }
 
-/** Shows text. With onText, the user can change it. With theirs, it also shows this other version. @param {CodeProps} props */
+/**
+ * Shows text. With onText, the user can change it. With theirs, it also shows this other version.
+ * @param {CodeProps} props
+ */
 export function Code(props) {
   const { text, lineEnd, format, onText, problem, theirs } = props;
   const host = useRef(/** @type {HTMLElement | null} */ (null));
@@ -124,14 +133,21 @@ export function Code(props) {
   return html`<div class="code ${theirs === undefined ? '' : 'merge'}" ref=${host}></div>`;
 }
 
-/** Indents JSON that has a single line, unless this would hide the only difference. @param {string[]} texts @param {Format} format */
+/**
+ * Indents JSON that has a single line, unless this would hide the only difference.
+ * @param {string[]} texts
+ * @param {Format} format
+ */
 function comparable(texts, format) {
   const indented = texts.map((text) => (format === 'json' && indentJSON(text)) || text);
   const lineByLine = indented.every((text) => text === '' || text.trim().includes('\n'));
   return lineByLine && indented[0] !== indented[1] ? indented : texts;
 }
 
-/** Shows the changes between two texts, and folds the other lines. @param {{before: string, after: string, format: Format}} props */
+/**
+ * Shows the changes between two texts, and folds the other lines.
+ * @param {{before: string, after: string, format: Format}} props
+ */
 export function Diff({ before, after, format }) {
   const host = useRef(/** @type {HTMLElement | null} */ (null));
   const editor = useRef(/** @type {cm.EditorView | null} */ (null));

@@ -52,7 +52,9 @@ export const common = (label) => [
 
 export const readOnly = [cm.EditorState.readOnly.of(true), cm.EditorView.editable.of(false)];
 
-/** @type {ReturnType<typeof cm.StateEffect.define<import('./syntax.js').SyntaxProblem | undefined>>} */
+/**
+ * @type {ReturnType<typeof cm.StateEffect.define<import('./syntax.js').SyntaxProblem | undefined>>}
+ */
 export const setProblem = cm.StateEffect.define();
 
 /** Marks the line and the character of a syntax error. */
@@ -89,8 +91,8 @@ buttonStyle.replaceSync(`
   :host .cm-merge-revert button.cm-take { margin-top: 8px; }`);
 
 /**
- * Returns the place for an editor in an element. In a shadow root, CodeMirror needs no style element, which the
- * Content Security Policy forbids.
+ * Returns the place for an editor in an element. In a shadow root, CodeMirror needs no style
+ * element, which the Content Security Policy forbids.
  * @param {HTMLElement | null} host
  */
 export function mountIn(host) {

@@ -1,10 +1,12 @@
-// The editor shows all line ends as LF, and no byte order mark. This module remembers them beside the text.
+// The editor shows all line ends as LF, and no byte order mark. This module remembers them beside
+// the text.
 
 import * as cm from '../lib/codemirror.js';
 import { plain } from './values.js';
 
 /**
- * Each line has an entry in ends. The entry of the last line is used only when another line follows.
+ * Each line has an entry in ends. The entry of the last line is used only when another line
+ * follows.
  * @typedef {{bom: string, ends: string[]}} Layout
  */
 /** @typedef {{fromA: number, toA: number, fromB: number, toB: number}} Change */
@@ -30,9 +32,10 @@ function join(doc, { bom, ends }) {
 }
 
 /**
- * Returns the layout of b, a changed version of a. A line with the same text keeps its end, also if it was
- * replaced. Other lines get the end of the line in whose place they are.
- * @param {Layout} layout @param {cm.Text} a @param {cm.Text} b @param {readonly Change[]} changes @returns {Layout}
+ * Returns the layout of b, a changed version of a. A line with the same text keeps its end, also if
+ * it was replaced. Other lines get the end of the line in whose place they are.
+ * @param {Layout} layout @param {cm.Text} a @param {cm.Text} b @param {readonly Change[]}
+ *   changes @returns {Layout}
  */
 function follow(layout, a, b, changes) {
   const lineAt = (/** @type {cm.Text} */ doc, /** @type {number} */ at) => doc.lineAt(Math.min(at, doc.length));
@@ -61,21 +64,32 @@ function follow(layout, a, b, changes) {
   return ends.length + copied === 0 ? layout : { ...layout, ends: ends.concat(layout.ends.slice(copied)) };
 }
 
-/** Is like follow, if the changes are unknown. @param {string} stored @param {cm.Text} doc @param {string} [lineEnd] */
+/**
+ * Is like follow, if the changes are unknown.
+ * @param {string} stored
+ * @param {cm.Text} doc
+ * @param {string} [lineEnd]
+ */
 function adopt(stored, doc, lineEnd) {
   const before = docOf(plain(stored));
   return follow(layoutOf(stored, lineEnd), before, doc, cm.Chunk.build(before, doc, diffConfig));
 }
 
-/** Returns a text with the line ends and the byte order mark of another version. @param {string} text @param {string} stored */
+/**
+ * Returns a text with the line ends and the byte order mark of another version.
+ * @param {string} text
+ * @param {string} stored
+ */
 export const storedLike = (text, stored) => join(docOf(text), adopt(stored, docOf(text)));
 
 /** @type {ReturnType<typeof cm.StateEffect.define<Layout>>} */
 export const setLayout = cm.StateEffect.define();
 
 /**
- * Returns the extensions that keep the layout of a text, and that report each change with the text to store.
- * @param {Layout} initial @param {string | undefined} theirs The other version in a merge view. @param {(stored: string) => void} onText
+ * Returns the extensions that keep the layout of a text, and that report each change with the text
+ * to store.
+ * @param {Layout} initial @param {string | undefined} theirs The other version in a merge
+ *   view. @param {(stored: string) => void} onText
  */
 export function keepLayout(initial, theirs, onText) {
   const field = cm.StateField.define({

@@ -2,15 +2,18 @@ import { Chunk } from '../lib/codemirror.js';
 import { diffConfig, docOf, storedLike } from './lineends.js';
 import { plain } from './values.js';
 
-/** Returns the runs of lines that differ, with their positions in base. Both texts end with a line break. */
+/**
+ * Returns the runs of lines that differ, with their positions in base. Both texts end with a line
+ * break.
+ */
 function editsOf(/** @type {string} */ base, /** @type {string} */ changed) {
   return Chunk.build(docOf(base), docOf(changed), diffConfig)
     .map((chunk) => ({ from: chunk.fromA, to: chunk.toA, insert: changed.slice(chunk.fromB, chunk.toB) }));
 }
 
 /**
- * Combines two changed versions of a stored text. If both have changed the same lines, the result contains those of mine.
- * It has the line ends and the byte order mark of theirs.
+ * Combines two changed versions of a stored text. If both have changed the same lines, the result
+ * contains those of mine. It has the line ends and the byte order mark of theirs.
  * @param {string} base @param {string} mine @param {string} theirs
  */
 export function merge(base, mine, theirs) {

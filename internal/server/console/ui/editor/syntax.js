@@ -1,4 +1,5 @@
-// Recognizes, checks and indents JSON and YAML. No function converts numbers, so large ones keep their digits.
+// Recognizes, checks and indents JSON and YAML. No function converts numbers, so large ones keep
+// their digits.
 
 /** @typedef {{message: string, at: number}} SyntaxProblem */
 
@@ -32,7 +33,12 @@ export function repeatedField(text) {
   return undefined;
 }
 
-/** Guesses the format from the name of the key, or else from its value. @param {Bytes} key @param {string} text @returns {Format} */
+/**
+ * Guesses the format from the name of the key, or else from its value.
+ * @param {Bytes} key
+ * @param {string} text
+ * @returns {Format}
+ */
 export function formatOf(key, text) {
   if (/\.json$/i.test(key)) return 'json';
   if (/\.ya?ml$/i.test(key)) return 'yaml';
@@ -41,7 +47,11 @@ export function formatOf(key, text) {
   return /^(#.*\r?\n\s*)*(---|[\w.-]+:( .*)?)\r?\n/.test(start) ? 'yaml' : 'text';
 }
 
-/** Returns the first error. Its position is -1 if it is unknown. @param {Format} format @param {string} text */
+/**
+ * Returns the first error. Its position is -1 if it is unknown.
+ * @param {Format} format
+ * @param {string} text
+ */
 export async function check(format, text) {
   if (format === 'yaml') return checkYAML(text);
   const problem = format === 'json' ? checkJSON(text) ?? repeatedField(text) : undefined;
@@ -75,7 +85,10 @@ async function checkYAML(text) {
   return undefined;
 }
 
-/** Returns indented JSON, or undefined unless the text is valid JSON in a single line. @param {string} text */
+/**
+ * Returns indented JSON, or undefined unless the text is valid JSON in a single line.
+ * @param {string} text
+ */
 export function indentJSON(text) {
   if (text.trim().includes('\n') || checkJSON(text)) return undefined;
   let depth = 0;

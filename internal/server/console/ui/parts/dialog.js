@@ -6,7 +6,8 @@ import { Icon } from './icon.js';
 import { Problem } from './notices.js';
 
 /**
- * A modal dialog, which is open as long as the component exists. Without onClose, the user cannot close it.
+ * A modal dialog, which is open as long as the component exists. Without onClose, the user cannot
+ * close it.
  * @param {{title: string, wide?: boolean, onClose?: () => void, children: Children}} props
  */
 export function Dialog({ title, wide, onClose, children }) {
@@ -51,7 +52,10 @@ export function Dialog({ title, wide, onClose, children }) {
 const ignoreSecondClick = (/** @type {MouseEvent} */ event) => void (event.detail > 1 && event.preventDefault());
 const ignoreHeldEnter = (/** @type {KeyboardEvent} */ event) => void (event.repeat && event.key === 'Enter' && event.preventDefault());
 
-/** A dialog that describes a change, and makes it after the user has agreed. @param {ConfirmProps} props */
+/**
+ * A dialog that describes a change, and makes it after the user has agreed.
+ * @param {ConfirmProps} props
+ */
 export function Confirm({ title, verb, run, onClose, equivalent, danger, wide, disabled, children }) {
   const action = useAction(title);
   const cluster = useClusterName();
@@ -95,8 +99,10 @@ export function useDialog() {
 }
 
 /**
- * A text field with a label. A note states what the text means. A problem replaces the note, and blocks the form.
- * @param {{label: string, hint?: string, note?: string, problem?: string, value: string, onValue: (value: string) => void,
+ * A text field with a label. A note states what the text means. A problem replaces the note, and
+ * blocks the form.
+ * @param {{label: string, hint?: string, note?: string, problem?: string, value: string, onValue:
+ *   (value: string) => void,
  *   [attribute: string]: unknown}} props
  */
 export function Field({ label, hint, note, problem, value, onValue, ...attributes }) {
@@ -116,7 +122,10 @@ export function Field({ label, hint, note, problem, value, onValue, ...attribute
 /** @param {{onFile: (file: File | undefined) => void}} props */
 export function FileField({ onFile }) {
   const inputOf = (/** @type {Event} */ event) => /** @type {HTMLInputElement} */ (event.currentTarget);
-  /** Browsers report no change if the user corrects a file and chooses it again. @param {Event} event */
+  /**
+   * Browsers report no change if the user corrects a file and chooses it again.
+   * @param {Event} event
+   */
   function forget(event) {
     inputOf(event).value = '';
     onFile(undefined);

@@ -32,8 +32,10 @@ export const Hidden = ({ noun, total, matching, limit }) => (matching < total ||
   </p>`;
 
 /**
- * A table with the first of the rows that have passed a filter. total is their number before the filter.
- * @param {{noun: string, total: number, rows: unknown[], limit?: number}} props The other properties are those of Table.
+ * A table with the first of the rows that have passed a filter. total is their number before the
+ * filter.
+ * @param {{noun: string, total: number, rows: unknown[], limit?: number}} props The other
+ *   properties are those of Table.
  */
 export const FilteredTable = ({ noun, total, rows, limit = 500, ...table }) => html`
   <${Table} ...${table} rows=${rows.slice(0, limit)} /><${Hidden} ...${{ noun, total, limit }} matching=${rows.length} />`;

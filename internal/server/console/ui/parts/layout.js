@@ -17,7 +17,8 @@ function LiveState() {
 
 /**
  * partial means that the permissions of the caller can hide entries.
- * @param {{title: string, actions?: Children, equivalent: Equivalent, fill?: boolean, partial?: boolean, children: Children}} props
+ * @param {{title: string, actions?: Children, equivalent: Equivalent, fill?: boolean, partial?:
+ *   boolean, children: Children}} props
  */
 export const Page = ({ title, actions, equivalent, fill, partial, children }) => html`
   <header class="page-head">
@@ -62,7 +63,8 @@ export function Table({ columns, rows, id, kind }) {
 
 /**
  * Links to the parts of a view.
- * @param {{label: string, tabs: {name: string, href: string, current: boolean, count?: number, tone?: Tone}[]}} props
+ * @param {{label: string, tabs: {name: string, href: string, current: boolean, count?: number,
+ *   tone?: Tone}[]}} props
  */
 export const Tabs = ({ label, tabs }) => html`
   <nav class="tabs" aria-label=${label}>

@@ -1,11 +1,16 @@
-// Modules that the console loads on demand. A browser never repeats a failed import, so only a reload helps.
+// Modules that the console loads on demand. A browser never repeats a failed import, so only a
+// reload helps.
 
 import { html } from '../lib/preact.js';
 import { outage, refreshCluster } from '../core/session.js';
 import { useStore } from '../core/store.js';
 import { Notice } from './notices.js';
 
-/** Returns null after a failure, as soon as the state of the member is known. @template T @param {Promise<T>} module */
+/**
+ * Returns null after a failure, as soon as the state of the member is known.
+ * @template T
+ * @param {Promise<T>} module
+ */
 export const imported = (module) => module.catch(() => refreshCluster().then(() => null));
 
 /** @param {{what: string}} props */

@@ -2,7 +2,10 @@ import { html } from '../lib/preact.js';
 import { showText } from '../core/bytes.js';
 import { Notice } from './notices.js';
 
-/** Warns about a typed name that almost certainly means something else. @param {{name: string, prefix?: boolean}} props */
+/**
+ * Warns about a typed name that almost certainly means something else.
+ * @param {{name: string, prefix?: boolean}} props
+ */
 export function NameWarning({ name, prefix }) {
   const warning = (/** @type {Children} */ text) => html`<${Notice} tone="warn">${text}<//>`;
   const noun = prefix ? 'prefix' : 'name';

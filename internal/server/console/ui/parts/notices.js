@@ -12,7 +12,10 @@ export const Notice = ({ tone, children, action }) => html`
     <${Icon} name=${tone} /><div class="grow">${children}</div>${action}
   </div>`;
 
-/** Shows an error with its next step, or nothing without an error. @param {{error: unknown, action?: Children}} props */
+/**
+ * Shows an error with its next step, or nothing without an error.
+ * @param {{error: unknown, action?: Children}} props
+ */
 export function Problem({ error, action }) {
   if (!error) return null;
   const next = error instanceof ApiError && error.next;
@@ -23,7 +26,10 @@ export function Problem({ error, action }) {
     <//>`;
 }
 
-/** Shows a next step of the server, with its quoted commands as code. @param {{text: string}} props */
+/**
+ * Shows a next step of the server, with its quoted commands as code.
+ * @param {{text: string}} props
+ */
 export const Advice = ({ text }) =>
   sentence(text).split(/'(concord [^']+)'/).map((part, i) => (i % 2 ? html`<code>${part}</code>` : part));
 
@@ -40,7 +46,10 @@ export const Since = ({ time }) =>
 /** Fills a cell without a value. */
 export const None = () => html`<span class="muted">–</span>`;
 
-/** Explains why a view has no content, and the first step. @param {{icon: string, title: string, children: Children}} props */
+/**
+ * Explains why a view has no content, and the first step.
+ * @param {{icon: string, title: string, children: Children}} props
+ */
 export const Empty = ({ icon, title, children }) => html`
   <div class="empty"><span class="empty-icon"><${Icon} name=${icon} /></span><h2>${title}</h2>${children}</div>`;
 

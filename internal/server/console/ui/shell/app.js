@@ -48,7 +48,8 @@ export function App() {
   const title = `${useClusterName()} · ${caller ? views[view]?.title ?? 'Unknown page' : 'Log in'} · Concord`;
   useLayoutEffect(() => void (document.title = title), [title]);
   if (!caller && isStarting(error)) return html`<${StartingPage} error=${error} />`;
-  // Without a quorum, a member cannot tell whether an unknown token is invalid. An access token can then replace it.
+  // Without a quorum, a member cannot tell whether an unknown token is invalid. An access token can
+  // then replace it.
   if (!caller) return Boolean(expired || error) && html`<${LoginPage} error=${error} />`;
   return html`
     <div class="app">

@@ -6,7 +6,10 @@ import { outage, pageProblem, status } from '../core/session.js';
 import { useStore } from '../core/store.js';
 import { Notice, Problem } from '../parts/notices.js';
 
-/** Links to the same view on the other members. Their addresses are of no use behind a proxy. @param {Status} cluster */
+/**
+ * Links to the same view on the other members. Their addresses are of no use behind a proxy.
+ * @param {Status} cluster
+ */
 function otherConsoles(cluster) {
   const others = cluster.members.filter((m) => m.id !== cluster.asked && /^[\w.:[\]-]+$/.test(m.client_addrs[0] ?? ''));
   if (others.length === 0 || location.pathname !== '/ui/') return null;

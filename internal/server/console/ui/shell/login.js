@@ -7,7 +7,10 @@ import { Dialog, Field } from '../parts/dialog.js';
 import { Problem } from '../parts/notices.js';
 import { Brand } from './brand.js';
 
-/** Access tokens and login codes select their own form, unless the user has chosen the form for a password. */
+/**
+ * Access tokens and login codes select their own form, unless the user has chosen the form for a
+ * password.
+ */
 const tokenStart = /^\s*sk_concord_/;
 
 /** @param {{onClose?: () => void, keepsPage?: boolean}} props */

@@ -11,7 +11,10 @@ import { Brand } from './brand.js';
 import { LoginDialog } from './login.js';
 import { views } from './views.js';
 
-/** Returns the email address of an external identity, or else the whole name. @param {string} name */
+/**
+ * Returns the email address of an external identity, or else the whole name.
+ * @param {string} name
+ */
 const shortName = (name) => /^oidc:\S+ <(\S+)>$/.exec(name)?.[1] ?? name;
 
 function Health() {

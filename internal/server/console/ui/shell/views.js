@@ -4,12 +4,16 @@ import { readableScopes, readsEverything, readsServices, readsTelemetry } from '
  * @typedef {object} ViewEntry
  * @property {string} title
  * @property {() => Promise<{View: import('preact').FunctionComponent<any>}>} load
- * @property {() => boolean} [listed] Whether the navigation shows the view to the caller; default true.
+ * @property {() => boolean} [listed] Whether the navigation shows the view to the caller; default
+ *   true.
  */
 
 const readsSomething = () => readableScopes().length > 0;
 
-/** The views by their name in the URL, which is also the name of their icon. @type {Record<string, ViewEntry>} */
+/**
+ * The views by their name in the URL, which is also the name of their icon.
+ * @type {Record<string, ViewEntry>}
+ */
 export const views = {
   overview: { title: 'Overview', load: () => import('../views/overview/view.js') },
   keys: { title: 'Keys', load: () => import('../views/keys/view.js') },

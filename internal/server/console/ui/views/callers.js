@@ -33,7 +33,10 @@ function changing({ caller, done, onClose }, command, json, flags) {
   return { run, onClose, equivalent: { concord: concord(command, [toBytes(caller.name)], flags), curl: curl('PATCH', path, { json }) } };
 }
 
-/** Sends only the edited limits, so that it keeps the changes of other administrators. @param {DialogProps} props */
+/**
+ * Sends only the edited limits, so that it keeps the changes of other administrators.
+ * @param {DialogProps} props
+ */
 function Limits(props) {
   const [edited, setEdited] = useState(/** @type {Record<string, string>} */ ({}));
   const json = Object.fromEntries(Object.entries(edited).map(([name, text]) => [name, Number(text)]));

@@ -36,7 +36,12 @@ const Keys = ({ lease, limit = lease.keys.length }) => html`
     ${lease.key_count === 0 && html`<span class="muted">No keys</span>`}
   </div>`;
 
-/** Reads pages until enough leases remain to be shown. @param {Params} params @param {boolean} internal @param {AbortSignal} signal */
+/**
+ * Reads pages until enough leases remain to be shown.
+ * @param {Params} params
+ * @param {boolean} internal
+ * @param {AbortSignal} signal
+ */
 async function readLeases(params, internal, signal) {
   /** @type {Listed[]} */
   const leases = [];

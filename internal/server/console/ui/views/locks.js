@@ -15,10 +15,16 @@ import { Filter, FilteredTable, InternalSwitch, passesFilter, showsInternal } fr
 import { Page } from '../parts/layout.js';
 import { Empty, Loaded, Since, State, toast } from '../parts/notices.js';
 
-/** The listed waiting clients per lock. All idle workers of a queue wait for one lock, and would fill the list. */
+/**
+ * The listed waiting clients per lock. All idle workers of a queue wait for one lock, and would
+ * fill the list.
+ */
 const maxWaiting = 3;
 
-/** The lock NAME has its keys below NAME/, so a permission for app/ includes the lock app. @param {Scope} scope */
+/**
+ * The lock NAME has its keys below NAME/, so a permission for app/ includes the lock app.
+ * @param {Scope} scope
+ */
 const namePrefix = ({ name }) => name.replace(/\/$/, '') || undefined;
 
 /** @param {AbortSignal} signal @returns {Promise<LockClient[]>} */

@@ -80,14 +80,20 @@ export function ValueDiff({ change }) {
   return html`<${Diff} before=${before} after=${after} format=${formatOf(key, after || before)} />`;
 }
 
-/** Loads the values of a change that was listed without them. @param {{change: KeyChange, rev: number}} props */
+/**
+ * Loads the values of a change that was listed without them.
+ * @param {{change: KeyChange, rev: number}} props
+ */
 function RecordedDiff({ change, rev }) {
   const key = field(change, 'key');
   const query = useQuery(async (signal) => (isTooLarge(change) ? change : readChange(key, rev, signal)), [key, rev]);
   return html`<${Loaded} query=${query}>${(/** @type {KeyChange} */ full) => html`<${ValueDiff} change=${full} />`}<//>`;
 }
 
-/** @param {{change: KeyChange, rev?: number, expanded?: boolean, links?: boolean}} props With rev, the change has no values yet. */
+/**
+ * @param {{change: KeyChange, rev?: number, expanded?: boolean, links?: boolean}} props With rev,
+ *   the change has no values yet.
+ */
 export function Change({ change, rev, expanded = false, links }) {
   const [open, setOpen] = useState(expanded);
   const key = field(change, 'key');

@@ -10,7 +10,11 @@ const presets = [['1 min', 1], ['5 min', 5], ['1 h', 60], ['1 day', 1440], ['7 d
 /** Returns the value of an input of the type datetime-local. @param {number} minutes */
 const minutesAgo = (minutes) => dateTime(new Date(memberTime() - minutes * 60_000)).replace(' ', 'T');
 
-/** Asks for a past time. @param {{title: string, verb: string, choose: (time: string) => Promise<void>, onClose: () => void}} props */
+/**
+ * Asks for a past time.
+ * @param {{title: string, verb: string, choose: (time: string) => Promise<void>, onClose: () =>
+ *   void}} props
+ */
 export function ChooseTime({ title, verb, choose, onClose }) {
   const [local, setLocal] = useState(() => minutesAgo(5));
   const { time, problem } = parsePastTime(local, memberTime());

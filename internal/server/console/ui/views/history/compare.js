@@ -25,7 +25,12 @@ const maxPages = 50;
 /** @param {Scope} scope @param {KeyChange[]} changes */
 const shownOf = (scope, changes) => changes.filter((change) => !change.class || showsInternal() || scope.name.startsWith(reservedPrefix));
 
-/** Reads further pages while most changes are hidden. @param {Scope} scope @param {string} at @param {AbortSignal} signal */
+/**
+ * Reads further pages while most changes are hidden.
+ * @param {Scope} scope
+ * @param {string} at
+ * @param {AbortSignal} signal
+ */
 async function readDifference(scope, at, signal) {
   /** @type {Difference} */
   const all = await get('history/diff', diffParams(scope, at), signal);

@@ -12,7 +12,10 @@ const pageRecords = 40;
 /** @param {Scope | undefined} scope @returns {Params} */
 export const selectionOf = (scope) => (scope?.name ? { [scope.prefix ? 'prefix' : 'key']: scope.name } : {});
 
-/** Reports whether a record, such as a permanent registration, has no key of a user. @param {HistoryRecord} record */
+/**
+ * Reports whether a record, such as a permanent registration, has no key of a user.
+ * @param {HistoryRecord} record
+ */
 export const isInternal = ({ changes = [] }) => changes.length > 0 && changes.every((change) => change.class);
 
 /** Reports whether internal records give way to the others. @param {Params} params */
@@ -21,7 +24,8 @@ export const foldsInternal = (params) => Boolean(params['hide-routine']) && !par
 export const useHistoryEnabled = () => Boolean(useQuery((signal) => get('cluster/history', {}, signal), []).data?.enabled);
 
 /**
- * Reads the newest records. The member can send empty pages, so the number of requests has a limit too.
+ * Reads the newest records. The member can send empty pages, so the number of requests has a limit
+ * too.
  * @param {Params} params @param {number} wanted @param {AbortSignal} signal
  */
 async function readRecords(params, wanted, signal) {
@@ -64,7 +68,13 @@ export function useRecords(scope, filter = {}, first = pageRecords) {
 
 /** @typedef {Awaited<ReturnType<readRecords>>} Records */
 
-/** Returns a change with its values. @param {Bytes} key @param {number} rev @param {AbortSignal} signal @returns {Promise<KeyChange>} */
+/**
+ * Returns a change with its values.
+ * @param {Bytes} key
+ * @param {number} rev
+ * @param {AbortSignal} signal
+ * @returns {Promise<KeyChange>}
+ */
 export async function readChange(key, rev, signal) {
   const params = { key, 'min-rev': rev, 'max-rev': rev, consistency: consistency() };
   for (let page; !page || page.continue;) {

@@ -17,7 +17,10 @@ import { Undo } from './undo.js';
 
 const maxRows = 500;
 
-/** Returns the newest deletion of each key, with the keys of users first. @param {HistoryRecord[]} records */
+/**
+ * Returns the newest deletion of each key, with the keys of users first.
+ * @param {HistoryRecord[]} records
+ */
 function deletedKeys(records) {
   const seen = new Set();
   return records.flatMap((record) => (record.changes ?? []).map((change) => ({ key: field(change, 'key'), change, record })))
@@ -25,7 +28,11 @@ function deletedKeys(records) {
     .sort((a, b) => Number(Boolean(a.change.class)) - Number(Boolean(b.change.class)));
 }
 
-/** Finds the keys that exist again, until the others fill the table. @param {Bytes[]} keys @param {AbortSignal} signal */
+/**
+ * Finds the keys that exist again, until the others fill the table.
+ * @param {Bytes[]} keys
+ * @param {AbortSignal} signal
+ */
 async function findExisting(keys, signal) {
   const found = new Set();
   const step = keys.length > 0 ? Math.min((await get('limits', {}, signal)).ops, maxRows) : 0;

@@ -54,7 +54,10 @@ function runsOf(records, fold) {
   return runs;
 }
 
-/** Shows several records as one line until a click. @param {{run: HistoryRecord[]}} props The others are those of Record. */
+/**
+ * Shows several records as one line until a click.
+ * @param {{run: HistoryRecord[]}} props The others are those of Record.
+ */
 function Run({ run, ...props }) {
   const [expanded, setExpanded] = useState(false);
   if (run.length === 1 || expanded) return run.map((record) => html`<${Record} key=${record.revision} record=${record} ...${props} />`);

@@ -7,7 +7,10 @@ import { servicesRoot } from '../../core/rights.js';
 import { Badge } from '../../parts/notices.js';
 import { readChange } from './data.js';
 
-/** The meanings by the change and by the end of the key after SERVICE/ID. @type {Record<string, [string, Tone] | undefined>} */
+/**
+ * The meanings by the change and by the end of the key after SERVICE/ID.
+ * @type {Record<string, [string, Tone] | undefined>}
+ */
 const meanings = {
   'create ': ['registered', 'good'], 'delete ': ['deregistered', 'plain'], 'create crash/health': ['crashed', 'bad'],
   'update crash/health': ['crashed', 'bad'], 'create maintenance/health': ['disabled', 'plain'],

@@ -11,8 +11,8 @@ import { ChangeList, Gaps, LoadedHistory, Omitted } from './changes.js';
 import { selectionOf } from './data.js';
 
 /**
- * Reverts the change at a revision, or restores the state at rev, for the keys in scope. It makes only the changes
- * of its preview.
+ * Reverts the change at a revision, or restores the state at rev, for the keys in scope. It makes
+ * only the changes of its preview.
  * @param {{scope: Scope, revision?: number, rev?: number, onClose: () => void}} props
  */
 export function Undo({ scope, revision, rev, onClose }) {

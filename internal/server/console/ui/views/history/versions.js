@@ -17,7 +17,10 @@ import { Undo } from './undo.js';
 /** @param {HistoryRecord} record */
 const changeOf = (record) => /** @type {KeyChange} */ (record.changes?.[0]);
 
-/** Without from, it compares with the state before to. @param {{name: Bytes, from: HistoryRecord | undefined, to: HistoryRecord}} props */
+/**
+ * Without from, it compares with the state before to.
+ * @param {{name: Bytes, from: HistoryRecord | undefined, to: HistoryRecord}} props
+ */
 function Comparison({ name, from, to }) {
   const query = useQuery(async (signal) => {
     const load = (/** @type {HistoryRecord} */ r) =>
@@ -33,14 +36,21 @@ function Comparison({ name, from, to }) {
     </div>`;
 }
 
-/** The address can name a revision that is older than the loaded records. @param {HistoryRecord[]} records @param {string} [text] */
+/**
+ * The address can name a revision that is older than the loaded records.
+ * @param {HistoryRecord[]} records
+ * @param {string} [text]
+ */
 function recordAt(records, text = '') {
   if (!/^\d+$/.test(text)) return undefined;
   const revision = Number(text);
   return records.find((record) => record.revision === revision) ?? { revision, time: '', author: {}, total: 1 };
 }
 
-/** @param {{name: Bytes, picked: {from?: string, to?: string}}} props picked contains the revisions in the address. */
+/**
+ * @param {{name: Bytes, picked: {from?: string, to?: string}}} props picked contains the revisions
+ *   in the address.
+ */
 export function Versions({ name, picked }) {
   const scope = keyScope(name);
   const { query, showOlder } = useRecords(scope);

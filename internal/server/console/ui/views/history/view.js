@@ -18,7 +18,11 @@ import { FilterForm, periodOf } from './filters.js';
 
 /** @typedef {{params: Record<string, Bytes | undefined>}} Props */
 
-/** Returns the parts of a prefix that the caller may read. If there is none, the member explains the denial. @param {Scope} scope */
+/**
+ * Returns the parts of a prefix that the caller may read. If there is none, the member explains the
+ * denial.
+ * @param {Scope} scope
+ */
 function readableParts(scope) {
   const parts = may('read', scope) ? [] : readableScopes().filter((own) => contains(scope, own.name));
   return parts.length > 0 ? parts : [scope];

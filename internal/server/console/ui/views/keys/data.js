@@ -13,7 +13,12 @@ export const reservedPrefix = '_concord/';
 /** Describes a gap in the history that a read at the revision rev has met. */
 export const historyGap = new Store({ rev: '', text: '' });
 
-/** Sends GET /v1/keys. @param {Params} params @param {AbortSignal} [signal] @returns {Promise<KeyList & Item>} */
+/**
+ * Sends GET /v1/keys.
+ * @param {Params} params
+ * @param {AbortSignal} [signal]
+ * @returns {Promise<KeyList & Item>}
+ */
 export async function read(params, signal) {
   const response = await send('GET', 'keys', { params: { ...params, consistency: consistency() }, signal });
   const text = response.headers.get('Concord-History-Gap');
@@ -28,7 +33,8 @@ export const nameOf = (item) => field(item, isLevel(item) ? 'prefix' : 'key');
 
 /**
  * Returns null if the key does not exist.
- * @param {Bytes} key @param {string} [rev] @param {AbortSignal} [signal] @returns {Promise<Entry | null>}
+ * @param {Bytes} key @param {string} [rev] @param {AbortSignal} [signal] @returns {Promise<Entry |
+ *   null>}
  */
 export async function readEntry(key, rev, signal) {
   const cluster = clusterID.value;
@@ -48,18 +54,25 @@ export async function readEntry(key, rev, signal) {
   }
 }
 
-/** Returns the parameters with which a write keeps the lease or the remaining TTL of a key. @param {Entry | null} entry */
+/**
+ * Returns the parameters with which a write keeps the lease or the remaining TTL of a key.
+ * @param {Entry | null} entry
+ */
 export function lifetimeOf(entry) {
   const { lease, ttl_ms: left } = entry?.item ?? {};
   return { lease, ttl: entry && left ? `${Math.max(1, Math.ceil((left + entry.readAt - Date.now()) / 1000))}s` : undefined };
 }
 
-/** Returns the header with which a write fails if the key has changed. @param {Entry | null} base @returns {[string, string]} */
+/**
+ * Returns the header with which a write fails if the key has changed.
+ * @param {Entry | null} base
+ * @returns {[string, string]}
+ */
 export const conditionOf = (base) => (base ? ['If-Match', `"${base.item.mod_revision}"`] : ['If-None-Match', '*']);
 
 /**
- * Reads a key again, and fails like a write if it differs from base. The revision alone can repeat in a new cluster,
- * and after a member has started with an old copy of its data.
+ * Reads a key again, and fails like a write if it differs from base. The revision alone can repeat
+ * in a new cluster, and after a member has started with an old copy of its data.
  * @param {Bytes} key @param {Entry} base
  */
 async function readUnchanged(key, base) {

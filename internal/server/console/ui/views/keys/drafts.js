@@ -1,4 +1,5 @@
-// Unsaved text. It outlives views, dialogs and logins. It is only in memory, because values can be secret.
+// Unsaved text. It outlives views, dialogs and logins. It is only in memory, because values can be
+// secret.
 
 import { Store } from '../../core/store.js';
 

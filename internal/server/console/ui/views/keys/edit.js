@@ -24,7 +24,10 @@ const maxMessage = 250;
 /** @param {Entry | null | undefined} entry */
 const textOf = (entry) => editable(entry?.value)?.stored ?? '';
 
-/** Bases the draft on the current value, and takes over the changes of the other client. @param {Bytes} name */
+/**
+ * Bases the draft on the current value, and takes over the changes of the other client.
+ * @param {Bytes} name
+ */
 async function mergeDraft(name) {
   const [theirs, { merge }] = await Promise.all([readEntry(name), import('../../editor/code.js')]);
   const draft = drafts.value.get(name);
@@ -39,7 +42,10 @@ async function mergeDraft(name) {
   setDraft(name, { ...draft, base: theirs, text: merged.text, conflicts: Math.max(merged.conflicts, draft.conflicts ?? 0) });
 }
 
-/** @param {{name: Bytes, draft: Draft, format: Format, onSaved: (entry: Entry) => void, onClose: () => void}} props */
+/**
+ * @param {{name: Bytes, draft: Draft, format: Format, onSaved: (entry: Entry) => void, onClose: ()
+ *   => void}} props
+ */
 function Review({ name, draft, format, onSaved, onClose }) {
   const { base, text } = draft;
   const message = useStore(drafts).get(name)?.message ?? '';

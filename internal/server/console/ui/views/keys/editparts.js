@@ -31,7 +31,10 @@ export function useProblem(format, text) {
 /** @param {SyntaxProblem} problem @param {string} text */
 export const describe = ({ message, at }, text) => (at < 0 ? message : `Line ${text.slice(0, at).split('\n').length}: ${message}`);
 
-/** @param {{format: Format, onFormat: (format: string) => void, problem: SyntaxProblem | undefined, text: string}} props */
+/**
+ * @param {{format: Format, onFormat: (format: string) => void, problem: SyntaxProblem | undefined,
+ *   text: string}} props
+ */
 export const Validity = ({ format, onFormat, problem, text }) => html`
   <select aria-label="Format" value=${format} onChange=${(/** @type {Event} */ event) => onFormat(valueOf(event))}>
     ${Object.entries(formatNames).map(([value, name]) => html`<option value=${value}>${name}</option>`)}

@@ -8,7 +8,11 @@ import { download, nameOf, read, reservedPrefix } from './data.js';
 /** @param {Bytes} name */
 const fileName = (name) => show(name).replace(/\/$/, '').replace(/[^\p{L}\p{N}._-]+/gu, '-').slice(-100) || 'keys';
 
-/** Saves the keys of a prefix at one revision, as JSON lines for 'concord load'. @param {Bytes} prefix @param {string | undefined} rev */
+/**
+ * Saves the keys of a prefix at one revision, as JSON lines for 'concord load'.
+ * @param {Bytes} prefix
+ * @param {string | undefined} rev
+ */
 export async function exportKeys(prefix, rev) {
   const parts = [];
   let [total, omitted] = [0, 0];

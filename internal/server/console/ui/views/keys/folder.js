@@ -26,7 +26,11 @@ import { Readers } from './readers.js';
 const maxKeys = 50;
 const maxPreviewBytes = 512 << 10;
 
-/** Reads only those values that are small enough together. @param {Params} params @param {AbortSignal} signal */
+/**
+ * Reads only those values that are small enough together.
+ * @param {Params} params
+ * @param {AbortSignal} signal
+ */
 async function readPreview(params, signal) {
   const list = await read({ ...params, limit: maxKeys, 'keys-only': true, sizes: true }, signal);
   let [free, first] = [maxPreviewBytes, 0];

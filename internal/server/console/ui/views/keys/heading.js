@@ -5,7 +5,10 @@ import { CopyButton } from '../../parts/copy.js';
 import { Icon } from '../../parts/icon.js';
 import { keysLink } from './links.js';
 
-/** The name of a key or prefix, with links to the folders above it. @param {{name: Bytes, children: Children}} props */
+/**
+ * The name of a key or prefix, with links to the folders above it.
+ * @param {{name: Bytes, children: Children}} props
+ */
 export function Heading({ name, children }) {
   let prefix = '';
   const parts = (name.match(/[^/]*\/|[^/]+/g) ?? []).map((part) => {

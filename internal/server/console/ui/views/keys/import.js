@@ -64,7 +64,10 @@ async function plan(file, signal) {
   };
 }
 
-/** Each transaction fails if one of its keys has changed since the preview. @param {Write[][]} batches */
+/**
+ * Each transaction fails if one of its keys has changed since the preview.
+ * @param {Write[][]} batches
+ */
 async function commit(batches) {
   let written = 0;
   try {

@@ -8,7 +8,11 @@ import { repeatedField } from '../../editor/syntax.js';
 const textFields = ['key', 'key_base64', 'value', 'value_base64', 'lease'];
 const numberFields = ['ttl_ms', 'create_revision', 'mod_revision', 'version'];
 
-/** Decodes UTF-8 or UTF-16, with or without a byte order mark. The first character of the file is ASCII. @param {Uint8Array} bytes */
+/**
+ * Decodes UTF-8 or UTF-16, with or without a byte order mark. The first character of the file is
+ * ASCII.
+ * @param {Uint8Array} bytes
+ */
 function decode(bytes) {
   const [first, second] = bytes;
   const encoding = first === 0xff || second === 0 ? 'utf-16le' : first === 0xfe || first === 0 ? 'utf-16be' : 'utf-8';
@@ -53,7 +57,10 @@ function checkFormat(content) {
   }
 }
 
-/** Returns the last line of each key. An error names the first invalid line. @param {Uint8Array} bytes */
+/**
+ * Returns the last line of each key. An error names the first invalid line.
+ * @param {Uint8Array} bytes
+ */
 export function parseLines(bytes) {
   /** @type {Map<Bytes, Line>} */
   const lines = new Map();

@@ -66,7 +66,11 @@ const Missing = ({ name, past }) => html`
     ${!past && mayChange(keyScope(name)) && html`<a class="button" href=${keysLink({ new: true, prefix: name })}>Create this key</a>`}
   <//>`;
 
-/** Returns the current entry, also directly after a save. @param {Bytes} name @param {string | undefined} rev */
+/**
+ * Returns the current entry, also directly after a save.
+ * @param {Bytes} name
+ * @param {string | undefined} rev
+ */
 function useEntry(name, rev) {
   const [saved, setSaved] = useState(/** @type {{at: number, entry: Entry} | undefined} */ (undefined));
   const query = useQuery(async (signal) => ({ at: performance.now(), entry: await readEntry(name, rev, signal) }), [name, rev]);

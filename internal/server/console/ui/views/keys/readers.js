@@ -9,7 +9,8 @@ import { Card, Table } from '../../parts/layout.js';
 import { Badge } from '../../parts/notices.js';
 
 /**
- * @typedef {{id: string, name: string, caller?: string, instance?: string, revision: number, rejected?: number, reason?: string}} Reader
+ * @typedef {{id: string, name: string, caller?: string, instance?: string, revision: number,
+ *   rejected?: number, reason?: string}} Reader
  */
 
 const listed = 50;

@@ -1,4 +1,5 @@
-// Shows the violations of schemas before a write. If the check fails, the member still rejects a wrong write.
+// Shows the violations of schemas before a write. If the check fails, the member still rejects a
+// wrong write.
 
 import { html } from '../../lib/preact.js';
 import { call, get } from '../../core/api.js';
@@ -32,7 +33,8 @@ async function check(planned, signal) {
 
 /**
  * Returns a notice for the violations of writes, and whether the cluster would reject them.
- * @param {() => PlannedWrite[]} writes @param {unknown[]} inputs @param {number} pause Milliseconds in which the user can go on typing.
+ * @param {() => PlannedWrite[]} writes @param {unknown[]} inputs @param {number} pause Milliseconds
+ *   in which the user can go on typing.
  */
 export function useSchemas(writes, inputs, pause = 0) {
   const all = useQuery(async (signal) => {

@@ -27,7 +27,10 @@ const modes = [
   { mode: 'jump', label: 'Go to', hint: 'app/config' },
 ];
 
-/** Reports whether the list shows the results of a search instead of the tree. @param {Props['params']} params */
+/**
+ * Reports whether the list shows the results of a search instead of the tree.
+ * @param {Props['params']} params
+ */
 export const isSearch = ({ q, mode }) => Boolean(q) && mode !== 'jump';
 
 /** @param {Props['params']} params */
@@ -50,7 +53,10 @@ export function searchCommands(params) {
   })));
 }
 
-/** Returns the parameters that open a readable name for which the tree has no folder. @param {Bytes} name */
+/**
+ * Returns the parameters that open a readable name for which the tree has no folder.
+ * @param {Bytes} name
+ */
 function outsideOfTree(name) {
   if (readableScopes().some((scope) => scope.prefix && contains(scope, name))) return {};
   return name.endsWith('/') && may('read', prefixScope(name)) ? { prefix: name } : { key: may('read', keyScope(name)) && name };

@@ -11,7 +11,10 @@ import { TreeModel } from './treemodel.js';
 
 /** @typedef {import('./treemodel.js').Row} Row */
 
-/** @param {{selected: string, target: Bytes, rev: string | undefined}} props The tree scrolls to the name target. */
+/**
+ * @param {{selected: string, target: Bytes, rev: string | undefined}} props The tree scrolls to the
+ *   name target.
+ */
 export function Tree({ selected, target, rev }) {
   const roots = readableScopes();
   const model = useMemo(() => new TreeModel(roots, rev), [JSON.stringify(roots), rev]);

@@ -1,8 +1,8 @@
 // The loaded part of the tree of keys.
 //
-// Each level is a list of pages, and each page contains the names after its own start, up to the start of
-// the next page. A change marks the pages on its path as outdated. Only visible pages are loaded, so the
-// work does not depend on the number of keys.
+// Each level is a list of pages, and each page contains the names after its own start, up to the
+// start of the next page. A change marks the pages on its path as outdated. Only visible pages are
+// loaded, so the work does not depend on the number of keys.
 
 import { isTemporary } from '../../core/api.js';
 import { show } from '../../core/bytes.js';
@@ -51,7 +51,10 @@ export class TreeModel {
   #open = new Set();
   /** @type {Row[]} */
   #visible = [];
-  /** The pages without keys in open folders. They have no row that could be visible. @type {TreePage[]} */
+  /**
+   * The pages without keys in open folders. They have no row that could be visible.
+   * @type {TreePage[]}
+   */
   #empty = [];
   #requests = 0;
   #abort = new AbortController();
@@ -155,7 +158,11 @@ export class TreeModel {
     this.#flatten();
   }
 
-  /** Returns the levels above a key, each with the name of its item on the path. @param {Bytes} key @returns {[Bytes, Bytes][]} */
+  /**
+   * Returns the levels above a key, each with the name of its item on the path.
+   * @param {Bytes} key
+   * @returns {[Bytes, Bytes][]}
+   */
   #path(key) {
     const root = this.roots.find((scope) => scope.prefix && contains(scope, key));
     /** @type {[Bytes, Bytes][]} */

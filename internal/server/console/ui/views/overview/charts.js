@@ -44,7 +44,12 @@ const charts = [
 /** @param {number} seconds */
 const clock = (seconds) => dateTime(new Date(seconds * 1000)).slice(11);
 
-/** @param {PlotClass} Plot @param {ChartSpec} spec @param {HTMLElement} element @param {(index: number | null) => void} onCursor */
+/**
+ * @param {PlotClass} Plot
+ * @param {ChartSpec} spec
+ * @param {HTMLElement} element
+ * @param {(index: number | null) => void} onCursor
+ */
 function createPlot(Plot, spec, element, onCursor) {
   const style = getComputedStyle(element); // a canvas cannot use the variables of CSS
   const colors = [...element.parentElement?.querySelectorAll('.swatch') ?? []].map((swatch) => getComputedStyle(swatch).backgroundColor);
@@ -73,7 +78,10 @@ function createPlot(Plot, spec, element, onCursor) {
   }, [[], ...colors.map(() => [])], element);
 }
 
-/** @param {{Plot?: PlotClass, spec: ChartSpec, samples: Sample[], now: number}} props now is the time of the response in milliseconds. */
+/**
+ * @param {{Plot?: PlotClass, spec: ChartSpec, samples: Sample[], now: number}} props now is the
+ *   time of the response in milliseconds.
+ */
 function Chart({ Plot, spec, samples, now }) {
   const element = useRef(/** @type {HTMLElement | null} */ (null));
   const plot = useRef(/** @type {InstanceType<PlotClass> | null} */ (null));
@@ -113,7 +121,8 @@ export function Charts() {
   const load = async (signal) => ({ ...await get('cluster/samples', {}, signal), now: Date.now() });
   const { data, error } = useQuery(load, [], { every: 5000 });
   const [library, setLibrary] = useState(/** @type {{uPlot?: PlotClass}} */ ({}));
-  // The status does not wait for the drawing. If the member stops before it has sent the library, the charts show only numbers.
+  // The status does not wait for the drawing. If the member stops before it has sent the library,
+  // the charts show only numbers.
   useEffect(() => void import('../../lib/uplot.js').then(setLibrary, () => undefined), []);
   return html`
     <section>

@@ -13,7 +13,10 @@ import { Advice } from '../../parts/notices.js';
 
 const listed = 200;
 
-/** Returns the findings that neither the status nor the cards of the workloads show. @param {Status | null | undefined} cluster */
+/**
+ * Returns the findings that neither the status nor the cards of the workloads show.
+ * @param {Status | null | undefined} cluster
+ */
 export function useFindings(cluster) {
   const read = (/** @type {AbortSignal} */ signal) => (readsTelemetry() ? get('cluster/diagnosis', {}, signal) : Promise.resolve({}));
   /** @type {Finding[]} */

@@ -92,7 +92,10 @@ function ZoneSummary({ zones }) {
   return html`<p><${State} tone=${zones.list.some((zone) => zone.critical) ? 'warn' : 'good'}>Zones: ${zones.summary}<//></p>`;
 }
 
-/** @param {{cluster: Status, open: ReturnType<typeof import('../../parts/dialog.js').useDialog>[1]}} props */
+/**
+ * @param {{cluster: Status, open: ReturnType<typeof import('../../parts/dialog.js').useDialog>[1]}}
+ *   props
+ */
 export function Members({ cluster, open }) {
   /** @param {Member} member @param {keyof changes} change */
   const button = (member, change) => html`

@@ -7,7 +7,10 @@ import { link } from '../../core/route.js';
 import { Card, Table } from '../../parts/layout.js';
 import { Badge } from '../../parts/notices.js';
 
-/** @typedef {{prefix: string, bytes: number, keys: number, max_bytes: number, max_keys: number}} Quota */
+/**
+ * @typedef {{prefix: string, bytes: number, keys: number, max_bytes: number, max_keys: number}}
+ *   Quota
+ */
 
 const listed = 20;
 

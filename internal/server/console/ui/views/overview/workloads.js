@@ -10,7 +10,10 @@ import { Badge, Since, State } from '../../parts/notices.js';
 import { queueLink, useQueues } from '../queues/data.js';
 import { ownScopes, serviceLink, useServices } from '../services/data.js';
 
-/** @typedef {{name: string, href: string, tone: Tone, state: string, reason?: string, since?: string}} Failure */
+/**
+ * @typedef {{name: string, href: string, tone: Tone, state: string, reason?: string, since?:
+ *   string}} Failure
+ */
 /**
  * @typedef {object} Workload
  * @property {string} title

@@ -26,7 +26,9 @@ const emptyForm = { name: '', prefix: '', access: 'read', role: '', hours: '720'
 /** The form keeps its text if the user closes the dialog. */
 const form = new Store(emptyForm);
 
-/** @param {{label: string, name: keyof emptyForm, options: string[][], disabled?: boolean}} props */
+/**
+ * @param {{label: string, name: keyof emptyForm, options: string[][], disabled?: boolean}} props
+ */
 const Choice = ({ label, name, options, disabled }) => html`
   <label class="field"><span>${label}</span>
     <select value=${form.value[name]} disabled=${disabled}

@@ -22,10 +22,14 @@ export const workersOf = ({ running, idle_workers: idle = 0 }) => running + idle
 /** @param {Queue} queue */
 const seemsStalled = ({ running, waiting_since: since }) => running === 0 && memberTime() - Date.parse(since ?? '') > stallMillis;
 
-/** @typedef {Queue & {tone: Tone, problem?: string, since?: string, shown?: JobState, stalled?: boolean}} JudgedQueue */
+/**
+ * @typedef {Queue & {tone: Tone, problem?: string, since?: string, shown?: JobState, stalled?:
+ *   boolean}} JudgedQueue
+ */
 
 /**
- * A busy worker has no job for a moment between two jobs, so a stall needs the same oldest job in two responses.
+ * A busy worker has no job for a moment between two jobs, so a stall needs the same oldest job in
+ * two responses.
  * @param {Queue} queue @param {Queue} [earlier]
  */
 function judge(queue, earlier) {
@@ -42,7 +46,11 @@ function judge(queue, earlier) {
 /** @param {JudgedQueue} a @param {JudgedQueue} b */
 const worstFirst = (a, b) => rankOf(a.tone) - rankOf(b.tone) || Number(!a.stalled) - Number(!b.stalled) || byAge(a.since, b.since);
 
-/** @param {(Bytes | undefined)[]} prefixes @param {AbortSignal} signal @returns {Promise<Queue[]>} */
+/**
+ * @param {(Bytes | undefined)[]} prefixes
+ * @param {AbortSignal} signal
+ * @returns {Promise<Queue[]>}
+ */
 const readQueues = async (prefixes, signal) =>
   (await Promise.all(prefixes.map((prefix) => get('queues', { prefix }, signal)))).flatMap((list) => list.queues);
 

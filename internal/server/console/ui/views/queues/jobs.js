@@ -49,7 +49,10 @@ function Data({ job: { data, size: bytes } }) {
     </div>`;
 }
 
-/** @param {{queue: Bytes, job: Job, verb: keyof changes, reload: () => void, onClose: () => void}} props */
+/**
+ * @param {{queue: Bytes, job: Job, verb: keyof changes, reload: () => void, onClose: () => void}}
+ *   props
+ */
 function ChangeJob({ queue, job, verb, reload, onClose }) {
   const { method, done, text } = changes[verb];
   const [path, params] = [pathOf('failed-jobs', queue), { entry: toBytes(job.entry) }];
@@ -67,7 +70,10 @@ function ChangeJob({ queue, job, verb, reload, onClose }) {
 
 /** @param {{queue: Bytes, total: number, reload: () => void, onClose: () => void}} props */
 function RetryAll({ queue, total, reload, onClose }) {
-  /** The list is complete before the first retry, so that a job that fails again is not retried again. */
+  /**
+   * The list is complete before the first retry, so that a job that fails again is not retried
+   * again.
+   */
   async function retry() {
     const entries = [];
     let after;

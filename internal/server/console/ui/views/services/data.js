@@ -12,7 +12,10 @@ import { consistency } from '../../core/session.js';
 /** @param {string} name */
 export const serviceLink = (name) => link('services', { name });
 
-/** Returns the prefixes that cover whole services for a restricted caller, or undefined if it may read all. */
+/**
+ * Returns the prefixes that cover whole services for a restricted caller, or undefined if it may
+ * read all.
+ */
 export function ownScopes() {
   if (may('read', prefixScope(servicesRoot))) return undefined;
   return readableScopes().filter(({ name, prefix }) => prefix && /^_concord\/services\/[^/]+\/?$/.test(name));
@@ -23,7 +26,11 @@ async function loadServices(signal) {
   const params = { all: true, consistency: consistency() };
   const own = ownScopes();
   if (!own) return (await get('services', params, signal)).services;
-  /** A prefix without a final slash can cover several services. @param {Scope} scope @returns {Promise<string[]>} */
+  /**
+   * A prefix without a final slash can cover several services.
+   * @param {Scope} scope
+   * @returns {Promise<string[]>}
+   */
   const foldersOf = async ({ name }) => (name.endsWith('/') ? [name]
     : (await get('keys', { prefix: name, delimiter: '/', 'keys-only': true, consistency: consistency() }, signal))
       .keys.map((/** @type {Item} */ item) => field(item, 'prefix')).filter(Boolean));
@@ -74,7 +81,8 @@ export function useServices() {
 }
 
 /**
- * Returns the health checks of a service by the last part of their key, or undefined if the caller cannot see all of them.
+ * Returns the health checks of a service by the last part of their key, or undefined if the caller
+ * cannot see all of them.
  * @param {Bytes} name @param {AbortSignal} signal @returns {Promise<Map<Bytes, Check> | undefined>}
  */
 async function loadChecks(name, signal) {

@@ -1,4 +1,5 @@
-// The page of one service: its instances, their checks, and the last output of those that have failed.
+// The page of one service: its instances, their checks, and the last output of those that have
+// failed.
 
 import { html, useState } from '../../lib/preact.js';
 import { call, get } from '../../core/api.js';
@@ -65,7 +66,10 @@ function Deregistration({ service, id, onClose }) {
 const tones = { down: 'bad', unknown: 'warn', disabled: 'plain', up: 'good' };
 const words = { down: 'Down', unknown: 'Unknown', disabled: 'Disabled', up: 'Up' };
 
-/** Shows the author and the time of a maintenance. @param {{service: string, instance: Instance}} props */
+/**
+ * Shows the author and the time of a maintenance.
+ * @param {{service: string, instance: Instance}} props
+ */
 function DisabledBy({ service, instance: { id, reason } }) {
   const key = toBytes(`${servicesRoot}${service}/${id.replaceAll('/', '%2F')}/maintenance/health`);
   const { data, error } = useQuery((signal) => get('history/blame', { key }, signal), [key, reason]);
@@ -86,11 +90,18 @@ const addressOf = ({ address, port }) => address && `${address.includes(':') ? `
 /** @param {Instance} instance */
 const wordOf = (instance) => (instance.crashed ? 'Crashed' : words[stateOf(instance)]);
 
-/** Returns the instances that have a state and pass the filter. @param {JudgedService} service @param {string | undefined} state */
+/**
+ * Returns the instances that have a state and pass the filter.
+ * @param {JudgedService} service
+ * @param {string | undefined} state
+ */
 export const matching = ({ name, instances }, state) => instances.filter((i) => (!state || stateOf(i) === state) &&
   passesFilter(name, i.id, addressOf(i), stateOf(i), wordOf(i), i.reason, ...i.tags ?? [], ...metadataOf(i)));
 
-/** Counts the instances in each state. @param {{all: JudgedService[], state?: string, hrefOf: (state?: string) => string}} props */
+/**
+ * Counts the instances in each state.
+ * @param {{all: JudgedService[], state?: string, hrefOf: (state?: string) => string}} props
+ */
 export function StateTabs({ all, state, hrefOf }) {
   const found = all.flatMap((service) => service.instances).map(stateOf);
   const tabs = [undefined, ...states].map((own) => ({
@@ -112,7 +123,11 @@ function LastOutput({ instance: { id, output } }) {
     <//>`;
 }
 
-/** An instance without a check has a TTL. @param {Instance} instance @param {Map<Bytes, Check> | undefined} checks */
+/**
+ * An instance without a check has a TTL.
+ * @param {Instance} instance
+ * @param {Map<Bytes, Check> | undefined} checks
+ */
 function checkOf({ id, crashed, stopped, retained }, checks) {
   const check = checks?.get(id.replaceAll('/', '%2F'));
   if (!check) return !checks || crashed || stopped || retained ? html`<${None} />` : 'None; it renews a TTL';
@@ -132,11 +147,16 @@ function propertiesOf(instance) {
 }
 
 /**
- * @param {string} service @param {Map<Bytes, Check> | undefined} checks @param {ReturnType<typeof useDialog>[1]} open
+ * @param {string} service @param {Map<Bytes, Check> | undefined} checks @param {ReturnType<typeof
+ *   useDialog>[1]} open
  * @returns {import('../../parts/layout.js').Column<Instance>[]}
  */
 function columnsOf(service, checks, open) {
-  /** @param {string} verb @param {Instance} instance @param {import('preact').ComponentType<any>} dialog */
+  /**
+   * @param {string} verb
+   * @param {Instance} instance
+   * @param {import('preact').ComponentType<any>} dialog
+   */
   const button = (verb, { id, disabled }, dialog) => mayChange(prefixScope(`${servicesRoot}${service}/`)) && html`
     <button class="small" aria-label="${verb} ${id}" onClick=${() => open(dialog, { service, id, disabled })}>${verb}</button>`;
   return [
