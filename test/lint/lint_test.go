@@ -65,6 +65,8 @@ func TestLinks(t *testing.T)   { report(t, checkLinks(loadRoot(t))) }
 func TestTargets(t *testing.T) { report(t, checkMakeTargets(loadRoot(t))) }
 func TestTests(t *testing.T)   { report(t, checkTests(loadRoot(t))) }
 
+func TestCommentWidths(t *testing.T) { report(t, checkCommentWidths(loadRoot(t))) }
+
 func TestNamesOfTests(t *testing.T) { report(t, checkTestNames(loadRoot(t))) }
 
 func TestErrors(t *testing.T) {

@@ -21,8 +21,9 @@ export const endOfSecond = (param) => param?.replace(/(T\d\d:\d\d:\d\d)(?!\.)/, 
 /**
  * Converts a duration before now, or a time, to the form for the API. A time without a zone is
  * local. The note names the zone, which matters for an hour that has occurred twice.
- * @param {string} text @param {number} now @returns {{time?: Date, param?: string, note?: string,
- *   problem?: string}}
+ * @param {string} text
+ * @param {number} now
+ * @returns {{time?: Date, param?: string, note?: string, problem?: string}}
  */
 export function parsePastTime(text, now) {
   if (text.trim() === '') return {};

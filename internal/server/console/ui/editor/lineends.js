@@ -34,8 +34,11 @@ function join(doc, { bom, ends }) {
 /**
  * Returns the layout of b, a changed version of a. A line with the same text keeps its end, also if
  * it was replaced. Other lines get the end of the line in whose place they are.
- * @param {Layout} layout @param {cm.Text} a @param {cm.Text} b @param {readonly Change[]}
- *   changes @returns {Layout}
+ * @param {Layout} layout
+ * @param {cm.Text} a
+ * @param {cm.Text} b
+ * @param {readonly Change[]} changes
+ * @returns {Layout}
  */
 function follow(layout, a, b, changes) {
   const lineAt = (/** @type {cm.Text} */ doc, /** @type {number} */ at) => doc.lineAt(Math.min(at, doc.length));
@@ -88,8 +91,9 @@ export const setLayout = cm.StateEffect.define();
 /**
  * Returns the extensions that keep the layout of a text, and that report each change with the text
  * to store.
- * @param {Layout} initial @param {string | undefined} theirs The other version in a merge
- *   view. @param {(stored: string) => void} onText
+ * @param {Layout} initial
+ * @param {string | undefined} theirs The other version in a merge view.
+ * @param {(stored: string) => void} onText
  */
 export function keepLayout(initial, theirs, onText) {
   const field = cm.StateField.define({

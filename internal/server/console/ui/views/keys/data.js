@@ -33,8 +33,10 @@ export const nameOf = (item) => field(item, isLevel(item) ? 'prefix' : 'key');
 
 /**
  * Returns null if the key does not exist.
- * @param {Bytes} key @param {string} [rev] @param {AbortSignal} [signal] @returns {Promise<Entry |
- *   null>}
+ * @param {Bytes} key
+ * @param {string} [rev]
+ * @param {AbortSignal} [signal]
+ * @returns {Promise<Entry | null>}
  */
 export async function readEntry(key, rev, signal) {
   const cluster = clusterID.value;

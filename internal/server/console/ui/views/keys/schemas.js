@@ -33,8 +33,9 @@ async function check(planned, signal) {
 
 /**
  * Returns a notice for the violations of writes, and whether the cluster would reject them.
- * @param {() => PlannedWrite[]} writes @param {unknown[]} inputs @param {number} pause Milliseconds
- *   in which the user can go on typing.
+ * @param {() => PlannedWrite[]} writes
+ * @param {unknown[]} inputs
+ * @param {number} pause Milliseconds in which the user can go on typing.
  */
 export function useSchemas(writes, inputs, pause = 0) {
   const all = useQuery(async (signal) => {

@@ -147,8 +147,9 @@ function propertiesOf(instance) {
 }
 
 /**
- * @param {string} service @param {Map<Bytes, Check> | undefined} checks @param {ReturnType<typeof
- *   useDialog>[1]} open
+ * @param {string} service
+ * @param {Map<Bytes, Check> | undefined} checks
+ * @param {ReturnType<typeof useDialog>[1]} open
  * @returns {import('../../parts/layout.js').Column<Instance>[]}
  */
 function columnsOf(service, checks, open) {
