@@ -113,3 +113,33 @@ func directoryBytes(dir string) (total int64) {
 	})
 	return total
 }
+
+func TestCostlyNumberOfMemoryPerKey(t *testing.T) {
+	virtual.Run(t, func(t *testing.T) {
+		const keys, keyBytes, valueBytes = 1_000_000, 16, 16
+		m := startWithoutHistory(t)
+		before := m.node.Status().MemoryBytes
+		for batch := range keys / 10_000 {
+			m.fill(fmt.Sprintf("%011d", batch), 1, 10_000, letters(valueBytes))
+		}
+		time.Sleep(15 * time.Minute) // for the compaction
+		if overhead := (m.node.Status().MemoryBytes-before)/keys - keyBytes - valueBytes; overhead < 80 || overhead > 120 {
+			t.Errorf("a key needs %d further bytes, want about 100", overhead)
+		}
+	})
+}
+
+func TestCostlyNumberOfStorageQuotaPerKey(t *testing.T) {
+	virtual.Run(t, func(t *testing.T) {
+		const fitting, keyBytes = 1000, 4
+		node := startWithoutHistory(t).node
+		addrs, _ := start(t, node, node, server.Config{Etcd: server.EtcdConfig{Quota: fitting*(256+keyBytes) + 1}})
+		keys := pb.NewKVClient(dial(t, addrs[0].String(), insecure.NewCredentials()))
+		for i := 1; i <= fitting+1; i++ {
+			_, err := keys.Put(t.Context(), &pb.PutRequest{Key: fmt.Appendf(nil, "%04d", i)})
+			if (err == nil) != (i <= fitting) {
+				t.Fatalf("key %d: got %v, want room for %d keys", i, err, fitting)
+			}
+		}
+	})
+}

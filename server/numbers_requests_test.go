@@ -190,6 +190,11 @@ func TestNumbersOfJoinRequests(t *testing.T) {
 				token.Encode(), time.Now().Unix()+int64(c.clockSeconds), letters(64))
 			m.expect("POST /v1/cluster/join", "", body, c.status, c.want)
 		}
+		for length, want := range map[int]string{1000: "incomplete or was changed", 1001: "more than 1000 characters"} {
+			token := invitation.JoinPrefix + letters(length-len(invitation.JoinPrefix))
+			body := fmt.Sprintf(`{"token":%q,"name":"n2","unix_time":%d,"root_token_sha256":%q}`, token, time.Now().Unix(), letters(64))
+			m.expect("POST /v1/cluster/join", "", body, 400, want)
+		}
 	})
 }
 

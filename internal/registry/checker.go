@@ -39,10 +39,10 @@ const (
 
 // maxProbes returns how many health checks may run at once. The limit applies separately to healthy
 // and to failing service instances, so that checks that time out cannot delay the others.
-func maxProbes() int {
+func maxProbes(descriptors int) int {
 	// Scale with the limit on file descriptors, because each running health check needs one. The
 	// lower bound is safe: the server always reserves descriptors for fewestProbes checks.
-	return min(max(resources.DescriptorLimit()/descriptorsPerProbe, fewestProbes), mostProbes)
+	return min(max(descriptors/descriptorsPerProbe, fewestProbes), mostProbes)
 }
 
 // checker runs the health checks that are assigned to this member. It announces itself to the other
@@ -58,9 +58,10 @@ type checker struct {
 }
 
 func newChecker(m Member, mirror *mirror, excluded []string, noChecks bool) *checker {
+	probes := maxProbes(resources.DescriptorLimit())
 	return &checker{
 		member: m, mirror: mirror, id: m.Status().Member.String(), name: m.Name(), excluded: excluded, noChecks: noChecks,
-		passing: make(chan struct{}, maxProbes()), failing: make(chan struct{}, maxProbes()),
+		passing: make(chan struct{}, probes), failing: make(chan struct{}, probes),
 	}
 }
 
