@@ -37,11 +37,6 @@ type election struct {
 
 	leaderlessSince int64  // when this member started, or last lost its leader
 	lastLeader      uint64 // the last leader that this member has known, also while there is none
-
-	// noVoteUntil is the time until which a restarted member does not vote. Before the restart, the
-	// member may have promised the leader not to vote for another member during a read lease. That
-	// promise must still be kept.
-	noVoteUntil int64
 }
 
 // startElections schedules this member's first election attempt after its start. The attempt begins
@@ -51,16 +46,18 @@ func (c *Core) startElections(seed uint64) {
 	c.election.leaderlessSince = c.now
 	c.election.replayTo = c.storage.startCommit
 	c.resetElectionTimeout()
+	// The previous process may have granted a lease. That holds even if the snapshot names no other
+	// voter, because the log may add some.
+	if c.options.ReadLease && c.storage.last > 1 {
+		c.promiseLease(c.leaseDuration())
+	}
 	if c.conf.isOnlyVoter(c.id) {
 		c.election.campaignAt = max(c.now, 1)
 		return
 	}
-	if c.options.ReadLease && c.storage.last > 1 {
-		c.election.noVoteUntil = c.now + c.leaseDuration()
-	}
 	// The voters take turns, to avoid a split vote.
 	wait := (1 + c.campaignOrder(raft.None)) * int64(c.options.HeartbeatInterval)
-	c.election.campaignAt = max(c.election.noVoteUntil, c.now+wait) + c.randomUpTo(int64(c.options.HeartbeatInterval)/2)
+	c.election.campaignAt = c.now + wait + c.randomUpTo(int64(c.options.HeartbeatInterval)/2)
 }
 
 // randomUpTo returns a random number from 1 to n. Source: splitmix64, Steele, Lea and
@@ -119,19 +116,13 @@ func (c *Core) peerDown(peer uint64) {
 		return
 	}
 	c.state.Campaign = "the connection to the previous leader was closed"
-	at := c.now
-	if c.promise.until > c.now {
-		// Wait until the leader's read lease has expired.
-		at = c.promise.until
-	} else {
-		c.election.lostLeader = peer
-		c.election.lostUntil = c.now + int64(c.options.HeartbeatInterval)
-		_ = c.node.ForgetLeader()
-		c.observeRaft()
-	}
+	c.election.lostLeader = peer
+	c.election.lostUntil = c.now + int64(c.options.HeartbeatInterval)
+	_ = c.node.ForgetLeader()
+	c.observeRaft()
 	// Schedule an early campaign. It is harmless if the leader still runs, because members that can
 	// reach the leader ignore the pre-vote.
-	c.election.campaignAt = at + c.campaignOrder(peer)*int64(c.options.HeartbeatInterval)/2
+	c.election.campaignAt = c.now + c.campaignTurn(peer)
 	c.election.attempts = 0
 	c.checkCampaign()
 }
@@ -145,6 +136,11 @@ func (c *Core) campaignOrder(lost uint64) (position int64) {
 		}
 	}
 	return position
+}
+
+// campaignTurn returns how long this member lets the voters before it in campaignOrder campaign.
+func (c *Core) campaignTurn(lost uint64) int64 {
+	return c.campaignOrder(lost) * int64(c.options.HeartbeatInterval) / 2
 }
 
 // checkCampaign starts a planned early election, which does not wait for the election timeout. The
@@ -166,11 +162,11 @@ func (c *Core) checkCampaign() {
 	if c.isLeader() || !c.conf.isVoter(c.id) {
 		return
 	}
-	if c.state.Leader != raft.None { // the leader has been silent since peerDown, and its read lease has expired
-		_ = c.node.ForgetLeader()
-	}
 	c.campaign()
-	c.planRetry()
+	isPostponed := c.election.campaignAt != 0
+	if !isPostponed {
+		c.planRetry()
+	}
 }
 
 // These durations, in election timeouts, delay the campaign of a voter that would be a bad leader.
@@ -179,9 +175,13 @@ const (
 	resignMemory  = 20 // how long a member counts as a bad leader after it has resigned; see State.Resigned
 )
 
-// campaign starts an election. A voter that would be a bad leader first gives the others time to
-// win.
+// campaign starts an election, or postpones it until this member's promise has ended. A voter that
+// would be a bad leader first gives the others time to win.
 func (c *Core) campaign() {
+	if !c.mayElect(c.id) {
+		c.election.campaignAt = c.promise.until + c.campaignTurn(c.promise.leader)
+		return
+	}
 	if c.wouldBeBadLeader() {
 		_ = c.node.ForgetLeader()
 		c.observeRaft()
@@ -234,7 +234,7 @@ func (c *Core) replayDone() {
 	c.detector.checkSoon()
 	c.resetElectionTimeout()
 	if !c.conf.isOnlyVoter(c.id) && c.election.campaignAt != 0 {
-		c.election.campaignAt = max(c.election.campaignAt, c.now+c.campaignOrder(raft.None)*int64(c.options.HeartbeatInterval)/2)
+		c.election.campaignAt = max(c.election.campaignAt, c.now+c.campaignTurn(raft.None))
 	}
 	c.checkCampaign()
 }
@@ -297,22 +297,22 @@ func (c *Core) receiveTransfer(m transferMessage) {
 // requests of a leadership transfer.
 const campaignTransfer = "CampaignTransfer"
 
-// mayVote reports whether to process a vote request with a higher term. It returns false if a vote
-// could break a leader's read lease.
+// mayVote reports whether to process a vote request. It returns false if a vote could break a
+// leader's read lease.
 func (c *Core) mayVote(m *raftpb.Message) bool {
+	if m.GetTerm() < c.state.Term {
+		return true // raft refuses it
+	}
 	if string(m.GetContext()) == campaignTransfer {
 		return true // the leader has ended its read lease
 	}
-	// By granting a read lease, this member promises not to elect another leader, whose writes the
-	// lease holder's reads would miss. A promise from before a restart may last until noVoteUntil.
-	mayHaveOldPromise := c.now < c.election.noVoteUntil
-	promisedToOther := c.now < c.promise.until && m.GetFrom() != c.promise.leader
-	if mayHaveOldPromise || promisedToOther {
+	// This includes requests of the current term: any message can raise the term during a promise.
+	if !c.mayElect(m.GetFrom()) {
 		return false
 	}
 	followsLeader := c.state.Leader != raft.None && !c.isLeader()
 	leaderHasEnded := c.leaderTimedOut() || m.GetFrom() == c.state.Leader
-	if followsLeader && leaderHasEnded {
+	if followsLeader && leaderHasEnded && m.GetTerm() > c.state.Term {
 		// The raft library ignores vote requests while it knows a leader, so make it forget the old
 		// one.
 		_ = c.node.ForgetLeader()

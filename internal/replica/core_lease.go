@@ -18,11 +18,24 @@ type readLease struct {
 	ended            bool             // a leadership transfer has started in this term
 }
 
-// leasePromise is a follower's promise not to vote during the leader's read lease.
+// leasePromise is a follower's promise to elect no other leader, whose writes the reads of the
+// lease holder would miss.
 type leasePromise struct {
-	leader, term uint64 // of the last heartbeat
-	sentAt       uint64 // of the last heartbeat; see raftHeader
-	until        int64  // end of the promise
+	until        int64      // end of the promise; only Core.mayElect checks it
+	leader, term uint64     // of the last heartbeat
+	response     raftHeader // to the last heartbeat
+}
+
+// promiseLease extends the promise, so that it outlasts a lease that has started by now.
+func (c *Core) promiseLease(lease int64) {
+	drift := lease / 7 // the leader's clock may run at 7/8 of the rate of this one
+	c.promise.until = max(c.promise.until, c.now+lease+drift)
+}
+
+// mayElect reports whether the promise permits a vote for a candidate, which can be this member.
+// The holder of a lease has given it up if it campaigns.
+func (c *Core) mayElect(candidate uint64) bool {
+	return c.now >= c.promise.until || candidate == c.promise.leader
 }
 
 // leaseDuration returns the duration of a read lease, which is a little shorter than the election
@@ -52,25 +65,29 @@ func (c *Core) heartbeatHeader(m *raftpb.Message) raftHeader {
 	return header
 }
 
-// heartbeatReceived grants the read lease that the leader requests in a heartbeat. Until the lease
-// expires, this follower votes for no other member. The follower caps the lease at its own
-// configured lease duration.
+// heartbeatReceived grants the read lease that the leader requests in a heartbeat. It grants at
+// most this member's own lease duration, because a restart assumes no longer promise.
 func (c *Core) heartbeatReceived(m *raftpb.Message, header raftHeader) {
-	c.promise.leader = m.GetFrom()
-	c.promise.term = m.GetTerm()
-	c.promise.sentAt = header.sentAt
-	if header.lease > 0 && c.options.ReadLease {
-		c.promise.until = max(c.promise.until, c.now+min(int64(header.lease), c.leaseDuration()))
+	p := &c.promise
+	p.leader = m.GetFrom()
+	p.term = m.GetTerm()
+	p.response = raftHeader{kind: wireHeartbeatResp, sentAt: header.sentAt}
+	if header.lease == 0 || !c.options.ReadLease {
+		return
 	}
+	granted := min(header.lease, uint64(c.leaseDuration()))
+	c.promiseLease(int64(granted))
+	// The leader adds the requested duration to sentAt, so an earlier time states a shorter grant.
+	refused := header.lease - granted
+	p.response.sentAt -= min(refused, header.sentAt)
+	p.response.promised = true
 }
 
 func (c *Core) heartbeatRespHeader(m *raftpb.Message) raftHeader {
-	header := raftHeader{kind: wireHeartbeatResp}
 	if m.GetTo() == c.promise.leader && m.GetTerm() == c.promise.term {
-		header.sentAt = c.promise.sentAt
-		header.promised = c.options.ReadLease
+		return c.promise.response
 	}
-	return header
+	return raftHeader{kind: wireHeartbeatResp}
 }
 
 // heartbeatRespReceived records the promise of a follower to respect the read lease of this leader.

@@ -83,12 +83,10 @@ func (c *Core) stepMessage(m *raftpb.Message, header raftHeader) error {
 			c.comparison.ackReceived(c.now, m)
 		}
 	case raftpb.MsgVote, raftpb.MsgPreVote:
-		if m.GetTerm() > c.state.Term && !c.mayVote(m) {
+		if !c.mayVote(m) {
 			return nil
 		}
-		if !c.conf.isVoter(c.id) {
-			defer c.commitAppliedEntry(m) // after raft has responded
-		}
+		defer c.commitAppliedEntry(m) // after raft has responded
 	case raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
 		defer c.commitAppliedEntry(m) // after raft has counted the vote
 	case raftpb.MsgReadIndex:

@@ -5,14 +5,13 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// This file lets vote messages carry a commit index between a candidate and a member that is not a
-// voter according to its own configuration. Such a member does not campaign, and it refuses its
-// vote if its log is longer. If the candidate's configuration needs that vote, nobody can be
-// elected. One of the two has then missed the commit of a demotion, a removal or a promotion.
+// This file lets vote messages prove a commit, which every member without a leader accepts. A
+// member that has missed the commit of a membership change counts the wrong voters, so it may be
+// unable to win an election. If its log is the longest, it also refuses to elect anybody else.
 //
-// Each of the two therefore states its last applied entry, in two fields that raft leaves unused in
-// vote requests and responses: Commit is the index of the entry, and RejectHint is its term. Older
-// versions of Concord ignore these fields.
+// A candidate therefore states its last applied entry in its requests. A member without a vote
+// sends no requests, and states it in its refusals. Both use fields that raft leaves unused: Commit
+// is the index of the entry, and RejectHint is its term. Older versions of Concord ignore them.
 
 // addAppliedEntry adds the index and term of the last applied entry to a vote message. This lets
 // the receiver learn that a membership change is committed, even without a leader.
@@ -57,6 +56,9 @@ func (c *Core) commitAppliedEntry(m *raftpb.Message) {
 		Index: m.Commit, LogTerm: m.RejectHint, Commit: m.Commit,
 	})
 	_ = c.node.ForgetLeader()
+	if status.RaftState != raft.StateFollower { // the false leader has ended this member's campaign
+		c.planRetry()
+	}
 }
 
 // senderTerm returns the term in which a member has created m. For a pre-vote request, that is one

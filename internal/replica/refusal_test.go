@@ -84,3 +84,47 @@ func TestDelayedVoteNamesNoEntry(t *testing.T) {
 		}
 	}
 }
+
+// A change of the voters is complete. A voter that stays has stored the change and a later write,
+// but not the commit of the change. The power fails, and two of the three current voters return.
+func TestVoterWithLongerLogAndOldConfiguration(t *testing.T) {
+	for _, name := range []string{"remove", "replace", "control"} {
+		t.Run(name, func(t *testing.T) {
+			s, a, f := newIdleCluster(t, 4)
+			b, c, d := f[0], f[1], f[2]
+			var index uint64
+			if name == "replace" { // the voters a, c and d; the learner b takes the vote of d
+				a.appendChange(MemberChange{AddLearner, b.id})
+				s.run(3 * time.Second)
+				enter := a.appendChange(MemberChange{AddVoter, b.id}, MemberChange{AddLearner, d.id})
+				s.runUntil("leave joint is in the log", func() bool { return a.core.conf.lastChange > enter })
+				index = a.core.conf.lastChange
+			} else {
+				index = a.appendChange(MemberChange{RemoveMember, d.id})
+			}
+			c.diskBusy = s.now + int64(300*time.Millisecond) // one slow sync
+			s.runUntil("the change is complete", func() bool { return a.core.state.Complete >= index })
+			d.crash() // the command has succeeded, so the machine is switched off
+			b.diskBusy = s.now + int64(time.Second)
+			if name != "control" {
+				a.propose("late")
+				s.runUntil("c has stored the write", func() bool { return c.log.LastIndex() > index })
+			} else {
+				s.runUntil("c has stored the change", func() bool { return c.log.LastIndex() >= index })
+			}
+			a.crash()
+			b.crash()
+			c.crash()
+			b.start()
+			c.start()
+			s.run(10 * time.Second)
+			if !b.core.isLeader() && !c.core.isLeader() {
+				for _, m := range []*simMember{b, c} {
+					t.Logf("member %d: last %d, commit %d, voters %v, outgoing %v", m.id, m.log.LastIndex(), m.core.state.Commit,
+						m.core.conf.state.GetVoters(), m.core.conf.state.GetVotersOutgoing())
+				}
+				t.Errorf("two of the three voters run and are connected, but have no leader after 10s (the change is entry %d)", index)
+			}
+		})
+	}
+}

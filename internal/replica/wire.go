@@ -109,7 +109,7 @@ func startPayload(kind wireKind, variableBytes int, fields ...uint64) []byte {
 type raftHeader struct {
 	kind wireKind
 	// sentAt is the time at which the leader has sent a heartbeat, on the leader's clock. The
-	// follower copies this value into its response.
+	// follower returns this value, minus the part of the requested lease that it does not grant.
 	sentAt uint64
 	// lease is the duration in nanoseconds of the read lease that a heartbeat requests, or 0.
 	lease uint64
