@@ -6,15 +6,18 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/member/memlimit"
+	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/sys/wakeup"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
 )
 
 // watchMemory regularly measures the memory use. It also tells the other members to reject puts
-// while a voter that the quorum needs is out of memory.
+// while this member is out of memory, and the quorum needs it.
 func (n *Node) watchMemory(ctx context.Context) error {
-	var last memoryReport
+	var reporters sync.WaitGroup
+	defer reporters.Wait()
+	var reporting sync.Map // the IDs of the members for which reportMemory runs
 	for {
 		full, changed := n.memory.Measure(time.Now())
 		n.memory.SetReclaimable(n.reclaimableBytes())
@@ -31,16 +34,20 @@ func (n *Node) watchMemory(ctx context.Context) error {
 			default:
 			}
 		}
-		next := n.neededFullVoter(full)
-		if last.Full && next.Member != last.Member {
-			n.reportMemory(ctx, memoryReport{Member: last.Member})
+		if n.transport != nil && n.isFullAndNeeded() {
+			for _, m := range n.machine.Members() {
+				if m.ID == n.id {
+					continue
+				}
+				_, runs := reporting.LoadOrStore(m.ID, true)
+				if !runs {
+					reporters.Go(func() {
+						defer reporting.Delete(m.ID)
+						n.reportMemory(ctx, m)
+					})
+				}
+			}
 		}
-		// Repeat the "memory full" report. A peer may have ignored the last one, because it still
-		// believed that a majority had free memory.
-		if next.Full {
-			n.reportMemory(ctx, next)
-		}
-		last = next
 		select {
 		case <-ctx.Done():
 			return nil
@@ -55,21 +62,16 @@ func (n *Node) reclaimableBytes() int64 {
 	return max(0, n.machine.Status().HistoryBytes-n.memory.MinHistory()) + n.machine.StateStats().Pinned
 }
 
-// neededFullVoter returns a voter that is out of memory but needed for a majority, or the zero
-// value.
-func (n *Node) neededFullVoter(full bool) memoryReport {
-	s := n.replica.Status()
-	isFullAndNeeded := full && !s.Paused && !s.OthersHaveRoom
-	switch {
-	case isFullAndNeeded && n.Status().Role != kv.LearnerRole: // older programs would also reject puts for a full learner
-		return memoryReport{Member: n.id, Full: true, Limit: n.cfg.MemoryLimit, CanPause: true}
-	case s.NeededPaused != 0:
-		// As the leader, report that the quorum needs a voter that is out of memory. That voter
-		// cannot tell this itself: it has stopped applying entries, so its member list may be
-		// outdated.
-		return memoryReport{Member: kv.MemberID(s.NeededPaused), Full: true}
+// isFullAndNeeded reports whether this member is a voter that is out of memory, but does not pause
+// because the others lack room too.
+func (n *Node) isFullAndNeeded() bool {
+	_, _, full := n.memory.Usage()
+	if !full {
+		return false
 	}
-	return memoryReport{}
+	s := n.replica.Status()
+	isVoter := n.Status().Role != kv.LearnerRole // older programs would also reject puts for a full learner
+	return isVoter && !s.Paused && !s.OthersHaveRoom
 }
 
 // memoryChanged logs, and reports to observers, that the memory limit is reached or no longer
@@ -88,36 +90,35 @@ func (n *Node) memoryChanged(full bool) {
 	}
 }
 
-// reportMemory tells the other members whether a voter is out of memory.
-func (n *Node) reportMemory(ctx context.Context, r memoryReport) {
-	if n.transport == nil {
+// reportMemory tells another member repeatedly that this one is full and needed, and once that this
+// has ended. It returns early if a call fails; the last report then expires.
+func (n *Node) reportMemory(ctx context.Context, to kv.Member) {
+	addr := n.peerAddr(to)
+	if addr == "" {
 		return
 	}
-	if r.Member != n.id {
-		_, _ = n.setPeerMemory(ctx, memoryRequest{Memory: r}) // fails only if the member was removed
-	}
-	ctx, cancel := context.WithTimeout(ctx, memlimit.CollectInterval)
-	defer cancel()
-	var group sync.WaitGroup
-	for _, m := range n.machine.Members() {
-		addr := n.peerAddr(m)
-		isReceiver := m.ID != n.id && m.ID != r.Member
-		if isReceiver && addr != "" {
-			group.Go(func() {
-				// A lost message needs no retry. A "memory full" report is repeated regularly, and
-				// expires after a few seconds.
-				_ = n.callPeer(ctx, addr, memoryRequest{Memory: r}, new(emptyResponse))
-			})
+	for {
+		report := memoryReport{Member: n.id, Full: n.isFullAndNeeded(), Limit: n.cfg.MemoryLimit, CanPause: true}
+		call, cancel := context.WithTimeout(ctx, n.callLimit(to.ID))
+		err := n.callPeer(call, addr, memoryRequest{Memory: report}, new(emptyResponse))
+		cancel()
+		if err != nil || !report.Full {
+			return
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-wakeup.After(memlimit.FullInterval):
 		}
 	}
-	group.Wait()
 }
 
 // setPeerMemory records whether another member has reached its memory limit, which makes this
-// member reject writes. The report comes from that member or from the leader. Two kinds of members
-// do not cause rejections. One is a learner, because it must not stop the writes of the cluster.
-// The other is a voter that can pause itself for lack of memory, if a majority of the voters has
-// free memory. Such a voter has just started, and will pause when it learns of that majority.
+// member reject writes. The report comes from that member or from a leader of version 0.5.0. Two
+// kinds of members do not cause rejections. One is a learner, because it must not stop the writes
+// of the cluster. The other is a voter that can pause itself for lack of memory, if a majority of
+// the voters has free memory. Such a voter has just started, and will pause when it learns of that
+// majority.
 func (n *Node) setPeerMemory(_ context.Context, r memoryRequest) (emptyResponse, error) {
 	willPause := r.Memory.CanPause && n.replica.HasRoomWithout(uint64(r.Memory.Member))
 	for _, m := range n.machine.Members() {
@@ -125,7 +126,8 @@ func (n *Node) setPeerMemory(_ context.Context, r memoryRequest) (emptyResponse,
 			continue
 		}
 		stopsWrites := r.Memory.Full && !m.Learner && !willPause
-		changed := n.memory.SetPeerFull(m.ID, stopsWrites, r.Memory.Limit, time.Now())
+		validFor := 3 * peercall.Unit(n.cfg.ElectionTimeout)
+		changed := n.memory.SetPeerFull(m.ID, stopsWrites, r.Memory.Limit, time.Now(), validFor)
 		if changed {
 			n.log.Warn("the memory limit alarm of another member was raised or cleared", "member", m.ID, "name", m.Name, "full", r.Memory.Full)
 		}

@@ -1,6 +1,7 @@
 package member
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -190,49 +191,71 @@ func TestSpareReplacesFullVoter(t *testing.T) {
 	})
 }
 
-// A paused voter stores the log when the majority needs it, but applies nothing until the data
-// fits.
+// A second full voter does not pause, so the data can shrink.
 func TestDeletesCommitWithPausedVoter(t *testing.T) {
-	t.Parallel()
-	for name, fail := range map[string]func(*memoryCluster){
-		"second voter stops":   func(c *memoryCluster) { c.kill(1) },
-		"second voter is full": func(c *memoryCluster) { c.heaps[1].Store(40 << 20) },
-	} {
-		t.Run(name, func(t *testing.T) {
-			inMemoryCluster(t, 3, func(t *testing.T, c *memoryCluster) {
-				c.heaps[2].Store(smallHeap)
-				c.watchSize(2)
-				c.fill(0, 32)
-				fail(c)
-				c.waitPut(0, kv.ErrNoMemory)
-				succeeds[kv.KeyValue](t)(c.nodes[0].Get(t.Context(), "fill/127", kv.Strong))
-				c.deleteAll(0)
-				c.checkReturned(2)
-				c.waitPut(0, nil)
+	inMemoryCluster(t, 3, func(t *testing.T, c *memoryCluster) {
+		c.heaps[2].Store(smallHeap)
+		c.watchSize(2)
+		c.fill(0, 32)
+		c.heaps[1].Store(40 << 20)
+		c.waitPut(0, kv.ErrNoMemory)
+		succeeds[kv.KeyValue](t)(c.nodes[0].Get(t.Context(), "fill/127", kv.Strong))
+		c.deleteAll(0)
+		c.checkReturned(2)
+		c.waitPut(0, nil)
 
-				c.kill(2)
-				c.run(2)
-				c.checkReturned(2)
-			})
-		})
+		c.kill(2)
+		c.run(2)
+		c.checkReturned(2)
+	})
+}
+
+// checkNoCommit checks that a delete fails, and that the paused member 2 stores nothing for it.
+func (c *memoryCluster) checkNoCommit() {
+	c.t.Helper()
+	paused := c.nodes[2]
+	logged, snapshots := paused.Status().Logged, len(paused.snapshots.List())
+	ctx, cancel := context.WithTimeout(c.t.Context(), 5*time.Second)
+	defer cancel()
+	if _, err := c.nodes[0].Delete(ctx, "a"); err == nil {
+		c.t.Error("a delete has succeeded with one working voter of three")
+	}
+	if got := paused.Status().Logged; got != logged {
+		c.t.Errorf("the log of the paused member ends at %d, want %d", got, logged)
+	}
+	if got := len(paused.snapshots.List()); got != snapshots {
+		c.t.Errorf("the paused member has %d snapshots, want %d", got, snapshots)
 	}
 }
 
-// The entries that a paused voter has stored in the meantime do not block its return.
-func TestPausedVoterReturnsAfterItWasNeeded(t *testing.T) {
+// A paused voter cannot lead, so it must not get entries that the other follower lacks.
+func TestPausedVoterWithLongestLogElectsNobody(t *testing.T) {
 	inMemoryCluster(t, 3, func(t *testing.T, c *memoryCluster) {
 		c.heaps[2].Store(smallHeap)
 		c.watchSize(2)
 		c.fill(0, 32)
 		c.kill(1)
-		c.waitPut(0, kv.ErrNoMemory)
-		c.waitFor(func() error {
-			return c.nodes[0].ChangeAutopilot(t.Context(), func(a *kv.Autopilot) { a.DeadAfter = time.Hour })
-		})
+		c.checkNoCommit()
+		c.kill(0)
 		c.run(1)
+		c.run(0)
 		c.waitPut(1, nil)
 		c.deleteAll(0)
 		c.checkReturned(2)
+	})
+}
+
+// n5 is full and paused, and n4 uses 83 % of its limit. One more failure would stop all puts.
+func TestStatusSurvivesOneButPutsStop(t *testing.T) {
+	inMemoryCluster(t, 5, func(t *testing.T, c *memoryCluster) {
+		c.heaps[4].Store(57 << 20)
+		c.waitSummary("4 of 5 voters, survives 1 failure: n5 has reached its memory limit")
+		c.heaps[3].Store(53<<20 - c.nodes[3].machine.MemoryBytes())
+		c.waitSummary("4 of 5 voters, survives 0 failures: n5 has reached its memory limit")
+		c.waitPut(0, nil)
+		c.kill(1)
+		c.waitPut(0, kv.ErrNoMemory)
+		c.deleteAll(0)
 	})
 }
 
@@ -316,8 +339,9 @@ func TestVoterReturnsToIdleCluster(t *testing.T) {
 	})
 }
 
-// A member that was absent while the data outgrew it loads no snapshot, also not at its next start.
-func TestPausedVoterLoadsNoLargeSnapshot(t *testing.T) {
+// A member that was absent while the data outgrew it stores no snapshot, also if a second voter
+// fails. If its disk has such a snapshot, it does not load it at a start.
+func TestPausedVoterCollectsSnapshots(t *testing.T) {
 	inMemoryCluster(t, 3, func(t *testing.T, c *memoryCluster) {
 		c.outgrowStoppedVoter()
 		c.checkLoadsNoSnapshot()
@@ -330,10 +354,10 @@ func (c *memoryCluster) checkLoadsNoSnapshot() {
 	c.watchSize(2)
 	c.waitSummary("2 of 3 voters, survives 0 failures: n3 has reached its memory limit")
 	c.kill(1)
-	c.waitFor(func() error {
-		_, err := c.nodes[0].Delete(t.Context(), "a")
-		return err
-	})
+	c.checkNoCommit()
+	c.close(2)
+	c.run(2, MemoryLimit(0))
+	c.waitPut(2, nil)
 	c.close(2)
 	_, err := openWith(t.Context(), c.dirs[2], c.options(2, c.environment(2)...)...)
 	if kv.CodeOf(err) != kv.ResourceExhausted {

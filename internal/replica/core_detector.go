@@ -258,7 +258,7 @@ func (d *detector) storesInTime(id uint64) bool {
 	// Use d.realNow, which includes the time in which this process was suspended. The other member
 	// may have stopped during that time.
 	sentRecently := d.realNow-d.contacts[id].realAt < d.timeouts(workLimit)
-	return isCurrent && sentRecently
+	return isCurrent && sentRecently && !d.isPaused(id)
 }
 
 // noticeOf returns the health that another member has stated in its last [noticeMessage]. isRecent

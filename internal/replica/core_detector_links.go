@@ -100,7 +100,12 @@ func largestClique(ids []uint64, linked func(a, b uint64) bool) int {
 // margin returns how many more voters can fail before the majority is lost. It is negative if the
 // majority is already lost. Only the leader can call it.
 func (d *detector) margin(voters []uint64) int {
-	dependable := filter(voters, func(id uint64) bool { return d.works(id) && d.departureOf(id) != Stopping })
+	return d.marginOf(voters, func(uint64) bool { return true })
+}
+
+// marginOf is like margin, but treats the voters that do not count as failed.
+func (d *detector) marginOf(voters []uint64, counts func(id uint64) bool) int {
+	dependable := filter(voters, func(id uint64) bool { return counts(id) && d.works(id) && d.departureOf(id) != Stopping })
 	majority := len(voters)/2 + 1
 	// Count only voters that can all exchange large messages with each other.
 	return largestClique(dependable, d.linked) - majority
@@ -124,6 +129,11 @@ func (d *detector) tolerance(stuck bool) int {
 		// Do not let tolerance drop below 0. A negative value would mean that the quorum is lost,
 		// but a majority of the voters is still storing log entries.
 		tolerance = min(tolerance, max(0, d.margin(voters)))
+		// A full voter stays paused only while a majority has room. Then it makes all members
+		// reject puts; see Core.checkPause.
+		if slices.ContainsFunc(voters, d.isPaused) {
+			tolerance = min(tolerance, max(0, d.marginOf(voters, d.reportsRoom)))
+		}
 	}
 	return tolerance
 }
@@ -172,6 +182,12 @@ func (d *detector) reportsNoFault(id uint64) bool {
 		return true
 	}
 	return d.isOlderProgram(id)
+}
+
+// reportsRoom reports whether a member says that it has the memory and disk space for more data.
+func (d *detector) reportsRoom(id uint64) bool {
+	r := d.reportOf(id)
+	return r != nil && r.room
 }
 
 // wouldKeepLeadership reports whether the voter with the given ID would be at least as good a

@@ -5,15 +5,13 @@ import (
 	"slices"
 
 	"go.etcd.io/raft/v3"
-	"go.etcd.io/raft/v3/quorum"
 	"go.etcd.io/raft/v3/raftpb"
 )
 
 // This file lets a cluster continue without a member that lacks the memory for the state. Such a
-// member pauses: it applies no entries, and reports FaultMemory. Raft keeps only a few committed
-// entries in memory. The leader sends no entries to a paused member, so that the member's disk does
-// not fill up. Only if the leader needs the member for a majority, the member receives and stores
-// entries again, still without applying them.
+// member pauses: it neither stores nor applies entries of the leader, and reports FaultMemory. It
+// counts as failed, even if the others are no majority. It keeps its log and its part in elections,
+// because only a leader can end the pause.
 //
 // When the pause ends, the member continues with its log if the state was never too large for its
 // memory. Otherwise, applying the log would build that large state again. The member then skips
@@ -153,9 +151,8 @@ func (c *Core) recordMemory(from uint64, m noticeMessage) {
 // takes the size from the last [noticeMessage] of the new leader, because log entries can arrive
 // before that leader's next notice.
 //
-// This member stops applying entries if the recorded size does not fit into its memory, and then
-// does not campaign either. The sizes of other members are therefore ignored: otherwise, a learner
-// with a large state could prevent every election.
+// This member stops applying entries if the recorded size does not fit into its memory. The sizes
+// of other members are ignored: otherwise, a learner with a large state could pause all voters.
 func (c *Core) followLeaderSize() {
 	leader := c.state.Leader
 	if leader == c.memory.leader {
@@ -187,24 +184,13 @@ func (c *Core) recordLeaderSize() {
 	}
 }
 
-// isMajority reports whether the selected voters are a majority, among both the previous and the
-// new voters if the configuration is joint.
-func (c *Core) isMajority(selected func(id uint64) bool) bool {
-	votes := map[uint64]bool{}
-	for _, id := range c.conf.members {
-		votes[id] = selected(id)
-	}
-	return len(votes) > 0 && c.conf.voters.VoteResult(votes) == quorum.VoteWon
-}
-
 // checkRoom publishes which members have room.
 func (c *Core) checkRoom() {
 	withRoom := filter(c.conf.members, func(id uint64) bool {
 		if id == c.id {
 			return c.detector.hasRoom(c.memory.Scarce)
 		}
-		r := c.detector.reportOf(id)
-		return r != nil && r.room
+		return c.detector.reportsRoom(id)
 	})
 	if c.state.withRoom == nil || !slices.Equal(*c.state.withRoom, withRoom) {
 		c.state.withRoom = &withRoom
@@ -222,7 +208,7 @@ func (c *Core) checkPause() {
 		m.leaderSize = m.Size
 		m.peakSize = m.Size
 	}
-	c.state.OthersHaveRoom = c.isMajority(func(id uint64) bool { return id != c.id && slices.Contains(*c.state.withRoom, id) })
+	c.state.OthersHaveRoom = c.state.hasRoomWithout(c.id)
 	// A member whose memory is full is dispensable if a majority of the voters still has room. It
 	// then stops applying entries, so that the cluster can keep accepting puts.
 	dispensable := m.Full && c.state.OthersHaveRoom
@@ -236,14 +222,6 @@ func (c *Core) checkPause() {
 	}
 }
 
-// commitsWithoutPaused reports whether this leader can commit without the followers that are paused
-// for lack of memory. A newly elected leader assumes that it can.
-func (c *Core) commitsWithoutPaused() bool {
-	isNewLeader := c.detector.isNewLeader()
-	storesWithoutPause := func(id uint64) bool { return !c.detector.isPaused(id) && c.detector.storesInTime(id) }
-	return isNewLeader || c.isMajority(storesWithoutPause)
-}
-
 // withhold reports whether to drop an outgoing message because its receiver is out of memory. Raft
 // resends the data later.
 func (c *Core) withhold(m *raftpb.Message) bool {
@@ -251,10 +229,6 @@ func (c *Core) withhold(m *raftpb.Message) bool {
 	isSnapshot := m.GetType() == raftpb.MsgSnap
 	carriesData := isSnapshot || m.GetType() == raftpb.MsgApp
 	if !carriesData || !c.detector.isPaused(to) {
-		return false
-	}
-	// Keep sending to a voter that the leader needs for a majority.
-	if c.conf.isVoter(to) && !c.commitsWithoutPaused() {
 		return false
 	}
 	if isSnapshot {
@@ -266,19 +240,14 @@ func (c *Core) withhold(m *raftpb.Message) bool {
 // checkPausedPeers lets the leader help members that are paused for lack of memory. It sends each a
 // snapshot as soon as one is small enough.
 func (c *Core) checkPausedPeers() {
-	c.state.NeededPaused = raft.None
 	c.state.PausedRoom = 0
 	if !c.isLeader() || c.state.Paused {
 		return
 	}
 	for _, id := range filter(c.conf.members, c.detector.isPaused) {
 		c.sendFittingSnapshot(id)
-		if !c.conf.isVoter(id) {
-			continue
-		}
-		c.state.PausedRoom = max(c.state.PausedRoom, c.peer(id).memory.room)
-		if !c.commitsWithoutPaused() {
-			c.state.NeededPaused = id
+		if c.conf.isVoter(id) {
+			c.state.PausedRoom = max(c.state.PausedRoom, c.peer(id).memory.room)
 		}
 	}
 }
@@ -309,8 +278,11 @@ func (c *Core) sendFittingSnapshot(id uint64) {
 	}
 }
 
-// offerWhilePaused passes a received snapshot to raft while this member is paused for lack of
-// memory. If the snapshot is accepted, it replaces the committed entries that wait to be applied.
+// isFitting reports whether a MsgSnap comes from sendFittingSnapshot.
+func isFitting(m *raftpb.Message) bool { return m.GetIndex() != 0 }
+
+// offerWhilePaused passes a fitting snapshot to raft, and drops any other one. If the snapshot is
+// accepted, it replaces the committed entries that wait to be applied.
 func (c *Core) offerWhilePaused(m *raftpb.Message) {
 	// Install the snapshot only when no work is pending. The installation (skipTo) may restart raft
 	// from its storage, and would lose any state that is not stored yet.
@@ -321,24 +293,25 @@ func (c *Core) offerWhilePaused(m *raftpb.Message) {
 	c.snapshots.offered = nil
 	c.observeRaft()
 	s := c.snapshots.find(m.GetSnapshot().GetMetadata())
+	if !isFitting(m) || s.neededMemory() > c.room() {
+		return
+	}
 	commit := c.state.Commit
 	term, err := c.storage.Term(s.Index)
 	inLog := err == nil && term == s.Term
 	_ = c.node.Step(m)
 	c.observeRaft()
-	isMarked := m.GetIndex() == s.Index // see sendFittingSnapshot
-	fits := isMarked && s.neededMemory() <= c.room()
 	replacesLog := !inLog && commit < s.Index && c.state.Commit == s.Index
 	skipsEntries := inLog && s.Index > max(c.state.Applied, c.storage.snapshot.Index)
 	followsStoredTerm := c.state.Role == Follower && c.state.Term == c.writes.hardState.Term
 	switch {
 	case replacesLog:
 		c.dropWaitingTasks()
-	case fits && skipsEntries && followsStoredTerm:
+	case skipsEntries && followsStoredTerm:
 		c.skipTo(s)
 	}
 	isAccepted := replacesLog || c.storage.snapshot.Index == s.Index
-	if fits && isAccepted {
+	if isAccepted {
 		c.memory.fittingIndex = s.Index
 		c.memory.leaderSize = 0
 		c.memory.peakSize = 0

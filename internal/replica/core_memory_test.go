@@ -7,19 +7,63 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
+// pause pauses c for good: without a limit, checkPause changes nothing.
+func pause(c *Core) {
+	c.state.Paused = true
+	c.memory.Room = 1 << 30
+}
+
+// asFitting marks a received snapshot as sendFittingSnapshot does.
+func asFitting(in Input) Input {
+	m := decodeSnapshotHeader(in.Payload)
+	m.Index = new(in.Snapshot.Index)
+	in.Payload = encodeRaft(raftHeader{kind: wireRaft}, m)
+	return in
+}
+
+// A leader of version 0.5.0 sends entries and snapshots to a paused voter that it needs.
+func TestPausedMemberStoresNothing(t *testing.T) {
+	t.Parallel()
+	c, _, snapshot := twoSnapshots(t)
+	pause(c)
+	last := lastEntry(t, c)
+	c.Step(snapshot)
+	c.Take()
+	deliver(t, c, 2, appendMessage(last, c.state.Term+1, []byte{0}))
+	if got := c.writes.lastIndex; got != last.Index {
+		t.Errorf("the log ends at entry %d, want %d", got, last.Index)
+	}
+}
+
+// A member of version 0.5.0 has acknowledged entries during its pause. A fitting snapshot of an
+// earlier index must not remove them.
+func TestPausedMemberKeepsAcknowledgedEntries(t *testing.T) {
+	t.Parallel()
+	c := newFollower(t, Options{})
+	last, term := lastEntry(t, c), c.state.Term+1
+	deliver(t, c, 2, appendMessage(last, term, nil, nil, nil))
+	pause(c)
+	s := SnapshotInfo{Index: last.Index + 2, Term: term, ConfState: c.conf.state}
+	c.Step(asFitting(receivedSnapshot(c, term, s)))
+	finishWrites(t, c)
+	if snapshot, end := c.storage.snapshot.Index, c.storage.last; snapshot != s.Index || end != s.Index+1 {
+		t.Errorf("snapshot %d and a log up to %d, want %d and %d", snapshot, end, s.Index, s.Index+1)
+	}
+}
+
 // A paused member receives a second snapshot while the write for the first one runs.
 func TestSecondSnapshotWhilePaused(t *testing.T) {
 	t.Parallel()
 	c, _, first := twoSnapshots(t)
-	c.state.Paused = true // without a limit, checkPause does not change it
-	c.Step(first)
+	pause(c)
+	c.Step(asFitting(first))
 	writes := c.Take().Writes
 	if len(writes) != 1 || !writes[0].Batch.Reset {
 		t.Fatalf("writes are %+v, want one that resets the log", writes)
 	}
 	second := first.Snapshot
 	second.Index += 8
-	c.Step(receivedSnapshot(c, second.Term, second))
+	c.Step(asFitting(receivedSnapshot(c, second.Term, second)))
 	c.Take()
 	c.Step(Input{Kind: InputWritten, Seq: writes[0].Seq})
 	finishWrites(t, c)
@@ -29,7 +73,7 @@ func TestSecondSnapshotWhilePaused(t *testing.T) {
 	}
 }
 
-// A paused member does not campaign, so the size of a member that does not lead must not pause it.
+// A paused member counts as failed, so the size of a member that does not lead must not pause it.
 func TestOnlySizeOfLeaderPauses(t *testing.T) {
 	t.Parallel()
 	c := newFollower(t, Options{})
@@ -58,12 +102,12 @@ func TestOnlySizeOfLeaderPauses(t *testing.T) {
 func TestOlderSnapshotWhilePaused(t *testing.T) {
 	t.Parallel()
 	c, _, first := twoSnapshots(t)
-	c.state.Paused = true
-	c.Step(first)
+	pause(c)
+	c.Step(asFitting(first))
 	writes := c.Take().Writes
 	older := first.Snapshot
 	older.Index--
-	c.Step(receivedSnapshot(c, older.Term, older))
+	c.Step(asFitting(receivedSnapshot(c, older.Term, older)))
 	c.Take()
 	c.Step(Input{Kind: InputWritten, Seq: writes[0].Seq})
 	finishWrites(t, c)

@@ -301,15 +301,12 @@ type State struct {
 	// Failing means that this member has a [Fault], or that large messages to or from the leader do
 	// not arrive.
 	Failing bool
-	// Paused means that this member applies no entries, because it lacks the memory. It is false
-	// without a memory limit.
+	// Paused means that this member accepts and applies no entries, because it lacks the memory. It
+	// is false without a memory limit.
 	Paused bool
 	// OthersHaveRoom means that enough other voters have free memory and disk space to form a
 	// majority without this member. It is always false if no memory limit is set.
 	OthersHaveRoom bool
-	// NeededPaused is normally 0. If this leader's quorum depends on voters that are paused for
-	// lack of memory, it is the ID of one such voter.
-	NeededPaused uint64
 	// PausedRoom is the highest soft memory limit ([Memory.Room]) among the voters that are paused
 	// for lack of memory, in bytes, or 0 if there are none. Only the leader sets it.
 	PausedRoom int64

@@ -64,6 +64,10 @@ func (c *Core) stepMessage(m *raftpb.Message, header raftHeader) error {
 			if c.state.LostIndex != 0 {
 				return nil
 			}
+			// No commit may depend on a paused member. A leader of version 0.5.0 would try that.
+			if c.state.Paused {
+				return nil
+			}
 		}
 	case raftpb.MsgHeartbeat:
 		if currentTerm {

@@ -11,15 +11,9 @@ func (r *Replica) SetMemory(m Memory) {
 // checkSnapshotSize rejects a snapshot from the leader that exceeds this member's memory limit. The
 // member could not restart from so large a snapshot.
 func (r *Replica) checkSnapshotSize(announced SnapshotInfo) error {
-	s := r.state.Load()
 	limit := r.memoryLimit.Load()
 	size := announced.neededMemory()
-	fits := limit == 0 || size <= limit
-	// This member is needed for a majority if too few other voters have free memory and disk space.
-	// If it is also paused for lack of memory, it accepts even a snapshot that exceeds its memory
-	// limit.
-	isNeeded := s.Paused && !s.OthersHaveRoom
-	if fits || isNeeded {
+	if limit == 0 || size <= limit {
 		return nil
 	}
 	r.inbox.put(Input{Kind: InputSnapshotRefused, Snapshot: announced})

@@ -67,14 +67,20 @@ func encodeSizes(s SnapshotInfo) []byte {
 	return binary.AppendUvarint(b, uint64(s.Memory))
 }
 
-// announcedSizes returns the fields Size and Memory from the header of a snapshot. Both are 0 if
-// the sender runs an older version of Concord.
-func announcedSizes(header []byte) SnapshotInfo {
+// decodeSnapshotHeader returns the MsgSnap in the header of a snapshot, or an empty message if the
+// header is invalid. The core reports such a header.
+func decodeSnapshotHeader(header []byte) *raftpb.Message {
 	m := &raftpb.Message{}
 	e, err := parseEnvelope(header)
 	if err != nil || proto.Unmarshal(e.variable, m) != nil {
-		return SnapshotInfo{}
+		return &raftpb.Message{}
 	}
+	return m
+}
+
+// announcedSizes returns the fields Size and Memory from a MsgSnap. Both are 0 if the sender runs
+// an older version of Concord.
+func announcedSizes(m *raftpb.Message) SnapshotInfo {
 	size, n := binary.Uvarint(m.GetContext())
 	if n <= 0 {
 		return SnapshotInfo{}
@@ -101,9 +107,13 @@ func (r *Replica) ReceiveStream(from uint64, header []byte, body io.Reader) erro
 	if r.state.Load().LostIndex != 0 {
 		return errKeepsLostWrites
 	}
-	announced := announcedSizes(header)
+	message := decodeSnapshotHeader(header)
+	announced := announcedSizes(message)
 	if err := r.checkSnapshotSize(announced); err != nil {
 		return err
+	}
+	if r.Paused() && !isFitting(message) { // snapshots that it does not install would fill its disk
+		return errors.New("replica: this member lacks memory, and waits for a snapshot that fits")
 	}
 	in := &incomingSnapshot{body: body, size: announced.Size}
 	claimed := r.receiving.CompareAndSwap(nil, in)

@@ -56,14 +56,11 @@ const (
 	// bytes per second. It is used to calculate the time until the next measurement.
 	maxFillRate              = 1 << 30
 	minInterval, maxInterval = 10 * time.Millisecond, time.Second
-	// fullInterval is the time between two measurements while writes are rejected.
-	fullInterval = 250 * time.Millisecond
+	// FullInterval is the time between two measurements while writes are rejected.
+	FullInterval = 250 * time.Millisecond
 	// CollectInterval is the minimum time between two garbage collections that [Monitor.Measure]
 	// forces.
 	CollectInterval = time.Second
-	// A member at its memory limit repeatedly reports this to the other members. reportExpiry is
-	// how long each report remains valid.
-	reportExpiry = 3 * CollectInterval
 )
 
 // Monitor tracks the memory use of this member. It also tracks which other members are full, which
@@ -208,14 +205,15 @@ type fullPeer struct {
 }
 
 // SetPeerFull records whether another member has reached its memory limit, and reports whether this
-// state has changed. limit is the memory limit of that member, or 0 if it is unknown.
-func (m *Monitor) SetPeerFull(id kv.MemberID, full bool, limit int64, now time.Time) (changed bool) {
+// state has changed. limit is the memory limit of that member, or 0 if it is unknown. The record
+// expires after validFor.
+func (m *Monitor) SetPeerFull(id kv.MemberID, full bool, limit int64, now time.Time, validFor time.Duration) (changed bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	peer, was := m.fullPeers[id]
 	was = was && !now.After(peer.expiry)
 	if full {
-		m.fullPeers[id] = fullPeer{expiry: now.Add(reportExpiry), limit: cmp.Or(limit, m.limit)}
+		m.fullPeers[id] = fullPeer{expiry: now.Add(validFor), limit: cmp.Or(limit, m.limit)}
 	} else {
 		delete(m.fullPeers, id)
 	}
@@ -280,7 +278,7 @@ func (m *Monitor) Interval() time.Duration {
 	defer m.mu.Unlock()
 	switch {
 	case m.full || len(m.fullPeers) > 0:
-		return fullInterval
+		return FullInterval
 	case m.limit == 0:
 		return maxInterval
 	}

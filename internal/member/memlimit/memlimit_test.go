@@ -14,6 +14,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
+const reportExpiry = 3 * time.Second
+
 // newTestMonitor returns a Monitor that uses no memory except for state.
 func newTestMonitor(limit int64) (m *Monitor, state *atomic.Int64) {
 	state = new(atomic.Int64)
@@ -96,7 +98,7 @@ func TestFullPeers(t *testing.T) {
 		t.Fatalf("Admit without a limit: %v", err)
 	}
 	for i, want := range []bool{true, false} {
-		if changed := m.SetPeerFull(7, true, 0, now); changed != want {
+		if changed := m.SetPeerFull(7, true, 0, now, reportExpiry); changed != want {
 			t.Errorf("report %d of member 7: changed = %v, want %v", i, changed, want)
 		}
 	}
@@ -110,9 +112,9 @@ func TestFullPeers(t *testing.T) {
 		}
 	}
 	wantReason("the memory limit of member 7 is reached, ")
-	m.SetPeerFull(8, true, 0, now)
+	m.SetPeerFull(8, true, 0, now, reportExpiry)
 	wantReason("the memory limit of member 7 and of member 8 is reached, ")
-	if !m.SetPeerFull(7, false, 0, now) {
+	if !m.SetPeerFull(7, false, 0, now, reportExpiry) {
 		t.Error("the end of the report of member 7 is not a change")
 	}
 	if err := m.Admit(t.Context(), 1); !errors.Is(err, kv.ErrNoMemory) {
@@ -249,7 +251,7 @@ func TestInterval(t *testing.T) {
 		{1 << 30, 0, maxInterval},
 		{1 << 10, 896 - 512, time.Second / 2},
 		{1 << 10, 895, minInterval},
-		{1 << 10, 896, fullInterval},
+		{1 << 10, 896, FullInterval},
 	} {
 		m, state := newTestMonitor(step.limit * mib)
 		state.Store(step.used * mib)
@@ -286,7 +288,7 @@ func TestHistoryYieldsToASmallerPeer(t *testing.T) {
 	const limit, history = 16 << 30, 50 << 20
 	for peerLimit, want := range map[int64]int64{96 << 20: 0, limit: history, 0: history} {
 		m, _ := newTestMonitor(limit)
-		m.SetPeerFull(7, true, peerLimit, time.Now())
+		m.SetPeerFull(7, true, peerLimit, time.Now(), reportExpiry)
 		if got := m.MaxHistory(history, history); got != want {
 			t.Errorf("a full peer with the limit %d: MaxHistory = %d, want %d", peerLimit, got, want)
 		}
