@@ -261,6 +261,11 @@ func (d *detector) storesInTime(id uint64) bool {
 	return isCurrent && sentRecently && !d.isPaused(id)
 }
 
+// keepsUp reports whether another member can take over a vote or the leadership: it stores entries
+// in time, and is still running. The number of entries that it lacks says nothing about that,
+// because it grows with the distance and the rate of writes.
+func (d *detector) keepsUp(id uint64) bool { return d.storesInTime(id) && d.hasRecentMessage(id) }
+
 // noticeOf returns the health that another member has stated in its last [noticeMessage]. isRecent
 // is true if that message arrived within the last two election timeouts ([workLimit]).
 func (d *detector) noticeOf(id uint64) (notice condition, isRecent bool) {
@@ -370,7 +375,7 @@ func (d *detector) othersAreSlow() bool {
 }
 
 // isBusy reports whether another member says that it is busy, or is still sending a large message
-// to this member.
+// to this member. A message counts only for a limited time; see [excuse].
 func (d *detector) isBusy(id uint64) bool {
 	if notice, ok := d.noticeOf(id); ok && notice.busy {
 		return true
@@ -378,7 +383,7 @@ func (d *detector) isBusy(id uint64) bool {
 	if r := d.reportOf(id); r != nil && r.busy {
 		return true
 	}
-	return d.isReceiving(id)
+	return d.isReceiving(id) && !d.self.excuse.ended
 }
 
 // isReceiving reports whether parts of a large message from a member are arriving. If so, the

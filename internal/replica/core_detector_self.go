@@ -13,6 +13,7 @@ type ownHealth struct {
 	externalFault Fault // found outside of the core
 	departure     Departure
 	report        report // the result of the last check
+	excuse        excuse
 
 	slowAt         int64    // when a log write last took longer than half an election timeout
 	stalledAt      int64    // when a log write last took longer than an election timeout
@@ -104,7 +105,9 @@ func (d *detector) check(f ownFacts) (send bool) {
 	r.eligible = r.fault == NoFault && d.reachesMajority()
 	r.room = d.hasRoom(f.memoryScarce)
 	r.paused = f.paused
-	r.busy = d.within(1, d.self.slowAt) || d.isReceivingFromLeader(f.leader)
+	d.checkExcuse(f)
+	waitsForLink := d.isReceivingFromLeader(f.leader) && !d.self.excuse.ended
+	r.busy = d.within(1, d.self.slowAt) || waitsForLink
 
 	if f.isLeader {
 		for _, id := range d.roster.members {

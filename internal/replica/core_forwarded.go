@@ -22,7 +22,8 @@ type forwardedGroups struct {
 type streamKey struct{ origin, incarnation uint64 }
 
 // maxStreams limits how many followers can forward commands to a leader in one term. A follower
-// counts again after each restart.
+// counts again after each restart. The leader ends its term when it needs one more record: if it
+// evicted one, a delayed message could make it append a command twice.
 const maxStreams = 4096
 
 // receiveForward accepts a batch of commands that a follower has forwarded. The follower numbers
@@ -36,6 +37,11 @@ func (c *Core) receiveForward(from uint64, m forwardMessage) error {
 	f := &c.forwarded
 	key := streamKey{origin: from, incarnation: m.incarnation}
 	next, known := f.nextStream[key]
+	if !known && len(f.nextStream) >= maxStreams {
+		c.state.Renewed = max(c.now, 1)
+		c.stepDown()
+		return nil
+	}
 	next = max(next, 1)
 	isExpectedGroup := m.count > 0 && m.stream == next
 	isCancellation := m.count == 0 && m.stream >= next
@@ -48,9 +54,7 @@ func (c *Core) receiveForward(from uint64, m forwardMessage) error {
 	case isExpectedGroup:
 		return c.acceptForwarded(key, m)
 	case isCancellation:
-		if known || len(f.nextStream) < maxStreams {
-			f.setNext(key, m.stream+1)
-		}
+		f.setNext(key, m.stream+1)
 	case reportsGap, isQuestion:
 		status := forwardStatusMessage{term: m.term, incarnation: m.incarnation, nextStream: next}
 		c.sendPayload(from, transport.Append, status.encode())
@@ -67,8 +71,7 @@ func (c *Core) acceptForwarded(key streamKey, m forwardMessage) error {
 		return err
 	}
 	tooManyBytes := f.bytes > 0 && f.bytes+int64(len(g.data)) > 64*int64(c.options.MaxEntryBytes)
-	tooManyStreams := m.stream == 1 && len(f.nextStream) >= maxStreams
-	if tooManyBytes || tooManyStreams {
+	if tooManyBytes {
 		f.full = true
 		return nil // the follower sends it again later
 	}

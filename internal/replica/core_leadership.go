@@ -65,7 +65,8 @@ func (c *Core) startTenure() {
 // The leadership also moves without this function: by an election when the leader is silent or its
 // connection closes (see [election]), and by [InputTransferLeader], which an operator, a clean stop
 // and the autopilot cause. In addition, raft makes a leader step down if no majority has answered
-// for an election timeout (CheckQuorum), or if it is removed or demoted (StepDownOnRemoval).
+// for an election timeout (CheckQuorum), or if it is removed or demoted (StepDownOnRemoval). A
+// leader also steps down at the limit [maxStreams].
 func (c *Core) checkLeadership() {
 	t, d := &c.tenure, c.detector
 	now := c.runTime()
@@ -163,7 +164,6 @@ func (c *Core) successorHasFasterDisk() bool {
 // stepDown makes this leader a follower. The raft library has no call for that, so stepDown passes
 // it an artificial message with a higher term. The term becomes durable before this member votes.
 func (c *Core) stepDown() {
-	from := c.conf.otherVoter(c.id)
-	_ = c.node.Step(&raftpb.Message{Type: raftpb.MsgAppResp.Enum(), From: &from, To: new(c.id), Term: new(c.state.Term + 1)})
+	_ = c.node.Step(&raftpb.Message{Type: raftpb.MsgAppResp.Enum(), From: new(c.id), To: new(c.id), Term: new(c.state.Term + 1)})
 	c.observeRaft()
 }

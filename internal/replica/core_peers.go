@@ -38,7 +38,7 @@ type Peer struct {
 	SilentFor time.Duration
 	// Lag is the number of committed entries that the member has not acknowledged.
 	Lag uint64
-	// CaughtUp means that the member would not delay commits if it were a voter.
+	// CaughtUp means that the member stores the committed entries in time; see [detector.keepsUp].
 	CaughtUp bool
 	// Fault is NoFault if the member works. FailedFor is the time since this leader last saw the
 	// member work.
@@ -92,7 +92,7 @@ func (c *Core) describePeer(id uint64, pr *tracker.Progress, workingVoters []uin
 		ID:        id,
 		SilentFor: d.silentFor(id),
 		Lag:       c.state.Commit - min(pr.Match, c.state.Commit),
-		CaughtUp:  c.isCaughtUp(id, pr),
+		CaughtUp:  d.keepsUp(id),
 		Fault:     d.faultOf(id),
 		AbsentFor: d.absentFor(id),
 		Departure: d.departureOf(id),
@@ -109,25 +109,11 @@ func (c *Core) describePeer(id uint64, pr *tracker.Progress, workingVoters []uin
 	return peer
 }
 
-// isCaughtUp returns [Peer.CaughtUp]: the member lacks at most maxLag committed entries, and is
-// still running.
-func (c *Core) isCaughtUp(id uint64, pr *tracker.Progress) bool {
-	const maxLag = 16
-	followsLog := pr.State == tracker.StateReplicate && pr.Match+maxLag >= c.state.Commit
-	return followsLog && c.detector.hasRecentMessage(id)
-}
-
 // learnerReady reports whether a learner may become a voter. A learner that lags, has a fault or is
 // about to stop must not be promoted, because it would increase the size of the quorum without
 // helping to commit entries.
 func (c *Core) learnerReady(id uint64) bool {
-	caughtUp := false
-	c.node.WithProgress(func(peer uint64, _ raft.ProgressType, pr tracker.Progress) {
-		if peer == id {
-			caughtUp = c.isCaughtUp(id, &pr)
-		}
-	})
-	if !caughtUp {
+	if !c.detector.keepsUp(id) {
 		return false
 	}
 	return c.options.UncheckedRemovals || !c.detector.declinesVote(id)

@@ -17,7 +17,7 @@ type Standing struct {
 	responds bool // it has sent a message within the last election timeout
 	grade    grade
 	stays    bool // it has announced no departure
-	keepsUp  bool // it can get the whole log before a transfer times out
+	keepsUp  bool // see detector.keepsUp
 	// Pause is the remaining time before the leader may start an optional leadership transfer to
 	// this voter, for example because of a faster disk.
 	Pause      time.Duration
@@ -50,12 +50,11 @@ func (s Standing) key() []int64 {
 }
 
 func (c *Core) standing(id uint64, pr *tracker.Progress) Standing {
-	const maxLag = 1024
 	return Standing{
 		responds:   c.detector.silentFor(id) < c.options.ElectionTimeout,
 		grade:      c.detector.gradeOf(id),
 		stays:      c.detector.departureOf(id) == Staying,
-		keepsUp:    pr.State == tracker.StateReplicate && pr.Match+maxLag >= c.state.Commit,
+		keepsUp:    c.detector.keepsUp(id),
 		Pause:      c.detector.remainingPause(id),
 		fasterDisk: c.comparison.isFaster(id),
 		match:      pr.Match,

@@ -109,7 +109,7 @@ func (c *Core) receiveRead(m *raftpb.Message) {
 			return
 		}
 	}
-	if len(c.reads.waitingForCommit) < maxStreams {
+	if len(c.reads.waitingForCommit) < maxPeers {
 		c.reads.waitingForCommit = append(c.reads.waitingForCommit, m)
 	}
 }

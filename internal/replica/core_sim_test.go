@@ -28,6 +28,8 @@ type simulation struct {
 	options Options
 	// lossless stops the network from dropping and duplicating messages.
 	lossless bool
+	// delay replaces the random delay of messages, if it is not nil.
+	delay func(from, to uint64) time.Duration
 
 	acknowledged []string          // commands with a result, in order
 	leaders      map[uint64]uint64 // by term
@@ -242,7 +244,11 @@ func (m *simMember) sendMessage(message Message) {
 	}
 	for range copies {
 		if to.core != nil {
-			s.after(s.rng.Int64N(int64(3*time.Millisecond)), to, func() {
+			delay := s.rng.Int64N(int64(3 * time.Millisecond))
+			if s.delay != nil {
+				delay = int64(s.delay(m.id, to.id))
+			}
+			s.after(delay, to, func() {
 				to.step(Input{Kind: InputMessage, Peer: m.id, Payload: message.Payload})
 			})
 		}

@@ -295,6 +295,9 @@ type State struct {
 	// Yielded is when this member last began to give up the leadership because of a local fault or
 	// unreachable voters. It uses the clock of Input.Now; 0 means never.
 	Yielded int64
+	// Renewed is when this member last ended its term because too many processes had forwarded
+	// commands in it. It uses the clock of Input.Now; 0 means never.
+	Renewed int64
 	// Stuck means that this member has unapplied entries in its log, and has applied none for five
 	// election timeouts.
 	Stuck bool

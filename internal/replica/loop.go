@@ -238,6 +238,9 @@ func (r *Replica) logProblems(old, s *State) {
 		reason := cmp.Or(r.core.detector.ownCondition().fault.String(), "cannot reach all voters")
 		r.cfg.Logger.Warn("leadership is transferred, because this member " + reason)
 	}
+	if s.Renewed != old.Renewed {
+		r.cfg.Logger.Info("starting a new term, because members have restarted very often in this one", "starts", maxStreams)
+	}
 	if s.LostIndex != old.LostIndex {
 		r.cfg.Logger.Error("acknowledged writes were lost: this member has committed entries that the leader lacks; keep its data directory",
 			"index", s.LostIndex)

@@ -100,7 +100,7 @@ type condition struct {
 	// majority of the voters.
 	eligible bool
 	// busy means that a recent log write of the member was slow, or that the member is still
-	// receiving a large message from the leader.
+	// receiving a large message from the leader and accepts that as an [excuse].
 	busy bool
 	// room means that the member has the memory and disk space for more data. Older versions of
 	// Concord never set this field.
