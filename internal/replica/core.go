@@ -67,7 +67,7 @@ type Core struct {
 	tasks      taskQueue
 	snapshots  snapshots
 	queue      groupQueue
-	reads      readRequest
+	reads      readRequests
 	lease      readLease
 	promise    leasePromise
 	election   election
@@ -186,7 +186,7 @@ func (c *Core) Step(in Input) {
 	case InputApplied:
 		c.taskDone(in.Applied)
 	case InputRead:
-		c.reads.start(in.ID)
+		c.reads.start(in.ID, in.Count, c.now)
 	case InputConfChange:
 		c.requestChange(in.ID, in.Change)
 	case InputTransferLeader:
@@ -232,7 +232,7 @@ func (c *Core) Step(in Input) {
 	// this were delayed until [Core.Take], commands forwarded by followers could use up the limit
 	// and starve the leader's own commands.
 	if len(c.forwarded.groups) > 0 {
-		c.flow.committed(c.node.BasicStatus().GetCommit())
+		c.flow.entries.finish(c.node.BasicStatus().GetCommit(), c.now)
 	}
 }
 
@@ -337,7 +337,7 @@ func (c *Core) ready(rd raft.Ready) {
 	for _, rs := range rd.ReadStates {
 		c.readIndexReceived(rs)
 	}
-	c.flow.committed(c.state.Commit)
+	c.flow.entries.finish(c.state.Commit, c.now)
 	c.checkProposedChange()
 	c.observeTermCommit()
 }

@@ -9,15 +9,9 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/transport"
 )
 
-const (
-	// commitDelay is the longest time for which the leader delays a commit message (a MsgApp that
-	// carries only a new commit index).
-	commitDelay = 2 * time.Millisecond
-	// forwardingTime is how long the leader announces each new commit index immediately. This
-	// period starts when a follower forwards a read or a write. The follower needs the commit index
-	// before it can answer its client.
-	forwardingTime = 50 * time.Millisecond
-)
+// commitDelay is the longest time for which the leader delays a commit message (a MsgApp that
+// carries only a new commit index).
+const commitDelay = 2 * time.Millisecond
 
 // commitMessages contains the commit messages that a leader has delayed. A commit message is a
 // MsgApp without entries, which only informs a follower of a new commit index.
@@ -34,7 +28,8 @@ type commitMessages struct {
 	// sequential is true if the last write came right after a commit. This suggests a client that
 	// waits for each write before it sends the next.
 	sequential bool
-	// forwardedUntil is the end of the forwardingTime.
+	// forwardedUntil is the time until which the leader announces each commit at once, because a
+	// follower has forwarded a request, and needs the commit index to answer its client.
 	forwardedUntil int64
 }
 
@@ -68,7 +63,7 @@ func (c *Core) delayAppend(m *raftpb.Message) bool {
 
 // requestForwarded is called when a follower has forwarded a read or a write to this member.
 func (c *Core) requestForwarded() {
-	c.commits.forwardedUntil = c.now + int64(forwardingTime)
+	c.commits.forwardedUntil = c.now + int64(c.options.HeartbeatInterval)/2
 	c.sendCommits()
 }
 

@@ -258,7 +258,7 @@ func (c *Core) checkLeaderless() {
 	}
 	c.state.Leaderless = true
 	c.failUnsentGroups(ErrNoLeader)
-	c.failRead(ErrNoLeader)
+	c.failReads(ErrNoLeader)
 	c.failPendingChange(ErrNoLeader)
 }
 

@@ -26,6 +26,9 @@ type groupQueue struct {
 	// lastAbandoned is the sequence number of the last batch of commands ([Group]) that this member
 	// has given up on. The callers have received an error, but the commands may still be applied.
 	lastAbandoned uint64
+	// resentFor is the last report of the leader that made this member resend groups, at resentAt.
+	resentFor forwardStatusMessage
+	resentAt  int64
 }
 
 // maxGroupAge is how long a batch of commands may wait to enter the log. It must stay well below
@@ -84,6 +87,7 @@ func (c *Core) removeAppliedGroups(seqs []uint64) {
 		q.groups[0] = nil
 		q.groups = q.groups[1:]
 		q.sent--
+		c.flow.forwards.finish(seq, c.now)
 	}
 	if len(seqs) > 0 {
 		q.resendAt = c.now + 2*int64(c.options.HeartbeatInterval)
@@ -110,6 +114,7 @@ func (c *Core) requeueLostGroups(term uint64) {
 	clear(q.groups[len(keep):])
 	q.groups = keep
 	q.sent = 0
+	c.flow.forwards = pipeline{}
 	c.failOldUnsentGroups()
 }
 
@@ -124,6 +129,7 @@ func (c *Core) abandonSentGroups() {
 	}
 	q.groups = append([]*Group(nil), q.groups[q.sent:]...)
 	q.sent = 0
+	c.flow.forwards = pipeline{}
 }
 
 func (c *Core) failUnsentGroups(err error) {
@@ -152,7 +158,7 @@ func (c *Core) ReadyForGroup(count int, bytes int64) bool {
 	if c.isLeader() {
 		return c.mayPropose(count+c.forwarded.count, bytes+c.forwarded.bytes)
 	}
-	return c.flow.allows(c.queue.sent, count, bytes, c)
+	return c.mayStartBatch(count, bytes)
 }
 
 func (q *groupQueue) hasUnsent() bool { return len(q.groups) > q.sent }
@@ -183,6 +189,7 @@ func (c *Core) forwardGroups() {
 		g.sentTerm = c.state.Term
 		g.stream = q.lastStream
 		c.flow.lastCount = g.Count
+		c.flow.forwards.add(sentBatch{number: g.Seq, count: g.Count, bytes: int64(len(g.Data)), sentAt: c.now})
 		c.sendGroup(g)
 		q.sent++
 	}
@@ -218,6 +225,11 @@ func (c *Core) receiveForwardStatus(from uint64, m forwardStatusMessage) {
 		return
 	}
 	q := &c.queue
+	// The leader reports a gap once for each later group. Resending all groups each time would
+	// square their number.
+	if m == q.resentFor && c.now-q.resentAt < int64(c.options.HeartbeatInterval) {
+		return
+	}
 	isLostAndOld := func(g *Group) bool { return g.stream >= m.nextStream && c.isTooOld(g) }
 	if slices.ContainsFunc(q.groups[:q.sent], isLostAndOld) {
 		c.abandonSentGroups()
@@ -235,6 +247,8 @@ func (c *Core) receiveForwardStatus(from uint64, m forwardStatusMessage) {
 	for _, g := range q.groups[:q.sent] {
 		if g.stream >= m.nextStream {
 			c.sendGroup(g)
+			q.resentFor = m
+			q.resentAt = c.now
 		}
 	}
 }

@@ -9,7 +9,8 @@ import (
 // proposalFlow decides when a leader may propose the next log entry, and when a
 // follower may forward the next group of commands.
 type proposalFlow struct {
-	uncommitted    []uint64 // indexes of entries that this leader has appended
+	entries        pipeline // the uncommitted entries of this leader, by index
+	forwards       pipeline // the unapplied groups that this follower has forwarded, by sequence
 	awaitingAppend bool     // the last proposal has no index yet
 	localFirst     bool     // the last entry started with this member's groups
 	lastCount      int      // number of commands in the last entry or forwarded group
@@ -17,16 +18,8 @@ type proposalFlow struct {
 }
 
 func (f *proposalFlow) reset() {
-	f.uncommitted = nil
+	f.entries = pipeline{}
 	f.awaitingAppend = false
-}
-
-func (f *proposalFlow) committed(index uint64) {
-	n := 0
-	for n < len(f.uncommitted) && f.uncommitted[n] <= index {
-		n++
-	}
-	f.uncommitted = f.uncommitted[n:]
 }
 
 // If the waiting commands have at least largeEntry bytes in total, the leader proposes them without
@@ -34,12 +27,28 @@ func (f *proposalFlow) committed(index uint64) {
 // still writes the previous one.
 const largeEntry = 64 << 10
 
-// allows reports whether the waiting commands may be proposed as a new log entry now. inProgress is
-// the number of uncommitted entries.
-func (f *proposalFlow) allows(inProgress, count int, bytes int64, c *Core) bool {
+// writePipeline returns the pipeline that this member's commands enter next.
+func (c *Core) writePipeline() *pipeline {
+	if c.isLeader() {
+		return &c.flow.entries
+	}
+	return &c.flow.forwards
+}
+
+// mayStartBatch reports whether the waiting commands may be proposed or forwarded now.
+func (c *Core) mayStartBatch(count int, bytes int64) bool {
+	p := c.writePipeline()
+	inProgress := len(p.batches)
 	if inProgress == 0 {
 		return true
 	}
+	// While the leader's disk is busy, a new entry would wait anyway, and can still grow.
+	waitsForDisk := c.isLeader() && len(c.writes.pending) > 0
+	fits := p.bytes+bytes <= 2*int64(c.options.MaxEntryBytes)
+	if count >= p.minBatch() && fits && !waitsForDisk {
+		return true
+	}
+	// Otherwise, only a few large batches overlap.
 	limit := 2
 	if c.writes.areSlow() {
 		// Allow more uncommitted entries if the disk is slow. In benchmarks, this raised the
@@ -48,7 +57,7 @@ func (f *proposalFlow) allows(inProgress, count int, bytes int64, c *Core) bool 
 	}
 	// Check whether enough commands are waiting to justify another log entry. A few commands should
 	// wait for more, because one large entry is cheaper than two small ones.
-	manyCommands := count >= max(16, f.lastCount/2)
+	manyCommands := count >= max(16, c.flow.lastCount/2)
 	manyBytes := bytes >= min(largeEntry, int64(c.options.MaxEntryBytes)/2)
 	worthAnEntry := manyCommands || manyBytes
 	return inProgress < limit && worthAnEntry
@@ -60,7 +69,7 @@ func (c *Core) mayPropose(count int, bytes int64) bool {
 	if givesUpLeadership || c.flow.awaitingAppend || c.awaitingOldTerm() {
 		return false
 	}
-	return c.flow.allows(len(c.flow.uncommitted), count, bytes, c)
+	return c.mayStartBatch(count, bytes)
 }
 
 // propose packs the leader's own commands and those from followers into one log entry.
@@ -182,7 +191,7 @@ func (c *Core) ownEntryAppended(e *raftpb.Entry) {
 	hasData := len(e.GetData()) > 0
 	if e.GetType() == raftpb.EntryNormal {
 		if hasData {
-			c.flow.uncommitted = append(c.flow.uncommitted, e.GetIndex())
+			c.flow.entries.add(sentBatch{number: e.GetIndex(), count: c.flow.lastCount, bytes: int64(len(e.GetData())), sentAt: c.now})
 			c.flow.awaitingAppend = false
 		}
 		return

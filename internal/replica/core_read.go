@@ -8,36 +8,46 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// readRequest is the state of this member's ReadIndex request in progress, which an InputRead
-// starts. The leader answers with its commit index after a quorum has confirmed its leadership.
-type readRequest struct {
-	id uint64 // of the InputRead; 0: none is in progress
-	// sent is true if raft has received the read request. A lost request is repeated; attempt and
-	// sentAt are the number and the time of the last attempt.
+// readRequests contains this member's requests for a read index, each of which an InputRead starts.
+// The leader answers with its commit index after a quorum has confirmed its leadership.
+//
+// An attempt serves all reads that began before it, and no others. Only the last attempt must
+// therefore be repeated, and a leader may drop the earlier ones.
+type readRequests struct {
+	pending []pendingRead // oldest first
+	flow    pipeline      // the same requests, by ID
+	// sent is true if raft has received an attempt for all pending reads. A lost request is
+	// repeated; attempt and sentAt are the number and the time of the last attempt.
 	sent    bool
 	attempt uint64
 	sentAt  int64
-	// This is the number of the first ReadIndex attempt for the current read. A response with a
-	// lower number belongs to an earlier read.
-	first uint64
 
 	// waitingForCommit contains read requests of followers that this leader can answer after it has
 	// committed an entry of its term. It contains only the last request of each follower.
 	waitingForCommit []*raftpb.Message
 }
 
-func (r *readRequest) start(id uint64) {
-	r.id = id
-	r.sent = false
-	r.first = r.attempt + 1
+type pendingRead struct {
+	id           uint64 // of the InputRead
+	firstAttempt uint64 // the first one after the read began
 }
 
-func (c *Core) failRead(err error) {
-	if c.reads.id != 0 {
-		c.respond(ResponseRead, c.reads.id, err)
-		c.reads.id = 0
-		c.reads.sent = false
+func (r *readRequests) start(id uint64, count int, now int64) {
+	r.pending = append(r.pending, pendingRead{id: id, firstAttempt: r.attempt + 1})
+	r.flow.add(sentBatch{number: id, count: count, sentAt: now})
+	r.sent = false
+}
+
+// MinReads returns how many reads must be waiting to justify an InputRead now.
+func (c *Core) MinReads() int { return c.reads.flow.minBatch() }
+
+func (c *Core) failReads(err error) {
+	r := &c.reads
+	for _, read := range r.pending {
+		c.respond(ResponseRead, read.id, err)
 	}
+	r.pending = nil
+	r.flow = pipeline{}
 }
 
 // readKeyBytes is the size of the ID of a ReadIndex request. The ID differs for each start of the
@@ -48,11 +58,11 @@ const readKeyBytes = 16
 // startRead passes the read request to raft.
 func (c *Core) startRead() {
 	r := &c.reads
-	if r.id == 0 || r.sent {
+	if len(r.pending) == 0 || r.sent {
 		return
 	}
 	if c.state.Leaderless {
-		c.failRead(ErrNoLeader)
+		c.failReads(ErrNoLeader)
 		return
 	}
 	awaitsFirstCommit := c.isLeader() && !c.state.TermCommitted // its commit index may still be too low
@@ -76,20 +86,21 @@ func (c *Core) checkRead() {
 
 func (c *Core) readIndexReceived(rs raft.ReadState) {
 	r, key := &c.reads, rs.RequestCtx
-	if r.id == 0 || len(key) != readKeyBytes {
+	if len(key) != readKeyBytes {
 		return
 	}
-	// Ignore responses to earlier reads. Their read index is from before the start of this read, so
-	// this read could miss acknowledged writes.
 	incarnation := binary.LittleEndian.Uint64(key)
 	attempt := binary.LittleEndian.Uint64(key[8:])
-	isOwnAttempt := r.first <= attempt && attempt <= r.attempt
-	if incarnation != c.incarnation || !isOwnAttempt {
+	if incarnation != c.incarnation || attempt > r.attempt {
 		return
 	}
-	c.out.Responses = append(c.out.Responses, Response{Kind: ResponseRead, ID: r.id, Index: rs.Index})
-	r.id = 0
-	r.sent = false
+	// A read that began after the attempt must wait: with this index, it could miss a write.
+	for len(r.pending) > 0 && r.pending[0].firstAttempt <= attempt {
+		id := r.pending[0].id
+		r.pending = r.pending[1:]
+		r.flow.finish(id, c.now)
+		c.out.Responses = append(c.out.Responses, Response{Kind: ResponseRead, ID: id, Index: rs.Index})
+	}
 }
 
 // receiveRead handles the read request of a follower. The request must wait until this leader has

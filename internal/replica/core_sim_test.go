@@ -346,10 +346,10 @@ func (m *simMember) startLoad() {
 	if m.core.ReadyForGroup(1, 10) || s.rng.IntN(20) == 0 {
 		m.propose(fmt.Sprintf("%d.%d.%d", m.id, m.process, m.groups+1))
 	}
-	if len(m.reading) == 0 {
+	if m.core.MinReads() == 1 {
 		m.reads++
-		m.reading = map[uint64]int{m.reads: len(s.acknowledged)}
-		m.step(Input{Kind: InputRead, ID: m.reads})
+		m.reading[m.reads] = len(s.acknowledged)
+		m.step(Input{Kind: InputRead, ID: m.reads, Count: 1})
 	}
 	s.after(1+s.rng.Int64N(int64(20*time.Millisecond)), m, m.startLoad)
 }

@@ -31,8 +31,8 @@ const (
 	// reported in order.
 	InputApplied
 	// InputRead requests a read index: the index that this member must apply before it serves a
-	// linearizable read. ID identifies the request. IDs must increase, and only one request may be
-	// in progress.
+	// linearizable read. ID identifies the request, and Count is the number of reads that share it;
+	// see [Core.MinReads]. IDs must increase. The responses have the order of the requests.
 	InputRead
 	// InputConfChange: Change was requested on this member. ID identifies the request.
 	InputConfChange
@@ -98,6 +98,7 @@ type Input struct {
 	ID       uint64
 	Seq      uint64
 	Index    uint64
+	Count    int
 	Payload  []byte
 	Group    *Group
 	Change   *ConfChange

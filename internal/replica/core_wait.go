@@ -71,7 +71,7 @@ func (c *Core) nextPeriodicTick() int64 {
 func (c *Core) hasShortTimer() bool {
 	needsLeader := c.state.Leader == raft.None && !c.isRemoved()
 	leaderMayChange := needsLeader || c.election.campaignAt != 0 || c.conf.transferring
-	hasRequests := len(c.queue.groups) > 0 || c.reads.id != 0
+	hasRequests := len(c.queue.groups) > 0 || len(c.reads.pending) > 0
 	hasWork := hasRequests || len(c.writes.pending) > 0 || c.replaying()
 	return leaderMayChange || hasWork
 }

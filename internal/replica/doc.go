@@ -16,6 +16,8 @@
 //     recognizes its groups by origin, incarnation and sequence, and returns its own
 //     results to the callers. Results are never sent between members.
 //
+// Groups, entries and reads do not wait for the round trip of earlier ones; see the type pipeline.
+//
 // # Working members
 //
 // A failure detector beside Raft decides which members work. The comment of the type detector has

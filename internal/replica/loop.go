@@ -94,12 +94,14 @@ func (r *Replica) stepRequests() (stepped bool) {
 	if r.core.forwarded.count > 0 { // delayed commands can share the entry of the forwarded commands
 		r.proposals.endDelay()
 	}
+	r.proposals.wakeAt.Store(int64(r.core.writePipeline().minBatch() - r.core.forwarded.count))
 	if g := r.proposals.take(r.core.ReadyForGroup); g != nil {
 		r.core.Step(Input{Kind: InputPropose, Now: r.core.now, Group: g})
 		stepped = true
 	}
-	if id, ok := r.reads.start(); ok {
-		r.core.Step(Input{Kind: InputRead, Now: r.core.now, ID: id})
+	id, count := r.reads.start(r.core.MinReads())
+	if count > 0 {
+		r.core.Step(Input{Kind: InputRead, Now: r.core.now, ID: id, Count: count})
 		stepped = true
 	}
 	return stepped
@@ -183,7 +185,7 @@ func (r *Replica) respond(response Response) {
 	case ResponseConfChange:
 		r.proposals.resolveChange(response.ID, nil, response.Err)
 	case ResponseRead:
-		waiters := r.reads.end(response.ID)
+		waiters := r.reads.end()
 		if response.Err == nil {
 			r.progress.waitFor(response.Index, waiters...)
 			return

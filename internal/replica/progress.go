@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 )
@@ -69,15 +70,15 @@ func (p *progress) reject(err error) {
 	}
 }
 
-// readRounds batches concurrent ReadIndex calls. While one read index request is in progress, new
-// calls wait and then share the next request.
+// readRounds batches concurrent ReadIndex calls. A call never joins a request that has started,
+// because its index could be older than the call.
 type readRounds struct {
-	mu      sync.Mutex
-	next    []*waiter
-	current []*waiter
-	id      uint64 // of the request in progress; 0: none
-	last    uint64 // ID of the last request
-	err     error  // after close
+	mu       sync.Mutex
+	next     []*waiter
+	started  [][]*waiter // of the requests in progress, oldest first
+	minReads int         // the last argument of start
+	last     uint64      // ID of the last request
+	err      error       // after close
 }
 
 // join queues the ReadIndex call w. All queued calls share the next read index request. If start is
@@ -89,53 +90,51 @@ func (r *readRounds) join(w *waiter) (start bool, err error) {
 		return false, r.err
 	}
 	r.next = append(r.next, w)
-	return r.id == 0 && len(r.next) == 1, nil
+	return len(r.next) == r.minReads, nil
 }
 
 // concurrent returns how many reads are waiting to share the next ReadIndex request. It returns 0
-// if only one read is waiting, or if a request is still in progress.
+// if only one read is waiting, or too few to start a request.
 func (r *readRounds) concurrent() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.id != 0 || len(r.next) == 1 {
+	if len(r.next) < r.minReads || len(r.next) == 1 {
 		return 0
 	}
 	return len(r.next)
 }
 
-// start begins one ReadIndex request for all waiting reads, and returns its ID. It returns false if
-// no read is waiting, or if a request is already in progress.
-func (r *readRounds) start() (id uint64, ok bool) {
+// start begins one ReadIndex request for all waiting reads, and returns its ID and their number. If
+// fewer than minReads are waiting, count is 0.
+func (r *readRounds) start(minReads int) (id uint64, count int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.id != 0 || len(r.next) == 0 {
-		return 0, false
+	r.minReads = minReads
+	count = len(r.next)
+	if count < minReads {
+		return 0, 0
 	}
-	r.current = r.next
+	r.started = append(r.started, r.next)
 	r.next = nil
 	r.last++
-	r.id = r.last
-	return r.id, true
+	return r.last, count
 }
 
-// end completes the read index request with this ID and returns its waiting ReadIndex calls.
-func (r *readRounds) end(id uint64) []*waiter {
+// end completes the oldest read index request, and returns its waiting ReadIndex calls.
+func (r *readRounds) end() []*waiter {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.id != id {
-		return nil
-	}
-	waiters := r.current
-	r.current = nil
-	r.id = 0
+	waiters := r.started[0]
+	r.started[0] = nil
+	r.started = r.started[1:]
 	return waiters
 }
 
 func (r *readRounds) close(err error) {
 	r.mu.Lock()
-	waiters := append(r.next, r.current...)
+	waiters := append(r.next, slices.Concat(r.started...)...)
 	r.next = nil
-	r.current = nil
+	r.started = nil
 	r.err = err
 	r.mu.Unlock()
 	for _, w := range waiters {

@@ -50,7 +50,8 @@ type proposals struct {
 	wakeCore      func()
 
 	waiters sync.Pool
-	timed   atomic.Bool // whether to record times; see Replica.SetTiming
+	timed   atomic.Bool  // whether to record times; see Replica.SetTiming
+	wakeAt  atomic.Int64 // the number of commands with which the core could take the open group
 
 	mu sync.Mutex
 	// open is the batch that collects new commands.
@@ -114,7 +115,8 @@ func (p *proposals) add(cmd []byte, delay time.Duration) (w *waiter, wake bool, 
 	// This command must be proposed at once, so stop delaying the batch that contains it.
 	wasDelayed := g.endDelay()
 	hasDoubled := n >= 16 && n&(n-1) == 0
-	return w, wasDelayed || n == 1 || hasDoubled, nil
+	isEnough := int64(n) == p.wakeAt.Load()
+	return w, wasDelayed || n == 1 || hasDoubled || isEnough, nil
 }
 
 // endDelay lets the Raft core take the open group.

@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -26,6 +27,7 @@ type network struct {
 	mu           sync.Mutex
 	running      map[uint64]*testNode
 	disconnected map[[2]uint64]bool
+	delay        atomic.Int64 // of each message, in nanoseconds
 }
 
 // testNode is a member of a testCluster. Its log and snapshots remain when its replica
@@ -51,6 +53,7 @@ type testNode struct {
 type delivery struct {
 	from    uint64
 	payload []byte
+	at      time.Time
 }
 
 // target returns the member to, or nil if a message from the member from cannot reach
@@ -107,7 +110,7 @@ func (n *testNode) Send(to uint64, ch Channel, payload []byte) bool {
 		queue = queues[1]
 	}
 	select {
-	case queue <- delivery{n.id, payload}:
+	case queue <- delivery{n.id, payload, time.Now().Add(time.Duration(n.net.delay.Load()))}:
 		return true
 	default:
 		return false
@@ -151,6 +154,7 @@ func (n *testNode) start(t testing.TB) {
 				case <-n.done:
 					return
 				case d := <-queue:
+					time.Sleep(time.Until(d.at))
 					r.Receive(d.from, transport.Control, d.payload)
 				}
 			}

@@ -5,11 +5,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// readRequests contains the linearizable reads in progress on one member. Only one request for a
-// read index is in progress at a time. Reads that arrive in this time share the next request.
+// readRequests contains the linearizable reads in progress on one member.
 type readRequests struct {
 	lastID    uint64
-	requested []func(error)
+	requested [][]func(error) // by request for a read index, oldest first
 	waiting   []func(error)
 	applying  []confirmedReads
 }
@@ -58,21 +57,24 @@ func (p *process) readIndex(serve func(error)) {
 
 func (p *process) requestReadIndex() {
 	reads := &p.reads
-	if len(reads.requested) > 0 || len(reads.waiting) == 0 {
+	count := len(reads.waiting)
+	if count < p.core.MinReads() {
 		return
 	}
-	reads.requested, reads.waiting = reads.waiting, nil
+	reads.requested = append(reads.requested, reads.waiting)
+	reads.waiting = nil
 	reads.lastID++
-	p.step(replica.Input{Kind: replica.InputRead, ID: reads.lastID})
+	p.step(replica.Input{Kind: replica.InputRead, ID: reads.lastID, Count: count})
 }
 
 func (p *process) handleReadIndex(a replica.Response) {
 	reads := &p.reads
-	if a.ID != reads.lastID {
-		violate("%s: response to read index request %d, but the last request is %d", p.member, a.ID, reads.lastID)
+	oldest := reads.lastID + 1 - uint64(len(reads.requested))
+	if a.ID != oldest {
+		violate("%s: response to read index request %d, but the oldest request is %d", p.member, a.ID, oldest)
 	}
-	waiting := reads.requested
-	reads.requested = nil
+	waiting := reads.requested[0]
+	reads.requested = reads.requested[1:]
 	if a.Err != nil {
 		for _, serve := range waiting {
 			serve(clientError(a.Err))
