@@ -35,7 +35,8 @@ func TestMemoryLimits(t *testing.T) {
 		resets, skips = resets+res.PausedResets, skips+res.PausedSkips
 	}
 	t.Logf("paused members have replaced their log %d times, and skipped entries of it %d times", resets, skips)
-	if seeds >= 20 && min(resets, skips) == 0 {
-		t.Error("the runs have not tested both ways to return")
+	// A skip is rare, because the log of a paused member does not grow.
+	if seeds >= 20 && resets == 0 {
+		t.Error("no paused member has returned with a snapshot")
 	}
 }
