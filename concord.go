@@ -129,7 +129,7 @@ func (n *Node) Done() <-chan struct{} { return n.member.Done() }
 func (n *Node) Err() error { return n.member.Err() }
 
 // Close stops the member and releases its directory and ports. If the member is a voter and a
-// learner is ready to replace it, Close first waits up to five election timeouts for that
+// learner is ready to replace it, Close first waits up to 20 election timeouts for that
 // replacement. A leader also transfers the leadership. The member remains in the cluster;
 // Admin().Leave removes it. All acknowledged writes are already durable. Calls in progress return
 // an error. Further calls of Close return the result of the first.

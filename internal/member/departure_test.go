@@ -6,9 +6,12 @@ import (
 	"fmt"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/internal/storage/wal"
 	"github.com/concord-kv/concord/kv"
@@ -122,5 +125,46 @@ func TestConcurrentChangesOfTheAutopilot(t *testing.T) {
 	})
 	if s := n.Settings(); errors.Join(err, inner) != nil || s.DeadAfter != time.Hour || s.LeaderZone != "a" {
 		t.Errorf("settings %+v (%v, %v), want both changes", s, err, inner)
+	}
+}
+
+// heldEntries drops the log entries that a member sends while held is true.
+type heldEntries struct {
+	replica.Transport
+	held *atomic.Bool
+}
+
+func (h heldEntries) Send(to uint64, ch transport.Channel, payload []byte) bool {
+	if ch == transport.Append && h.held.Load() {
+		return false
+	}
+	return h.Transport.Send(to, ch, payload)
+}
+
+func TestNeededVoterWaitsForSlowDistantHeir(t *testing.T) {
+	t.Parallel()
+	for delay, want := range map[time.Duration]error{10 * time.Second: nil, time.Hour: ErrMajorityLost} {
+		t.Run(delay.String(), func(t *testing.T) {
+			virtualTime(t, func(t *testing.T) {
+				var held atomic.Bool
+				c := newTestClusterOn(t, newVirtualNetwork(30*time.Millisecond), 1, func(c *Config) {
+					c.Hooks.WrapTransport = func(inner replica.Transport) replica.Transport { return heldEntries{inner, &held} }
+				})
+				c.openAll()
+				c.waitLearner(c.openNew())
+				held.Store(true)
+				c.put(0, "k")
+				time.Sleep(5 * time.Second) // the heir no longer keeps up
+				defer time.AfterFunc(delay, func() { held.Store(false) }).Stop()
+				began := time.Now()
+				checkErr(t, "stop", c.nodes[0].Stop(), want)
+				if took := time.Since(began); took > 25*time.Second {
+					t.Errorf("the stop took %v, want at most 25s", took)
+				}
+				if want == nil {
+					c.put(1, "after")
+				}
+			})
+		})
 	}
 }

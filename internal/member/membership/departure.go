@@ -29,9 +29,13 @@ type Handover struct {
 	// member.
 	TimedOut bool
 	// NoMajority means that the leader expects to lose its quorum once all members that have
-	// announced a shutdown have stopped.
+	// announced a shutdown have stopped, or that a voter has waited for its answer in vain.
 	NoMajority bool
 }
+
+// maxHandover limits a handover, in multiples of [peercall.Unit]. With the default timing, a stop
+// then fits into the 30 s that service managers usually allow.
+const maxHandover = 20
 
 // Depart announces to the leader that this member is about to stop or to leave. If a learner can
 // replace this member as a voter, Depart waits until the autopilot has made that change. If the
@@ -43,26 +47,12 @@ func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (result H
 	}
 	h.Replica.SetDeparture(d)
 	before := h.Replica.Status()
-	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout(h.ElectionTimeout))
+	ctx, cancel := context.WithTimeout(ctx, maxHandover*peercall.Unit(h.ElectionTimeout))
 	defer cancel()
-	var pause time.Duration
-	retryUntil := time.Now().Add(peercall.Unit(h.ElectionTimeout))
-	for {
-		response := ms.askLeader(ctx, retryUntil)
-		result.NoMajority = response.NoMajority
-		if !response.Needed {
-			break
-		}
-		pause = backoff.Next(pause, time.Millisecond, h.Heartbeat/2)
-		select {
-		case <-h.Done:
-			return result
-		case <-ctx.Done():
-			h.Log.Warn("the leader has not confirmed in time that the cluster can do without this member")
-			result.TimedOut = true
-			return result
-		case <-time.After(pause):
-		}
+	result = ms.awaitRelease(ctx)
+	if result.TimedOut {
+		h.Log.Warn("the leader has not confirmed in time that the cluster can do without this member", "majority-at-risk", result.NoMajority)
+		return result
 	}
 	// A stopping member may have an heir: a learner that replaces it as a voter. Wait until the
 	// heir has copied this member's change history. If the member leaves for good, RemoveMember
@@ -76,9 +66,46 @@ func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (result H
 	return result
 }
 
+// awaitRelease waits until the leader no longer needs this member, or ctx ends. It gives up earlier
+// if the handover makes no progress and the majority does not depend on it. Several voters that
+// stop together are replaced one by one, so each change of the voters or the leader is progress.
+func (ms *Membership) awaitRelease(ctx context.Context) Handover {
+	h := &ms.host
+	last := h.Replica.Status()
+	progressAt := time.Now()
+	retryUntil := time.Now().Add(peercall.Unit(h.ElectionTimeout))
+	response := departResponse{NoMajority: last.HasVote(uint64(h.ID))} // until the leader has answered
+	var pause time.Duration
+	for {
+		response = ms.askLeader(ctx, retryUntil, response)
+		if !response.Needed {
+			return Handover{NoMajority: response.NoMajority}
+		}
+		s := h.Replica.Status()
+		if s.Leader != last.Leader || !slices.Equal(s.Voters, last.Voters) {
+			last = s
+			progressAt = time.Now()
+		}
+		isStalled := time.Since(progressAt) >= peercall.Timeout(h.ElectionTimeout)
+		// A joint configuration also needs a majority of the old voters.
+		isOutgoingVoter := s.HasVote(uint64(h.ID)) && !slices.Contains(s.Voters, uint64(h.ID))
+		if isStalled && !response.NoMajority && !isOutgoingVoter {
+			return Handover{TimedOut: true}
+		}
+		pause = backoff.Next(pause, time.Millisecond, h.Heartbeat/2)
+		select {
+		case <-h.Done:
+			return Handover{}
+		case <-ctx.Done():
+			return Handover{TimedOut: true, NoMajority: response.NoMajority}
+		case <-time.After(pause):
+		}
+	}
+}
+
 // askLeader asks the leader whether this member should keep running for now, instead of stopping or
-// leaving.
-func (ms *Membership) askLeader(ctx context.Context, retryUntil time.Time) departResponse {
+// leaving. While it is worth asking again, a failed request keeps the previous NoMajority.
+func (ms *Membership) askLeader(ctx context.Context, retryUntil time.Time, previous departResponse) departResponse {
 	s := ms.host.Replica.Status()
 	request := departRequest{Member: ms.host.ID}
 	// There is no need to ask the leader if this member reaches no majority, or is the only member.
@@ -104,7 +131,10 @@ func (ms *Membership) askLeader(ctx context.Context, retryUntil time.Time) depar
 		// learner, wait only until retryUntil: the leader may be shutting down too, and the next
 		// leader can tell whether this member is still needed.
 		isWorthWaiting := hasLearner || time.Now().Before(retryUntil)
-		return departResponse{Needed: canRetry && isWorthWaiting}
+		if canRetry && isWorthWaiting {
+			return departResponse{Needed: true, NoMajority: previous.NoMajority}
+		}
+		return departResponse{}
 	}
 	return response
 }

@@ -52,13 +52,13 @@ type Decision struct {
 //     number remains.
 //  4. replaceDeadVoter: a learner that has caught up replaces a dead voter, which becomes a
 //     learner. Without such a learner, the dead voter remains a voter. A learner with the name of a
-//     silent voter replaces only that voter.
+//     silent voter replaces only that voter. A rejoin that is still incomplete causes no delay.
 //  5. promoteLearners: with fewer voters than TargetVoters, one or two learners that have caught up
 //     are promoted, so that the number of voters becomes odd.
 //  6. moveVote: while all voters work, a steady learner takes the vote of a voter that should never
 //     vote, or takes a vote to improve the placement in the zones.
 //  7. removeDeadLearner: a dead learner is removed after RemoveAfter, or at once if a running
-//     member has its name.
+//     member has its name. Beyond maxDeadLearners, the one with the longest silence is removed.
 //  8. moveLeader: the leadership moves to the leader zone, and away from a member that should never
 //     vote.
 //
@@ -161,7 +161,7 @@ func newCluster(v *View) *cluster {
 			c.promotable = append(c.promotable, m)
 		}
 	}
-	slices.SortStableFunc(c.deadVoters, func(a, b *Member) int { return cmp.Compare(b.SilentFor, a.SilentFor) })
+	slices.SortStableFunc(c.deadVoters, func(a, b *Member) int { return cmp.Compare(v.silence(b), v.silence(a)) })
 	slices.SortStableFunc(c.promotable, func(a, b *Member) int { return cmp.Compare(a.Lag, b.Lag) })
 	return c
 }
@@ -185,6 +185,18 @@ func (v *View) outOfContact(m *Member) bool {
 // allows two election timeouts.
 func (v *View) works(m *Member) bool { return v.inContact(m) && m.Fault == replica.NoFault }
 
+// silence returns how long the member has been silent. It includes the time before this leader's
+// election, because frequent elections or restarts would otherwise extend each wait forever.
+func (v *View) silence(m *Member) time.Duration {
+	// After an outage of the whole cluster, each member first gets time to connect.
+	hadTimeToConnect := m.SilentFor >= v.steadyAfter() && v.outOfContact(m)
+	// Without demotions, a dead member loses its data, so only this leader's observation counts.
+	if !hadTimeToConnect || !v.CanDemote {
+		return m.SilentFor
+	}
+	return max(m.SilentFor, m.AbsentFor)
+}
+
 // downFor returns how long the member has been down.
 func (v *View) downFor(m *Member) time.Duration {
 	switch {
@@ -193,9 +205,9 @@ func (v *View) downFor(m *Member) time.Duration {
 	case m.Learner:
 		// A learner counts as down only while it is silent. A learner that responds but reports a
 		// fault does no harm, and may still be copying the data.
-		return m.SilentFor
+		return v.silence(m)
 	}
-	return max(m.SilentFor, m.FailedFor)
+	return max(v.silence(m), m.FailedFor)
 }
 
 // isDead reports whether the member has been down for at least v.DeadAfter, and also for at least
@@ -322,14 +334,7 @@ func (c *cluster) replaceDeadVoter(d *Decision) *Action {
 			d.explain("%s; after %s, a learner can replace it", formatSilence([]*Member{m}), kv.FormatDuration(c.DeadAfter))
 		}
 	}
-	var dead []*Member
-	for _, m := range c.deadVoters {
-		// Skip a voter that has lost its data and is rejoining under a new ID. The method
-		// restoreVote handles that case.
-		if !c.isRejoining(m) {
-			dead = append(dead, m)
-		}
-	}
+	dead := c.deadVoters
 	if len(dead) == 0 {
 		return nil
 	}
@@ -345,6 +350,7 @@ func (c *cluster) replaceDeadVoter(d *Decision) *Action {
 		return nil
 	}
 	action := &Action{Promote: ids(spare), Reason: fmt.Sprintf("%s: %s replaces it", formatSilence(dead[:1]), label(spare))}
+	action.Superseded = c.isRejoining(dead[0])
 	c.takeVote(action, dead[0])
 	return action
 }
@@ -386,9 +392,13 @@ func (c *cluster) demotedAdvice() string {
 	return ""
 }
 
+// maxDeadLearners is the number of dead learners that may wait for RemoveAfter. Each deployment
+// with new names leaves such learners, which would otherwise fill the member list.
+const maxDeadLearners = 64
+
 // removeDeadLearner returns an action that removes a dead learner, or nil.
 func (c *cluster) removeDeadLearner(d *Decision) *Action {
-	var dead []*Member
+	var dead, waiting []*Member
 	for _, m := range c.learners {
 		switch {
 		case !c.outOfContact(m):
@@ -401,16 +411,22 @@ func (c *cluster) removeDeadLearner(d *Decision) *Action {
 			// Removing this learner could undo the operator's demotion: it could rejoin as a new
 			// member and become a voter again.
 			d.explain("%s; it remains a member, because an operator has demoted it", formatSilence([]*Member{m}))
-		case max(m.SilentFor, m.AbsentFor) >= c.RemoveAfter:
+		case c.silence(m) >= c.RemoveAfter:
 			dead = append(dead, m)
 		default:
+			waiting = append(waiting, m)
 			d.explain("%s; it is a learner, and is removed after %s", formatSilence([]*Member{m}), kv.FormatDuration(c.RemoveAfter))
 		}
 	}
-	if len(dead) == 0 {
+	if len(dead) > 0 {
+		return &Action{Remove: ids(dead[0]), Reason: formatSilence(dead[:1]) + " and is not a voter: removed"}
+	}
+	if len(waiting) <= maxDeadLearners {
 		return nil
 	}
-	return &Action{Remove: ids(dead[0]), Reason: formatSilence(dead[:1]) + " and is not a voter: removed"}
+	oldest := slices.MaxFunc(waiting, func(a, b *Member) int { return cmp.Compare(c.silence(a), c.silence(b)) })
+	reason := fmt.Sprintf("%s, and more than %d learners are absent: removed", formatSilence([]*Member{oldest}), maxDeadLearners)
+	return &Action{Remove: ids(oldest), Reason: reason}
 }
 
 // keepsFaultTolerance reports whether the cluster tolerates at least as many failures after the
@@ -483,14 +499,15 @@ func labels(members []*Member, singular, plural string) string {
 }
 
 // formatSilence returns a text such as "a and b have not responded for 5s". The duration is that of
-// the last member. Sort the members by SilentFor, longest first, so that the text is true for all
+// the last member. Sort the members by silence, longest first, so that the text is true for all
 // of them.
 func formatSilence(members []*Member) string {
-	if m := members[len(members)-1]; m.Fault != replica.NoFault && m.Fault != replica.FaultSilent {
+	m := members[len(members)-1]
+	if m.Fault != replica.NoFault && m.Fault != replica.FaultSilent {
 		return fmt.Sprintf("%s not worked for %s (%s %v)",
 			labels(members, "has", "have"), kv.FormatDuration(m.FailedFor.Truncate(time.Second)), m.Name, m.Fault)
 	}
-	return labels(members, "has", "have") + " not responded for " + kv.FormatDuration(members[len(members)-1].SilentFor.Truncate(time.Second))
+	return labels(members, "has", "have") + " not responded for " + kv.FormatDuration(max(m.SilentFor, m.AbsentFor).Truncate(time.Second))
 }
 
 func formatLag(m *Member) string {

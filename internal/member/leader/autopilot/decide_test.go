@@ -106,7 +106,9 @@ var decideTests = []struct {
 	{3, "v1 v2 v3:1500ms l4=n3", "none", "n3 (3) is running"},
 	{3, "v1 v2 v3:2s l4=n3:2s", "none", "n3 (3) has not responded for 2s; after 1m, a learner can replace it"},
 	{3, "v1 v2 v3:2m l4=n3:2s l5", "+[5] -[3]", ""},
-	{3, "v1 v2 v3:2m l4=n3/9 l5", "none", "n3 (4) has rejoined without its data"},
+	{3, "v1 v2 v3:1m l4=n3/9 l5", "+[5] -[3]", ""},
+	{3, "v1 v2 v3:1m l4=n3 l5", "+[4] -[3]", ""},
+	{3, "v1 v2 v3:59s l4=n3/9 l5", "none", "n3 (4) has rejoined without its data"},
 	{3, "v1 v2:2s v3:2s l4=n3", "none", "only 1 of 3 voters respond: without a majority, no change is possible"},
 	{5, "v1 v2:2s v3:2s v4 v5 l6=n3 l7=n2", "+[6] -[3]", ""},
 

@@ -30,10 +30,7 @@ func (v *View) Needs(id kv.MemberID) bool {
 	case m.Learner:
 		return false
 	}
-	// The voter is still needed while a suitable learner (heir) could replace it. If the majority
-	// is at risk, even a learner with a high latency counts, because its first measurements can be
-	// too high.
-	return slices.ContainsFunc(c.heirs(m), func(heir *Member) bool { return c.suits(heir, m) || c.losesMajority() })
+	return slices.ContainsFunc(c.heirs(m), func(heir *Member) bool { return c.suits(heir, m) })
 }
 
 // HasMajority reports whether a quorum will remain once all announced shutdowns have happened.
@@ -95,21 +92,19 @@ func (c *cluster) losesMajority() bool {
 	return staying < quorum(len(c.voters))
 }
 
-// suits reports whether a learner (heir) is a good replacement for the voter.
+// suits reports whether a learner (heir) is a good replacement for the voter. Distance and zones
+// are only preferences, which must never cost the majority.
 func (c *cluster) suits(heir, voter *Member) bool {
-	if voter.Departure == replica.Leaving {
+	if voter.Departure == replica.Leaving || c.losesMajority() {
 		return true
 	}
 	// Check that the learner is not much farther from the leader than the current voters. The
 	// stopping voter will probably be back soon, so replacing it is not worth a higher latency or a
 	// worse spread over zones.
 	isNear := slices.ContainsFunc(c.voters, func(m *Member) bool { return heir.RoundTrip < m.RoundTrip+distanceStep })
-	if !isNear {
-		return false
-	}
 	others := without(c.voters, voter)
 	keepsSpread := inZone(others, heir.Zone) <= inZone(others, voter.Zone)
-	return keepsSpread || c.losesMajority()
+	return isNear && keepsSpread
 }
 
 // handOver plans to promote a learner in place of a voter that wants to stop or leave.

@@ -32,6 +32,7 @@ func TestStopKeepsTheShape(t *testing.T) {
 		"majority at stake": {func(o, _, l *Member) { l.Zone, o.SilentFor = "a", 3*time.Second }, true},
 		"distant":           {func(_, _, l *Member) { l.RoundTrip = 80 * time.Millisecond }, false},
 		"distant, leaves":   {func(_, v, l *Member) { l.RoundTrip, v.Departure = 80*time.Millisecond, replica.Leaving }, true},
+		"distant, needed":   {func(o, _, l *Member) { l.RoundTrip, o.SilentFor = 80*time.Millisecond, 3*time.Second }, true},
 		"never votes":       {func(_, _, l *Member) { l.NeverVote = true }, false},
 		"stops too":         {func(_, _, l *Member) { l.Departure = replica.Stopping }, false},
 	} {
@@ -51,6 +52,31 @@ func TestStoppedLearnersWaitForRemoveAfter(t *testing.T) {
 		m.Departure, m.SilentFor, m.AbsentFor = replica.Stopping, time.Minute, absent
 		if a := cmp.Or(Decide(v).Action, &Action{}); len(a.Remove) != removed {
 			t.Errorf("absent for %v: action %+v", absent, a)
+		}
+	}
+}
+
+func TestOldestOfTooManyDeadLearnersIsRemoved(t *testing.T) {
+	for count, want := range map[int]string{maxDeadLearners: "none", maxDeadLearners + 1: "+[] -[9]"} {
+		v := viewWithLearners(count + 1) // the first learner runs
+		for i := range count {
+			v.Members[4+i].SilentFor = time.Minute
+		}
+		v.find(9).AbsentFor = 2 * time.Minute
+		if got := Decide(v).Action.String(); got != want {
+			t.Errorf("%d dead learners: action %s, want %s", count, got, want)
+		}
+	}
+}
+
+func TestNewLeaderContinuesTheWaits(t *testing.T) {
+	for _, id := range []kv.MemberID{3, 4} { // a voter and a learner
+		for leadsFor, acts := range map[time.Duration]bool{9 * time.Second: false, 10 * time.Second: true} {
+			v := viewWithLearners(1)
+			v.find(id).SilentFor, v.find(id).AbsentFor = leadsFor, time.Hour
+			if a := Decide(v).Action; (a != nil) != acts {
+				t.Errorf("member %v, %v after the election: action %v, want one: %v", id, leadsFor, a, acts)
+			}
 		}
 	}
 }

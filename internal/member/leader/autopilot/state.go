@@ -63,7 +63,7 @@ type Member struct {
 	FailedFor, AbsentFor time.Duration
 	Departure            replica.Departure
 	Standing             replica.Standing
-	// CaughtUp means that the learner has received enough of the log to become a voter.
+	// CaughtUp means that the member keeps up ([replica.Peer.CaughtUp]) and has no fault.
 	CaughtUp bool
 	// Lag is the number of committed entries that the member has not acknowledged.
 	Lag uint64
