@@ -1,9 +1,12 @@
 package member
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -108,5 +111,73 @@ func TestRaiseLevelKeepsVoters(t *testing.T) {
 		if got := c.nodes[0].machine.VoterTarget(); got != 5 {
 			t.Errorf("the autopilot maintains %d voters, want 5", got)
 		}
+	})
+}
+
+func TestAbsentLearnerIsRemovedDespiteRestarts(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 1)
+		c.openAll()
+		c.changeSettings(0, func(s *Settings) { s.DeadAfter, s.RemoveAfter = 30*time.Second, time.Minute })
+		c.close(c.openNew())
+		for run, want := range []int{2, 2, 2, 1} {
+			time.Sleep(19 * time.Second)
+			if got := len(c.nodes[0].machine.Members()); got != want {
+				t.Fatalf("%d members after run %d, want %d", got, run, want)
+			}
+			c.kill(0)
+			time.Sleep(time.Hour) // the time without a cluster does not count
+			c.open(0)
+		}
+	})
+}
+
+func TestAbsentLearnerIsRarelyCalled(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		network := newVirtualNetwork(0)
+		var dials atomic.Int64
+		c := newTestClusterOn(t, network, 1, func(c *Config) {
+			c.Hooks.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+				dials.Add(1)
+				return network.dial(ctx, addr)
+			}
+		})
+		c.openAll()
+		c.close(c.openNew())
+		time.Sleep(70 * time.Second)
+		dials.Store(0)
+		time.Sleep(time.Minute)
+		if got := dials.Load(); got > 60 {
+			t.Errorf("%d dials in a minute, want at most 60", got)
+		}
+		began := time.Now()
+		c.open(1)
+		if took := time.Since(began); took > 3*time.Second {
+			t.Errorf("the learner has returned after %v, want at most 3s", took)
+		}
+	})
+}
+
+func TestRemovedMemberFindsTheSuccessorsOfItsPeers(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		f := newDiscoveryCluster(t, 3, 1)
+		f.open(0)
+		f.open(1)
+		old := f.nodes[1].id
+		f.close(1)
+		checkErr(t, "remove", f.nodes[0].RemoveMember(t.Context(), old), nil)
+		f.open(2)
+		checkErr(t, "leave", f.nodes[0].Leave(t.Context()), nil)
+		f.close(0)
+		n, err := f.tryOpen(t.Context(), 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		f.nodes[1] = n
+		select {
+		case <-n.Done():
+		case <-time.After(time.Minute):
+		}
+		checkErr(t, "the removed member", n.Err(), ErrRemoved)
 	})
 }

@@ -18,10 +18,27 @@ import (
 type wildcards struct {
 	advertise func(addr string) ([]string, error)
 	replaced  map[string][]string // by wildcard address
+	// guessed contains the addresses that no operator has chosen, and provisional those among them
+	// that were chosen because the machine had no network.
+	guessed     []string
+	provisional []netip.AddrPort
 }
 
-func newWildcards(h Hooks) wildcards {
-	w := wildcards{advertise: h.Advertise, replaced: map[string][]string{}}
+type guessKey struct{}
+
+// WithGuessedAddrs tells [Open] that the program has chosen these advertised peer addresses, and
+// not an operator. The member replaces them if they do not work.
+func WithGuessedAddrs(ctx context.Context, addrs []string) context.Context {
+	return context.WithValue(ctx, guessKey{}, addrs)
+}
+
+func guessedAddrs(ctx context.Context) []string {
+	addrs, _ := ctx.Value(guessKey{}).([]string)
+	return addrs
+}
+
+func newWildcards(h Hooks) *wildcards {
+	w := &wildcards{advertise: h.Advertise, replaced: map[string][]string{}}
 	if w.advertise == nil {
 		w.advertise = discovery.Advertise
 	}
@@ -29,7 +46,7 @@ func newWildcards(h Hooks) wildcards {
 }
 
 // replace returns addrs with the addresses of this machine in place of each wildcard address.
-func (w wildcards) replace(addrs ...string) (all []string, _ error) {
+func (w *wildcards) replace(addrs ...string) (all []string, _ error) {
 	for _, addr := range addrs {
 		if _, _, err := net.SplitHostPort(addr); err != nil { // a URL or a socket file
 			all = append(all, addr)
@@ -41,29 +58,26 @@ func (w wildcards) replace(addrs ...string) (all []string, _ error) {
 		}
 		if !slices.Contains(reachable, addr) {
 			w.replaced[addr] = reachable
+			w.recordGuess(reachable)
 		}
 		all = append(all, reachable...)
 	}
 	return all, nil
 }
 
-// provisional returns the loopback addresses that this member advertises in place of a wildcard
-// such as 0.0.0.0. They are only a provisional choice, made because the host had no network.
-func (w wildcards) provisional() (addrs []netip.AddrPort) {
-	for _, replacements := range w.replaced {
-		for _, text := range replacements {
-			addr, err := netip.ParseAddrPort(text)
-			if err == nil && addr.Addr().IsLoopback() {
-				addrs = append(addrs, addr)
-			}
+func (w *wildcards) recordGuess(addrs []string) {
+	w.guessed = append(w.guessed, addrs...)
+	for _, text := range addrs {
+		addr, err := netip.ParseAddrPort(text)
+		if err == nil && discovery.IsFallback(addr.Addr()) {
+			w.provisional = append(w.provisional, addr)
 		}
 	}
-	return addrs
 }
 
 // outdated reports whether the machine's addresses have changed since they were substituted for a
 // wildcard address such as 0.0.0.0.
-func (w wildcards) outdated() bool {
+func (w *wildcards) outdated() bool {
 	for addr, old := range w.replaced {
 		current, err := w.advertise(addr)
 		if err != nil || len(current) == 0 {
@@ -81,7 +95,7 @@ var errNewAddrs = errors.New("the addresses of this machine have changed")
 
 // whileCurrent runs f. If this host's network addresses change meanwhile, it cancels f and replaces
 // its error with errNewAddrs.
-func (w wildcards) whileCurrent(ctx context.Context, interval time.Duration, f func(context.Context) error) error {
+func (w *wildcards) whileCurrent(ctx context.Context, interval time.Duration, f func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var checking sync.WaitGroup
 	defer checking.Wait()

@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/bootstrap"
 	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/member/contacts"
 	"github.com/concord-kv/concord/internal/member/membership"
+	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/sys/wakeup"
 	"github.com/concord-kv/concord/kv"
@@ -47,7 +47,7 @@ func (n *Node) openContacts(id memberfile.File) error {
 	if n.transport == nil || n.cfg.OperatorManaged { // the member contacts no other history
 		saved = memberfile.Branches{}
 	} else {
-		network = contacts.MachineNetwork(n.cfg.PeerListener.Addr(), n.wildcards.provisional())
+		network = contacts.MachineNetwork(n.cfg.PeerListener.Addr(), n.wildcards.provisional, n.wildcards.guessed)
 	}
 	n.addresses = contacts.NewAddresses(n.memberEntry(), id.StartCount, network, func(peer, client []string) {
 		n.log.Warn("the address of this machine has changed; announcing it to the other members", "peer", peer, "client", client)
@@ -171,16 +171,12 @@ func (n *Node) addressCondition() *kv.Condition {
 	}
 }
 
-// firstContactTimeout limits how long a member waits at its start, after a disaster recovery, for
-// responses from the members of the original cluster.
-const firstContactTimeout = 2 * time.Second
-
 // searchHistories checks, after a disaster recovery, whether the original cluster is still running
 // with its own history of writes. It is called during startup, before the recovered member accepts
 // writes.
 func (n *Node) searchHistories(ctx context.Context) {
 	if n.contacts != nil && len(n.histories.Recoveries()) > 0 && n.isOnlyVoter() {
-		ctx, cancel := context.WithTimeout(ctx, firstContactTimeout)
+		ctx, cancel := context.WithTimeout(ctx, 2*peercall.Unit(n.cfg.ElectionTimeout))
 		defer cancel()
 		n.contacts.Round(ctx)
 	}

@@ -67,7 +67,7 @@ func (n *Node) leaderTasks() []func(context.Context) error {
 	if n.transport != nil {
 		loops = append(loops, n.comparison.Run)
 		if !n.cfg.OperatorManaged {
-			loops = append(loops, n.RunAutopilot)
+			loops = append(loops, n.RunAutopilot, n.SaveAbsences)
 		}
 	}
 	return loops

@@ -6,7 +6,8 @@ import (
 	"net"
 	"os"
 	"strings"
-	"time"
+
+	"github.com/concord-kv/concord/internal/member/peercall"
 )
 
 // Default ports for connections from other members: 2380, 2480 and so on until 3280, then any free
@@ -86,18 +87,29 @@ func defaultName(listen net.Addr) string {
 // unixPrefix is the start of a peer address that is the path of a Unix socket.
 const unixPrefix = "unix://"
 
-const dialTimeout = 5 * time.Second
-
 func (n *Node) dialPeer(ctx context.Context, addr string) (net.Conn, error) {
+	return n.peerTLS.Dial(ctx, n.cfg.release.ownAddr(addr), n.dialHost)
+}
+
+// dialHost opens a connection without TLS. Its timeout is short, because TCP resends a lost SYN
+// packet only after 1, 3 and 7 s (RFC 6298), and a new attempt succeeds sooner. The TLS handshake
+// gets more time: on a busy machine, a new attempt would be just as slow.
+func (n *Node) dialHost(ctx context.Context, addr string) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, peercall.Unit(n.cfg.ElectionTimeout))
+	defer cancel()
 	dial := n.cfg.Hooks.Dial
+	hookTakesNames := dial != nil && n.cfg.Hooks.LookupHost == nil
 	if dial == nil {
 		dial = dialAddr
 	}
-	return n.peerTLS.Dial(ctx, n.cfg.release.ownAddr(addr), dial)
+	if hookTakesNames || strings.HasPrefix(addr, unixPrefix) {
+		return dial(ctx, addr)
+	}
+	return n.resolver.Dial(ctx, addr, dial)
 }
 
 func dialAddr(ctx context.Context, addr string) (net.Conn, error) {
-	dialer := net.Dialer{Timeout: dialTimeout}
+	var dialer net.Dialer
 	if path, isUnix := strings.CutPrefix(addr, unixPrefix); isUnix {
 		return dialer.DialContext(ctx, "unix", path)
 	}

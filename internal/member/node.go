@@ -59,7 +59,8 @@ type Node struct {
 	replica   *replica.Replica
 	transport *transport.Transport // nil for a member without peers
 	discovery *peerDiscovery       // nil unless the cluster was configured by name
-	wildcards wildcards
+	resolver  *transport.Resolver
+	wildcards *wildcards
 	addresses *contacts.Addresses
 	histories *contacts.Histories
 	contacts  *contacts.Exchange // nil without a transport, and if an operator manages the members
@@ -123,7 +124,9 @@ var (
 func newNode(cfg Config) *Node {
 	record := new(doctor.Record)
 	log := record.Logger(cfg.Logger)
+	resolver := transport.NewResolver(cfg.Hooks.LookupHost)
 	return &Node{
+		resolver: resolver, closers: []closer{{name: "resolver", close: resolver.Close}},
 		cfg: cfg, log: log, record: record, attempts: attempts.New(log), done: make(chan struct{}),
 		events:       events.New(cfg.Logger, cfg.Observers, cfg.SlowRequests),
 		wildcards:    newWildcards(cfg.Hooks),

@@ -79,7 +79,7 @@ func (n *Node) addReport(r *kv.MemberReport) {
 func (n *Node) newMembership() *membership.Membership {
 	return membership.New(membership.Host{
 		ID: n.id, Zone: n.cfg.Zone, NeverVote: n.cfg.NeverVote, OperatorManaged: n.cfg.OperatorManaged,
-		Heartbeat: n.cfg.Heartbeat, ElectionTimeout: n.cfg.ElectionTimeout, Done: n.done,
+		Heartbeat: n.cfg.Heartbeat, ElectionTimeout: n.cfg.ElectionTimeout, Done: n.done, Files: n.cfg.Hooks.Files, Dir: n.cfg.Dir,
 		Machine: n.machine, Replica: n.replica, Transport: n.transport, Events: n.events, Log: n.log,
 		Access: n.Access, Reports: n.Reporter, Peers: n.peerClient(),
 		Barrier: n.barrier, Propose: n.proposeHeader, ChangeSettings: n.changeSettings, MapError: mapError, PeerAddr: n.peerAddr,
@@ -111,7 +111,7 @@ func (n *Node) integrityLoops() (loops []func(context.Context) error, beforeStop
 
 func (n *Node) levelAdmin() *levels.Admin {
 	return &levels.Admin{
-		Machine: n.machine, Barrier: n.barrier, Authorize: n.Authorize, RemoveIfAbsent: n.RemoveIfAbsent,
+		Machine: n.machine, Barrier: n.barrier, Authorize: n.Authorize, RemoveIfAbsent: n.RemoveIfAbsent, ElectionTimeout: n.cfg.ElectionTimeout,
 		Propose: func(ctx context.Context, encode func([]byte) []byte) (kv.Header, error) {
 			return n.proposeHeader(ctx, nil, encode)
 		},
@@ -149,6 +149,7 @@ func (n *Node) journalHost() journaling.Host {
 	return journaling.Host{
 		ID: n.id, Dir: n.cfg.Dir, Files: n.cfg.Hooks.Files, Limits: n.cfg.Limits, Log: n.log, WAL: n.wal, Done: n.done,
 		Barrier: n.dataBarrier, Caller: n.Caller, Authorize: n.Authorize, PeerAddrs: n.peerAddrs, CallAddr: n.callPeer,
+		CallLimit: n.callLimit, ElectionTimeout: n.cfg.ElectionTimeout,
 		RaiseLevel:  func(ctx context.Context, level uint32) error { return n.levelAdmin().RaiseLevel(ctx, level) },
 		Quarantined: n.service.quarantined.Load,
 		CaughtUp:    func() bool { return n.timeline.caughtUp.Load() },

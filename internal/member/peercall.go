@@ -234,13 +234,17 @@ func (n *Node) peerClient() peercall.Client {
 
 // callLimit returns the timeout for a quick request to another member, one that needs no disk
 // access. The timeout includes several round trips, because the request opens its own connection.
-// If the member is currently disconnected, the timeout is one second.
+// The ID is 0 for an unknown member.
 func (n *Node) callLimit(id kv.MemberID) time.Duration {
 	const roundTrips = 6
-	for _, p := range n.transport.Peers() {
-		if kv.MemberID(p.ID) == id && p.Connected {
-			return peercall.Unit(n.cfg.ElectionTimeout) + roundTrips*min(p.RoundTrip, n.cfg.ElectionTimeout/4)
-		}
+	unit := peercall.Unit(n.cfg.ElectionTimeout)
+	longest := n.cfg.ElectionTimeout / 4 // the manual demands an election timeout of five round trips
+	p, isPeer := n.transport.Peer(uint64(id))
+	switch {
+	case !isPeer:
+		return unit + roundTrips*longest
+	case !p.Connected: // the member has probably failed, which must not delay the status for long
+		return peercall.MinUnit + roundTrips*min(p.Distance, longest)
 	}
-	return time.Second
+	return unit + roundTrips*min(p.RoundTrip, longest)
 }

@@ -3,8 +3,14 @@ package member
 import (
 	"context"
 	"encoding/json"
+	"maps"
+	"net"
 	"runtime/metrics"
+	"strings"
 	"testing"
+	"time"
+
+	"github.com/concord-kv/concord/internal/cluster/secret"
 )
 
 // FuzzPeerRequest sends requests of other members. It skips requests that change the cluster.
@@ -44,5 +50,54 @@ func FuzzPeerRequest(f *testing.F) {
 		if cost := sample[0].Value.Uint64() - before; cost > uint64(baseCost+costPerByte*len(data)) {
 			t.Errorf("a request of %d bytes allocated %d bytes", len(data), cost)
 		}
+	})
+}
+
+// Each lookup takes longer than an attempt to connect may take.
+func TestJoinWithSlowLookups(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 1, func(c *Config) {
+			c.Peers = maps.Clone(c.Peers)
+			for name, addr := range c.Peers {
+				c.Peers[name] = strings.Replace(addr, "127.0.0.1", name+".test", 1)
+			}
+			c.Hooks.LookupHost = func(context.Context, string) ([]string, error) {
+				time.Sleep(5 * time.Second)
+				return []string{"127.0.0.1"}, nil
+			}
+		})
+		c.openAll()
+		c.put(c.openNew(), "k")
+		o, err := c.nodes[0].Overview(t.Context())
+		if err != nil || o.Members[1].Report == nil {
+			t.Errorf("status %+v (%v), want a report of the new member", o.Members, err)
+		}
+	})
+}
+
+// lateConn delays its first write, as a busy machine delays a TLS handshake.
+type lateConn struct {
+	net.Conn
+	readyAt time.Time
+}
+
+func (c lateConn) Write(b []byte) (int, error) {
+	time.Sleep(time.Until(c.readyAt))
+	return c.Conn.Write(b)
+}
+
+func TestJoinWithSlowHandshakes(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		const delay = 1500 * time.Millisecond
+		t.Cleanup(func() { time.Sleep(delay) }) // until the last writes have ended
+		network := newVirtualNetwork(0)
+		c := newTestClusterOn(t, network, 1, Secret(secret.New()), func(c *Config) {
+			c.Hooks.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+				conn, err := network.dial(ctx, addr)
+				return lateConn{conn, time.Now().Add(delay)}, err
+			}
+		})
+		c.openAll()
+		c.put(c.openNew(), "k")
 	})
 }

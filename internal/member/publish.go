@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/sys/attempts"
 	"github.com/concord-kv/concord/kv"
@@ -56,6 +57,9 @@ func (n *Node) publishMember(ctx context.Context) error {
 // publishEntry updates this member's entry in the member list. In a newly cloned cluster, it first
 // pauses the scheduled backups, which would otherwise modify the backups of the original cluster.
 func (n *Node) publishEntry(ctx context.Context) error {
+	if n.contacts != nil { // a wrong guess must not replace the address at which the leader has reached this member
+		n.contacts.CheckOwnAddrs()
+	}
 	entry := n.memberEntry()
 	entry.PeerAddrs, entry.ClientAddrs = n.addresses.Own()
 	pauseErr := n.Backups.PauseCopy(ctx)
@@ -74,7 +78,7 @@ func (n *Node) updateEntry(ctx context.Context, entry kv.Member) error {
 	if n.isPublished(entry) {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, 2*peercall.Timeout(n.cfg.ElectionTimeout))
 	defer cancel()
 	err := n.UpdateMember(ctx, entry)
 	if !errors.Is(err, kv.ErrMemberExists) {

@@ -42,6 +42,7 @@ func Discover(ctx context.Context, d time.Duration, cfg Config) (DiscoveryResult
 	}
 	cfg.Limits = cfg.Limits.WithDefaults()
 	n := newNode(cfg)
+	defer n.resolver.Close()
 	if err := errors.Join(n.cfg.validateCluster(), n.initSecurity()); err != nil {
 		return DiscoveryResult{}, err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/transport"
@@ -23,9 +24,20 @@ func (n *Node) newTransport(id memberfile.File, l net.Listener, h *peerHandler) 
 			n.counters.RoundTrips.Add(peer, took)
 			n.events.Peer(observe.RoundTrip, peer, took)
 		},
-		PeerTimeout: 3 * unit, HandshakeTimeout: 5 * unit, CallTimeout: 5 * unit, StreamTimeout: 10 * unit,
-		Dial: n.dialPeer, MaxMessage: n.maxCommandBytes() + overhead,
+		PeerTimeout: 3 * unit, DialTimeout: 3 * unit, HandshakeTimeout: 5 * unit, CallTimeout: 5 * unit, StreamTimeout: 10 * unit,
+		Dial: n.dialPeer, MaxMessage: n.maxCommandBytes() + overhead, IsOptional: h.isOptional,
 	})
+}
+
+// isOptional reports whether the peer is a learner. Without a leader, no peer is optional, because
+// the local configuration may be outdated.
+func (h *peerHandler) isOptional(peer uint64) bool {
+	n := h.node.Load()
+	if n == nil {
+		return false
+	}
+	s := n.replica.Status()
+	return s.Leader != 0 && slices.Contains(s.Learners, peer)
 }
 
 func (n *Node) startTransport(id memberfile.File, h *peerHandler) error {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/member/events"
+	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -72,23 +73,16 @@ func (n *Node) sendValues(ctx context.Context, id machine.UploadID, values [][]b
 	return nil
 }
 
-// discardTimeout is the timeout for the cleanup after a large write has failed. The cleanup deletes
-// the pieces of the values that were already stored.
-const discardTimeout = time.Second / 2
-
 // discardUpload removes the stored pieces of a failed large write, even if ctx has ended. If the
 // removal fails, the pieces expire after a minute.
 func (n *Node) discardUpload(ctx context.Context, id machine.UploadID) {
-	short, cancel := context.WithTimeout(kv.WithoutCaller(context.WithoutCancel(ctx)), discardTimeout)
+	short, cancel := context.WithTimeout(kv.WithoutCaller(context.WithoutCancel(ctx)), peercall.Unit(n.cfg.ElectionTimeout)/2)
 	defer cancel()
 	_, _ = n.propose(short, nil, func(dst []byte) []byte { return machine.EncodeDiscard(dst, id) })
 }
 
-const (
-	// compactTimeout limits how long a large write waits for a compaction to free memory.
-	compactTimeout = 10 * time.Second
-	compactPoll    = 10 * time.Millisecond
-)
+// compactPoll is how often a large write checks whether a compaction has freed enough memory.
+const compactPoll = 10 * time.Millisecond
 
 // beginUpload reserves memory for writing large values. The argument is their total size in bytes.
 // It returns an error if too little memory is free. After success, the caller must release the
@@ -113,7 +107,7 @@ func (n *Node) reserveUpload(ctx context.Context, size int64) error {
 	if !n.memory.Fits(size, reclaimable) {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, compactTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*peercall.Timeout(n.cfg.ElectionTimeout))
 	defer cancel()
 	if rev := n.machine.RevisionWithin(retain); rev > n.machine.CompactRevision() {
 		// Ignore ErrCompacted: another client has already compacted to a later revision.

@@ -121,20 +121,25 @@ func (s *Member) JoinedPeerAddrs(seeds []string) (addrs []string) {
 	case len(seeds) > 0:
 		// Use the local address that leads to seeds[0], the member that 'concord join' contacted.
 		addrs, _ = discovery.AdvertiseTo(s.Peers.Addr, seeds[0])
-	default:
-		// The cluster's first member has not joined through another member, so it advertises its
-		// addresses in all networks.
+	case s.TLS.Authority != "":
+		// The member of 'concord init' cannot know from which network the machines that it invites
+		// will join, so it advertises its addresses in all networks.
 		addrs, _ = discovery.AdvertiseAll(s.Peers.Addr)
+	default:
+		addrs, _ = discovery.Advertise(s.Peers.Addr)
 	}
 	return addrs
 }
 
-// reachesNetwork reports whether addrs contains a non-loopback address. Check this before
-// advertising addrs. A member that starts before the network is up would otherwise be stuck with
-// loopback addresses.
+// reachesNetwork reports whether addrs contains more than the addresses of a machine without a
+// network. Check this before advertising addrs. A member that starts before the network is up would
+// otherwise be stuck with them.
 func reachesNetwork(addrs []string) bool {
 	return slices.ContainsFunc(addrs, func(addr string) bool {
 		host, _, _ := net.SplitHostPort(addr)
+		if ip, err := netip.ParseAddr(host); err == nil {
+			return !discovery.IsFallback(ip)
+		}
 		return !IsLoopback(host)
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/daemon"
+	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/sys/logqueue"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
@@ -106,9 +107,10 @@ func (p *memberProcess) run(ctx context.Context, s Member) (again bool, err erro
 	if err != nil {
 		return false, err
 	}
-	if s.Cluster.JoinOnly {
+	if s.Cluster.JoinOnly && len(s.Cluster.Advertise) == 0 {
 		if addrs := s.JoinedPeerAddrs(s.Cluster.Join); reachesNetwork(addrs) {
 			s.Cluster.Advertise = addrs
+			ctx = member.WithGuessedAddrs(ctx, addrs)
 		}
 	}
 	opts, err := s.nodeOptions(p.log)

@@ -53,6 +53,21 @@ func AdvertiseTo(addr, peer string) ([]string, error) {
 	return Advertise(addr)
 }
 
+// IsFallback reports whether [Advertise] selects ip only because this machine has no network: it is
+// a loopback address, or that of a container bridge.
+func IsFallback(ip netip.Addr) bool {
+	if ip.IsLoopback() {
+		return true
+	}
+	list, _ := reachableInterfaces() // Advertise reports the error
+	return isFallbackBridge(ip, list, outgoing())
+}
+
+func isFallbackBridge(ip netip.Addr, list []iface, outgoing []netip.Addr) bool {
+	isBridge := slices.ContainsFunc(list, func(i iface) bool { return isContainerDevice(i.Name) && slices.Contains(i.addrs, ip) })
+	return isBridge && !slices.Contains(outgoing, ip) && slices.Contains(selectAddrs(list, outgoing), ip)
+}
+
 // isContainerDevice reports whether the named network interface was created for containers or
 // virtual machines, such as docker0. Such interfaces often have the same IP address on every host.
 func isContainerDevice(name string) bool {

@@ -84,3 +84,21 @@ func TestAdvertisedAddressesCanBeListenedOn(t *testing.T) {
 		l.Close()
 	}
 }
+
+func TestBridgeIsFallbackOnlyWithoutNetwork(t *testing.T) {
+	eth, docker := fakeInterface(2, "eth0", "um", "10.0.0.5"), fakeInterface(3, "docker0", "um", "172.17.0.1")
+	for name, c := range map[string]struct {
+		list     []iface // the address of the first one is tested
+		outgoing []netip.Addr
+		want     bool
+	}{
+		"only a bridge":          {[]iface{docker}, nil, true},
+		"route through a bridge": {[]iface{docker}, docker.addrs, false},
+		"bridge and network":     {[]iface{docker, eth}, nil, false},
+		"no bridge":              {[]iface{eth}, nil, false},
+	} {
+		if got := isFallbackBridge(c.list[0].addrs[0], c.list, c.outgoing); got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+}

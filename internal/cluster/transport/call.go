@@ -51,5 +51,5 @@ func (t *Transport) serveCall(conn net.Conn) error {
 	if err := writeResponse(conn, response, err); err != nil {
 		return err
 	}
-	return waitForClose(conn)
+	return t.waitForClose(conn)
 }

@@ -152,7 +152,7 @@ func TestRenewalDoesNotReportStoppedPeer(t *testing.T) {
 		})
 		paused.Store(true)
 		a.Renew()
-		time.Sleep(drainTimeout)
+		time.Sleep(a.closeTimeout())
 		b.stop()
 		a.waitEvent(t, false, 2)
 		close(resume)

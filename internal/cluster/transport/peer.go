@@ -18,11 +18,14 @@ import (
 const (
 	firstRetry = 50 * time.Millisecond
 	lastRetry  = time.Second
-	// minDialTimeout limits the time to open a connection. TCP resends a lost SYN packet only after
-	// 1, 3 and 7 s (RFC 6298). The timeout is short, because a new attempt succeeds sooner than
-	// these retransmissions.
-	minDialTimeout  = time.Second
+
 	maxLoggedErrors = 32
+)
+
+// The timing of dormant peers, in multiples of Config.PeerTimeout; see [PeerStatus.Dormant].
+const (
+	dormantAfter = 20
+	dormantRetry = 5
 )
 
 var (
@@ -50,6 +53,8 @@ type peer struct {
 	lastPart       atomic.Int64 // when a part of a frame last arrived on Append
 	lastPong       atomic.Int64 // time of the last ping response, or of the creation of the peer
 	streamDelay    atomic.Int64 // see Transport.SendStream
+	hasResponded   atomic.Bool
+	dormant        atomic.Bool
 	dropped        atomic.Uint64
 	droppedControl atomic.Uint64 // messages dropped on Control
 	// Bytes, including frame headers.
@@ -82,6 +87,7 @@ func (p *peer) status() PeerStatus {
 	s := PeerStatus{
 		ID: p.id, RoundTrip: time.Duration(p.rtt.Load()), Dropped: p.dropped.Load(), DroppedControl: p.droppedControl.Load(),
 		Sent: p.sent.Load(), Received: p.received.Load(), Distance: time.Duration(p.baseRTT.Load()),
+		Inbound: p.t.hasInbound(p.id), HasResponded: p.hasResponded.Load(), Dormant: p.dormant.Load(),
 	}
 	s.Silent = max(0, p.t.now()-time.Duration(p.lastPong.Load()))
 	if l := p.link.Load(); l != nil {
@@ -104,6 +110,7 @@ func (p *peer) run() {
 	for attempt := 0; p.ctx.Err() == nil; attempt++ {
 		l, err := p.connect(attempt)
 		p.recordResult(err)
+		p.dormant.Store(err != nil && p.isLongGone())
 		if err == nil {
 			began := p.t.now()
 			p.link.Store(l)
@@ -122,12 +129,23 @@ func (p *peer) run() {
 	}
 }
 
+// isLongGone reports whether the peer is optional, and has given no sign of life for a long time.
+func (p *peer) isLongGone() bool {
+	cfg := &p.t.cfg
+	s := p.status()
+	isAbsent := !s.Inbound && s.Silent >= dormantAfter*cfg.PeerTimeout
+	return isAbsent && cfg.IsOptional != nil && cfg.IsOptional(p.id)
+}
+
 // waitForRetry sleeps for about the given delay before the next attempt to connect. It returns the
 // delay for the following attempt. A signal on the channel p.retryNow ends the sleep early, and the
 // result is then 0.
 func (p *peer) waitForRetry(wait time.Duration) time.Duration {
 	if wait == 0 {
 		wait = firstRetry
+	}
+	if p.dormant.Load() {
+		wait = dormantRetry * p.t.cfg.PeerTimeout
 	}
 	timer := time.NewTimer(wait/2 + rand.N(wait))
 	defer timer.Stop()
@@ -220,16 +238,17 @@ func firstCause(errs []error) (first error) {
 	return first
 }
 
-func (t *Transport) dialTimeout() time.Duration { return max(minDialTimeout, t.cfg.PeerTimeout/3) }
+// closeTimeout limits the wait for the last messages on a connection that is about to be closed.
+func (t *Transport) closeTimeout() time.Duration { return max(time.Second, t.cfg.PeerTimeout/3) }
 
 func (t *Transport) hello(to uint64) hello {
 	return hello{cluster: t.cluster.Load(), from: t.cfg.ID, to: to, incarnation: t.incarnation, scope: t.scope}
 }
 
-// dial opens a connection and runs the handshake. ctx limits both steps. dialTimeout
+// dial opens a connection and runs the handshake. ctx limits both steps. DialTimeout
 // limits only the opening of the connection.
 func (t *Transport) dial(ctx context.Context, addr string, h hello) (_ net.Conn, w welcome, err error) {
-	dctx, cancel := context.WithTimeout(ctx, t.dialTimeout())
+	dctx, cancel := context.WithTimeout(ctx, t.cfg.DialTimeout)
 	defer cancel()
 	conn, err := t.cfg.Dial(dctx, addr)
 	if err != nil {
@@ -316,6 +335,7 @@ func (p *peer) handlePong(l *outboundLink, sent time.Duration) {
 	base := cmp.Or(p.baseRTT.Load(), int64(rtt))
 	p.baseRTT.Store(min(int64(rtt), base+max(base/2, int64(time.Millisecond))))
 	p.lastPong.Store(int64(sent + rtt))
+	p.hasResponded.Store(true)
 	if report := p.t.cfg.RoundTrip; report != nil {
 		report(p.id, rtt)
 	}

@@ -8,15 +8,9 @@ import (
 	"time"
 )
 
-// Timing of link renewal.
-const (
-	// renewRetry is the delay before the next attempt if [Transport.Renew] has failed to replace
-	// the connections to a peer.
-	renewRetry = 2 * time.Second
-	// drainTimeout applies when the connections to a peer are replaced. It limits the wait for the
-	// peer to read the last messages on the old connections.
-	drainTimeout = time.Second
-)
+// renewRetry is the delay before the next attempt if [Transport.Renew] has failed to replace the
+// connections to a peer.
+const renewRetry = 2 * time.Second
 
 // Renew replaces the link to every peer by one with new connections from Config.Dial. It
 // is used after a change of certificates, so that peers authenticate again. Renew does
@@ -78,7 +72,7 @@ func (p *peer) dialAll(ctx context.Context, l *outboundLink) (addr string, err e
 		var errs [channels]error
 		for ch := range channels {
 			wg.Go(func() {
-				dctx, cancel := context.WithTimeout(ctx, p.t.dialTimeout())
+				dctx, cancel := context.WithTimeout(ctx, p.t.cfg.DialTimeout)
 				defer cancel()
 				l.conns[ch], errs[ch] = p.t.cfg.Dial(dctx, addr)
 			})
@@ -133,7 +127,7 @@ func dialHandshake(ctx context.Context, conn net.Conn, addr string, h hello) (w 
 // drain waits until the peer has read all messages on l. It sends a ping on each
 // connection and waits for the responses.
 func (l *outboundLink) drain(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
+	ctx, cancel := context.WithTimeout(ctx, l.p.t.closeTimeout())
 	defer cancel()
 	pinged := l.p.t.now()
 	for ch := range Channel(channels) {

@@ -20,9 +20,6 @@ const (
 	streamFrame = 32 << 10
 	// maxErrorText is the maximum size of an error text. Longer texts are truncated.
 	maxErrorText = 4 << 10
-	// closeTimeout is how long either side waits for a final response to be delivered before it
-	// closes the connection.
-	closeTimeout = time.Second
 	// maxStreamDelay caps the backoff of SendStream. After a failure, SendStream can sleep up to
 	// this long before it returns the error.
 	maxStreamDelay = 30 * time.Second
@@ -79,7 +76,7 @@ func (t *Transport) SendStream(ctx context.Context, to uint64, header []byte, wr
 	if failedLocally {
 		conn.Close()
 	} else if err != nil {
-		defer time.AfterFunc(closeTimeout, func() { conn.Close() }).Stop()
+		defer time.AfterFunc(t.closeTimeout(), func() { conn.Close() }).Stop()
 	}
 	reader.Wait()
 	_, rejected := errors.AsType[*RemoteError](responseErr)
@@ -220,7 +217,7 @@ func (t *Transport) serveStream(conn net.Conn, from uint64) error {
 	if err := writeResponse(out, nil, err); err != nil {
 		return err
 	}
-	return waitForClose(conn)
+	return t.waitForClose(conn)
 }
 
 // sendKeepAlives sends pings at the given interval until stop is called.
@@ -250,8 +247,8 @@ func sendKeepAlives(conn net.Conn, every time.Duration) (stop func()) {
 // waitForClose waits until the other side has received the response and closed the
 // connection. If this side closed first with unread data, TCP would reset the connection,
 // and the response could be lost.
-func waitForClose(conn net.Conn) error {
-	if err := conn.SetReadDeadline(time.Now().Add(closeTimeout)); err != nil {
+func (t *Transport) waitForClose(conn net.Conn) error {
+	if err := conn.SetReadDeadline(time.Now().Add(t.closeTimeout())); err != nil {
 		return err
 	}
 	_, err := io.Copy(io.Discard, conn)

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"net"
+	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -94,10 +95,15 @@ type Config struct {
 	// RoundTrip receives each measured round-trip time to a peer, several per second; optional. It
 	// must not block.
 	RoundTrip func(peer uint64, d time.Duration)
+	// IsOptional reports whether this member can work without the peer; see [PeerStatus.Dormant].
+	// If it is nil, no peer is optional. It must not block.
+	IsOptional func(peer uint64) bool
 	// PeerTimeout is the time without a response on the Control channel after which a peer counts
 	// as lost; default 3 s. Pings are sent six times per PeerTimeout. PeerTimeout should not be
 	// shorter than Raft's election timeout, so that Raft detects failures first.
 	PeerTimeout time.Duration
+	// DialTimeout limits a call of Dial; default 1 s.
+	DialTimeout time.Duration
 	// HandshakeTimeout limits the handshake of a connection; default 5 s.
 	HandshakeTimeout time.Duration
 	// CallTimeout limits a call on both sides; default 5 s.
@@ -143,6 +149,7 @@ func (c Config) withDefaults() Config {
 		}
 	}
 	def(&c.PeerTimeout, 3*time.Second)
+	def(&c.DialTimeout, time.Second)
 	def(&c.HandshakeTimeout, 5*time.Second)
 	def(&c.CallTimeout, 5*time.Second)
 	def(&c.StreamTimeout, 10*time.Second)
@@ -392,6 +399,11 @@ type PeerStatus struct {
 	// Silent is the time since the last response of the peer. If the peer has never responded, it
 	// is the time since the peer was added.
 	Silent time.Duration
+	// HasResponded reports whether the peer has responded since it was added.
+	HasResponded bool
+	// Dormant means that an optional peer has been absent for so long that the transport rarely
+	// calls it. A connection from that peer, or a new address, causes a call at once.
+	Dormant bool
 	// Queued is the number of bytes in the send queue of each Channel.
 	Queued [channels]int64
 	// Dropped is the number of messages that Send has dropped. DroppedControl counts only those on
@@ -411,13 +423,35 @@ func (t *Transport) Peers() []PeerStatus {
 	for _, id := range slices.Sorted(maps.Keys(peers)) {
 		out = append(out, peers[id].status())
 	}
+	return out
+}
+
+// Peer returns the state of one peer. For an unknown peer, it returns the zero value and false.
+func (t *Transport) Peer(id uint64) (PeerStatus, bool) {
+	p := t.findPeer(id)
+	if p == nil {
+		return PeerStatus{}, false
+	}
+	return p.status(), true
+}
+
+func (t *Transport) hasInbound(from uint64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for i := range out {
-		l := t.inbound[out[i].ID]
-		out[i].Inbound = l != nil && !l.closed
+	l := t.inbound[from]
+	return l != nil && !l.closed
+}
+
+// ReachedAt returns the IP addresses of this machine to which peers are connected.
+func (t *Transport) ReachedAt() (ips []netip.Addr) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for conn, from := range t.conns {
+		if local, ok := conn.LocalAddr().(*net.TCPAddr); ok && from != 0 {
+			ips = append(ips, local.AddrPort().Addr().Unmap())
+		}
 	}
-	return out
+	return ips
 }
 
 // Receiving reports whether a part of a large message from the given peer has arrived on the Append

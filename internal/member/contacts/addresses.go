@@ -3,12 +3,10 @@ package contacts
 import (
 	"cmp"
 	"maps"
-	"net"
 	"net/netip"
 	"slices"
 	"sync"
 
-	"github.com/concord-kv/concord/internal/cluster/discovery"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -25,61 +23,18 @@ func (a Announcement) newerThan(b Announcement) bool {
 	return len(a.Addrs) > 0 && cmp.Or(cmp.Compare(a.Start, b.Start), cmp.Compare(a.Change, b.Change)) > 0
 }
 
-// Network describes the machine of a member.
-type Network struct {
-	// IPs returns the current addresses of the machine.
-	IPs func() []netip.Addr
-	// Route takes the address of a peer, and returns where that peer can reach this member, as
-	// IP:PORT.
-	Route func(peer string) []string
-	// Provisional contains the loopback addresses that the member uses only because the machine had
-	// no network at its start.
-	Provisional []netip.AddrPort
-}
-
-// MachineNetwork returns a [Network] with which a member can follow changes of its host's IP
-// address, or nil. Pass the address of the peer listener.
-func MachineNetwork(listen net.Addr, provisional []netip.AddrPort) *Network {
-	// Require a wildcard listener. One that is bound to a single IP address cannot follow the host
-	// to a new address.
-	if tcp, ok := listen.(*net.TCPAddr); !ok || !tcp.IP.IsUnspecified() {
-		return nil
-	}
-	return &Network{IPs: machineIPs, Provisional: provisional, Route: func(peer string) []string {
-		addrs, _ := discovery.AdvertiseTo(listen.String(), peer) // after an error, the next round tries again
-		return addrs
-	}}
-}
-
-// HasJumboFrames reports whether this machine can send packets that are too large for ordinary
-// Ethernet.
-func HasJumboFrames() bool {
-	all, _ := net.Interfaces() // after an error, large writes still enable the test
-	return slices.ContainsFunc(all, func(i net.Interface) bool {
-		isUp := i.Flags&net.FlagUp != 0
-		isLoopback := i.Flags&net.FlagLoopback != 0
-		return isUp && !isLoopback && i.MTU > 1500
-	})
-}
-
-func machineIPs() (ips []netip.Addr) {
-	addrs, _ := net.InterfaceAddrs() // after an error, Route finds no replacement either
-	for _, addr := range addrs {
-		if prefix, err := netip.ParsePrefix(addr.String()); err == nil {
-			ips = append(ips, prefix.Addr())
-		}
-	}
-	return ips
-}
-
 // Addresses tracks the current addresses of this member and of its peers. They can be newer than
 // those in the local member list. All methods are safe for concurrent use.
 type Addresses struct {
 	// Set by NewAddresses, then read only.
-	configured kv.Member
-	network    *Network
-	local      []netip.Addr // the addresses of the machine at the start
-	moved      func(peer, client []string)
+	network *Network
+	moved   func(peer, client []string)
+
+	following  sync.Mutex   // held by followMachine, which owns these fields
+	configured kv.Member    // as at the start, or with the correction of a guess
+	local      []netip.Addr // the addresses of the machine at the start, and those of corrections
+	isGuess    bool         // no operator has chosen the peer addresses
+	doubted    bool         // the previous check has found a better address than the guess
 
 	mu          sync.Mutex
 	own         Announcement
@@ -102,6 +57,7 @@ func NewAddresses(self kv.Member, start uint64, network *Network, moved func(pee
 	}
 	if network != nil {
 		a.local = network.IPs()
+		a.isGuess = overlap(self.PeerAddrs, network.Guessed)
 	}
 	return a
 }
@@ -199,60 +155,4 @@ func (a *Addresses) learn(own, other *Card) {
 	if changed {
 		a.notify()
 	}
-}
-
-// followMachine updates this member's addresses after the host's IP address has changed.
-func (a *Addresses) followMachine(members []kv.Member) {
-	if a.network == nil {
-		return
-	}
-	ips := a.network.IPs()
-	replace := func(configured, current []string) (next []string) {
-		for _, addr := range configured {
-			old, err := netip.ParseAddrPort(addr)
-			// Check whether the address was an IP address of this host. A host name, or the address
-			// of a NAT or load balancer, must not be replaced.
-			wasLocal := err == nil && slices.Contains(a.local, old.Addr())
-			isLost := wasLocal && !slices.Contains(ips, old.Addr())
-			if isLost || slices.Contains(a.network.Provisional, old) {
-				ip, ok := a.replacement(members)
-				if !ok {
-					return current // the machine has lost its address, and has no new one yet
-				}
-				addr = netip.AddrPortFrom(ip, old.Port()).String()
-			}
-			if !slices.Contains(next, addr) {
-				next = append(next, addr)
-			}
-		}
-		return next
-	}
-	oldPeer, oldClient := a.Own()
-	peer := replace(a.configured.PeerAddrs, oldPeer)
-	client := replace(a.configured.ClientAddrs, oldClient)
-	if slices.Equal(peer, oldPeer) && slices.Equal(client, oldClient) {
-		return
-	}
-	a.mu.Lock()
-	a.own.Addrs = peer
-	a.clientAddrs = client
-	a.own.Change++
-	a.notify()
-	a.mu.Unlock()
-	a.moved(peer, client)
-}
-
-// replacement returns a new IP address for this member: the local address that this machine uses to
-// reach another member.
-func (a *Addresses) replacement(members []kv.Member) (_ netip.Addr, ok bool) {
-	peer := ""
-	if i := slices.IndexFunc(members, func(m kv.Member) bool { return m.ID != a.configured.ID && len(m.PeerAddrs) > 0 }); i >= 0 {
-		peer = members[i].PeerAddrs[0]
-	}
-	for _, addr := range a.network.Route(peer) {
-		if next, err := netip.ParseAddrPort(addr); err == nil && !next.Addr().IsLoopback() {
-			return next.Addr(), true
-		}
-	}
-	return netip.Addr{}, false
 }

@@ -20,7 +20,7 @@ func TestAddressesFollowMachine(t *testing.T) {
 		{"10.0.0.1", "10.0.0.1"}, {"10.0.0.11", "10.0.0.11"}, {"127.0.0.1", "10.0.0.11"}, {"10.0.0.1", "10.0.0.1"},
 	} {
 		ip = step.machine
-		a.followMachine(nil)
+		a.followMachine(nil, links{})
 		peer, client := a.Own()
 		want := []string{step.want + ":2380", "192.0.2.1:2380", step.want + ":2379", "n1:2379"}
 		if got := slices.Concat(peer, client); !slices.Equal(got, want) {
@@ -48,10 +48,36 @@ func TestLateNetworkReplacesProvisionalAddress(t *testing.T) {
 	self := kv.Member{ID: 1, PeerAddrs: []string{route}, ClientAddrs: []string{"127.0.0.1:2379"}}
 	a := NewAddresses(self, 1, network, func(_, _ []string) {})
 	for _, route = range []string{"127.0.0.1:2380", "10.0.0.1:2380"} {
-		a.followMachine(nil)
+		a.followMachine(nil, links{})
 		want := []string{route, "127.0.0.1:2379"}
 		if got := slices.Concat(a.Own()); !slices.Equal(got, want) {
 			t.Errorf("addresses: %v, want %v", got, want)
+		}
+	}
+}
+
+func TestGuessIsReconsidered(t *testing.T) {
+	const guess, route = "10.1.0.1:2380", "10.0.0.1:2380"
+	ips := []netip.Addr{netip.MustParseAddr("10.1.0.1"), netip.MustParseAddr("10.0.0.1")}
+	peers := []string{"10.0.0.2:2380"}
+	for name, c := range map[string]struct {
+		guessed []string
+		links   links
+		want    []string // after each check
+	}{
+		"reached elsewhere":  {[]string{guess}, links{ips[1:], peers}, []string{route, route}},
+		"not reached":        {[]string{guess}, links{nil, peers}, []string{guess, route, route}},
+		"the guess works":    {[]string{guess}, links{ips, peers}, []string{guess, guess}},
+		"no peer runs":       {[]string{guess}, links{}, []string{guess, guess}},
+		"set by an operator": {nil, links{ips[1:], peers}, []string{guess, guess}},
+	} {
+		network := &Network{IPs: func() []netip.Addr { return ips }, Route: func(string) []string { return []string{route} }, Guessed: c.guessed}
+		a := NewAddresses(kv.Member{ID: 1, PeerAddrs: []string{guess}}, 1, network, func(_, _ []string) {})
+		for i, want := range c.want {
+			a.followMachine(nil, c.links)
+			if got, _ := a.Own(); !slices.Equal(got, []string{want}) {
+				t.Errorf("%s, check %d: addresses %v, want %s", name, i, got, want)
+			}
 		}
 	}
 }

@@ -155,13 +155,24 @@ func (e *Exchange) Run(ctx context.Context) {
 // Round exchanges self-descriptions ([Card]) with other processes. It calls all addresses in
 // [Exchange.targets] concurrently, and waits until the calls have ended.
 func (e *Exchange) Round(ctx context.Context) {
-	members := e.host.Machine.Members()
-	e.host.Addresses.followMachine(members)
+	e.CheckOwnAddrs()
 	var calls sync.WaitGroup
-	for _, addr := range e.targets(members) {
+	for _, addr := range e.targets(e.host.Machine.Members()) {
 		calls.Go(func() { e.Contact(ctx, addr) })
 	}
 	calls.Wait()
+}
+
+// CheckOwnAddrs replaces the addresses of this member that are lost or were a wrong guess.
+func (e *Exchange) CheckOwnAddrs() {
+	h := &e.host
+	l := links{reachedAt: h.Transport.ReachedAt()}
+	for _, p := range h.Transport.Peers() {
+		if p.Connected {
+			l.peers = append(l.peers, p.Addr)
+		}
+	}
+	h.Addresses.followMachine(h.Machine.Members(), l)
 }
 
 // targets returns the addresses that [Exchange.Round] contacts. If any member is not connected in
@@ -173,15 +184,19 @@ func (e *Exchange) targets(members []kv.Member) []string {
 	h := &e.host
 	own := h.Addresses.announcement().Addrs
 	linked := map[kv.MemberID]bool{h.Member: true}
+	dormant := map[kv.MemberID]bool{} // such a member makes contact itself when it returns
 	inUse := slices.Clone(own)
 	for _, p := range h.Transport.Peers() {
+		dormant[kv.MemberID(p.ID)] = p.Dormant
 		if p.Connected && p.Inbound {
 			linked[kv.MemberID(p.ID)] = true
 			inUse = append(inUse, p.Addr)
 		}
 	}
+	members = slices.DeleteFunc(slices.Clone(members), func(m kv.Member) bool { return dormant[m.ID] })
 	addrs := append(h.Histories.targets(), h.Copies()...)
-	if len(h.Histories.Recoveries()) > 0 {
+	// All members in the list of a member without a leader may have been replaced.
+	if h.Raft().Leader == 0 || len(h.Histories.Recoveries()) > 0 {
 		addrs = append(addrs, h.Discovered()...)
 	}
 	addrs = slices.DeleteFunc(addrs, func(addr string) bool { return slices.Contains(inUse, addr) })

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/journal"
+	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/sys/backoff"
 	"github.com/concord-kv/concord/internal/sys/wakeup"
@@ -49,9 +50,6 @@ type (
 	}
 )
 
-// callTimeout is the timeout for fetching one part of a journal file from another member.
-const callTimeout = 5 * time.Second
-
 // Serve responds to the request of another member.
 func (s *Service) Serve(ctx context.Context, r Request) (response Response, err error) {
 	response.Member = s.host.ID
@@ -85,9 +83,7 @@ type peerJournal struct {
 
 func (p *peerJournal) call(ctx context.Context, call journalCall) (r Response, err error) {
 	for len(p.addrs) > 0 {
-		short, cancel := context.WithTimeout(ctx, callTimeout)
-		err = p.s.host.CallAddr(short, p.addrs[0], Request{Journal: call}, &r)
-		cancel()
+		err = p.s.host.CallAddr(ctx, p.addrs[0], Request{Journal: call}, &r)
 		succeeded := err == nil && r.Member == p.id
 		refused := errors.As(err, new(*kv.Error))
 		if succeeded || refused {
@@ -166,8 +162,9 @@ func (s *Service) Fill(ctx context.Context) error {
 }
 
 const (
-	// purgeWait limits how long a purge waits until the members have rewritten their files.
-	purgeWait = 3 * time.Second
+	// purgeWait limits how long a purge waits until the members have rewritten their files, in
+	// multiples of [peercall.Unit].
+	purgeWait = 3
 	purgePoll = 25 * time.Millisecond
 )
 
@@ -175,7 +172,7 @@ const (
 // erase old values from the change history h. It returns the members that have not finished in
 // time.
 func (s *Service) awaitPurge(ctx context.Context, h *machine.History) []kv.Member {
-	wait := purgeWait
+	wait := purgeWait * peercall.Unit(s.host.ElectionTimeout)
 	if deadline, ok := ctx.Deadline(); ok {
 		wait = min(wait, time.Until(deadline)/2) // the caller must still receive the result
 	}
@@ -224,12 +221,9 @@ func (s *Service) purgedBy(ctx context.Context, m kv.Member, id uint64) uint64 {
 
 const (
 	// handoverWait limits how long RemoveMember waits for the remaining members to copy the history
-	// records that only the departing member has.
-	handoverWait = 3 * time.Second
+	// records that only the departing member has, in multiples of [peercall.Unit].
+	handoverWait = 3
 	handoverPoll = 100 * time.Millisecond
-	// handoverCallTimeout limits each request that AwaitHandover sends to a member. It is short,
-	// because a member that is being removed has often failed and does not respond.
-	handoverCallTimeout = time.Second
 )
 
 // AwaitHandover waits until the given member can be removed without losing history records. After a
@@ -238,7 +232,7 @@ const (
 // A replaced member can hold the only copy of some records, because its successor becomes a voter
 // before it has copied them.
 func (s *Service) AwaitHandover(ctx context.Context, id kv.MemberID) error {
-	wait := handoverWait
+	wait := handoverWait * peercall.Unit(s.host.ElectionTimeout)
 	if deadline, ok := ctx.Deadline(); ok {
 		wait = min(wait, time.Until(deadline)/2) // the caller must still receive the result
 	}
@@ -303,7 +297,7 @@ func (s *Service) askJournal(ctx context.Context, m kv.Member, call journalCall)
 	if m.ID == s.host.ID {
 		return s.Serve(ctx, Request{Journal: call})
 	}
-	ctx, cancel := context.WithTimeout(ctx, handoverCallTimeout)
+	ctx, cancel := context.WithTimeout(ctx, s.host.CallLimit(m.ID))
 	defer cancel()
 	return (&peerJournal{s: s, id: m.ID, addrs: slices.Compact(s.host.PeerAddrs(m))}).call(ctx, call)
 }

@@ -53,11 +53,13 @@ type Host struct {
 
 	PeerAddrs func(kv.Member) []string
 	// These functions send a request to another member:
-	//   - CallAddr uses one address.
-	//   - CallMember tries all addresses of the member at once. Its timeout is short: one second
-	//     for a disconnected member.
+	//   - CallAddr uses one address, and ends after [peercall.Timeout].
+	//   - CallMember tries all addresses of the member at once. Its timeout is CallLimit.
 	CallAddr   func(ctx context.Context, addr string, request, response any) error
 	CallMember func(context.Context, kv.Member, Request) (*Response, error)
+	// CallLimit returns the timeout for a quick request to a member.
+	CallLimit       func(kv.MemberID) time.Duration
+	ElectionTimeout time.Duration
 }
 
 // Service maintains a member's journal, the history of changes on disk, and implements

@@ -8,13 +8,15 @@ import (
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
 
 // Admin reports and raises the feature level of the cluster. It implements [kv.LevelAdmin].
 type Admin struct {
-	Machine *machine.Machine
+	Machine         *machine.Machine
+	ElectionTimeout time.Duration
 	// Barrier waits until this member has applied enough log entries to serve a read with the given
 	// consistency.
 	Barrier   func(context.Context, kv.ReadLevel) error
@@ -40,8 +42,8 @@ func (a *Admin) admit(ctx context.Context, right kv.Right) error {
 }
 
 // reportWait is how long RaiseLevel waits for a newly started member to publish the highest feature
-// level that it supports.
-const reportWait = 2 * time.Second
+// level that it supports, in multiples of [peercall.Unit].
+const reportWait = 2
 
 func (a *Admin) RaiseLevel(ctx context.Context, level uint32) error {
 	if err := a.admit(ctx, kv.ManageCluster); err != nil {
@@ -58,7 +60,7 @@ func (a *Admin) RaiseLevel(ctx context.Context, level uint32) error {
 			return err
 		}
 	}
-	timeout := time.After(reportWait)
+	timeout := time.After(reportWait * peercall.Unit(a.ElectionTimeout))
 	for a.Machine.ClusterLevel() < level {
 		changed := a.Machine.ConfigChanged()
 		if a.Machine.LowestMemberLevel() >= level {

@@ -32,17 +32,18 @@ func (ms *Membership) localView(ctx context.Context) (v autopilot.View, leads bo
 			m.CaughtUp = m.CaughtUp && m.Unfit == ""
 		}
 	}
-	ms.addRoundTrips(&v)
+	ms.addLinks(&v)
 	return v, true
 }
 
-func (ms *Membership) addRoundTrips(v *autopilot.View) {
-	for _, p := range ms.host.Transport.Peers() {
-		for i := range v.Members {
-			if v.Members[i].ID == kv.MemberID(p.ID) {
-				v.Members[i].RoundTrip = p.Distance
-			}
-		}
+// addLinks adds the measurements of the transport to v.
+func (ms *Membership) addLinks(v *autopilot.View) {
+	for i := range v.Members {
+		m := &v.Members[i]
+		p, _ := ms.host.Transport.Peer(uint64(m.ID))
+		m.RoundTrip = p.Distance
+		// The replica's age is better, because it includes what other members have heard.
+		m.AbsentFor = cmp.Or(m.AbsentFor, ms.absentFor(p))
 	}
 }
 
@@ -79,7 +80,7 @@ func (ms *Membership) Rank(voter uint64) int {
 	for _, m := range ms.host.Machine.Members() {
 		v.Members = append(v.Members, autopilot.Member{Member: m})
 	}
-	ms.addRoundTrips(&v)
+	ms.addLinks(&v)
 	return v.Rank(kv.MemberID(voter))
 }
 

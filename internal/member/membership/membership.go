@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/reports"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -25,6 +26,9 @@ type Host struct {
 	NeverVote, OperatorManaged bool
 	Heartbeat, ElectionTimeout time.Duration
 	Done                       <-chan struct{} // closed when the member has ended
+
+	Files vfs.FS
+	Dir   string // the data directory
 
 	Machine   *machine.Machine
 	Replica   *replica.Replica
@@ -58,12 +62,14 @@ type Membership struct {
 	host      Host
 	autopilot *autopilot.Autopilot
 	unfit     unfitLearners
+
+	earlierAbsences absences // as saved before this start; read only
 }
 
 // New returns the Membership of a member. The caller must run the background loops
-// [Membership.PublishPlacement] and [Membership.RunAutopilot].
+// [Membership.PublishPlacement], [Membership.SaveAbsences] and [Membership.RunAutopilot].
 func New(h Host) *Membership {
-	ms := &Membership{host: h}
+	ms := &Membership{host: h, earlierAbsences: loadAbsences(&h)}
 	ms.autopilot = autopilot.New(autopilot.Config{Cluster: ms, Interval: h.ElectionTimeout, Logger: h.Log})
 	return ms
 }

@@ -10,9 +10,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
+// MinUnit is the time that even a near member gets for a response, because it may be busy.
+const MinUnit = time.Second
+
 // Unit returns the duration from which all timeouts of requests between members are derived. It is
-// the election timeout, but at least one second.
-func Unit(electionTimeout time.Duration) time.Duration { return max(time.Second, electionTimeout) }
+// the election timeout, but at least MinUnit.
+func Unit(electionTimeout time.Duration) time.Duration { return max(MinUnit, electionTimeout) }
 
 // Timeout returns the timeout for a request whose receiver must wait for the Raft log before it can
 // respond.

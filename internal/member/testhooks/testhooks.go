@@ -20,6 +20,8 @@ type Environment struct {
 	// Dial connects to the address of another member. The member adds TLS to the returned
 	// connection if the cluster uses it.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
+	// LookupHost resolves the host name of another member. If it is nil, Dial receives the name.
+	LookupHost func(ctx context.Context, host string) ([]string, error)
 	// Now returns monotonic time in nanoseconds.
 	Now func() int64
 	// Member is set when the member has been opened.

@@ -1,0 +1,164 @@
+package transport
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"net/netip"
+	"sync"
+	"time"
+)
+
+const (
+	// lookupPatience is how long a lookup may run before dials use the previous result.
+	lookupPatience = 100 * time.Millisecond
+	// nextAddrDelay is the head start of each IP address of a host over the next one (RFC 8305).
+	nextAddrDelay = 250 * time.Millisecond
+	// maxHosts limits the remembered lookups. A full table is emptied.
+	maxHosts = 4096
+)
+
+// DialFunc opens a connection to addr. It must return when ctx ends.
+type DialFunc = func(ctx context.Context, addr string) (net.Conn, error)
+
+// Resolver connects to host names, also if a lookup takes longer than an attempt to connect may
+// take, as it does if the first name server is down. A lookup continues after its caller has given
+// up, and the next attempt uses its result. It is safe for concurrent use.
+type Resolver struct {
+	lookupHost func(ctx context.Context, host string) ([]string, error)
+	ctx        context.Context // ends with Close
+	cancel     context.CancelFunc
+	running    sync.WaitGroup
+
+	mu     sync.Mutex
+	latest map[string]*lookup // by host
+}
+
+type lookup struct {
+	began    time.Time
+	previous []string      // the result of the lookup before this one
+	done     chan struct{} // closed when ips and err are set
+	ips      []string
+	err      error
+}
+
+// NewResolver returns a Resolver, which the caller must close. lookupHost must have a time limit of
+// its own; nil means the resolver of the system.
+func NewResolver(lookupHost func(ctx context.Context, host string) ([]string, error)) *Resolver {
+	if lookupHost == nil {
+		lookupHost = net.DefaultResolver.LookupHost
+	}
+	r := &Resolver{lookupHost: lookupHost, latest: map[string]*lookup{}}
+	r.ctx, r.cancel = context.WithCancel(context.Background())
+	return r
+}
+
+// Close ends the running lookups. It returns nil.
+func (r *Resolver) Close() error {
+	r.mu.Lock()
+	r.cancel()
+	r.mu.Unlock()
+	r.running.Wait()
+	return nil
+}
+
+// Dial connects to addr with dial, after it has replaced a host name by an IP address.
+func (r *Resolver) Dial(ctx context.Context, addr string, dial DialFunc) (net.Conn, error) {
+	host, port, err := net.SplitHostPort(addr)
+	_, ipErr := netip.ParseAddr(host)
+	isName := err == nil && host != "" && ipErr != nil
+	if !isName {
+		return dial(ctx, addr)
+	}
+	ips, err := r.resolve(ctx, host)
+	if err != nil {
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: err}
+	}
+	return dialAny(ctx, ips, port, dial)
+}
+
+func (r *Resolver) resolve(ctx context.Context, host string) ([]string, error) {
+	l, err := r.start(host)
+	if err != nil {
+		return nil, err
+	}
+	var isSlow <-chan time.Time
+	if len(l.previous) > 0 {
+		isSlow = time.After(lookupPatience - time.Since(l.began))
+	}
+	select {
+	case <-l.done:
+		return l.ips, l.err
+	case <-isSlow:
+		return l.previous, nil
+	case <-ctx.Done():
+		return nil, &net.DNSError{Name: host, Err: "no answer yet", UnwrapErr: ctx.Err(), IsTimeout: true}
+	}
+}
+
+// start returns the running lookup of host, and starts one if there is none.
+func (r *Resolver) start(host string) (*lookup, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.ctx.Err() != nil {
+		return nil, ErrClosed
+	}
+	next := &lookup{began: time.Now(), done: make(chan struct{})}
+	if last := r.latest[host]; last != nil {
+		select {
+		case <-last.done:
+			next.previous = last.ips
+		default:
+			return last, nil
+		}
+	}
+	if len(r.latest) >= maxHosts {
+		clear(r.latest)
+	}
+	r.latest[host] = next
+	r.running.Go(func() {
+		defer close(next.done)
+		next.ips, next.err = r.lookupHost(r.ctx, host)
+	})
+	return next, nil
+}
+
+// dialAny returns the first connection that one of the IP addresses accepts, or else the first
+// error. An address that drops packets delays the next one only by nextAddrDelay.
+func dialAny(ctx context.Context, ips []string, port string, dial DialFunc) (net.Conn, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	conns := make([]net.Conn, len(ips))
+	errs := make([]error, len(ips))
+	var dials sync.WaitGroup
+	for i, ip := range ips {
+		ended := make(chan struct{})
+		dials.Go(func() {
+			defer close(ended)
+			conns[i], errs[i] = dial(ctx, net.JoinHostPort(ip, port))
+			if errs[i] == nil {
+				cancel()
+			}
+		})
+		select {
+		case <-ended:
+		case <-time.After(nextAddrDelay):
+		}
+		if ctx.Err() != nil {
+			break
+		}
+	}
+	dials.Wait()
+	var first net.Conn
+	for _, conn := range conns {
+		if first == nil {
+			first = conn
+		} else if conn != nil {
+			_ = conn.Close() // unused
+		}
+	}
+	if first == nil {
+		return nil, cmp.Or(firstCause(errs), errNoAddress)
+	}
+	return first, nil
+}

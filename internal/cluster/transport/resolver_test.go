@@ -1,0 +1,54 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"net"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// dialOnly accepts connections at one address, and drops the packets to all others.
+func dialOnly(open string) DialFunc {
+	return func(ctx context.Context, addr string) (net.Conn, error) {
+		if addr != open {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}
+		conn, _ := net.Pipe()
+		return conn, nil
+	}
+}
+
+func TestResolver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		answers := make(chan []string, 1)
+		r := NewResolver(func(ctx context.Context, _ string) ([]string, error) {
+			select {
+			case ips := <-answers:
+				return ips, nil
+			case <-ctx.Done():
+				return nil, ctx.Err()
+			}
+		})
+		defer r.Close()
+		check := func(step, open string, want error) {
+			synctest.Wait()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			if _, err := r.Dial(ctx, "n1:1", dialOnly(open)); !errors.Is(err, want) {
+				t.Errorf("%s: got %v, want %v", step, err, want)
+			}
+		}
+		check("before the first answer", "10.0.0.1:1", context.DeadlineExceeded)
+		answers <- []string{"10.0.0.1"}
+		check("after a late answer", "10.0.0.1:1", nil)
+		answers <- []string{"fd00::2", "10.0.0.2"}
+		check("second address", "10.0.0.2:1", nil)
+		answers <- []string{"10.0.0.2"}
+		answers <- []string{"10.0.0.3"}
+		check("a prompt answer has priority", "10.0.0.3:1", nil)
+		check("no address works", "", context.DeadlineExceeded)
+	})
+}
