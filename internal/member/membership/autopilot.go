@@ -88,7 +88,7 @@ func (ms *Membership) Change(ctx context.Context, term kv.Term, a autopilot.Acti
 	if a.Leader != 0 {
 		return ms.host.MapError(ms.host.Replica.TransferLeader(ctx, uint64(a.Leader)))
 	}
-	return ms.changeAsLeader(ctx, term, a.Changes(ms.host.Machine))
+	return ms.changeAsLeader(ctx, term, a.Changes(ms.host.Machine), a.Urgent)
 }
 
 var _ kv.AutopilotAdmin = (*Membership)(nil)

@@ -175,7 +175,7 @@ var errIncomplete = &kv.Error{
 // changeAndComplete changes the membership. After a removal or demotion, it waits until the
 // affected member can safely be destroyed; see [Membership.AwaitChanges].
 func (ms *Membership) changeAndComplete(ctx context.Context, changes []machine.MemberChange) error {
-	err := ms.changeAsLeader(ctx, 0, changes)
+	err := ms.changeAsLeader(ctx, 0, changes, false)
 	// Check whether a change releases a member, as a removal or demotion does. Only then wait for
 	// the voters to store the change: after an addition or promotion, the new voter may not be
 	// running yet.
@@ -208,7 +208,7 @@ func (ms *Membership) AwaitChanges(ctx context.Context) error {
 
 // changeAsLeader changes the membership. It returns ErrNotLeader unless this member is the leader
 // of the given term. The term 0 means any term.
-func (ms *Membership) changeAsLeader(ctx context.Context, term kv.Term, changes []machine.MemberChange) error {
+func (ms *Membership) changeAsLeader(ctx context.Context, term kv.Term, changes []machine.MemberChange, urgent bool) error {
 	encoded := ms.host.Machine.AppendMembersAuthor(machine.EncodeMembers(nil, changes...), ms.host.Access.Caller(ctx), kv.AuthorOf(ctx))
 	conf := replica.ConfChange{Term: uint64(term), Context: encoded}
 	for _, c := range changes {
@@ -226,7 +226,7 @@ func (ms *Membership) changeAsLeader(ctx context.Context, term kv.Term, changes 
 		}
 		conf.Members = append(conf.Members, replica.MemberChange{Kind: kind, ID: uint64(c.Member.ID)})
 	}
-	if err := ms.checkPromotions(ctx, changes); err != nil {
+	if err := ms.checkPromotions(ctx, changes, urgent); err != nil {
 		return err
 	}
 	result, err := ms.proposeConfChange(ctx, conf)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -66,10 +67,17 @@ func (ms *Membership) learnerStatus(ctx context.Context, m kv.Member) *kv.Member
 
 // checkPromotions returns an error if changes promote a learner that reports a full disk or memory.
 // As a voter, it could stop the writes of the cluster.
-func (ms *Membership) checkPromotions(ctx context.Context, changes []machine.MemberChange) error {
+func (ms *Membership) checkPromotions(ctx context.Context, changes []machine.MemberChange, urgent bool) error {
 	if ms.host.OperatorManaged {
 		return nil
 	}
+	// A slow learner must not use up the time of the change, or that of voters that are stopping.
+	limit := peercall.Timeout(ms.host.ElectionTimeout)
+	if urgent {
+		limit = peercall.Unit(ms.host.ElectionTimeout) / 2
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
 	for _, m := range ms.host.Machine.Members() {
 		promoted := func(c machine.MemberChange) bool { return c.Op == machine.PromoteMember && c.Member.ID == m.ID }
 		if !m.Learner || !slices.ContainsFunc(changes, promoted) {

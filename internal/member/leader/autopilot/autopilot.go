@@ -12,7 +12,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/sys/attempts"
 	"github.com/concord-kv/concord/kv"
 )
@@ -36,9 +35,12 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// maxRetryInterval is the maximum delay before a failed change is repeated. The delay starts at
-// Config.Interval and doubles after each failure.
-const maxRetryInterval = 30 * time.Second
+const (
+	changeTimeout = 10 * time.Second
+	// maxRetryInterval is the maximum delay before a failed change is repeated. The delay starts at
+	// Config.Interval and doubles after each failure.
+	maxRetryInterval = 30 * time.Second
+)
 
 // Report describes the last decision of an Autopilot. Members exchange it as JSON.
 type Report struct {
@@ -127,7 +129,7 @@ func (a *Autopilot) step(ctx context.Context) time.Duration {
 		a.failures = 0
 		return a.cfg.Interval
 	}
-	changeCtx, cancel := context.WithTimeout(ctx, 2*peercall.Timeout(a.cfg.Interval))
+	changeCtx, cancel := context.WithTimeout(ctx, max(changeTimeout, 10*a.cfg.Interval))
 	defer cancel()
 	if err := a.cfg.Cluster.Change(changeCtx, v.Term, *action); err != nil {
 		a.failure = err

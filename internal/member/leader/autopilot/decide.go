@@ -20,6 +20,8 @@ type Action struct {
 	// Superseded is true if the members to remove have already rejoined under new IDs. It is false
 	// if they are offline, and will rejoin when they return.
 	Superseded bool
+	// Urgent means that the cluster is about to lose its majority without this change.
+	Urgent bool
 	// Leader is the target of a leadership transfer, or 0. If it is set, the fields Promote, Demote
 	// and Remove are empty.
 	Leader kv.MemberID

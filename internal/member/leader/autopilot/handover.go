@@ -18,6 +18,14 @@ func departs(m *Member) bool { return m.Departure != replica.Staying }
 // Needs reports whether the member id, which has announced that it will stop or leave, should keep
 // running for now because the cluster still needs it.
 func (v *View) Needs(id kv.MemberID) bool {
+	// A release is final, so one late message must not cause it: also decide as if all members were
+	// in contact that are not yet out of contact.
+	patient := *v
+	patient.ContactTimeout *= 2
+	return v.needsNow(id) || patient.needsNow(id)
+}
+
+func (v *View) needsNow(id kv.MemberID) bool {
 	c := newCluster(v)
 	m := v.find(id)
 	switch {
@@ -127,6 +135,7 @@ func (c *cluster) handOver(*Decision) *Action {
 		return nil
 	}
 	action := &Action{Promote: ids(heir), Reason: fmt.Sprintf("%s stops: %s takes its vote", label(voter), label(heir))}
+	action.Urgent = c.losesMajority()
 	if !c.CanDemote {
 		return action
 	}

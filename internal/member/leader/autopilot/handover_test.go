@@ -106,3 +106,13 @@ func TestHeirNeedsNoLinkToVotersThatStop(t *testing.T) {
 		}
 	}
 }
+
+func TestLateMessageDoesNotEndHandover(t *testing.T) {
+	for silence, want := range map[time.Duration]bool{1500 * time.Millisecond: true, 2 * time.Second: false} {
+		v := viewWithLearners(1)
+		v.find(3).Departure, v.find(4).SilentFor = replica.Stopping, silence
+		if got := v.Needs(3); got != want {
+			t.Errorf("the heir is silent for %v: needed is %v, want %v", silence, got, want)
+		}
+	}
+}
