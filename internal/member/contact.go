@@ -128,7 +128,11 @@ func (n *Node) introduceRegularly(ctx context.Context) {
 // acceptIntroduction handles a message in which a peer introduces itself, by passing the peer's
 // addresses to the transport.
 func (n *Node) acceptIntroduction(from *introduction) {
-	isUnknown := func(id kv.MemberID) bool { return !slices.Contains(from.Removed, id) }
+	slices.Sort(from.Removed) // the list grows with the age of the cluster
+	isUnknown := func(id kv.MemberID) bool {
+		_, found := slices.BinarySearch(from.Removed, id)
+		return !found
+	}
 	if from.Cluster != n.machine.Cluster() {
 		return
 	}
