@@ -167,7 +167,7 @@ func (m *MemberOverview) Findings() []Finding {
 			all.add(c.Name, subject, c.Next, "%s: %s", name, c.Reason)
 		}
 	}
-	if !paused && (m.Behind > slowAge || m.Lag > slowEntries) {
+	if !paused && m.Behind > slowAge {
 		all.add("behind", name, "check its CPU, disk and link", "%s is %d entries (%v) behind the leader",
 			name, m.Lag, m.Behind.Round(100*time.Millisecond))
 	}

@@ -28,12 +28,9 @@ type upgradeAdvice struct {
 	canRaise bool // all members support ProgramLevel
 }
 
-// A member counts as caught up if its replication lags behind the leader by at most maxLagAge in
-// time and by at most maxLagEntries log entries. A small lag is normal while clients write.
-const (
-	maxLagAge     = time.Second
-	maxLagEntries = 1000
-)
+// maxLagAge is how far a member may be behind the leader before another one is stopped. The number
+// of entries says nothing, because it grows with the load and the distance.
+const maxLagAge = time.Second
 
 func adviseUpgrade(s *client.ClusterStatus, programLevel uint32) upgradeAdvice {
 	// An upgrade is always reversible, because it does not raise the cluster's feature level.
@@ -96,7 +93,7 @@ func memberProblem(s *client.ClusterStatus, m *client.MemberStatus) string {
 	// prove this, because a leader that runs an older version never sets it.
 	case !m.Connected || m.Unacknowledged || m.Term != s.Term:
 		return "is not connected to the leader"
-	case m.LagEntries > maxLagEntries || m.LagMillis > maxLagAge.Milliseconds():
+	case m.LagMillis > maxLagAge.Milliseconds():
 		return fmt.Sprintf("is %d entries behind the leader", m.LagEntries)
 	case m.Disk.Full:
 		return "has a full disk"

@@ -42,7 +42,7 @@ func TestUpgradeCanReplace(t *testing.T) {
 		"one of five is down":   {func(s *status) { s.Members[4].Report, s.Health.Survives = nil, 1 }, "n5 does not respond"},
 		"not connected":         {func(s *status) { s.Members[1].Connected = false }, "n2 is not connected to the leader"},
 		"old term":              {func(s *status) { s.Members[1].Term = 6 }, "n2 is not connected to the leader"},
-		"many entries behind":   {func(s *status) { s.Members[1].LagEntries = 1001 }, "n2 is 1001 entries behind the leader"},
+		"many entries behind":   {func(s *status) { s.Members[1].LagEntries = 1001 }, ""},
 		"long behind":           {func(s *status) { s.Members[1].LagEntries, s.Members[1].LagMillis = 2, 1100 }, "n2 is 2 entries behind the leader"},
 		"full disk":             {func(s *status) { s.Members[1].Disk.Full = true }, "n2 has a full disk"},
 		"different data":        {func(s *status) { s.Alarms = []client.ClusterAlarm{{Member: "2", Type: "CORRUPT"}} }, "n2 has the alarm CORRUPT"},
