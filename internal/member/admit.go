@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/concord-kv/concord/internal/member/membership"
-	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -82,49 +81,4 @@ func (n *Node) admissionChanges(m kv.Member) []machine.MemberChange {
 		}
 	}
 	return changes
-}
-
-// confirmClaim handles the request of a new process for the ID of a member that an operator has
-// added. This takes two requests. The first response contains the member ID, but no cluster ID. The
-// process saves the member ID and sends the second request. confirmClaim then writes the name of
-// the process into the member list, so that no other process can claim the ID.
-//
-// If a majority needs the new process, for example after a cluster of one member has added a second
-// voter, the name cannot change yet. The process then sets its name after its start.
-func (n *Node) confirmClaim(ctx context.Context, r claimRequest) (membersResponse, error) {
-	m := r.Member
-	hasID := func(other kv.Member) bool { return other.ID == m.ID }
-	majority := false
-	if slices.ContainsFunc(n.machine.Members(), hasID) {
-		short, cancel := context.WithTimeout(ctx, min(2*n.cfg.ElectionTimeout, peercall.Timeout(n.cfg.ElectionTimeout)/2))
-		majority = n.barrier(short, kv.Strong) == nil
-		cancel()
-	}
-	members := n.machine.Members()
-	if !slices.ContainsFunc(members, func(other kv.Member) bool { return membership.SharesAddr(other, m) }) {
-		// This member may have an outdated member list.
-		if err := n.barrier(ctx, kv.Strong); err != nil {
-			return membersResponse{}, err
-		}
-		members = n.machine.Members()
-	}
-	for _, other := range members {
-		switch {
-		case !membership.SharesAddr(other, m):
-			continue
-		case hasID(other) && other.Name == "" && majority:
-			if err := n.UpdateMember(ctx, kv.Member{ID: m.ID, Name: m.Name}); err != nil {
-				return membersResponse{}, err
-			}
-		case hasID(other): // the process owns the ID already, or sets its name after its start
-		case other.Name == "": // the first request: the process must save this ID
-			return membersResponse{Members: []kv.Member{other}}, nil
-		default:
-			return membersResponse{}, kv.Errorf(kv.FailedPrecondition, "member %v has already been bootstrapped with another data directory: "+
-				"if that directory is lost, remove the member and add it again", other.ID)
-		}
-		return membersResponse{Cluster: n.machine.Cluster(), Members: members}, nil
-	}
-	return membersResponse{}, kv.Errorf(kv.FailedPrecondition,
-		"no member was added for the peer address %q: add it first ('etcdctl member add')", m.PeerAddrs)
 }

@@ -10,23 +10,26 @@ import (
 	"path/filepath"
 
 	"github.com/concord-kv/concord/internal/cluster/bootstrap"
+	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
+	"github.com/concord-kv/concord/internal/storage/start"
 	"github.com/concord-kv/concord/kv"
 )
 
 // bootstrapCluster forms a new cluster together with other processes, or joins the cluster if it
 // exists already. It can be interrupted at any point and repeated.
 func (n *Node) bootstrapCluster(ctx context.Context, id memberfile.File, h *peerHandler) (memberfile.File, error) {
-	if n.joinsDirectly(id) {
-		return n.join(ctx, id)
-	}
 	store := &bootstrapStore{node: n, file: id}
-	b, err := n.newBootstrapper(store, func(r bootstrap.Record) bootstrap.Record { return r }, h)
+	b, err := n.newBootstrapper(store, h)
 	if err != nil {
 		return id, err
+	}
+	if n.joinsDirectly(id) {
+		return n.join(ctx, id, h)
 	}
 	b.AddAddrs(id.RejoinAt...)
 	cluster, err := b.Run(ctx)
@@ -36,7 +39,7 @@ func (n *Node) bootstrapCluster(ctx context.Context, id memberfile.File, h *peer
 			return id, err // Open continues with JoinExisting
 		}
 		n.log.Info("the cluster exists already; joining it", "cluster", kv.ClusterID(exists.Cluster))
-		return n.join(ctx, id, exists.Addrs...)
+		return n.join(ctx, id, h, exists.Addrs...)
 	}
 	if err != nil {
 		return id, err
@@ -76,12 +79,7 @@ func (n *Node) joinsDirectly(id memberfile.File) bool {
 // answerBootstraps makes this member answer "the cluster already exists" to processes that try to
 // form it. The returned loop searches for other clusters with the same name.
 func (n *Node) answerBootstraps(id memberfile.File, h *peerHandler) (loop func(context.Context) error, err error) {
-	b, err := n.newBootstrapper(&bootstrapStore{node: n, file: id}, func(r bootstrap.Record) bootstrap.Record {
-		if r.Phase != bootstrap.Formed {
-			return bootstrap.MemberRecord(id.ClusterID, id.ID, id.Name)
-		}
-		return r
-	}, h)
+	b, err := n.newBootstrapper(&bootstrapStore{node: n, file: id}, h)
 	if err != nil {
 		return nil, err
 	}
@@ -89,15 +87,26 @@ func (n *Node) answerBootstraps(id memberfile.File, h *peerHandler) (loop func(c
 }
 
 // newBootstrapper creates a Bootstrapper from the bootstrap state on disk, and lets it answer other
-// processes. The callback can modify this state before it is used.
-func (n *Node) newBootstrapper(
-	store *bootstrapStore, adapt func(bootstrap.Record) bootstrap.Record, h *peerHandler,
-) (*bootstrap.Bootstrapper, error) {
-	record, err := loadRecord(store.file)
+// processes.
+func (n *Node) newBootstrapper(store *bootstrapStore, h *peerHandler) (*bootstrap.Bootstrapper, error) {
+	id := store.file
+	record, err := loadRecord(id)
 	if err != nil {
 		return nil, err
 	}
-	set := bootstrap.Settings{ClusterName: n.cfg.Token, Name: n.cfg.Name, ClientAddrs: n.cfg.ClientAddrs, Keep: n.cfg.KeepData}
+	// A process that joins directly must answer queries too. The others would otherwise take it for
+	// a member that is loading its data, and wait for it.
+	passive := id.ClusterID == 0 && n.joinsDirectly(id)
+	switch {
+	case passive:
+		record = bootstrap.Record{ID: id.ID} // it would never complete an earlier proposal
+	case id.ClusterID != 0 && record.Phase != bootstrap.Formed:
+		record = bootstrap.MemberRecord(id.ClusterID, id.ID, id.Name)
+	}
+	set := bootstrap.Settings{
+		ClusterName: n.cfg.Token, Name: n.cfg.Name, ClientAddrs: n.cfg.ClientAddrs, Keep: n.cfg.KeepData,
+		JoinOnly: passive, WasMember: id.JoinOnly, Origin: start.Origin(id),
+	}
 	if n.contacts != nil {
 		set.Lineage = n.contacts.Lineage()
 	}
@@ -108,8 +117,7 @@ func (n *Node) newBootstrapper(
 		set.Expect = g.Size
 		set.Addrs = g.Advertise
 		set.Search = g.ListenFirst
-		set.JoinOnly = g.JoinOnly || store.file.JoinOnly || n.cfg.NeverVote
-		set.WasMember = store.file.JoinOnly
+		set.JoinOnly = passive || g.JoinOnly || id.JoinOnly || n.cfg.NeverVote
 	} else {
 		set.Peers = map[string][]string{n.cfg.Name: nil}
 		for name, addr := range n.cfg.Peers {
@@ -117,9 +125,9 @@ func (n *Node) newBootstrapper(
 		}
 	}
 	b, err := bootstrap.New(bootstrap.Config{
-		Settings: set, Record: adapt(record), Client: bootstrapClient{Transport: n.transport}, Store: store, Logger: n.log,
+		Settings: set, Record: record, Client: bootstrapClient{Transport: n.transport}, Store: store, Logger: n.log,
 		OnWaiting: n.cfg.OnWaiting, OnDuplicate: n.addConflict,
-		SeedsPending: func() bool { return n.discovery != nil && n.discovery.SeedsPending() },
+		Passive: passive, Unit: peercall.Unit(n.cfg.ElectionTimeout), MayExist: n.discovery.whyClusterMayExist,
 		Leaderless: func() bool {
 			serving := h.node.Load()
 			return serving != nil && serving.replica.Status().Leaderless
@@ -174,6 +182,16 @@ func (n *Node) writeInitialState(p *bootstrap.Proposal) error {
 		return err
 	}
 	return errors.Join(log.Append(replica.BootstrapBatch()), log.Close())
+}
+
+type bootstrapClient struct{ *transport.Transport }
+
+func (c bootstrapClient) Call(ctx context.Context, addr string, payload []byte) ([]byte, error) {
+	response, err := c.Transport.Call(ctx, addr, append([]byte{callBootstrap}, payload...))
+	if isStarting(err) {
+		return nil, bootstrap.ErrStarting
+	}
+	return response, err
 }
 
 type bootstrapStore struct {

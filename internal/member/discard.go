@@ -33,6 +33,9 @@ func (s *startup) discard(d start.Decision) *discardError {
 		// JoinOnly keeps it from forming a second cluster while its peers are unreachable.
 		cluster: old.ClusterID, automatic: d.Automatic, next: memberfile.File{ID: membership.RandomID(), JoinOnly: true},
 	}
+	if !s.node.cfg.Rejoin { // an operator may move the member to another cluster
+		e.next = start.WithOrigin(e.next, old.ClusterID)
+	}
 	// If the member rejoins by itself, after a removal or damage to its data, keep its name. Also
 	// save the other members' addresses, because those in its configuration may be outdated.
 	switch {

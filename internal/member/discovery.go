@@ -7,10 +7,13 @@ import (
 	"log/slog"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/discovery"
+	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -83,14 +86,29 @@ func (n *Node) discoveryConfig() discovery.Config {
 	g := &n.cfg.Cluster
 	cfg := discovery.Config{
 		Cluster: g.Name, Multicast: discovery.Multicast{Off: g.NoMulticast},
-		Seeds:    discovery.Seeds{Addrs: g.SeedAddrs, DNS: g.SeedDNS, File: g.SeedFile},
-		Identify: n.identify, Logger: n.log,
+		Seeds:    discovery.Seeds{Addrs: g.SeedAddrs, DNS: g.SeedDNS, File: g.SeedFile, Timeout: peercall.Timeout(n.cfg.ElectionTimeout)},
+		Identify: n.identifySeed, Logger: n.log,
 	}
 	if n.keys != nil {
 		cfg.BeaconKey = n.keys.Beacon()
 		cfg.GossipKeys = n.keys.Gossip()
 	}
 	return cfg
+}
+
+// identifySeed asks a seed for its announcement. A process opens its port shortly before it has an
+// announcement, and must not count as absent during that time.
+func (n *Node) identifySeed(ctx context.Context, addr string) (discovery.Announcement, error) {
+	a, err := n.identify(ctx, addr)
+	if !isStarting(err) {
+		return a, err
+	}
+	select {
+	case <-ctx.Done():
+		return a, err
+	case <-time.After(peercall.Unit(n.cfg.ElectionTimeout) / 2):
+		return n.identify(ctx, addr)
+	}
 }
 
 func (n *Node) identify(ctx context.Context, addr string) (a discovery.Announcement, err error) {
@@ -129,6 +147,27 @@ func (d *peerDiscovery) ForeignFound(p discovery.ForeignProcess) {
 	}
 	d.log.Log(context.Background(), level, "ignored a process that does not belong to this cluster",
 		"its-cluster", p.Cluster, "reason", p.Reason, "address", p.Addr, "source", p.Source)
+}
+
+// announcementLife is how long an announcement shows that its process runs. A member sends a beacon
+// about every ten seconds.
+const announcementLife = 15 * time.Second
+
+// whyClusterMayExist returns why discovery cannot rule out that the cluster exists, or "".
+func (d *peerDiscovery) whyClusterMayExist() string {
+	if d == nil {
+		return ""
+	}
+	// The seeds come first, because a seed adds its process before it counts as tried.
+	if seeds := d.UntriedSeeds(); len(seeds) > 0 {
+		return "still trying " + strings.Join(seeds, ", ")
+	}
+	for _, p := range d.Processes() {
+		if p.ClusterID != 0 && time.Since(p.LastSeen) < announcementLife {
+			return fmt.Sprintf("member %q at %s belongs to cluster %v", p.Name, strings.Join(p.PeerAddrs, ", "), kv.ClusterID(p.ClusterID))
+		}
+	}
+	return ""
 }
 
 func (d *peerDiscovery) announcement() ([]byte, error) {

@@ -4,17 +4,21 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/cluster/bootstrap"
 	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/internal/storage/start"
 	"github.com/concord-kv/concord/kv"
 )
 
 // join adds this new member as a learner to an existing cluster. It sends the request to the
 // configured processes and to those at addrs. After an error, join can be called again.
-func (n *Node) join(ctx context.Context, id memberfile.File, addrs ...string) (memberfile.File, error) {
+func (n *Node) join(ctx context.Context, id memberfile.File, h *peerHandler, addrs ...string) (memberfile.File, error) {
 	self := n.memberEntry()
 	self.ID = kv.MemberID(id.ID)
 	self.Zone = n.cfg.Zone
@@ -24,7 +28,18 @@ func (n *Node) join(ctx context.Context, id memberfile.File, addrs ...string) (m
 		request = neverVoteRequest{Member: self}
 	}
 	var response joinResponse
-	err := n.callAny(ctx, request, &response, append(addrs, id.RejoinAt...), kv.Unsupported, kv.NotFound)
+	var found *bootstrap.Status
+	joinAt := func(addr string) (err error) {
+		found, err = h.bootstrapper.Load().Ask(ctx, addr)
+		if err != nil {
+			return err
+		}
+		if err := n.checkMayJoin(id, found); err != nil {
+			return err
+		}
+		return n.callPeer(ctx, addr, request, &response)
+	}
+	err := n.callAny(ctx, joinAt, append(addrs, id.RejoinAt...), kv.Unsupported, kv.NotFound)
 	if kv.CodeOf(err) == kv.NotFound {
 		return id, n.replaceUnusedID(id, err)
 	}
@@ -38,17 +53,32 @@ func (n *Node) join(ctx context.Context, id memberfile.File, addrs ...string) (m
 		return id, fmt.Errorf("join the cluster: %w", err)
 	}
 	id.ClusterID = uint64(response.Cluster)
-	id.Bootstrap = nil
+	id = start.WithOrigin(id, found.Origin)
 	id.RejoinAt = nil
 	id.JoinOnly = false
 	if err := n.saveJoined(id); err != nil {
 		return id, err
 	}
+	h.bootstrapper.Store(nil) // its responses say that this process has no cluster
 	n.transport.SetCluster(id.ClusterID)
 	n.discovery.setCluster(id.ClusterID)
 	n.addPeers(response.Members)
 	n.log.Info("joined the cluster as a learner", "cluster", response.Cluster, "members", len(response.Members))
 	return id, nil
+}
+
+// checkMayJoin returns an error if this member must not join through the process that has sent the
+// given status. In an unrelated cluster, a former member would show its clients other data.
+func (n *Node) checkMayJoin(id memberfile.File, other *bootstrap.Status) error {
+	if other.Cluster() == 0 {
+		return errors.New("that process has no cluster")
+	}
+	own := start.Origin(id)
+	if own == 0 || n.cfg.Rejoin || other.Continues(own) {
+		return nil
+	}
+	return fmt.Errorf("that process belongs to cluster %v, but this member comes from cluster %v; start the members that have its data; "+
+		"to join the other cluster instead, restart this member with --rejoin (option Rejoin)", kv.ClusterID(other.Cluster()), kv.ClusterID(own))
 }
 
 // errNewID makes Open start again.
@@ -60,7 +90,7 @@ var errNewID = errors.New("the member has a new ID")
 func (n *Node) replaceUnusedID(id memberfile.File, cause error) error {
 	n.log.Warn("the cluster has removed this member before its join was complete; joining with a new member ID", "error", cause)
 	id.ID = membership.RandomID()
-	id.Bootstrap = nil
+	id = start.WithOrigin(id, start.Origin(id))
 	id.JoinOnly = true
 	if err := memberfile.Save(n.cfg.Hooks.Files, n.cfg.Dir, id); err != nil {
 		return err
@@ -68,28 +98,34 @@ func (n *Node) replaceUnusedID(id memberfile.File, cause error) error {
 	return errNewID
 }
 
-// callAny sends a request to the configured peer addresses and to addrs, one after the other. It
-// retries until a request succeeds, fails with one of the given error codes, or ctx ends.
-func (n *Node) callAny(ctx context.Context, request, response any, addrs []string, final ...kv.Code) error {
-	logged := map[string]string{} // the last error of each address
+// callAny makes a call to the configured peer addresses and to addrs, one after the other. It
+// retries until a call succeeds, fails with one of the given error codes, or ctx ends.
+func (n *Node) callAny(ctx context.Context, call func(addr string) error, addrs []string, final ...kv.Code) error {
+	failures := map[string]string{} // the last error of each address
+	// An address that is down must not hide the reason that another one has given.
+	reasons := func() string { return strings.Join(slices.Sorted(maps.Values(failures)), "; ") }
 	for {
-		var err error
-		for _, addr := range append(n.configuredAddrs(), addrs...) {
-			err = n.callPeer(ctx, addr, request, response)
+		all := append(n.configuredAddrs(), addrs...)
+		maps.DeleteFunc(failures, func(addr, _ string) bool { return !slices.Contains(all, addr) })
+		for _, addr := range all {
+			err := call(addr)
 			if err == nil || slices.Contains(final, kv.CodeOf(err)) {
 				return err
 			}
-			if text := err.Error(); logged[addr] != text {
-				logged[addr] = text
+			if ctx.Err() != nil {
+				break
+			}
+			if text := addr + ": " + err.Error(); failures[addr] != text {
+				failures[addr] = text
 				n.log.Info("the request to join the cluster has failed; retrying", "address", addr, "error", err)
 			}
 			if n.cfg.OnWaiting != nil {
-				n.cfg.OnWaiting(fmt.Sprintf("waiting for the cluster to accept this member: %s: %v", addr, err))
+				n.cfg.OnWaiting("waiting for the cluster to accept this member: " + reasons())
 			}
 		}
 		select {
 		case <-ctx.Done():
-			return kv.Errorf(kv.Unavailable, "no other member responded: %w; last error: %v", ctx.Err(), err)
+			return kv.Errorf(kv.Unavailable, "no other member responded: %w; last error: %v", ctx.Err(), reasons())
 		case <-time.After(n.cfg.ElectionTimeout):
 		}
 	}
@@ -105,7 +141,8 @@ func (n *Node) claimMembership(ctx context.Context, id memberfile.File) (memberf
 		n.transport = n.newTransport(id, nil, nil) // for calls only
 		self := kv.Member{ID: kv.MemberID(id.ID), Name: n.cfg.Name, PeerAddrs: []string{n.cfg.Peers[n.cfg.Name]}}
 		var response membersResponse
-		err := n.callAny(ctx, claimRequest{Member: self}, &response, nil, kv.FailedPrecondition, kv.InvalidArgument, kv.Unsupported)
+		claimAt := func(addr string) error { return n.callPeer(ctx, addr, claimRequest{Member: self}, &response) }
+		err := n.callAny(ctx, claimAt, nil, kv.FailedPrecondition, kv.InvalidArgument, kv.Unsupported)
 		n.transport = nil
 		if err != nil {
 			return id, nil, err

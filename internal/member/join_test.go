@@ -194,5 +194,5 @@ func TestCanceledJoinReturnsTheCause(t *testing.T) {
 	n := open(t, t.TempDir())
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	checkErr(t, "call", n.callAny(ctx, joinRequest{}, new(membersResponse), nil), context.Canceled)
+	checkErr(t, "call", n.callAny(ctx, func(string) error { return errStarting }, nil), context.Canceled)
 }

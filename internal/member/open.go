@@ -135,6 +135,15 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 		return nil, err
 	}
 	n.awaitReplay(ctx)
+
+	// 6. A sole voter searches for another cluster with the same name. Before the replay, the
+	//    member list is that of the last snapshot, in which a founder can still be the only voter.
+	n.searchHistories(ctx)
+	if n.transport != nil && !n.cfg.ServeConflict {
+		if err := n.searchConflict(ctx); err != nil {
+			return nil, err
+		}
+	}
 	if env := testhooks.FromContext(ctx); env != nil {
 		env.Member = hooks{Node: n}
 	}
@@ -198,14 +207,9 @@ func (n *Node) startServing(ctx context.Context, id memberfile.File, members []k
 		n.addPeers(members)
 		peers.serve(n)
 		loops = append(loops, watchDuplicates, n.watchConflicts, n.updatePeers, n.findPeers(id), n.endWhenRemoved, n.journal.Fill,
-			n.removeOlderCopies, n.reportHealing)
+			n.removeOlderCopies, n.reportHealing, n.watchStoppedVoters)
 	}
 	n.runLoops(loops...)
-	n.searchHistories(ctx)
-	if n.transport != nil && !n.cfg.ServeConflict {
-		// A sole voter refuses to start if it finds another cluster with the same name.
-		return n.searchConflict(ctx)
-	}
 	return nil
 }
 

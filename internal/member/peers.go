@@ -44,8 +44,15 @@ func (h *peerHandler) serve(n *Node) {
 
 var (
 	errEmptyCall = errors.New("empty call")
-	errStarting  = errors.New("this member is starting")
+	errStarting  = bootstrap.ErrStarting
 )
+
+// isStarting reports whether another process has responded to a call with errStarting. The
+// transport carries only the text of an error.
+func isStarting(err error) bool {
+	remote, ok := errors.AsType[*transport.RemoteError](err)
+	return ok && remote.Text == errStarting.Error()
+}
 
 func (h *peerHandler) Receive(from uint64, ch transport.Channel, payload []byte) {
 	if n := h.node.Load(); n != nil {

@@ -243,11 +243,19 @@ func (p *formationProcess) queryAgain(t *queryTarget, call int) {
 	}
 }
 
+// suspectsCluster returns [bootstrap.Input.MayExist]. While faults are injected, it is true in one
+// of seven seconds, so that it interrupts each phase of the protocol.
+func (p *formationProcess) suspectsCluster() bool {
+	now := time.Duration(p.sim.loop.now)
+	return now < p.sim.settings.faultTime && (p.record.ID+uint64(now/time.Second))%7 == 0
+}
+
 // step passes an input to the bootstrap state machine and executes the output. The callback runs
 // when the output is durable.
 func (p *formationProcess) step(in bootstrap.Input, then func()) {
 	r, s := p.memory, p.sim
 	in.Now = time.Duration(s.loop.now - r.startedAt)
+	in.MayExist = p.suspectsCluster()
 	if bug := s.bug(); bug.Input != nil && !r.finished {
 		bug.Input(p, &in)
 	}

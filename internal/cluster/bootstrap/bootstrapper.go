@@ -1,6 +1,7 @@
 package bootstrap
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -13,7 +14,8 @@ import (
 // Client sends queries to other processes. The transport implements it.
 type Client interface {
 	// Call sends a query to the process at addr, and returns the result of HandleQuery in that
-	// process. Call must return when ctx ends.
+	// process. It returns [ErrStarting] if that process answers no queries yet. Call must return
+	// when ctx ends.
 	Call(ctx context.Context, addr string, payload []byte) ([]byte, error)
 }
 
@@ -35,6 +37,12 @@ type Config struct {
 	Store  Store
 	// Interval is the time between two queries to a process; default 100 ms.
 	Interval time.Duration
+	// Unit is the time that a few round trips take at most; default 1 s. The time limits for other
+	// processes are multiples of it.
+	Unit time.Duration
+	// Passive is true if the process only answers queries, and never changes its Record. The caller
+	// must not call Run.
+	Passive bool
 	// Logger receives the reasons why the bootstrap is not complete; default none.
 	Logger *slog.Logger
 	// OnDuplicate is an optional callback. If this process is a member of a cluster, the callback
@@ -43,9 +51,9 @@ type Config struct {
 	OnDuplicate func(*DuplicateCluster)
 	// Leaderless reports whether the cluster of this process has no leader. Optional.
 	Leaderless func() bool
-	// SeedsPending reports whether a query to a seed (an initial address at which to look for
-	// members) is still in progress; see [Input.SeedsPending]. It may be nil.
-	SeedsPending func() bool
+	// MayExist returns why discovery cannot rule out that a cluster exists, or "". It must not call
+	// the Bootstrapper. Optional.
+	MayExist func() string
 	// OnWaiting is called with the reason why the bootstrap is not complete, each time that the
 	// reason changes. It must not call the Bootstrapper. Optional.
 	OnWaiting func(reason string)
@@ -54,11 +62,11 @@ type Config struct {
 // Bootstrapper runs the bootstrap protocol for one process.
 type Bootstrapper struct {
 	// Set by New, then read only.
-	cfg       Config
-	startedAt time.Time
+	cfg Config
 
 	mu              sync.Mutex
 	machine         *Machine
+	steppedAt       time.Time // of the last step of the machine
 	targets         map[string]*target
 	startQuery      func(*target) // set while Run or WatchDuplicates runs
 	storeErr        error         // error of Store; no messages are sent after it
@@ -68,12 +76,15 @@ type Bootstrapper struct {
 	err             error
 	logged          map[string]loggedProblem
 	waitingFor      string // reason why the bootstrap is not complete
+	loggedMayExist  string // last result of whyClusterMayExist that was logged
 	loggedAvailable int    // number of available processes in the last log message
 }
 
 // New returns a Bootstrapper. It is ready at once to answer the bootstrap queries of other
 // processes.
 func New(cfg Config) (*Bootstrapper, error) {
+	cfg.Unit = cmp.Or(cfg.Unit, time.Second)
+	cfg.Lost = cmp.Or(cfg.Lost, lostUnits*cfg.Unit)
 	m, err := NewMachine(cfg.Settings, cfg.Record, rand.Uint64)
 	if err != nil {
 		return nil, err
@@ -85,12 +96,12 @@ func New(cfg Config) (*Bootstrapper, error) {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	b := &Bootstrapper{
-		cfg: cfg, startedAt: time.Now(), machine: m, targets: map[string]*target{},
-		done: make(chan struct{}), logged: map[string]loggedProblem{},
+		cfg: cfg, steppedAt: time.Now(), machine: m, targets: map[string]*target{},
+		finished: cfg.Passive, done: make(chan struct{}), logged: map[string]loggedProblem{},
 	}
 	for name, addrs := range cfg.Peers {
 		if name != cfg.Name {
-			b.targets[name] = newTarget(name, addrs...)
+			b.targets[name] = b.newTarget(name, addrs...)
 		}
 	}
 	if p := cfg.Record.Proposal; p != nil {
@@ -123,7 +134,7 @@ func (b *Bootstrapper) addAddrs(addrs ...string) {
 		if slices.Contains(b.cfg.Addrs, addr) || !validStrings([]string{addr}, 1) || len(b.targets) >= maxTargets {
 			continue
 		}
-		t := newTarget("", addr)
+		t := b.newTarget("", addr)
 		b.targets[addr] = t
 		if b.startQuery != nil {
 			b.startQuery(t)
@@ -237,18 +248,17 @@ func (b *Bootstrapper) step(in Input) {
 	if b.storeErr != nil {
 		return
 	}
-	in.Now = time.Since(b.startedAt)
-	wasPaused := in.Now-b.machine.now > 10*b.cfg.Interval // Run calls step once per interval
-	if wasPaused {
-		in.Delayed = true
-	}
-	in.SeedsPending = b.cfg.SeedsPending != nil && b.cfg.SeedsPending()
+	// Run makes a step in each interval, so a much longer pause means that this process was
+	// suspended. It could not have found a cluster then, so that time does not count.
+	in.Now = b.machine.now + min(time.Since(b.steppedAt), 2*b.cfg.Interval)
+	b.steppedAt = time.Now()
 	if b.finished { // the result is final
 		if b.formed != nil {
 			b.reportDuplicate(b.machine.Step(in))
 		}
 		return
 	}
+	in.MayExist = b.whyClusterMayExist() != ""
 	out := b.machine.Step(in)
 	if out.Save != nil {
 		// Save the bootstrap record before sending it to other processes. The record says which new

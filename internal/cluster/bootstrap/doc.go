@@ -34,6 +34,8 @@
 //     members.
 //   - Join: If another cluster already exists, a process without a promise can only join
 //     it. This rule has the highest priority.
+//   - Wait: While a cluster may exist, a process does not propose, promise or form one. The file
+//     existing.go lists the signs of such a cluster.
 //
 // This is two-phase commit (Gray, "Notes on Data Base Operating Systems", 1978). A formed
 // cluster therefore has a permanent promise of each member, and no other proposal that

@@ -34,6 +34,8 @@ type Settings struct {
 	// one of these IDs is not reported as a [DuplicateCluster], because other code detects clusters
 	// that have split.
 	Lineage []uint64
+	// Origin is the ID of the cluster from which the cluster of this process was restored, or 0.
+	Origin uint64
 	// History is true if this process wants a new cluster to record the history of its key changes;
 	// see [Proposal.History].
 	History bool
@@ -159,14 +161,9 @@ type Input struct {
 	// Target is the name under which [Settings].Peers lists the process that has responded. It is
 	// empty if Peers is not configured.
 	Target string
-	// Delayed is true if this process was suspended, or if its query to another process has timed
-	// out. An existing cluster may then have gone unnoticed, so the process extends its search for
-	// one; see maxDelays.
-	Delayed bool
-	// SeedsPending is true while this process waits for a response from a seed, an address
-	// configured for finding other members. The seed may belong to an existing cluster, so the
-	// process does not form a one-member cluster yet.
-	SeedsPending bool
+	// MayExist is true while the caller cannot rule out that a cluster exists, for example because
+	// another process is still starting. The process then takes no step towards a new cluster.
+	MayExist bool
 }
 
 // Output lists the actions that the caller of [Machine.Step] must execute, in the order
@@ -205,11 +202,10 @@ type Machine struct {
 	// The flag "started" is set by the first call of Step. The flag "enough" is true while this
 	// process could propose a cluster with the peers that it has found.
 	started, enough bool
-	// delays counts how often this process has delayed forming a cluster, to search longer for an
-	// existing one; see [Input.Delayed].
-	delays int
-	// delayedAt is when the search for an existing cluster was last extended.
-	delayedAt time.Duration
+	// mayExist is true if the last Step could not rule out that a cluster exists. mayExistAt is the
+	// time of the last such Step, from which [Timeouts.Search] counts.
+	mayExist   bool
+	mayExistAt time.Duration
 	// conflictAt is when this process last observed another process with the same name.
 	conflictAt   time.Duration
 	conflictSeen bool
@@ -242,11 +238,6 @@ func NewMachine(set Settings, rec Record, random func() uint64) (*Machine, error
 	return &Machine{settings: set, names: slices.Sorted(maps.Keys(set.Peers)), random: random, rec: rec, peers: map[string]*peer{}}, nil
 }
 
-// maxDelays limits how many times a process repeats its search for an existing cluster. The process
-// searches again whenever a query times out; see [Input.Delayed]. Without a limit, one unreachable
-// address would block the bootstrap forever.
-const maxDelays = 3
-
 // anyCluster is the value of [Status].Joins while a process with [Settings].JoinOnly is still
 // looking for a cluster to join.
 const anyCluster = 1<<64 - 1
@@ -258,6 +249,7 @@ func (m *Machine) Status() *Status {
 		Version: version, ClusterName: m.settings.ClusterName, Name: m.settings.Name, Names: m.names, Expect: m.settings.Expect,
 		PeerAddrs: m.settings.ownAddrs(), ClientAddrs: m.settings.ClientAddrs, Record: m.rec, Keep: m.settings.Keep,
 		History: m.settings.History, Level: m.settings.Level, Lineage: m.settings.Lineage, WasMember: m.settings.WasMember,
+		Origin: m.settings.Origin,
 	}
 	var exists *ClusterExistsError
 	switch {
@@ -292,15 +284,12 @@ func (m *Machine) Step(in Input) (out Output) {
 		m.proposerSeenAt = m.now
 		m.started = true
 	}
-	if in.Delayed && m.delays < maxDelays {
-		m.delays++
-		m.delayedAt = m.now
-	}
-	if in.SeedsPending && m.settings.Expect == 1 {
-		m.delayedAt = m.now
-	}
 	if in.Received != nil {
 		m.receive(in, &out)
+	}
+	m.mayExist = in.MayExist || m.seesFormerMember()
+	if m.mayExist {
+		m.mayExistAt = m.now
 	}
 	m.updateEnough()
 	seq := m.rec.Seq
@@ -331,7 +320,7 @@ func (m *Machine) advance(out *Output) bool {
 	}
 	switch m.rec.Phase {
 	case Free:
-		if m.settings.JoinOnly {
+		if m.settings.JoinOnly || m.mayExist {
 			return false
 		}
 		if m.promise() {

@@ -126,7 +126,7 @@ func (m *Machine) checkPeer(s *Status, in Input) error {
 			"set a unique name for each member", s.PeerAddrs, m.settings.ownAddrs())
 	case s.Record.Phase == Formed:
 		return nil // the settings no longer matter
-	case s.WasMember:
+	case s.Joins != 0:
 		return nil // it never forms a cluster, and seesFormerMember needs its status whatever its settings are
 	case m.names == nil && len(s.Names) > 0:
 		return fmt.Errorf("the other process was started with the member list %q, "+

@@ -92,7 +92,7 @@ func (m *Machine) matchesSettings(p *Proposal) bool {
 // process with a lower ID can also propose a cluster.
 func (m *Machine) propose() bool {
 	free := m.candidates()
-	if !m.ready(len(free)+1) || m.nameConflict() || m.seesFormerMember() {
+	if !m.ready(len(free)+1) || m.nameConflict() {
 		return false
 	}
 	for _, o := range m.peers { // any order: one match is enough
@@ -137,8 +137,8 @@ func (m *Machine) propose() bool {
 	return true
 }
 
-// seesFormerMember reports whether a peer is waiting to rejoin its old cluster. If so, do not form
-// a new cluster: the peer would join it, and show its clients an empty store.
+// seesFormerMember reports whether a peer is waiting to rejoin its old cluster. That cluster may
+// only be stopped.
 func (m *Machine) seesFormerMember() bool {
 	for _, o := range m.peers { // any order: one match is enough
 		if o.inPhase(Free) && o.status.WasMember && m.seenRecently(o) {
@@ -152,7 +152,7 @@ func (m *Machine) seesFormerMember() bool {
 // and it has waited long enough for additional ones.
 func (m *Machine) ready(available int) bool {
 	if m.names == nil {
-		return available >= m.settings.Expect && m.now-max(m.startedAt, m.delayedAt) >= m.settings.Search
+		return available >= m.settings.Expect && m.now-max(m.startedAt, m.mayExistAt) >= m.settings.Search
 	}
 	for _, o := range m.peers { // any order: one match is enough
 		if o.problem != nil && m.seenRecently(o) {
@@ -268,7 +268,7 @@ func (m *Machine) resolveProposal(out *Output) bool {
 	switch {
 	case failed:
 		m.becomeFree()
-	case pending == 0:
+	case pending == 0 && !m.mayExist:
 		m.rec.Phase = Formed
 	default:
 		return false

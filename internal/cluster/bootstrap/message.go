@@ -152,6 +152,8 @@ type Status struct {
 	// Lineage contains the current and the previous IDs of the sender's cluster; see
 	// [Settings.Lineage]. Older versions of Concord do not send it.
 	Lineage []uint64 `json:"lineage,omitempty"`
+	// Origin is [Settings.Origin] of the sender. Versions up to 0.5.0 do not send it.
+	Origin uint64 `json:"origin,omitempty,string"`
 	// History is true if the sender wants a new cluster to record the history of its key changes.
 	History bool `json:"history,omitempty"`
 	// Level is the highest feature level that the sender accepts for a new cluster. Versions of
@@ -162,6 +164,20 @@ type Status struct {
 	Leaderless bool `json:"leaderless,omitempty"`
 	// Record is the durable record of the sender.
 	Record Record `json:"record"`
+}
+
+// Cluster returns the ID of the sender's cluster, or 0 if the sender has none.
+func (s *Status) Cluster() uint64 {
+	if s.Record.Phase != Formed {
+		return 0
+	}
+	return s.Record.Proposal.Cluster
+}
+
+// Continues reports whether the sender belongs to the given cluster, or to one that was restored or
+// recovered from it.
+func (s *Status) Continues(cluster uint64) bool {
+	return s.Cluster() == cluster || s.Origin == cluster || slices.Contains(s.Lineage, cluster)
 }
 
 // version is the protocol version that is sent in each [Status] message. Version 1 could form a

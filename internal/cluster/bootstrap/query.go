@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"time"
 
@@ -16,6 +15,15 @@ import (
 
 const maxTargets = 3 * MaxMembers
 
+// Time limits, as multiples of [Config.Unit].
+const (
+	callUnits = 3 // for one query
+	lostUnits = 5 // the default of [Timeouts.Lost]
+	// awaitUnits is how long a silent address delays a new cluster. A lookup takes 5 s if the first
+	// name server is dead, and the queries during that time fail.
+	awaitUnits = 8
+)
+
 // target is a process to query: a named member in the list of peers, or a discovered address.
 type target struct {
 	// Set by newTarget, then read only.
@@ -23,11 +31,18 @@ type target struct {
 	addrs []string
 	now   chan struct{} // starts a query immediately
 
-	err error // result of the last query; guarded by Bootstrapper.mu
+	// Guarded by Bootstrapper.mu.
+	err error // result of the last query
+	// awaitedUntil is the time of the Machine until which this target prevents a new cluster.
+	awaitedUntil time.Duration
+	starting     bool // its last response was ErrStarting
 }
 
-func newTarget(name string, addrs ...string) *target {
-	return &target{name: name, addrs: addrs, now: make(chan struct{}, 1)}
+// newTarget returns a target that was not tried yet. mu must be held.
+func (b *Bootstrapper) newTarget(name string, addrs ...string) *target {
+	t := &target{name: name, addrs: addrs, now: make(chan struct{}, 1)}
+	b.await(t)
+	return t
 }
 
 func (t *target) queryNow() {
@@ -95,36 +110,40 @@ func (b *Bootstrapper) slowQueryLoop(ctx context.Context, t *target) {
 
 // query sends the bootstrap status to the addresses of the process t, until one address responds.
 func (b *Bootstrapper) query(ctx context.Context, t *target) {
+	var s *Status
 	var err error
 	for _, addr := range t.addrs {
-		b.mu.Lock()
-		query, failed := b.encodeStatus(), b.storeErr
-		b.mu.Unlock()
-		if failed != nil {
-			return
-		}
-		var s *Status
-		if s, err = b.call(ctx, addr, query); err == nil {
-			b.mu.Lock()
-			b.step(Input{Received: s, IsResponse: true, Target: t.name})
-			if s.ClusterName == b.cfg.ClusterName && !b.finished {
-				b.addAddrs(s.PeerAddrs...)
-			}
-			b.mu.Unlock()
+		s, err = b.Ask(ctx, addr)
+		if err == nil || errors.Is(err, ErrStarting) {
 			break
 		}
 	}
-	if ctx.Err() == nil {
-		b.mu.Lock()
-		t.err = err
-		timedOut := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
-		b.step(Input{Delayed: timedOut})
-		b.mu.Unlock()
+	if err != nil && ctx.Err() != nil {
+		return // canceled, not failed
 	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.recordResult(t, err)
+	if err != nil {
+		return
+	}
+	if s.ClusterName == b.cfg.ClusterName && !b.finished {
+		b.addAddrs(s.PeerAddrs...)
+		b.skipOtherAddrs(s)
+	}
+	b.step(Input{Received: s, IsResponse: true, Target: t.name})
 }
 
-func (b *Bootstrapper) call(ctx context.Context, addr string, query []byte) (*Status, error) {
-	ctx, cancel := context.WithTimeout(ctx, 20*b.cfg.Interval)
+// Ask sends the status of this process to addr, and returns the status of the process there. The
+// response has no effect on this process. Ask may be called at any time.
+func (b *Bootstrapper) Ask(ctx context.Context, addr string) (*Status, error) {
+	b.mu.Lock()
+	query, failed := b.encodeStatus(), b.storeErr
+	b.mu.Unlock()
+	if failed != nil {
+		return nil, failed
+	}
+	ctx, cancel := context.WithTimeout(ctx, callUnits*b.cfg.Unit)
 	defer cancel()
 	response, err := b.cfg.Client.Call(ctx, addr, query)
 	if err != nil {
@@ -155,6 +174,7 @@ func (b *Bootstrapper) logProblems() {
 			b.logProblem(name, t.err, slog.LevelInfo)
 		}
 	}
+	b.logMayExist()
 	maps.DeleteFunc(b.logged, func(name string, _ loggedProblem) bool { return problems[name] == nil })
 	if reason := b.waitingReason(problems); reason != b.waitingFor {
 		b.waitingFor = reason
@@ -171,6 +191,7 @@ func (b *Bootstrapper) logProblems() {
 func (b *Bootstrapper) waitingReason(problems map[string]error) string {
 	reason := "waiting for the other members"
 	found := max(1, b.machine.Status().Available)
+	mayExist := b.whyClusterMayExist()
 	switch {
 	case b.cfg.JoinOnly:
 		reason = "waiting for a member of the existing cluster, because this member has no data and never forms a cluster (join-only); " +
@@ -179,6 +200,8 @@ func (b *Bootstrapper) waitingReason(problems map[string]error) string {
 	case b.machine.seesFormerMember():
 		reason = "not forming a cluster, because another process was a member of one, and waits to join it again; " +
 			"start the member that has the data; for a new cluster, start all members with empty data directories"
+	case mayExist != "":
+		reason = "not forming a cluster yet, because one may exist: " + mayExist
 	case b.cfg.Peers == nil && found < b.cfg.Expect:
 		reason = fmt.Sprintf("waiting for more members: found %d of the %d that form the cluster", found, b.cfg.Expect)
 		if found == 1 {

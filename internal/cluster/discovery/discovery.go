@@ -57,7 +57,7 @@ type Config struct {
 	// is set.
 	Seeds Seeds
 	// Identify asks the process at peerAddr to describe itself, over an authenticated connection.
-	// It is called concurrently, with a timeout of 5 s, and must return when ctx ends.
+	// It is called concurrently, with [Seeds.Timeout], and must return when ctx ends.
 	Identify func(ctx context.Context, peerAddr string) (Announcement, error)
 	// Logger receives a message when a failure starts, changes or ends. The default discards all
 	// messages.
@@ -107,6 +107,8 @@ type Seeds struct {
 	File string
 	// Resolver resolves names; default [net.DefaultResolver].
 	Resolver Resolver
+	// Timeout limits the query of one address; default 5 s. It does not apply to lookups.
+	Timeout time.Duration
 }
 
 // Resolver resolves seed addresses. [*net.Resolver] implements it.

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"runtime/metrics"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -197,7 +198,11 @@ func FuzzSeeds(f *testing.F) {
 			t.Fatal(err)
 		}
 		before := allocated()
-		d.sources[0].(*seeds).runRound(t.Context())
+		var attempts sync.WaitGroup
+		source := d.sources[0].(*seeds)
+		source.refresh()
+		source.startRound(t.Context(), &attempts)
+		attempts.Wait()
 		size := len(file) + len(target) + len(name)
 		if cost := allocated() - before; cost > uint64(4<<20+1024*size) { // one lookup with an error per line
 			t.Errorf("%d bytes of input used %d bytes of memory", size, cost)

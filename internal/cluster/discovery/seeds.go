@@ -2,18 +2,17 @@ package discovery
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"net"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/concord-kv/concord/internal/text/textfile"
@@ -25,8 +24,10 @@ const (
 	seedIntervalWaiting = 2 * time.Second
 	// Interval of seed queries while a process belongs to a cluster.
 	seedIntervalInCluster = 30 * time.Second
-	// queryTimeout is the maximum duration of one query to a seed address or to DNS.
-	queryTimeout = 5 * time.Second
+	defaultQueryTimeout   = 5 * time.Second
+	// lookupTimeout only guards against a resolver that hangs. With a dead name server, a lookup
+	// takes 5 s for each search domain, so a short limit would abort every attempt.
+	lookupTimeout = time.Minute
 	// maxSeedAddrs is the maximum number of seed addresses that are queried in each
 	// interval, maxQueries the maximum number of concurrent queries.
 	maxSeedAddrs = 256
@@ -41,7 +42,22 @@ type seeds struct {
 	registry *registry
 	problems *problems
 	changed  chan struct{}
-	queried  atomic.Bool // the first round has ended
+	queries  chan struct{} // a semaphore, see maxQueries
+
+	mu     sync.Mutex
+	states map[seed]*seedState
+}
+
+// seed is an entry of [Seeds.Addrs], [Seeds.DNS] or the seed file.
+type seed struct {
+	name  string
+	isDNS bool // an entry of Seeds.DNS
+}
+
+type seedState struct {
+	busy  bool     // an attempt is running
+	tried bool     // an attempt has ended
+	addrs []string // the result of the last lookup
 }
 
 func seedSources(d *Discovery) ([]source, error) {
@@ -65,18 +81,37 @@ func seedSources(d *Discovery) ([]source, error) {
 	if cfg.Resolver == nil {
 		cfg.Resolver = net.DefaultResolver
 	}
-	s := &seeds{cfg: cfg, identify: d.cfg.Identify, registry: d.registry, problems: d.problems, changed: make(chan struct{}, 1)}
+	cfg.Timeout = cmp.Or(cfg.Timeout, defaultQueryTimeout)
+	s := &seeds{
+		cfg: cfg, identify: d.cfg.Identify, registry: d.registry, problems: d.problems,
+		changed: make(chan struct{}, 1), queries: make(chan struct{}, maxQueries),
+	}
+	s.refresh()
 	d.registry.onSelfChange = append(d.registry.onSelfChange, func() { signal(s.changed) })
 	return []source{s}, nil
 }
 
-// SeedsPending reports whether this process is still resolving or contacting its seed addresses for
-// the first time.
-func (d *Discovery) SeedsPending() bool {
-	return slices.ContainsFunc(d.sources, func(from source) bool {
-		s, ok := from.(*seeds)
-		return ok && !s.queried.Load()
-	})
+// UntriedSeeds returns the seeds that this process is still resolving or querying for the first
+// time, in sorted order. A seed whose lookup or query has failed counts as tried.
+func (d *Discovery) UntriedSeeds() []string {
+	for _, from := range d.sources {
+		if s, ok := from.(*seeds); ok {
+			return s.untried()
+		}
+	}
+	return nil
+}
+
+func (s *seeds) untried() (names []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for seed, state := range s.states {
+		if !state.tried {
+			names = append(names, seed.name)
+		}
+	}
+	slices.Sort(names)
+	return names
 }
 
 // parseSeed splits HOST or HOST:PORT. port is empty if addr has none.
@@ -102,6 +137,8 @@ func parseSeed(addr string) (host, port string, err error) {
 func (s *seeds) name() string { return SourceSeeds }
 
 func (s *seeds) run(ctx context.Context) error {
+	var attempts sync.WaitGroup
+	defer attempts.Wait()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	var last time.Time // of the last round
@@ -111,8 +148,8 @@ func (s *seeds) run(ctx context.Context) error {
 			return nil
 		case <-s.changed: // the interval may have changed
 		case <-timer.C:
-			s.runRound(ctx)
-			s.queried.Store(true)
+			s.refresh()
+			s.startRound(ctx, &attempts)
 			last = time.Now()
 		}
 		interval := seedIntervalWaiting
@@ -123,39 +160,79 @@ func (s *seeds) run(ctx context.Context) error {
 	}
 }
 
-func (s *seeds) runRound(ctx context.Context) {
-	r := &seedRound{seeds: s, targets: map[string]bool{}, found: map[string]bool{}}
-	hosts := slices.Clone(s.cfg.Addrs)
+// refresh reads the seed file, updates s.states, and forgets the problems of former seeds.
+func (s *seeds) refresh() {
+	hosts := s.cfg.Addrs
 	if s.cfg.File != "" {
 		lines, err := readSeedFile(s.cfg.File)
-		r.report(ctx, s.cfg.File, err)
-		hosts = append(hosts, lines...)
+		s.problems.report(s.name(), s.cfg.File, err)
+		hosts = slices.Concat(hosts, lines)
 	}
-	var wg sync.WaitGroup
-	running := make(chan struct{}, maxQueries)
-	limited := func(f func()) {
-		running <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-running }()
-			f()
-		})
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	states := map[seed]*seedState{}
+	targets := map[string]bool{s.cfg.File: true}
+	keep := func(entry seed) {
+		states[entry] = cmp.Or(s.states[entry], new(seedState))
+		targets[entry.name] = true
+		for _, addr := range states[entry].addrs {
+			targets[addr] = true
+		}
 	}
 	for _, host := range hosts {
-		limited(func() { r.reportLookup(ctx, host, r.resolveSeed(ctx, host)) })
+		keep(seed{name: host})
 	}
 	for _, name := range s.cfg.DNS {
-		limited(func() { r.reportLookup(ctx, name, r.resolveDNSName(ctx, name)) })
+		keep(seed{name: name, isDNS: true})
 	}
-	wg.Wait()
-	for _, addr := range slices.Sorted(maps.Keys(r.found)) {
-		limited(func() { r.report(ctx, addr, s.query(ctx, addr)) })
+	s.states = states
+	s.problems.retain(s.name(), func(target string) bool { return targets[target] })
+}
+
+// startRound starts an attempt for each seed, unless its previous attempt is still running. A slow
+// seed is thus not aborted, and does not delay the others.
+func (s *seeds) startRound(ctx context.Context, attempts *sync.WaitGroup) {
+	round := &seedRound{queried: map[string]bool{}}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for entry, state := range s.states {
+		if !state.busy {
+			state.busy = true
+			attempts.Go(func() { s.attempt(ctx, round, entry, state) })
+		}
 	}
-	wg.Wait()
-	s.problems.retain(s.name(), func(target string) bool { return r.targets[target] })
+}
+
+// attempt resolves a seed, and queries its addresses.
+func (s *seeds) attempt(ctx context.Context, round *seedRound, entry seed, state *seedState) {
+	addrs, err := s.resolve(ctx, entry)
+	// The lookup of an IP:PORT always succeeds, which would make an unreachable address look
+	// healthy.
+	if !slices.Contains(addrs, entry.name) {
+		s.report(ctx, entry.name, err)
+	}
+	s.mu.Lock()
+	state.addrs = addrs
+	s.mu.Unlock()
+
+	var queries sync.WaitGroup
+	for _, addr := range addrs {
+		if round.add(addr) {
+			queries.Go(func() { s.report(ctx, addr, s.query(ctx, addr)) })
+		}
+	}
+	queries.Wait()
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	state.busy = false
+	state.tried = true
 }
 
 func (s *seeds) query(ctx context.Context, addr string) error {
-	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	s.queries <- struct{}{}
+	defer func() { <-s.queries }()
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
 	defer cancel()
 	a, err := s.identify(ctx, addr)
 	if err != nil {
@@ -175,96 +252,68 @@ func (s *seeds) query(ctx context.Context, addr string) error {
 	return nil
 }
 
+// seedRound contains the addresses that one round has queried, as IP:PORT.
 type seedRound struct {
-	*seeds
-
 	mu      sync.Mutex
-	targets map[string]bool // all targets that can fail
-	found   map[string]bool // as IP:PORT
+	queried map[string]bool
 }
 
-// report records the outcome of querying a seed address, resolving a DNS name, or reading the file
-// of seed addresses. A nil err means success.
-func (r *seedRound) report(ctx context.Context, target string, err error) {
-	if ctx.Err() != nil {
-		return // canceled, not failed
-	}
-	r.mu.Lock()
-	r.targets[target] = true
-	r.mu.Unlock()
-	r.problems.report(r.name(), target, err)
-}
-
-// reportLookup logs when the DNS lookup of a seed address starts or stops failing.
-func (r *seedRound) reportLookup(ctx context.Context, target string, err error) {
-	r.mu.Lock()
-	isQueried := r.found[target]
-	r.mu.Unlock()
-	// Do not report the lookup if target is an IP:PORT that is queried directly. Such a lookup
-	// always succeeds, which would make an unreachable address look healthy.
-	if !isQueried {
-		r.report(ctx, target, err)
-	}
-}
-
-func (r *seedRound) addAddr(host, port string) {
+// add records addr, and reports whether the caller must query it.
+func (r *seedRound) add(addr string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.found) < maxSeedAddrs {
-		r.found[net.JoinHostPort(host, port)] = true
+	if r.queried[addr] || len(r.queried) >= maxSeedAddrs {
+		return false
+	}
+	r.queried[addr] = true
+	return true
+}
+
+// report records the outcome of querying a seed address or resolving a name. A nil err means
+// success.
+func (s *seeds) report(ctx context.Context, target string, err error) {
+	if ctx.Err() == nil { // otherwise canceled, not failed
+		s.problems.report(s.name(), target, err)
 	}
 }
 
-func (r *seedRound) resolveSeed(ctx context.Context, addr string) error {
-	host, port, err := parseSeed(addr)
+// resolve returns the addresses of a seed, as IP:PORT.
+func (s *seeds) resolve(ctx context.Context, entry seed) ([]string, error) {
+	host, port, err := parseSeed(entry.name)
 	if err != nil {
-		return err // invalid line of the seed file
+		return nil, err // invalid line of the seed file
 	}
-	if port == "" {
-		port = strconv.Itoa(DefaultPeerPort)
-	}
-	return r.resolveHost(ctx, host, port)
-}
-
-func (r *seedRound) resolveHost(ctx context.Context, host, port string) error {
-	if ip := net.ParseIP(host); ip != nil {
-		r.addAddr(host, port)
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
-	addrs, err := r.cfg.Resolver.LookupNetIP(ctx, "ip", host)
-	for _, addr := range addrs {
-		r.addAddr(addr.Unmap().String(), port)
+	if entry.isDNS && port == "" {
+		if strings.HasPrefix(host, "_") {
+			return s.resolveSRV(ctx, host)
+		}
+		// SRV records take precedence over A and AAAA records.
+		if addrs, err := s.resolveSRV(ctx, peerService+host); err == nil {
+			return addrs, nil
+		}
 	}
-	return err
+	return s.resolveHost(ctx, host, cmp.Or(port, strconv.Itoa(DefaultPeerPort)))
 }
 
-func (r *seedRound) resolveDNSName(ctx context.Context, name string) error {
-	host, port, err := parseSeed(name)
-	switch {
-	case err != nil:
-		return err
-	case port != "":
-		return r.resolveHost(ctx, host, port)
-	case strings.HasPrefix(host, "_"):
-		return r.resolveSRV(ctx, host)
+func (s *seeds) resolveHost(ctx context.Context, host, port string) (addrs []string, err error) {
+	if net.ParseIP(host) != nil {
+		return []string{net.JoinHostPort(host, port)}, nil
 	}
-	// SRV records take precedence over A and AAAA records.
-	if err := r.resolveSRV(ctx, peerService+host); err == nil {
-		return nil
+	ips, err := s.cfg.Resolver.LookupNetIP(ctx, "ip", host)
+	for _, ip := range ips {
+		addrs = append(addrs, net.JoinHostPort(ip.Unmap().String(), port))
 	}
-	return r.resolveHost(ctx, host, strconv.Itoa(DefaultPeerPort))
+	return addrs, err
 }
 
-// resolveSRV reads the SRV records of name (RFC 2782) and adds their addresses and ports
-// to r.found. It ignores priority and weight, because all processes are queried.
-func (r *seedRound) resolveSRV(ctx context.Context, name string) error {
-	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
-	defer cancel()
-	_, records, err := r.cfg.Resolver.LookupSRV(ctx, "", "", name)
+// resolveSRV returns the addresses in the SRV records of name (RFC 2782). It ignores priority and
+// weight, because all processes are queried.
+func (s *seeds) resolveSRV(ctx context.Context, name string) (addrs []string, err error) {
+	_, records, err := s.cfg.Resolver.LookupSRV(ctx, "", "", name)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	var errs []error
 	for _, srv := range records[:min(len(records), maxSeedAddrs)] {
@@ -272,12 +321,14 @@ func (r *seedRound) resolveSRV(ctx context.Context, name string) error {
 		if target == "" || srv.Port == 0 {
 			continue // the record states that the service does not exist
 		}
-		errs = append(errs, r.resolveHost(ctx, target, strconv.Itoa(int(srv.Port))))
+		found, err := s.resolveHost(ctx, target, strconv.Itoa(int(srv.Port)))
+		addrs = append(addrs, found...)
+		errs = append(errs, err)
 	}
-	if slices.Contains(errs, nil) {
-		return nil
+	if len(addrs) > 0 {
+		return addrs, nil
 	}
-	return errors.Join(append(errs, fmt.Errorf("no host in the SRV records of %s has an address", name))...)
+	return nil, errors.Join(append(errs, fmt.Errorf("no host in the SRV records of %s has an address", name))...)
 }
 
 func readSeedFile(path string) (addrs []string, err error) {

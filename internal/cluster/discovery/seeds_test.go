@@ -320,3 +320,42 @@ func TestFailingSeedWithPortIsLoggedOnce(t *testing.T) {
 		}
 	})
 }
+
+// slowResolver needs 20 s for the addresses of a host.
+type slowResolver struct{ Resolver }
+
+func (r slowResolver) LookupNetIP(ctx context.Context, network, host string) ([]netip.Addr, error) {
+	select {
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	case <-time.After(20 * time.Second):
+		return r.Resolver.LookupNetIP(ctx, network, host)
+	}
+}
+
+func TestSlowLookupIsCompletedAndDelaysNoOtherSeed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newFakeSeeds()
+		w.hosts["slow"] = []string{"10.0.0.3"}
+		w.responses["10.0.0.3:2380"] = remoteAnnouncement(3)
+		seeds := Seeds{Addrs: []string{"10.0.0.2", "slow", "unknown"}, Resolver: slowResolver{w}}
+		d, err := New(Config{Cluster: "c", Self: newTestSelf(1).self, Seeds: seeds, Identify: w.identify})
+		if err != nil {
+			t.Fatal(err)
+		}
+		check := func(found []uint64, untried ...string) {
+			t.Helper()
+			if !slices.Equal(ids(d.Processes()), found) || !slices.Equal(d.UntriedSeeds(), untried) {
+				t.Errorf("found %v, and has not tried %q; want %v and %q", ids(d.Processes()), d.UntriedSeeds(), found, untried)
+			}
+		}
+		check(nil, seeds.Addrs...)
+		go d.Run(t.Context())
+		advance(5 * time.Second)
+		w.change(func(w *fakeSeeds) { w.responses["10.0.0.2:2380"] = remoteAnnouncement(2) })
+		advance(5 * time.Second)
+		check([]uint64{2}, "slow", "unknown")
+		advance(11 * time.Second)
+		check([]uint64{2, 3})
+	})
+}

@@ -1,0 +1,138 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"net"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/kv"
+)
+
+// newLateFounder returns a cluster with the rules of etcd that has formed without n3. n1 leads it.
+func newLateFounder(t *testing.T) (*testCluster, *virtualNetwork) {
+	network := newVirtualNetwork(0)
+	c := newTestClusterOn(t, network, 3, OperatorManaged(), func(c *Config) {
+		from := c.PeerAddr
+		c.Hooks.Dial = func(ctx context.Context, addr string) (net.Conn, error) { return network.mem.Dial(ctx, from, addr) }
+	})
+	var group sync.WaitGroup
+	group.Go(func() { c.start(0) })
+	group.Go(func() { c.start(1) })
+	group.Wait()
+	c.waitPublished(0)
+	c.waitPublished(1)
+	c.lead(0)
+	return c, network
+}
+
+// waitPublished waits until the member list of n1 shows that member i has run.
+func (c *testCluster) waitPublished(i int) {
+	c.t.Helper()
+	c.waitReady(i)
+	c.waitEntry(c.nodes[i].id, func(m kv.Member) bool { return m.Version != "" })
+}
+
+// checkClaimWaits checks that member i gets no ID, because there is no majority.
+func (c *testCluster) checkClaimWaits(i int) {
+	c.t.Helper()
+	ctx, cancel := context.WithTimeout(c.t.Context(), 15*time.Second)
+	defer cancel()
+	var err error
+	c.nodes[i], err = openWith(ctx, c.dirs[i], c.options(i)...)
+	if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "without a majority") {
+		c.t.Fatalf("open with an empty disk: %v, want to wait for a majority", err)
+	}
+}
+
+// n2 misses the first start of n3, so its member list shows the ID of n3 as unused.
+func TestVoterIDIsNotGivenOutTwice(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		c, _ := newLateFounder(t)
+		c.close(1)
+		c.open(2)
+		c.put(0, "acknowledged")
+		c.waitPublished(2)
+		c.kill(0)
+		c.kill(2)
+		c.dirs[2] += "-lost"
+		c.start(1)
+		c.checkClaimWaits(2)
+		c.open(0)
+		c.waitReady(1)
+		checkRejected(t, c.tryOpen(2), "already been bootstrapped")
+	})
+}
+
+// n2 cannot know what n1 has done during a partition, even if it then finds n1 stopped.
+func TestNoIDWithoutMajorityAfterPartition(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		c, network := newLateFounder(t)
+		network.mem.Partition(map[string]int{c.peers["n2"]: 1})
+		time.Sleep(10 * time.Second)
+		c.kill(0)
+		network.mem.Partition(nil)
+		c.checkClaimWaits(2)
+		c.open(0)
+		c.open(2)
+	})
+}
+
+func TestLateFounderCompletesMajority(t *testing.T) {
+	for name, crashed := range map[string]int{"leader has crashed": 0, "follower has crashed": 1} {
+		t.Run(name, func(t *testing.T) {
+			virtualTime(t, func(t *testing.T) {
+				c, _ := newLateFounder(t)
+				c.kill(crashed)
+				time.Sleep(20 * time.Second)
+				c.open(2)
+				c.put(2, "k")
+			})
+		})
+	}
+}
+
+// Two of four voters are no majority, but prove that the other two have committed nothing.
+func TestAddedVoterCompletesMajority(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 4, OperatorManaged())
+		addr := c.peers["n4"]
+		delete(c.peers, "n4")
+		var group sync.WaitGroup
+		for i := range 3 {
+			group.Go(func() { c.start(i) })
+		}
+		group.Wait()
+		c.waitPublished(2)
+		c.waitFor(func() error {
+			_, err := c.nodes[0].AddMember(t.Context(), kv.Member{PeerAddrs: []string{addr}})
+			return err
+		})
+		for i := range 3 {
+			c.close(i)
+		}
+		c.peers["n4"] = addr
+		c.start(0)
+		c.start(1)
+		c.open(3, JoinExisting())
+	})
+}
+
+// One directory has saved the ID in an interrupted claim, and another one has run with it since.
+func TestInterruptedClaimOfUsedIDIsRejected(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		c, _ := newLateFounder(t)
+		c.open(2)
+		c.waitPublished(2)
+		id := c.nodes[2].id
+		c.close(2)
+		c.dirs[2] = t.TempDir()
+		checkErr(t, "save", memberfile.Save(vfs.OS(), c.dirs[2], memberfile.File{ID: uint64(id)}), nil)
+		checkRejected(t, c.tryOpen(2, JoinExisting()), "already been bootstrapped")
+	})
+}
