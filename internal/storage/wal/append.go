@@ -289,18 +289,25 @@ func (l *Log) TruncateBefore(i uint64) error {
 		}
 		return nil
 	}
-	freed := l.segments[:n:n]
-	for _, seg := range freed {
-		seg.suspect = l.isDamaged(seg)
-	}
 	// Durably record the new start of the log (a base record) before any segment is removed.
 	// Otherwise, Open could find a log that needs a removed segment, and would report damage.
 	if err := l.beginWrite(0, 0); err != nil {
 		return err
 	}
-	l.encoder.base(base, l.segments[n].header.number, l.index.last)
+	oldest := l.segments[n]
+	if !oldest.hasWrites() {
+		// The last segment has only an incomplete write, so this write starts a new one. Open skips
+		// such a segment at the start of the log, and would then report it as lost.
+		oldest = l.encoder.segment
+	}
+	l.encoder.base(base, oldest.header.number, l.index.last)
 	if err := l.commitWrite(); err != nil {
 		return err
+	}
+	n = slices.Index(l.segments, oldest)
+	freed := l.segments[:n:n]
+	for _, seg := range freed {
+		seg.suspect = l.isDamaged(seg)
 	}
 	l.mu.Lock()
 	l.segments = append([]*segment(nil), l.segments[n:]...)

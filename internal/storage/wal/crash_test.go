@@ -363,3 +363,27 @@ func TestNoFileDescriptors(t *testing.T) {
 	must(t, m.compare(l, false))
 	must(t, l.Close())
 }
+
+// A power failure interrupts the first write of a segment. The first call after the restart frees
+// all older segments.
+func TestLogOpensAfterTruncationThatFollowsAnIncompleteWrite(t *testing.T) {
+	fs, o := &vfs.Mem{}, Options{SegmentSize: 8 << 10, Synchronous: true}
+	l := mustOpen(t, fs, o)
+	must(t, l.Append(Batch{Entries: entries(1, 6, 1, 900), State: State{1, 1, 5}, Snapshot: Position{5, 1}}))
+	must(t, l.Append(Batch{Entries: entries(6, 8, 1, 1500)})) // starts segment 2
+	must(t, l.Close())
+	b, err := fs.ReadFile(segmentPath("wal", 2))
+	must(t, err)
+	must(t, fs.Remove("wal/end"))       // after a real crash, it does not record this write
+	clear(b[sectorSize : 2*sectorSize]) // this sector has not reached the disk
+	must(t, fs.WriteFile(segmentPath("wal", 2), b))
+	l = mustOpen(t, fs, o)
+	if l.LastIndex() != 5 {
+		t.Fatalf("the log ends at %d", l.LastIndex())
+	}
+	must(t, l.TruncateBefore(6))
+	must(t, l.Close())
+	l, err = Open(fs, "wal", o)
+	must(t, err)
+	must(t, l.Close())
+}
