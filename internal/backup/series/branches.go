@@ -65,10 +65,23 @@ func (b Branches) At(at time.Time) (*Series, error) {
 			return nil, fmt.Errorf("%w: %s and %s", ErrConcurrent, earlier.ID(), s.ID())
 		}
 	}
+	if len(s.Fulls) == 0 {
+		return nil, &LimitError{Cause: errors.New("there is no full backup before the uploaded log entries"), Last: b[:i].lastRestorable()}
+	}
 	if i < len(b)-1 && at.Sub(end) > tolerance {
 		return nil, &LimitError{Cause: errors.New("the backups have a gap, after which the cluster ran with an old copy of its data"), Last: end}
 	}
 	return s, nil
+}
+
+// lastRestorable returns the end of the newest period that can be restored, or the zero time.
+func (b Branches) lastRestorable() time.Time {
+	for _, s := range slices.Backward(b) {
+		if periods, _ := s.Periods(); len(periods) > 0 {
+			return periods[len(periods)-1].To
+		}
+	}
+	return time.Time{}
 }
 
 // Overlaps reports whether the backups in s began before those of an earlier Series had ended. If

@@ -2,6 +2,7 @@ package series
 
 import (
 	"bytes"
+	"errors"
 	"io"
 	"math/rand/v2"
 	"slices"
@@ -219,6 +220,19 @@ func TestBranchAtTime(t *testing.T) {
 		if err != nil && (strings.HasPrefix(c.want, "1.") || !strings.Contains(err.Error(), c.want)) || err == nil && s.ID() != c.want {
 			t.Errorf("hour %d: got %+v and the error %v, want %q", c.hour, s, err, c.want)
 		}
+	}
+}
+
+func TestBranchWithoutFullBackupNamesThePreviousOne(t *testing.T) {
+	previous := &Series{Fulls: []Object{fullAt(1, time.Hour)}, Logs: []Object{logAt(2, 2, 2*time.Hour)}}
+	b := Branches{previous, {Branch: 1, Logs: []Object{logAt(2, 2, 5*time.Hour)}}}
+	_, err := b.At(time.Time{})
+	limit, ok := errors.AsType[*LimitError](err)
+	if !ok || !limit.Last.Equal(previous.Newest().To) {
+		t.Fatalf("got %v, want an error with the time %v", err, previous.Newest().To)
+	}
+	if s, err := b.At(limit.Last); s != previous {
+		t.Errorf("that time selects %+v, %v; want the previous branch", s, err)
 	}
 }
 
