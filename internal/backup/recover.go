@@ -106,8 +106,7 @@ func recoverFrom(fsys vfs.FS, dir string, now time.Time) (done Recovered, err er
 	if !hasLog {
 		return done, fmt.Errorf("the wal directory with the log is missing: %w", kv.ErrCorrupt)
 	}
-	// The log will contain only one record, so a small segment is enough.
-	log, err := wal.Open(fsys, filepath.Join(dir, "wal"), wal.Options{Synchronous: true, SegmentSize: 1 << 20, Reserve: -1})
+	log, err := openLogForCommit(fsys, dir)
 	if err != nil {
 		return done, err
 	}
@@ -169,35 +168,15 @@ func (r *recovery) run() (err error) {
 		return err
 	}
 	m.PauseBackups()
-	m.ClearMismatchAlarms()
 	if err := r.removeOtherMembers(m, machine.Position{Index: at.Index, Term: at.Term, Now: now}); err != nil {
 		return err
 	}
-	meta, err := replica.BootstrapSnapshot(r.done.Member.ClusterID, []uint64{r.done.Member.ID})
-	if err != nil {
+	if err := commitCluster(r.fs, filepath.Join(r.dir, datadir.RecoveryDir), r.log, m, at); err != nil {
 		return err
 	}
 	r.done.Status = m.Status()
 	r.done.Credentials = (&State{machine: m}).Credentials()
-	meta.Index = at.Index
-	meta.Term = at.Term
-	meta.Time = int64(r.done.Status.Time)
-	meta.Hash = r.done.Status.Hash
-	store, err := snapshot.Open(r.fs, filepath.Join(r.dir, datadir.RecoveryDir), snapshot.Options{})
-	if err != nil {
-		return err
-	}
-	write, release := m.Snapshot()
-	defer release()
-	if _, err := store.Create(meta, write); err != nil {
-		return err
-	}
-	// Make the snapshot's directory durable first. The log reset below discards all entries, so the
-	// data then exists only in the snapshot.
-	if err := r.fs.SyncDir(r.dir); err != nil {
-		return err
-	}
-	return r.log.Append(replica.ResetBatch(r.log.State(), at))
+	return nil
 }
 
 // saveBranch records this disaster recovery in branches.json. If a removed member comes back, both

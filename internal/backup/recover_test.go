@@ -401,3 +401,26 @@ func TestRecoverClearsMismatchAlarms(t *testing.T) {
 		t.Errorf("got the alarms %v", got)
 	}
 }
+
+func TestEveryRecoveryEndsTheDispute(t *testing.T) {
+	dir, _ := restoreNew(t, emptyBackup(t))
+	n := startMember(t, dir)
+	n.put(t, "k", "v", 0)
+	n.propose(t, machine.EncodeAlarm(nil, kv.Alarm{Type: kv.AlarmCorrupt}, true))
+	n.stop()
+
+	pod := filepath.Join(t.TempDir(), "next") // what 'concord pod recover' does with an intact directory
+	_, err := RestoreState(pod, func() (*State, error) { s, _, err := LoadDirectory(dir); return s, err }, Plan{Now: time.Now()})
+	must(t, err)
+
+	damaged := copyOf(t, dir)
+	must(t, os.WriteFile(filepath.Join(damaged, "member.json"), []byte("x"), 0o600))
+	_, err = Salvage(damaged)
+	must(t, err)
+
+	for name, dir := range map[string]string{"pod recover": pod, "cluster recover with damage": damaged} {
+		if got := startMember(t, dir).m.Alarms(); len(got) > 0 {
+			t.Errorf("%s: the new cluster of one member has the alarms %v", name, got)
+		}
+	}
+}

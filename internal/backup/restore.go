@@ -19,7 +19,6 @@ import (
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/vfs"
-	"github.com/concord-kv/concord/internal/storage/wal"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -228,37 +227,17 @@ func buildDataDir(fsys vfs.FS, dir string, m *machine.Machine, p Plan) (kv.Statu
 		m.AdvanceRevision(first)
 	}
 	m.Bootstrap(p.Cluster, p.Members)
-	voters := make([]uint64, len(p.Members))
-	for i, member := range p.Members {
-		voters[i] = uint64(member.ID)
-	}
-	meta, err := replica.BootstrapSnapshot(uint64(p.Cluster), voters)
+	log, err := openLogForCommit(fsys, dir)
 	if err != nil {
 		return kv.Status{}, err
 	}
-	status := m.Status()
-	meta.Time = int64(status.Time)
-	meta.Hash = status.Hash
-	snaps, err := snapshot.Open(fsys, filepath.Join(dir, "snap"), snapshot.Options{})
-	if err != nil {
-		return kv.Status{}, err
-	}
-	write, release := m.Snapshot()
-	defer release()
-	if _, err := snaps.Create(meta, write); err != nil {
-		return kv.Status{}, err
-	}
-	// Open the WAL with a small segment size, because the restore appends only one batch to it.
-	log, err := wal.Open(fsys, filepath.Join(dir, "wal"), wal.Options{Synchronous: true, SegmentSize: 1 << 20, Reserve: -1})
-	if err != nil {
-		return kv.Status{}, err
-	}
-	if err := errors.Join(log.Append(replica.BootstrapBatch()), log.Close()); err != nil {
+	err = commitCluster(fsys, filepath.Join(dir, "snap"), log, m, replica.BootstrapBatch().Snapshot)
+	if err := errors.Join(err, log.Close()); err != nil {
 		return kv.Status{}, err
 	}
 	self := p.Members[p.Self]
 	err = memberfile.Save(fsys, dir, memberfile.File{ID: uint64(self.ID), Name: self.Name, ClusterID: uint64(p.Cluster)})
-	return status, err
+	return m.Status(), err
 }
 
 func checkStateHash(meta snapshot.Meta, m *machine.Machine) error {
