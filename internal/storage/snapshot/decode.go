@@ -57,8 +57,8 @@ func (d *decoder) next() ([]byte, error) {
 	}
 	b := d.buf[chunkHeaderSize : chunkHeaderSize+n]
 	if err := readFull(d.r, b, d.name, d.offset+chunkHeaderSize); err != nil {
-		if c, truncated := errors.AsType[*CorruptError](err); truncated {
-			return nil, d.corrupt("chunk %d of %d bytes is truncated at byte %d", d.totals.chunks, n, c.Offset)
+		if c, damaged := errors.AsType[*CorruptError](err); damaged {
+			return nil, d.corrupt("chunk %d of %d bytes ends at byte %d: %s", d.totals.chunks, n, c.Offset, c.Reason)
 		}
 		return nil, err
 	}

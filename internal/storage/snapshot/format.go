@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+
+	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
 const (
@@ -112,6 +114,8 @@ func readFull(r io.Reader, b []byte, name string, off int64) error {
 		return nil
 	case errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF):
 		return &CorruptError{File: name, Offset: off + int64(n), Reason: "the file is truncated"}
+	case errors.Is(err, vfs.ErrBadSector):
+		return &CorruptError{File: name, Offset: off + int64(n), Reason: err.Error()}
 	case name == "":
 		return fmt.Errorf("read snapshot: %w", err)
 	}

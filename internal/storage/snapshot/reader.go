@@ -27,7 +27,8 @@ func NewReader(f vfs.File, name string) (*Reader, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read snapshot %s: %w", name, err)
 	}
-	header, _, err := readHeader(io.NewSectionReader(f, 0, size), name)
+	sectors := vfs.SectorReader{File: f}
+	header, _, err := readHeader(io.NewSectionReader(sectors, 0, size), name)
 	if err != nil {
 		return nil, err
 	}
@@ -36,7 +37,7 @@ func NewReader(f vfs.File, name string) (*Reader, error) {
 		return nil, &CorruptError{File: name, Offset: size, Reason: "the file is truncated"}
 	}
 	var b [endSize]byte
-	if err := readFull(io.NewSectionReader(f, at, endSize), b[:], name, at); err != nil {
+	if err := readFull(io.NewSectionReader(sectors, at, endSize), b[:], name, at); err != nil {
 		return nil, err
 	}
 	t, ok := parseEnd(header.crc, b[:])
@@ -81,7 +82,7 @@ func (r *Reader) Meta() Meta { return r.header.meta }
 
 func (r *Reader) newDecoder(raw io.Writer) (*decoder, error) {
 	size := r.header.length + int64(r.totals.chunks*chunkHeaderSize+r.totals.bytes) + endSize
-	return newDecoder(io.NewSectionReader(r.file, 0, size), r.name, raw)
+	return newDecoder(io.NewSectionReader(vfs.SectorReader{File: r.file}, 0, size), r.name, raw)
 }
 
 // Read implements io.Reader for the state. It returns only verified bytes, and io.EOF

@@ -276,7 +276,8 @@ func TestErrorAtEachOperation(t *testing.T) {
 					err = s.Retain(2)
 				}
 			}
-			if !errors.Is(err, disk.Injected()) {
+			readWasRepeated := err == nil && disk.FailsOneRead()
+			if !errors.Is(err, disk.Injected()) && !readWasRepeated {
 				t.Fatalf("got the error %v, want %v", err, disk.Injected())
 			}
 		})

@@ -354,7 +354,7 @@ func (s *Store) Verify(index uint64) (Meta, error) { return s.Check(s.dir, index
 // If w is not nil:
 //   - It receives all bytes that are read. It can block to slow down the check, or return an error
 //     to abort it.
-//   - A missing or unreadable file also counts as damaged.
+//   - A file that is missing, or that the disk cannot open, also counts as damaged.
 func (s *Store) Check(dir string, index uint64, w io.Writer) (m Meta, err error) {
 	known, err := s.find(index)
 	if err != nil {

@@ -2,6 +2,7 @@ package wal
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 
@@ -18,15 +19,21 @@ type sectorReader struct {
 }
 
 // sector returns the given sector. The slice is valid until the next call. After the
-// end of the file, all bytes are zero.
+// end of the file, all bytes are zero. An unreadable sector causes a *CorruptError.
 func (w *sectorReader) sector(number int64) ([]byte, error) {
 	at := number*sectorSize - w.off
 	if at < 0 || at+sectorSize > int64(w.n) {
 		w.off = number * sectorSize
 		at = 0
-		n, err := w.file.ReadAt(w.buf, w.off)
-		if err != nil && err != io.EOF {
-			w.n = 0
+		w.n = 0
+		n, err := vfs.SectorReader{File: w.file}.ReadAt(w.buf, w.off)
+		badSector := errors.Is(err, vfs.ErrBadSector)
+		switch {
+		case badSector && n < sectorSize:
+			return nil, &CorruptError{File: w.path, Offset: w.off, Reason: err.Error()}
+		case badSector: // it comes after the requested sector
+			n -= n % sectorSize
+		case err != nil && err != io.EOF:
 			return nil, fmt.Errorf("read %s: %w", w.path, err)
 		}
 		w.n = max((n+sectorSize-1)/sectorSize*sectorSize, sectorSize)

@@ -40,9 +40,9 @@ func (f *recovery) removeDamage(damage *CorruptError) error {
 		if err := f.truncateAfterLastWrite(damage); err != nil {
 			return err
 		}
-	}
-	if !f.hasEndFile {
-		return nil
+		if !f.hasEndFile {
+			return nil
+		}
 	}
 	// This file records where the log ends, so remove it last. Without it, a partly truncated log
 	// could look intact.

@@ -254,6 +254,9 @@ func (d *Disk) Injected() error {
 	return d.fault.err()
 }
 
+// FailsOneRead reports whether the fault is a failed read, which succeeds if it is repeated.
+func (d *Disk) FailsOneRead() bool { return d.fault == IOError && d.at.kind == vfs.OpRead }
+
 func (d *Disk) before(op vfs.Op) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
