@@ -2,7 +2,9 @@ package member
 
 import (
 	"context"
+	"slices"
 
+	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/member/leader/consistency"
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/state/machine"
@@ -17,6 +19,11 @@ func (c comparedCluster) IsLeader() bool { return c.replica.Leadership().Term !=
 
 func (c comparedCluster) Members() []kv.Member { return c.machine.Members() }
 
+func (c comparedCluster) Connected(id kv.MemberID) bool {
+	isLink := func(p transport.PeerStatus) bool { return kv.MemberID(p.ID) == id && p.Connected }
+	return c.transport != nil && slices.ContainsFunc(c.transport.Peers(), isLink)
+}
+
 func (c comparedCluster) Hashes(ctx context.Context, m kv.Member, at []kv.Index) (consistency.Hashes, error) {
 	if m.ID == c.id {
 		return *c.stateHashes(at), nil
@@ -30,6 +37,8 @@ func (c comparedCluster) LastApplied() kv.Index {
 }
 
 func (c comparedCluster) LastCommitted(ctx context.Context) (kv.Index, error) {
+	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout(c.cfg.ElectionTimeout))
+	defer cancel()
 	err := c.replica.ReadIndex(ctx)
 	return c.LastApplied(), err
 }
@@ -62,6 +71,8 @@ func (c comparedCluster) SetAlarm(ctx context.Context, a kv.Alarm, raised bool) 
 	if !leads {
 		return false, kv.ErrNotLeader
 	}
+	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout(c.cfg.ElectionTimeout))
+	defer cancel()
 	result, err := l.ProposeAsLeader(ctx, term, machine.EncodeAlarm(nil, a, raised))
 	if err != nil {
 		return false, err

@@ -12,9 +12,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/bootstrap"
-	"github.com/concord-kv/concord/internal/cluster/discovery"
 	"github.com/concord-kv/concord/internal/member/membership"
-	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -94,6 +92,10 @@ type conflicts struct {
 	mu       sync.Mutex
 	others   map[uint64]foreignCluster // by cluster ID
 	recorded bool                      // a conflict was found before the last start
+	// announced contains the addresses of the last other process that has announced this member's
+	// ID. It is no conflict until it responds as a member.
+	announced   []string
+	announcedAt time.Time
 }
 
 type foreignCluster struct {
@@ -126,12 +128,15 @@ func (c *conflicts) forgetExpired(electionTimeout time.Duration) {
 }
 
 // copyAddrs returns the addresses of a process that runs on a copy of this member's data directory,
-// if that process has responded within maxAge.
+// if that process has responded within maxAge, or has been announced and may still be starting.
 func (c *conflicts) copyAddrs(cluster uint64, maxAge time.Duration) []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if d, ok := c.others[cluster]; ok && time.Since(d.seen) <= maxAge {
 		return d.OtherAddrs
+	}
+	if time.Since(c.announcedAt) <= conflictExpiry {
+		return c.announced
 	}
 	return nil
 }
@@ -227,6 +232,10 @@ func (n *Node) duplicates() (reason string, reject, onlyCopy bool) {
 	return reason, reject, onlyCopy
 }
 
+// isReplaying reports whether the member still applies the log from before its start. Its member
+// list may then not show yet that it is the only voter.
+func (n *Node) isReplaying() bool { return n.replica.Applied() < n.replayTo }
+
 func (n *Node) isOnlyVoter() bool {
 	voters := slices.DeleteFunc(n.machine.Members(), func(m kv.Member) bool { return m.Learner })
 	return len(voters) == 1 && voters[0].ID == n.id
@@ -262,6 +271,10 @@ func (n *Node) conflictCondition() kv.Condition {
 	}
 	if _, _, onlyCopy := n.duplicates(); onlyCopy {
 		c.Reason = "two processes have the ID of this member: " + reason
+		c.Next = resolveCopy
+	}
+	if clone := n.cloneOfPeer(); clone != "" && reason == "" {
+		c.Reason = clone
 		c.Next = resolveCopy
 	}
 	return c
@@ -306,7 +319,8 @@ func (n *Node) watchConflicts(ctx context.Context) error {
 		case <-changed:
 		case <-n.conflicts.changed:
 		case <-n.conflicts.nextExpiryCheck():
-			if !n.isOnlyVoter() { // an old conflict must not stop this member if it later becomes the only voter
+			// An old conflict must not stop this member if it later becomes the only voter.
+			if !n.isReplaying() && !n.isOnlyVoter() {
 				n.conflicts.change(func() { n.conflicts.recorded = false })
 			}
 		}
@@ -327,20 +341,23 @@ func (c *conflicts) nextExpiryCheck() <-chan time.Time {
 func (n *Node) saveMismatch() error {
 	n.conflicts.saving.Lock()
 	defer n.conflicts.saving.Unlock()
+	saved := n.savedMemberFile()
+	awaitsReplay := saved.MayHave(memberfile.Conflict) && n.isReplaying()
 	reason, reject, _ := n.duplicates()
-	undecided := reason != "" && !n.cfg.KeepData
+	found := reason != "" || awaitsReplay
+	undecided := found && !n.cfg.KeepData
 	hasConflict := reject || undecided
 	// Record the conflict only if Rejoin is not set yet. A member that starts with both Rejoin and
 	// a recorded conflict discards its data, and an ordinary restart must not cause that.
 	recordsConflict := hasConflict && !n.cfg.Rejoin
 	lostIndex := n.replica.Status().LostIndex
-	mismatch := recordsConflict || n.differs()
-	saved := n.savedMemberFile()
-	if saved.DataMismatch == mismatch && saved.LostIndex == lostIndex {
+	differs := n.differs()
+	sameReasons := saved.MayHave(memberfile.WrongData) == differs && saved.MayHave(memberfile.Conflict) == recordsConflict
+	if sameReasons && saved.LostIndex == lostIndex {
 		return nil
 	}
 	return n.updateMemberFile(func(f *memberfile.File) {
-		f.DataMismatch = mismatch
+		f.SetMismatch(differs, recordsConflict)
 		f.LostIndex = lostIndex
 	})
 }
@@ -365,33 +382,11 @@ func (n *Node) searchConflict(ctx context.Context) error {
 	}
 }
 
-// checkCopy records a conflict if another process runs on a copy of this member's data. Call it
-// when discovery finds an announcement with this member's own ID.
-func (n *Node) checkCopy(a discovery.Announcement) {
-	ctx, cancel := context.WithTimeout(context.Background(), peercall.Timeout(n.cfg.ElectionTimeout))
-	defer cancel()
-	// Contact the announced addresses to check that a second process with this member's ID really
-	// runs. The discovery announcement could be outdated.
-	for _, addr := range a.PeerAddrs {
-		b, err := n.identify(ctx, addr)
-		self := n.discovery.Self()
-		hasOwnID := err == nil && b.ID == self.ID
-		if hasOwnID && !b.SameContent(self) {
-			n.addConflict(&bootstrap.DuplicateCluster{Cluster: self.ClusterID, Other: self.ClusterID, Name: b.Name, OtherAddrs: b.PeerAddrs})
-			return
-		}
-	}
-}
-
 // loadConflicts restores two conditions that must survive a restart: a quarantine of this member,
 // and a conflict with another cluster.
 func (n *Node) loadConflicts(id memberfile.File) {
-	n.loadDifference(id.DataMismatch)
-	isMismatch := func(a kv.Alarm) bool { return a.Type == kv.AlarmDataMismatch }
-	// The saved flag DataMismatch has two possible causes: this member was quarantined, or it has
-	// found a duplicate of its cluster. A quarantine also raises an alarm. So if there is no alarm,
-	// assume a duplicate cluster.
-	if id.DataMismatch && n.transport != nil && !slices.ContainsFunc(n.machine.Alarms(), isMismatch) {
+	n.loadDifference(id)
+	if id.MayHave(memberfile.Conflict) && n.transport != nil {
 		n.conflicts.change(func() { n.conflicts.recorded = true })
 	}
 }

@@ -3,15 +3,18 @@ package member
 import (
 	"context"
 	"errors"
+	"net"
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/bootstrap"
 	"github.com/concord-kv/concord/internal/cluster/discovery"
 	"github.com/concord-kv/concord/internal/cluster/secret"
+	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/need"
 )
@@ -328,7 +331,7 @@ func TestNoConflict(t *testing.T) {
 		copied := f.nodes[0].discovery.Self()
 		copied.Incarnation++
 		copied.PeerAddrs = []string{f.addrs[3]}
-		f.nodes[0].checkCopy(copied)
+		f.nodes[0].discovery.copied(copied)
 
 		if err := f.nodes[0].Ready(ctx); err != nil {
 			t.Error(err)
@@ -355,6 +358,46 @@ func TestConflictWithCopy(t *testing.T) {
 		f.waitPut(1, false)
 		if c := f.conflictCondition(0); !strings.Contains(c.Reason, "copy of this data directory") {
 			t.Errorf("condition %+v does not name the copy", c)
+		}
+	})
+}
+
+// Discovery reports the copy once, before that has read its data. The copy never finds the
+// original.
+func TestConflictWithCopyThatStartsSlowly(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		f := newSeparateStores(t, 2)
+		f.removeData(1)
+		checkErr(t, "copy", os.CopyFS(f.dirs[1], os.DirFS(f.dirs[0])), nil)
+		noSeeds := func(c *Config) { c.Cluster.SeedAddrs = nil }
+		f.openMember(0, noSeeds)
+		f.nodes[0].discovery.copied(discovery.Announcement{PeerAddrs: f.addrs[1:]})
+		time.Sleep(2 * copyExpiry * f.nodes[0].cfg.ElectionTimeout)
+		f.waitPut(0, true)
+		f.openMember(1, noSeeds, serveConflict, func(c *Config) {
+			c.Hooks.Dial = func(context.Context, string) (net.Conn, error) { return nil, net.ErrClosed }
+		})
+		f.waitPut(0, false)
+		f.waitPut(1, false)
+	})
+}
+
+// The snapshot of the only voter still lists two voters. A crash during the replay must not end the
+// conflict.
+func TestConflictStaysSavedDuringReplay(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 2, serveConflict)
+		c.openAll()
+		mustPut(t, c.nodes[0], "before")
+		checkErr(t, "leave", c.nodes[1].Leave(t.Context()), nil)
+		mustPut(t, c.nodes[0], "after")
+		seeStrayCluster(t, c.nodes[0])
+		c.close(0)
+		resume := make(chan struct{})
+		defer close(resume)
+		c.start(0, withMachine(func(m replica.Machine) replica.Machine { return slowMachine{m, new(atomic.Uint64), resume} }))
+		if n := c.nodes[0]; n.isOnlyVoter() || !n.savedMemberFile().DataMismatch {
+			t.Errorf("got the members %v and %+v, want two voters and a saved conflict", n.machine.Members(), n.savedMemberFile())
 		}
 	})
 }

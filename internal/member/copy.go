@@ -23,28 +23,67 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A process on a copy of a member's data directory would vote a second time with the same ID. A
-// starting member therefore searches for its original. The search finds nothing while the original
-// restarts, and the copy would then run like a member that has moved. A copy that has found its
-// original once therefore records this in its directory.
+// A clone is a process on a copy of a member's data directory. It would vote a second time with the
+// same ID. Three checks find it:
 //
-// The original may have received a new ID since the copy was made. The copy then looks like a
-// removed member, and would join the original's cluster. A member therefore also searches for its
-// name before it joins again without an operator.
+//   - A starting member asks its stored addresses for its original; see foundAt. If it finds one,
+//     it marks its directory, so that it also stays down while the original restarts.
+//   - If the original was down at that time, both run. The peers then accept only the first one,
+//     and report the other; see cloneOfPeer.
+//   - A sole voter has no such peer. The two processes therefore also recognize each other when
+//     they exchange their cards, which is a conflict; see package contacts.
 
-// originalRuns detects that this data directory was copied from a member that is still running. It
-// reports whether another process with the same member ID responds at the address in the stored
-// member list.
-func (n *Node) originalRuns(ctx context.Context) bool {
-	if n.transport == nil {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
+// foundAt reports whether the process at one of the addresses matches. The addresses that this
+// process advertises are no exception: a clone can have the settings of its original, and a
+// starting member does not answer its own request.
+func (n *Node) foundAt(ctx context.Context, addrs []string, matches func(ctx context.Context, addr string) bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, n.callLimit(0))
 	defer cancel()
-	own, _ := n.addresses.Own()
-	return slices.ContainsFunc(n.listedAddrs(n.id), func(addr string) bool {
-		return !slices.Contains(own, addr) && n.isOriginal(ctx, addr)
-	})
+	var found atomic.Bool
+	var group sync.WaitGroup
+	for _, addr := range addrs {
+		group.Go(func() {
+			if matches(ctx, addr) {
+				found.Store(true)
+			}
+		})
+	}
+	group.Wait()
+	return found.Load()
+}
+
+// originalRuns reports whether another process with this member's ID responds at its address in the
+// stored member list.
+func (n *Node) originalRuns(ctx context.Context) bool {
+	return n.transport != nil && n.foundAt(ctx, n.listedAddrs(n.id), n.isOriginal)
+}
+
+// cloneOfPeer describes another member whose ID two processes use, or returns "".
+func (n *Node) cloneOfPeer() string {
+	if n.transport == nil {
+		return ""
+	}
+	for _, p := range n.transport.Peers() {
+		if p.Rival == nil {
+			continue
+		}
+		for _, m := range n.machine.Members() {
+			if uint64(m.ID) == p.ID {
+				return fmt.Sprintf("two processes have the ID of member %q, so one runs on a copy of its data directory: "+
+					"the one on %s is connected, and the one on %s is rejected", m.Name, p.Rival.Accepted, p.Rival.Rejected)
+			}
+		}
+	}
+	return ""
+}
+
+// expectClone makes the member keep contacting a process that has announced this member's ID.
+// Discovery reports it only once, and it has no card until it has read its data.
+func (c *conflicts) expectClone(addrs []string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.announced = addrs
+	c.announcedAt = time.Now()
 }
 
 // isOriginal reports whether the process at addr is the member from which this data directory was
@@ -114,26 +153,18 @@ func (s *startup) successorRuns(ctx context.Context, next memberfile.File) bool 
 		addrs = next.RejoinAt
 	}
 	if n.transport == nil {
+		// This attempt to start ends in any case. A port that accepts nothing would make a call to
+		// the own address wait for its timeout.
+		if n.cfg.PeerListener != nil {
+			_ = n.cfg.PeerListener.Close() // it has accepted no connection
+		}
 		n.transport = n.newTransport(memberfile.File{ID: membership.RandomID()}, nil, nil) // for calls only
 		defer func() { n.transport = nil }()
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	var found atomic.Bool
-	var group sync.WaitGroup
-	for _, addr := range addrs {
-		if slices.Contains(n.memberEntry().PeerAddrs, addr) {
-			continue
-		}
-		group.Go(func() {
-			card := n.cardAt(ctx, addr)
-			if card != nil && card.Name == name && uint64(card.Cluster) == s.facts.File.ClusterID {
-				found.Store(true)
-			}
-		})
-	}
-	group.Wait()
-	return found.Load()
+	return n.foundAt(ctx, addrs, func(ctx context.Context, addr string) bool {
+		card := n.cardAt(ctx, addr)
+		return card != nil && card.Name == name && uint64(card.Cluster) == s.facts.File.ClusterID
+	})
 }
 
 // storedAddrs returns the peer addresses of a member from the newest readable snapshot that lists

@@ -16,6 +16,7 @@ import (
 	"github.com/concord-kv/concord/internal/storage/start"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/test/harness/need"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 // image returns a copy of the data directory of a closed member.
@@ -66,6 +67,46 @@ func TestRefusedCopyStaysDownWhileTheOriginalRestarts(t *testing.T) {
 			})
 		})
 	}
+}
+
+// openClone opens a copy of n3 that advertises the address of its original, but listens elsewhere.
+func (c *testCluster) openClone(image string) (*Node, error) {
+	return openWith(c.t.Context(), image, c.options(2, Peers(c.net.newAddr(), c.peers))...)
+}
+
+func TestDistantCloneWithTheAddressOfItsOriginalDoesNotStart(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		c := openFarApart(t)
+		c.close(2)
+		image := c.image(2)
+		c.open(2)
+		n, err := c.openClone(image)
+		if err == nil {
+			defer n.Close()
+		}
+		checkErr(t, "start beside the original", err, errCopy)
+	})
+}
+
+// The clone starts while its original is down. Only the peers see both.
+func TestStatusShowsClone(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 3)
+		c.openAll()
+		c.close(2)
+		clone := succeeds[*Node](t)(c.openClone(c.image(2)))
+		defer clone.Close()
+		c.start(2)
+		poll.Until(t, "a peer finds the clone", func() bool { return c.nodes[0].cloneOfPeer() != "" })
+		const want = `two processes have the ID of member "n3"`
+		o := overviewOf(t, c.nodes[0])
+		if notes := strings.Join(o.Health().Notes, "\n"); !strings.Contains(notes, want) {
+			t.Errorf("the notes are %q, want %q", notes, want)
+		}
+		checkErr(t, "stop the clone", clone.Close(), nil)
+		poll.Until(t, "the report ends", func() bool { return c.nodes[0].conflictCondition().Reason == "" })
+		c.waitReady(2)
+	})
 }
 
 // A copy that ran would store backups in the destination of the original, and would make the

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/concord-kv/concord/internal/member/leader/consistency"
+	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -18,10 +19,11 @@ import (
 //
 //   - An alarm in the replicated state names it. The leader raises and clears the alarm; see
 //     package consistency.
-//   - The leader has reported a difference to it directly. This ends when its hash matches that of
-//     a majority.
-//   - member.json records a difference from before the start. This ends in the same way.
+//   - It has a record of a difference, from the leader or from before its start. This ends when its
+//     hash matches that of a majority.
 //   - It has committed an entry that the leader lacks.
+//
+// A conflict with another cluster says nothing about this data, and causes no quarantine.
 //
 // If the voters differ and no majority has the same data, the data is disputed. All members then
 // reject requests for data, and send no snapshots.
@@ -31,36 +33,36 @@ import (
 // keeps waiting.
 var errNotCompared = kv.WithNextStep(&kv.Error{
 	Code: kv.Unavailable, Err: kv.ErrNoLeader,
-	Message: "this member had other data before its start, and has not matched a majority of the voters since then",
+	Message: "the data of this member was in doubt, and has not matched a majority of the voters since then",
 }, "use another member, or start the voters that are down")
 
 // difference is a local record that this member's data differs from the majority's data. A
 // replicated alarm alone would be unreliable. The cluster may be unable to commit the alarm, or
 // this member may never apply it.
 type difference struct {
-	// The quarantine ends when this member's state hash matches the majority's at this log index or
-	// a later one. 0 means that no difference is known.
-	index atomic.Uint64
-	// onlySaved is true if the only reason for this member's quarantine is a flag saved in
-	// member.json. The flag does not prove that the data is wrong, because it is also set after a
-	// conflict with another cluster.
-	onlySaved atomic.Bool
-
-	mu       sync.Mutex    // serializes the changes of all fields, and updateQuarantine
-	reported bool          // a comparison has found the difference since the start
-	found    chan struct{} // wakes watchAlarms
+	// index is the lowest log index at which a match with the majority ends the difference.
+	index kv.Index
+	// beforeStart is true if only member.json reports the difference. The start has rebuilt the
+	// state from the disk, so it can be correct now.
+	beforeStart bool
 }
 
-// loadDifference restores this member's quarantine after a restart. Pass true if member.json says
-// that the member's data has diverged.
-func (n *Node) loadDifference(saved bool) {
-	n.service.difference.found = make(chan struct{}, 1)
-	// Restore the quarantine that was saved in member.json. Waiting for the data mismatch alarm is
-	// unsafe, because this member may apply it late or never.
-	if saved {
+// quarantine contains the member's record of a difference.
+type quarantine struct {
+	difference atomic.Pointer[difference] // nil if there is none
+	mu         sync.Mutex                 // serializes differsAt and updateQuarantine
+	found      chan struct{}              // wakes watchAlarms
+}
+
+// loadDifference restores this member's quarantine after a restart. Waiting for the alarm is
+// unsafe, because this member may apply it late or never.
+func (n *Node) loadDifference(saved memberfile.File) {
+	q := &n.service.quarantine
+	q.found = make(chan struct{}, 1)
+	if saved.MayHave(memberfile.WrongData) {
 		// It is unknown at which log entry the data has diverged, so assume the last one. A state
 		// hash that matches at an earlier index then cannot end the quarantine.
-		n.service.difference.index.Store(n.wal.LastIndex())
+		q.difference.Store(&difference{index: kv.Index(n.wal.LastIndex()), beforeStart: true})
 	}
 	n.updateQuarantine()
 }
@@ -68,22 +70,31 @@ func (n *Node) loadDifference(saved bool) {
 // differsAt quarantines the member, because its state differs from that of the majority at an
 // index.
 func (n *Node) differsAt(index kv.Index) {
-	d := &n.service.difference
-	d.mu.Lock()
-	d.index.Store(max(d.index.Load(), uint64(index)))
-	d.reported = true
-	d.mu.Unlock()
+	q := &n.service.quarantine
+	q.mu.Lock()
+	if known := q.difference.Load(); known != nil {
+		index = max(index, known.index)
+	}
+	q.difference.Store(&difference{index: index})
+	q.mu.Unlock()
 	n.updateQuarantine()
 	select {
-	case d.found <- struct{}{}:
+	case q.found <- struct{}{}:
 	default:
 	}
 }
 
 // differs reports whether this member's data may differ from that of the majority, so that the
 // member must be quarantined.
-func (n *Node) differs() bool {
-	return n.service.difference.index.Load() != 0 || n.hasMismatchAlarm() || n.hasLostWrites()
+func (n *Node) differs() bool { return n.hasDifference() || n.isKnownToDiffer() }
+
+func (n *Node) hasDifference() bool { return n.service.quarantine.difference.Load() != nil }
+
+// isKnownToDiffer is like differs, but ignores a difference from before the start.
+func (n *Node) isKnownToDiffer() bool {
+	d := n.service.quarantine.difference.Load()
+	reported := d != nil && !d.beforeStart
+	return reported || n.hasMismatchAlarm() || n.hasLostWrites()
 }
 
 func (n *Node) hasMismatchAlarm() bool {
@@ -140,32 +151,30 @@ func (w undisputedWriter) Write(p []byte) (int, error) {
 // updateQuarantine makes a running member stop serving clients while its data may be wrong, and
 // resume when the quarantine ends.
 func (n *Node) updateQuarantine() {
-	d := &n.service.difference
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	lostWrites := n.hasLostWrites()
-	// Look for evidence, found since this process started, that this member's data differs from the
-	// majority's.
-	confirmed := d.reported || lostWrites || n.hasMismatchAlarm()
-	quarantined := n.service.quarantined.Load()
-	wasConfirmed := quarantined && !d.onlySaved.Load()
+	q := &n.service.quarantine
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	switch {
-	case confirmed:
-		d.onlySaved.Store(false)
+	case n.differs():
 		n.stopServing(true)
-		if !wasConfirmed && !lostWrites { // the replica logs lost writes
-			n.log.Error("data mismatch: the data of this member differs from the data of a majority, so it does not serve requests; " +
-				"start it with --rejoin to copy the data from the other members")
-		}
-	case d.index.Load() != 0: // the member still waits for a match with the majority
-		d.onlySaved.Store(!wasConfirmed)
-		n.stopServing(true)
-	case quarantined:
+	case n.service.quarantined.Load():
 		n.service.resume()
-		if wasConfirmed {
-			n.log.Warn("the data mismatch has ended; this member serves requests again")
-		}
 	}
+}
+
+// logMismatch logs the beginning and the end of a mismatch. It receives and returns whether a
+// beginning without an end was logged.
+func (n *Node) logMismatch(logged bool) bool {
+	switch {
+	case !logged && n.isKnownToDiffer() && !n.hasLostWrites(): // the replica logs lost writes
+		n.log.Error("data mismatch: the data of this member differs from the data of a majority, so it does not serve requests; " +
+			"start it with --rejoin to copy the data from the other members")
+		return true
+	case logged && !n.differs():
+		n.log.Warn("the data mismatch has ended; this member serves requests again")
+		return false
+	}
+	return logged
 }
 
 // watchAlarms quarantines the member while its data may differ from that of the majority, and
@@ -175,17 +184,17 @@ func (n *Node) watchAlarms(ctx context.Context) error {
 	defer comparison.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	d := &n.service.difference
-	comparing := false
+	comparing, logged := false, false
 	compared := make(chan struct{}, 1)
 	for {
 		configChanged := n.machine.ConfigChanged()
 		replicaChanged := n.replica.Changed()
 		n.updateQuarantine()
+		logged = n.logMismatch(logged)
 		if err := n.saveMismatch(); err != nil {
 			return err
 		}
-		if d.index.Load() != 0 && !comparing {
+		if n.hasDifference() && !comparing {
 			comparing = true
 			comparison.Go(func() {
 				n.endDifferenceAfterMatch(ctx)
@@ -197,7 +206,7 @@ func (n *Node) watchAlarms(ctx context.Context) error {
 			return nil
 		case <-configChanged:
 		case <-replicaChanged:
-		case <-d.found:
+		case <-n.service.quarantine.found:
 		case <-compared:
 			comparing = false
 		}
@@ -207,21 +216,15 @@ func (n *Node) watchAlarms(ctx context.Context) error {
 // endDifferenceAfterMatch ends the quarantine of this member as soon as its state hash matches the
 // majority's again.
 func (n *Node) endDifferenceAfterMatch(ctx context.Context) {
-	d := &n.service.difference
-	var index uint64
+	record := &n.service.quarantine.difference
+	var compared *difference
 	from := func() kv.Index {
-		index = d.index.Load()
-		return kv.Index(min(index, n.wal.LastIndex())) // a leader may have removed uncommitted entries
+		compared = record.Load()
+		return min(compared.index, kv.Index(n.wal.LastIndex())) // a leader may have removed uncommitted entries
 	}
 	// This member compares the state hashes itself, because a new leader may not know that it is
 	// quarantined.
-	if !consistency.AwaitMatch(ctx, comparedCluster{Node: n}, n.id, from, n.cfg.ElectionTimeout) {
-		return
-	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.index.Load() == index { // otherwise a later difference was reported meanwhile
-		d.index.Store(0)
-		d.reported = false
+	if consistency.AwaitMatch(ctx, comparedCluster{Node: n}, n.id, from, n.cfg.ElectionTimeout) {
+		record.CompareAndSwap(compared, nil) // keeps a difference that was reported meanwhile
 	}
 }

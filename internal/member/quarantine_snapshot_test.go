@@ -1,13 +1,19 @@
 package member
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
+	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 
+	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/cluster/bootstrap"
 	"github.com/concord-kv/concord/internal/member/leader/consistency"
+	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
@@ -107,6 +113,76 @@ func TestCorrectDataIsCopiedDuringQuarantine(t *testing.T) {
 		c.start(behind)
 		poll.Until(t, "the cluster accepts writes", func() bool { return !slices.Contains(n.Alarms(), consistency.NoMajorityAlarm()) })
 		checkValue(t, c.nodes[behind], "lost", "value")
+	})
+}
+
+// seeStrayCluster does what discovery does when it finds another cluster with the same name and
+// secret.
+func seeStrayCluster(t *testing.T, n *Node) {
+	t.Helper()
+	n.addConflict(&bootstrap.DuplicateCluster{Cluster: uint64(n.machine.Cluster()), Other: 7, Name: "stray", OtherAddrs: []string{"127.0.0.1:1"}})
+	poll.Until(t, "the conflict is saved", func() bool { return n.savedMemberFile().DataMismatch })
+}
+
+// forgetReason leaves the record of a mismatch as version 0.5.0 writes it.
+func forgetReason(t *testing.T, dir string) {
+	t.Helper()
+	checkErr(t, "remove the reason", os.Remove(filepath.Join(dir, memberfile.ReasonName)), nil)
+}
+
+// Two of three voters run. One has seen a stray cluster before its restart, and the other needs its
+// snapshot.
+func TestHealthyMajorityServesAfterStrayCluster(t *testing.T) {
+	need.Long(t)
+	virtualTime(t, func(t *testing.T) {
+		c := openFaulty(t, 3, nil)
+		c.makeLeader(0)
+		c.kill(1)
+		mustPut(t, c.nodes[0], "kept")
+		c.truncateLog(0, 0)
+		seeStrayCluster(t, c.nodes[0])
+		c.kill(2)
+		c.kill(0)
+		c.start(0)
+		c.open(1)
+		mustPut(t, c.nodes[0], "more")
+		checkValue(t, c.nodes[1], "kept", "value")
+	})
+}
+
+func TestConflictWithoutReasonStopsSoleVoter(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 1, serveConflict)
+		c.openAll()
+		seeStrayCluster(t, c.nodes[0])
+		c.close(0)
+		forgetReason(t, c.dirs[0])
+		c.start(0)
+		n := c.nodes[0]
+		poll.Until(t, "only the conflict remains", func() bool { return n.savedMemberFile().Reason == memberfile.Conflict })
+		_, err := n.Put(t.Context(), "k", "v")
+		checkErr(t, "put", err, ErrClusterConflict)
+	})
+}
+
+// n3 is quarantined, and n1 fails. The cluster raises CORRUPT, but still makes backups.
+func TestRestoreEndsCorruptAlarm(t *testing.T) {
+	need.Long(t)
+	virtualTime(t, func(t *testing.T) {
+		c := openFaulty(t, 3, map[int]string{2: "lost"})
+		c.makeLeader(1)
+		n := c.nodes[1]
+		mustPut(t, n, "lost")
+		poll.Until(t, "the alarm is applied", c.nodes[2].hasMismatchAlarm)
+		c.kill(0)
+		poll.Until(t, "the cluster rejects writes", func() bool { return slices.Contains(n.Alarms(), consistency.NoMajorityAlarm()) })
+		var file bytes.Buffer
+		checkErr(t, "backup", n.Backup(t.Context(), &file), nil)
+		dir := t.TempDir()
+		succeeds[backup.Restored](t)(backup.Restore(dir, &file, backup.Plan{}))
+		restored := open(t, dir)
+		checkValue(t, restored, "lost", "value")
+		mustPut(t, restored, "more")
 	})
 }
 

@@ -15,7 +15,7 @@ type service struct {
 	stopped atomic.Pointer[chan struct{}]
 	mu      sync.Mutex
 
-	difference difference
+	quarantine quarantine
 }
 
 func (s *service) resume() {
@@ -57,7 +57,7 @@ func (n *Node) stopReason() error {
 		return kv.ErrClosed
 	default:
 	}
-	if n.service.difference.onlySaved.Load() {
+	if !n.isKnownToDiffer() {
 		return errNotCompared
 	}
 	return kv.ErrQuarantined

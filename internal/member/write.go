@@ -69,7 +69,7 @@ func (n *Node) submit(ctx context.Context, c *events.Call, cmd []byte, delay tim
 	if c != nil {
 		c.Timing = timing
 	}
-	if err == nil && n.service.difference.index.Load() != 0 {
+	if err == nil && n.hasDifference() {
 		// While the proposal was pending, this member's data was found to differ from the
 		// majority's. Its result may be wrong, so report an unknown outcome.
 		return nil, kv.ErrUnavailable

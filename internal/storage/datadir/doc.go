@@ -4,6 +4,7 @@
 // The data of a member consists of:
 //
 //	member.json    its identity; member.json.tmp can contain the previous version (package memberfile)
+//	member.reason  why member.json records a mismatch, if it does
 //	branches.json  the recoveries and conflicts of its cluster, if there were any
 //	reserve        disk space that permits saving member.json on a full disk
 //	wal/           the Raft log and the hard state (package wal)
@@ -20,7 +21,8 @@
 //   - A replacement exchanges all data, for a restore, a salvage or a [Discard]. It takes effect
 //     when [Replace] renames [BuildingDir] to [CompleteDir]. [FinishReplace] completes it.
 //   - A recovery makes this member the only one of its cluster. It takes effect when the log is
-//     reset to the snapshot in [RecoveryDir]. [FinishRecovery] completes it.
+//     reset to the snapshot in [RecoveryDir]. [FinishRecovery] completes it. It is no replacement,
+//     because it keeps history/, and must work if wal/ or snap/ is on another disk.
 //
 // A starting member calls both functions before it reads any data. Package start therefore sees
 // either the old data or the new data, and never a mixture.

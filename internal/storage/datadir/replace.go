@@ -39,7 +39,7 @@ const DiagnosisDir = "diagnosis"
 func isData(name string) bool {
 	switch name {
 	case memberfile.Name, memberfile.Name + ".tmp", memberfile.BranchesName, memberfile.BranchesName + ".tmp", memberfile.ReserveName,
-		"wal", "snap", "history", "recover":
+		memberfile.ReasonName, "wal", "snap", "history", "recover":
 		return true
 	}
 	return false

@@ -55,6 +55,8 @@ type File struct {
 	// state of another cluster with the same name. The member then discards the data in this
 	// directory when it rejoins.
 	DataMismatch bool `json:"divergent,omitempty"`
+	// Reason says why DataMismatch is set. It is stored in the file [ReasonName].
+	Reason Reason `json:"-"`
 	// LostIndex is the index of a committed entry that a later leader lacked, or 0 if there is
 	// none. This member may have the only copy of that entry, so no snapshot from a leader may
 	// replace its data.
@@ -124,7 +126,11 @@ func Load(fs vfs.FS, dir string) (File, error) {
 	if err != nil {
 		return File{}, fmt.Errorf("read %s: %w", path, err)
 	}
-	return parse(path, b)
+	f, err := parse(path, b)
+	if f.DataMismatch {
+		f.Reason = loadReason(fs, dir, f)
+	}
+	return f, err
 }
 
 // LoadPrevious returns the content that member.json had before the last [Save]. That version exists
@@ -162,7 +168,11 @@ func read(fs vfs.FS, path string) (_ []byte, err error) {
 	if err != nil {
 		return nil, err
 	}
-	return io.ReadAll(io.NewSectionReader(f, 0, min(size, maxBytes+1)))
+	b, err := io.ReadAll(io.NewSectionReader(vfs.SectorReader{File: f}, 0, min(size, maxBytes+1)))
+	if errors.Is(err, vfs.ErrBadSector) {
+		return nil, &CorruptError{File: path, Reason: err.Error()}
+	}
+	return b, err
 }
 
 // parse decodes b, the content of member.json. It encodes the result again, and returns an error if
@@ -245,13 +255,11 @@ const reserveBytes = 1 << 20
 func Save(fs vfs.FS, dir string, f File) error {
 	f.Format = Format
 	f.LossIsFinal = f.LogLost
-	err := replace(fs, dir, f)
-	if err == nil && f.DataMismatch {
-		// Save again, so that the fallback copy of member.json also has DataMismatch set. A member
-		// that fell back to a copy without this flag could discard writes that no other member has.
-		err = replace(fs, dir, f)
+	save := replace
+	if f.DataMismatch {
+		save = replaceWithReason
 	}
-	if err != nil {
+	if err := save(fs, dir, f); err != nil {
 		return fmt.Errorf("save %s: %w", filepath.Join(dir, Name), err)
 	}
 	// Reserve disk space, so that the next Save works on a full disk. Copy-on-write file systems

@@ -228,3 +228,46 @@ func TestPreviousVersionProtectsUniqueData(t *testing.T) {
 		t.Errorf("got %+v, %v; want DataMismatch", previous, err)
 	}
 }
+
+func TestReasonOfMismatch(t *testing.T) {
+	for _, c := range []struct{ wrongData, conflict bool }{{true, false}, {false, true}, {true, true}} {
+		disk := new(vfs.Mem)
+		check := func(when string, wrongData, conflict bool, err error) {
+			t.Helper()
+			got, loadErr := Load(disk, "/d")
+			if err := errors.Join(err, loadErr); err != nil || got.MayHave(WrongData) != wrongData || got.MayHave(Conflict) != conflict {
+				t.Errorf("%+v, %s: got %+v, %v; want wrong data %v and conflict %v", c, when, got, err, wrongData, conflict)
+			}
+		}
+		f := File{ID: 1}
+		f.SetMismatch(c.wrongData, c.conflict)
+		check("saved", c.wrongData, c.conflict, errors.Join(disk.MkdirAll("/d"), Save(disk, "/d", f)))
+
+		released := File{Format: Format, ID: 1, DataMismatch: true}
+		want, _ := released.encode()
+		if got, _ := disk.ReadFile("/d/" + Name); !bytes.Equal(got, want) {
+			t.Errorf("%+v: version 0.5.0 needs %s, got %s", c, want, got)
+		}
+		released.StartCount++
+		check("after a run of version 0.5.0", true, true, replace(disk, "/d", released))
+		check("without the reason", true, true, errors.Join(Save(disk, "/d", f), disk.Remove("/d/"+ReasonName)))
+		check("ended", false, false, errors.Join(Save(disk, "/d", f), Save(disk, "/d", File{ID: 1})))
+	}
+}
+
+// The reason of a conflict that has ended must not hide a later quarantine.
+func TestInterruptedSaveKeepsNoOldReason(t *testing.T) {
+	crashpoint.EachOnce(t, 10, func(t *testing.T, disk *crashpoint.Disk) {
+		err := errors.Join(disk.MkdirAll("/d"), Save(disk, "/d", File{ID: 1, DataMismatch: true, Reason: Conflict}), Save(disk, "/d", File{ID: 1}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		disk.Interrupt(func() { err = Save(disk, "/d", File{ID: 1, DataMismatch: true, Reason: WrongData}) })
+		got, loadErr := Load(disk, "/d")
+		isUnchanged := err != nil && !got.DataMismatch
+		isSafe := isUnchanged || got.MayHave(WrongData)
+		if loadErr != nil || !isSafe {
+			t.Errorf("got %+v, %v after Save has returned %v", got, loadErr, err)
+		}
+	})
+}

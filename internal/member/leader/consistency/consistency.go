@@ -23,12 +23,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Cluster gives a Checker access to the cluster.
+// Cluster gives a Checker access to the cluster. Each method limits its own duration, because the
+// right limit depends on the distance between the members.
 type Cluster interface {
 	// IsLeader reports whether this member is the leader.
 	IsLeader() bool
 	// Members returns all members, including this one.
 	Members() []kv.Member
+	// Connected reports whether this member has a connection to another one.
+	Connected(kv.MemberID) bool
 	// Hashes asks the member m for the hash of its state at each of the given log indexes. Hashes
 	// is called concurrently.
 	Hashes(ctx context.Context, m kv.Member, at []kv.Index) (Hashes, error)
@@ -82,9 +85,6 @@ type Config struct {
 	// It may be nil.
 	Logger *slog.Logger
 }
-
-// requestTimeout limits a request for state hashes, and a request to raise or clear an alarm.
-const requestTimeout = time.Second
 
 // maxNoMajority is how many comparisons in a row must fail before the NoMajorityAlarm is raised. A
 // comparison fails if no majority of the voters has the same state hash. The delay gives an
@@ -170,6 +170,11 @@ func (c *Checker) check(ctx context.Context) {
 		c.disputedAt.Store(0)
 		return
 	}
+	for _, m := range members {
+		if _, responded := responses[m.ID]; !responded && c.cfg.Cluster.Connected(m.ID) {
+			c.reportSkipped(m.ID, "it is connected, but does not report its hash")
+		}
+	}
 	c.checkMembersAhead(ctx, members, responses)
 	noMajority, compared := false, false
 	for _, index := range indexes {
@@ -184,11 +189,17 @@ func (c *Checker) check(ctx context.Context) {
 	if compared {
 		c.countNoMajority(ctx, noMajority)
 	} else {
-		c.failure = errNoHashes
+		c.failure = cmp.Or(c.failure, errNoHashes)
 	}
 	if len(indexes) > 0 {
 		c.checkSlowMember(ctx, members, responses, slices.Max(indexes))
 	}
+}
+
+// reportSkipped makes the current round fail, because a running member could serve wrong data
+// unnoticed. The status already shows a member without a connection.
+func (c *Checker) reportSkipped(id kv.MemberID, why string) {
+	c.failure = cmp.Or(c.failure, fmt.Errorf("member %v is not compared: %s", id, why))
 }
 
 // checkMembersAhead quarantines each member that has applied entries that the majority has lost.
@@ -202,9 +213,7 @@ func (c *Checker) checkMembersAhead(ctx context.Context, members []kv.Member, re
 	}
 	// Ask a majority to confirm the commit index. This leader's applied index is not enough,
 	// because a healthy follower may apply entries faster, or follow a newer leader.
-	readCtx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	committed, err := c.cfg.Cluster.LastCommitted(readCtx)
+	committed, err := c.cfg.Cluster.LastCommitted(ctx)
 	if err != nil {
 		return // the next round asks again
 	}
@@ -220,7 +229,7 @@ func (c *Checker) checkMembersAhead(ctx context.Context, members []kv.Member, re
 			c.cfg.Logger.Error("acknowledged writes were lost: a member has applied entries that the leader lacks; keep its data directory",
 				"name", m.Name, "index", index, "committed", committed)
 		}
-		c.quarantine(ctx, m, index)
+		c.cfg.Cluster.Quarantine(ctx, m, index)
 		c.raiseAlarm(ctx, MismatchAlarm(m.ID))
 	}
 }
@@ -297,8 +306,13 @@ func (c *Checker) checkSlowMember(ctx context.Context, members []kv.Member, resp
 	c.lastSlow = slow[next%len(slow)]
 	indexes := indexesUpTo(responses[c.lastSlow].LastApplied)
 	older := requestHashes(ctx, c.cfg.Cluster, responding, indexes)
+	var checked []kv.MemberID
 	for _, index := range indexes {
-		c.compareAt(ctx, members, older, index)
+		result := c.compareAt(ctx, members, older, index)
+		checked = slices.Concat(checked, result.Matching, result.Differing)
+	}
+	if !slices.Contains(checked, c.lastSlow) {
+		c.reportSkipped(c.lastSlow, "it is so far behind that no majority has a hash for its log index")
 	}
 }
 
@@ -313,7 +327,7 @@ func (c *Checker) compareAt(ctx context.Context, members []kv.Member, responses 
 	// alarms, because the cluster may be unable to commit an alarm.
 	for _, m := range members {
 		if slices.Contains(result.Differing, m.ID) {
-			c.quarantine(ctx, m, index)
+			c.cfg.Cluster.Quarantine(ctx, m, index)
 		}
 	}
 	allRaised := true
@@ -330,12 +344,6 @@ func (c *Checker) compareAt(ctx context.Context, members []kv.Member, responses 
 		c.clearAlarm(ctx, NoMajorityAlarm(), index)
 	}
 	return result
-}
-
-func (c *Checker) quarantine(ctx context.Context, m kv.Member, index kv.Index) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	c.cfg.Cluster.Quarantine(ctx, m, index)
 }
 
 // raiseAlarm raises an alarm about differing state hashes. Call it for each mismatch, even if the
@@ -382,8 +390,6 @@ func AwaitMatch(ctx context.Context, cluster Cluster, self kv.MemberID, from fun
 }
 
 func requestHashes(ctx context.Context, cluster Cluster, members []kv.Member, indexes []kv.Index) map[kv.MemberID]Hashes {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
 	var mu sync.Mutex
 	var requests sync.WaitGroup
 	responses := map[kv.MemberID]Hashes{}
@@ -462,8 +468,6 @@ func (c *Checker) setAlarm(ctx context.Context, a kv.Alarm, raised bool) {
 	if slices.Contains(c.cfg.Cluster.Alarms(), a) == raised {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
 	changed, err := c.cfg.Cluster.SetAlarm(ctx, a, raised)
 	switch {
 	case err != nil:

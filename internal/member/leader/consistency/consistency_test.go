@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -82,7 +84,8 @@ func TestNextIndexes(t *testing.T) {
 
 // fakeCluster is a Cluster, as member 1 sees it. A member without a hash does not respond.
 type fakeCluster struct {
-	members []kv.Member
+	members   []kv.Member
+	connected []kv.MemberID
 	// The results of LastCommitted; 0 means fakeLastApplied.
 	committed    kv.Index
 	committedErr error
@@ -118,6 +121,8 @@ func (c *fakeCluster) Quarantine(_ context.Context, m kv.Member, _ kv.Index) {
 }
 
 func (c *fakeCluster) Members() []kv.Member { return c.members }
+
+func (c *fakeCluster) Connected(id kv.MemberID) bool { return slices.Contains(c.connected, id) }
 
 func (c *fakeCluster) IsLeader() bool {
 	c.mu.Lock()
@@ -344,6 +349,29 @@ func TestMemberWithEntriesThatWereNeverCommitted(t *testing.T) {
 		}
 		if !slices.Equal(c.quarantined, test.want) || len(c.alarms) != len(test.want) {
 			t.Errorf("%s: quarantined %v with the alarms %v, want %v", name, c.quarantined, c.alarms, test.want)
+		}
+	}
+}
+
+func TestSkippedMemberIsReported(t *testing.T) {
+	type indexes = map[kv.MemberID]kv.Index
+	two, three := map[kv.MemberID]uint64{1: 7, 2: 7}, map[kv.MemberID]uint64{1: 7, 2: 7, 3: 7}
+	for name, test := range map[string]struct {
+		cluster *fakeCluster
+		want    string
+	}{
+		"down":       {&fakeCluster{hashes: two}, "<nil>"},
+		"silent":     {&fakeCluster{hashes: two, connected: []kv.MemberID{3}}, "3 is not compared: it is connected"},
+		"behind":     {&fakeCluster{hashes: three, behind: indexes{3: 300}}, "<nil>"},
+		"far behind": {&fakeCluster{hashes: three, behind: indexes{3: 300}, firstKnown: indexes{1: 600, 2: 600}}, "3 is not compared: it is so far"},
+	} {
+		test.cluster.members = []kv.Member{voter(1), voter(2), voter(3)}
+		c := New(Config{Cluster: test.cluster})
+		c.check(t.Context()) // chooses the indexes
+		c.failure = nil
+		c.check(t.Context())
+		if !strings.Contains(fmt.Sprint(c.failure), test.want) {
+			t.Errorf("%s: the round ends with %v, want %q", name, c.failure, test.want)
 		}
 	}
 }
