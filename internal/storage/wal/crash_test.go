@@ -196,7 +196,10 @@ func TestErrorAtEachOperation(t *testing.T) {
 			if err == nil {
 				err = s.log.Prepare() // returns errors of the background work after the last call
 			}
-			checkFailedLog(t, s.log, err, disk.Injected())
+			readWasRepeated := err == nil && disk.FailsOneRead()
+			if !readWasRepeated {
+				checkFailedLog(t, s.log, err, disk.Injected())
+			}
 		})
 		if disk.Rand.IntN(2) == 0 { // first restart only the process, which then reads the page cache
 			must(t, s.restart(disk, o))

@@ -9,6 +9,9 @@
 // versions, and a fourth opens backups and profiles. For version 0.4.0 and later, the second test
 // upgrades, downgrades and upgrades again instead, with clean stops and kills.
 //
+// With -sick, it also upgrades from version 0.5.0 and later, and downgrades, while one member is
+// quarantined or paused at its memory limit.
+//
 //	go -C test/programs run ./upgrade
 package main
 
@@ -39,6 +42,7 @@ type upgradeTest struct {
 	released          string
 	hasHistory        bool   // the released program has feature level 2
 	withRoundTrip     bool   // the released program is in roundTripReleases
+	withSick          bool   // the flag -sick is set, and the released program is in sickReleases
 	name              string // of the current cluster
 	*cluster.Cluster         // the current cluster
 }
@@ -48,6 +52,7 @@ func main() {
 	t.AddFlags()
 	release := flag.String("release", "*", "released commit, or a pattern for the commits in surface/released")
 	flag.StringVar(&t.released, "released-binary", "", "program of the released version (default: build it from the commit)")
+	flag.BoolVar(&t.withSick, "sick", false, "also test with a quarantined member, and with one at its memory limit")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
@@ -84,6 +89,7 @@ func (t *upgradeTest) run(ctx context.Context, release string) error {
 			return err
 		}
 		one.withRoundTrip = slices.Contains(roundTripReleases, commit)
+		one.withSick = t.withSick && slices.Contains(sickReleases, commit)
 		one.hasHistory = strings.Contains(string(surface), "\ncommand concord undo\n")
 		if err := one.test(ctx); err != nil {
 			return fmt.Errorf("%w (data and logs are in %s)", err, one.Dir)
@@ -99,6 +105,11 @@ func (t *upgradeTest) test(ctx context.Context) error {
 	}
 	if err := os.WriteFile(filepath.Join(t.Dir, "secret"), secret, 0o600); err != nil {
 		return err
+	}
+	if t.withSick {
+		if err := t.testSickMembers(ctx); err != nil {
+			return err
+		}
 	}
 	if err := t.openFiles(ctx); err != nil {
 		return err
@@ -121,9 +132,9 @@ func (t *upgradeTest) test(ctx context.Context) error {
 	})
 }
 
-// withCluster forms a cluster with one member for each of the given executables. It then calls the
-// given function while clients write to the cluster.
-func (t *upgradeTest) withCluster(ctx context.Context, name string, programs []string, steps func(context.Context) error) (err error) {
+// withIdleCluster forms a cluster with one member for each of the given executables. It then calls
+// the given function.
+func (t *upgradeTest) withIdleCluster(ctx context.Context, name string, programs []string, steps func(context.Context) error) (err error) {
 	t.name = name
 	dir := filepath.Join(t.Dir, "cluster-"+name)
 	if err := os.Mkdir(dir, 0o700); err != nil {
@@ -143,6 +154,15 @@ func (t *upgradeTest) withCluster(ctx context.Context, name string, programs []s
 	if err := t.checkStatus(ctx, "formed the cluster "+name); err != nil {
 		return err
 	}
+	return steps(ctx)
+}
+
+// withCluster is like withIdleCluster, but clients write during the steps.
+func (t *upgradeTest) withCluster(ctx context.Context, name string, programs []string, steps func(context.Context) error) error {
+	return t.withIdleCluster(ctx, name, programs, func(ctx context.Context) error { return t.whileWriting(ctx, steps) })
+}
+
+func (t *upgradeTest) whileWriting(ctx context.Context, steps func(context.Context) error) error {
 	var pause time.Duration
 	if t.withRoundTrip {
 		pause = writePause
