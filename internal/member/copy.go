@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/member/contacts"
 	"github.com/concord-kv/concord/internal/member/membership"
+	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/member/reports"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
@@ -37,8 +39,6 @@ import (
 // process advertises are no exception: a clone can have the settings of its original, and a
 // starting member does not answer its own request.
 func (n *Node) foundAt(ctx context.Context, addrs []string, matches func(ctx context.Context, addr string) bool) bool {
-	ctx, cancel := context.WithTimeout(ctx, n.callLimit(0))
-	defer cancel()
 	var found atomic.Bool
 	var group sync.WaitGroup
 	for _, addr := range addrs {
@@ -50,6 +50,27 @@ func (n *Node) foundAt(ctx context.Context, addrs []string, matches func(ctx con
 	}
 	group.Wait()
 	return found.Load()
+}
+
+// askAtStart is callPeer with a time limit. It repeats the call during a slow lookup of the host
+// name, which does not show that the original is down.
+func (n *Node) askAtStart(ctx context.Context, addr string, request, response any) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*peercall.Timeout(n.cfg.ElectionTimeout))
+	defer cancel()
+	for {
+		attempt, endAttempt := context.WithTimeout(ctx, n.callLimit(0))
+		err := n.callPeer(attempt, addr, request, response)
+		endAttempt()
+		lookup, ok := errors.AsType[*net.DNSError](err)
+		if !ok || !lookup.IsTimeout {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return err
+		case <-time.After(n.cfg.ElectionTimeout / 10):
+		}
+	}
 }
 
 // originalRuns reports whether another process with this member's ID responds at its address in the
@@ -97,7 +118,7 @@ func (n *Node) isOriginal(ctx context.Context, addr string) bool {
 			return false
 		}
 		var r reports.StatusResponse
-		if err := n.callPeer(ctx, addr, reports.StatusRequest{Status: true}, &r); err != nil || r.Status == nil {
+		if err := n.askAtStart(ctx, addr, reports.StatusRequest{Status: true}, &r); err != nil || r.Status == nil {
 			return false
 		}
 		return r.Status.Report.Member == n.id && r.Status.Report.Cluster == n.machine.Cluster()
@@ -129,7 +150,7 @@ func (n *Node) snapshotNewAddrs(ctx context.Context) {
 // cardAt asks the member at addr to describe itself. It returns nil if no member responds.
 func (n *Node) cardAt(ctx context.Context, addr string) *contacts.Card {
 	var r contactMessage
-	if err := n.callPeer(ctx, addr, contactMessage{Card: new(contacts.Card)}, &r); err != nil {
+	if err := n.askAtStart(ctx, addr, contactMessage{Card: new(contacts.Card)}, &r); err != nil {
 		return nil
 	}
 	return r.Card

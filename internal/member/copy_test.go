@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/start"
@@ -70,8 +71,8 @@ func TestRefusedCopyStaysDownWhileTheOriginalRestarts(t *testing.T) {
 }
 
 // openClone opens a copy of n3 that advertises the address of its original, but listens elsewhere.
-func (c *testCluster) openClone(image string) (*Node, error) {
-	return openWith(c.t.Context(), image, c.options(2, Peers(c.net.newAddr(), c.peers))...)
+func (c *testCluster) openClone(image string, more ...Option) (*Node, error) {
+	return openWith(c.t.Context(), image, c.options(2, append(more, Peers(c.net.newAddr(), c.peers))...)...)
 }
 
 func TestDistantCloneWithTheAddressOfItsOriginalDoesNotStart(t *testing.T) {
@@ -80,7 +81,15 @@ func TestDistantCloneWithTheAddressOfItsOriginalDoesNotStart(t *testing.T) {
 		c.close(2)
 		image := c.image(2)
 		c.open(2)
-		n, err := c.openClone(image)
+		resolved := time.Now().Add(5 * time.Second) // the first name server is down
+		n, err := c.openClone(image, func(cfg *Config) {
+			cfg.Hooks.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+				if time.Now().Before(resolved) {
+					return nil, &net.DNSError{IsTimeout: true}
+				}
+				return c.net.dial(ctx, addr)
+			}
+		})
 		if err == nil {
 			defer n.Close()
 		}
