@@ -255,7 +255,7 @@ func BenchmarkGet(b *testing.B) {
 // memory. A get causes four consecutive misses of this kind.
 func missTime(b *testing.B) float64 {
 	const words, steps = 300 << 20 / 8, 1_000_000
-	p := mapAligned(words * 8)
+	p := mapAligned(words*8, pageSize)
 	defer unmapMemory(p, words*8)
 	w := unsafe.Slice((*uint64)(p), words)
 	rng := rand.New(rand.NewPCG(3, 4))

@@ -55,7 +55,8 @@ func newTable(slots uint64) table {
 	if n < pageSize {
 		return table{mem: mapMemory(n), slots: slots}
 	}
-	return table{mem: mapAligned(n), slots: slots}
+	n = (n + maxSystemPage - 1) &^ (maxSystemPage - 1)
+	return table{mem: mapAligned(n, pageSize), slots: uint64(n / 8)}
 }
 
 // adviseHuge requests huge pages for the table. Call it when most of the table has been written.

@@ -30,10 +30,10 @@ type sharedMapping struct {
 }
 
 // blockSize rounds n up to the next block size. There are four block sizes per power of two. Each
-// is a multiple of 64 KiB, the largest page size of Linux. The unused end of a block is never
-// written, so it uses no physical memory.
+// is a multiple of maxSystemPage. The unused end of a block is never written, so it uses no
+// physical memory.
 func blockSize(n int64) int64 {
-	step := max(64<<10, int64(1)<<(bits.Len64(uint64(n-1))-3))
+	step := max(maxSystemPage, int64(1)<<(bits.Len64(uint64(n-1))-3))
 	return (n + step - 1) &^ (step - 1)
 }
 
@@ -60,7 +60,7 @@ func (l *largeMemory) addMapping(size int64) {
 		l.shared = map[uintptr]*sharedMapping{}
 		l.free = map[int64][]*sharedMapping{}
 	}
-	m := &sharedMapping{base: mapAligned(sharedSize), blocks: int(sharedSize / size)}
+	m := &sharedMapping{base: mapAligned(sharedSize, sharedSize), blocks: int(sharedSize / size)}
 	// Disable huge pages: they would use physical memory for the unused parts of blocks.
 	_ = unix.Madvise(unsafe.Slice((*byte)(m.base), sharedSize), unix.MADV_NOHUGEPAGE) // fails if the kernel has no huge pages
 	for i := m.blocks - 1; i >= 0; i-- {

@@ -36,7 +36,10 @@ const (
 	spareShare    = 32
 	// populateBytes is the amount of memory that is pre-faulted with one system call; see
 	// [populate]. Pre-faulting takes a third less time than one page fault per page.
-	populateBytes = 64 << 10
+	populateBytes = maxSystemPage
+	// maxSystemPage is the largest page size of the supported systems. A system call that affects a
+	// part of a mapping needs an offset that is a multiple of it.
+	maxSystemPage = 64 << 10
 )
 
 // ref is a compact pointer to a record or tree node. It consists of the number of a memory page,
@@ -144,7 +147,7 @@ func (a *arena) newPage(kind pageKind, size int64) uint32 {
 		a.spare = a.spare[:n-1]
 		a.mapped.Add(-pageSize)
 	default:
-		base = mapAligned(size)
+		base = mapAligned(size, pageSize)
 	}
 	var slot uint32
 	if n := len(a.free); n > 0 {

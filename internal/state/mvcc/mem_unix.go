@@ -17,21 +17,30 @@ func tryMapMemory(n int64) (unsafe.Pointer, error) {
 	return p, nil
 }
 
-// mapAligned maps n bytes at an address that is divisible by n. n must be a power of two.
-func mapAligned(n int64) unsafe.Pointer {
-	// Try a plain mmap first. Its address is usually a multiple of n already, because the kernel
-	// places it directly below the previous mapping, which was aligned too.
-	p := mapMemory(n)
-	if int64(uintptr(p))%n == 0 {
+// mapAligned maps n bytes at an address that is divisible by alignment. Both must be multiples of
+// maxSystemPage.
+func mapAligned(n, alignment int64) unsafe.Pointer {
+	return mapAlignedWith(mapMemory, unmapMemory, n, alignment)
+}
+
+func mapAlignedWith(mmap func(int64) unsafe.Pointer, munmap func(unsafe.Pointer, int64), n, alignment int64) unsafe.Pointer {
+	// The check lets a test on any system find a size that only larger pages would reject.
+	if n%maxSystemPage != 0 || alignment%maxSystemPage != 0 {
+		panic(fmt.Sprintf("mvcc: cannot align %d bytes to %d with every size of system pages", n, alignment))
+	}
+	// Try a plain mmap first. Its address is usually aligned already, because the kernel places it
+	// directly below the previous mapping, which was aligned too.
+	p := mmap(n)
+	if int64(uintptr(p))%alignment == 0 {
 		return p
 	}
-	unmapMemory(p, n)
-	p = mapMemory(2 * n)
-	head := (n - int64(uintptr(p))%n) % n
+	munmap(p, n)
+	p = mmap(n + alignment)
+	head := (alignment - int64(uintptr(p))%alignment) % alignment
 	if head > 0 {
-		unmapMemory(p, head)
+		munmap(p, head)
 	}
-	unmapMemory(unsafe.Add(p, head+n), n-head)
+	munmap(unsafe.Add(p, head+n), alignment-head)
 	return unsafe.Add(p, head)
 }
 

@@ -17,7 +17,7 @@ func tryMapMemory(n int64) (unsafe.Pointer, error) {
 
 // mapAligned is the same as mapMemory on Windows. Alignment matters only for huge pages, which are
 // used only on Linux.
-func mapAligned(n int64) unsafe.Pointer { return mapMemory(n) }
+func mapAligned(n, _ int64) unsafe.Pointer { return mapMemory(n) }
 
 func unmapMemory(p unsafe.Pointer, n int64) {
 	if err := windows.VirtualFree(uintptr(p), 0, windows.MEM_RELEASE); err != nil {
