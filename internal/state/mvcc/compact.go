@@ -7,9 +7,9 @@ import (
 )
 
 const (
-	// maxChainWalk limits the cost of defragmenting memory. To move a key or one of its versions,
-	// compaction must walk the key's linked list of versions. If the walk needs more than
-	// maxChainWalk steps, the move is postponed.
+	// maxChainWalk limits the cost of moving a version, which needs a walk through the newer
+	// versions of its key. If there are more, the version stays. It is the oldest one of its key,
+	// so the compaction of the next one frees it.
 	maxChainWalk = 128
 	// stuckRevisions is the retry delay after a failed attempt to free a memory page. It is
 	// measured in compacted revisions.
@@ -55,6 +55,9 @@ type compaction struct {
 	// stuck is true if a record could not be moved out of the memory page that compaction is
 	// emptying.
 	stuck bool
+	// While a key is being moved, unmoved is its newest version that still refers to the old key
+	// record, and movedKey is the new record. Otherwise unmoved is 0.
+	unmoved, movedKey ref
 	// If compaction finds no memory page to free, it stops searching for a while. It searches again
 	// once there are retryAtDead bytes of garbage, or compaction has reached retryAtRevision.
 	retryAtDead     int64
@@ -128,6 +131,11 @@ func (s *Store) CompactStep(budget int) (more bool) {
 // removeHistory frees the key versions that a compaction at s.compact.target has made unreadable.
 func (s *Store) removeHistory(budget *int) (more bool) {
 	c := &s.compact
+	if c.unmoved != 0 {
+		// A move must end first: it would walk into freed versions, and the old key record has an
+		// outdated newest version.
+		return true
+	}
 	var buf [1]uint64
 	for c.next <= c.target {
 		// final is false for c.target, the revision of the compaction. A watch can still start at
@@ -305,7 +313,10 @@ func (s *Store) evacuatePage(budget *int) {
 			k := s.key(r)
 			size = k.size()
 			if k.words[0]&keyDead == 0 {
-				moved = s.moveKey(r, k)
+				s.moveKey(r, k, budget)
+			}
+			if c.unmoved != 0 {
+				return // the next call continues with the same record
 			}
 		case pageLeaves:
 			size = leafSize
@@ -353,32 +364,41 @@ func (s *Store) moveVersion(r ref, v version, size int64) bool {
 	return true
 }
 
-// moveKey moves a key record to another memory page, and updates all references to it. It returns
-// false if the key has too many versions to move.
-func (s *Store) moveKey(r ref, k keyRecord) bool {
-	if k.words[1]&keySeparator != 0 {
-		to, _ := writeKey(&s.keys, k.bytes(), 0, keySeparator)
-		s.tree.moveSeparator(k.bytes(), r, to)
-		s.freeKey(r)
-		return true
-	}
-	steps := 0
-	for v := k.newest(); v != 0; v = s.version(v).prev() {
-		steps++
-		if steps > maxChainWalk {
-			return false
-		}
-	}
+// moveKey moves a key record to another memory page, and updates all references to it. Each version
+// of the key counts towards the budget. If s.compact.unmoved is not 0 afterwards, the next call
+// must be for the same record.
+//
+// Between the calls, older versions refer to the old record. That is safe, because readers use this
+// reference only for the bytes and the hash of the key.
+func (s *Store) moveKey(r ref, k keyRecord, budget *int) {
+	c := &s.compact
 	key := k.bytes()
-	// Copy the key record to its new place. The original stays unchanged, so reads that are in
-	// progress can keep using it.
-	to, copied := writeKey(&s.keys, key, k.hash(), 0)
-	copied.setNewest(k.newest())
-	for v := k.newest(); v != 0; v = s.version(v).prev() {
-		s.version(v).setKey(to)
+	if k.words[1]&keySeparator != 0 {
+		to, _ := writeKey(&s.keys, key, 0, keySeparator)
+		s.tree.moveSeparator(key, r, to)
+		s.freeKey(r)
+		return
 	}
-	s.hash.replace(s.hash.sum(key), r, to)
-	s.tree.moveKey(key, r, to)
-	s.freeKey(r)
-	return true
+	if c.unmoved == 0 {
+		// The original stays unchanged, so reads that are in progress can keep using it.
+		to, copied := writeKey(&s.keys, key, k.hash(), 0)
+		copied.setNewest(k.newest())
+		s.hash.replace(s.hash.sum(key), r, to)
+		s.tree.moveKey(key, r, to)
+		c.unmoved = k.newest()
+		c.movedKey = to
+	}
+	for {
+		v := s.version(c.unmoved) // the caller has charged the first one
+		v.setKey(c.movedKey)
+		c.unmoved = v.prev()
+		if c.unmoved == 0 {
+			s.freeKey(r)
+			return
+		}
+		if *budget <= 0 {
+			return
+		}
+		*budget--
+	}
 }

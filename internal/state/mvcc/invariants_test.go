@@ -25,9 +25,14 @@ func checkStore(t testing.TB, s *Store) {
 				t.Fatalf("the hash table has record %x for key %q, but the tree has %x", got, last, r)
 			}
 			live[r.slot()] += k.size()
+			owner := r
 			for at := k.newest(); at != 0; at = s.version(at).prev() {
 				v := s.version(at)
-				if v.key() != r || v.head()&flagDead != 0 {
+				if at == s.compact.unmoved {
+					owner = ref(s.compact.evacuating)<<offBits | ref(s.compact.offset>>unitShift)
+					live[owner.slot()] += k.size()
+				}
+				if v.key() != owner || v.head()&flagDead != 0 {
 					t.Fatalf("a version of key %q at revision %d is dead or belongs to a different key", last, v.mod())
 				}
 				live[at.slot()] += v.size()
