@@ -50,6 +50,7 @@ func TestExitCodes(t *testing.T) {
 		{failure(client.ErrOtherProtocol), ExitUnavailable, "not a client port"},
 		{failure(client.ErrClientCertRequired), ExitUnavailable, "--tls-cert"},
 		{failure(client.ErrServerCertUntrusted), ExitUnavailable, "--tls-ca"},
+		{failure(client.ErrServerCertExpired), ExitUnavailable, "replace the authority"},
 		{failure(client.ErrServerCertName), ExitUnavailable, "--tls-server-name"},
 		{failure(client.ErrNoHandshake), ExitUnavailable, "does not respond"},
 		{kv.ErrAuthFailed, ExitDenied, "password"},

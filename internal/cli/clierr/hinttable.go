@@ -146,8 +146,9 @@ var hints = []hint{
 	},
 	{
 		is: client.ErrServerCertExpired,
-		text: "The member's certificate has expired, or the clock of this machine is wrong. " +
-			"Renew the certificate with 'concord tls server NAME --renew'.",
+		text: "The member's certificate or its authority has expired, or the clock of this machine is wrong. " +
+			"Renew a certificate of --tls-cert with 'concord tls server NAME --renew'. " +
+			"If the member has --tls-authority, its log says how to replace the authority.",
 		profile: "Check the clocks of this machine and of the members. If they are correct, the certificate " +
 			"or its authority has expired, and must be replaced.",
 	},

@@ -31,13 +31,18 @@ type Expiry struct {
 
 // Expiring returns the certificates that have expired or will expire soon, sorted by expiry. It
 // checks the certificate files that the servers in this process use. If there are none, as with an
-// embedded server, it checks the given certificates instead.
+// embedded server, it checks the given certificates instead. It also logs the expiry of a member's
+// own authority, which a member without handshakes would not notice.
 func Expiring(now time.Time, other ...*x509.Certificate) (all []Expiry) {
 	for key := range served.Range {
 		if s := key.(weak.Pointer[Source]).Value(); s == nil {
 			served.Delete(key)
 		} else {
-			all = append(all, s.reload().expiries(&s.files)...)
+			current := s.reload()
+			all = append(all, current.expiries(&s.files)...)
+			if current.issuer != nil {
+				current.issuer.logExpiry(now)
+			}
 		}
 	}
 	if len(all) == 0 {
@@ -108,11 +113,38 @@ func (e *Expiry) Finding(member string, now time.Time) kv.Finding {
 	}
 	subject := fmt.Sprintf("%s:%s:%s", member, e.Place, e.Subject.CommonName)
 	if e.Own {
-		subject, next = e.Subject.CommonName, "replace it with 'concord cluster rotate-keys'"
+		subject, next = e.Subject.CommonName, authorityAdvice(now.After(e.NotAfter))
 	} else if e.Spare {
 		kind, next = "certificate", "replace the certificates that it has signed, and remove it from the file"
 	}
 	problem := fmt.Sprintf("a %s %s on %s: %q, which %s has in %s",
 		what, verb, e.NotAfter.UTC().Format(time.RFC3339), e.Subject.CommonName, member, e.Place)
 	return kv.NewFinding(kind, subject, problem, next)
+}
+
+// authorityAdvice says how to replace the authority with which the members sign their certificates.
+func authorityAdvice(expired bool) string {
+	const others = "with Helm, raise keys.version; otherwise see \"Replace the authority\" in 'concord manual reference/credentials'"
+	if expired { // rotate-keys can no longer connect
+		return "replace it, unless the clock is wrong: " + others
+	}
+	return "replace it: after 'concord init --start', run 'concord cluster rotate-keys'; " + others
+}
+
+// logExpiry logs that the authority will soon expire, or has expired. It repeats a message daily.
+func (i *issuer) logExpiry(now time.Time) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	e := Expiry{Certificate: i.authority.cert, Own: true}
+	expired := now.After(e.NotAfter)
+	isRepetition := now.Sub(i.logged).Abs() < 24*time.Hour && i.logged.After(e.NotAfter) == expired
+	if !e.due(now) || isRepetition {
+		return
+	}
+	i.logged = now
+	if expired {
+		i.log.Error("the certificate authority has expired, so clients reject this member", "expired", e.NotAfter, "next", authorityAdvice(true))
+		return
+	}
+	i.log.Warn("the certificate authority expires within a year", "expires", e.NotAfter, "next", authorityAdvice(false))
 }

@@ -3,9 +3,11 @@ package certs
 import (
 	"crypto/x509"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"testing"
 	"time"
 
@@ -53,5 +55,45 @@ func TestEachCertificateHasItsFinding(t *testing.T) {
 	a, b := Expiry{Certificate: new(x509.Certificate), Place: "a"}, Expiry{Certificate: new(x509.Certificate), Place: "b"}
 	if got := kv.MergeFindings([]kv.Finding{a.Finding("n1", time.Now()), b.Finding("n1", time.Now())}); len(got) != 2 {
 		t.Errorf("%+v", got)
+	}
+}
+
+func TestExpiryOfOwnAuthority(t *testing.T) {
+	const day = 24 * time.Hour
+	dir := t.TempDir()
+	keys, authority := authorityInMemory(t, 3650*day)
+	for name, content := range map[string]string{authorityCert: keys.Authorities, authorityKey: keys.Key} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var log strings.Builder
+	source, err := Open(Files{Authority: dir, Hosts: func() []string { return nil }}, slog.New(slog.NewTextHandler(&log, nil)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	served.Clear()
+	cfg, err := source.Server()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer runtime.KeepAlive(cfg)
+	for _, step := range []struct {
+		left   time.Duration
+		logged string
+	}{
+		{364 * day, "expires within a year"}, {364*day - time.Hour, ""}, {time.Second, "expires within a year"},
+		{-time.Second, "has expired"}, {-time.Hour, ""}, {-2 * day, "has expired"},
+	} {
+		now := authority.Expires().Add(-step.left)
+		advice := Expiring(now)[0].Finding("n1", now).Next
+		coversAllSetups := strings.Contains(advice, "keys.version") && strings.Contains(advice, "reference/credentials")
+		if !coversAllSetups || strings.Contains(advice, "rotate-keys") != (step.left > 0) {
+			t.Errorf("%v before the expiry: got the advice %q, want all setups, and rotate-keys only before the expiry", step.left, advice)
+		}
+		if got := log.String(); !strings.Contains(got, step.logged) || (got == "") != (step.logged == "") {
+			t.Errorf("%v before the expiry: got the log %q, want %q", step.left, got, step.logged)
+		}
+		log.Reset()
 	}
 }

@@ -152,6 +152,7 @@ type issuer struct {
 	cert            *tls.Certificate
 	names           []string
 	issued, checked time.Time // wall clock
+	logged          time.Time // of the last message of logExpiry
 }
 
 func (f *Files) authorityDir() string {
@@ -191,6 +192,7 @@ func (f *Files) loadIssuer(log *slog.Logger) (*issuer, error) {
 // current one is a day old, if the clock was set back, or if the names of the member have changed.
 func (i *issuer) certificate(now time.Time) (*tls.Certificate, error) {
 	now = now.Round(0) // the monotonic clock ignores a suspended machine and a corrected clock
+	i.logExpiry(now)
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if i.cert != nil && now.Sub(i.checked).Abs() < hostsInterval {
@@ -205,10 +207,6 @@ func (i *issuer) certificate(now time.Time) (*tls.Certificate, error) {
 			return nil, err
 		}
 		i.cert, i.names, i.issued = cert, names, now
-		if ends := i.authority.Expires(); now.After(ends) {
-			i.log.Error("the certificate authority has expired, so clients reject this member; replace the authority, or correct the clock",
-				"expired", ends)
-		}
 	}
 	i.checked = now
 	return i.cert, nil
