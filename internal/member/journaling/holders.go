@@ -33,6 +33,18 @@ func (s *Service) askOthers(ctx context.Context, call journalCall, skip func(kv.
 // wait for it again.
 const silentPause = 10 * time.Second
 
+// isSilent reports whether a member has failed to respond within silentPause. It forgets all older
+// failures, so that those of removed members do not accumulate.
+func (s *Service) isSilent(id kv.MemberID) bool {
+	for other, since := range s.silent.Range {
+		if time.Since(since.(time.Time)) >= silentPause {
+			s.silent.CompareAndDelete(other, since)
+		}
+	}
+	_, silent := s.silent.Load(id)
+	return silent
+}
+
 // isLocal reports whether the gap g in the history may be local to this member, so that other
 // members may still have the records.
 func isLocal(g kv.HistoryGap) bool { return g.Reason == kv.GapExpired || g.Reason == kv.GapMissing }
@@ -45,10 +57,7 @@ func (s *Service) nameHolders(ctx context.Context, gaps []kv.HistoryGap, from, t
 	if !slices.ContainsFunc(gaps, isLocal) {
 		return
 	}
-	members, responses := s.askOthers(ctx, journalCall{GapsOf: s.machine.History().ID}, func(id kv.MemberID) bool {
-		since, ok := s.silent.Load(id)
-		return ok && time.Since(since.(time.Time)) < silentPause
-	})
+	members, responses := s.askOthers(ctx, journalCall{GapsOf: s.machine.History().ID}, s.isSilent)
 	most := make([]kv.Revision, len(gaps))
 	for i, m := range members {
 		if responses[i] == nil {

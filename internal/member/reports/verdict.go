@@ -85,6 +85,11 @@ type failure struct {
 // RecordFailure records that the member with the given ID has stopped because of an error. cause is
 // the text of that error.
 func (rep *Reporter) RecordFailure(id kv.MemberID, cause string) {
+	for earlier := range rep.failures.Range {
+		if rep.host.Machine.Removed(earlier.(kv.MemberID)) {
+			rep.failures.Delete(earlier)
+		}
+	}
 	rep.failures.Store(id, failure{cause: fmt.Sprintf("%.500s", strings.Join(strings.Fields(cause), " ")), at: time.Now()})
 }
 
