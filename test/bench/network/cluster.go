@@ -34,9 +34,18 @@ type servers struct {
 	ownClients []*client.Client
 }
 
+// layout describes a cluster.
+type layout struct {
+	members   int
+	roundTrip time.Duration // added between the members
+	// retention, if not 0, is the value of --auto-compaction-retention. Concord then runs as
+	// 'concord etcd', with the same flags as etcd.
+	retention time.Duration
+}
+
 // withCluster starts a new cluster of the named product, such as etcd or Concord, and calls f.
 // Afterwards, it stops the cluster, cancels the context of f, and deletes the data.
-func (s *settings) withCluster(ctx context.Context, name string, members int, f func(context.Context, *servers) error) error {
+func (s *settings) withCluster(ctx context.Context, name string, l layout, f func(context.Context, *servers) error) error {
 	dir, err := os.MkdirTemp(s.dir, "cluster-")
 	if err != nil {
 		return err
@@ -45,19 +54,19 @@ func (s *settings) withCluster(ctx context.Context, name string, members int, f 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // after the members have stopped, because etcd logs a warning for each closed stream
 	c := &servers{name: name, program: s.programs[name]}
-	if c.Cluster, err = cluster.New(cluster.Config{Program: c.program, Dir: dir, Size: members}); err != nil {
+	if c.Cluster, err = cluster.New(cluster.Config{Program: c.program, Dir: dir, Size: l.members}); err != nil {
 		return err
 	}
 	defer c.stop()
 	for _, m := range c.Members {
-		if name == "etcd" {
-			m.Args = append(c.EtcdArgs(m, "http", "http"), "--quota-backend-bytes", "8589934592")
-		} else if members == 1 {
-			m.Args = m.ServeArgs()
-		}
-		m.Args = append(m.Args, "--log-level", "error")
+		m.Args = append(c.args(m, l), "--log-level", "error")
 		m.BeforeStart = prepareCommand
 		c.endpoints = append(c.endpoints, "http://"+m.ClientAddr)
+	}
+	if l.roundTrip > 0 {
+		if err := c.addDistance(ctx, l.roundTrip); err != nil {
+			return err
+		}
 	}
 	if err := c.Launch(); err != nil {
 		return err
@@ -66,6 +75,22 @@ func (s *settings) withCluster(ctx context.Context, name string, members int, f 
 		return err
 	}
 	return f(ctx, c)
+}
+
+func (c *servers) args(m *cluster.Member, l layout) []string {
+	etcd := append(c.EtcdArgs(m, "http", "http"), "--quota-backend-bytes", "8589934592")
+	if l.retention > 0 {
+		etcd = append(etcd, "--auto-compaction-retention", l.retention.String())
+	}
+	switch {
+	case c.name == "etcd":
+		return etcd
+	case l.retention > 0:
+		return append([]string{"etcd"}, etcd...)
+	case l.members == 1:
+		return m.ServeArgs()
+	}
+	return m.Args
 }
 
 func prepareCommand(cmd *exec.Cmd) {

@@ -21,7 +21,7 @@ func (s *settings) measureLists(ctx context.Context, lines []string) ([]string, 
 	values := make([][2][]float64, len(listRows))
 	for range s.rounds {
 		for i, store := range []string{"concord", "etcd"} {
-			err := s.withCluster(ctx, store, 1, func(ctx context.Context, c *servers) error {
+			err := s.withCluster(ctx, store, layout{members: 1}, func(ctx context.Context, c *servers) error {
 				round, err := s.listRound(ctx, c)
 				for row, value := range round {
 					values[row][i] = append(values[row][i], value)

@@ -26,7 +26,7 @@ type result struct {
 	rate     float64 // operations per second
 	cpu      float64 // CPU time of all servers per operation, in microseconds
 	switches float64 // context switches of all servers per operation
-	p50      time.Duration
+	p50, p99 time.Duration
 }
 
 // timed calls run, and adds the CPU time and the context switches of the servers to its result.
@@ -43,6 +43,7 @@ func (c *servers) timed(run func() (*bench.Result, error)) (result, error) {
 	r := after.since(before).per(float64(measured.Latency.Count()))
 	r.rate = measured.Rate()
 	r.p50 = measured.Latency.Quantile(0.5)
+	r.p99 = measured.Latency.Quantile(0.99)
 	return r, err
 }
 

@@ -4,6 +4,7 @@
 //
 //	go run ./network -concord ../../bin/concord -releases f068fbe3
 //	go run ./network -concord ../../bin/concord -zookeeper
+//	go run ./network -concord ../../bin/concord -sustained 20m
 package main
 
 import (
@@ -27,6 +28,7 @@ type settings struct {
 	programs  map[string]string // paths, by the name of a store or tool
 	releases  []string          // commits, which are also the names of their stores
 	zooKeeper bool
+	sustained time.Duration
 	rounds    int
 	duration  time.Duration
 	dir       string
@@ -41,6 +43,7 @@ func main() {
 		return nil
 	})
 	flag.BoolVar(&s.zooKeeper, "zookeeper", false, "compare Concord with Debian's ZooKeeper")
+	flag.DurationVar(&s.sustained, "sustained", 0, "compare Concord with etcd under steady writes, for this time each")
 	flag.IntVar(&s.rounds, "rounds", 5, "number of measurements per store; the stores alternate")
 	flag.DurationVar(&s.duration, "duration", 5*time.Second, "duration of one measurement")
 	flag.StringVar(&s.only, "rows", "", "with -releases: measure only the rows whose name contains this text")
@@ -48,8 +51,9 @@ func main() {
 	flag.Parse()
 	debug.SetGCPercent(800) // the clients should leave as much CPU time as possible to the servers
 	s.programs = map[string]string{"concord": *concord}
-	if s.zooKeeper == (s.releases != nil) {
-		log.Fatal("set either -releases or -zookeeper")
+	modes := slices.DeleteFunc([]bool{s.releases != nil, s.zooKeeper, s.sustained > 0}, func(set bool) bool { return !set })
+	if len(modes) != 1 {
+		log.Fatal("set one of -releases, -zookeeper and -sustained")
 	}
 	if s.rounds < 1 {
 		log.Fatalf("invalid -rounds %d: must be at least 1", s.rounds)
@@ -65,7 +69,10 @@ func (s *settings) run(ctx context.Context) (err error) {
 	}
 	defer os.RemoveAll(s.dir)
 	if s.zooKeeper {
-		return s.withCluster(ctx, "concord", 3, s.compareWithZooKeeper)
+		return s.withCluster(ctx, "concord", layout{members: 3}, s.compareWithZooKeeper)
+	}
+	if s.sustained > 0 {
+		return s.measureSustained(ctx)
 	}
 	return s.measureReleases(ctx)
 }

@@ -14,7 +14,7 @@ import (
 // etcd (flag -releases).
 type releaseRow struct {
 	name    string
-	members []int
+	layouts []layout
 	stores  []string // the first one is compared with the others
 	measure measureRound
 }
@@ -25,10 +25,11 @@ type measureRound func(context.Context, *servers) (result, error)
 
 func (s *settings) releaseRows() []releaseRow {
 	const many = "--clients 100 --conns 10 "
-	one, three, both := []int{1}, []int{3}, []int{1, 3}
+	one, three := []layout{{members: 1}}, []layout{{members: 3}}
+	both := slices.Concat(one, three)
 	all := slices.Concat([]string{"concord"}, s.releases, []string{"etcd"})
 	own, last := []string{"concord", "etcd"}, all[:2]
-	return []releaseRow{
+	rows := []releaseRow{
 		{"put, 1 caller", three, all, s.etcdClient(put, 1)},
 		{"put, 3 callers", three, all, s.etcdClient(put, 3)},
 		{"benchmark put", one, all, s.etcdTool(20_000, many+"put --total 20000 --val-size 256 --key-space-size 10000")},
@@ -41,6 +42,7 @@ func (s *settings) releaseRows() []releaseRow {
 		{"concord bench put", both, last, s.benchCommand("put", 1000)},
 		{"concord bench get", both, last, s.benchCommand("get", 1000)},
 	}
+	return append(rows, s.distanceRows(all)...)
 }
 
 // measureReleases compares Concord with earlier commits and with etcd.
@@ -59,14 +61,14 @@ func (s *settings) measureReleases(ctx context.Context) (err error) {
 	}
 	fmt.Printf("Each ratio divides the value of Concord by the other value: the median and the range of %d alternating rounds.\n\n", s.rounds)
 	fmt.Println("| members | load | compared with | per second | throughput ratio | CPU time in µs | CPU time ratio " +
-		"| context switches | median latency in ms |")
-	fmt.Println("|---|---|---|---|---|---|---|---|---|")
+		"| context switches | median latency in ms | 99th percentile in ms |")
+	fmt.Println("|---|---|---|---|---|---|---|---|---|---|")
 	for _, r := range s.releaseRows() {
 		if !strings.Contains(r.name, s.only) {
 			continue
 		}
-		for _, members := range r.members {
-			if err := s.compareStores(ctx, r, members, nil); err != nil {
+		for _, l := range r.layouts {
+			if err := s.compareStores(ctx, r, l, nil); err != nil {
 				return fmt.Errorf("%s: %w", r.name, err)
 			}
 		}
@@ -86,12 +88,12 @@ func (s *settings) measureReleases(ctx context.Context) (err error) {
 
 // compareStores runs one benchmark against each store, and prints the results. The argument
 // "clusters" is for recursive calls; pass nil.
-func (s *settings) compareStores(ctx context.Context, r releaseRow, members int, clusters []*servers) error {
+func (s *settings) compareStores(ctx context.Context, r releaseRow, l layout, clusters []*servers) error {
 	// Start a new cluster for each store. If benchmarks shared their clusters, a faster store would
 	// begin the next benchmark with more data.
 	if len(clusters) < len(r.stores) {
-		return s.withCluster(ctx, r.stores[len(clusters)], members, func(ctx context.Context, c *servers) error {
-			return s.compareStores(ctx, r, members, append(clusters, c))
+		return s.withCluster(ctx, r.stores[len(clusters)], l, func(ctx context.Context, c *servers) error {
+			return s.compareStores(ctx, r, l, append(clusters, c))
 		})
 	}
 	results := make([][]result, len(clusters))
@@ -106,7 +108,7 @@ func (s *settings) compareStores(ctx context.Context, r releaseRow, members int,
 		}
 	}
 	for i := 1; i < len(results); i++ {
-		fmt.Printf("| %d | %s | %s | %s |\n", members, r.name, r.stores[i], compareCells(results[0], results[i]))
+		fmt.Printf("| %d | %s | %s | %s |\n", l.members, r.name, r.stores[i], compareCells(results[0], results[i]))
 	}
 	return nil
 }
@@ -114,9 +116,10 @@ func (s *settings) compareStores(ctx context.Context, r releaseRow, members int,
 func compareCells(own, other []result) string {
 	rate, cpu := func(r result) float64 { return r.rate }, func(r result) float64 { return r.cpu }
 	switches := func(r result) float64 { return r.switches }
-	latency := "not measured"
-	if p50 := func(r result) float64 { return r.p50.Seconds() * 1000 }; own[0].p50 > 0 {
-		latency = fmt.Sprintf("%.1f / %.1f", median(own, p50), median(other, p50))
+	latency := "not measured | not measured"
+	if own[0].p50 > 0 {
+		p50, p99 := func(r result) float64 { return r.p50.Seconds() * 1000 }, func(r result) float64 { return r.p99.Seconds() * 1000 }
+		latency = fmt.Sprintf("%.1f / %.1f | %.1f / %.1f", median(own, p50), median(other, p50), median(own, p99), median(other, p99))
 	}
 	return fmt.Sprintf("%.0f / %.0f | %s | %.1f / %.1f | %s | %.3g / %.3g | %s",
 		median(own, rate), median(other, rate), ratioOf(own, other, rate),

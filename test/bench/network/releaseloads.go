@@ -65,6 +65,7 @@ func (s *settings) benchCommand(op string, callers int) measureRound {
 					Calls float64
 					Rate  float64 `json:"calls_per_second"`
 					P50   float64 `json:"p50_ms"`
+					P99   float64 `json:"p99_ms"`
 				}
 			}
 		}
@@ -73,6 +74,7 @@ func (s *settings) benchCommand(op string, callers int) measureRound {
 		r := used.per(reported.Calls)
 		r.rate = reported.Rate
 		r.p50 = time.Duration(reported.P50 * float64(time.Millisecond))
+		r.p99 = time.Duration(reported.P99 * float64(time.Millisecond))
 		return r, err
 	}
 }

@@ -18,7 +18,7 @@ func (s *settings) measureStart(ctx context.Context) ([]string, error) {
 	}
 	cpu, took := make([][]float64, 2), make([][]float64, 2)
 	concord := s.programs["concord"]
-	err = s.withCluster(ctx, "concord", 1, func(ctx context.Context, c *servers) error {
+	err = s.withCluster(ctx, "concord", layout{members: 1}, func(ctx context.Context, c *servers) error {
 		get := []string{"get", "ready", "--endpoints", c.endpoints[0]}
 		for range runs {
 			for i, cmd := range []*exec.Cmd{
