@@ -1,4 +1,4 @@
-// Package logtest provides a logger that blocks.
+// Package logtest provides a logger that blocks, and a buffer for logs.
 package logtest
 
 import (
