@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"slices"
+	"time"
 
 	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/kv"
@@ -44,7 +45,7 @@ type Summary struct {
 	// Leases is the number of source leases that now exist in the target. Granted
 	// counts those that the copy created there.
 	Leases, Granted int64
-	// Changes is the number of puts and deletes that Follow has copied.
+	// Changes is the number of puts and deletes that Follow and CatchUp have copied.
 	Changes int64
 }
 
@@ -59,6 +60,12 @@ type Copier struct {
 	batch      []kv.Op
 	batchBytes int
 	sum        Summary
+
+	sourceClock, targetClock clock
+	expiries                 map[string]time.Time // of the pending puts that need a TTL
+	leased                   []leasedKey          // waiting for writeLeased
+	fromSource               keySet               // the target keys that came from a running source
+	revisions                *revisions           // nil without RaiseRevision
 }
 
 // New returns a Copier for the plan. Run starts the copy.
@@ -70,6 +77,12 @@ func New(p Plan) *Copier {
 	if len(p.Prefix) == 0 {
 		c.key = []byte{0}
 		c.end = []byte{0}
+	}
+	c.expiries = map[string]time.Time{}
+	c.targetClock.store = p.To
+	if source, running := p.From.(*storeSource); running {
+		c.sourceClock.store = source.Store
+		c.fromSource = keySet{}
 	}
 	c.step = step{source: p.From, deletes: p.deletes}
 	c.sum.Revision = p.From.Revision()
@@ -85,14 +98,9 @@ func (c *Copier) Summary() Summary {
 // Run copies all differences. To continue the copy after an error, create a new Copier for the same
 // plan. Run renews the copied leases in the target until it returns.
 func (c *Copier) Run(ctx context.Context) error {
-	if err := c.leases.load(ctx); err != nil {
-		return err
-	}
 	return c.leases.keepAliveDuring(ctx, nil, func(ctx context.Context) error {
-		if len(c.plan.Prefix) == 0 {
-			if err := c.leases.grantAll(ctx); err != nil {
-				return err
-			}
+		if err := c.leases.load(ctx, len(c.plan.Prefix) == 0); err != nil {
+			return err
 		}
 		if !c.hasQuota(ctx) {
 			return c.merge(ctx, mergePass{extraKeys: true, sourceKeys: true})
@@ -133,84 +141,87 @@ type mergePass struct {
 // merge compares the source store with the target store in key order, and writes the differences to
 // the target.
 func (c *Copier) merge(ctx context.Context, pass mergePass) error {
-	from := newCursor(pager.ReaderFunc(c.plan.From.Page), c.key, c.end)
-	to := newCursor(pager.ReaderFunc(func(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
-		r.Revision = 0 // the copy writes to the target, which can compact the revision of the first page
-		return c.plan.To.Range(ctx, r)
-	}), c.key, c.end)
-	for {
-		s, err := from.peek(ctx)
-		if err != nil {
-			return err
-		}
-		t, err := to.peek(ctx)
-		if err != nil {
-			return err
-		}
-		order := 0 // negative: the key is only in the source; positive: only in the target
+	err := c.walk(ctx, func(s, t *kv.KeyValue) error {
+		shrinks := s != nil && t != nil && s.Lease == 0 && len(s.Value) < len(t.Value)
 		switch {
-		case s == nil && t == nil:
-			return c.flush(ctx)
-		case s == nil:
-			order = 1
-		case t == nil:
-			order = -1
-		default:
-			order = bytes.Compare(s.Key, t.Key)
-		}
-		shrinks := order == 0 && s.Lease == 0 && len(s.Value) < len(t.Value)
-		switch {
-		case order > 0 && pass.extraKeys:
-			err = c.handleExtra(ctx, t)
-		case order <= 0 && pass.sourceKeys:
+		case s == nil && pass.extraKeys:
+			return c.handleExtra(ctx, t)
+		case s != nil && pass.sourceKeys:
 			_, _ = c.plan.Progress.Write([]byte{0}) // a failed progress display does not affect the copy
-			err = c.copyKey(ctx, s, t, order == 0)
-		case shrinks:
-			err = c.copyKey(ctx, s, t, true)
+		case !shrinks:
+			return nil
 		}
-		if err != nil {
-			return err
-		}
-		if order <= 0 {
-			from.pop()
-		}
-		if order >= 0 {
-			to.pop()
-		}
-	}
-}
-
-// copyKey writes a source key to the target store, unless the target already has the same value and
-// lease. The argument t is the target's version of the key, if one exists.
-func (c *Copier) copyKey(ctx context.Context, s, t *kv.KeyValue, exists bool) error {
-	c.sum.Keys++
-	lease, err := c.leases.ensure(ctx, s.Lease)
-	switch {
-	case errors.Is(err, errLeaseEnded): // the key was deleted with its lease
-		c.sum.Keys--
-		if exists {
+		err := c.copyKey(ctx, s, t)
+		if errors.Is(err, errLeaseEnded) {
 			return c.handleExtra(ctx, t)
 		}
-		return nil
-	case err != nil:
 		return err
-	case lease != s.Lease:
-		c.sum.Orphans++
+	})
+	if err != nil {
+		return err
 	}
-	sameLifetime := exists && t.Lease == lease && t.Expires == 0
-	if sameLifetime && bytes.Equal(s.Value, t.Value) && !c.leases.wasGranted(lease) {
-		c.sum.Unchanged++
-		return nil
-	}
-	c.sum.Written++
-	return c.add(ctx, kv.Op{Kind: kv.OpPut, Key: s.Key, Value: s.Value, Lease: lease})
+	return c.writeLeased(ctx)
 }
 
-// handleExtra deletes or counts a key that exists only in the target, as the plan requests.
-func (c *Copier) handleExtra(ctx context.Context, t *kv.KeyValue) error {
-	// Leave Concord's internal keys alone, unless the user has selected them explicitly.
+// copyKey writes a source key to the target store, unless t, the target's version of the key or
+// nil, is a correct copy. It leaves a key with a lease to writeLeased. It returns errLeaseEnded if
+// the source has deleted the key with its lease.
+func (c *Copier) copyKey(ctx context.Context, s, t *kv.KeyValue) error {
+	lease, err := c.leases.ensure(ctx, s.Lease)
+	if err != nil {
+		return err
+	}
+	c.sum.Keys++
+	if lease != s.Lease {
+		c.sum.Orphans++
+	}
+	c.fromSource.add(s.Key)
+	difference, err := c.difference(ctx, s, t, lease)
+	if err != nil {
+		return err
+	}
+	usable := t != nil && !c.leases.wasGranted(lease)
+	current := usable && difference == ""
+	if usable && c.raising() {
+		usable = !tokenWentBack(s, t)
+		current = current && !wentBack(s, t)
+	}
+	switch {
+	case lease != 0:
+		k := leasedKey{source: *s, exists: t != nil, current: current}
+		k.source.Key, k.source.Value = bytes.Clone(s.Key), bytes.Clone(s.Value) // releases the page
+		if usable {
+			k.created = t.CreateRevision
+		}
+		c.leased = append(c.leased, k)
+	case current:
+		c.sum.Unchanged++
+	default:
+		return c.write(ctx, s, 0)
+	}
+	return nil
+}
+
+func (c *Copier) write(ctx context.Context, s *kv.KeyValue, lease kv.LeaseID) error {
+	op, err := c.putOf(ctx, s, lease)
+	if err != nil {
+		return err
+	}
+	c.sum.Written++
+	return c.add(ctx, op)
+}
+
+// isInternal reports whether key is one of Concord's own keys, and the user has not selected these
+// explicitly.
+func (c *Copier) isInternal(key []byte) bool {
 	reserved := []byte(kv.ReservedPrefix)
-	if bytes.HasPrefix(t.Key, reserved) && !bytes.HasPrefix(c.plan.Prefix, reserved) {
+	return bytes.HasPrefix(key, reserved) && !bytes.HasPrefix(c.plan.Prefix, reserved)
+}
+
+// handleExtra deletes or counts a key that exists only in the target, as the plan requests. t can
+// be nil.
+func (c *Copier) handleExtra(ctx context.Context, t *kv.KeyValue) error {
+	if t == nil || c.isInternal(t.Key) {
 		return nil
 	}
 	keep := !c.plan.deletes(t)
@@ -255,7 +266,11 @@ func (c *Copier) flush(ctx context.Context) error {
 // commit writes ops to the target in one transaction. If a lease has expired in the
 // target, commit creates it again and retries.
 func (c *Copier) commit(ctx context.Context, ops []kv.Op) error {
-	_, err := c.writer.Txn(ctx, kv.Txn{Success: ops})
+	c.setTTLs(ops)
+	res, err := c.writer.Txn(ctx, kv.Txn{Success: ops})
+	if err == nil && c.raising() {
+		c.revisions.reached = res.Revision
+	}
 	if !errors.Is(err, kv.ErrLeaseNotFound) {
 		return err
 	}

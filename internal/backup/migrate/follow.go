@@ -1,7 +1,9 @@
 package migrate
 
 import (
+	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 
@@ -11,7 +13,8 @@ import (
 
 // Follow watches the source server after [Copier.Run] and copies new changes to the target store.
 // Each source revision becomes one transaction, if the limits of the target allow that. Follow
-// calls onRevision after each revision, and returns nil when ctx ends.
+// calls onRevision after each revision, and returns nil when ctx ends. The target can then be
+// behind: call [Copier.CatchUp].
 func (c *Copier) Follow(ctx context.Context, onRevision func()) error {
 	source, running := c.plan.From.(*storeSource)
 	if !running {
@@ -23,7 +26,11 @@ func (c *Copier) Follow(ctx context.Context, onRevision func()) error {
 			if err != nil {
 				return err
 			}
-			if err := c.applyBatch(ctx, &batch); err != nil {
+			if err := cmp.Or(ctx.Err(), c.stayAhead(ctx, batch.Revision)); err != nil {
+				return err
+			}
+			// A canceled write could arrive later, and replace a newer value of CatchUp.
+			if err := c.applyBatch(context.WithoutCancel(ctx), &batch); err != nil {
 				return err
 			}
 			onRevision()
@@ -56,7 +63,10 @@ func (c *Copier) applyBatch(ctx context.Context, batch *kv.WatchBatch) error {
 			if err != nil {
 				return err
 			}
-			op = kv.Op{Kind: kv.OpPut, Key: ev.KV.Key, Value: ev.KV.Value, Lease: lease}
+			if op, err = c.putOf(ctx, &ev.KV, lease); err != nil {
+				return err
+			}
+			c.fromSource.add(op.Key)
 		}
 		ops = append(ops, op)
 	}
@@ -68,10 +78,85 @@ func (c *Copier) applyBatch(ctx context.Context, batch *kv.WatchBatch) error {
 	if err := c.apply(ctx, ops); err != nil {
 		return err
 	}
+	for _, op := range ops {
+		if op.Kind == kv.OpDelete {
+			c.fromSource.remove(op.Key)
+		}
+	}
 	c.sum.Changes += int64(len(ops))
 	c.sum.Revision = max(c.sum.Revision, batch.Revision)
 	return nil
 }
+
+// CatchUp copies what the source has changed between the end of [Copier.Follow] and now. It reads
+// the keys instead of the events: that is faster for a long backlog, and it finds a deletion that
+// the watch of an old etcd has omitted after a compaction.
+//
+// CatchUp does not revert what a program has written to the target. [Copier.Finish] reports that.
+func (c *Copier) CatchUp(ctx context.Context) error {
+	if err := c.leases.renew(ctx, nil); err != nil {
+		return err
+	}
+	before := c.sum
+	err := c.leases.keepAliveDuring(ctx, nil, c.copyBacklog)
+	before.Changes += c.sum.Written - before.Written + c.sum.Deleted - before.Deleted
+	c.sum = before // the other counts describe the first copy
+	if err == nil {
+		c.sum.Revision = c.plan.From.Revision()
+	}
+	return err
+}
+
+func (c *Copier) copyBacklog(ctx context.Context) error {
+	if err := c.advanceSource(ctx); err != nil {
+		return err
+	}
+	if err := c.leases.load(ctx, len(c.plan.Prefix) == 0); err != nil {
+		return err
+	}
+	if err := c.stayAhead(ctx, c.plan.From.Revision()); err != nil {
+		return err
+	}
+	c.step.deletes = func(k *kv.KeyValue) bool { return c.fromSource.has(k.Key) }
+	if err := c.walk(ctx, func(s, t *kv.KeyValue) error { return c.catchUpKey(ctx, s, t) }); err != nil {
+		return err
+	}
+	if err := c.writeLeased(ctx); err != nil {
+		return err
+	}
+	return c.leases.revokeEnded(ctx)
+}
+
+func (c *Copier) catchUpKey(ctx context.Context, s, t *kv.KeyValue) error {
+	if s != nil && s.ModRevision <= c.sum.Revision {
+		difference, err := c.difference(ctx, s, t, s.Lease)
+		if err != nil || difference != "" {
+			return err
+		}
+	}
+	if s != nil {
+		if err := c.copyKey(ctx, s, t); !errors.Is(err, errLeaseEnded) {
+			return err
+		}
+	}
+	if t == nil || !c.step.deletes(t) {
+		return nil
+	}
+	c.sum.Deleted++
+	return c.add(ctx, kv.Op{Kind: kv.OpDelete, Key: t.Key})
+}
+
+// keySet stores the hashes of keys, which need less memory. The nil set stays empty.
+type keySet map[[sha256.Size224]byte]bool
+
+func (s keySet) add(key []byte) {
+	if s != nil {
+		s[sha256.Sum224(key)] = true
+	}
+}
+
+func (s keySet) remove(key []byte)   { delete(s, sha256.Sum224(key)) }
+func (s keySet) has(key []byte) bool { return s[sha256.Sum224(key)] }
 
 // apply writes ops in one transaction. If the target rejects the transaction as too large, apply
 // writes each half of ops separately, so that an error names the rejected key.

@@ -3,6 +3,7 @@ package migrate
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -27,6 +28,7 @@ type leases struct {
 	mu      sync.Mutex
 	known   map[kv.LeaseID]kv.LeaseResult // leases of the source
 	inUse   map[kv.LeaseID]copied         // leases that exist in the target
+	ended   map[kv.LeaseID]bool           // leases that the source is known to have lost
 	granted int64
 	// renewing contains the leases that the Copier keeps alive in the target. During Follow, a
 	// lease is removed from the map when it expires or is revoked in the source.
@@ -34,7 +36,7 @@ type leases struct {
 }
 
 // copied describes a source lease that also exists in the target store. granted is true if the
-// Copier has created it there.
+// Copier has created it there since the last load.
 type copied struct{ granted bool }
 
 // renewal records when a copied lease will expire in the target store. If the lease disappears
@@ -57,6 +59,7 @@ func (l *leases) noteRenewal(id kv.LeaseID, sent time.Time, wasMissing bool) (ex
 func newLeases(from Source, to kv.Store) *leases {
 	return &leases{
 		from: from, to: to, known: map[kv.LeaseID]kv.LeaseResult{}, inUse: map[kv.LeaseID]copied{}, renewing: map[kv.LeaseID]renewal{},
+		ended: map[kv.LeaseID]bool{},
 	}
 }
 
@@ -66,36 +69,105 @@ func (l *leases) counts() (inUse, granted int64) {
 	return int64(len(l.inUse)), l.granted
 }
 
-// load reads the leases of the source.
-func (l *leases) load(ctx context.Context) error {
+// load reads the leases of the source. If grant is true, it creates all of them in the target.
+func (l *leases) load(ctx context.Context, grant bool) error {
 	all, err := l.from.Leases(ctx)
 	if err != nil {
-		return err
+		return fmt.Errorf("read the leases of the source: %w", err)
 	}
+	var ids []kv.LeaseID
 	l.mu.Lock()
-	defer l.mu.Unlock()
+	for id := range l.inUse {
+		l.inUse[id] = copied{}
+		l.ended[id] = true
+	}
 	for _, lease := range all {
 		l.known[lease.ID] = lease
-	}
-	return nil
-}
-
-func (l *leases) grantAll(ctx context.Context) error {
-	l.mu.Lock()
-	ids := make([]kv.LeaseID, 0, len(l.known))
-	for id := range l.known {
-		ids = append(ids, id)
+		delete(l.ended, lease.ID)
+		ids = append(ids, lease.ID)
 	}
 	l.mu.Unlock()
+	if !grant {
+		return nil
+	}
+	return forEachLease(ctx, ids, func(ctx context.Context, id kv.LeaseID) error {
+		_, err := l.ensure(ctx, id)
+		return err
+	})
+}
+
+func forEachLease(ctx context.Context, ids []kv.LeaseID, call func(context.Context, kv.LeaseID) error) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxParallelCalls)
 	for _, id := range ids {
-		group.Go(func() error {
-			_, err := l.ensure(ctx, id)
-			return err
-		})
+		group.Go(func() error { return call(ctx, id) })
 	}
 	return group.Wait()
+}
+
+// revokeEnded revokes the copies of the leases that have ended in the source. Otherwise a client
+// could renew such a lease, and believe that it still has its keys. A lease that has keys in the
+// target is left to expire.
+func (l *leases) revokeEnded(ctx context.Context) error {
+	l.mu.Lock()
+	ids := slices.DeleteFunc(slices.Collect(maps.Keys(l.inUse)), func(id kv.LeaseID) bool { return !l.ended[id] })
+	l.mu.Unlock()
+	return forEachLease(ctx, ids, func(ctx context.Context, id kv.LeaseID) error {
+		lease, err := l.to.TimeToLive(ctx, id, true)
+		if len(lease.Keys) > 0 {
+			return nil
+		}
+		l.forget(id)
+		if err == nil {
+			_, err = l.to.Revoke(ctx, id)
+		}
+		if errors.Is(err, kv.ErrLeaseNotFound) {
+			return nil
+		}
+		return err
+	})
+}
+
+// expected returns the lease that the copy of a key with the lease id must have. ended is true if
+// the key has no copy, because its lease had already ended.
+func (l *leases) expected(id kv.LeaseID) (_ kv.LeaseID, ended bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	_, used := l.inUse[id]
+	_, known := l.known[id]
+	switch {
+	case !used && l.ended[id]:
+		return 0, true
+	case !known: // see ensure
+		return 0, false
+	}
+	return id, false
+}
+
+// maxMinimumTTL is the TTL up to which a target may extend a short lease. The minimum of etcd's API
+// depends on the election timeout.
+const maxMinimumTTL = 10 * time.Second
+
+// compare adds the copied leases that the target lacks or has with another TTL to differences.
+func (l *leases) compare(ctx context.Context, differences *DifferenceError) error {
+	l.mu.Lock()
+	ids := slices.Sorted(maps.Keys(l.inUse))
+	l.mu.Unlock()
+	return forEachLease(ctx, ids, func(ctx context.Context, id kv.LeaseID) error {
+		got, err := l.to.TimeToLive(ctx, id, false)
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		want := l.known[id].TTL
+		switch {
+		case errors.Is(err, kv.ErrLeaseNotFound):
+			differences.add("the lease %v is missing", id)
+		case err != nil:
+			return err
+		case got.TTL < want || got.TTL > max(want, maxMinimumTTL):
+			differences.add("the lease %v has the TTL %v instead of %v", id, got.TTL, want)
+		}
+		return nil
+	})
 }
 
 // expiryPause is the wait between two attempts to create a lease in the target store, while an
@@ -125,6 +197,9 @@ func (l *leases) ensure(ctx context.Context, id kv.LeaseID) (kv.LeaseID, error) 
 		var err error
 		lease, err = source.TimeToLive(ctx, id, false)
 		if errors.Is(err, kv.ErrLeaseNotFound) {
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			l.ended[id] = true
 			return 0, errLeaseEnded
 		}
 		if err != nil {
@@ -148,6 +223,7 @@ func (l *leases) ensure(ctx context.Context, id kv.LeaseID) (kv.LeaseID, error) 
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.known[id] = lease
+	delete(l.ended, id)
 	l.inUse[id] = copied{granted: fresh}
 	l.noteRenewal(id, sent, fresh)
 	if fresh {

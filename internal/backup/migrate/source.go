@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/concord-kv/concord/internal/backup/migrate/etcdfile"
+	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/kv"
 )
@@ -33,12 +35,42 @@ type storeSource struct {
 
 // FromStore returns a source that reads the current revision of a running store. Reads
 // fail after the store has compacted this revision.
-func FromStore(ctx context.Context, s kv.Store) (Source, error) {
-	res, err := s.Range(ctx, kv.Range{Key: []byte{0}, KeysOnly: true})
+func FromStore(ctx context.Context, s kv.Store) (Source, error) { return FromPrefix(ctx, s, nil) }
+
+// FromPrefix is like [FromStore], but needs only the permission to read the keys with a prefix.
+func FromPrefix(ctx context.Context, s kv.Store, prefix []byte) (Source, error) {
+	res, err := s.Range(ctx, kv.Range{Key: pager.Prefix(prefix).Key, KeysOnly: true})
 	if err != nil {
 		return nil, err
 	}
 	return &storeSource{Store: s, rev: res.Revision}, nil
+}
+
+// latestSource returns the source at its current revision.
+func (c *Copier) latestSource(ctx context.Context) (Source, error) {
+	source, running := c.plan.From.(*storeSource)
+	if !running {
+		return c.plan.From, nil
+	}
+	latest, err := FromPrefix(ctx, source.Store, c.plan.Prefix)
+	if err == nil && latest.Revision() < c.sum.Revision {
+		err = keymirror.ErrReplaced
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the source: %w", err)
+	}
+	return latest, nil
+}
+
+// advanceSource makes the Copier read the current revision of the source from now on.
+func (c *Copier) advanceSource(ctx context.Context) error {
+	latest, err := c.latestSource(ctx)
+	if err != nil {
+		return err
+	}
+	c.plan.From = latest
+	c.step.source = latest
+	return nil
 }
 
 func (l *storeSource) Revision() kv.Revision { return l.rev }
@@ -128,32 +160,3 @@ func (f fileSource) Page(_ context.Context, r kv.Range) (res kv.RangeResult, err
 }
 
 func (f fileSource) Leases(context.Context) ([]kv.LeaseResult, error) { return f.File.Leases, nil }
-
-// cursor iterates over the keys of a range.
-type cursor struct {
-	pages    pager.Pager
-	buffered []kv.KeyValue
-	ended    bool
-}
-
-func newCursor(s pager.Reader, key, end []byte) *cursor {
-	return &cursor{pages: pager.Pager{Store: s, Rest: kv.Range{Key: key, End: end}}}
-}
-
-// peek returns the next key without removing it, or nil at the end of the range.
-func (c *cursor) peek(ctx context.Context) (*kv.KeyValue, error) {
-	for len(c.buffered) == 0 {
-		if c.ended {
-			return nil, nil
-		}
-		page, err := c.pages.Next(ctx, 0)
-		if err != nil {
-			return nil, err
-		}
-		c.buffered = page.KVs
-		c.ended = !page.More
-	}
-	return &c.buffered[0], nil
-}
-
-func (c *cursor) pop() { c.buffered = c.buffered[1:] }

@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -21,22 +20,24 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/kv"
 )
 
-const importHelp = `Copy keys and leases from etcd into a running cluster. The source is a running etcd
-cluster, which is read at one revision, a snapshot file of 'etcdctl snapshot save', or
-the file member/snap/db of a stopped etcd member.
+const importHelp = `Copy keys and leases from etcd into a running cluster. The source is a running etcd, a file
+of 'etcdctl snapshot save', or the file member/snap/db of a member that has stopped cleanly.
 
-The command writes only keys that are different. Run it again after an interruption, or
-to update the copy before the switch to the new cluster. With --watch, it then copies
-all further changes until it is interrupted (Ctrl-C).
+The command writes only keys that are different, so you can repeat it. With --watch, it then
+copies all further changes. The first Ctrl-C lets it catch up, and the second aborts it.
+It succeeds only if a final comparison finds all keys, leases and TTLs in the target.
 
-Leases keep their IDs, and have their full TTL when the copy is complete. --watch then
-renews each lease until it ends in the source. These are not copied: revisions and
-versions of keys, old values, and passwords. --auth copies users, roles and permissions.
-New users get a random password: set another one with 'concord user passwd'.`
+If the target has no keys of its own, the command raises its revision above that of etcd, and
+compacts the earlier ones. Otherwise it says which programs must restart. If etcd requires
+credentials, the target must require them too.
+
+These are not copied: revisions and versions of keys, old values, and passwords. --auth copies
+users, roles and permissions. 'concord manual guides/migration' has the steps of a move.`
 
 type importOptions struct {
 	endpoint, file string
@@ -97,52 +98,83 @@ func (o *importOptions) addFlags(flags *pflag.FlagSet) {
 	flags.StringVar(&o.keyFile, "etcd-key", "", "private key of --etcd-cert (PEM)")
 }
 
-// source opens the source of the import. remote is the client of an etcd cluster, or
-// nil if the source is a file.
-func (o *importOptions) source(
-	ctx context.Context, env *cmdutil.Env,
-) (source migrate.Source, remote *client.Client, closer io.Closer, err error) {
+// etcdSource is the open source of an import: a file or a running etcd.
+type etcdSource struct {
+	migrate.Source
+	io.Closer
+	remote     *client.Client // nil for a file
+	protection protection
+}
+
+func (o *importOptions) source(ctx context.Context, env *cmdutil.Env) (*etcdSource, error) {
 	switch {
 	case (o.endpoint == "") == (o.file == ""):
-		return nil, nil, nil, clierr.Usagef("missing source: specify either --from or --file, for example --from http://127.0.0.1:2379")
-	case o.file != "" && (o.watch || o.auth):
-		return nil, nil, nil, clierr.Usagef("--watch and --auth require --from: a snapshot file contains only keys and leases")
-	case o.file != "":
-		f, err := etcdfile.Open(o.file)
-		if path := (*fs.PathError)(nil); errors.As(err, &path) {
-			return nil, nil, nil, fmt.Errorf("--file: %w", path)
-		}
-		if err != nil {
-			return nil, nil, nil, clierr.WithHint(err,
-				"Specify a file that 'etcdctl snapshot save' wrote, or the file member/snap/db of a stopped etcd member.")
-		}
-		return migrate.FromFile(f), nil, f, nil
+		return nil, clierr.Usagef("missing source: specify either --from or --file, for example --from http://127.0.0.1:2379")
+	case o.file == "":
+		return o.connect(ctx, env)
+	case o.watch || o.auth:
+		return nil, clierr.Usagef("--watch and --auth require --from: only keys and leases are read from a file")
 	}
+	f, err := etcdfile.Open(o.file)
+	if path := (*fs.PathError)(nil); errors.As(err, &path) {
+		return nil, fmt.Errorf("--file: %w", path)
+	}
+	if err != nil {
+		return nil, clierr.WithHint(err,
+			"Specify a file that 'etcdctl snapshot save' wrote, or the file member/snap/db of a stopped etcd member.")
+	}
+	if !f.Snapshot {
+		fmt.Fprintf(env.Err, "warning: %s is the database of a member, not a snapshot. It can lack the last writes, "+
+			"unless the member was up to date and has stopped cleanly; prefer 'etcdctl snapshot save'\n", o.file)
+	}
+	source := &etcdSource{Source: migrate.FromFile(f), Closer: f}
+	if f.AuthEnabled {
+		source.protection = authentication
+	}
+	return source, nil
+}
+
+func (o *importOptions) connect(ctx context.Context, env *cmdutil.Env) (_ *etcdSource, err error) {
 	cfg := client.Config{Endpoints: strings.Split(o.endpoint, ","), Timeout: time.Minute, NoRequestIDs: true}
 	if cfg.LoadTLS, err = o.tls(); err != nil {
-		return nil, nil, nil, err
+		return nil, err
 	}
 	if o.user != "" {
 		if cfg.User, cfg.Password, err = env.ReadPassword(o.user, "ETCDCTL_PASSWORD", " at the etcd server"); err != nil {
-			return nil, nil, nil, err
+			return nil, err
 		}
 	}
-	if remote, err = client.New(cfg); err != nil {
-		return nil, nil, nil, err
+	remote, err := client.New(cfg)
+	if err != nil {
+		return nil, err
 	}
 	first, cancel := ctx, context.CancelFunc(func() {})
 	if env.Timeout > 0 { // only for the first request: later requests are retried for longer
 		first, cancel = context.WithTimeout(ctx, env.Timeout)
 	}
 	defer cancel()
-	if source, err = migrate.FromStore(first, remote); err != nil {
-		err = errors.Join(fmt.Errorf("read etcd at %s: %w", o.endpoint, err), remote.Close())
-		if kv.CodeOf(err) == kv.Unavailable {
-			err = clierr.WithHint(err, "Check that etcd is running, and that --from is its client address.")
-		}
-		return nil, nil, nil, err
+	source := &etcdSource{Closer: remote, remote: remote}
+	source.Source, err = migrate.FromPrefix(first, remote, []byte(o.prefix))
+	if err == nil {
+		source.protection, err = o.sourceProtection(ctx, remote, cfg)
 	}
-	return source, remote, remote, nil
+	if err != nil {
+		return nil, o.sourceError(errors.Join(err, remote.Close()))
+	}
+	return source, nil
+}
+
+// sourceError adds advice to an error of etcd, because the general advice concerns the target.
+func (o *importOptions) sourceError(err error) error {
+	err = fmt.Errorf("read etcd at %s: %w", o.endpoint, err)
+	switch {
+	case isDenied(err):
+		return clierr.WithHint(err, "Specify a user of etcd who can read the keys with --etcd-user, or select fewer keys with --prefix.")
+	case kv.CodeOf(err) == kv.Unavailable:
+		return clierr.WithHint(err, "Check that etcd is running, and that --from is its client address. "+
+			"For TLS, specify --etcd-cacert, --etcd-cert and --etcd-key.")
+	}
+	return err
 }
 
 func (o *importOptions) tls() (func() *tls.Config, error) {
@@ -161,53 +193,83 @@ func (o *importOptions) tls() (func() *tls.Config, error) {
 
 func runImport(ctx context.Context, env *cmdutil.Env, o *importOptions) error {
 	ctx = env.Paced(ctx)
-	source, remote, closer, err := o.source(ctx, env)
+	source, err := o.source(ctx, env)
 	if err != nil {
 		return err
 	}
-	defer closer.Close()
-	target, err := env.Connect()
+	defer source.Close()
+	count, err := o.countKeys(ctx, source)
+	if err != nil {
+		return o.sourceError(err)
+	}
+	cfg, err := env.ClientConfig()
+	if err != nil {
+		return err
+	}
+	target, err := client.New(cfg)
 	if err != nil {
 		return err
 	}
 	defer target.Close()
-	firstKey := []byte(cmp.Or(o.prefix, "\x00"))
-	if remote != nil {
-		if err := checkDifferentClusters(ctx, remote, target, firstKey); err != nil {
+	firstKey := pager.Prefix(o.prefix).Key
+	if source.remote != nil {
+		if err := checkDifferentClusters(ctx, source.remote, target, firstKey); err != nil {
 			return err
 		}
 	}
-	summary := importSummary{Revision: source.Revision()}
+	if err := checkProtection(ctx, source.protection, target, cfg); err != nil {
+		return err
+	}
+	run := etcdImport{stderr: env.Err, progress: output.NewProgress(env.Err, "import", "keys", count)}
+	run.summary.WithoutUsers = source.protection == authentication && !o.auth
 	if o.auth {
-		// Copy the permissions first, so that the copied keys are never unprotected.
-		if summary.Auth, err = migrate.CopyAuth(ctx, remote, target); err != nil {
-			return fmt.Errorf("import users and roles: %w", err)
+		if run.summary.Auth, err = migrate.CopyAuth(ctx, source.remote, target); err != nil {
+			return authImportError(err)
 		}
 	}
+	run.copier = migrate.New(migrate.Plan{
+		From: source.Source, To: target, Prefix: []byte(o.prefix), Delete: o.delete, OnExtra: run.summary.Only.add, Progress: run.progress,
+	})
 	started := time.Now()
-	var c *migrate.Copier
 	if o.watch {
-		err = whileTargetRemains(ctx, target, firstKey, func(ctx context.Context) (err error) {
-			if c, err = o.copyKeys(ctx, env.Streams, migrate.Plan{From: source, To: target}); err != nil {
-				return err
-			}
-			fmt.Fprintln(env.Err, "copy complete; copying further changes until interrupted")
-			return o.follow(ctx, env.Streams, c)
-		})
+		err = whileTargetRemains(ctx, target, firstKey, run.copyAndFollow)
+		ctx = context.WithoutCancel(ctx) // a second signal ends the process
+		if err == nil {
+			fmt.Fprintln(env.Err, "catching up and comparing; interrupt again to abort")
+			err = run.copier.CatchUp(ctx)
+		}
 	} else {
-		c, err = o.copyKeys(ctx, env.Streams, migrate.Plan{From: source, To: target})
+		err = run.copy(ctx)
 	}
-	summary.Summary, summary.Seconds = c.Summary(), time.Since(started).Seconds()
-	if code := kv.CodeOf(err); err != nil && (code == kv.InvalidArgument || code == kv.PermissionDenied) {
-		return fmt.Errorf("import: %w", err) // a repetition would fail in the same way
+	if err == nil {
+		run.summary.Result, err = run.copier.Finish(ctx)
 	}
+	run.summary.Summary, run.summary.Seconds = run.copier.Summary(), time.Since(started).Seconds()
 	if err != nil {
-		s := &summary.Summary
-		return clierr.WithHint(fmt.Errorf("import: %w", err),
-			fmt.Sprintf("%d keys were compared and %d changes were started. Run the command again to continue.",
-				s.Keys, s.Written+s.Deleted+s.Changes))
+		return importError(err, run.summary.Summary)
 	}
-	return summary.print(&env.Printer)
+	return run.summary.print(&env.Printer)
+}
+
+func authImportError(err error) error {
+	err = fmt.Errorf("import users and roles: %w", err)
+	if isDenied(err) {
+		return clierr.WithHint(err, "--auth needs the role root in etcd (--etcd-user) and in the target (--user or --token).")
+	}
+	return err
+}
+
+// importError adds the next step to the error of a copy that has done s.
+func importError(err error, s migrate.Summary) error {
+	err = fmt.Errorf("import: %w", err)
+	if errors.As(err, new(*migrate.DifferenceError)) {
+		return clierr.WithHint(err, "Check whether a program writes to the target. Another run of the command replaces these keys there.")
+	}
+	if code := kv.CodeOf(err); code == kv.InvalidArgument || code == kv.PermissionDenied {
+		return err // a repetition would fail in the same way
+	}
+	return clierr.WithHint(err, fmt.Sprintf("The copy is incomplete: %d keys were compared and %d changes were started. "+
+		"Run the command again to continue.", s.Keys, s.Written+s.Deleted+s.Changes))
 }
 
 func checkDifferentClusters(ctx context.Context, source, target *client.Client, key []byte) error {
@@ -230,68 +292,43 @@ func checkDifferentClusters(ctx context.Context, source, target *client.Client, 
 	return nil
 }
 
-// copyKeys copies the keys with the prefix o.prefix, and displays the progress on a terminal.
-func (o *importOptions) copyKeys(ctx context.Context, std cmdutil.Streams, plan migrate.Plan) (*migrate.Copier, error) {
-	key, end := []byte(o.prefix), kv.Prefix([]byte(o.prefix))
-	if o.prefix == "" {
-		key, end = []byte{0}, []byte{0}
-	}
-	plan.Prefix, plan.Delete = []byte(o.prefix), o.delete
-	total, err := plan.From.Count(ctx, key, end)
+// countKeys returns the number of selected keys in the source.
+func (o *importOptions) countKeys(ctx context.Context, source migrate.Source) (int64, error) {
+	selected := pager.Prefix(o.prefix)
+	return source.Count(ctx, selected.Key, selected.End)
+}
+
+// etcdImport runs the steps of a copy, and reports their progress.
+type etcdImport struct {
+	copier   *migrate.Copier
+	stderr   io.Writer
+	progress *output.Progress
+	summary  importSummary
+}
+
+func (i *etcdImport) copy(ctx context.Context) (err error) {
+	i.summary.Result.Obstacle, err = i.copier.RaiseRevision(ctx, func(left kv.Revision) {
+		fmt.Fprintf(i.stderr, "raising the revision of the target: %d to go\n", left)
+	})
 	if err != nil {
-		return migrate.New(plan), err
+		return err
 	}
-	count := output.NewProgress(std.Err, "import", "keys", total)
+	i.summary.Revision = i.copier.Summary().Revision
+	defer i.progress.End()
+	return i.copier.Run(ctx)
+}
+
+// copyAndFollow returns nil if ctx ends after the first copy is complete.
+func (i *etcdImport) copyAndFollow(ctx context.Context) error {
+	if err := i.copy(ctx); err != nil {
+		return err
+	}
+	// The user decides about the switch at "copy complete", and needs these facts before it.
+	listExtra(i.stderr, i.summary.Only.kept)
+	listNewUsers(i.stderr, i.summary.Auth.NewUsers)
+	warnOfRestarts(i.stderr, i.summary.Result.Obstacle)
+	fmt.Fprintln(i.stderr, "copy complete; copying further changes until interrupted")
+	count := output.NewProgress(i.stderr, "import", "changes", 0)
 	defer count.End()
-	plan.Progress = count
-	c := migrate.New(plan)
-	return c, c.Run(ctx)
-}
-
-func (o *importOptions) follow(ctx context.Context, std cmdutil.Streams, c *migrate.Copier) error {
-	count := output.NewProgress(std.Err, "import", "changes", 0)
-	defer count.End()
-	return c.Follow(ctx, func() { _, _ = count.Write([]byte{0}) })
-}
-
-// importSummary is the printed result of an import.
-type importSummary struct {
-	migrate.Summary
-	Revision kv.Revision
-	Auth     migrate.AuthSummary
-	Seconds  float64
-}
-
-func (d *importSummary) print(printer *cmdutil.Printer) error {
-	s := &d.Summary
-	if printer.Format == "json" {
-		return output.PrintJSON(printer.Out, map[string]any{
-			"read_revision": int64(d.Revision), "revision": int64(s.Revision), "seconds": d.Seconds,
-			"keys": s.Keys, "written": s.Written, "unchanged": s.Unchanged, "deleted": s.Deleted, "extra": s.Extra,
-			"without_lease": s.Orphans, "leases": s.Leases, "leases_granted": s.Granted, "changes_followed": s.Changes,
-			"roles": d.Auth.Roles, "users": d.Auth.Users, "new_users": append([]string{}, d.Auth.NewUsers...),
-		})
-	}
-	var b strings.Builder
-	fmt.Fprintf(&b, "source     revision %d\n", s.Revision)
-	fmt.Fprintf(&b, "keys       %d: %d written, %d unchanged; %d other keys deleted\n", s.Keys, s.Written, s.Unchanged, s.Deleted)
-	fmt.Fprintf(&b, "leases     %d: %d granted, with their full TTL\n", s.Leases, s.Granted)
-	if s.Changes > 0 {
-		fmt.Fprintf(&b, "changes    %d copied after the keys\n", s.Changes)
-	}
-	if s.Orphans > 0 {
-		fmt.Fprintf(&b, "warning    %d keys were copied without their leases, because the file does not contain these leases\n", s.Orphans)
-	}
-	if s.Extra > 0 {
-		fmt.Fprintf(&b, "extra      %d keys are not in the source; --delete deletes them\n", s.Extra)
-	}
-	if a := &d.Auth; a.Roles+a.Users > 0 {
-		fmt.Fprintf(&b, "auth       %d roles, %d permissions added, %d users\n", a.Roles, a.Permissions, a.Users)
-		if len(a.NewUsers) > 0 {
-			fmt.Fprintf(&b, "passwords  set the passwords of these users with 'concord user passwd': %s\n", strings.Join(a.NewUsers, ", "))
-		}
-	}
-	fmt.Fprintf(&b, "not copied revisions and versions of keys, old values\n")
-	_, err := io.WriteString(printer.Out, b.String())
-	return err
+	return i.copier.Follow(ctx, func() { _, _ = count.Write([]byte{0}) })
 }

@@ -77,7 +77,16 @@ func newImportConsulCommand(std cmdutil.Streams) *cobra.Command {
 		}
 		return env.WithStore(ctx, func(ctx context.Context, target kv.Store) error {
 			only := onlyInConcord{kept: []string{}, deleted: []string{}}
-			c, err := opts.copyKeys(ctx, env.Streams, migrate.Plan{From: source, To: target, KeepLeased: true, OnExtra: only.add})
+			count, _ := opts.countKeys(ctx, source) // the keys are in memory
+			progress := output.NewProgress(env.Err, "import", "keys", count)
+			c := migrate.New(migrate.Plan{
+				From: source, To: target, Prefix: []byte(opts.prefix), Delete: opts.delete, KeepLeased: true, OnExtra: only.add, Progress: progress,
+			})
+			err := c.Run(ctx)
+			progress.End()
+			if err == nil {
+				_, err = c.Finish(ctx)
+			}
 			if err != nil {
 				return fmt.Errorf("import: %w", err)
 			}
@@ -86,8 +95,8 @@ func newImportConsulCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-// onlyInConcord contains the keys that exist in Concord but not in Consul, divided into those that
-// the import keeps and those that it deletes.
+// onlyInConcord contains the keys that exist in Concord but not in the source, divided into those
+// that the import keeps and those that it deletes.
 type onlyInConcord struct{ kept, deleted []string }
 
 func (o *onlyInConcord) add(key []byte, deleted bool) {
@@ -191,16 +200,7 @@ func printConsulImport(printer *cmdutil.Printer, source *migrate.Consul, s migra
 	var b strings.Builder
 	fmt.Fprintf(&b, "source     index %d\nkeys       %d: %d written, %d unchanged\n", s.Revision, s.Keys, s.Written, s.Unchanged)
 	list := func(text string, keys []string) {
-		const most = 20
-		if len(keys) > 0 {
-			fmt.Fprintf(&b, text+":\n", output.Count(len(keys), "key"))
-		}
-		for _, key := range keys[:min(len(keys), most)] {
-			fmt.Fprintf(&b, "           %s\n", output.OneLine(key))
-		}
-		if len(keys) > most {
-			fmt.Fprintf(&b, "           and %d more; -o json lists all\n", len(keys)-most)
-		}
+		listKeys(&b, fmt.Sprintf(text+":", output.Count(len(keys), "key")), keys)
 	}
 	list("deleted    %s that Consul does not have", only.deleted)
 	list("extra      %s only in Concord; --delete deletes those without a lease", only.kept)
@@ -208,6 +208,7 @@ func printConsulImport(printer *cmdutil.Printer, source *migrate.Consul, s migra
 	list("not copied the sessions of %s, now permanent and not locked", source.Locked)
 	list("not copied %s with the prefix "+kv.ReservedPrefix, source.Reserved)
 	b.WriteString("not copied services, ACLs, other datacenters\n")
+	printEqual(&b, s.Extra)
 	_, err := io.WriteString(printer.Out, b.String())
 	return err
 }

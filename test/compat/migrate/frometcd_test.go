@@ -123,6 +123,7 @@ func TestFromEtcd(t *testing.T) {
 	if again.Written != 0 || again.Unchanged != first.Keys || again.Granted != 0 || again.Deleted != 1 {
 		t.Errorf("the second import: %+v", again)
 	}
+	i.run() // raises the revisions, because the target has no key of its own now
 	i.same("")
 	i.leases()
 	t.Logf("%d keys, %d leases", first.Keys, first.Leases)
@@ -268,6 +269,15 @@ func (i *importing) fails(code int, word string, args ...string) {
 	}
 }
 
+func asRoot(t *testing.T, c *clientv3.Client) *clientv3.Client {
+	root, err := clientv3.New(clientv3.Config{Endpoints: c.Endpoints(), Username: "root", Password: "secret"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = root.Close() })
+	return root
+}
+
 // auth imports users and roles from an etcd that requires a password.
 func (i *importing) auth(t *testing.T) {
 	ctx := patient(t)
@@ -294,8 +304,19 @@ func (i *importing) auth(t *testing.T) {
 	_, err = i.from.AuthEnable(ctx)
 	step(err)
 	i.fails(6, "", "--endpoint", i.from.Endpoints()[0])
-	for round, want := range []int{2, 0} {
-		r := i.run("--auth", "--etcd-user", "root:secret")
+	i.fails(1, "concord auth enable", "--auth", "--etcd-user", "root:secret")
+	file := filepath.Join(t.TempDir(), "protected.db")
+	save(t, asRoot(t, i.from), file)
+	i.fails(1, "concord auth enable", "--file", file)
+	_, err = i.to.UserAdd(ctx, "root", "secret")
+	step(err)
+	_, err = i.to.UserGrantRole(ctx, "root", "root")
+	step(err)
+	_, err = i.to.AuthEnable(ctx)
+	step(err)
+	i.to = asRoot(t, i.to)
+	for round, want := range []int{1, 0} {
+		r := i.run("--auth", "--etcd-user", "root:secret", "--user", "root:secret")
 		if len(r.NewUsers) != want || r.Written != 0 {
 			t.Errorf("round %d: %+v", round, r)
 		}

@@ -184,6 +184,31 @@ func TestOpenDetectsDamage(t *testing.T) {
 	}
 }
 
+func TestOpenRefusesTruncatedFile(t *testing.T) {
+	s := open(t)
+	s.txn(put("a", strings.Repeat("v", 5*pageSize)))
+	for _, cut := range []int64{0, 1, sha256.Size, sha256.Size + 100, sha256.Size + sectorBytes, sha256.Size + 3*pageSize} {
+		path := writeFile(t, s, true)
+		info, err := os.Stat(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := os.Truncate(path, info.Size()-cut); err != nil {
+			t.Fatal(err)
+		}
+		f, err := Open(path)
+		if complete := cut == 0 || cut == sha256.Size; complete != (err == nil) {
+			t.Errorf("without the last %d bytes: got the error %v", cut, err)
+		}
+		if err == nil {
+			if f.Snapshot != (cut == 0) {
+				t.Errorf("without the last %d bytes: Snapshot is %v", cut, f.Snapshot)
+			}
+			_ = f.Close()
+		}
+	}
+}
+
 // TestDamageWithoutChecksum damages the header and the start of every page of a file
 // without a checksum. The damage may remain undetected, but must not cause a crash.
 func TestDamageWithoutChecksum(t *testing.T) {

@@ -35,6 +35,9 @@ type File struct {
 	Leases []kv.LeaseResult
 	// AuthEnabled reports whether authentication was enabled.
 	AuthEnabled bool
+	// Snapshot is true if the file has a checksum. The database of a member has none, and lacks the
+	// writes that are only in the member's log.
+	Snapshot bool
 
 	latest []entry // sorted by key
 }
@@ -46,13 +49,14 @@ type entry struct{ key, record []byte }
 // bytes of memory per record.
 //
 // If the file is a snapshot that ends with a checksum, Open verifies the checksum. In a file
-// without a checksum, Open detects an invalid structure but not damaged values. The same is true
-// for etcd.
+// without a checksum, Open detects truncation and an invalid structure, but not damaged values. The
+// same is true for etcd.
 func Open(path string) (_ *File, err error) {
-	if err := verifyChecksum(path); err != nil {
+	size, err := verifyChecksum(path)
+	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", path, err)
 	}
-	f := &File{}
+	f := &File{Snapshot: size%sectorBytes == sha256.Size}
 	// bbolt panics if a page is invalid, and an invalid length can cause a read beyond the mapped
 	// file. bbolt's Check method cannot be used here, because it panics in another goroutine.
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
@@ -72,6 +76,10 @@ func Open(path string) (_ *File, err error) {
 	f.tx, err = f.db.Begin(false)
 	if err != nil {
 		return nil, err
+	}
+	wholeSectors := f.Snapshot || size%sectorBytes == 0
+	if size < f.tx.Size() || !wholeSectors {
+		return nil, errDamaged("it is truncated after %d bytes", size)
 	}
 	return f, f.load()
 }
@@ -95,32 +103,35 @@ func errDamaged(format string, args ...any) error {
 	return kv.Errorf(kv.DataLoss, "the file is damaged or not an etcd database: %s: %w", fmt.Sprintf(format, args...), kv.ErrCorrupt)
 }
 
-// verifyChecksum verifies the checksum at the end of a snapshot, if there is one. The file size
-// shows whether there is a checksum: without one, the size is a multiple of 512 bytes. Source:
-// package etcdutl/snapshot of etcd.
-func verifyChecksum(path string) error {
+// sectorBytes divides the size of each file without a checksum. Source: package etcdutl/snapshot of
+// etcd.
+const sectorBytes = 512
+
+// verifyChecksum verifies the checksum at the end of a snapshot, if there is one. It returns the
+// size of the file.
+func verifyChecksum(path string) (size int64, err error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	defer f.Close()
 	info, err := f.Stat()
 	if err != nil {
-		return err
+		return 0, err
 	}
-	size := info.Size() - sha256.Size
-	if info.Size()%512 != sha256.Size || size == 0 {
-		return nil
+	size = info.Size()
+	if size%sectorBytes != sha256.Size || size == sha256.Size {
+		return size, nil
 	}
 	h := sha256.New()
-	if _, err := io.CopyN(h, f, size); err != nil {
-		return err
+	if _, err := io.CopyN(h, f, size-sha256.Size); err != nil {
+		return 0, err
 	}
 	want, err := io.ReadAll(f)
 	if err == nil && !bytes.Equal(want, h.Sum(nil)) {
 		err = errDamaged("wrong checksum")
 	}
-	return err
+	return size, err
 }
 
 func (f *File) load() error {
@@ -135,6 +146,12 @@ func (f *File) load() error {
 	f.keepLatest()
 	if meta := f.tx.Bucket([]byte(bucketMeta)); meta != nil {
 		f.Version = string(meta.Get([]byte("storageVersion")))
+		// A compaction can remove the records of the last revisions, if they were deletions.
+		for _, name := range []string{"scheduledCompactRev", "finishedCompactRev"} {
+			if compacted := meta.Get([]byte(name)); len(compacted) >= revisionBytes {
+				f.Revision = max(f.Revision, kv.Revision(binary.BigEndian.Uint64(compacted)))
+			}
+		}
 	}
 	if auth := f.tx.Bucket([]byte(bucketAuth)); auth != nil {
 		f.AuthEnabled = bytes.Equal(auth.Get([]byte("authEnabled")), []byte{1})

@@ -1,0 +1,105 @@
+package backup
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/kv"
+)
+
+// protection is what a store requires from its clients.
+type protection int
+
+const (
+	unprotected    protection = iota
+	certificates              // any client with a certificate has all permissions
+	authentication            // users have permissions
+)
+
+func (o *importOptions) sourceProtection(ctx context.Context, source *client.Client, cfg client.Config) (protection, error) {
+	enabled, err := authEnabled(ctx, source)
+	switch {
+	case err != nil:
+		return unprotected, err
+	case enabled:
+		return authentication, nil
+	case o.certFile != "" && readAnonymously(ctx, cfg) != nil: // in doubt, the source is protected
+		return certificates, nil
+	}
+	return unprotected, nil
+}
+
+// checkProtection returns an error if the target is less protected than the source. The import
+// never enables authentication itself, because it cannot know that someone can log in afterwards.
+func checkProtection(ctx context.Context, source protection, target *client.Client, cfg client.Config) error {
+	if source == unprotected {
+		return nil
+	}
+	if enabled, err := authEnabled(ctx, target); err != nil || enabled {
+		return err
+	}
+	const steps = "'concord user add root', 'concord user grant root root' and 'concord auth enable', and repeat the import with --user root."
+	if source == authentication {
+		return clierr.WithHint(errors.New("the source requires authentication, but the target does not; nothing was copied"), "Run "+steps)
+	}
+	// The connection can break before the client has read the reason from the server.
+	const attempts = 3
+	for range attempts {
+		err := readAnonymously(ctx, cfg)
+		if isDenied(err) || errors.Is(err, client.ErrClientCertRequired) || errors.Is(err, client.ErrClientCertRejected) {
+			return nil
+		}
+	}
+	return clierr.WithHint(errors.New("the source requires client certificates, but the target requires no credentials; nothing was copied"),
+		"Start 'concord etcd' with --client-cert-auth. Or run "+steps)
+}
+
+func authEnabled(ctx context.Context, store *client.Client) (bool, error) {
+	status, err := store.AuthStatus(ctx)
+	switch {
+	case err == nil:
+		return status.Enabled, nil
+	case isDenied(err):
+		return true, nil
+	case kv.CodeOf(err) != kv.Unsupported:
+		return false, err
+	}
+	// etcd 3.4 reveals its status only in the error of a login.
+	_, err = store.Login(ctx, "concord-import", rand.Text())
+	switch {
+	case errors.Is(err, kv.ErrAuthNotEnabled):
+		return false, nil
+	case err == nil, isDenied(err):
+		return true, nil
+	}
+	return false, fmt.Errorf("check whether authentication is enabled: %w", err)
+}
+
+// readAnonymously reads from the endpoints of cfg without a password, a token or a certificate.
+func readAnonymously(ctx context.Context, cfg client.Config) error {
+	anonymous := client.Config{Endpoints: cfg.Endpoints, TLS: cfg.TLS.Clone(), ConnectTimeout: time.Second}
+	if cfg.LoadTLS != nil {
+		anonymous.TLS = cfg.LoadTLS().Clone()
+	}
+	if anonymous.TLS != nil {
+		anonymous.TLS.Certificates = nil
+		anonymous.TLS.GetClientCertificate = nil
+	}
+	c, err := client.New(anonymous)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	_, err = c.Range(ctx, kv.Range{Key: []byte{0}, CountOnly: true})
+	return err
+}
+
+func isDenied(err error) bool {
+	code := kv.CodeOf(err)
+	return code == kv.PermissionDenied || code == kv.Unauthenticated
+}
