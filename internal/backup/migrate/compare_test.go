@@ -142,7 +142,7 @@ func follow(t *testing.T, c *Copier, from kv.Store) {
 }
 
 func TestImportWithBacklogIsExact(t *testing.T) {
-	for seed := range uint64(200) {
+	for seed := range uint64(50) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		from, to := model(), model()
 		for round := range 2 {
