@@ -61,3 +61,41 @@ func TestImportWatchReportsReplacedCluster(t *testing.T) {
 		})
 	}
 }
+
+// copyObserver calls complete when an import prints that its first copy is complete.
+type copyObserver struct {
+	sharedBuffer
+	complete func()
+}
+
+func (o *copyObserver) Write(p []byte) (int, error) {
+	if strings.HasPrefix(string(p), "copy complete") {
+		o.complete()
+	}
+	return o.sharedBuffer.Write(p)
+}
+
+func TestImportWatchCatchesUpAtInterrupt(t *testing.T) {
+	t.Parallel()
+	source, target := &eventWorld{t: t, dir: t.TempDir()}, &eventWorld{t: t, dir: t.TempDir()}
+	for _, w := range []*eventWorld{source, target} {
+		w.open("data")
+		w.listen(w.node)
+	}
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	target.must(kv.Put(ctx, target.node, "leftover", ""))
+	var out copyObserver
+	out.complete = func() {
+		if !strings.Contains(out.String(), "leftover") {
+			t.Errorf("the extra key is not named before the copy is complete: %s", out.String())
+		}
+		source.must(kv.Put(ctx, source.node, "backlog", ""))
+		interrupt()
+	}
+	args := []string{"import", "etcd", "--watch", "--from", source.addrs[0], "--endpoints", target.addrs[0], "--timeout", "1m"}
+	code := cli.Run(ctx, args, cmdutil.Streams{In: strings.NewReader(""), Out: &out, Err: &out})
+	if keys := target.keys(); code != clierr.ExitOK || len(keys) != 2 {
+		t.Errorf("got the exit code %d and %d keys, want 0 and 2 keys: %s", code, len(keys), out.String())
+	}
+}

@@ -24,8 +24,8 @@ var (
 // working. Such a page need not be listed in an index.
 const movedPage = "# This page has moved\n"
 
-// guidesWithOwnTests are not run by .ci/manual.
-var guidesWithOwnTests = []string{"kubernetes.md", "python.md", "typescript.md"}
+// guidesWithOwnTests have commands that another test runs, and not .ci/manual.
+var guidesWithOwnTests = []string{"kubernetes.md", "migration.md", "python.md", "typescript.md"}
 
 // checkPages checks the pages of the manual. Each must be in a subdirectory of docs, and be listed
 // in the README.md there. Guides must not contain untested examples.
