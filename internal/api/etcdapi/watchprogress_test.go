@@ -105,3 +105,15 @@ func TestCancellationPrecedesProgress(t *testing.T) {
 		})
 	}
 }
+
+// etcd's client applies a progress response to all watches of the stream, and resumes them after
+// its revision.
+func TestPendingProgressIsNotBelowStartOfNewWatch(t *testing.T) {
+	w, store := pendingProgress(t)
+	w.created(&pb.WatchCreateRequest{Key: []byte("later"), StartRevision: 100})
+	store.batches <- kv.WatchBatch{Revision: 2}
+	store.batches <- kv.WatchBatch{Revision: 3, Events: []kv.Event{{KV: kv.KeyValue{Key: []byte("k"), ModRevision: 3}}}}
+	if r := w.recv(); len(r.Events) != 1 {
+		t.Fatalf("got %v, want the event and no progress response", r)
+	}
+}

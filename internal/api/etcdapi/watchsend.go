@@ -54,16 +54,26 @@ func (ws *watchStream) startProgress() {
 	p := &ws.progress
 	p.again = false
 	p.minRevision = max(ws.delivered, p.admitted, ws.api.currentHeader().Revision)
-	for _, w := range ws.watches {
-		if w.startsAfter(p.minRevision) {
-			return
-		}
+	if !ws.mayReport(p.minRevision) {
+		return
 	}
 	p.pending = true
 	for _, w := range ws.watches {
 		w.requestProgress()
 	}
 	ws.finishProgress()
+}
+
+// mayReport reports whether the stream may send a progress response with this revision. etcd's
+// client resumes all watches from there, so a watch with a later start would get old events. The
+// caller holds mu.
+func (ws *watchStream) mayReport(at kv.Revision) bool {
+	for _, w := range ws.watches {
+		if w.startsAfter(at) {
+			return false
+		}
+	}
+	return true
 }
 
 // startsAfter reports whether the watch starts after revision at+1. As in etcd, such a watch gets
@@ -91,7 +101,9 @@ func (ws *watchStream) finishProgress() {
 	if at < 0 { // the last watch was removed
 		return
 	}
-	ws.send(&pb.WatchResponse{Header: ws.header(at, false), WatchId: invalidWatch})
+	if ws.mayReport(at) { // a watch may have been added since the request
+		ws.send(&pb.WatchResponse{Header: ws.header(at, false), WatchId: invalidWatch})
+	}
 	if p.again {
 		ws.startProgress()
 	}
