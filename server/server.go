@@ -228,6 +228,7 @@ func (s *Server) newHTTPServer() *http.Server {
 		ReadTimeout:       30 * time.Second,
 		IdleTimeout:       2 * time.Minute,
 		MaxHeaderBytes:    conn.HeaderBytes,
+		ConnContext:       conn.HTTPContext,
 		ConnState:         conn.TrackHTTP,
 		ErrorLog:          slog.NewLogLogger(s.cfg.Logger.Handler(), slog.LevelDebug),
 	}

@@ -33,6 +33,8 @@ type conn struct {
 	// before other goroutines use the connection.
 	traffic *traffic
 	parser  *grpcwire.Parser
+	// pipeline acts only on HTTP connections.
+	pipeline pipelineGuard
 }
 
 // Read returns the peeked bytes first.
@@ -42,8 +44,10 @@ func (c *conn) Read(p []byte) (int, error) {
 		c.peeked = c.peeked[n:]
 		return n, nil
 	}
+	c.pipeline.stop()
 	n, err := c.Conn.Read(p)
 	if c.parser == nil {
+		c.pipeline.afterRead(p, n)
 		c.account.ReceivedHTTP(int64(n))
 		return n, err
 	}
@@ -68,6 +72,7 @@ func (c *conn) Close() error {
 		if c.parser != nil {
 			c.parser.Close()
 		}
+		c.pipeline.stop()
 		c.account.Release()
 	})
 	return c.Conn.Close()
