@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/server/conn"
 	"github.com/concord-kv/concord/internal/sys/logqueue"
@@ -89,6 +90,9 @@ type EtcdConfig struct {
 	// Quota is the maximum size of keys, values and history in bytes. Writes
 	// above it raise the alarm NOSPACE. Default: no quota.
 	Quota int64
+	// RequestTimeout is how long a call of an etcd client waits for a leader and for its result.
+	// etcd uses 5 s plus two election timeouts; default 7 s.
+	RequestTimeout time.Duration
 }
 
 // Tracing records traces of calls.
@@ -140,6 +144,7 @@ func (c Config) withDefaults() Config {
 		Timeout:       cmp.Or(c.KeepAlive.Timeout, 20*time.Second),
 		OnlyWithCalls: c.KeepAlive.OnlyWithCalls,
 	}
+	c.Etcd.RequestTimeout = cmp.Or(c.Etcd.RequestTimeout, etcdapi.RequestTimeout(time.Second))
 	c.Auth.IssuerSecretsDir = posix.AbsPath(c.Auth.IssuerSecretsDir)
 	c.TLS = conn.WithProtocols(c.TLS, Everything)
 	return c

@@ -39,7 +39,7 @@ const streamWorkers, gatewayWorkers = 256, 32
 func (s *Server) setUpGRPC() {
 	api := etcdapi.New(s.gate, etcdapi.Options{
 		MinLeaseTTL: s.cfg.Etcd.MinLeaseTTL, Progress: s.cfg.Etcd.WatchProgress, ClientScheme: s.scheme(), PeerScheme: s.peerScheme(),
-		AcceptsBatches: grpcwire.AcceptsBatches, Logger: s.cfg.Logger,
+		RequestTimeout: s.cfg.Etcd.RequestTimeout, AcceptsBatches: grpcwire.AcceptsBatches, Logger: s.cfg.Logger,
 	})
 	codec := grpcwire.NewCodec(s.cfg.Limits.Ops, api.ReleaseFunc)
 	common := []grpc.ServerOption{

@@ -13,7 +13,8 @@ import (
 // long if the member waits for other members.
 //
 // Only /livez and the web console, if enabled, work. All other requests fail with HTTP status 503
-// or the gRPC code Unavailable. The error says why the member is not ready.
+// or the gRPC code Unavailable. The error says why the member is not ready. A request to etcd's
+// JSON gateway first waits for the end of the start, at most for [EtcdConfig.RequestTimeout].
 type Starting struct {
 	server *pages.Starting
 	log    *slog.Logger
@@ -25,7 +26,7 @@ func NewStarting(cfg Config) *Starting {
 	cfg = cfg.withDefaults()
 	return &Starting{log: cfg.Logger, server: pages.NewStarting(pages.StartingConfig{
 		Listeners: cfg.Listeners, TLS: cfg.TLS, Handshake: cfg.Handshake, Origins: cfg.HTTP.Origins, Console: cfg.HTTP.Console,
-		Logger: cfg.Logger,
+		RequestTimeout: cfg.Etcd.RequestTimeout, Logger: cfg.Logger,
 	})}
 }
 

@@ -120,7 +120,9 @@ func TestStartingStopAnswersEveryRequest(t *testing.T) {
 // finishStarting replaces a temporary server by the final one, while it repeats requests until they
 // succeed.
 func finishStarting(t *testing.T, cfg server.Config, requests ...func() error) {
-	starting := server.NewStarting(cfg)
+	brief := cfg
+	brief.Etcd.RequestTimeout = time.Millisecond
+	starting := server.NewStarting(brief)
 	var answered, finished sync.WaitGroup
 	answered.Add(len(requests))
 	for _, request := range requests {

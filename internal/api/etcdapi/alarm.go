@@ -18,9 +18,9 @@ func (s *maintenanceServer) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.
 	resp := new(pb.AlarmResponse)
 	switch r.Action {
 	case pb.AlarmRequest_GET:
-		// As in etcd, the response must include all earlier changes of alarms. Calling Members
-		// ensures this, because Members does a linearizable read.
-		if _, err := s.cluster.Members(ctx); err != nil {
+		// As in etcd, the response must include all earlier changes of alarms. The linearizable
+		// read of the members ensures this.
+		if _, err := s.readMembers(ctx, logCall); err != nil {
 			return nil, toStatus(err)
 		}
 		for _, a := range s.caps.Alarms.Alarms() {
@@ -33,7 +33,9 @@ func (s *maintenanceServer) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.
 			return nil, rpctypes.ErrGRPCNotCapable
 		}
 		raised := r.Action == pb.AlarmRequest_ACTIVATE
-		changed, err := s.caps.Alarms.SetAlarm(ctx, asked, raised)
+		changed, err := withLeader(ctx, s.API, policyByHeaders(ctx, likeEtcd), logCall, func(ctx context.Context) (bool, error) {
+			return s.caps.Alarms.SetAlarm(ctx, asked, raised)
+		})
 		if asked.Type == kv.AlarmCorrupt && !raised && err == nil {
 			var too bool // clients see AlarmDataMismatch as CORRUPT too, so clear both alarms
 			too, err = s.caps.Alarms.SetAlarm(ctx, kv.Alarm{Member: asked.Member, Type: kv.AlarmDataMismatch}, false)

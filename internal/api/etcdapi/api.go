@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -39,6 +40,8 @@ type Options struct {
 	// Progress is the idle time after which a watch with progress_notify sends a
 	// progress notification; default 10 min, as in etcd. Up to 10 % is added at random.
 	Progress time.Duration
+	// RequestTimeout is how long a call of an etcd client waits for the cluster; default 7 s.
+	RequestTimeout time.Duration
 	// AcceptsBatches reports whether a gRPC stream can send several responses at once, as a
 	// *flat.Batch. Pass the stream's context. By default, no stream can.
 	AcceptsBatches func(ctx context.Context) bool
@@ -56,6 +59,7 @@ func (o Options) withDefaults() Options {
 		}
 	}
 	set(&o.MinLeaseTTL, 2*time.Second)
+	set(&o.RequestTimeout, RequestTimeout(time.Second))
 	set(&o.Progress, 10*time.Minute)
 	if o.AcceptsBatches == nil {
 		o.AcceptsBatches = func(context.Context) bool { return false }
@@ -79,7 +83,7 @@ type API struct {
 	largeReads chan struct{}
 
 	// Set by New, then read only.
-	store        kv.Store // adds the caller to each call
+	store        waitingStore // adds the caller to each call
 	gate         *gate.Gate
 	limits       kv.Limits
 	callerLimits gate.CallerLimits
@@ -91,6 +95,8 @@ type API struct {
 
 	// Safe for concurrent use.
 	filters filter.Set
+	// leaderSeen is when [API.hasLostLeader] last found a leader.
+	leaderSeen atomic.Pointer[time.Time]
 	// lastBatch caches encoded events, so that watches of the same key can share them.
 	lastBatch lastBatch
 	// responses maps each unsent response to the function that releases its reserved memory.
@@ -107,9 +113,10 @@ func New(g *gate.Gate, o Options) *API {
 	cfg := g.Config()
 	a := &API{
 		largeReads: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
-		gate:       g, store: authorStore{g.Store(CredentialsOf), cfg.Capabilities.Auth}, stopped: g.Stopping(), opts: o.withDefaults(),
+		gate:       g, stopped: g.Stopping(), opts: o.withDefaults(),
 		cluster: cfg.Cluster, caps: cfg.Capabilities, identity: cfg.Capabilities.Identity, limits: cfg.Limits, callerLimits: cfg.CallerLimits,
 	}
+	a.store = waitingStore{Store: authorStore{g.Store(CredentialsOf), cfg.Capabilities.Auth}, api: a, policy: likeEtcd}
 	if a.identity == nil {
 		a.identity = func() (kv.ClusterID, kv.MemberID, kv.Term) {
 			s := a.cluster.Status()
@@ -121,7 +128,10 @@ func New(g *gate.Gate, o Options) *API {
 
 // Register registers etcd's services with s. The services check the rights of each caller.
 func (a *API) Register(s grpc.ServiceRegistrar) {
-	s = a.CheckRights(grpcwrap.Wrap(s, a.redirectWrites, func(string, *grpc.StreamDesc) {}))
+	keepStream := func(string, *grpc.StreamDesc) {}
+	s = grpcwrap.Wrap(s, a.redirectWrites, keepStream)
+	s = grpcwrap.Wrap(s, a.checkLeaderFirst, keepStream)
+	s = a.CheckRights(s)
 	pb.RegisterKVServer(s, &kvServer{API: a})
 	pb.RegisterWatchServer(s, &watchServer{API: a})
 	pb.RegisterLeaseServer(s, &leaseServer{API: a, renewals: make(chan struct{}, maxRenewals)})
@@ -162,6 +172,20 @@ func (a *API) checkLeader(ctx context.Context) error {
 	return nil
 }
 
+// checkLeaderFirst adds [API.checkLeader] to a method.
+func (a *API) checkLeaderFirst(service string, m *grpc.MethodDesc) {
+	isStatus := "/"+service+"/"+m.MethodName == pb.Maintenance_Status_FullMethodName
+	enter := m.Handler
+	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {
+		// Concord's client requests the cluster ID with the headers of the watch that it starts.
+		isExempt := isStatus && mayBeOwnClient(ctx)
+		if err := a.checkLeader(ctx); err != nil && !isExempt {
+			return nil, err
+		}
+		return enter(srv, ctx, decode, by)
+	}
+}
+
 func requiresLeader(ctx context.Context) bool {
 	if h := parsedHeaders(ctx); h != nil {
 		return h.requiresLeader
@@ -174,14 +198,13 @@ func requiresLeader(ctx context.Context) bool {
 // for example at shutdown. Its [context.Cause] is then a gRPC status error. Call done() when the
 // call ends.
 func (a *API) whileUseful(parent context.Context) (_ context.Context, cancel context.CancelCauseFunc, done func()) {
-	ctx, end := context.WithCancelCause(parent)
+	ctx, end, endRunning := a.whileRunning(parent)
 	cancel = func(cause error) { end(a.interruption(cause)) }
 	// If this member cannot receive changes from the leader, fail at once. Otherwise a client that
 	// tries its endpoints in turn would wait at this member each time.
 	if a.cluster.Status().Blocked {
 		end(blockedStatus())
 	}
-	endStop := context.AfterFunc(a.stopped, func() { end(rpctypes.ErrGRPCStopped) })
 	var endRequire func()
 	if requiresLeader(ctx) {
 		endRequire = a.gate.RequireLeader(func(error) { cancel(rpctypes.ErrGRPCNoLeader) })
@@ -190,8 +213,17 @@ func (a *API) whileUseful(parent context.Context) (_ context.Context, cancel con
 	}
 	return ctx, cancel, func() {
 		endRequire()
+		endRunning()
+	}
+}
+
+// whileRunning is like [API.whileUseful], but only the shutdown ends the context.
+func (a *API) whileRunning(parent context.Context) (_ context.Context, cancel context.CancelCauseFunc, done func()) {
+	ctx, cancel := context.WithCancelCause(parent)
+	endStop := context.AfterFunc(a.stopped, func() { cancel(rpctypes.ErrGRPCStopped) })
+	return ctx, cancel, func() {
 		endStop()
-		end(nil)
+		cancel(nil)
 	}
 }
 

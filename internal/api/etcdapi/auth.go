@@ -39,7 +39,11 @@ func (s *authServer) Authenticate(ctx context.Context, r *pb.AuthenticateRequest
 	if err != nil {
 		return nil, err
 	}
-	token, h, err := s.gate.Login(withAuthor(ctx), OriginOf(ctx), r.Name, r.Password)
+	var token string
+	h, err := withLeader(ctx, s.API, policyByHeaders(ctx, leaderOnly), readCall, func(ctx context.Context) (h kv.Header, err error) {
+		token, h, err = s.gate.Login(withAuthor(ctx), OriginOf(ctx), r.Name, r.Password)
+		return h, err
+	})
 	if err != nil {
 		return nil, toStatus(err)
 	}
@@ -56,10 +60,17 @@ func (s *authServer) change(
 	if s.caps.Auth == nil {
 		return nil, rpctypes.ErrGRPCNotCapable
 	}
-	if ctx, err = s.withCaller(withAuthor(ctx)); err != nil {
-		return nil, toStatus(err)
+	policy := likeEtcd
+	if _, hasPassword := r.(interface{ GetPassword() string }); hasPassword {
+		policy = leaderOnly
 	}
-	h, err := do(ctx, s.caps.Auth)
+	h, err := withLeader(ctx, s.API, policyByHeaders(ctx, policy), logCall, func(ctx context.Context) (kv.Header, error) {
+		ctx, err := s.withCaller(withAuthor(ctx))
+		if err != nil {
+			return kv.Header{}, err
+		}
+		return do(ctx, s.caps.Auth)
+	})
 	if err != nil {
 		return nil, toStatus(err)
 	}

@@ -106,6 +106,16 @@ func OriginOf(ctx context.Context) gate.Origin {
 	return from
 }
 
+// mayBeOwnClient reports whether a call has the headers of Concord's client. Its releases send no
+// header of their own: they use gRPC for Go, without the header that etcd's Go client adds.
+func mayBeOwnClient(ctx context.Context) bool {
+	if len(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey)) > 0 {
+		return false
+	}
+	software := metadata.ValueFromIncomingContext(ctx, "user-agent")
+	return len(software) > 0 && strings.HasPrefix(software[0], "grpc-go/") && OriginOf(ctx).Interface != gate.Gateway
+}
+
 // withCaller adds the caller of a gRPC call to its context; see [gate.Gate.Identify].
 func (a *API) withCaller(ctx context.Context) (context.Context, error) {
 	return a.gate.Identify(ctx, CredentialsOf(ctx))
@@ -115,6 +125,10 @@ func (a *API) authorize(ctx context.Context, need right) (context.Context, error
 	if need < firstRight {
 		return ctx, errMethodWithoutRight
 	}
-	ctx, err := a.gate.Authorize(withAuthor(ctx), CredentialsOf(ctx), kv.Right(need-firstRight))
+	// A token that this member does not know yet needs a leader. The result is the context of the
+	// whole call, so it must not get a timeout.
+	ctx, err := withLeader(ctx, a, policyByHeaders(ctx, leaderOnly), readCall, func(ctx context.Context) (context.Context, error) {
+		return a.gate.Authorize(withAuthor(ctx), CredentialsOf(ctx), kv.Right(need-firstRight))
+	})
 	return ctx, toStatus(err)
 }

@@ -99,9 +99,6 @@ func (s *clusterServer) MemberPromote(ctx context.Context, r *pb.MemberPromoteRe
 // MemberList returns the members. Without the field linearizable, it needs no quorum and
 // returns the members that this member knows.
 func (s *clusterServer) MemberList(ctx context.Context, r *pb.MemberListRequest) (*pb.MemberListResponse, error) {
-	if err := s.checkLeader(ctx); err != nil {
-		return nil, err
-	}
 	if !r.Linearizable && s.caps.ClusterAdmin != nil {
 		for view := range s.caps.ClusterAdmin.Follow(ctx) {
 			return &pb.MemberListResponse{Header: s.memberHeader(), Members: s.fromMembers(view.Members)}, nil
@@ -118,8 +115,13 @@ func (s *clusterServer) MemberList(ctx context.Context, r *pb.MemberListRequest)
 // about members.
 func (s *clusterServer) memberHeader() *pb.ResponseHeader { return s.header(kv.Header{}, false) }
 
+// readMembers returns the members after a linearizable read.
+func (a *API) readMembers(ctx context.Context, kind callKind) ([]kv.Member, error) {
+	return withLeader(ctx, a, policyByHeaders(ctx, likeEtcd), kind, a.cluster.Members)
+}
+
 func (s *clusterServer) member(ctx context.Context, id kv.MemberID) (kv.Member, error) {
-	all, err := s.cluster.Members(ctx)
+	all, err := s.readMembers(ctx, readCall)
 	if err != nil {
 		return kv.Member{}, toStatus(err)
 	}
@@ -132,7 +134,7 @@ func (s *clusterServer) member(ctx context.Context, id kv.MemberID) (kv.Member, 
 }
 
 func (s *clusterServer) members(ctx context.Context) ([]*pb.Member, error) {
-	all, err := s.cluster.Members(ctx)
+	all, err := s.readMembers(ctx, readCall)
 	if err != nil {
 		return nil, toStatus(err)
 	}

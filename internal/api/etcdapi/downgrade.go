@@ -25,9 +25,9 @@ func (s *maintenanceServer) Downgrade(ctx context.Context, r *pb.DowngradeReques
 		if !ok {
 			return nil, rpctypes.ErrGRPCWrongDowngradeVersionFormat
 		}
-		// Call Members only because it is a linearizable read. The checks below then see all
+		// Call readMembers only because it is a linearizable read. The checks below then see all
 		// earlier changes.
-		if _, err := s.cluster.Members(ctx); err != nil {
+		if _, err := s.readMembers(ctx, readCall); err != nil {
 			return nil, toStatus(err)
 		}
 		if target != versionBefore() {

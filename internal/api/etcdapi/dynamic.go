@@ -27,6 +27,9 @@ func (a *API) registerLockAndElection(s grpc.ServiceRegistrar) {
 	desc.Streams = []grpc.StreamDesc{{
 		StreamName: string(observe.Name()), ServerStreams: true,
 		Handler: func(_ any, stream grpc.ServerStream) error {
+			if err := a.checkLeader(stream.Context()); err != nil {
+				return err
+			}
 			r := lockpb.NewMessage(observe.Input())
 			if err := stream.RecvMsg(r.Interface()); err != nil {
 				return err
@@ -81,9 +84,6 @@ func (a *API) method(m protoreflect.MethodDescriptor, call unaryCall) grpc.Metho
 // runBlocking runs a call that may wait for a long time. It cancels the call when this member can
 // no longer serve it, for example at shutdown.
 func (a *API) runBlocking(ctx context.Context, call func(context.Context) error) error {
-	if err := a.checkLeader(ctx); err != nil {
-		return err
-	}
 	ctx, _, done := a.whileUseful(ctx)
 	defer done()
 	if ctx.Err() != nil {

@@ -14,7 +14,7 @@ import (
 
 // compileFilter compiles the filter of a call that reads or watches r.
 func (a *API) compileFilter(ctx context.Context, where string, r kv.Range) (*filter.Filter, error) {
-	return a.filters.CompileFor(ctx, a.store, fmt.Sprint(OriginOf(ctx).Addr), where, r)
+	return a.filters.CompileFor(ctx, a.store.Store, fmt.Sprint(OriginOf(ctx).Addr), where, r)
 }
 
 // find serves a range request with a filter.
@@ -38,7 +38,7 @@ func (s *kvServer) find(ctx context.Context, r *pb.RangeRequest, x *extension.Re
 	defer releasePage()
 	memory := s.resultMemory(ctx)
 	q.Reserve = memory.Grow
-	res, err := filter.Find(ctx, s.store, q, where)
+	res, err := filter.Find(ctx, s.store.Store, q, where)
 	if err != nil {
 		memory.Release()
 		return nil, toStatus(err)

@@ -22,7 +22,14 @@ const streamRenewals, maxRenewals = 256, 1024
 
 // LeaseKeepAlive renews the leases that the client sends on the stream.
 func (s *leaseServer) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
-	ctx, cancel, done := s.whileUseful(stream.Context())
+	if err := s.checkLeader(stream.Context()); err != nil {
+		return s.interruption(err)
+	}
+	lifetime := s.whileUseful
+	if needsTimeout(stream.Context()) {
+		lifetime = s.whileRunning // each renewal has its own timeout
+	}
+	ctx, cancel, done := lifetime(stream.Context())
 	defer done()
 	k := &keepAliveStream{server: s, stream: stream, ctx: ctx, cancel: cancel}
 	go k.guard(k.serve) // Recv and Send can block until this handler returns
@@ -177,7 +184,7 @@ func (k *keepAliveStream) renewAll(batch []renewal) (results []kv.LeaseResult, e
 func (k *keepAliveStream) renewEach(batch []renewal, results []kv.LeaseResult) {
 	renew := func(i int) {
 		var err error
-		if results[i], err = k.server.renew(k.ctx, batch[i].id); err != nil {
+		if results[i], err = k.server.renew(k.ctx, batch[i]); err != nil {
 			k.cancel(err)
 		}
 	}
@@ -209,20 +216,23 @@ func (s *leaseServer) renewMany(ctx context.Context, batch []renewal) ([]kv.Leas
 	for i, r := range batch {
 		ids[i] = r.id
 	}
-	ctx, err := s.withCaller(ctx)
-	if err != nil {
-		return nil, toStatus(err)
-	}
-	results, err := s.caps.KeepAliveMany(ctx, ids)
+	policy := s.storeFor(batch[0].wanted).policy
+	results, err := withLeader(ctx, s.API, policy, leaseCall, func(ctx context.Context) ([]kv.LeaseResult, error) {
+		ctx, err := s.withCaller(ctx)
+		if err != nil {
+			return nil, err
+		}
+		return s.caps.KeepAliveMany(ctx, ids)
+	})
 	return results, toStatus(err)
 }
 
 // renew renews one lease. The TTL in the result is 0 if the lease does not exist.
-func (s *leaseServer) renew(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, error) {
+func (s *leaseServer) renew(ctx context.Context, r renewal) (kv.LeaseResult, error) {
 	if s.renewing.add(remoteAddr(ctx), time.Now()) {
 		ctx = kv.AllowDelay(ctx)
 	}
-	result, err := s.store.KeepAlive(ctx, id)
+	result, err := s.storeFor(r.wanted).KeepAlive(ctx, r.id)
 	if errors.Is(err, kv.ErrLeaseNotFound) {
 		return kv.LeaseResult{Header: s.currentHeader()}, nil
 	}

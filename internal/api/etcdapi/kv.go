@@ -41,9 +41,6 @@ func (s *kvServer) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResp
 	if err != nil {
 		return nil, err
 	}
-	if err := s.checkLeader(ctx); err != nil {
-		return nil, err
-	}
 	if err := checkRange(r); err != nil {
 		return nil, err
 	}
@@ -56,7 +53,7 @@ func (s *kvServer) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResp
 	}
 	reply := &rangeReply{memory: s.resultMemory(ctx), turns: s.largeReads}
 	defer reply.endTurn()
-	res, err := reply.read(ctx, s.store, q)
+	res, err := reply.read(ctx, s.storeFor(x.GetWanted()), q)
 	if err != nil {
 		return nil, err
 	}
@@ -86,9 +83,6 @@ func (s *kvServer) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, 
 	if err != nil {
 		return nil, err
 	}
-	if err := s.checkLeader(ctx); err != nil {
-		return nil, err
-	}
 	if err := checkPut(r); err != nil {
 		return nil, err
 	}
@@ -102,7 +96,7 @@ func (s *kvServer) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, 
 	defer s.gate.EndWrite(n)
 	t := kv.Txn{Success: make([]kv.Op, 1), ID: id}
 	setPut(&t.Success[0], r, x)
-	res, err := s.store.Txn(ctx, t)
+	res, err := s.storeFor(x.GetWanted()).forSize(n).Txn(ctx, t)
 	if err != nil {
 		return nil, toStatus(err)
 	}
@@ -121,9 +115,6 @@ func (s *kvServer) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*
 	if err != nil {
 		return nil, err
 	}
-	if err := s.checkLeader(ctx); err != nil {
-		return nil, err
-	}
 	if len(r.Key) == 0 {
 		return nil, rpctypes.ErrGRPCEmptyKey
 	}
@@ -132,7 +123,7 @@ func (s *kvServer) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*
 	if r.PrevKv {
 		t.Reserve = memory.Reserve
 	}
-	res, err := readResult(&memory, func() (kv.TxnResult, error) { return s.store.Txn(ctx, t) })
+	res, err := readResult(&memory, func() (kv.TxnResult, error) { return s.storeFor(x.GetWanted()).Txn(ctx, t) })
 	if err != nil {
 		return nil, err
 	}
@@ -146,9 +137,6 @@ func (s *kvServer) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*
 func (s *kvServer) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
 	x, id, err := writeFields(r)
 	if err != nil {
-		return nil, err
-	}
-	if err := s.checkLeader(ctx); err != nil {
 		return nil, err
 	}
 	if err := checkTxn(r, s.limits.Ops); err != nil {
@@ -170,7 +158,7 @@ func (s *kvServer) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, 
 	t.ID = id
 	memory := s.resultMemory(ctx)
 	t.Reserve = memory.Reserve
-	res, err := readResult(&memory, func() (kv.TxnResult, error) { return s.store.Txn(ctx, t) })
+	res, err := readResult(&memory, func() (kv.TxnResult, error) { return s.storeFor(x.GetWanted()).forSize(n).Txn(ctx, t) })
 	if err != nil {
 		return nil, err
 	}
@@ -188,10 +176,7 @@ func (s *kvServer) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.Co
 	if err != nil {
 		return nil, err
 	}
-	if err := s.checkLeader(ctx); err != nil {
-		return nil, err
-	}
-	h, err := s.store.Compact(ctx, kv.Revision(r.Revision))
+	h, err := s.storeFor(x.GetWanted()).Compact(ctx, kv.Revision(r.Revision))
 	if err != nil {
 		return nil, toStatus(err)
 	}

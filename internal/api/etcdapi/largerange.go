@@ -21,7 +21,7 @@ var errNoTurn = errors.New("too many large results are being built")
 
 // read reads a range of keys. If the result is large, read first waits for a slot of the semaphore
 // API.largeReads. The error is a gRPC status. The caller must call endTurn to release the slot.
-func (r *rangeReply) read(ctx context.Context, store kv.KV, q kv.Range) (kv.RangeResult, error) {
+func (r *rangeReply) read(ctx context.Context, store waitingStore, q kv.Range) (kv.RangeResult, error) {
 	for q.Reserve = r.reserve; ; r.hasTurn = true {
 		res, err := gate.Read(&r.memory, func() (kv.RangeResult, error) { return store.Range(ctx, q) })
 		if !errors.Is(err, errNoTurn) {

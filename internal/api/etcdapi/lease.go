@@ -30,9 +30,6 @@ func (s *leaseServer) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (
 	if err != nil {
 		return nil, err
 	}
-	if err := s.checkLeader(ctx); err != nil {
-		return nil, err
-	}
 	g := kv.Grant{ID: kv.LeaseID(r.ID)}
 	switch {
 	case x != nil && x.TtlMs != nil:
@@ -42,7 +39,7 @@ func (s *leaseServer) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (
 	default:
 		g.TTL = max(time.Duration(max(r.TTL, 0))*time.Second, s.opts.MinLeaseTTL)
 	}
-	res, err := s.store.Grant(ctx, g)
+	res, err := s.storeFor(x.GetWanted()).Grant(ctx, g)
 	if err != nil {
 		return nil, toStatus(err)
 	}
@@ -59,10 +56,7 @@ func (s *leaseServer) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.checkLeader(ctx); err != nil {
-		return nil, err
-	}
-	h, err := s.store.Revoke(ctx, kv.LeaseID(r.ID))
+	h, err := s.storeFor(x.GetWanted()).Revoke(ctx, kv.LeaseID(r.ID))
 	if err != nil {
 		return nil, toStatus(err)
 	}
@@ -76,10 +70,7 @@ func (s *leaseServer) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLive
 	if err != nil {
 		return nil, err
 	}
-	if err := s.checkLeader(ctx); err != nil {
-		return nil, err
-	}
-	res, err := s.store.TimeToLive(ctx, kv.LeaseID(r.ID), r.Keys)
+	res, err := s.storeFor(x.GetWanted()).TimeToLive(ctx, kv.LeaseID(r.ID), r.Keys)
 	if errors.Is(err, kv.ErrLeaseNotFound) {
 		return &pb.LeaseTimeToLiveResponse{Header: s.header(s.currentHeader(), x.GetWanted()), ID: r.ID, TTL: -1}, nil
 	}
@@ -102,10 +93,7 @@ func (s *leaseServer) LeaseLeases(ctx context.Context, r *pb.LeaseLeasesRequest)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.checkLeader(ctx); err != nil {
-		return nil, err
-	}
-	res, err := s.store.Leases(ctx)
+	res, err := s.storeFor(x.GetWanted()).Leases(ctx)
 	if err != nil {
 		return nil, toStatus(err)
 	}

@@ -17,6 +17,9 @@ const firstChunk = 10
 // RangeStream sends a range in chunks, all read at the same revision. Only the last chunk sets the
 // fields "header", "more" and "count".
 func (s *kvServer) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServer) error {
+	if err := s.checkLeader(stream.Context()); err != nil {
+		return err
+	}
 	if err := checkRangeStream(r); err != nil {
 		return err
 	}
@@ -32,9 +35,6 @@ func (s *kvServer) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServe
 			return err
 		}
 		return stream.Send(&pb.RangeStreamResponse{RangeResponse: resp})
-	}
-	if err := s.checkLeader(stream.Context()); err != nil {
-		return err
 	}
 	q := toRange(r, x.GetWanted())
 	if x != nil && x.Level != nil {
@@ -67,7 +67,7 @@ func (s *kvServer) rangeChunks(stream pb.KV_RangeStreamServer, q kv.Range, wante
 	for {
 		memory := s.resultMemory(stream.Context())
 		q.Reserve = memory.Reserve
-		res, err := readResult(&memory, func() (kv.RangeResult, error) { return s.store.Range(stream.Context(), q) })
+		res, err := readResult(&memory, func() (kv.RangeResult, error) { return s.storeFor(wanted).Range(stream.Context(), q) })
 		if err != nil {
 			return err
 		}

@@ -39,6 +39,8 @@ type watchStream struct {
 	// createDone signals that the stream has sent the response to the current WatchCreateRequest.
 	createDone chan struct{}
 	memory     watchMemory
+	// isUsed is true after the first WatchCreateRequest. Only receive accesses it.
+	isUsed bool
 
 	// mu is held during each send. It guards the fields below, and the fields of the
 	// watches.
@@ -157,6 +159,14 @@ func (ws *watchStream) create(r *pb.WatchCreateRequest) error {
 	if err != nil {
 		return err
 	}
+	// As in etcd, a missing leader refuses only a new stream. Concord's client always requires a
+	// leader, but its watches start without one.
+	if !ws.isUsed && !x.GetWanted() {
+		if err := ws.api.checkLeader(ws.ctx); err != nil {
+			return err
+		}
+	}
+	ws.isUsed = true
 	if len(r.Key) == 0 {
 		r.Key = []byte{0} // the lowest key, as in etcd
 	}
@@ -192,20 +202,38 @@ func (ws *watchStream) startFeed(w *watch, r kv.WatchRequest, x *extension.Watch
 		w.Take(kv.WatchBatch{}, err)
 		return
 	}
-	ctx, err := ws.callerContext()
+	ctx, err := ws.callerContext(w.wanted)
 	if err != nil {
 		w.Take(kv.WatchBatch{}, err)
 		return
+	}
+	if r.Start == 0 && !w.wanted && ws.api.hasLostLeader() {
+		r.Start = ws.localStart(ctx, r.Key)
 	}
 	w.feed = ws.api.gate.Feed(ctx, r, handler)
 	w.feed.Wake()
 }
 
+// localStart returns the next revision of this member, or 0 if it cannot read the key. etcd starts
+// a watch there, whereas the store needs a leader to find the latest revision.
+func (ws *watchStream) localStart(ctx context.Context, key []byte) kv.Revision {
+	local, err := ws.api.store.Store.Range(ctx, kv.Range{Key: key, CountOnly: true, Level: kv.Eventual})
+	if err != nil {
+		return 0
+	}
+	return local.Revision + 1
+}
+
 // callerContext returns a context that contains the authenticated caller. It returns the same
 // context as long as the caller does not change, so that the watches of the stream share one
 // context.
-func (ws *watchStream) callerContext() (context.Context, error) {
-	ctx, err := ws.api.withCaller(withAuthor(ws.ctx))
+func (ws *watchStream) callerContext(wanted bool) (context.Context, error) {
+	// A token that this member does not know yet needs a leader.
+	policy := leaderOnly
+	if wanted {
+		policy = noWait
+	}
+	ctx, err := withLeader(withAuthor(ws.ctx), ws.api, policy, readCall, ws.api.withCaller)
 	if err != nil {
 		return nil, err
 	}
@@ -424,6 +452,10 @@ func (ws *watchStream) fail(w *watch, err error) {
 	// ResourceExhausted, because CallerLimits has already counted them when it rejected the watch.
 	if err != nil && kv.CodeOf(err) != kv.ResourceExhausted {
 		ws.api.callerLimits.Failed(ClientOf(ws.ctx), err)
+	}
+	// After the error "no leader", etcd's client would give up all watches of the stream.
+	if errors.Is(err, kv.ErrNoLeader) && !w.wanted && ws.api.holdsCall(ws.ctx) {
+		err = kv.ErrTimeout
 	}
 	// After a temporary error, end the whole stream so that the client reconnects. Clients do not
 	// retry a canceled watch.

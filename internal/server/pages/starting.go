@@ -14,11 +14,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"golang.org/x/net/netutil"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/concord-kv/concord/internal/api/etcdapi/gateway"
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/server/conn"
@@ -52,6 +55,8 @@ type StartingConfig struct {
 	Origins   []string
 	Console   bool
 	Logger    *slog.Logger
+	// RequestTimeout is how long a request to the JSON gateway is held.
+	RequestTimeout time.Duration
 }
 
 // Starting is a temporary server that responds to clients while the member is still starting. Only
@@ -63,12 +68,20 @@ type Starting struct {
 	listeners []startingListener
 	running   sync.WaitGroup
 	opening   sync.Map // the connections that have neither ended nor completed the HTTP/2 handshake
+
+	// held is a semaphore for the waiting requests of the gateway. It leaves half of the
+	// connections to health checks.
+	held     chan struct{}
+	holdTime time.Duration
+	stopped  context.Context
+	stop     context.CancelFunc
 }
 
 // NewStarting starts a temporary server on cfg.Listeners, which answers clients while the member is
 // still starting.
 func NewStarting(cfg StartingConfig) *Starting {
-	s := new(Starting)
+	s := &Starting{held: make(chan struct{}, startingConns/2), holdTime: cfg.RequestTimeout}
+	s.stopped, s.stop = context.WithCancel(context.Background())
 	s.SetReason("the member is starting")
 	s.grpc = grpc.NewServer(grpc.UnknownServiceHandler(s.refuseCall), grpc.MaxRecvMsgSize(startingMessage))
 	alive := health.NewServer()
@@ -117,6 +130,35 @@ func (s *Starting) refuseCall(_ any, stream grpc.ServerStream) error {
 	return wire.RepeatStatus()
 }
 
+func isGatewayPath(path string) bool {
+	hasPrefix := func(prefix string) bool { return strings.HasPrefix(path, prefix) }
+	return hasPrefix(gateway.Prefix) || slices.ContainsFunc(oldGatewayPrefixes, hasPrefix)
+}
+
+// refuseGateway holds a request, and then rejects it in the format of etcd's gateway. A starting
+// etcd does not respond, and clients such as Patroni change the member only after a timeout.
+func (s *Starting) refuseGateway(w http.ResponseWriter, r *http.Request) {
+	if r.Header.Get("Grpc-Metadata-"+rpctypes.MetadataRequireLeaderKey) != rpctypes.MetadataHasLeader {
+		s.hold(r)
+	}
+	httpapi.WriteJSON(w, http.StatusServiceUnavailable, map[string]any{"code": int(codes.Unavailable), "message": s.text()})
+}
+
+// hold waits for the end of the start, unless too many requests wait already.
+func (s *Starting) hold(r *http.Request) {
+	select {
+	case s.held <- struct{}{}:
+		defer func() { <-s.held }()
+	default:
+		return
+	}
+	select {
+	case <-s.stopped.Done():
+	case <-r.Context().Done():
+	case <-time.After(s.holdTime):
+	}
+}
+
 func (s *Starting) pages(origins []string, withConsole bool) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/version", getOnly(serveVersion))
@@ -135,6 +177,10 @@ func (s *Starting) pages(origins []string, withConsole bool) http.Handler {
 		if origin := r.Header.Get("Origin"); slices.Contains(origins, origin) || slices.Contains(origins, "*") {
 			allowOrigin(w.Header(), r.URL.Path, origin) // otherwise a browser does not reconnect an event stream
 			w.Header().Set("Access-Control-Allow-Credentials", "true")
+		}
+		if isGatewayPath(r.URL.Path) {
+			s.refuseGateway(w, r)
+			return
 		}
 		httpapi.WriteStreamError(w, r, kv.WithNextStep(kv.Errorf(kv.Unavailable, "%s", s.text()),
 			"start the members that this member waits for, or try again later"))
@@ -196,6 +242,7 @@ func (s *Starting) hasOpening() bool {
 // Stop closes all connections, but not the listeners. It first answers the pending requests, so
 // that clients learn that their writes were not executed.
 func (s *Starting) Stop() {
+	s.stop()
 	for _, l := range s.listeners {
 		_ = l.Close() // if the listener has failed, the regular server reports this later
 	}

@@ -12,9 +12,10 @@ import (
 
 // bidirectional contains the paths of the streams on which a client may send any number of
 // requests. The body of such a stream has no size limit, but each message in it has one.
-var bidirectional = map[string]bool{"/v3/watch": true, "/v3/lease/keepalive": true}
+var bidirectional = map[string]bool{"/v3/watch": true, keepAlivePath: true}
 
 const (
+	keepAlivePath = "/v3/lease/keepalive"
 	// shortBody is the size up to which the body of a stream is read before the call starts.
 	shortBody = 16 << 10
 	// lingerTime is how long the rest of a body is awaited after its call has ended. Closing a
@@ -39,6 +40,11 @@ func (g *Gateway) serveBidirectional(w http.ResponseWriter, r *http.Request) {
 	}
 	r.Body = io.NopCloser(bytes.NewReader(body))
 	g.serveMux(w, r, manyMessages)
+	// A stopping etcd renews the lease or closes the connection. After an error in the stream,
+	// Patroni would not try another member, and would stop its database.
+	if r.URL.Path == keepAlivePath && g.gate.Stopping().Err() != nil {
+		panic(http.ErrAbortHandler)
+	}
 }
 
 // serveFullDuplex responds to each message as it arrives, and closes the connection at the end.
