@@ -144,7 +144,7 @@ func (c Config) withDefaults() Config {
 		Timeout:       cmp.Or(c.KeepAlive.Timeout, 20*time.Second),
 		OnlyWithCalls: c.KeepAlive.OnlyWithCalls,
 	}
-	c.Etcd.RequestTimeout = cmp.Or(c.Etcd.RequestTimeout, etcdapi.RequestTimeout(time.Second))
+	c.Etcd.RequestTimeout = cmp.Or(c.Etcd.RequestTimeout, etcdapi.DefaultRequestTimeout)
 	c.Auth.IssuerSecretsDir = posix.AbsPath(c.Auth.IssuerSecretsDir)
 	c.TLS = conn.WithProtocols(c.TLS, Everything)
 	return c

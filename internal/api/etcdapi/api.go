@@ -59,7 +59,7 @@ func (o Options) withDefaults() Options {
 		}
 	}
 	set(&o.MinLeaseTTL, 2*time.Second)
-	set(&o.RequestTimeout, RequestTimeout(time.Second))
+	set(&o.RequestTimeout, DefaultRequestTimeout)
 	set(&o.Progress, 10*time.Minute)
 	if o.AcceptsBatches == nil {
 		o.AcceptsBatches = func(context.Context) bool { return false }

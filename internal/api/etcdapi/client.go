@@ -113,7 +113,13 @@ func mayBeOwnClient(ctx context.Context) bool {
 		return false
 	}
 	software := metadata.ValueFromIncomingContext(ctx, "user-agent")
-	return len(software) > 0 && strings.HasPrefix(software[0], "grpc-go/") && OriginOf(ctx).Interface != gate.Gateway
+	return len(software) > 0 && strings.HasPrefix(software[0], "grpc-go/") && !viaGateway(ctx)
+}
+
+// viaGateway reports whether a call has the header of the JSON gateway. Unlike [OriginOf], it is no
+// proof.
+func viaGateway(ctx context.Context) bool {
+	return len(metadata.ValueFromIncomingContext(ctx, ConnHeader)) > 0
 }
 
 // withCaller adds the caller of a gRPC call to its context; see [gate.Gate.Identify].

@@ -1,12 +1,10 @@
 package etcdapi
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"time"
 
-	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
@@ -19,11 +17,8 @@ const (
 	leaderCacheTime = 100 * time.Millisecond
 )
 
-// RequestTimeout returns how long a call waits for the cluster in an etcd with this election
-// timeout; 0 means 1 s. Source: ReqTimeout in etcd's server/config.
-func RequestTimeout(electionTimeout time.Duration) time.Duration {
-	return 5*time.Second + 2*cmp.Or(electionTimeout, time.Second)
-}
+// DefaultRequestTimeout is etcd's request timeout with its default election timeout.
+const DefaultRequestTimeout = 7 * time.Second
 
 // waitPolicy says how long a call waits for the cluster.
 //
@@ -131,7 +126,7 @@ func (a *API) holdsCall(ctx context.Context) bool {
 // needsTimeout reports whether the caller leaves a faulty member only if it gets no response. gRPC
 // has an error that looks like a lost connection, but HTTP has none.
 func needsTimeout(ctx context.Context) bool {
-	return OriginOf(ctx).Interface == gate.Gateway && !requiresLeader(ctx)
+	return viaGateway(ctx) && !requiresLeader(ctx)
 }
 
 // hasLostLeader reports whether an election has taken place, and this member has no leader now.

@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/daemon"
@@ -103,7 +102,7 @@ func (v etcdValues) serverConfig(log *slog.Logger) server.Config {
 			// As in etcd, the minimum is one and a half election timeouts, rounded up to seconds.
 			MinLeaseTTL:   (election*3/2 + time.Second - 1).Truncate(time.Second),
 			WatchProgress: v.duration("watch-progress-notify-interval"), Quota: v.quota(),
-			RequestTimeout: etcdapi.RequestTimeout(election),
+			RequestTimeout: daemon.EtcdRequestTimeout(election),
 		},
 		Auth: server.AuthConfig{Token: v.text("auth-token"), TTL: time.Duration(v.number("auth-token-ttl")) * time.Second},
 		HTTP: server.HTTPConfig{
