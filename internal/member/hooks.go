@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/concord-kv/concord/internal/cluster/discovery"
 	"github.com/concord-kv/concord/internal/member/testhooks"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
@@ -76,5 +77,15 @@ func (h hooks) AdvanceTo(ctx context.Context, ms int64) error {
 			return kv.ErrClosed
 		case <-time.After(advancePoll):
 		}
+	}
+}
+
+// AdaptDiscovery lets a test change the configuration of the discovery, for example to keep it off
+// the real network. Call it after [Config.SetClusterName].
+func (c *Config) AdaptDiscovery(adapt func(*discovery.Config)) {
+	create := c.newDiscovery
+	c.newDiscovery = func(cfg discovery.Config) (*discovery.Discovery, error) {
+		adapt(&cfg)
+		return create(cfg)
 	}
 }

@@ -83,7 +83,7 @@ func (d *deadline) set(at time.Time, wake func()) {
 // stay in order, even if the delay decreases.
 func (e *conn) receive(b []byte) {
 	e.inbox = append(e.inbox, b...)
-	delay := e.incoming.send(len(b)) + e.link.route.Delay
+	delay := max(e.incoming.send(len(b)), e.incoming.uplink.send(len(b))) + e.link.route.Delay
 	if delay == 0 && len(e.delayed) == 0 {
 		e.link.changed.Broadcast()
 		return
@@ -107,7 +107,8 @@ func (e *conn) arrived() int {
 // or the limit for data in transit.
 func (e *conn) room() int {
 	onWire := len(e.inbox) - e.arrived()
-	return min(receiveWindow-len(e.inbox), e.incoming.window(e.link.route.Delay)-onWire)
+	window := min(e.incoming.window(e.link.route.Delay), e.incoming.uplink.window(e.link.route.Delay))
+	return min(receiveWindow-len(e.inbox), window-onWire)
 }
 
 func (e *conn) Read(b []byte) (int, error) {

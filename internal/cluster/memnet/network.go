@@ -23,6 +23,7 @@ type Network struct {
 	changed   chan struct{}        // closed when the groups or the routes change
 	links     map[*link]struct{}
 	wires     map[[2]string]*wire // by the addresses of the sender and the receiver
+	uplinks   map[string]*wire    // by the address of the sender
 }
 
 // Route describes the connections that one address opens to another. The zero Route has no fault
@@ -43,7 +44,7 @@ type Route struct {
 func New() *Network {
 	return &Network{
 		listeners: map[string]*listener{}, stopped: map[string]bool{}, routes: map[[2]string]Route{},
-		changed: make(chan struct{}), links: map[*link]struct{}{}, wires: map[[2]string]*wire{},
+		changed: make(chan struct{}), links: map[*link]struct{}{}, wires: map[[2]string]*wire{}, uplinks: map[string]*wire{},
 	}
 }
 

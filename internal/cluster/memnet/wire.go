@@ -7,6 +7,8 @@ import (
 
 // wire simulates the bandwidth that all connections from one address to another address share.
 type wire struct {
+	uplink *wire // shared with the other wires of the sender; nil for an uplink itself
+
 	mu   sync.Mutex
 	rate int64     // in bytes per second; 0 means no limit
 	idle time.Time // when the wire will have transmitted all data that was passed to send
@@ -18,17 +20,36 @@ type wire struct {
 func (n *Network) wire(from, to string) *wire {
 	key := [2]string{from, to}
 	if n.wires[key] == nil {
-		n.wires[key] = new(wire)
+		n.wires[key] = &wire{uplink: n.uplink(from)}
 	}
 	return n.wires[key]
+}
+
+// uplink returns the wire that all data from an address passes. n.mu must be held.
+func (n *Network) uplink(from string) *wire {
+	if n.uplinks[from] == nil {
+		n.uplinks[from] = new(wire)
+	}
+	return n.uplinks[from]
+}
+
+// SetUplink limits the bytes per second that an address sends to all others together. 0 means no
+// limit.
+func (n *Network) SetUplink(from string, rate int64) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.uplink(from).setRate(rate)
 }
 
 // SetBandwidth limits the bytes per second that all connections together carry from one address to
 // another. 0 means no limit.
 func (n *Network) SetBandwidth(from, to string, rate int64) {
 	n.mu.Lock()
-	w := n.wire(from, to)
-	n.mu.Unlock()
+	defer n.mu.Unlock()
+	n.wire(from, to).setRate(rate)
+}
+
+func (w *wire) setRate(rate int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.rate = rate
