@@ -174,7 +174,8 @@ func (c *cluster) rebuildFrom(reader *series.Reader, at time.Time) (kv.Status, e
 		c.raft.hashed("a scheduled backup", index, hash)
 	}
 	c.report.count(backupRebuilt)
-	if at.IsZero() {
+	// A member dates entries with two monotonic clocks, of which the search can slow only one.
+	if at.IsZero() || c.clocksDiffer {
 		return rebuilt.Status(), nil
 	}
 	return rebuilt.Status(), checkRestoredTime(at, rebuilt, c.raft.appliedAt(index), c.raft.appliedAt(index+1))

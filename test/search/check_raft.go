@@ -21,6 +21,7 @@ type raftChecker struct {
 	report *report
 
 	mu         sync.Mutex
+	cluster    kv.ClusterID
 	entries    map[uint64]appliedEntry // by index
 	times      map[uint64]time.Time    // when the first member has applied an index
 	hashes     map[uint64]uint64       // of the state, by index
@@ -69,6 +70,7 @@ func (r *raftChecker) reset() {
 	r.times = map[uint64]time.Time{}
 	r.hashes = map[uint64]uint64{}
 	r.lastChange = 0
+	r.cluster = 0
 	r.votes = map[ballot]kv.MemberID{}
 	r.forbidden = map[kv.MemberID]string{}
 	r.appends = map[[2]kv.MemberID]repeatedAppend{}
@@ -303,6 +305,9 @@ func (o observedTransport) Send(to uint64, ch replica.Channel, payload []byte) b
 		return o.Transport.Send(to, ch, payload)
 	}
 	o.raft.sent(p.machine.name, p.applied.Load(), m)
+	if m.GetType() == raftpb.MsgTimeoutNow {
+		p.machine.notify(orderedTransfer, 0)
+	}
 	transfersAtStop := m.GetType() == raftpb.MsgTimeoutNow && p.ctx.Err() != nil
 	if transfersAtStop {
 		o.raft.report.count(transferAtStop)

@@ -20,7 +20,6 @@ import (
 type cluster struct {
 	// Set by newCluster, then read only.
 	settings
-	seed   uint64
 	start  time.Time
 	net    *memnet.Network
 	log    *slog.Logger
@@ -80,7 +79,10 @@ type machineState struct {
 	hangs       int // the number of faults that keep a sync from returning
 	fillers     int // the number of faults that keep the disk full
 
-	rejoin bool // the next start has the flag --rejoin
+	// rejoin gives the next start the flag --rejoin. In a managed cluster, the start waits for
+	// addByHand instead.
+	rejoin        bool
+	joinsExisting bool // the flag --initial-cluster-state=existing
 	// A member is "parked" if it has exited and systemd would not restart it. It is "retired" if
 	// its host is switched off for good.
 	parked, retired bool
@@ -121,26 +123,32 @@ func (s *machineState) endExcuses() {
 
 func newCluster(s scenario, log *slog.Logger, r *report) *cluster {
 	return &cluster{
-		settings: s.settings, seed: s.seed, start: time.Now(), net: memnet.New(), log: log, report: r, raft: newRaftChecker(r),
+		settings: s.settings, start: time.Now(), net: memnet.New(), log: log, report: r, raft: newRaftChecker(r),
 		locks: newLockChecker(r), routes: map[route]routeFaults{}, initialSize: s.founders,
 	}
 }
 
 // addMachine adds a machine with an empty disk. Call [cluster.supervise] to start a member on it.
-func (c *cluster) addMachine() *machine {
+func (c *cluster) addMachine() *machine { return c.addMachineWith(machineState{}) }
+
+func (c *cluster) addMachineWith(s machineState) *machine {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	number := len(c.machines) + 1
-	name := fmt.Sprintf("n%d", number)
-	m := &machine{number: number, name: name, addr: name + ":2380", clientAddr: name + ":2379", disk: &vfs.Mem{CanExchange: c.canExchange}}
+	name := fmt.Sprintf(nameFormat, number)
+	m := &machine{number: number, name: name, addr: name + peerPort, clientAddr: name + ":2379", disk: &vfs.Mem{CanExchange: c.canExchange}}
 	m.triggers = &c.triggers
+	m.machineState = s
 	m.syncDelay = c.syncTime
+	c.log.Info("MACHINE", "member", name, "place", c.describePlace(number))
+	c.net.SetUplink(m.addr, c.uplinkOf(m))
 	for _, other := range c.machines {
-		c.addRouteFaults(route{m.addr, other.addr}, routeFaults{})
-		c.addRouteFaults(route{other.addr, m.addr}, routeFaults{})
+		distance := routeFaults{delay: c.roundTrip(number, other.number) / 2}
+		c.addRouteFaults(route{m.addr, other.addr}, distance)
+		c.addRouteFaults(route{other.addr, m.addr}, distance)
 	}
 	for host := range clientHosts {
-		c.addRouteFaults(route{clientHost(host), m.clientAddr}, routeFaults{})
+		c.addRouteFaults(route{clientHost(host), m.clientAddr}, routeFaults{delay: c.latency})
 	}
 	c.machines = append(c.machines, m)
 	return m

@@ -313,7 +313,7 @@ func TestEvidenceIsInTheProduct(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	others := []mechanism{{"end of a quarantine", quarantineEnded}, {"loss", lostWrites}, {spaceFreed, diskLimiter}}
+	others := []mechanism{{"end of a quarantine", quarantineEnded}, {"loss", lostWrites}, {spaceFreed, diskLimiter}, {"clone", cloneRefusal}}
 	for _, m := range slices.Concat(mechanisms, others) {
 		if !strings.Contains(product.String(), m.evidence) {
 			t.Errorf("the product no longer contains %q; change the evidence for %q in reach.go", m.evidence, m.name)

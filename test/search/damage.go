@@ -114,11 +114,13 @@ func deleteDirectories(a *action) {
 }
 
 // replaceDisk deletes the data directory of a member. It restarts the member with --rejoin, as the
-// manual requires after a disk was replaced.
+// manual requires after a disk was replaced. A managed member starts with unchanged flags, and must
+// be refused.
 func replaceDisk(a *action) {
 	a.whileDown(func(s *machineState) {
 		a.log.Info("DAMAGE", "member", a.target.name, "directory", dataDir, "error", removeDurably(a.target.disk, dataDir))
-		s.rejoin = true
+		s.rejoin = !a.managed
+		a.raft.forbid(s.id, "its disk was replaced")
 	})
 }
 
@@ -175,9 +177,9 @@ func skipCommand(a *action) {
 			a.report.fail("a write has failed in a round without faults: %v", err)
 			return
 		}
-		err := await(detectionLimit, func() error {
+		err := await(a.scaled(detectionLimit), func() error {
 			if !isQuarantined(victim) {
-				return fmt.Errorf("%s has skipped a command, and still serves after %v", m.name, detectionLimit)
+				return fmt.Errorf("%s has skipped a command, and still serves after %v", m.name, a.scaled(detectionLimit))
 			}
 			return nil
 		})

@@ -48,11 +48,15 @@ func (c *cluster) startNewHistory(r rebuild) (kv.Revision, error) {
 	c.log.Info("OPERATOR starts a new history", "member", founder.name, "revision", status.Revision)
 	c.raft.reset()
 	c.locks.reset()
+	// Empty members need no flag to join a member that responds, even while it loads its data.
+	needsFlag := c.loadTime == 0 || c.managed
+	founder.update(func(s *machineState) { *s = machineState{syncDelay: c.syncTime} })
+	time.Sleep(100 * time.Millisecond) // until it listens
 	for _, m := range c.planned() {
 		if m != founder {
 			err = errors.Join(err, wipe(m.disk))
+			m.update(func(s *machineState) { *s = machineState{rejoin: needsFlag, syncDelay: c.syncTime} })
 		}
-		m.update(func(s *machineState) { *s = machineState{rejoin: m != founder, syncDelay: c.syncTime} })
 	}
 	return status.Revision, err
 }
@@ -327,7 +331,7 @@ func (a *action) splitHistory(copies map[*machine]*vfs.Mem) error {
 		}
 	}
 	a.target.update(func(s *machineState) { s.destroyed = false })
-	time.Sleep(detectionLimit)
+	time.Sleep(a.loadTime + 2*a.lookupTime + a.scaled(detectionLimit))
 	p := a.target.running()
 	if p == nil {
 		return nil
@@ -347,7 +351,7 @@ func (a *action) checkLostWrite(p *process, key string) {
 	ctx, cancel := context.WithTimeout(p.ctx, requestTimeout)
 	defer cancel()
 	if k, err := p.node.Load().Get(ctx, key, pick(a.rng, kv.Eventual, kv.Eventual, kv.Strong)); err == nil && string(k.Value) == "lost" {
-		a.report.fail("%s still serves writes that the other members have lost, after %v", p.machine.name, detectionLimit)
+		a.report.fail("%s still serves writes that the other members have lost", p.machine.name)
 	}
 }
 
@@ -367,7 +371,7 @@ func (c *cluster) putOnAll(machines []*machine, key, value string) error {
 		if p == nil {
 			return fmt.Errorf("%s does not run; its last exit was: %v", m.name, m.state().exit)
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), c.scaled(5*time.Second))
 		_, err := kv.Put(ctx, p.node.Load(), key, value)
 		cancel()
 		if err != nil {

@@ -1,10 +1,10 @@
 // Package search looks for faults in clusters of whole members. It runs package member, configured
-// as by 'concord serve' with a list of peers, and the packages server, client and coord in a bubble
+// as by 'concord serve' or 'concord etcd', and the packages server, client and coord in a bubble
 // of testing/synctest. Only the disk, the network and the time are replaced.
 // docs/contributing/search.md describes its use.
 //
 // A seed determines a scenario: the size and the settings of a cluster, and a few rounds of faults
-// (scenario.go). In each round, clients use the cluster (workload.go, watches.go, coordination.go,
+// (scenario.go), under conditions such as distance or small bounds (dimensions.go). In each round, clients use the cluster (workload.go, watches.go, coordination.go,
 // tokens.go) while the faults act (faults.go, network.go, operations.go, damage.go, disaster.go),
 // often at a rare moment (moments.go). A supervisor restarts failed members as systemd does
 // (supervisor.go). Then the faults end, an operator does what the manual demands, and the cluster

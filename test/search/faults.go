@@ -15,7 +15,17 @@ type fault struct {
 	// begin starts the fault. It must not block, because it may run on a goroutine of a member. It
 	// passes slow work to action.later, and the code that ends the fault to action.undo.
 	begin func(*action)
+	// only selects the clusters in which the fault can occur; nil means all.
+	only func(settings) bool
+	// endsScenario is true if the checkers of later rounds would demand too much.
+	endsScenario bool
 }
+
+func (f *fault) fits(s settings) bool { return f.only == nil || f.only(s) }
+
+func hasAutopilot(s settings) bool { return !s.managed }
+func isManaged(s settings) bool    { return s.managed }
+func hasDiscovery(s settings) bool { return s.discovers }
 
 // class is a category of faults. It determines which faults may be combined in one round, because
 // some combinations cause more damage than Concord promises to survive.
@@ -29,7 +39,7 @@ const (
 	harmless
 	// shrinking operations remove a member or its vote.
 	shrinking
-	// The class "lasting" contains faults that disable one member for a long time. The test checks
+	// The class "lasting" contains faults that affect one member for a long time. The test checks
 	// the cluster during such a fault, so all other members must keep working.
 	lasting
 	// destroying is the class of faults that damage the data of one member. They are injected only
@@ -92,19 +102,25 @@ var allFaults = []*fault{
 
 	{name: "join", class: harmless, begin: join},
 	{name: "move-leader", class: harmless, begin: moveLeader},
+	{name: "cut-transfer", class: harmless, begin: cutTransfer},
 	{name: "compaction", class: harmless, begin: compact},
 	{name: "raise-level", class: harmless, begin: raiseLevel},
-	{name: "change-voters", class: harmless, begin: changeVoters},
+	{name: "change-voters", class: harmless, begin: changeVoters, only: hasAutopilot},
 	{name: "revoke-lease", class: harmless, begin: revokeLease},
 	{name: "quota", class: harmless, begin: setQuota},
 	{name: "schema", class: harmless, begin: setSchema},
 	{name: "missed-changes", class: harmless, begin: missChanges},
 	{name: "purge", class: harmless, begin: purge},
-	{name: "demote", class: shrinking, begin: demote},
-	{name: "leave", class: shrinking, begin: leave},
+	{name: "demote", class: shrinking, begin: demote, only: hasAutopilot},
+	{name: "leave", class: shrinking, begin: leave, only: hasAutopilot},
 	{name: "remove", class: shrinking, begin: remove},
 
 	{name: "lasting-failure", class: lasting, begin: failForLong},
+	{name: "restarts", class: lasting, begin: restartOften},
+	{name: "clone", class: lasting, begin: cloneMachine},
+	{name: "second-claim", class: lasting, begin: claimTwice, only: isManaged},
+	// A member remembers the conflict for minutes, and rejects writes if it becomes the only voter.
+	{name: "stray-cluster", class: lasting, begin: startStrayCluster, only: hasDiscovery, endsScenario: true},
 
 	{name: "flipped-bit", class: destroying, begin: flipBit},
 	{name: "shortened-file", class: destroying, begin: shortenFile},

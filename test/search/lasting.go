@@ -12,7 +12,7 @@ import (
 // This file checks the progress, the status and the automatic changes while the failure of one
 // member lasts.
 
-// progressLimit is ten election timeouts.
+// progressLimit is ten default election timeouts; see [settings.scaled].
 const progressLimit = 10 * time.Second
 
 // lastingFailures lists the failures from which failForLong chooses. With each of them, all members
@@ -20,7 +20,7 @@ const progressLimit = 10 * time.Second
 var lastingFailures = []*fault{
 	{name: "kill", begin: kill}, {name: "stop", begin: stop}, {name: "pause", begin: pause}, {name: "isolation", begin: isolate},
 	{name: "one-way-links", begin: cutOneWay}, {name: "small-packets", begin: dropLargePackets},
-	{name: "hung-backups", begin: hangBackups},
+	{name: "hung-backups", begin: hangBackups}, {name: "choked-uplink", begin: chokeUplink},
 	{name: "hung-disk", begin: hangDisk}, {name: "slow-disk", begin: slowDisk}, {name: "full-disk", begin: fillDisk},
 	{name: "slow-disk", begin: slowDiskThatWorks}, {name: "slow-disk", begin: slowDiskThatWorks},
 }
@@ -36,7 +36,7 @@ func slowDiskThatWorks(a *action) {
 func failForLong(a *action) {
 	failure := pick(a.rng, lastingFailures...)
 	a.log.Info("FAULT "+failure.name, "member", a.target.name)
-	a.lasts = 3 * progressLimit
+	a.lasts = 3 * a.scaled(progressLimit)
 	failure.begin(a)
 	a.later(a.checkWhileFailed)
 }
@@ -46,9 +46,9 @@ func (a *action) checkWhileFailed() {
 	for _, m := range others {
 		before[m] = m.running()
 	}
-	time.Sleep(progressLimit)
+	time.Sleep(a.scaled(progressLimit))
 	if err := a.putOnAll(others, "progress", "made"); err != nil {
-		a.report.fail("writes have not resumed %v after the failure of %s: %v", progressLimit, a.target.name, err)
+		a.report.fail("writes have not resumed %v after the failure of %s: %v", a.scaled(progressLimit), a.target.name, err)
 		return
 	}
 	for _, m := range others {
@@ -103,8 +103,22 @@ func (a *action) checkTolerance(o *kv.Overview) {
 		a.crash(m, false)
 	}
 	a.report.count(toleranceTested)
-	time.Sleep(progressLimit)
+	time.Sleep(a.scaled(progressLimit))
 	if err := a.putOnAll(survivors, "progress", "made"); err != nil {
 		a.report.fail("the status was %q, but writes have not resumed after the end of %d voters: %v", health.Summary, len(victims), err)
 	}
+}
+
+// restartOften starts the target more often than a small table of the leader has room for. Each of
+// its processes must be able to write.
+func restartOften(a *action) {
+	a.later(func() {
+		for start := range maxMachines + 2 {
+			a.crash(a.target, false)
+			if err := await(recoveryLimit, func() error { return a.putOnAll([]*machine{a.target}, "restart", "done") }); err != nil {
+				a.report.fail("%s cannot write after %d restarts: %v", a.target.name, start+1, err)
+				return
+			}
+		}
+	})
 }

@@ -26,6 +26,7 @@ const (
 	receivedSnapshot event = "stored snapshot of the leader"
 	newTerm          event = "first applied entry of a term"
 	wonElection      event = "won election"
+	orderedTransfer  event = "order to take the leadership"
 )
 
 // trigger is a function that waits for a moment.

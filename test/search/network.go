@@ -105,7 +105,7 @@ func (c *client) newNetworkClient(token string) *netclient.Client {
 // listens).
 type route struct{ from, to string }
 
-// routeFaults is the sum of the faults on a route.
+// routeFaults is the sum of the faults on a route. The delay includes the distance.
 type routeFaults struct {
 	cuts  int
 	delay time.Duration
@@ -124,7 +124,7 @@ func (c *cluster) addRouteFaults(r route, f routeFaults) {
 	sum.delay += f.delay
 	sum.smallPackets += f.smallPackets
 	c.routes[r] = sum
-	effect := memnet.Route{Cut: sum.cuts > 0, Delay: c.latency + sum.delay}
+	effect := memnet.Route{Cut: sum.cuts > 0, Delay: sum.delay}
 	if sum.smallPackets > 0 {
 		effect.MaxWrite = maxPacket
 	}

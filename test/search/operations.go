@@ -36,19 +36,61 @@ func (a *action) command(name string, m *machine, run func(context.Context, *mem
 }
 
 func join(a *action) {
-	if len(a.planned()) < maxMachines {
-		a.addLatecomer()
+	if len(a.planned()) >= maxMachines {
+		return
+	}
+	m := a.addLatecomer()
+	if a.managed {
+		a.later(func() { a.tryToAddLearner(m) })
 	}
 }
 
-func (c *cluster) addLatecomer() {
-	m := c.addMachine()
-	m.update(func(s *machineState) { s.rejoin = true })
+func (c *cluster) addLatecomer() *machine {
+	m := c.addMachineWith(machineState{rejoin: true})
 	c.supervise(m)
+	return m
 }
 
 func moveLeader(a *action) {
 	a.command("move-leader", a.target, func(ctx context.Context, n *member.Node) error { return n.MoveLeader(ctx, 0) })
+}
+
+// cutTransfer moves the leadership, and keeps the old leader from hearing of its successor. It then
+// reads a write of the successor on the old leader, whose read lease must have ended.
+func cutTransfer(a *action) {
+	a.target = a.resolve(theLeader)
+	others := a.others()
+	if len(others) == 0 {
+		return
+	}
+	a.lasts = max(a.lasts, a.electionTimeout())
+	a.command("cut-transfer", a.target, func(ctx context.Context, old *member.Node) error {
+		ctx, cancel := context.WithTimeout(ctx, a.scaled(requestTimeout))
+		defer cancel()
+		a.later(func() {
+			time.Sleep(time.Millisecond) // until the trigger waits
+			_ = old.MoveLeader(ctx, 0)   // it cannot learn the outcome
+		})
+		isCut := a.triggers.await(ctx, a.target, moment{event: orderedTransfer, n: 1}, func(*machine) {
+			for _, other := range others {
+				a.disturb(other, a.target, routeFaults{cuts: 1})
+			}
+		})
+		writer := pick(a.rng, others...).running()
+		if !isCut || writer == nil {
+			return kv.ErrUnavailable
+		}
+		written, err := kv.Put(ctx, writer.node.Load(), "transfer", "done")
+		if err != nil {
+			return err
+		}
+		if result, err := old.Range(ctx, kv.Range{Key: []byte("transfer"), Level: kv.Leader}); err == nil {
+			if err := checkCurrent(result, written.Revision); err != nil {
+				a.report.fail("a read on the former leader %s %v", a.target.name, err)
+			}
+		}
+		return nil
+	})
 }
 
 func compact(a *action) {
@@ -167,6 +209,9 @@ func remove(a *action) {
 		return
 	}
 	a.command("remove", pick(a.rng, others...), func(ctx context.Context, n *member.Node) error {
+		if a.managed {
+			return a.removeMember(p, func() error { return n.RemoveMember(ctx, p.id()) })
+		}
 		return a.removeMember(p, func() error { return kv.Retire(ctx, n, p.id()) })
 	})
 }

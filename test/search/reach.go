@@ -59,6 +59,11 @@ const (
 	historiesMet    = "a member has met a leader that lacks its writes"
 	tokenRevoked    = "a revoked token was rejected"
 	tokenExpired    = "an expired token was rejected"
+	userRejected    = "a user without a permission was rejected"
+	addedByHand     = "an operator has added a member"
+	secondClaim     = "an empty disk has claimed a used ID"
+	cloneRefused    = "a clone was refused"
+	strayReported   = "a stray cluster was reported"
 )
 
 // These constants name actions of a member that produce no log message. The test detects them by
@@ -81,6 +86,7 @@ var states = []string{
 	"fault at a " + string(lateChange), "fault at a " + string(newTerm), toleranceTested, journalRead, backupRebuilt, tokenExpired, historiesMet,
 	"successful leave", "successful remove", "successful demote", "successful move-leader", "successful change-voters",
 	"successful raise-level", "successful compaction", "successful snapshot", "successful quota", "successful schema", "successful purge",
+	"successful cut-transfer", userRejected, addedByHand, cloneRefused, secondClaim, strayReported,
 	transferAtStop, spaceFreed, // incompleteWrite is too rare to be required
 }
 

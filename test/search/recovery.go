@@ -22,7 +22,11 @@ func (c *cluster) recover() (voters int, err error) {
 	for _, m := range c.planned() {
 		m.update(func(s *machineState) { s.refusals = 0 })
 	}
-	err = await(recoveryLimit, func() error {
+	if c.steadyWrites {
+		defer c.writeSteadily()()
+	}
+	limit := c.scaled(recoveryLimit)
+	err = await(limit, func() error {
 		for _, m := range c.planned() {
 			c.followManual(m)
 		}
@@ -30,7 +34,7 @@ func (c *cluster) recover() (voters int, err error) {
 		return err
 	})
 	if err != nil {
-		return 0, fmt.Errorf("the cluster has not regained its shape %v after the last fault: %w", recoveryLimit, err)
+		return 0, fmt.Errorf("the cluster has not regained its shape %v after the last fault: %w", limit, err)
 	}
 	for _, m := range c.planned() {
 		m.update((*machineState).endExcuses)
@@ -43,14 +47,20 @@ func (c *cluster) recover() (voters int, err error) {
 // cannot repair by itself.
 func (c *cluster) followManual(m *machine) {
 	s, p := m.state(), m.running()
+	isRefused := s.parked || s.refusals >= 2
 	var cause string
 	switch {
+	case s.rejoin && c.managed:
+		c.tryToAddLearner(m)
+		return
 	case s.rejoin:
 		return
 	case s.parked && errors.Is(s.exit, member.ErrRemoved), s.parked && s.exit == nil:
 		cause = "a removal"
 	case s.damaged && s.refusals >= 2 && kv.CodeOf(s.exit) == kv.DataLoss: // the first attempt can have begun during the faults
 		cause = "damage that does not heal"
+	case c.managed && s.damaged && isRefused:
+		cause = "a lost identity"
 	case s.diverged && p != nil && isQuarantined(p):
 		cause = "a quarantine"
 	default:
@@ -69,13 +79,13 @@ func isQuarantined(p *process) bool {
 }
 
 // checkShape returns the number of voters, or an error if the cluster is not fully healthy. As a
-// side effect, it promotes members that the operator has demoted.
+// side effect, it promotes the learners that no autopilot promotes.
 func (c *cluster) checkShape() (voters int, err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-	defer cancel()
 	if err := c.putOnAll(c.planned(), "shape", "regained"); err != nil {
 		return 0, err
 	}
+	ctx, cancel := context.WithTimeout(context.Background(), c.scaled(5*time.Second))
+	defer cancel()
 	running := map[kv.MemberID]bool{}
 	var last *member.Node
 	for _, p := range c.running() {
@@ -104,8 +114,9 @@ func (c *cluster) checkShape() (voters int, err error) {
 		return 0, err
 	}
 	for _, m := range members {
-		if m.Demoted && running[m.ID] {
-			return 0, errors.Join(fmt.Errorf("%s was demoted", m.Name), last.PromoteMember(ctx, m.ID))
+		needsOperator := m.Demoted || c.managed
+		if m.Learner && needsOperator && running[m.ID] {
+			return 0, errors.Join(fmt.Errorf("%s waits for its promotion", m.Name), last.PromoteMember(ctx, m.ID))
 		}
 	}
 	return checkMembers(members, running, cmp.Or(last.Settings().Voters, c.initialSize))

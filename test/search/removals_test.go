@@ -83,6 +83,15 @@ var removals = []removal{
 	{"write-after-final-error", "despite its final error", []edit{
 		{"client/call.go", "unknown == nil || again == harmless", "OLD || REMOVED && errors.Is(err, kv.ErrKeyNotFound)"},
 	}},
+	{"stale-transaction", "lacks the acknowledged write", []edit{
+		{"internal/member/read.go", "func txnLevel(t *kv.Txn) kv.ReadLevel {", "OLD\nif REMOVED { return kv.Eventual }"},
+	}},
+	{"lease-after-transfer", "lacks the acknowledged write|not linearizable", []edit{
+		{"internal/replica/core_election.go", "c.lease.ended = true", "if !REMOVED { OLD }"},
+	}},
+	{"expiry-after-renewal", "but has expired within|has two holders", []edit{
+		{"internal/state/machine/leases.go", "unchanged && l.Deadline <= m.applied.time", "OLD || REMOVED && ok"},
+	}},
 }
 
 // variable returns the name of the environment variable that activates r.
@@ -134,7 +143,8 @@ func buildWithOverlay(t *testing.T, files map[string]string) string {
 		t.Fatal(err)
 	}
 	program := filepath.Join(dir, "search.test")
-	build := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-overlay", write("overlay.json", overlay), "-o", program)
+	build := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-tags=smallbounds",
+		"-overlay", write("overlay.json", overlay), "-o", program)
 	if output, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, output)
 	}
@@ -169,7 +179,7 @@ func (r removal) search(t *testing.T, program string) {
 	}
 	search := exec.CommandContext(t.Context(), program, "-test.run=^TestSearch$", "-test.timeout=0",
 		fmt.Sprint("-search.start=", *start), fmt.Sprint("-search.seeds=", *seeds), fmt.Sprint("-search.time=", *timeLimit),
-		"-search.without="+omitted[r.name])
+		"-search.with="+*with, "-search.without="+*without+","+omitted[r.name])
 	search.Env = append(os.Environ(), r.variable()+"=1", "TMPDIR="+evidence)
 	output, err := search.CombinedOutput()
 	scenarios := strings.Count(string(output), " runs in ")

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/member"
+	"github.com/concord-kv/concord/internal/sys/bounds"
 	"github.com/concord-kv/concord/internal/sys/dialhook"
 )
 
@@ -74,6 +75,8 @@ func execute(s scenario, dir string, bubble func(func())) (*report, error) {
 	log := newLogger(logFile)
 	r := newReport(log)
 	var histories []*history
+	bounds.Set(s.bounds)
+	defer bounds.Set(nil)
 
 	var ticks atomic.Int64
 	stopWatchdog := startWatchdog(&ticks, freezeLimit, func() { abortFrozen(dir) })
@@ -151,7 +154,7 @@ func runRounds(c *cluster, formation round, rounds []round) error {
 			return err
 		}
 	}
-	return errors.Join(c.checkBounds(), await(expiryLimit, c.checkExpired), c.checkCleanup())
+	return errors.Join(c.checkBounds(), await(c.scaled(expiryLimit), c.checkExpired), c.checkCleanup())
 }
 
 func (c *cluster) surviveDisaster(r rebuild) (*workload, error) {
@@ -201,15 +204,34 @@ func (c *cluster) form(faults round) (voters int, err error) {
 		return 0, err
 	}
 	for range c.latecomers {
-		c.addLatecomer()
+		if err := c.grow(); err != nil {
+			return 0, err
+		}
 	}
 	if _, err := c.recover(); err != nil {
 		return 0, err
 	}
-	if err := await(leaderZoneLimit, c.checkLeaderZone); err != nil {
+	if err := await(c.scaled(leaderZoneLimit), c.checkLeaderZone); err != nil {
 		return 0, err
 	}
 	return c.recover()
+}
+
+// grow adds a member to a cluster without faults, in ways that would be unsafe during faults.
+func (c *cluster) grow() error {
+	switch {
+	case c.discovers: // nothing tells the member that a cluster exists
+		c.supervise(c.addMachine())
+	case c.managed: // the majority can need the new voter before its first start
+		if err := c.addByHand(c.addLatecomer(), false); err != nil {
+			return err
+		}
+		_, err := c.recover()
+		return err
+	default:
+		c.addLatecomer()
+	}
+	return nil
 }
 
 // freezeLimit is the longest real time for which virtual time may stand still before the test is

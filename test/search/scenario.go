@@ -8,12 +8,14 @@ import (
 	"time"
 
 	state "github.com/concord-kv/concord/internal/state/machine"
+
+	"github.com/concord-kv/concord/internal/sys/bounds"
 )
 
 // scenario is everything that a seed determines.
 type scenario struct {
-	seed uint64
 	settings
+	dimensions []string // their names
 	// formation contains the faults that are injected while the initial members form the cluster.
 	formation round
 	rounds    []round
@@ -21,6 +23,7 @@ type scenario struct {
 
 // settings describe the cluster at its start.
 type settings struct {
+	seed uint64
 	// founders is the number of members that form the cluster. latecomers is the number of members
 	// that join it before the first round of faults.
 	founders, latecomers int
@@ -39,6 +42,19 @@ type settings struct {
 	zones         int  // 0: the members have no zones
 	leaderZone    string
 	lockTTL       time.Duration
+
+	// The dimensions set the remaining fields. A zero value turns its dimension off.
+	bounds       map[bounds.Bound]int
+	maxRoundTrip time.Duration // between two members
+	slowSender   int           // the number of the machine that has uplinkRate
+	uplinkRate   int64         // in bytes per second
+	lookupTime   time.Duration
+	loadTime     time.Duration // of the snapshot, at each start
+	clocksDiffer bool
+	steadyWrites bool
+	discovers    bool
+	managed      bool // see managed.go
+	users        bool
 }
 
 // round is one phase of a scenario: clients send requests while faults are injected, and afterwards
@@ -103,9 +119,10 @@ func newRand(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 0)) }
 // drawScenario generates the random scenario for a seed. It enables only a random subset of the
 // faults, so that each fault is frequent in some scenarios. Source: Groce et al., "Swarm Testing",
 // ISSTA 2012.
-func drawScenario(seed uint64, faults []*fault) scenario {
+func drawScenario(seed uint64, selected selection) scenario {
 	rng := newRand(seed)
-	s := scenario{seed: seed, settings: settings{
+	s := scenario{settings: settings{
+		seed:          seed,
 		founders:      pick(rng, 1, 2, 2, 3, 3, 3, 3, 3, 3, 5),
 		latecomers:    pick(rng, 0, 0, 0, 1, 1, 2),
 		level:         pick[uint32](rng, 1, 2, 3, 4, 4, 4),
@@ -127,17 +144,27 @@ func drawScenario(seed uint64, faults []*fault) scenario {
 	if s.zones > 0 {
 		s.leaderZone = pick(rng, "", "z1")
 	}
+	s.drawDimensions(selected)
+	s.deadAfter = s.scaled(s.deadAfter)
+	s.removeAfter = s.scaled(s.removeAfter)
+	s.lockTTL = s.scaled(s.lockTTL)
+	faults := slices.DeleteFunc(slices.Clone(allFaults), func(f *fault) bool { return selected.omits(f.name) || !f.fits(s.settings) })
 	var enabled []*fault
 	for len(enabled) == 0 {
 		share := pick(rng, 0.2, 0.4, 0.8)
 		enabled = slices.DeleteFunc(slices.Clone(faults), func(*fault) bool { return rng.Float64() >= share })
 	}
 	d := drawer{rng: rng, all: faults, enabled: enabled, trapShare: pick(rng, 0.1, 0.4, 0.9)}
+	d.forced = slices.DeleteFunc(slices.Clone(faults), func(f *fault) bool { return !selected.forces(f.name) })
 	if pick(rng, false, false, true) {
 		s.formation.steps = d.companions(func(f *fault) bool { return f.class == passing })
 	}
 	for range 3 {
-		s.rounds = append(s.rounds, d.round())
+		r := d.round()
+		s.rounds = append(s.rounds, r)
+		if r.steps[0].faults[0].endsScenario {
+			break
+		}
 	}
 	return s
 }
@@ -148,6 +175,7 @@ type drawer struct {
 	// all contains every kind of fault. enabled is the random subset from which this scenario
 	// chooses most of its faults.
 	all, enabled []*fault
+	forced       []*fault // if there are any, each round is built around one of them
 	trapShare    float64
 }
 
@@ -191,6 +219,9 @@ func (d drawer) round() round {
 // mainFault randomly selects the fault around which a test round is built. Some faults cannot be
 // injected on top of another one, so this is their only chance; they get three times the weight.
 func (d drawer) mainFault() *fault {
+	if len(d.forced) > 0 {
+		return pick(d.rng, d.forced...)
+	}
 	rare := slices.DeleteFunc(slices.Clone(d.enabled), func(f *fault) bool { return !f.class.needsOwnRound() })
 	return pick(d.rng, slices.Concat(d.enabled, rare, rare)...)
 }
@@ -290,6 +321,7 @@ func (s scenario) String() string {
 		s.snapshotBytes, s.deadAfter, s.removeAfter, s.leaderReads, s.canExchange)
 	fmt.Fprintf(&b, "servers %v, authentication %v, backups %v, TTL of locks %v, %d zones, leader zone %q\n",
 		s.servers, s.auth, s.backups, s.lockTTL, s.zones, s.leaderZone)
+	b.WriteString(s.describeDimensions())
 	for _, step := range s.formation.steps {
 		fmt.Fprintf(&b, "formation: %v\n", step)
 	}

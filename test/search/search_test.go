@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/concord-kv/concord/internal/sys/bounds"
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
@@ -22,7 +23,8 @@ var (
 	start     = flag.Uint64("search.start", 1, "first seed; 0 means a random one")
 	timeLimit = flag.Duration("search.time", 0, "start no scenario after this time; 0 means no limit")
 	repeat    = flag.Bool("search.repeat", false, "run only the first seed, until it fails")
-	without   = flag.String("search.without", "", "names of faults that no scenario uses, with commas")
+	with      = flag.String("search.with", "", "names of dimensions and faults that each scenario uses, with commas")
+	without   = flag.String("search.without", "", "names of dimensions, bounds and faults that no scenario uses, with commas")
 	reach     = flag.Bool("search.reach", false, "fail if the run does not qualify for the check of its reach")
 	threads   = flag.Int("search.threads", 1, "number of threads that run goroutines")
 	failures  = flag.Int("search.failures", 1, "end after this number of failed scenarios")
@@ -49,16 +51,22 @@ func run(t *testing.T, s scenario, dir string) *report {
 }
 
 // runSeed keeps the directory with the evidence unless the scenario passes.
-func runSeed(t *testing.T, seed uint64, without string) *report {
+func runSeed(t *testing.T, seed uint64, selected selection) *report {
 	t.Helper()
 	dir, err := os.MkdirTemp("", fmt.Sprintf("concord-search-%d-", seed))
 	if err != nil {
 		t.Fatal(err)
 	}
 	fmt.Printf("seed %d runs in %s\n", seed, dir) // a panic of a member would discard the log of the test
-	r := run(t, drawScenario(seed, faultsWithout(t, without)), dir)
+	s := drawScenario(seed, selected)
+	r := run(t, s, dir)
 	if err := r.err(); err != nil {
-		t.Errorf("seed %d: %v\nevidence: %s\nrepeat it until it fails: make search-repeat SEED=%d WITHOUT=%s", seed, err, dir, seed, without)
+		omitted := *without
+		if !bounds.Variable { // make sets the build tag
+			omitted += "," + withSmallBounds
+		}
+		t.Errorf("seed %d: %v\n%sevidence: %s\nrepeat it until it fails: make search-repeat SEED=%d WITH=%s WITHOUT=%s",
+			seed, err, s.describeDimensions(), dir, seed, *with, omitted)
 		return r
 	}
 	if err := os.RemoveAll(dir); err != nil {
@@ -67,23 +75,10 @@ func runSeed(t *testing.T, seed uint64, without string) *report {
 	return r
 }
 
-func faultsWithout(t *testing.T, names string) []*fault {
-	t.Helper()
-	faults := slices.Clone(allFaults)
-	for _, name := range strings.FieldsFunc(names, func(r rune) bool { return r == ',' || r == ' ' }) {
-		i := slices.IndexFunc(faults, func(f *fault) bool { return f.name == name })
-		if i < 0 {
-			t.Fatalf("unknown fault %q; docs/contributing/search.md lists the names", name)
-		}
-		faults = slices.Delete(faults, i, i+1)
-	}
-	return faults
-}
-
 func TestSeedDeterminesScenario(t *testing.T) {
 	var all strings.Builder
-	for seed := range uint64(100) {
-		first, second := drawScenario(seed, allFaults).String(), drawScenario(seed, allFaults).String()
+	for seed := range uint64(400) {
+		first, second := drawScenario(seed, selection{}).String(), drawScenario(seed, selection{}).String()
 		if first != second {
 			t.Fatalf("two scenarios for one seed:\n%s\n%s", first, second)
 		}
@@ -103,6 +98,10 @@ func TestSearch(t *testing.T) {
 	// costs CPU time.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(*threads))
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
+	selected, err := parseSelection(*with, *without)
+	if err != nil {
+		t.Fatal(err)
+	}
 	seed, began := *start, time.Now()
 	if seed == 0 {
 		seed = 1 + rand.Uint64N(1e12)
@@ -110,7 +109,7 @@ func TestSearch(t *testing.T) {
 	counts := map[string]int{}
 	scenarios, failed := 0, 0
 	for scenarios < *seeds && failed < *failures && (*timeLimit == 0 || time.Since(began) < *timeLimit) {
-		r := runSeed(t, seed, *without)
+		r := runSeed(t, seed, selected)
 		scenarios++
 		if r.err() != nil {
 			failed++
@@ -125,7 +124,7 @@ func TestSearch(t *testing.T) {
 	for _, what := range slices.Sorted(maps.Keys(counts)) {
 		t.Logf("%7d  %s", counts[what], what)
 	}
-	usesAllFaults := *without == "" && !*repeat
+	usesAllFaults := *with == "" && *without == "" && !*repeat
 	switch {
 	case usesAllFaults && scenarios >= campaignScenarios:
 		if err := checkReach(counts); err != nil {

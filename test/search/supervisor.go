@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/testhooks"
 	"github.com/concord-kv/concord/internal/replica"
 	state "github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/sys/bounds"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/schema"
 )
@@ -47,7 +48,7 @@ type process struct {
 	diskChanges        atomic.Int64
 	applied            atomic.Uint64
 	appliedTerm        atomic.Uint64
-	pausedUntil        atomic.Int64  // on the clock of the member
+	pausedUntil        atomic.Int64  // since the start of the scenario
 	leaderTerm         atomic.Uint64 // the last term in which the member has led
 	differs            atomic.Bool   // the member has skipped a command, and has loaded no snapshot since then
 	restores           atomic.Int64  // the number of snapshots that the member has loaded
@@ -87,7 +88,8 @@ func (c *cluster) newProcess(m *machine) (*process, net.Listener) {
 		change()
 	}
 	m.beforeStart = nil
-	if m.holds > 0 || m.parked || m.retired || m.destroyed {
+	awaitsAddition := c.managed && m.rejoin
+	if m.holds > 0 || m.parked || m.retired || m.destroyed || awaitsAddition {
 		return nil, nil
 	}
 	p := &process{machine: m, ended: make(chan struct{})}
@@ -103,11 +105,13 @@ func (c *cluster) newProcess(m *machine) (*process, net.Listener) {
 func (c *cluster) runProcess(p *process, listener net.Listener) (interrupted bool, err error) {
 	m, env := p.machine, c.environment(p)
 	torn := p.followsPowerLoss && hasIncompleteWrite(m.disk)
-	node, err := member.Open(testhooks.NewContext(p.ctx, env), c.config(p, listener))
+	node, err := member.Open(testhooks.NewContext(p.ctx, env), c.observedConfig(p, listener))
 	awaitServer, awaitBackups := func() {}, func() {}
 	if err == nil {
 		p.hooks = env.Member
 		p.node.Store(node)
+		clusterID, _, _ := node.Identity()
+		c.raft.opened(m.name, clusterID)
 		keptData := p.id() == m.state().id
 		if torn && keptData {
 			c.report.count(incompleteWrite)
@@ -155,16 +159,17 @@ func (c *cluster) runProcess(p *process, listener net.Listener) (interrupted boo
 }
 
 func (c *cluster) environment(p *process) *testhooks.Environment {
+	rate := c.clockRate(p.machine.number)
 	return &testhooks.Environment{
 		Files: processDisk{Mem: p.machine.disk, process: p, report: c.report},
-		Dial:  func(ctx context.Context, addr string) (net.Conn, error) { return c.net.Dial(ctx, p.machine.addr, addr) },
+		Dial:  func(ctx context.Context, addr string) (net.Conn, error) { return c.dialPeer(ctx, p.machine, addr) },
 		Now: func() int64 {
 			pause := time.Duration(p.pausedUntil.Load()) - time.Since(c.start)
 			if pause > 0 && isReplicaLoop() {
 				c.report.count(pausedReplica)
 				sleep(p.ctx, pause)
 			}
-			return int64(time.Since(c.start))
+			return int64(readClock(time.Since(c.start), rate))
 		},
 	}
 }
@@ -177,29 +182,43 @@ func isReplicaLoop() bool {
 	return strings.HasSuffix(runtime.FuncForPC(pc).Name(), ".runCore")
 }
 
-func (c *cluster) config(p *process, listener net.Listener) member.Config {
-	m := p.machine
+// config returns the settings that the operator gives to the member on m.
+func (c *cluster) config(m *machine, listener net.Listener) member.Config {
 	peers := map[string]string{m.name: m.addr}
 	for _, other := range c.planned() {
 		peers[other.name] = other.addr
 	}
-	return member.Config{
-		Dir: dataDir, Name: m.name, Peers: peers, PeerAddr: m.addr, PeerListener: listener,
-		Logger: slog.New(observedLog{Handler: c.log.With("member", m.name).Handler(), process: p, report: c.report, raft: c.raft}),
-		Zone:   c.zoneOf(m), MemoryLimit: memoryLimit, CompileSchema: schema.Compile,
+	cfg := member.Config{
+		Dir: dataDir, Name: m.name, Peers: peers, PeerAddr: m.addr, PeerListener: listener, Logger: c.log.With("member", m.name),
+		ElectionTimeout: c.electionTimeout(), Heartbeat: c.electionTimeout() / 10,
+		Zone: c.zoneOf(m), MemoryLimit: memoryLimit, CompileSchema: schema.Compile,
 		Limits: kv.Limits{KeyBytes: maxKeyBytes},
-		Heal:   true, ServeConflict: true, Rejoin: m.state().rejoin,
+		Heal:   !c.managed, ServeConflict: !c.managed, Rejoin: m.state().rejoin,
+		OperatorManaged: c.managed, JoinExisting: m.state().joinsExisting && len(peers) > 1,
 		InitialLevel: c.level, History: c.level >= state.HistoryLevel, SnapshotBytes: c.snapshotBytes,
 		Hooks: member.Hooks{
-			Heap: m.heap.Load, // all members share the real heap
-			WrapMachine: func(inner replica.Machine) replica.Machine {
-				return observedMachine{Machine: inner, process: p, raft: c.raft}
-			},
-			WrapTransport: func(inner replica.Transport) replica.Transport {
-				return observedTransport{Transport: inner, process: p, raft: c.raft}
-			},
+			Heap:        m.heap.Load, // all members share the real heap
+			SegmentSize: int64(c.bounds[bounds.LogSegmentBytes]),
 		},
 	}
+	if c.discovers {
+		c.useDiscovery(&cfg)
+	}
+	return cfg
+}
+
+// observedConfig also connects the member to the checkers.
+func (c *cluster) observedConfig(p *process, listener net.Listener) member.Config {
+	cfg := c.config(p.machine, listener)
+	cfg.Logger = slog.New(observedLog{Handler: cfg.Logger.Handler(), process: p, report: c.report, raft: c.raft})
+	cfg.Hooks.WrapMachine = func(inner replica.Machine) replica.Machine {
+		sleep(p.ctx, c.loadTime) // the member listens, and is about to read its snapshot
+		return observedMachine{Machine: inner, process: p, raft: c.raft}
+	}
+	cfg.Hooks.WrapTransport = func(inner replica.Transport) replica.Transport {
+		return observedTransport{Transport: inner, process: p, raft: c.raft}
+	}
+	return cfg
 }
 
 // handleExit is called when a member has exited without being told to. It imitates how 'concord

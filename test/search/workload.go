@@ -120,6 +120,15 @@ func (c connection) Range(ctx context.Context, r kv.Range) (kv.RangeResult, erro
 	return result, err
 }
 
+// rangeInTxn is like Range, but uses a read-only transaction.
+func (c connection) rangeInTxn(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
+	result, err := c.Txn(ctx, kv.Txn{Success: []kv.Op{{Kind: kv.OpRange, Range: &r}}})
+	if err != nil {
+		return kv.RangeResult{}, err
+	}
+	return *result.Ops[0].Range, nil
+}
+
 // client is one goroutine that sends requests.
 type client struct {
 	*workload
@@ -184,7 +193,10 @@ func (w *workload) start(number int, r round) (stop func()) {
 		repeat((*client).monitor, directAccess)
 		repeat((*client).readJournal, directAccess)
 	}
-	if w.auth {
+	if w.users {
+		repeat((*client).useRole, directAccess)
+	}
+	if w.auth && w.servers {
 		repeat((*client).useToken, networkAccess)
 	}
 	return func() {
@@ -246,7 +258,8 @@ func (p *process) isTrusted() bool { return !p.machine.state().diverged }
 
 func (c *client) newValue() string {
 	padding := pick(c.rng, 0, 0, 0, 0, 0, 0, 40, 700)
-	if c.rng.IntN(300) == 0 {
+	// A large value would make a member with a slow uplink fail in a round that needs it.
+	if c.rng.IntN(300) == 0 && c.slowSender == 0 {
 		// Occasionally write a large value, to cover more code paths: servers handle requests above
 		// 64 KiB and above 256 KiB differently, and members split the largest values into pieces.
 		padding = pick(c.rng, c.rng.IntN(300<<10), c.rng.IntN(300<<10), state.DirectBytes+c.rng.IntN(100<<10))
@@ -385,7 +398,7 @@ func (c *cluster) checkExpired() error {
 			return err
 		}
 		if len(result.KVs) > 0 {
-			return fmt.Errorf("the key %s has not expired %v after the last request", result.KVs[0].Key, expiryLimit)
+			return fmt.Errorf("the key %s has not expired %v after the last request", result.KVs[0].Key, c.scaled(expiryLimit))
 		}
 	}
 	return nil
@@ -411,7 +424,14 @@ func (c *client) holdLease(ctx context.Context, conn connection) error {
 	if _, err := kv.Put(ctx, conn, key, "held", lifetime); err != nil {
 		return err
 	}
-	for ; sleep(ctx, upTo(c.rng, ttl/2)); renewals-- {
+	pause := upTo(c.rng, ttl/2)
+	if renewals > 0 && pick(c.rng, false, true) {
+		// The leader lists the lease as expired while this renewal waits for its commit.
+		commitTime := time.Since(renewed) / 2
+		pause = time.Until(renewed.Add(ttl)) - upTo(c.rng, time.Millisecond+commitTime)
+	}
+	for ; sleep(ctx, pause); renewals-- {
+		pause = upTo(c.rng, ttl/2)
 		if renewals > 0 {
 			start := time.Now()
 			if _, err := conn.KeepAlive(ctx, lease.ID); err == nil {
@@ -476,7 +496,7 @@ func (w *workload) finishRound() error {
 // random reads would rarely hit it.
 func (c *client) readEverywhere(ctx context.Context, conn connection) error {
 	const key = "everywhere"
-	writeCtx, cancel := context.WithTimeout(ctx, time.Second) // a longer wait for a former leader would miss that time
+	writeCtx, cancel := context.WithTimeout(ctx, c.electionTimeout()) // a longer wait for a former leader would miss that time
 	defer cancel()
 	written, err := kv.Put(writeCtx, conn, key, c.newValue())
 	if err != nil {
@@ -488,8 +508,9 @@ func (c *client) readEverywhere(ctx context.Context, conn connection) error {
 	for _, p := range c.running() {
 		member := connection{Store: p.node.Load(), history: c.history, process: p}
 		level := pick(c.rng, kv.Strong, kv.Leader)
+		read := pick(c.rng, member.Range, member.Range, member.rangeInTxn)
 		readers.Go(func() {
-			result, err := member.Range(ctx, kv.Range{Key: []byte(key), Level: level})
+			result, err := read(ctx, kv.Range{Key: []byte(key), Level: level})
 			if err != nil {
 				return
 			}
