@@ -51,7 +51,7 @@ func (c *cluster) startNewHistory(r rebuild) (kv.Revision, error) {
 	// Empty members need no flag to join a member that responds, even while it loads its data.
 	needsFlag := c.loadTime == 0 || c.managed
 	founder.update(func(s *machineState) { *s = machineState{syncDelay: c.syncTime} })
-	time.Sleep(100 * time.Millisecond) // until it listens
+	time.Sleep(listenDelay)
 	for _, m := range c.planned() {
 		if m != founder {
 			err = errors.Join(err, wipe(m.disk))

@@ -17,8 +17,6 @@ type fault struct {
 	begin func(*action)
 	// only selects the clusters in which the fault can occur; nil means all.
 	only func(settings) bool
-	// endsScenario is true if the checkers of later rounds would demand too much.
-	endsScenario bool
 }
 
 func (f *fault) fits(s settings) bool { return f.only == nil || f.only(s) }
@@ -119,8 +117,7 @@ var allFaults = []*fault{
 	{name: "restarts", class: lasting, begin: restartOften},
 	{name: "clone", class: lasting, begin: cloneMachine},
 	{name: "second-claim", class: lasting, begin: claimTwice, only: isManaged},
-	// A member remembers the conflict for minutes, and rejects writes if it becomes the only voter.
-	{name: "stray-cluster", class: lasting, begin: startStrayCluster, only: hasDiscovery, endsScenario: true},
+	{name: "stray-cluster", class: lasting, begin: startStrayCluster, only: hasDiscovery},
 
 	{name: "flipped-bit", class: destroying, begin: flipBit},
 	{name: "shortened-file", class: destroying, begin: shortenFile},

@@ -86,8 +86,8 @@ var states = []string{
 	"fault at a " + string(lateChange), "fault at a " + string(newTerm), toleranceTested, journalRead, backupRebuilt, tokenExpired, historiesMet,
 	"successful leave", "successful remove", "successful demote", "successful move-leader", "successful change-voters",
 	"successful raise-level", "successful compaction", "successful snapshot", "successful quota", "successful schema", "successful purge",
-	"successful cut-transfer", userRejected, addedByHand, cloneRefused, secondClaim, strayReported,
-	transferAtStop, spaceFreed, // incompleteWrite is too rare to be required
+	"successful cut-transfer", userRejected, addedByHand, cloneRefused, secondClaim,
+	transferAtStop, spaceFreed, // incompleteWrite and strayReported are too rare to be required
 }
 
 // checkReach checks the coverage of a series of scenarios. Each expected mechanism, such as an

@@ -203,6 +203,9 @@ func (c *cluster) form(faults round) (voters int, err error) {
 	if err != nil {
 		return 0, err
 	}
+	if c.discovers && c.loadTime > 0 {
+		c.restartAll() // the latecomers find only members that load their data
+	}
 	for range c.latecomers {
 		if err := c.grow(); err != nil {
 			return 0, err
@@ -215,6 +218,18 @@ func (c *cluster) form(faults round) (voters int, err error) {
 		return 0, err
 	}
 	return c.recover()
+}
+
+// listenDelay is sufficient for a supervisor to start a process.
+const listenDelay = 100 * time.Millisecond
+
+// restartAll kills all members, and returns when their next processes listen.
+func (c *cluster) restartAll() {
+	for _, p := range c.running() {
+		c.crash(p.machine, false)
+		<-p.ended
+	}
+	time.Sleep(listenDelay)
 }
 
 // grow adds a member to a cluster without faults, in ways that would be unsafe during faults.

@@ -159,14 +159,21 @@ func drawScenario(seed uint64, selected selection) scenario {
 	if pick(rng, false, false, true) {
 		s.formation.steps = d.companions(func(f *fault) bool { return f.class == passing })
 	}
-	for range 3 {
-		r := d.round()
-		s.rounds = append(s.rounds, r)
-		if r.steps[0].faults[0].endsScenario {
-			break
-		}
+	for range s.roundCount() {
+		s.rounds = append(s.rounds, d.round())
 	}
 	return s
+}
+
+// roundCount gives fewer rounds to the scenarios whose dimensions cost much CPU time.
+func (s settings) roundCount() int {
+	switch {
+	case s.discovers: // each call between members has a TLS handshake
+		return 1
+	case s.steadyWrites, s.loadTime > 0, s.lookupTime > 0:
+		return 2
+	}
+	return 3
 }
 
 // drawer draws the steps of one scenario.
