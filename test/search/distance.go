@@ -52,8 +52,8 @@ func readClock(elapsed time.Duration, rate float64) time.Duration {
 	if rate == 1 {
 		return elapsed
 	}
-	// Timers keep the true rate, so the replica wakes early and waits for the rest. The rounding ends
-	// this series after a few steps.
+	// Timers keep the true rate, so the replica wakes early and waits for the rest. The rounding
+	// ends this series after a few steps.
 	return time.Duration(float64(elapsed) * rate).Truncate(time.Millisecond)
 }
 

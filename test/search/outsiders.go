@@ -67,8 +67,8 @@ func (a *action) checkCloneIsRefused(clone *machine) {
 }
 
 // startStrayCluster runs a cluster of one member with the same name and secret for a while. A
-// cluster of several voters only reports this, and still survives a failure afterwards. No round may
-// follow: a member remembers the conflict, and rejects writes if it becomes the only voter.
+// cluster of several voters only reports this, and still survives a failure afterwards. No round
+// may follow: a member remembers the conflict, and rejects writes if it becomes the only voter.
 func startStrayCluster(a *action) {
 	a.later(func() {
 		stray, err := a.openOutsider(a.addMachineWith(machineState{retired: true}), func(cfg *member.Config) {

@@ -1,5 +1,6 @@
 // Command mutate checks whether the tests notice a missing rule. It gives a random sample of
-// conditions a fixed value, one at a time, with go test -overlay. Run it in the root of the project:
+// conditions a fixed value, one at a time, with go test -overlay. Run it in the root of the
+// project:
 //
 //	mutate [flags] DIRECTORY...
 //

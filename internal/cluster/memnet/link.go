@@ -108,8 +108,8 @@ func (e *conn) arrived() int {
 func (e *conn) room() int {
 	onWire := len(e.inbox) - e.arrived()
 	window := min(e.incoming.window(e.link.route.Delay), e.incoming.uplink.window(e.link.route.Delay))
-	// As in TCP, a sender waits until a useful part of its window is free. Its packets would otherwise
-	// become ever smaller.
+	// As in TCP, a sender waits until a useful part of its window is free. Its packets would
+	// otherwise become ever smaller.
 	const minPacket = 512
 	if window-onWire < minPacket {
 		return 0
