@@ -16,6 +16,7 @@ jobs:
         part:
           - simulator
           - search
+          - aging
           - race
           - fuzz
           - faults

@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
+	"github.com/concord-kv/concord/internal/storage/start"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 )
@@ -226,6 +227,7 @@ func buildDataDir(fsys vfs.FS, dir string, m *machine.Machine, p Plan) (kv.Statu
 	if first := p.firstRevision(old); first > old {
 		m.AdvanceRevision(first)
 	}
+	origin := uint64(m.Cluster())
 	m.Bootstrap(p.Cluster, p.Members)
 	log, err := openLogForCommit(fsys, dir)
 	if err != nil {
@@ -236,8 +238,8 @@ func buildDataDir(fsys vfs.FS, dir string, m *machine.Machine, p Plan) (kv.Statu
 		return kv.Status{}, err
 	}
 	self := p.Members[p.Self]
-	err = memberfile.Save(fsys, dir, memberfile.File{ID: uint64(self.ID), Name: self.Name, ClusterID: uint64(p.Cluster)})
-	return m.Status(), err
+	file := memberfile.File{ID: uint64(self.ID), Name: self.Name, ClusterID: uint64(p.Cluster)}
+	return m.Status(), memberfile.Save(fsys, dir, start.WithOrigin(file, origin))
 }
 
 func checkStateHash(meta snapshot.Meta, m *machine.Machine) error {

@@ -57,8 +57,8 @@ func (n *Node) startDiscovery(id memberfile.File, listen net.Addr, h *peerHandle
 	}
 	d := &peerDiscovery{log: n.log, changed: make(chan struct{}), found: h.addBootstrapAddrs}
 	d.copied = func(a discovery.Announcement) {
-		if !h.inOtherHistory(a.PeerAddrs) {
-			n.checkCopy(a)
+		if !h.inOtherHistory(a.PeerAddrs) { // this exchange of cards also finds a running clone
+			n.conflicts.expectClone(a.PeerAddrs)
 		}
 	}
 	d.self.Store(&discovery.Announcement{

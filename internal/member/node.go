@@ -89,6 +89,7 @@ type Node struct {
 	secretFile atomic.Pointer[string]       // replaces Config.Cluster.SecretFile after a replacement of the keys
 	healed     atomic.Pointer[kv.Condition] // see reportHealing
 	service    service
+	claims     claims
 
 	// snapshotAddrs are this member's own peer addresses, as its newest snapshot records them. Once
 	// the member has started, only publishMember uses this field.

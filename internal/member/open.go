@@ -84,6 +84,7 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if err := n.initSecurity(); err != nil {
 		return nil, err
 	}
+	n.wildcards.recordGuess(guessedAddrs(ctx))
 	n.cfg.ClientAddrs, err = n.wildcards.replace(cfg.ClientAddrs...)
 	if err != nil {
 		return nil, err

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/member/contacts"
 	"github.com/concord-kv/concord/internal/member/doctor"
 	"github.com/concord-kv/concord/internal/member/journaling"
@@ -216,12 +215,6 @@ func (n *Node) callPeer(ctx context.Context, addr string, request, response any)
 		e.Err = kv.ErrUnavailable
 	}
 	return e
-}
-
-type bootstrapClient struct{ *transport.Transport }
-
-func (c bootstrapClient) Call(ctx context.Context, addr string, payload []byte) ([]byte, error) {
-	return c.Transport.Call(ctx, addr, append([]byte{callBootstrap}, payload...))
 }
 
 func (n *Node) peerClient() peercall.Client {

@@ -21,6 +21,10 @@ bench-release: ## compare the working tree with RELEASES (the last release) and 
 	go build -ldflags='-s -w' -o bin/concord-stripped ./cmd/concord
 	go -C test/bench run ./network -concord "$(CURDIR)/bin/concord-stripped" -releases $(RELEASES) -duration 1s $(NETWORK)
 
+SUSTAINED ?= 20m
+bench-sustained: build ## compare three members with etcd at 1,000 puts per second with watches, for SUSTAINED (20m) each (downloads etcd)
+	go -C test/bench run ./network -concord "$(CURDIR)/bin/concord" -sustained $(SUSTAINED)
+
 bench-zookeeper: NETWORK = -rounds 5
 bench-zookeeper: build ## compare the puts of three callers with ZooKeeper; needs the Debian packages zookeeper and default-jdk-headless
 	go -C test/bench run ./network -concord "$(CURDIR)/bin/concord" -zookeeper -duration 3s $(NETWORK)

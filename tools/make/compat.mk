@@ -8,6 +8,9 @@ compat: compat-differential compat-common compat-rights compat-authrules compat-
 compat-differential: ## compare the responses to OPERATIONS (60000) random operations with seed SEED, and all errors
 	go -C test/compat test ./differential -count=1 -v -timeout 60m -args -operations $(OPERATIONS) -seed $(SEED)
 
+compat-failures: ## compare etcd and Concord at a member that is cut off, starting, stopping, paused or full
+	go -C test/compat test ./failures -run TestFailures -parallel 4 -count=1 -v -timeout 30m
+
 openapi: ## validate requests and responses against api/openapi.yaml (downloads a validator)
 	go -C test/compat/openapi test -count=1 .
 
@@ -64,11 +67,18 @@ compat-coredns: ## run CoreDNS with its etcd plugin on the same clusters (downlo
 compat-kube-apiserver: ## run kube-apiserver on the same clusters, and three kube-apiservers on one store, also with TLS (the first build takes long)
 	$(FOREIGN) TestKubeAPI -timeout 90m
 
-PATRONI_PACKAGES = patroni python3-psycopg2 postgresql procps
+PATRONI_PACKAGES = patroni python3-psycopg2 postgresql procps iproute2
 
 compat-patroni: ## run Debian's Patroni with three PostgreSQL servers on the same clusters (installs them with apt-get, which needs root)
 	dpkg -s $(PATRONI_PACKAGES) >/dev/null 2>&1 || apt-get install -y --no-install-recommends $(PATRONI_PACKAGES)
 	$(FOREIGN) TestPatroni
+	go -C test/compat test ./failures -run TestPatroni -count=1 -v -timeout 30m
+
+compat-move: ## follow the guide from etcd to Concord and back, below a running kube-apiserver and below Patroni (needs root and micromamba)
+	dpkg -s $(PATRONI_PACKAGES) >/dev/null 2>&1 || apt-get install -y --no-install-recommends $(PATRONI_PACKAGES)
+	test -x bin/move/bin/kube-apiserver || micromamba create -q -y -p "$(CURDIR)/bin/move" -c conda-forge etcd kubernetes-server=1.34
+	go build -o bin/move/bin/concord ./cmd/concord
+	PATH="$(CURDIR)/bin/move/bin:$$PATH" test/compat/move/run
 
 compat-collector: ## send traces and metrics of three members to OpenTelemetry's Collector (the first build takes long)
 	go -C test/compat test ./otlp -count=1 -v -timeout 30m

@@ -4,7 +4,7 @@ rotation: ## change the cluster secret of three members twice while clients writ
 	go test -tags long ./cmd/concord -run '^TestRotation$$' -count=1 -v -timeout 30m
 
 upgrade: ## upgrade a cluster from each released commit member by member while clients write
-	go -C test/programs run ./upgrade
+	go -C test/programs run ./upgrade -sick
 
 limits: ## test a member with clients that use many connections, watches, large results and costly requests (needs ulimit -n 20000)
 	go -C test/programs run ./limits -only '^(idle|watches that|slow|incomplete|end)'
@@ -53,6 +53,15 @@ shape: ## check that SEEDS (1000) simulated clusters return to their planned sha
 
 formation: ## simulate the formation of FORMS (1000) clusters of each kind, from seed START (1)
 	go test ./test/simulator -run '^TestFormation$$' -count=1 -v -timeout 0 -sim.start=$(START) -form.seeds=$(FORMS)
+
+SCENARIOS ?= defaults hourly etcd
+AGING_HOURS ?= 24
+HEARTBEAT ?= 0
+aging: ## run three members for AGING_HOURS (24) virtual hours with each of the SCENARIOS (defaults hourly etcd)
+	for scenario in $(SCENARIOS); do \
+		go test -tags long ./test/aging -run '^TestAging$$' -count=1 -v -timeout 0 \
+			-aging.scenario=$$scenario -aging.hours=$(AGING_HOURS) -aging.heartbeat=$(HEARTBEAT) -aging.seed=$(SEED) || exit; \
+	done
 
 sim-long: ## simulate clusters for HOURS (8) hours
 	$(SIM) -sim.seeds=1000000000 -sim.time=$(HOURS)h

@@ -18,6 +18,8 @@ const (
 	// While the cluster has no new log entries to back up, the interval between checks of the
 	// stored backups is idleChecks times as long.
 	idleChecks = 3
+	// Listing the stored backups takes at most 1/listShare of the time.
+	listShare = 20
 )
 
 // checkState is the state of a periodic check on the leader. The check verifies that the current
@@ -25,6 +27,8 @@ const (
 type checkState struct {
 	last  time.Time
 	sizes map[string]int64 // of the objects that a restore needs, by name
+	// listTimes contains the durations of the last two lists.
+	listTimes [2]time.Duration
 	// lastFullRequest is the time of the last call of requestFull.
 	lastFullRequest time.Time
 	// pause delays a requested full backup. It grows with repeated requests, so that a storage that
@@ -84,6 +88,9 @@ func (t *term) checkDue() bool {
 	if applied, _ := t.member.Indexes(); applied == t.uploaded.Last && !t.report.fails(uploading) {
 		period *= idleChecks
 	}
+	// A list of a directory reads all its names, and without a retention their number has no end.
+	// A single slow list, as in an outage, delays nothing.
+	period = max(period, min(listShare*slices.Min(t.checks.listTimes[:]), t.snapshotAge()))
 	return t.complete() && !t.full.running && time.Since(t.checks.last) >= period-t.UploadInterval/2
 }
 
@@ -100,6 +107,7 @@ func (t *term) check(ctx context.Context) error {
 		return err
 	}
 	t.checks.last = began
+	t.checks.listTimes = [2]time.Duration{t.checks.listTimes[1], time.Since(began)}
 	s := branches.Get(t.branch)
 	latest := branches.Latest()
 	// Check whether a copy of this cluster has stored backups in the same place. Its backups would

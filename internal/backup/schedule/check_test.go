@@ -1,18 +1,21 @@
 package schedule
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"filippo.io/age"
 
 	"github.com/concord-kv/concord/internal/backup/archive"
+	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/series"
 )
 
@@ -229,5 +232,31 @@ func TestTruncatedBackupIsNoLongerVerified(t *testing.T) {
 		f.blockFulls()
 		must(t, os.Truncate(f.path(f.series().Fulls[0]), 9))
 		f.until("the deletion of the checksum", func() bool { return !f.series().Fulls[0].Verified })
+	})
+}
+
+// largeStore imitates a directory with years of uploads.
+type largeStore struct {
+	destination.Store
+	spent atomic.Int64 // in List, in nanoseconds
+}
+
+func (s *largeStore) List(ctx context.Context, dir, after string) ([]destination.Object, error) {
+	const duration = 50 * time.Millisecond
+	time.Sleep(duration)
+	s.spent.Add(int64(duration))
+	return s.Store.List(ctx, dir, after)
+}
+
+func TestListsTakeALimitedShareOfTheTime(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		const total = time.Minute
+		store := &largeStore{Store: f.store.Store}
+		f.store.Store = store
+		f.run(0)
+		time.Sleep(total)
+		if spent := time.Duration(store.spent.Load()); spent < total/30 || spent > total/14 {
+			t.Errorf("the lists took %v of %v, want about a twentieth", spent, total)
+		}
 	})
 }

@@ -171,6 +171,7 @@ func (s *Member) serverConfig(p *memberProcess) (cfg server.Config, err error) {
 		Auth: server.AuthConfig{Token: s.Auth.Token, Required: s.prod(), IssuerSecretsDir: s.Auth.IssuerSecretsDir}, JoinKeys: s.joinKeys,
 	}
 	s.Web.apply(&cfg, s.advertisedAddrs()...)
+	cfg.Etcd.RequestTimeout = daemon.EtcdRequestTimeout(s.Timing.ElectionTimeout)
 	cfg.HTTP.ConsoleName = s.Cluster.Name
 	if err := s.Metrics.listen(&cfg); err != nil {
 		return cfg, errors.Join(err, s.clients.Close())

@@ -67,6 +67,29 @@ type inboundLink struct {
 	// contested is set if a second process tries to connect with this peer's member ID. It is the
 	// time of the first rejected attempt, or zero.
 	contested time.Time
+	// rival is set once these attempts have lasted too long for a restart. rivalSeen is the time of
+	// the last one.
+	rival     *Rival
+	rivalSeen time.Time
+}
+
+// Rival contains the hosts of two processes that use the same member ID.
+type Rival struct{ Accepted, Rejected string }
+
+// currentRival returns nil unless a second process still tries to connect. t.mu must be held.
+func (l *inboundLink) currentRival() *Rival {
+	if time.Since(l.rivalSeen) > lastRetry+2*l.t.cfg.PeerTimeout {
+		return nil
+	}
+	return l.rival
+}
+
+func remoteHost(conn net.Conn) string {
+	addr := conn.RemoteAddr().String()
+	if host, _, err := net.SplitHostPort(addr); err == nil {
+		return host
+	}
+	return addr
 }
 
 // excludes reports whether the handshake h must be rejected, because it comes from a second process
@@ -90,6 +113,8 @@ func (l *inboundLink) recordRival(conn net.Conn) {
 	if time.Since(l.contested) <= 2*l.t.cfg.PeerTimeout {
 		return
 	}
+	l.rival = &Rival{Accepted: remoteHost(l.conns[Control]), Rejected: remoteHost(conn)}
+	l.rivalSeen = time.Now()
 	l.t.cfg.Logger.Log(context.Background(), l.t.logLevel(fmt.Sprint("copy", l.from)),
 		"two processes use the same member ID, because one data directory is a copy of the other; "+
 			"stop one of the processes, and start it with an empty data directory",

@@ -87,8 +87,9 @@ func (p *peer) status() PeerStatus {
 	s := PeerStatus{
 		ID: p.id, RoundTrip: time.Duration(p.rtt.Load()), Dropped: p.dropped.Load(), DroppedControl: p.droppedControl.Load(),
 		Sent: p.sent.Load(), Received: p.received.Load(), Distance: time.Duration(p.baseRTT.Load()),
-		Inbound: p.t.hasInbound(p.id), HasResponded: p.hasResponded.Load(), Dormant: p.dormant.Load(),
+		HasResponded: p.hasResponded.Load(), Dormant: p.dormant.Load(),
 	}
+	s.Inbound, s.Rival = p.t.inboundFrom(p.id)
 	s.Silent = max(0, p.t.now()-time.Duration(p.lastPong.Load()))
 	if l := p.link.Load(); l != nil {
 		s.Connected = true

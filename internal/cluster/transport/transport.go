@@ -391,6 +391,8 @@ type PeerStatus struct {
 	Addr string
 	// Inbound reports whether the peer is connected to this member.
 	Inbound bool
+	// Rival is set while a second process keeps trying to connect with the ID of the peer.
+	Rival *Rival
 	// RoundTrip is the last measured round-trip time; 0 if there is none.
 	RoundTrip time.Duration
 	// Distance is a smoothed round-trip time. It follows a lower measurement immediately, but rises
@@ -435,11 +437,15 @@ func (t *Transport) Peer(id uint64) (PeerStatus, bool) {
 	return p.status(), true
 }
 
-func (t *Transport) hasInbound(from uint64) bool {
+// inboundFrom returns [PeerStatus.Inbound] and [PeerStatus.Rival].
+func (t *Transport) inboundFrom(from uint64) (bool, *Rival) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	l := t.inbound[from]
-	return l != nil && !l.closed
+	if l == nil || l.closed {
+		return false, nil
+	}
+	return true, l.currentRival()
 }
 
 // ReachedAt returns the IP addresses of this machine to which peers are connected.

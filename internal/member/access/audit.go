@@ -3,9 +3,9 @@ package access
 import (
 	"cmp"
 	"context"
-	"time"
 
 	"github.com/concord-kv/concord/internal/layout/trust"
+	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -18,7 +18,7 @@ func (a *Access) Audit(ctx context.Context, action, target, details string) {
 		return
 	}
 	// A client must not be able to prevent the record by closing its connection.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*peercall.Unit(a.host.ElectionTimeout))
 	defer cancel()
 	caller := a.Caller(ctx)
 	user := trust.AuthorName(caller)

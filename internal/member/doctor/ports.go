@@ -44,7 +44,7 @@ func (d *Doctor) portExamination() func(context.Context) []kv.Finding {
 		for i, m := range members {
 			k := slices.IndexFunc(peers, func(p transport.PeerStatus) bool { return kv.MemberID(p.ID) == m.ID })
 			switch {
-			case k < 0:
+			case k < 0 || peers[k].Dormant:
 			case !peers[k].Connected && !p.leads() && d.host.Reports.Status().Leader != 0: // the leader examines absent members
 			case !peers[k].Connected:
 				group.Go(func() { found[i] = p.ofAbsent(ctx, m) })
@@ -62,19 +62,21 @@ func (d *Doctor) portExamination() func(context.Context) []kv.Finding {
 var errUntested = errors.New("the port cannot be tested")
 
 // connect returns nil if one of the addresses accepts a connection.
-func connect(ctx context.Context, addrs []string) error {
+func (d *Doctor) connect(ctx context.Context, addrs []string) error {
 	failure := errUntested
 	for _, addr := range addrs {
 		addr = withoutScheme(addr)
 		if addr == "" || strings.HasPrefix(addr, "unix:") || strings.Contains(addr, "/") {
 			continue
 		}
-		conn, err := (&net.Dialer{Timeout: 3 * interval / 4}).DialContext(ctx, "tcp", addr)
+		conn, err := (&net.Dialer{Timeout: 3 * peercall.Unit(d.host.ElectionTimeout) / 2}).DialContext(ctx, "tcp", addr)
 		failure = err
 		if err == nil {
 			return conn.Close()
 		}
-		if posix.LacksDescriptors(err) {
+		lookup, isLookup := errors.AsType[*net.DNSError](err)
+		isSlowLookup := isLookup && lookup.IsTimeout
+		if isSlowLookup || posix.LacksDescriptors(err) {
 			return errUntested
 		}
 	}
@@ -88,7 +90,7 @@ func (p *ports) closed(m kv.Member, port string, err error) []kv.Finding {
 
 // ofPresent tests one port of a connected member.
 func (p *ports) ofPresent(ctx context.Context, m kv.Member, port string, addrs ...string) []kv.Finding {
-	err := connect(ctx, addrs)
+	err := p.connect(ctx, addrs)
 	if err == nil {
 		p.opened.Store(port, true)
 		return nil
@@ -134,11 +136,11 @@ func isClosedPort(err error) bool { return err != nil && !errors.Is(err, errUnte
 // ofAbsent tests the ports of a disconnected member to find the cause, such as a firewall or a
 // paused process. It returns nil if the member has simply stopped.
 func (p *ports) ofAbsent(ctx context.Context, m kv.Member) []kv.Finding {
-	switch err := connect(ctx, p.host.Peers.Addrs(m)); {
+	switch err := p.connect(ctx, p.host.Peers.Addrs(m)); {
 	case err == nil && p.leads() && p.host.Reports.IsSilent(ctx, m):
 		return []kv.Finding{kv.NewFinding("unresponsive", m.Name, "the peer port of "+m.Name+" accepts connections, but nothing answers",
 			"check whether the process of "+m.Name+" is paused or has no CPU time; if it runs, check its link for lost packets and its MTU")}
-	case isClosedPort(err) && !p.sharesAddress(m) && connect(ctx, m.ClientAddrs) == nil:
+	case isClosedPort(err) && !p.sharesAddress(m) && p.connect(ctx, m.ClientAddrs) == nil:
 		found := p.closed(m, "peer", err)
 		if !p.leads() { // no majority confirms the links of this member, so it can itself be the cause
 			found[0].Kind = "link"
@@ -169,7 +171,7 @@ func (d *Doctor) closedToNewConnections(ctx context.Context, o *kv.Overview) []k
 		}
 		group.Go(func() {
 			began := time.Now()
-			err := connect(ctx, d.host.Peers.Addrs(m.Member))
+			err := d.connect(ctx, d.host.Peers.Addrs(m.Member))
 			if isClosedPort(err) && heardWithin(m.ID, time.Since(began)) {
 				found[i] = []kv.Finding{kv.NewFinding("peer_port", m.Label(),
 					fmt.Sprintf("%s runs, but %s cannot open a new connection to its peer port (%v)", m.Label(), d.host.Name, err),

@@ -34,6 +34,10 @@ const KeysDir = "rotated-keys"
 // replaced, because these events explain why the replacement happened.
 const DiagnosisDir = "diagnosis"
 
+// AbsencesFile records for how long other members have been absent. It is optional, and does not
+// count as member data.
+const AbsencesFile = "absences.json"
+
 // isData reports whether name belongs to the data of a member. An application can keep other files
 // in the directory.
 func isData(name string) bool {
@@ -62,7 +66,8 @@ func Contents(fsys vfs.FS, dir string) ([]string, error) {
 // of a member.
 func isAuxiliary(name string) bool {
 	switch name {
-	case "LOCK", "lost+found", DiagnosisDir, KeysDir, KeysDir + ".old", BuildingDir, CompleteDir, InstallingDir, replacedDir:
+	case "LOCK", "lost+found", DiagnosisDir, KeysDir, KeysDir + ".old", BuildingDir, CompleteDir, InstallingDir, replacedDir,
+		AbsencesFile, AbsencesFile + ".tmp":
 		return true
 	}
 	return strings.HasPrefix(name, "aside-")
