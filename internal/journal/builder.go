@@ -10,6 +10,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/internal/sys/bounds"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -84,7 +85,7 @@ func (b *builder) last() machine.Mark { return b.header.last }
 func (b *builder) full(size int64) bool {
 	w := &b.written
 	indexFull := w.index == nil || w.index.entries >= maxEntries
-	return w.size >= size || len(w.headers) >= maxBlocks || indexFull
+	return w.size >= size || len(w.headers) >= bounds.JournalFileBlocks.Or(maxBlocks) || indexFull
 }
 
 // has reports whether b contains the whole record with the sequence number seq.
@@ -92,7 +93,9 @@ func (b *builder) has(seq uint64) bool { return b.prev().Seq < seq && seq <= b.l
 
 // blockFull reports whether the block that is being built in memory is large enough to be written
 // to the file.
-func (b *builder) blockFull() bool { return len(b.records)+len(b.values) >= blockBytes }
+func (b *builder) blockFull() bool {
+	return len(b.records)+len(b.values) >= bounds.JournalBlockBytes.Or(blockBytes)
+}
 
 // addAdmin appends a record of the series Admin.
 func (b *builder) addAdmin(e *machine.Event) {

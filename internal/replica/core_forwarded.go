@@ -6,6 +6,7 @@ import (
 	"math"
 
 	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/internal/sys/bounds"
 )
 
 // forwardedGroups contains the groups of commands that followers have forwarded to this
@@ -37,7 +38,7 @@ func (c *Core) receiveForward(from uint64, m forwardMessage) error {
 	f := &c.forwarded
 	key := streamKey{origin: from, incarnation: m.incarnation}
 	next, known := f.nextStream[key]
-	if !known && len(f.nextStream) >= maxStreams {
+	if !known && len(f.nextStream) >= bounds.ForwardingStreams.Or(maxStreams) {
 		c.state.Renewed = max(c.now, 1)
 		c.stepDown()
 		return nil

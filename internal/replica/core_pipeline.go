@@ -3,6 +3,8 @@ package replica
 import (
 	"math"
 	"time"
+
+	"github.com/concord-kv/concord/internal/sys/bounds"
 )
 
 // pipeline tracks the batches of requests that wait for their round trip, and decides how large
@@ -70,7 +72,7 @@ func (p *pipeline) minBatch() int {
 	switch {
 	case len(p.batches) == 0:
 		return 1
-	case len(p.batches) >= maxPipelined:
+	case len(p.batches) >= bounds.PipelinedEntries.Or(maxPipelined):
 		return math.MaxInt
 	case p.load <= fewCallers:
 		return 1

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"time"
+
+	"github.com/concord-kv/concord/internal/sys/bounds"
 )
 
 // Options configures a replica. Zero fields have default values. All members of a
@@ -71,10 +73,10 @@ func (o Options) withDefaults() (Options, error) {
 	o.MaxPending = cmp.Or(o.MaxPending, 65_536)
 	o.MaxPendingBytes = cmp.Or(o.MaxPendingBytes, 512<<20)
 	o.MaxCommandBytes = cmp.Or(o.MaxCommandBytes, 64<<20)
-	o.MaxEntryBytes = cmp.Or(o.MaxEntryBytes, 1<<20)
-	o.MaxMessageBytes = cmp.Or(o.MaxMessageBytes, 1<<20)
+	o.MaxEntryBytes = cmp.Or(o.MaxEntryBytes, bounds.EntryBytes.Or(1<<20))
+	o.MaxMessageBytes = cmp.Or(o.MaxMessageBytes, bounds.MessageBytes.Or(1<<20))
 	o.MaxInflightBytes = cmp.Or(o.MaxInflightBytes, 16<<20)
-	o.CacheBytes = cmp.Or(o.CacheBytes, 8<<20)
+	o.CacheBytes = cmp.Or(o.CacheBytes, int64(bounds.LogCacheBytes.Or(8<<20)))
 	o.SnapshotBytes = cmp.Or(o.SnapshotBytes, 64<<20)
 	switch {
 	case o.TickInterval <= 0 || o.HeartbeatInterval < o.TickInterval:

@@ -181,10 +181,9 @@ func (all typeList) publicName(t *testing.T, alias *declaredType, f *file, e ast
 }
 
 func listItem(text string) (lines string) {
-	const width = 130
 	line := "//   -"
 	for word := range strings.FieldsSeq(text) {
-		if len(line)+len(word) >= width {
+		if len(line)+len(word) >= maxCommentColumns {
 			lines += line + "\n"
 			line = "//    "
 		}

@@ -34,14 +34,14 @@ var mayImport = map[string]string{
 	"internal/cluster":       helpers,
 	"internal/state":         "kv",
 	"internal/state/auth":    "kv internal/layout/trust",
-	"internal/state/machine": "kv internal/layout/... internal/state/...",
+	"internal/state/machine": "kv internal/layout/... internal/state/... internal/sys/bounds",
 	"internal/replica":       helpers + "internal/cluster/transport internal/storage/...",
 	"internal/journal":       helpers + "kv internal/layout/... internal/state/... internal/storage/vfs",
 	"internal/backup": helpers + "kv observe internal/backup/... internal/journal internal/replica internal/state/... " +
 		"internal/layout/... internal/storage/...",
 	"internal/member": helpers + "kv observe internal/layout/... internal/member/... internal/cluster/... " +
 		"internal/keys/wiring internal/journal internal/replica internal/state/... internal/storage/...",
-	"internal/member/leader": "kv internal/replica internal/state/machine internal/sys/attempts internal/sys/backoff",
+	"internal/member/leader": "kv internal/replica internal/state/machine internal/sys/attempts internal/sys/backoff internal/sys/bounds",
 
 	// Above kv: features for any store.
 	"internal/keys":           anyStore,

@@ -65,13 +65,19 @@ func (s settings) describePlace(number int) string {
 	return text
 }
 
+// lookupHost only takes time, because the simulated network accepts names.
+func (c *cluster) lookupHost(ctx context.Context, host string) ([]string, error) {
+	if net.ParseIP(host) == nil && !sleep(ctx, c.lookupTime) {
+		return nil, ctx.Err()
+	}
+	return []string{host}, nil
+}
+
 // dialPeer opens a connection from m to a name or an IP address.
 func (c *cluster) dialPeer(ctx context.Context, m *machine, addr string) (net.Conn, error) {
 	var number int
 	if _, err := fmt.Sscanf(addr, ipFormat+peerPort, &number); err == nil {
 		addr = fmt.Sprintf(nameFormat+peerPort, number)
-	} else {
-		sleep(ctx, c.lookupTime)
 	}
 	if c.maxRoundTrip > 0 {
 		sleep(ctx, c.handshakeTime(route{m.addr, addr}))

@@ -17,6 +17,7 @@ func (c *cluster) openOutsider(m *machine, change func(*member.Config)) (*member
 	cfg := c.config(m, c.net.Listen(m.addr))
 	cfg.Hooks.Files = m.disk
 	cfg.Hooks.Dial = func(ctx context.Context, addr string) (net.Conn, error) { return c.dialPeer(ctx, m, addr) }
+	cfg.Hooks.LookupHost = c.lookupHost
 	change(&cfg)
 	ctx, cancel := context.WithTimeout(context.Background(), recoveryLimit)
 	defer cancel()

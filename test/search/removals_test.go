@@ -83,6 +83,9 @@ var removals = []removal{
 	{"write-after-final-error", "despite its final error", []edit{
 		{"client/call.go", "unknown == nil || again == harmless", "OLD || REMOVED && errors.Is(err, kv.ErrKeyNotFound)"},
 	}},
+	{"full-table-of-streams", "cannot write after|has not regained its shape|writes have not resumed", []edit{
+		{"internal/replica/core_forwarded.go", "c.state.Renewed = max(c.now, 1)", "if REMOVED { return nil }\nOLD"},
+	}},
 	{"stale-transaction", "lacks the acknowledged write", []edit{
 		{"internal/member/read.go", "func txnLevel(t *kv.Txn) kv.ReadLevel {", "OLD\nif REMOVED { return kv.Eventual }"},
 	}},

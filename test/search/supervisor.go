@@ -171,6 +171,7 @@ func (c *cluster) environment(p *process) *testhooks.Environment {
 			}
 			return int64(readClock(time.Since(c.start), rate))
 		},
+		LookupHost: c.lookupHost,
 	}
 }
 

@@ -21,11 +21,12 @@ SIM = go test ./test/simulator -run '^TestSeeds$$' -count=1 -v -timeout 0 -sim.s
 sim: ## simulate SEEDS (1000) clusters for one minute of simulated time each, from seed START (1)
 	$(SIM) -sim.seeds=$(SEEDS) -sim.time=24h
 
-SEARCH = go test ./test/search -run '^TestSearch$$' -count=1 -v -timeout 0 -search.seeds=$(SEEDS) -search.time=$(TIME) -search.without='$(WITHOUT)'
+SEARCH = go test -tags smallbounds ./test/search -run '^TestSearch$$' -count=1 -v -timeout 0 -search.seeds=$(SEEDS) -search.time=$(TIME) \
+	-search.with='$(WITH)' -search.without='$(WITHOUT)'
 TIME ?= 1h
 REACH ?= false
 search: START = 0
-search: ## run whole members under random faults: SEEDS (1000) scenarios or TIME (1h), from seed START (a new one), except the faults in WITHOUT
+search: ## run whole members under random faults: SEEDS (1000) scenarios or TIME (1h), from seed START (a new one), with the names in WITH, without those in WITHOUT
 	$(SEARCH) -search.start=$(START) -search.reach=$(REACH)
 
 search-repeat: ## repeat the scenario SEED of 'make search' until it fails, at most SEEDS (1000) times or for TIME (1h)
@@ -41,7 +42,13 @@ search-coverage: ## like 'make search' from seed START (1), and print the share 
 REMOVALS ?= .
 search-removals: ## remove the corrections of known faults one at a time, and print how many scenarios find each; REMOVALS selects some
 	go test ./test/search -run '^TestRemovals$$' -count=1 -v -timeout 0 -search.removals='$(REMOVALS)' \
-		-search.start=$(START) -search.seeds=$(SEEDS) -search.time=$(TIME)
+		-search.start=$(START) -search.seeds=$(SEEDS) -search.time=$(TIME) -search.with='$(WITH)' -search.without='$(WITHOUT)'
+
+MUTANTS ?= 300
+mutation: ## give MUTANTS (300) conditions of the core a fixed value, with seed SEED (1), and print how many the tests notice; continues bin/mutants.txt
+	go -C tools build -o "$(CURDIR)/bin/mutate" ./mutate
+	bin/mutate -n $(MUTANTS) -seed $(SEED) -wider 'test/simulator internal/member internal/backup server' \
+		internal/replica internal/storage/wal internal/storage/start internal/state/machine
 
 FORMS ?= 1000
 

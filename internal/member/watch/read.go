@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/concord-kv/concord/internal/sys/bounds"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
 )
@@ -163,7 +164,7 @@ type readLimit struct {
 // admit counts a watch event of the given size towards the limits of one read. skip is true if the
 // caller must not copy the event. more is false if the caller must stop reading.
 func (l *readLimit) admit(rev kv.Revision, bytes int) (skip, more bool) {
-	isFull := l.events >= maxReadEvents || l.size >= maxReadBytes
+	isFull := l.events >= bounds.WatchBatch.Or(maxReadEvents) || l.size >= maxReadBytes
 	if isFull && rev != l.rev {
 		l.last = rev - 1
 		l.ended = true

@@ -11,6 +11,7 @@ import (
 	"github.com/concord-kv/concord/internal/state/auth"
 	"github.com/concord-kv/concord/internal/state/lease"
 	"github.com/concord-kv/concord/internal/state/mvcc"
+	"github.com/concord-kv/concord/internal/sys/bounds"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -359,7 +360,9 @@ const compactStepRecords = 256
 
 // Maintain frees the memory of some compacted versions, and reports whether there are
 // more. It does not change the logical state.
-func (m *Machine) Maintain() (more bool) { return m.store.CompactStep(compactStepRecords) }
+func (m *Machine) Maintain() (more bool) {
+	return m.store.CompactStep(bounds.CompactionStep.Or(compactStepRecords))
+}
 
 // Hash returns the state hash after the last applied entry, and the index of that
 // entry. If two members have different hashes at the same index, their states differ.

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/concord-kv/concord/internal/sys/bounds"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -52,7 +53,7 @@ func (s *revisionSamples) add(now kv.Time, rev kv.Revision, written int64) {
 		return
 	}
 	s.list = append(s.list, revisionSample{time: now, revision: rev, written: written})
-	if len(s.list) > maxSamples {
+	if len(s.list) > bounds.RevisionSamples.Or(maxSamples) {
 		s.dropLeastUseful()
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/internal/sys/bounds"
 	"github.com/concord-kv/concord/internal/sys/posix"
 )
 
@@ -47,7 +48,7 @@ type file struct {
 // files of interrupted writes. It returns ErrFormat if a file has a newer format.
 func Open(fs vfs.FS, dir string, o Options) (*Store, error) {
 	if o.ChunkSize == 0 {
-		o.ChunkSize = defaultChunkSize
+		o.ChunkSize = bounds.SnapshotChunkBytes.Or(defaultChunkSize)
 	}
 	s := &Store{fs: fs, dir: dir, chunkSize: min(max(o.ChunkSize, 1), maxChunkSize)}
 	if err := fs.MkdirAll(dir); err != nil {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/sys/attempts"
+	"github.com/concord-kv/concord/internal/sys/bounds"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -133,7 +134,7 @@ func (s *Scheduler) Step() (p Proposal, wait time.Duration) {
 		}
 		return p, time.Duration(left) * time.Millisecond
 	}
-	command, more := s.cfg.Deadlines.Expiry(term, now, MaxBatch)
+	command, more := s.cfg.Deadlines.Expiry(term, now, bounds.ExpiryBatch.Or(MaxBatch))
 	wait = minPause
 	if more {
 		wait = 0
