@@ -124,6 +124,15 @@ func (n *Node) hasWitnesses(ctx context.Context, members []kv.Member, id kv.Memb
 	return int(others.Load()) <= len(voters)/2
 }
 
+// serveMembers returns the local member list. During the replay of the log, that list could show a
+// used ID as free.
+func (n *Node) serveMembers(context.Context, membersRequest) (membersResponse, error) {
+	if err := n.checkHasData(); err != nil {
+		return membersResponse{}, err
+	}
+	return membersResponse{Cluster: n.machine.Cluster(), Members: n.machine.Members()}, nil
+}
+
 // listsAsFree reports whether a voter responds with a member list in which id is not taken.
 func (n *Node) listsAsFree(ctx context.Context, voter kv.Member, id kv.MemberID, claimant kv.Member) bool {
 	var response membersResponse

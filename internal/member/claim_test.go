@@ -69,6 +69,16 @@ func TestVoterIDIsNotGivenOutTwice(t *testing.T) {
 	})
 }
 
+func TestReplayingVoterIsNoWitness(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		c, _ := newLateFounder(t)
+		n := c.nodes[1]
+		replaying := &Node{replica: n.replica, machine: n.machine, replayTo: n.replica.Applied() + 1000}
+		_, err := replaying.serveMembers(t.Context(), membersRequest{Members: true})
+		checkErr(t, "list the members during the replay", err, errReplaying)
+	})
+}
+
 // n2 cannot know what n1 has done during a partition, even if it then finds n1 stopped.
 func TestNoIDWithoutMajorityAfterPartition(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {

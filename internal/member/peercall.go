@@ -121,9 +121,7 @@ var peerMethods = []struct {
 	{name: "removal", handle: handler((*Node).serveRemoval)},
 	{name: "contact", handle: handler((*Node).serveContact)},
 	{name: "claim", handle: handler((*Node).confirmClaim)},
-	{name: "meet", handle: handler(func(n *Node, _ context.Context, _ membersRequest) (membersResponse, error) {
-		return membersResponse{Cluster: n.machine.Cluster(), Members: n.machine.Members()}, nil
-	})},
+	{name: "meet", handle: handler((*Node).serveMembers)},
 	{name: "figures", handle: handler((*Node).ServeStatus)},
 	{name: "judgement", handle: handler((*Node).ServeAutopilot)},
 	{name: "journal", handle: handler(func(n *Node, ctx context.Context, r journaling.Request) (journaling.Response, error) {

@@ -87,7 +87,7 @@ func (h *peerHandler) ReceiveCall(_ string, payload []byte) ([]byte, error) {
 		return n.servePeerCall(payload[1:])
 	case payload[0] == callRequest: // the member serves no requests yet, but sendFailure may need the address of the caller
 		m := new(contactMessage)
-		if err := json.Unmarshal(payload[1:], m); err == nil && m.Card != nil {
+		if err := json.Unmarshal(payload[1:], m); err == nil && m.Card != nil && len(m.Card.Address.Addrs) > 0 {
 			h.callerAddrs.Store(&m.Card.Address.Addrs)
 		}
 	}
