@@ -211,8 +211,8 @@ func KeepData() Option { return func(c *config) { c.KeepData = true } }
 // serves reads, rejects writes, and reports the conflict in its health conditions.
 func ServeConflict() Option { return func(c *config) { c.ServeConflict = true } }
 
-// Peers forms a cluster from a fixed list of members. The first argument is the address to listen
-// on (HOST:PORT). The second argument maps the name of every member, including this one, to its
+// Peers forms a cluster from a fixed list of members. own is the address to listen
+// on (HOST:PORT). all maps the name of every member, including this one, to its
 // peer address. Every member needs the same map.
 func Peers(own string, all map[string]string) Option {
 	return func(c *config) { c.WantsPeers, c.PeerAddr, c.Peers = true, own, all }
@@ -228,10 +228,10 @@ func PeerListener(l net.Listener) Option { return func(c *config) { c.PeerListen
 
 // PeerTLS sets the TLS configuration for all connections between members. All members need it.
 //
-// The first argument is for incoming connections. It must define which client certificates are
+// server is for incoming connections. It must define which client certificates are
 // accepted.
 //
-// The callback runs for every outgoing connection, so it can return renewed certificates. An empty
+// client runs for every outgoing connection, so it can return renewed certificates. An empty
 // ServerName defaults to the host name of the peer's address.
 func PeerTLS(server *tls.Config, client func() *tls.Config) Option {
 	return func(c *config) { c.PeerTLS = member.TLSConfig{Server: server, Client: client} }

@@ -196,7 +196,6 @@ func (n *hostName) wait(ctx context.Context) error {
 
 func (e *endpoint) unresolved() bool { return e.name != nil && e.ip.Load() == nil }
 
-// dialTarget opens a connection to the address of e.
 func (e *endpoint) dialTarget(ctx context.Context, timeout time.Duration) (net.Conn, error) {
 	target := e.target
 	if path, ok := strings.CutPrefix(target, "unix://"); ok {

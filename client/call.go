@@ -128,7 +128,6 @@ func callNow[R any](ctx context.Context, c *Client, again retryPolicy, f request
 	}
 }
 
-// newBackoff returns the pauses between the attempts of one call.
 func (c *Client) newBackoff() retry.Backoff {
 	return retry.Backoff{First: c.cfg.Backoff, Max: c.cfg.MaxBackoff}
 }

@@ -186,7 +186,6 @@ func (s *combinedStream) call(ctx context.Context, kind extension.ItemKind, enco
 	return c.result(decode)
 }
 
-// result decodes the response of a finished call, or returns its error.
 func (c *combinedCall) result(decode func([]byte) bool) error {
 	if c.err != nil {
 		return c.err

@@ -45,7 +45,6 @@ const (
 	ErrClientCertRejected  ConnectFailure = "the server rejects the client certificate"
 )
 
-// Error describes the reason.
 func (f ConnectFailure) Error() string { return string(f) }
 
 // libraryFailures recognizes connection errors by their message, because gRPC and the standard

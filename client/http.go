@@ -135,7 +135,6 @@ func noEndpointAnswered(missed []error) error {
 // errNoAnswer is wrapped by the errors of requests that were sent but received no response.
 var errNoAnswer = &kv.Error{Code: kv.Unavailable, Message: "no answer", Err: kv.ErrUnavailable}
 
-// httpEndpoint is the HTTP client of an endpoint.
 type httpEndpoint struct {
 	base   string // scheme and host of the URLs
 	client *http.Client

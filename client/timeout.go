@@ -41,7 +41,6 @@ func (t *timeoutContext) start() context.Context {
 	return t.timed
 }
 
-// stop releases the timer, if there is one.
 func (t *timeoutContext) stop() {
 	t.mu.Lock()
 	cancel := t.cancel

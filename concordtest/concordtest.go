@@ -257,7 +257,6 @@ func ready(ctx context.Context, node *concord.Node) error {
 	return nil
 }
 
-// waitFor waits until check returns nil.
 func (c *Cluster) waitFor(what string, check func(context.Context) error) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)

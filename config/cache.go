@@ -37,7 +37,6 @@ type CachedError struct {
 	Err error
 }
 
-// Error returns the time and the reason.
 func (e *CachedError) Error() string {
 	return fmt.Sprintf("the configuration is from the cache of %s: %v", e.Saved.Format(time.RFC3339), e.Err)
 }

@@ -22,7 +22,6 @@ func decodesText(t reflect.Type) bool {
 // withoutMark removes a leading UTF-8 byte-order mark, which some Windows programs write.
 func withoutMark(value []byte) []byte { return bytes.TrimPrefix(value, []byte("\uFEFF")) }
 
-// decode sets v to the value of a key.
 func decode(v reflect.Value, data []byte) (err error) {
 	text := strings.TrimSpace(string(withoutMark(data)))
 	switch target := v.Addr().Interface().(type) {
@@ -121,7 +120,7 @@ func isJSONFor(t reflect.Type, data []byte, text string) bool {
 }
 
 // decodeName converts the last part of a store key to a Go map key. For example, "80" from
-// "ports/80" becomes 80 for a map[int]string. It stores the result in its first argument.
+// "ports/80" becomes 80 for a map[int]string. It stores the result in key.
 func decodeName(key reflect.Value, name string) error {
 	switch {
 	case decodesText(key.Type()):

@@ -36,7 +36,6 @@ func (f *filler) fail(name string, t reflect.Type, err error) {
 	f.errs = append(f.errs, invalidValue(f.prefix+name, t, err))
 }
 
-// below returns the names that start with path.
 func (f *filler) below(path string) []string {
 	from, _ := slices.BinarySearch(f.names, path)
 	to := from

@@ -263,7 +263,6 @@ func (j *Job) claimWith(ctx context.Context, value []byte) error {
 	return nil
 }
 
-// load sets the fields of a claimed job from its key k.
 func (j *Job) load(k *kv.KeyValue) {
 	id, earlierAttempts := queuekey.ParseEntry(j.entry)
 	deliveries := k.Version - 1 // of this entry, including the current delivery

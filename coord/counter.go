@@ -104,7 +104,6 @@ func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 	}
 }
 
-// sumOverflows reports whether n+delta is outside the range of int64.
 func sumOverflows(n, delta int64) bool {
 	if delta > 0 {
 		return n > math.MaxInt64-delta

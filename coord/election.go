@@ -71,7 +71,6 @@ func checkElectionValue(value string) error {
 	return kv.WithNextStep(err, "remove or rename this field")
 }
 
-// current returns the lock of this process, or nil.
 func (e *Election) current() *Lock {
 	e.mu.Lock()
 	defer e.mu.Unlock()

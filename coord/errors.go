@@ -28,7 +28,7 @@ func backoff(s kv.Store) retry.Backoff { return retry.Backoff{Max: 2 * retryPaus
 // context has ended.
 const cleanupTimeout = 5 * time.Second
 
-// joined returns a child context of ctx that also ends when the second context ends.
+// joined returns a child context of ctx that also ends when other ends.
 func joined(ctx, other context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(other, func() { cancel(context.Cause(other)) })

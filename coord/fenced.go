@@ -22,7 +22,6 @@ func FencedBy(s kv.Store, key string, token kv.Revision) kv.Store {
 	return fenced{Store: s, held: createdAt([]byte(key), token)}
 }
 
-// createdAt returns the condition that key has the create revision rev.
 func createdAt(key []byte, rev kv.Revision) kv.Compare {
 	return kv.Compare{Key: key, Target: kv.CompareCreate, Number: int64(rev)}
 }

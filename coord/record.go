@@ -56,7 +56,6 @@ func newRecord(o *options) (r record, err error) {
 	return r, nil
 }
 
-// encode returns the value of the key.
 func (r record) encode(p *process) []byte {
 	r.process = *p
 	value, _ := json.Marshal(r) // never fails: Info is valid JSON

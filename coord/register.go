@@ -77,7 +77,6 @@ func register(ctx context.Context, s kv.Store, key, value string, o *options) er
 	}
 }
 
-// waitMissing waits until a key does not exist.
 func waitMissing(ctx context.Context, s kv.Store, key string) error {
 	for {
 		res, err := s.Range(ctx, kv.Range{Key: []byte(key), KeysOnly: true})

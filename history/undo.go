@@ -222,7 +222,6 @@ func (r *UndoRequest) check() error {
 	return kv.Errorf(kv.InvalidArgument, "invalid undo: %s; nothing was done", problem)
 }
 
-// selects reports whether the key is in the range of r.
 func (r *UndoRequest) selects(key string) bool {
 	if len(r.End) == 0 {
 		return len(r.Key) == 0 || key == string(r.Key)

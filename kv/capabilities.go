@@ -49,8 +49,8 @@ type Capabilities struct {
 	Stats StatsReporter
 	// ServerStats lets the API server pass its statistics to the member.
 	ServerStats ServerStatsSink
-	// Observe makes the member report its events to o. The second argument is a callback that runs
-	// after each API call. The returned function unregisters both.
+	// Observe makes the member report its events to o. count runs after each API call. The returned
+	// function unregisters both.
 	Observe func(o observe.Observer, count func(observe.API)) (stop func())
 	// ReportLimit passes an event about one of the server's limits to all observers of the member.
 	ReportLimit func(observe.Limit)

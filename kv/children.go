@@ -133,7 +133,6 @@ func (l *childrenLister) list(ctx context.Context) error {
 	return nil
 }
 
-// start returns the first key to read.
 func (l *childrenLister) start() []byte {
 	first := l.request.Prefix
 	if len(first) == 0 {

@@ -20,7 +20,6 @@ func (all *findings) add(kind, subject, next, format string, args ...any) {
 	*all = append(*all, NewFinding(kind, subject, fmt.Sprintf(format, args...), next))
 }
 
-// find returns the first finding of a kind, or nil.
 func (all *findings) find(kind string) *Finding {
 	if i := slices.IndexFunc(*all, func(f Finding) bool { return f.Kind == kind }); i >= 0 {
 		return &(*all)[i]

@@ -86,8 +86,8 @@ type Header struct {
 	// Revision is the revision of the store when it processed the request. It is
 	// the current revision even if the request read an older one.
 	Revision Revision
-	// Time is the reading of the cluster's replicated clock when the store processed the request.
-	// It is not the time of day; see [Time].
+	// Time is the cluster time when the store processed the request. It is not the time of day; see
+	// [Time].
 	Time Time
 }
 

@@ -77,7 +77,6 @@ func invalidTTL(ttl time.Duration) error {
 	return invalidf("invalid TTL %v: must be at least %v", ttl, MinTTL)
 }
 
-// validate checks a service instance before it is registered.
 func validate(ctx context.Context, s kv.Store, in Instance) (Instance, error) {
 	in, err := in.Validate()
 	if err == nil && in.extension() != "" {
@@ -134,7 +133,6 @@ func findUnchanged(ctx context.Context, s kv.KV, in Instance) (*kv.KeyValue, err
 	return &stored, nil
 }
 
-// hasCheck reports whether a stored service instance has a health check.
 func hasCheck(health, instance kv.KeyValue) bool {
 	// Look at the value of a disabled instance's health key. The key's presence proves nothing,
 	// because it exists even without a health check.

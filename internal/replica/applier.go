@@ -60,8 +60,8 @@ func (a *Applier) Snapshot() SnapshotInfo {
 }
 
 // Apply executes the log entries of t. The callback receives the results of this process's own
-// proposals: batches of commands ([Group]) and configuration changes. After an error, the member
-// must stop, because it cannot execute a committed entry.
+// proposals: groups and configuration changes. After an error, the member must stop, because it
+// cannot execute a committed entry.
 func (a *Applier) Apply(t Task, resolve func(Result)) (Applied, error) {
 	done := Applied{Index: a.index}
 	for i, e := range t.Entries {

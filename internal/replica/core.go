@@ -138,7 +138,6 @@ func NewCore(cfg CoreConfig) (*Core, error) {
 	return c, nil
 }
 
-// startRaft starts raft with the state in c.storage.
 func (c *Core) startRaft() (err error) {
 	opt := &c.options
 	c.node, err = raft.NewRawNode(&raft.Config{
@@ -307,7 +306,6 @@ func (c *Core) skipPause(duration int64) {
 // runTime returns the time on a clock that stops while this process is paused.
 func (c *Core) runTime() int64 { return c.now - c.processPaused }
 
-// ready processes the output of raft.
 func (c *Core) ready(rd raft.Ready) {
 	c.observeRaft()
 	for _, m := range rd.Messages {
@@ -451,10 +449,8 @@ func (c *Core) updateLeadership() {
 
 func (c *Core) isLeader() bool { return c.state.Role == Leader }
 
-// leadsTerm reports whether this member is the leader, and its current term equals the given term.
 func (c *Core) leadsTerm(term uint64) bool { return c.isLeader() && term == c.state.Term }
 
-// receive processes a message from another member.
 func (c *Core) receive(from uint64, payload []byte) error {
 	e, err := parseEnvelope(payload)
 	if err != nil {
@@ -481,7 +477,6 @@ func (c *Core) receive(from uint64, payload []byte) error {
 	return nil
 }
 
-// send sends a message of raft to another member.
 func (c *Core) send(m *raftpb.Message) {
 	if c.withhold(m) {
 		return

@@ -73,7 +73,6 @@ func (c *Core) checkCommits() {
 	}
 }
 
-// sendCommits sends all delayed commit messages.
 func (c *Core) sendCommits() {
 	for _, m := range c.commits.delayed {
 		c.sendPayload(m.GetTo(), transport.Append, encodeRaft(raftHeader{kind: wireRaft}, m))

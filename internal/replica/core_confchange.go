@@ -257,7 +257,6 @@ func (c *Core) failPendingChange(err error) {
 	}
 }
 
-// proposeChange passes the accepted change to raft.
 func (c *Core) proposeChange() {
 	p := c.conf.proposal
 	if p == nil || p.stepped {

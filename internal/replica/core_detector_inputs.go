@@ -33,7 +33,6 @@ func (d *detector) setRoster(r roster) {
 	d.sendSoon()
 }
 
-// roleChanged records that the term or the role of this member has changed.
 func (d *detector) roleChanged() { d.roleSince = d.now }
 
 // becameLeader is called when this member becomes the leader. It discards what the detector knows

@@ -56,7 +56,6 @@ func (d *detector) observeWrite(duration time.Duration) (stalled bool) {
 	return stalled
 }
 
-// taskApplied records that the state machine has finished a task.
 func (d *detector) taskApplied() { d.self.appliedAt = d.now }
 
 // observeSize records the size of a sent or received message. After a large message, the failure
@@ -68,7 +67,6 @@ func (d *detector) observeSize(bytes int) {
 	}
 }
 
-// checkSoon makes a check due.
 func (d *detector) checkSoon() { d.nextCheckAt = never }
 
 // sendSoon makes the failure detector's next health check, and its next messages to the other

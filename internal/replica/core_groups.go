@@ -11,8 +11,7 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/transport"
 )
 
-// groupQueue holds the batches of commands ([Group]) that this member has proposed but not yet
-// applied, oldest first.
+// groupQueue holds the groups that this member has proposed but not yet applied, oldest first.
 type groupQueue struct {
 	groups []*Group
 	// sent is the number of command batches at the front of groups that were already sent, all in
@@ -23,8 +22,8 @@ type groupQueue struct {
 	lastStream, streamTerm uint64
 	resendAt               int64  // when to ask the leader which group it expects
 	lastSeq                uint64 // sequence of the last accepted group
-	// lastAbandoned is the sequence number of the last batch of commands ([Group]) that this member
-	// has given up on. The callers have received an error, but the commands may still be applied.
+	// lastAbandoned is the sequence number of the last [Group] that this member has given up on.
+	// The callers have received an error, but the commands may still be applied.
 	lastAbandoned uint64
 	// resentFor is the last report of the leader that made this member resend groups, at resentAt.
 	resentFor forwardStatusMessage
@@ -38,8 +37,8 @@ const maxGroupAge = time.Minute
 
 func (c *Core) isTooOld(g *Group) bool { return c.now-g.CreatedAt >= int64(maxGroupAge) }
 
-// failOldUnsentGroups gives up on the batches of commands ([Group]) that are still unsent after
-// maxGroupAge. Their callers get ErrNoLeader. These commands were not executed.
+// failOldUnsentGroups gives up on the groups that are still unsent after maxGroupAge. Their callers
+// get ErrNoLeader. These commands were not executed.
 func (c *Core) failOldUnsentGroups() {
 	q := &c.queue
 	for i := len(q.groups) - 1; i >= q.sent; i-- {
@@ -169,7 +168,6 @@ func (c *Core) mayForward() bool {
 	return c.state.Leader != raft.None && !c.isLeader() && !c.awaitingOldTerm()
 }
 
-// forwardGroups sends the unsent groups of commands to the leader.
 func (c *Core) forwardGroups() {
 	q := &c.queue
 	if !q.hasUnsent() || !c.mayForward() {

@@ -104,7 +104,6 @@ func (c *Core) heartbeatRespReceived(m *raftpb.Message, header raftHeader) {
 	l.acks[m.GetFrom()] = max(l.acks[m.GetFrom()], sentAt)
 }
 
-// updateLease computes the end of this leader's read lease, c.state.LeaseUntil.
 func (c *Core) updateLease() {
 	c.state.LeaseUntil = 0
 	mayServeReads := c.isLeader() && c.state.TermCommitted

@@ -131,7 +131,6 @@ func (c *Core) announcedMemory() uint64 {
 	return uint64(max(c.memory.Size, 1))
 }
 
-// recordMemory stores the memory size that another member has reported.
 func (c *Core) recordMemory(from uint64, m noticeMessage) {
 	p := c.peer(from)
 	size := int64(min(m.memory, maxNumber))

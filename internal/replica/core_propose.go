@@ -120,8 +120,8 @@ func (c *Core) propose() {
 	c.clock.logged = time
 }
 
-// failGroupsOfOtherTerms rejects the unsent batches of commands ([Group]) whose RequiredTerm is set
-// and differs from the current term.
+// failGroupsOfOtherTerms rejects the unsent groups whose RequiredTerm is set and differs from the
+// current term.
 func (c *Core) failGroupsOfOtherTerms() {
 	for i := c.queue.sent; i < len(c.queue.groups); {
 		required := c.queue.groups[i].RequiredTerm
@@ -157,8 +157,8 @@ func (p *entryPacker) add(g encodedGroup) bool {
 	return true
 }
 
-// addLocal adds this member's own command batches ([Group]) to the log entry that p is building. It
-// returns how many batches it has added.
+// addLocal adds this member's own groups to the log entry that p is building. It returns how many
+// groups it has added.
 func (p *entryPacker) addLocal(c *Core, groups []*Group) int {
 	for i, g := range groups {
 		if !p.add(encodedGroup{origin: c.id, incarnation: c.incarnation, seq: g.Seq, count: g.Count, data: g.Data}) {

@@ -55,7 +55,6 @@ func (c *Core) failReads(err error) {
 // recognized and ignored (etcd-io/etcd#20418).
 const readKeyBytes = 16
 
-// startRead passes the read request to raft.
 func (c *Core) startRead() {
 	r := &c.reads
 	if len(r.pending) == 0 || r.sent {

@@ -116,7 +116,6 @@ func (c *Core) taskDone(done *Applied) {
 	}
 }
 
-// entriesApplied updates c after the state machine has applied the log entries in task.Entries.
 func (c *Core) entriesApplied(task Task, done *Applied) {
 	last := task.Entries[len(task.Entries)-1]
 	if done.Index != last.GetIndex() {

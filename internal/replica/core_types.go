@@ -186,8 +186,8 @@ type Task struct {
 type Applied struct {
 	// Index is the index of the last applied entry, or of the installed snapshot.
 	Index uint64
-	// Groups lists the sequence numbers of the applied command batches ([Group]). It includes only
-	// batches that this process has proposed.
+	// Groups lists the sequence numbers of the applied groups. It includes only groups that this
+	// process has proposed.
 	Groups []uint64
 	// Changes contains the IDs of the applied configuration changes that this process has proposed.
 	Changes []uint64
@@ -224,8 +224,7 @@ type Response struct {
 type SnapshotInfo struct {
 	Index, Term uint64
 	ConfState   *raftpb.ConfState
-	// Time is the timestamp of the last entry in the snapshot, in milliseconds on the cluster's
-	// replicated clock.
+	// Time is the timestamp of the last entry in the snapshot, in milliseconds of cluster time.
 	Time int64
 	// Size is the size in bytes of the state machine's data in the snapshot file.
 	Size int64
@@ -356,7 +355,6 @@ const (
 
 var roleNames = [...]string{"follower", "pre-candidate", "candidate", "leader", "learner"}
 
-// String returns the name of the role.
 func (r Role) String() string {
 	if int(r) < len(roleNames) {
 		return roleNames[r]

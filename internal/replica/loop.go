@@ -51,7 +51,7 @@ func (r *Replica) runCore() error {
 	}
 }
 
-// takeOutput returns the work that the Raft logic has requested; see [Core.Take].
+// takeOutput returns the work that the core has requested; see [Core.Take].
 func (r *Replica) takeOutput() Output {
 	// Read the clock as late as possible, so that no write gets a timestamp from before its request
 	// started.
@@ -84,8 +84,8 @@ func yieldWhileGrowing(n int, count func() int) {
 	}
 }
 
-// stepRequests passes waiting proposals and reads to the Raft logic in r.core, if that can accept
-// them. It reports whether it passed any.
+// stepRequests passes waiting proposals and reads to the core, if that can accept them. It reports
+// whether it passed any.
 func (r *Replica) stepRequests() (stepped bool) {
 	for g := r.proposals.takeTermBound(); g != nil; g = r.proposals.takeTermBound() {
 		r.core.Step(Input{Kind: InputPropose, Now: r.core.now, Group: g})

@@ -24,8 +24,7 @@ const (
 	wallVersion    = 2
 	wallHeader     = 17
 	changeFields   = 24
-	// maxGroupHeader is the maximum size in bytes of the header before each batch of commands
-	// ([Group]) in a log entry.
+	// maxGroupHeader is the maximum size in bytes of the header before each [Group] in a log entry.
 	maxGroupHeader = 16 + 3*binary.MaxVarintLen64
 )
 

@@ -83,8 +83,8 @@ func (r *Replica) Pending() (count int, bytes int64) {
 	return r.proposals.count, r.proposals.bytes
 }
 
-// add appends a copy of cmd to the current batch of commands. It returns true if the caller must
-// wake the Raft loop.
+// add appends a copy of cmd to the current group. It returns true if the caller must wake the Raft
+// loop.
 func (p *proposals) add(cmd []byte, delay time.Duration) (w *waiter, wake bool, err error) {
 	w = newWaiter(&p.waiters)
 	p.mu.Lock()
@@ -119,15 +119,15 @@ func (p *proposals) add(cmd []byte, delay time.Duration) (w *waiter, wake bool, 
 	return w, wasDelayed || n == 1 || hasDoubled || isEnough, nil
 }
 
-// endDelay lets the Raft core take the open group.
+// endDelay lets the core take the open group.
 func (p *proposals) endDelay() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.open.endDelay()
 }
 
-// delayPassed is called when the batch of commands g has waited long enough for further commands.
-// It ends the wait and wakes the Raft core.
+// delayPassed is called when g has waited long enough for further commands. It ends the wait and
+// wakes the core.
 func (p *proposals) delayPassed(g *pendingGroup) {
 	p.mu.Lock()
 	delayed := g.endDelay()
@@ -198,8 +198,8 @@ func (p *proposals) openCount() int {
 	return len(p.open.waiters)
 }
 
-// take returns the oldest group of commands that the Raft core has not received. It returns nil if
-// there is none, or if the function ready rejects the size of the group.
+// take returns the oldest group of commands that the core has not received. It returns nil if there
+// is none, or if the function ready rejects the size of the group.
 func (p *proposals) take(ready func(count int, bytes int64) bool) *Group {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -221,8 +221,8 @@ func (p *proposals) take(ready func(count int, bytes int64) bool) *Group {
 	return p.submit(next)
 }
 
-// submit gives the batch of commands g the next sequence number, and records it as submitted. It
-// returns the [Group] to pass to [Core].
+// submit gives g the next sequence number, and records it as submitted. It returns the [Group] to
+// pass to [Core].
 func (p *proposals) submit(g *pendingGroup) *Group {
 	p.lastSeq++
 	g.group.Seq = p.lastSeq
@@ -280,7 +280,6 @@ func (p *proposals) resolve(seq uint64, values []any, err error, t Timing) {
 	g.respond(values, err)
 }
 
-// addChange adds a configuration change.
 func (p *proposals) addChange() (w *waiter, id uint64, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -327,7 +326,7 @@ func (p *proposals) setRejection(err error) {
 	}
 }
 
-// failSubmitted fails all calls whose commands the Raft core has received and may still commit.
+// failSubmitted fails all calls whose commands the core has received and may still commit.
 func (p *proposals) failSubmitted(err error) {
 	p.mu.Lock()
 	var failed []*pendingGroup
@@ -343,8 +342,8 @@ func (p *proposals) failSubmitted(err error) {
 	}
 }
 
-// close fails all pending and future proposals. A command that had already reached the Raft core
-// may have been executed despite the error.
+// close fails all pending and future proposals. A command that had already reached the core may
+// have been executed despite the error.
 func (p *proposals) close() {
 	p.setRejection(ErrClosed)
 	p.mu.Lock()

@@ -2,7 +2,6 @@ package replica
 
 import "sync"
 
-// inbox is the queue of inputs for the core.
 type inbox struct {
 	wake     chan struct{} // has a value when there may be new work; capacity 1
 	maxBytes int64
@@ -89,8 +88,8 @@ func (b *inbox) close() {
 	b.space.Broadcast()
 }
 
-// workQueue is a queue of work for one goroutine. It is unbounded, because the Raft logic ([Core])
-// already limits the work in progress.
+// workQueue is a queue of work for one goroutine. It is unbounded, because the core already limits
+// the work in progress.
 type workQueue[T any] struct {
 	wake  chan struct{} // has a value when there may be new work; capacity 1
 	mu    sync.Mutex
@@ -113,7 +112,6 @@ func (q *workQueue[T]) wakeUp() {
 	}
 }
 
-// take removes and returns all items.
 func (q *workQueue[T]) take() []T {
 	q.mu.Lock()
 	defer q.mu.Unlock()

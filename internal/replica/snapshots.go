@@ -15,7 +15,6 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// restore replaces the state of the machine by the snapshot at index.
 func restore(cfg Config, index uint64) error {
 	rd, err := cfg.Snapshots.Open(index)
 	if err != nil {

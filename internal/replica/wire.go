@@ -118,7 +118,6 @@ type raftHeader struct {
 	promised bool
 }
 
-// wireKindOf returns which kind of header is used to send a Raft message of the type t.
 func wireKindOf(t raftpb.MessageType) wireKind {
 	switch t {
 	case raftpb.MsgHeartbeat:
@@ -158,7 +157,7 @@ func decodeRaftHeader(e envelope) raftHeader {
 	return raftHeader{kind: e.kind}
 }
 
-// forwardMessage carries a numbered batch of commands ([Group]) from a follower to the leader.
+// forwardMessage carries a numbered [Group] from a follower to the leader.
 type forwardMessage struct {
 	term        uint64
 	incarnation uint64 // of the follower

@@ -8,7 +8,6 @@ import (
 	"github.com/concord-kv/concord/internal/storage/wal"
 )
 
-// logWork is a write to the log.
 type logWork struct {
 	write  Write
 	queued time.Time // zero if times are not recorded

@@ -120,8 +120,8 @@ func Find(store kv.Store, cluster kv.Cluster) Member {
 	return m
 }
 
-// hiddenFields returns the names of the capabilities that are set in the first argument, but nil in
-// the second.
+// hiddenFields returns the names of the capabilities that are set in all, but nil in
+// available.
 func hiddenFields(all, available kv.Capabilities) (names []string) {
 	// Never report Owner, CallbackWatcher and KeepAliveMany as hidden, because clients notice no
 	// difference if they are missing.

@@ -93,7 +93,6 @@ func (m *Machine) checkLeaseLimit(id kv.LeaseID) error {
 	return nil
 }
 
-// recordCreator stores the current caller as the creator of a new lease.
 func (m *Machine) recordCreator(id kv.LeaseID) {
 	if name := m.callerName(); name != "" && m.ClusterLevel() >= Level3 {
 		m.shared.leases.SetCreator(id, name)

@@ -102,7 +102,6 @@ func (d *decoder) int() int64 {
 	return int64(u>>1) ^ -int64(u&1)
 }
 
-// take decodes n bytes.
 func (d *decoder) take(n uint64) []byte {
 	if n > uint64(len(d.data)) {
 		d.fail(errTruncated)

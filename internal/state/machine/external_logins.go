@@ -116,9 +116,8 @@ func (m *Machine) WallDeadline(mark uint64) int64 {
 	return m.AuthTables().Deadline(mark)
 }
 
-// TimeAt estimates what the cluster's replicated clock will show at the given wall-clock time. That
-// time must be later than the timestamp of the last log entry. TimeAt returns 0 if no estimate is
-// possible.
+// TimeAt estimates the cluster time at the given wall-clock time. That time must be later than the
+// timestamp of the last log entry. TimeAt returns 0 if no estimate is possible.
 func (m *Machine) TimeAt(wall time.Time) kv.Time {
 	offset := m.wallOffset.Load()
 	if offset == 0 || m.ClusterLevel() < Level4 {

@@ -34,14 +34,12 @@ func fold(state, a, b uint64) uint64 {
 	return hi ^ lo ^ bits.RotateLeft64(state, 29)
 }
 
-// mix adds two numbers to the hash.
 func (h *runningHash) mix(a, b uint64) {
 	*h = runningHash(fold(uint64(*h), a^secret0, b^secret1))
 }
 
 func (h *runningHash) bytes(p []byte) { h.mix(hashBytes(p), secret2) }
 
-// put adds a written key to the hash.
 func (h *runningHash) put(key, value []byte, k *kv.KeyValue) {
 	h.mix(hashBytes(key), hashBytes(value))
 	h.mix(fold(uint64(k.CreateRevision), uint64(k.ModRevision)^secret0, uint64(k.Version)^secret1),

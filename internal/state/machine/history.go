@@ -28,9 +28,9 @@ const (
 // HistoryLevel is the feature level that a cluster needs in order to record its history.
 const HistoryLevel = 2
 
-// History is the replicated metadata of the journal, which stores past changes on disk. It contains
-// the journal's settings, and lists events such as purges that affect stored records. A History is
-// immutable; each update creates a new one.
+// History is the replicated metadata of the journal. It contains the journal's settings, and lists
+// events such as purges that affect stored records. A History is immutable; each update creates a
+// new one.
 type History struct {
 	kv.HistorySettings
 	// ID changes whenever the recorded history is discarded and starts again. Journal records from
@@ -116,8 +116,8 @@ func defaultHistory() *History {
 // modify the result.
 func (m *Machine) History() *History { return m.config.Load().history }
 
-// EnableHistory enables the journal (the record of changes on disk) in the initial state of a new
-// cluster. Call it before [Machine.Bootstrap].
+// EnableHistory enables the journal in the initial state of a new cluster. Call it before
+// [Machine.Bootstrap].
 func (m *Machine) EnableHistory() {
 	c := *m.config.Load()
 	c.settings.Level = max(c.settings.Level, HistoryLevel)

@@ -8,25 +8,23 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Series identifies one part of the journal, the member's change history on disk. For example,
-// administrative changes form one series. Each series has its own share of the disk space, and its
-// own element in [Marks].
+// Series identifies one part of the journal. For example, administrative changes form one series.
+// Each series has its own share of the disk space, and its own element in [Marks].
 type Series uint8
 
 // The series.
 const (
-	// Main is the part of the change history for ordinary key changes. Revisions that touch only
-	// frequently changing keys, such as locks, go to [Busy] instead.
+	// Main is the series for ordinary key changes. Revisions that touch only frequently changing
+	// keys, such as locks, go to [Busy] instead.
 	Main Series = iota
-	// Busy is the part of the change history for revisions that touch only frequently changing
-	// keys, such as locks. It has its own share of the disk space, so that these revisions cannot
-	// displace ordinary changes.
+	// Busy is the series for revisions that touch only frequently changing keys, such as locks. It
+	// has its own share of the disk space, so that these revisions cannot displace ordinary
+	// changes.
 	Busy
 	// Admin contains the administrative changes.
 	Admin
-	// QuotaMain and QuotaBusy are the parts of the change history for revisions that change only
-	// keys with a quota. QuotaMain has the ordinary changes, and QuotaBusy the frequent ones, such
-	// as those of locks.
+	// QuotaMain and QuotaBusy are the series for revisions that change only keys with a quota.
+	// QuotaMain has the ordinary changes, and QuotaBusy the frequent ones, such as those of locks.
 	QuotaMain
 	QuotaBusy
 	SeriesCount
@@ -35,8 +33,7 @@ const (
 // Public returns s as a [kv.Series].
 func (s Series) Public() kv.Series { return 1 << (s % QuotaMain) }
 
-// OfQuotas reports whether s is QuotaMain or QuotaBusy, the two parts of the change history for
-// keys that have a quota.
+// OfQuotas reports whether s is QuotaMain or QuotaBusy, the series for keys that have a quota.
 func (s Series) OfQuotas() bool { return s >= QuotaMain }
 
 // String returns the name that the files of s have.
@@ -47,8 +44,7 @@ func (s Series) String() string {
 	return s.Public().String()
 }
 
-// KeySeries returns the classes of journal records that describe changes of keys, that is, every
-// [Series] except Admin.
+// KeySeries returns the series that describe changes of keys: all except Admin.
 func KeySeries() []Series { return []Series{Main, Busy, QuotaMain, QuotaBusy} }
 
 // Mark identifies a journal record. Within each [Series], the records are numbered consecutively
@@ -83,8 +79,7 @@ type Event struct {
 // that byte, in this order: the timestamps, who made the change, and the details of an
 // administrative change.
 const (
-	// eventSeries masks the bits that say which part of the change history ([Series]) the event
-	// belongs to.
+	// eventSeries masks the bits that say which [Series] the event belongs to.
 	eventSeries = 7
 	// eventTime is set if the encoded event contains timestamps. Otherwise it has the timestamps of
 	// the previous event.
@@ -105,8 +100,8 @@ const (
 	busyVersion = 1000
 )
 
-// recorder collects the applied changes as events for the change history on disk. Only the
-// goroutine that applies log entries uses it.
+// recorder collects the applied changes as events for the journal. Only the goroutine that applies
+// log entries uses it.
 type recorder struct {
 	// Replicated state.
 	wall int64
@@ -120,7 +115,7 @@ type recorder struct {
 	// shownUser is the user name that the change history shows for the current command; see
 	// [trust.UserName]. It does not affect the replicated state.
 	shownUser []byte
-	// This field records which kinds of changes the open transaction has made so far.
+	// open records which kinds of changes the open transaction has made so far.
 	open changeKinds
 
 	// pending contains the events for the change history that flushEvents has not passed on yet.
@@ -214,7 +209,7 @@ func (c *changeKinds) add(key []byte, hasQuota, notable bool) {
 	}
 }
 
-// series returns the part of the change history that stores a revision with these kinds of changes.
+// series returns the series that stores a revision with these kinds of changes.
 func (c changeKinds) series() Series {
 	onlyQuotas := c.insideQuota && !c.outsideQuota
 	switch {
@@ -238,8 +233,7 @@ func (m *Machine) commit(tx *mvcc.Tx) kv.Revision {
 	return revision
 }
 
-// addEvent queues an event for the current command. The argument selects the part of the change
-// history that will store the event.
+// addEvent queues an event for the current command in the given series.
 func (m *Machine) addEvent(series Series) {
 	r := &m.recorder
 	events := append(r.pending.events, byte(series))
@@ -259,8 +253,7 @@ func (m *Machine) addEvent(series Series) {
 	r.last[series] = Mark{Seq: r.last[series].Seq + 1, Revision: m.store.Revision(), Wall: r.wall, Time: m.applied.time}
 }
 
-// flushEvents passes the pending events to the [Feed], from which they are written to the change
-// history on disk.
+// flushEvents passes the pending events to the [Feed], from which they are written to the journal.
 func (m *Machine) flushEvents() {
 	if r := &m.recorder; r.pending.count > 0 {
 		r.pending.written = m.applied.writtenBytes - r.pending.written

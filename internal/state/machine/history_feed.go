@@ -128,7 +128,6 @@ func (f *Feed) add(b *Batch, after FeedPosition) {
 	f.backlog.add(b, 1)
 }
 
-// canAppend reports whether the events of next can be added to b.
 func (b *Batch) canAppend(next *Batch) bool {
 	if b.hasView { // the view does not contain later revisions
 		return false

@@ -13,7 +13,7 @@ const (
 	// retries. The results with the highest sequence numbers are kept.
 	windowSlots = 64
 	// resultLifetime is how long the result of a request is kept to answer retries, in milliseconds
-	// on the cluster's replicated clock.
+	// of cluster time.
 	resultLifetime = 5 * 60_000
 	// maxRequestClients limits the number of clients whose request IDs are remembered. At the
 	// limit, a new client evicts the least recently active one. A client that was active within

@@ -67,7 +67,6 @@ func clearTxn(t *kv.Txn) {
 	clear(t.Failure)
 }
 
-// runNewTxn checks and applies t.
 func (m *Machine) runNewTxn(t *kv.Txn, uploadIncomplete bool) any {
 	if uploadIncomplete {
 		return ErrUploadIncomplete
@@ -302,7 +301,6 @@ func (x *execution) op(op *kv.Op, out *kv.OpResult) {
 	}
 }
 
-// delete deletes one key or a range of keys.
 func (x *execution) delete(op *kv.Op, out *kv.OpResult) {
 	if len(op.End) == 0 {
 		x.deleteKey(op.Key, op.PrevKV, out)

@@ -145,8 +145,7 @@ func (s *uploads) find(id UploadID) int {
 	return slices.IndexFunc(s.list, func(u *upload) bool { return u.id == id })
 }
 
-// add stores one piece of an upload, which is a large block of data that arrives in several pieces.
-// A duplicate piece only restarts the timeout of the upload.
+// add stores one piece of an upload. A duplicate piece only restarts the timeout of the upload.
 func (s *uploads) add(id UploadID, piece span, total uint64, now kv.Time) error {
 	insideUpload := piece.offset <= total && uint64(len(piece.data)) <= total-piece.offset
 	if len(piece.data) == 0 || total > MaxUploadBytes || !insideUpload {
@@ -208,8 +207,8 @@ func (u *upload) add(piece span) error {
 	return nil
 }
 
-// take removes the upload (a large value that arrives in several log entries) with the given ID,
-// and returns its bytes. It returns nil if the upload does not exist or is incomplete.
+// take removes the upload with the given ID, and returns its bytes. It returns nil if the upload
+// does not exist or is incomplete.
 func (s *uploads) take(id UploadID) []byte {
 	i := s.find(id)
 	if i < 0 {
@@ -228,7 +227,6 @@ func (s *uploads) remove(i int) {
 	s.list = slices.Delete(s.list, i, i+1)
 }
 
-// expire removes uploads that have timed out.
 func (s *uploads) expire(now kv.Time) {
 	for i := len(s.list) - 1; i >= 0; i-- {
 		if now-s.list[i].lastPiece >= uploadTimeout {

@@ -36,8 +36,7 @@ func (m *Machine) View() View {
 // Close releases the view.
 func (v View) Close() { v.keys.Close() }
 
-// Header returns the revision of the view, and its time according to the cluster's replicated
-// clock.
+// Header returns the revision and the cluster time of the view.
 func (v View) Header() kv.Header { return kv.Header{Revision: v.keys.Revision(), Time: v.time} }
 
 // CompactRevision returns the oldest revision that the view can read.
@@ -97,7 +96,6 @@ func (v View) Txn(t *kv.Txn) (kv.TxnResult, error) {
 	return result, nil
 }
 
-// viewReader implements txnReader with a view.
 type viewReader struct {
 	mvcc.View
 	reserve func(bytes int64) error // kv.Txn.Reserve; can be nil

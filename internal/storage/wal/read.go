@@ -93,7 +93,6 @@ func (l *Log) locate(lo, hi uint64) (segmentRange, error) {
 	return part, nil
 }
 
-// collector collects the result of Log.Entries.
 type collector struct {
 	entries   []Entry
 	bytesLeft int64

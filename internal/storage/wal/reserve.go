@@ -9,7 +9,6 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
-// makeReserve creates the reserve file.
 func (p *preparer) makeReserve() error {
 	if err := p.allocateReserve(); err != nil {
 		return fmt.Errorf("cannot allocate the file that reserves disk space for the log: %w", err)

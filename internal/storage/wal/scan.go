@@ -170,7 +170,6 @@ func (r *record) oldestSegment() uint64 { return r.numbers[2] }
 // lastIndex returns the index of the log's last entry, as stored in a record of kindBase.
 func (r *record) lastIndex() uint64 { return r.numbers[3] }
 
-// state returns the content of a state record.
 func (r *record) state() State {
 	return State{Term: r.numbers[0], Vote: r.numbers[1], Commit: r.numbers[2]}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// These constants are the defaults for the first and the longest delay before a failed job is
+// The defaults for the first and the longest delay before a failed job is
 // retried. The command 'concord queue work' has the same defaults.
 const defaultDelay, defaultMaxDelay = time.Second, 5 * time.Minute
 
