@@ -184,8 +184,7 @@ func (n *Node) Compact(ctx context.Context, rev kv.Revision) (kv.Header, error) 
 	return n.member.Compact(ctx, rev)
 }
 
-// Grant creates a lease. Its keys are deleted when the lease expires or is revoked. See
-// [kv.Leaser].
+// Grant creates a lease. See [kv.Leaser].
 func (n *Node) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
 	return n.member.Grant(ctx, g)
 }
@@ -200,8 +199,8 @@ func (n *Node) Revoke(ctx context.Context, id kv.LeaseID) (kv.Header, error) {
 	return n.member.Revoke(ctx, id)
 }
 
-// TimeToLive returns the remaining time of a lease. If the last argument is true, it also returns
-// the keys that are attached to the lease.
+// TimeToLive returns the remaining time of a lease. If keys is true, it also returns the keys that
+// are attached to the lease.
 func (n *Node) TimeToLive(ctx context.Context, id kv.LeaseID, keys bool) (kv.LeaseResult, error) {
 	return n.member.TimeToLive(ctx, id, keys)
 }

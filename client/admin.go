@@ -124,8 +124,7 @@ func (c *Client) Level(ctx context.Context) (kv.ClusterLevel, error) {
 	return kv.ClusterLevel(l), err
 }
 
-// RaiseLevel raises the feature level of the cluster, which enables the features of a newer Concord
-// version. See [kv.LevelAdmin].
+// RaiseLevel raises the feature level of the cluster. See [kv.LevelAdmin].
 func (c *Client) RaiseLevel(ctx context.Context, level uint32) error {
 	_, err := send(ctx, c, &wire.RaiseLevel, wire.LevelChange{Level: level})
 	return err

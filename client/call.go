@@ -35,8 +35,6 @@ const (
 // request is a function that sends one gRPC request over conn and returns the response.
 type request[R any] func(ctx context.Context, conn *connection, opts ...grpc.CallOption) (R, error)
 
-// unary returns a function that sends req by calling the given unary method of a generated gRPC
-// client, such as pb.KVClient.Range.
 func unary[C, Q, R any](
 	newClient func(grpc.ClientConnInterface) C, method func(C, context.Context, Q, ...grpc.CallOption) (R, error), req Q,
 ) request[R] {

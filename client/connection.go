@@ -17,9 +17,8 @@ import (
 )
 
 const (
-	// streamPeriod is how often the client replaces its [combinedStream], the gRPC stream that
-	// carries many calls. The replacement is necessary because proxies can close streams that stay
-	// open for a long time.
+	// streamPeriod is how often the client replaces its [combinedStream], because proxies can close
+	// streams that stay open for a long time.
 	streamPeriod = 5 * time.Second
 	// minCallsForStream is the number of calls per streamPeriod at which the client switches from
 	// unary calls to one shared gRPC stream; see [combinedStream].
@@ -174,8 +173,6 @@ func (c *connection) endPeriod() {
 	c.running.Go(c.open)
 }
 
-// open opens a new [combinedStream]. The connection then sends its calls together on this gRPC
-// stream instead of as unary calls.
 func (c *connection) open() {
 	s := openCombined(c)
 	c.mu.Lock()

@@ -33,8 +33,6 @@ func rangeRequest(r *kv.Range) *pb.RangeRequest {
 	return req
 }
 
-// fromPut converts a put operation to etcd's PutRequest. ext contains Concord's extension fields,
-// or is nil. If the operation has a TTL, fromPut adds it to the extension fields.
 func fromPut(op *kv.Op, ext *extension.WriteRequest) *pb.PutRequest {
 	r := &pb.PutRequest{
 		Key: op.Key, Value: op.Value, Lease: int64(op.Lease),

@@ -109,8 +109,6 @@ func classifyHandshake(err error) error {
 	return nil
 }
 
-// unavailable returns an error with the code [kv.Unavailable] and the given message. The error
-// wraps all causes that are not nil.
 func unavailable(message string, causes ...error) *kv.Error {
 	return &kv.Error{Code: kv.Unavailable, Message: message, Err: errors.Join(causes...)}
 }

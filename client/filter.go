@@ -150,8 +150,6 @@ func (f *eventFilter) setFields(r *pb.WatchCreateRequest) {
 	extension.Set(r, x)
 }
 
-// created handles r, the "watch created" response. It records whether the server filters the
-// events.
 func (f *eventFilter) created(r *pb.WatchResponse) {
 	if f != nil {
 		x, _ := extension.Get[extension.WatchResponse](r)

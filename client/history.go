@@ -87,8 +87,8 @@ func (c *Client) RevisionAtTime(ctx context.Context, t time.Time) (kv.Revision, 
 	return res.Revision, err
 }
 
-// HistoryStatus implements [kv.History]. Each member stores its own journal of past changes; the
-// result describes the journal of the first member that responds.
+// HistoryStatus implements [kv.History]. The result describes the journal of the first member that
+// responds.
 func (c *Client) HistoryStatus(ctx context.Context) (kv.HistoryStatus, error) {
 	status, err := sendHistory(ctx, c, &wire.GetHistoryStatus, nil, wire.None{})
 	return wire.ToHistoryStatus(&status), err

@@ -35,8 +35,8 @@ func (c *Client) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) 
 	return resp.RangeResult, nil
 }
 
-// sendRange sends a read on the [combinedStream], which packs several calls into one message. If
-// that is not possible, it sends the read as a unary call.
+// sendRange sends a read on the [combinedStream]. If that is not possible, it sends the read as a
+// unary call.
 func (c *Client) sendRange(ctx context.Context, conn *connection, r *kv.Range, opts []grpc.CallOption) (keysResponse, error) {
 	if conn.expectsSmallResult(r) && len(r.Key)+len(r.End) <= extension.MaxItemBytes {
 		resp, err := c.combineKeys(ctx, conn, extension.KindRange, func(b []byte) []byte { return appendRange(b, r) }, r.KeysOnly, opts)
@@ -51,8 +51,7 @@ func (c *Client) sendRange(ctx context.Context, conn *connection, r *kv.Range, o
 	return keysResponse{RangeResult: toRange(r, resp, c.header(resp.Header)), cluster: resp.Header.GetClusterId()}, nil
 }
 
-// combineKeys sends a put or a read on the [combinedStream], which packs several calls into one
-// message; see [connection.combine].
+// combineKeys sends a put or a read on the [combinedStream]; see [connection.combine].
 func (c *Client) combineKeys(
 	ctx context.Context, conn *connection, kind extension.ItemKind, encode func([]byte) []byte, keysOnly bool, opts []grpc.CallOption,
 ) (resp keysResponse, err error) {

@@ -54,8 +54,8 @@ func (c *Client) RemoveQuota(ctx context.Context, prefix string) error {
 	return err
 }
 
-// Schemas lists the schemas that validate the values under key prefixes. The result omits the text
-// of each schema, which [Client.Schema] returns. See [kv.SchemaAdmin].
+// Schemas lists the schemas. The result omits the text of each schema, which [Client.Schema]
+// returns. See [kv.SchemaAdmin].
 func (c *Client) Schemas(ctx context.Context) (all []kv.Schema, _ error) {
 	res, err := sendRule(ctx, c, &wire.GetSchemas, "", wire.None{})
 	for _, s := range res.Schemas {

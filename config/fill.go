@@ -119,8 +119,6 @@ func (f *filler) fields(v reflect.Value, path string, outer []reflect.Type) (fou
 	return found
 }
 
-// embedded sets the fields of v from the keys below path. v is an embedded struct, or an embedded
-// pointer to a struct.
 func (f *filler) embedded(v reflect.Value, path string, outer []reflect.Type) bool {
 	if v.Kind() == reflect.Struct {
 		return f.fields(v, path, outer)

@@ -45,8 +45,6 @@ func (s source) read(ctx context.Context, snapshot *keymirror.Snapshot) (*View, 
 	return s.settings(view), err
 }
 
-// sameKeys reports whether the views a and b contain the same keys with the same values and
-// modification revisions. a can be nil.
 func sameKeys(a, b *View) bool {
 	return a != nil && maps.EqualFunc(a.Keys, b.Keys, func(x, y kv.KeyValue) bool {
 		return x.ModRevision == y.ModRevision && bytes.Equal(x.Value, y.Value)

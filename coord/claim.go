@@ -193,7 +193,7 @@ func (q *Queue) tryClaim(ctx context.Context, entry string) (*Job, error) {
 }
 
 // unlessExhausted returns the newly claimed job j, unless j has used up all its attempts. In that
-// case, it moves j to the permanently failed jobs (dead letters) and returns nil.
+// case, it moves j to the dead letters and returns nil.
 func (j *Job) unlessExhausted(ctx context.Context) (*Job, error) {
 	lastAttemptCrashed := j.abandoned && j.queue.opts.retries.isLast(j.Attempt-1)
 	if !lastAttemptCrashed {

@@ -42,8 +42,6 @@ func (f fenced) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	// branches of t then run only while the lock is held.
 	nested := len(t.Compare) > 0
 	if nested {
-		// The fields t.ID and t.Reserve were copied to the outer transaction, so clear them in the
-		// nested one.
 		t.ID = kv.RequestID{}
 		t.Reserve = nil
 		outer.Success = []kv.Op{{Kind: kv.OpTxn, Txn: &t}}

@@ -206,8 +206,8 @@ func (l *jobLister) addFailures(ctx context.Context, jobs []JobInfo) error {
 }
 
 func (l *jobLister) listDead(ctx context.Context, yield func(JobInfo) bool) error {
-	// dead holds a permanently failed job until its failure reason has been read. The reason is in
-	// a separate key, which follows the job's key.
+	// dead holds a dead letter until its failure reason has been read. The reason is in a separate
+	// key, which follows the job's key.
 	var dead JobInfo
 	err := l.each(ctx, queuekey.Dead, func(entry string, k kv.KeyValue) bool {
 		if !queuekey.IsEntry(entry) {
@@ -227,8 +227,6 @@ func (l *jobLister) listDead(ctx context.Context, yield func(JobInfo) bool) erro
 	return err
 }
 
-// each calls f for the queue's keys under one sub-prefix, such as [queuekey.Claims], until f
-// returns false.
 func (l *jobLister) each(ctx context.Context, kind string, f func(entry string, k kv.KeyValue) bool) error {
 	prefix := len(l.queue.name + kind)
 	for page, err := range l.pages(ctx, kind) {
@@ -245,8 +243,6 @@ func (l *jobLister) each(ctx context.Context, kind string, f func(entry string, 
 	return nil
 }
 
-// pages reads one kind of the queue's keys, such as [queuekey.Claims], with pagination. These keys
-// have the prefix l.queue.name + kind.
 func (l *jobLister) pages(ctx context.Context, kind string) iter.Seq2[[]kv.KeyValue, error] {
 	return func(yield func([]kv.KeyValue, error) bool) {
 		r := pager.Prefix(l.queue.name + kind)
@@ -323,8 +319,8 @@ func (q *Queue) Discard(ctx context.Context, j JobInfo) error {
 	return q.changeFailed(ctx, q.deleteDead(j.entry))
 }
 
-// deleteDead returns a transaction that deletes a permanently failed job (a dead letter) and its
-// stored failure reason. The transaction does nothing if the job does not exist.
+// deleteDead returns a transaction that deletes a dead letter and its stored failure reason. The
+// transaction does nothing if the job does not exist.
 func (q *Queue) deleteDead(entry string) kv.Txn {
 	key := q.name + queuekey.Dead + entry
 	return kv.Txn{
@@ -333,8 +329,6 @@ func (q *Queue) deleteDead(entry string) kv.Txn {
 	}
 }
 
-// changeFailed runs the transaction t, which modifies a failed job (a delayed job or a dead
-// letter). It returns [ErrNotFailed] if the comparisons of t do not hold.
 func (q *Queue) changeFailed(ctx context.Context, t kv.Txn) error {
 	res, err := q.store.Txn(ctx, t)
 	if err == nil && !res.Succeeded {

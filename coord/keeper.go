@@ -222,8 +222,6 @@ func (k *keeper) wakeAt(t time.Time) {
 	k.next = t
 }
 
-// run is called when k.timer expires. It renews the leases that are due, and removes the keeper if
-// no lease remains.
 func (k *keeper) run() {
 	if k.renewDue() {
 		return

@@ -282,8 +282,6 @@ func (l *Lease) renew(sent time.Time) {
 	}
 }
 
-// setRevoked ends the context of the lease after the store has reported that the lease does not
-// exist.
 func (l *Lease) setRevoked() {
 	l.cancel(errRevoked)
 	keepers.remove(l)

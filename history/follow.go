@@ -242,7 +242,7 @@ func (f *Follower) collect(ctx context.Context, q kv.HistoryQuery) (p part, _ er
 }
 
 // journals is implemented by a network client that can send a history query to each member in turn.
-// Each member answers from its own copy of the history, its journal.
+// Each member answers from its own journal.
 type journals interface {
 	EachJournal(context.Context) iter.Seq[context.Context]
 }

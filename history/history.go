@@ -22,16 +22,16 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Store is a key-value store that also provides the history of its changes. A *client.Client
-// implements Store. For an embedded member, use [Join].
+// Store is a key-value store that also provides its history. A *client.Client implements Store. For
+// an embedded member, use [Join].
 type Store interface {
 	kv.Store
 	kv.History
 }
 
-// Join combines a key-value store and the history of its changes into a [Store]. For an embedded
-// member, call Join(node, node.History()). The member records changes only if history is enabled
-// for its cluster, for example with the option concord.EnableHistory.
+// Join combines a key-value store and its history into a [Store]. For an embedded member, call
+// Join(node, node.History()). The member records changes only if history is enabled for its
+// cluster, for example with the option concord.EnableHistory.
 func Join(s kv.Store, h kv.History) Store { return joined{s, h} }
 
 type joined struct {
@@ -102,8 +102,6 @@ func isHidden(key, first []byte) bool {
 	return bytes.HasPrefix(key, []byte(kv.ReservedPrefix)) && !bytes.HasPrefix(first, []byte(kv.ReservedPrefix))
 }
 
-// addGaps appends the gaps in the second list to the first list, without duplicates, and returns
-// the result.
 func addGaps(all, more []kv.HistoryGap) []kv.HistoryGap {
 	for _, g := range more {
 		if !slices.ContainsFunc(all, func(known kv.HistoryGap) bool {

@@ -42,8 +42,8 @@ func (e *NotRecordedError) Unwrap() error { return e.Err }
 // NewReader returns a Reader for s.
 func NewReader(s Store) *Reader { return &Reader{store: s, unknown: map[string]kv.Omission{}} }
 
-// Range implements [kv.KV]. It reads a compacted revision from the store's change history on disk.
-// It returns [kv.ErrCompacted] only if the store keeps no such history.
+// Range implements [kv.KV]. It reads a compacted revision from the history. It returns
+// [kv.ErrCompacted] only if the store keeps no such history.
 func (r *Reader) Range(ctx context.Context, read kv.Range) (kv.RangeResult, error) {
 	res, compacted := r.store.Range(ctx, read)
 	if !errors.Is(compacted, kv.ErrCompacted) {
@@ -59,8 +59,8 @@ func (r *Reader) Range(ctx context.Context, read kv.Range) (kv.RangeResult, erro
 	return res, err
 }
 
-// Txn implements [kv.KV]. It can read compacted revisions from the change history on disk. For
-// that, t must contain only reads, each with an explicit revision.
+// Txn implements [kv.KV]. It can read compacted revisions from the history. For that, t must
+// contain only reads, each with an explicit revision.
 func (r *Reader) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	res, err := r.store.Txn(ctx, t)
 	if !errors.Is(err, kv.ErrCompacted) || len(t.Compare) > 0 ||
@@ -211,8 +211,6 @@ func inBounds(r *kv.Range, k *kv.KeyValue) bool {
 		k.CreateRevision >= r.MinCreate && (r.MaxCreate == 0 || k.CreateRevision <= r.MaxCreate)
 }
 
-// sortResult sorts res.KVs as r.Sort requests, and then truncates it to r.Limit. The input must be
-// sorted by key.
 func sortResult(res *kv.RangeResult, r *kv.Range) {
 	slices.SortStableFunc(res.KVs, func(a, b kv.KeyValue) int {
 		if r.Sort.Order == kv.Descending {

@@ -234,8 +234,6 @@ func (r *UndoRequest) reaches(end string) bool {
 	return string(r.End) == "\x00" || end <= string(r.End)
 }
 
-// forRange returns the plan that resets a range of keys to their state at the revision
-// [UndoRequest.To].
 func (p Plan) forRange(ctx context.Context) (_ *Plan, err error) {
 	r := &p.Request
 	states := DiffRequest{Key: r.Key, End: r.End, From: r.To, To: r.Base}

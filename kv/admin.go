@@ -48,8 +48,7 @@ type AutopilotAdmin interface {
 	SetAutopilot(ctx context.Context, a Autopilot) error
 }
 
-// Autopilot contains the replicated settings of the autopilot, which promotes, replaces
-// and removes members.
+// Autopilot contains the replicated settings of the autopilot.
 type Autopilot struct {
 	// Enabled allows the leader to promote, replace and remove members automatically.
 	Enabled bool

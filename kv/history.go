@@ -93,8 +93,7 @@ type HistoryChange struct {
 	AddExclude, RemoveExclude []string
 }
 
-// HistoryStatus contains the settings of the history, and describes the journal: the history that
-// one member has recorded on its disk.
+// HistoryStatus contains the settings of the history, and describes the journal of one member.
 type HistoryStatus struct {
 	Header
 	HistorySettings

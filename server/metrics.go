@@ -58,8 +58,6 @@ func (s *Server) serverStats() kv.ServerStats {
 	}
 }
 
-// reservedBytes returns how much memory is currently reserved for requests and responses in
-// progress.
 func (s *Server) reservedBytes() int64 {
 	l := s.limits
 	pools := l.Results.Used() + l.Requests.Used() + l.Decompressed.Used()

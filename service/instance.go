@@ -189,8 +189,6 @@ func isLabel(text string) bool {
 	return len(text) <= maxName && consistsOf(text, "-_") && consistsOf(text[:1], "")
 }
 
-// consistsOf reports whether text is not empty and contains only ASCII letters, digits and the
-// characters of the argument other.
 func consistsOf(text, other string) bool {
 	return text != "" && !strings.ContainsFunc(text, func(r rune) bool {
 		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && !strings.ContainsRune(other, r)

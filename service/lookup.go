@@ -47,8 +47,6 @@ func List(ctx context.Context, s kv.KV, level ...kv.ReadLevel) ([]Service, error
 // are small, so the limit can be high. Most lookups then need only one read.
 const firstPage = 5000
 
-// levelOf returns the read level that was passed as an optional argument. The default is
-// [kv.Strong].
 func levelOf(level []kv.ReadLevel) kv.ReadLevel {
 	if len(level) > 0 {
 		return level[0]

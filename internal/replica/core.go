@@ -434,8 +434,6 @@ func (c *Core) observeTermCommit() {
 	}
 }
 
-// updateLeadership records in c.state since when this member has been the leader. It also copies
-// the cluster clock and the Raft configuration to c.state.
 func (c *Core) updateLeadership() {
 	if !c.isLeader() || c.state.Applied < c.termStart {
 		c.state.LeaderSince = 0

@@ -29,8 +29,7 @@ func (k *clusterClock) time(now int64) int64 {
 // least ms milliseconds.
 func (k *clusterClock) advance(now, ms int64) { k.base = max(k.base, ms-(now-k.since)/1e6) }
 
-// startClock starts the clock from which a leader takes the timestamps of log entries. The clock
-// continues from the last timestamp in the log.
+// startClock starts the cluster time of a leader. It continues from the last timestamp in the log.
 func (c *Core) startClock() {
 	time, err := c.lastLogTime()
 	if err != nil {

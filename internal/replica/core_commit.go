@@ -9,8 +9,8 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/transport"
 )
 
-// commitDelay is the longest time for which the leader delays a commit message (a MsgApp that
-// carries only a new commit index).
+// commitDelay is the longest time for which the leader delays a commit message; see
+// [commitMessages].
 const commitDelay = 2 * time.Millisecond
 
 // commitMessages contains the commit messages that a leader has delayed. A commit message is a

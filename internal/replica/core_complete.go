@@ -48,8 +48,6 @@ func (c *Core) recordStoredCommit(m *raftpb.Message, sentAt int64) {
 	}
 }
 
-// recordCompletion notes which membership changes the leader's heartbeat m reports as complete; see
-// [State.Complete].
 func (c *Core) recordCompletion(m *raftpb.Message) {
 	switch {
 	case m.GetIndex() != 0:

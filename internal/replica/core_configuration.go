@@ -11,8 +11,8 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 )
 
-// configuration contains this member's current Raft configuration (voters and learners). It also
-// tracks the membership changes that are in progress.
+// configuration contains this member's current Raft configuration. It also tracks the membership
+// changes that are in progress.
 type configuration struct {
 	state   *raftpb.ConfState
 	voters  quorum.JointConfig

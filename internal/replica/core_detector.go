@@ -191,8 +191,6 @@ func (d *detector) peer(id uint64) *peerHealth {
 	return p
 }
 
-// track creates the health record of a member if necessary. It returns false if the record was not
-// stored, because the limit maxPeers is reached.
 func (d *detector) track(id uint64) bool {
 	p := d.peer(id)
 	return d.peers[id] == p

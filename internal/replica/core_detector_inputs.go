@@ -94,8 +94,8 @@ func (d *detector) noticeReceived(from uint64, m noticeMessage) {
 	p.noticeAt = d.now
 }
 
-// probeReceived records that a probe (a large test message) has arrived. reports contains the
-// health report of the sender, and the reports of other members that the sender relays.
+// probeReceived records that a probe has arrived. reports contains the health report of the sender,
+// and the reports of other members that the sender relays.
 func (d *detector) probeReceived(from uint64, reports []report) {
 	if p := d.peer(from); !d.hasJustClosed(p) {
 		p.probeAt = d.now

@@ -46,7 +46,7 @@ func (d *detector) linked(a, b uint64) bool {
 }
 
 // reportsReceipt reports whether one member (receiver) has recently stated that it receives the
-// test messages (probes and pings) of another member (sender).
+// probes and pings of another member (sender).
 func (d *detector) reportsReceipt(receiver, sender uint64) bool {
 	r := d.reportOf(receiver)
 	return r != nil && slices.Contains(r.receivesFrom, sender)

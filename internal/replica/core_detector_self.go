@@ -148,8 +148,6 @@ func (d *detector) findOwnFault(f ownFacts) Fault {
 	return NoFault
 }
 
-// checkIncomingLinks updates the health report of this member with the list of members whose probes
-// and pings it receives.
 func (d *detector) checkIncomingLinks() {
 	r := &d.self.report
 	r.receivesFrom = nil

@@ -70,8 +70,6 @@ func (c *Core) awaitingOldTerm() bool {
 	return c.queue.sent > 0 && c.queue.groups[0].sentTerm != c.state.Term
 }
 
-// removeAppliedGroups removes the groups of commands with these sequence numbers from the front of
-// the queue.
 func (c *Core) removeAppliedGroups(seqs []uint64) {
 	q := &c.queue
 	for _, seq := range seqs {

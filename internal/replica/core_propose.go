@@ -120,8 +120,6 @@ func (c *Core) propose() {
 	c.clock.logged = time
 }
 
-// failGroupsOfOtherTerms rejects the unsent groups whose RequiredTerm is set and differs from the
-// current term.
 func (c *Core) failGroupsOfOtherTerms() {
 	for i := c.queue.sent; i < len(c.queue.groups); {
 		required := c.queue.groups[i].RequiredTerm
@@ -181,8 +179,6 @@ func (c *Core) entriesAppended(ents []*raftpb.Entry) {
 	}
 }
 
-// ownEntryAppended is called when this leader has appended a new entry to its log. It updates the
-// leader's tracking of uncommitted entries and configuration changes.
 func (c *Core) ownEntryAppended(e *raftpb.Entry) {
 	c.termStart = min(c.termStart, e.GetIndex())
 	if p := c.conf.proposal; p != nil && p.testIndex == 0 {

@@ -61,8 +61,6 @@ func (c *Core) standing(id uint64, pr *tracker.Progress) Standing {
 	}
 }
 
-// successor returns the other voter that is best suited as the next leader, or raft.None if there
-// is no other voter.
 func (c *Core) successor() (best uint64, standing Standing) {
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
 		if id == c.id || pr.IsLearner || !c.conf.isVoter(id) {

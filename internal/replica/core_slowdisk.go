@@ -30,8 +30,6 @@ const (
 	slowDiskScore  = 8
 )
 
-// isFaster reports whether the disk of the voter id has repeatedly been much faster than the disk
-// of this leader.
 func (d *diskComparison) isFaster(id uint64) bool { return d.scores[id] == slowDiskScore }
 
 // start begins to time the log write w, unless another write is being timed.
@@ -44,8 +42,6 @@ func (d *diskComparison) start(w *pendingWrite) {
 	}
 }
 
-// ackReceived records how long a follower took to acknowledge the log write that d is currently
-// timing.
 func (d *diskComparison) ackReceived(now int64, m *raftpb.Message) {
 	acksTimedWrite := d.writeSeq != 0 && !m.GetReject() && m.GetIndex() >= d.lastIndex
 	if !acksTimedWrite {

@@ -29,8 +29,6 @@ type snapshots struct {
 
 type outgoingSnapshot struct{ to, index uint64 }
 
-// maxReceived is the maximum length of the list of snapshots that were received from the leader and
-// can be installed.
 const maxReceived = 8
 
 // beginSnapshotIfDue reports whether the caller must take a snapshot now. If so, it marks the

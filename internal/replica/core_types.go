@@ -62,8 +62,8 @@ const (
 	// InputSetReadLease sets Options.ReadLease to the value of Input.OK. A read lease that this
 	// member has already granted stays valid: the member keeps its promise not to vote.
 	InputSetReadLease
-	// InputAdvanceTime moves the leader's clock for log entry timestamps forward to Input.Time.
-	// Tests use it to make deadlines expire.
+	// InputAdvanceTime moves the leader's cluster time forward to Input.Time. Tests use it to make
+	// deadlines expire.
 	InputAdvanceTime
 	// InputFault reports a fault of this member that the Raft code cannot detect itself, such as a
 	// full disk. Input.ID contains the [Fault].

@@ -169,8 +169,6 @@ func (c *Core) checkMessage(m *raftpb.Message) error {
 	return nil
 }
 
-// checkAppend returns an error unless the entries of a MsgApp are consecutive, and their terms
-// never decrease.
 func checkAppend(m *raftpb.Message) error {
 	index, term := m.GetIndex(), m.GetLogTerm()
 	onlyOneIsZero := (index == 0) != (term == 0)

@@ -73,8 +73,6 @@ func (c *Core) storageAppend(m *raftpb.Message) {
 	c.startWrite(w, b)
 }
 
-// deliverWhenDurable delivers messages as soon as all log writes that have been requested so far
-// are durable.
 func (c *Core) deliverWhenDurable(messages []*raftpb.Message) {
 	if n := len(c.writes.pending); n > 0 {
 		last := &c.writes.pending[n-1]
@@ -238,8 +236,6 @@ const (
 	minIdleCache  = 256 << 10
 )
 
-// cacheEntries adds log entries that are already on disk to the in-memory cache from which raft
-// reads them.
 func (c *Core) cacheEntries(entries []*raftpb.Entry) {
 	c.storage.append(entries)
 	if len(entries) > 0 && c.storage.bytes >= minIdleCache {

@@ -222,8 +222,6 @@ func (r *Replica) publishState(s State) {
 	}
 }
 
-// logProblems logs each problem that is present in the new state s, but not in the previous state
-// old.
 func (r *Replica) logProblems(old, s *State) {
 	if s.Leaderless && !old.Leaderless {
 		r.cfg.Logger.Warn("no leader: writes and linearizable reads are rejected until a leader is elected", "term", s.Term)

@@ -106,9 +106,8 @@ func (r *Replica) Applied() uint64 { return r.progress.applied.Load() }
 // Term returns the current term. It is faster than Status.
 func (r *Replica) Term() uint64 { return r.state.Load().Term }
 
-// AdvanceTime lets tests make deadlines expire. On a leader, it moves the clock for log entry
-// timestamps forward to ms milliseconds. It is asynchronous, so the next entry may still get an
-// earlier time.
+// AdvanceTime lets tests make deadlines expire. On a leader, it moves the cluster time forward to
+// ms milliseconds. It is asynchronous, so the next entry may still get an earlier time.
 func (r *Replica) AdvanceTime(ms int64) { r.inbox.put(Input{Kind: InputAdvanceTime, Time: ms}) }
 
 // Changed returns a channel that is closed at the next change of the term, leader, role,

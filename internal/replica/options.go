@@ -63,8 +63,6 @@ type Options struct {
 	CatchUpBytes int64
 }
 
-// withDefaults returns o with default values for zero fields. It returns an error if
-// the options are invalid.
 func (o Options) withDefaults() (Options, error) {
 	o.HeartbeatInterval = cmp.Or(o.HeartbeatInterval, 100*time.Millisecond)
 	o.ElectionTimeout = cmp.Or(o.ElectionTimeout, 10*o.HeartbeatInterval)

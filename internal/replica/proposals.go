@@ -126,8 +126,6 @@ func (p *proposals) endDelay() {
 	p.open.endDelay()
 }
 
-// delayPassed is called when g has waited long enough for further commands. It ends the wait and
-// wakes the core.
 func (p *proposals) delayPassed(g *pendingGroup) {
 	p.mu.Lock()
 	delayed := g.endDelay()
@@ -174,8 +172,6 @@ const (
 	maxFreeBufferBytes = 1 << 20
 )
 
-// reuse takes the Data buffers from groups whose commands have been applied, and keeps the buffers
-// for later proposals.
 func (p *proposals) reuse(groups []*Group) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -221,8 +217,6 @@ func (p *proposals) take(ready func(count int, bytes int64) bool) *Group {
 	return p.submit(next)
 }
 
-// submit gives g the next sequence number, and records it as submitted. It returns the [Group] to
-// pass to [Core].
 func (p *proposals) submit(g *pendingGroup) *Group {
 	p.lastSeq++
 	g.group.Seq = p.lastSeq

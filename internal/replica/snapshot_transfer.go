@@ -60,8 +60,6 @@ func (s *incomingSnapshot) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// encodeSizes encodes s.Size and s.Memory as unsigned varints, for the Context field of a Raft
-// snapshot message.
 func encodeSizes(s SnapshotInfo) []byte {
 	b := binary.AppendUvarint(nil, uint64(s.Size))
 	return binary.AppendUvarint(b, uint64(s.Memory))

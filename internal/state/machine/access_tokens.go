@@ -172,8 +172,6 @@ func (m *Machine) changeAccessTokens(old *auth.Tables, op byte, n *kv.AccessToke
 	return old.EnsureRootToken(n.ID, n.Created)
 }
 
-// affectsRootToken reports whether the operation op creates or revokes an access token with the
-// role root.
 func affectsRootToken(tables *auth.Tables, op byte, n *kv.AccessToken) bool {
 	switch op {
 	case accessTokenCreate:

@@ -119,8 +119,6 @@ func (m *Machine) runOther(d *decoder, k kind, flags byte) any {
 	return nil
 }
 
-// panicCommandError stops the member because of a command that it cannot decode; see
-// [CommandError].
 func (m *Machine) panicCommandError(command []byte, err error) {
 	e := &CommandError{Index: m.applied.index, Reason: errUnknown.Error()}
 	if len(command) > 0 {

@@ -30,8 +30,6 @@ func EncodeTokenChange(dst []byte, id kv.TokenID, c kv.TokenChange) []byte {
 	return append(dst, 1, boolByte(*c.Suspended))
 }
 
-// tokenChange decodes a change of the limits of an access token, and returns l with this change
-// applied.
 func (d *decoder) tokenChange(l kv.TokenLimits) kv.TokenLimits {
 	for _, n := range [...]*int64{&l.Rate, &l.Watches, &l.Leases} {
 		if d.byte() == 1 {

@@ -83,7 +83,7 @@ const (
 	maxPurgeBytes = 1 << 20
 )
 
-// PurgesAfter returns the purges (requests to erase old values) that follow the first count purges.
+// PurgesAfter returns the purges that follow the first count purges.
 //
 // The result is incomplete if some of them were already dropped from h.Purges. The caller must then
 // discard the whole history up to revision h.Forgotten.
@@ -173,8 +173,8 @@ func (m *Machine) newHistory(s kv.HistorySettings) *History {
 	}
 }
 
-// firstMarks returns the journal positions (marks) of an empty history. There is one for each class
-// of records, and all are at revision h.Start.
+// firstMarks returns the marks of an empty history. There is one for each class of records, and all
+// are at revision h.Start.
 func (h *History) firstMarks() (marks Marks) {
 	for i := range marks {
 		marks[i].Revision = h.Start

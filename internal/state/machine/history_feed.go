@@ -56,8 +56,8 @@ func (b *Batch) Changes(rev kv.Revision, yield func(c *mvcc.Change)) {
 // Close releases the batch.
 func (b *Batch) Close() { b.view.Close() }
 
-// Feed is a queue of events from the state machine to the journal, which records changes on disk. A
-// full Feed drops events, so the state machine never waits. A Feed is safe for concurrent use.
+// Feed is a queue of events from the state machine to the journal. A full Feed drops events, so the
+// state machine never waits. A Feed is safe for concurrent use.
 //
 // Events contain no keys or values. The journal reads that data from the store, where the Feed
 // protects it from compaction.

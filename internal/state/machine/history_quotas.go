@@ -27,8 +27,6 @@ const (
 	maxQuotaPeriods = 2 * kv.MaxQuotas
 )
 
-// currentQuotaPeriods returns the initial value of [History.Quotas]: one entry for each quota that
-// exists now.
 func (m *Machine) currentQuotaPeriods() (all []QuotaPeriod) {
 	for _, prefix := range m.config.Load().quotas.prefixes {
 		all = append(all, QuotaPeriod{Prefix: prefix, After: m.store.Revision(), Last: ongoing})
@@ -36,8 +34,6 @@ func (m *Machine) currentQuotaPeriods() (all []QuotaPeriod) {
 	return all
 }
 
-// noteQuotaPeriod records in [History.Quotas] that the quota of a key prefix starts or ends at the
-// current revision.
 func (m *Machine) noteQuotaPeriod(prefix string, ends bool) {
 	h := *m.History()
 	if !h.Enabled {

@@ -132,8 +132,6 @@ func (s *membership) lowestLevel() uint32 {
 	return max(lowest, 1)
 }
 
-// checkLevel returns an error if the program of member m does not support the cluster's feature
-// level.
 func checkLevel(m *kv.Member, level uint32) error {
 	if m.Level != 0 && m.Level < level {
 		return kv.Errorf(kv.Unsupported, "member %q: %w", m.Name, &LevelError{Cluster: level, Program: m.Level})

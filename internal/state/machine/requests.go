@@ -120,8 +120,8 @@ func (r *requestResults) copy() *requestResults {
 	return &requestResults{windows: slices.Clone(r.windows)}
 }
 
-// writableWindow returns the window of a client (its retained results), which the caller may
-// modify. If a snapshot may use the same window, writableWindow first replaces it by a copy.
+// writableWindow returns the window of a client, which the caller may modify. If a snapshot may use
+// the same window, writableWindow first replaces it by a copy.
 func (r *requestResults) writableWindow(client int32) *window {
 	w := r.windows[client]
 	if w.epoch != r.epoch {
@@ -217,8 +217,6 @@ func (r *requestResults) record(id kv.RequestID, now kv.Time, result *kv.TxnResu
 
 func (w *window) slot(seq uint64) *slot { return &w.slots[seq&uint64(len(w.slots)-1)] }
 
-// needsMoreSlots reports whether w.slots must grow before it can store the result of the request
-// with the sequence number seq.
 func (w *window) needsMoreSlots(seq uint64) bool {
 	if len(w.slots) == 0 {
 		return true
@@ -294,8 +292,6 @@ func (r *requestResults) appendWindow(w *window) int32 {
 	return c
 }
 
-// moveToNewest marks a client as the most recently active one, by moving it to the end of the
-// circular list r.ring.
 func (r *requestResults) moveToNewest(client int32) {
 	l := &r.ring[client]
 	if r.oldestWithResults == client {

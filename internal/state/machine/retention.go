@@ -26,8 +26,6 @@ type revisionSample struct {
 	written int64
 }
 
-// isRecent reports whether the sample x is younger than [sampleTime], and less than [sampleBytes]
-// has been written since x was taken.
 func (x revisionSample) isRecent(now kv.Time, written int64) bool {
 	return written-x.written < sampleBytes && now-x.time < sampleTime
 }

@@ -141,9 +141,8 @@ type txnReader interface {
 	Range(r *kv.Range) (kv.RangeResult, error)
 }
 
-// plan is the first phase of a transaction: it selects the branches (success or failure) by
-// evaluating the comparisons, and checks their operations. No key changes until all checks have
-// succeeded.
+// plan is the first phase of a transaction: it selects the branches by evaluating the comparisons,
+// and checks their operations. No key changes until all checks have succeeded.
 type plan struct {
 	txnReader
 	revision, compacted kv.Revision
@@ -158,8 +157,6 @@ type plan struct {
 	writes []*kv.Op
 }
 
-// check evaluates the comparisons of t, and checks the operations of the selected
-// branch. It returns the first error.
 func (p *plan) check(t *kv.Txn) error {
 	ops, succeeded := t.Success, true
 	for i := range t.Compare {

@@ -50,9 +50,8 @@ type Piece struct {
 	Offset, Total int64
 }
 
-// EncodePiece encodes a command that carries one piece of an upload. An upload sends large values
-// in several log entries. Pieces may arrive in any order and more than once, but different pieces
-// must not overlap.
+// EncodePiece encodes a command that carries one piece of an upload. Pieces may arrive in any order
+// and more than once, but different pieces must not overlap.
 func EncodePiece(dst []byte, p Piece, data []byte) []byte {
 	dst = append(append(dst, byte(kindUploadPiece), 0), p.Upload[:]...)
 	dst = binary.AppendUvarint(dst, uint64(p.Offset))
@@ -134,8 +133,7 @@ type upload struct {
 
 func (u *upload) complete() bool { return len(u.spans) == 1 && len(u.spans[0].data) == len(u.buf) }
 
-// uploads contains the unfinished uploads of large values, which arrive in several log entries.
-// They are sorted by the time of their first piece.
+// uploads contains the unfinished uploads, sorted by the time of their first piece.
 type uploads struct {
 	list     []*upload
 	reserved uint64 // total size of all uploads in bytes
@@ -235,8 +233,8 @@ func (s *uploads) expire(now kv.Time) {
 	}
 }
 
-// UploadBytes returns how many bytes of the Go heap are held by unfinished uploads. An upload is a
-// large value that arrives in several log entries. Any goroutine may call UploadBytes.
+// UploadBytes returns how many bytes of the Go heap are held by unfinished uploads. Any goroutine
+// may call UploadBytes.
 func (m *Machine) UploadBytes() int64 { return m.uploadBytes.Load() }
 
 // copy returns the uploads for a snapshot.

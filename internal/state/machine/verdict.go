@@ -118,8 +118,6 @@ func (d *decoder) verdict(flags byte) (v Verdict) {
 	return v
 }
 
-// invalidWrites returns an [InvalidWrite] error for each write in t that violates a schema.
-// v.Invalid lists the positions of these writes.
 func (v *Verdict) invalidWrites(t *kv.Txn) map[*kv.Op]error {
 	if len(v.Invalid) == 0 {
 		return nil
@@ -176,14 +174,10 @@ func (m *Machine) checkSchemas(tx *mvcc.Tx, t *kv.Txn, e *Effect) (overriding []
 	return overriding, nil
 }
 
-// affectsStrict reports whether op changes a schema, or can change a key whose schema has the
-// option [kv.Schema.Strict].
 func (s *Schemas) affectsStrict(op *kv.Op) bool {
 	return schemakey.Changes(op) || s.strictFor(nil, op) != nil
 }
 
-// auditOverride adds a record to the audit log for writes that have bypassed their schema because
-// of [Verdict.Override].
 func (m *Machine) auditOverride(writes []*kv.Op, strict []*Schema) {
 	const listed = 10
 	var prefixes, keys []string

@@ -77,8 +77,7 @@ func (e *encoder) nextSector() {
 	}
 }
 
-// seal writes the trailer of the current sector, and adds the sector's checksum to the running hash
-// of all sectors (the chain).
+// seal writes the trailer of the current sector, and adds the sector's checksum to the chain.
 func (e *encoder) seal(typ byte) {
 	sector := e.buf[e.bufOffset : e.bufOffset+sectorSize]
 	crc := sealSector(sector, sectorPlace{key: e.key, seq: e.seq, number: e.sector}, typ)

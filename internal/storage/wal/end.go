@@ -163,8 +163,8 @@ func (l *Log) recordEnd() error {
 	return nil
 }
 
-// writeEndRecord saves l.end, which marks how far the log is known to be durable. It overwrites the
-// previous [endRecord] in place, so the write needs no free disk space.
+// writeEndRecord saves l.end. It overwrites the previous [endRecord] in place, so the write needs
+// no free disk space.
 func (l *Log) writeEndRecord() error {
 	if err := l.openEndFile(); err != nil && !vfs.IsNoSpace(err) {
 		return err
@@ -182,8 +182,8 @@ func (l *Log) writeEndRecord() error {
 	return nil
 }
 
-// openEndFile ensures that l.endFile is open. This file records where the log ends. It is opened
-// again if another program has deleted or replaced it.
+// openEndFile ensures that l.endFile is open. It is opened again if another program has deleted or
+// replaced it.
 func (l *Log) openEndFile() error {
 	path := filepath.Join(l.dir, endName)
 	if l.endFile != nil {

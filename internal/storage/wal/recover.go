@@ -81,8 +81,6 @@ func scanDir(fsys vfs.FS, dir string, flag int) (*recovery, error) {
 	return f, f.checkEnd(record)
 }
 
-// openSegments opens the segment files with the given numbers. It checks that the number in each
-// header matches the file name, and that all segments belong to the same log.
 func (f *recovery) openSegments(numbers []uint64, flag int) error {
 	for _, n := range numbers {
 		seg, err := openSegment(f.fs, segmentPath(f.dir, n), flag)

@@ -196,13 +196,9 @@ func (s *salvage) addReset(at Entry) {
 	switch {
 	case count > uint64(len(s.entries)): // the snapshot is after all collected entries
 	case s.entries[count-1].Term == at.Term:
-		// The snapshot and the salvaged entry at its index have the same term. Keep the entries up
-		// to and including that index.
 		s.keep(count)
 		s.inSync = true
 	default:
-		// The snapshot and the salvaged entry at its index have different terms. Keep only the
-		// entries before that index.
 		s.keep(count - 1)
 	}
 }
