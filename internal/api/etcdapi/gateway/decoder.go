@@ -51,7 +51,8 @@ func (s jsonMarshaler) NewDecoder(r io.Reader) runtime.Decoder {
 		}
 		// For a stream, this runs in a goroutine of grpc-gateway.
 		err := panics.Guard(body.gateway.log, body.request.URL.Path, func() error { return body.decode(m, s.types) })
-		if body.kind == fullDuplex && err != nil && !errors.Is(err, io.EOF) {
+		// A stopping server ends the stream itself, with a status that lets the client retry.
+		if body.kind == fullDuplex && err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, http.ErrServerClosed) {
 			return body.refuse(err)
 		}
 		return err

@@ -83,7 +83,11 @@ func (g *Gateway) serveMessages(ws *websocket.Conn, r *http.Request) {
 		_ = messages.Close()
 	})
 	answer := &lineWriter{send: func(line []byte) error { return websocket.Message.Send(ws, string(line)) }, header: http.Header{}}
-	g.serveMux(answer, request, manyMessages)
+	kind := manyMessages
+	if bidirectional[r.URL.Path] {
+		kind = fullDuplex
+	}
+	g.serveMux(answer, request, kind)
 	_ = answer.close() // the client may have closed the connection
 	_ = body.Close()
 }
