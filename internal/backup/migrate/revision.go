@@ -17,7 +17,7 @@ import (
 // A running cluster has no command that skips revisions, so an import raises the revision with one
 // small write for each.
 const (
-	// fillerKey receives these writes. It exists until the stores are equal, and thus marks a
+	// fillerKey receives these writes. It exists until the import succeeds, and thus marks a
 	// target that had no data of its own when an unfinished import began.
 	fillerKey = kv.ReservedPrefix + "import"
 	// maxRaise limits the writes to what a cluster does in some minutes.
@@ -83,9 +83,14 @@ func (c *Copier) startRaising(ctx context.Context, report func(left kv.Revision)
 		return err
 	}
 	c.revisions.reached = filler.Revision
-	// The source has deleted the additional keys of an unfinished import.
-	deletesLeftovers := len(filler.KVs) > 0 && c.plan.Delete
-	if err := c.noteOwnData(ctx, !deletesLeftovers); err != nil {
+	// After an unfinished import, the stores differ because the source has changed.
+	isOwn := differs
+	if unfinished := len(filler.KVs) > 0; unfinished && c.plan.Delete {
+		isOwn = nil
+	} else if unfinished {
+		isOwn = isExtra
+	}
+	if err := c.noteOwnData(ctx, isOwn); err != nil {
 		return err
 	}
 	for c.canReach(c.sum.Revision) && c.sum.Revision-c.revisions.reached > raiseStep {
@@ -117,18 +122,22 @@ func (c *Copier) noteDenial(err error) error {
 // errStop ends a walk early.
 var errStop = errors.New("the walk has its result")
 
-// noteOwnData records an obstacle if the target has data outside the selected keys or, if inside is
-// true, selected keys that the source lacks.
-func (c *Copier) noteOwnData(ctx context.Context, inside bool) error {
+func isExtra(s, _ *kv.KeyValue) bool { return s == nil }
+
+func differs(s, t *kv.KeyValue) bool { return s == nil || !bytes.Equal(s.Value, t.Value) }
+
+// noteOwnData records an obstacle if the target has data outside the selected keys, or a selected
+// key for which isOwn is true. If isOwn is nil, the selected keys are not read.
+func (c *Copier) noteOwnData(ctx context.Context, isOwn func(s, t *kv.KeyValue) bool) error {
 	visit := func(s, t *kv.KeyValue) error {
-		if s != nil || !isData(t.Key) {
+		if t == nil || !isData(t.Key) || s != nil && !isOwn(s, t) {
 			return nil
 		}
 		c.revisions.obstacle = OwnData
 		return errStop
 	}
 	err := c.walkOutside(ctx, visit)
-	if err == nil && inside {
+	if err == nil && isOwn != nil {
 		err = c.walk(ctx, visit)
 	}
 	if errors.Is(err, errStop) {
@@ -213,10 +222,8 @@ func (c *Copier) finishRevisions(ctx context.Context, latest kv.Revision, found 
 	if err := c.noteDenial(c.raiseAndCompact(ctx, latest+headroom+kv.Revision(leases))); err != nil {
 		return "", fmt.Errorf("raise the revision: %w", err)
 	}
-	if len(found.extra) == 0 {
-		if _, err := kv.Delete(ctx, c.plan.To, fillerKey); c.noteDenial(err) != nil {
-			return "", err
-		}
+	if _, err := kv.Delete(ctx, c.plan.To, fillerKey); c.noteDenial(err) != nil {
+		return "", err
 	}
 	const resumed = 2 // a watch continues at latest+1, which must be compacted too
 	beyond, err := c.compactedBefore(ctx, latest+resumed)
@@ -231,7 +238,7 @@ func (c *Copier) raiseAndCompact(ctx context.Context, goal kv.Revision) error {
 		return nil
 	}
 	// A program can have started to use the target during the import.
-	if err := c.noteOwnData(ctx, false); err != nil {
+	if err := c.noteOwnData(ctx, nil); err != nil {
 		return err
 	}
 	if err := c.raise(ctx, goal); err != nil || !c.raising() {

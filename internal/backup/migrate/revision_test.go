@@ -78,12 +78,39 @@ func TestResumedImportIsRaised(t *testing.T) {
 	put(t, from, "deleted")
 	start(t, from, to, Plan{}, true)
 	must(kv.Delete(t.Context(), from, "deleted"))
-	if res := must(start(t, from, to, Plan{}, true).Finish(t.Context())); len(res.Extra) != 1 || res.Obstacle != OwnData {
-		t.Errorf("without Delete: got %+v, want the extra key", res)
-	}
 	res := must(start(t, from, to, Plan{Delete: true}, true).Finish(t.Context()))
 	if got := readKeys(t, to, ""); res.Obstacle != "" || len(got) > 0 {
 		t.Errorf("got %+v and the keys %v, want no obstacle and no keys", res, got)
+	}
+}
+
+func TestOtherValueIsOwnDataUnlessAnImportIsUnfinished(t *testing.T) {
+	for unfinished, want := range map[bool]Obstacle{false: OwnData, true: ""} {
+		from, to := model(), model()
+		put(t, from, "k=old")
+		put(t, to, "k=old")
+		if unfinished {
+			start(t, from, to, Plan{}, true)
+		}
+		put(t, from, "k=new")
+		res := must(start(t, from, to, Plan{}, true).Finish(t.Context()))
+		_, err := to.Range(t.Context(), kv.Range{Key: []byte("k"), Revision: 1})
+		if res.Obstacle != want || errors.Is(err, kv.ErrCompacted) != unfinished {
+			t.Errorf("unfinished %v: got %+v, and %v for the history", unfinished, res, err)
+		}
+	}
+}
+
+func TestImportWithExtraKeysIsFinished(t *testing.T) {
+	from, to := model(), model()
+	c := start(t, from, to, Plan{}, true)
+	put(t, to, "own")
+	if res := must(c.Finish(t.Context())); len(res.Extra) != 1 || res.Obstacle != OwnData {
+		t.Errorf("without Delete: got %+v, want the extra key", res)
+	}
+	res := must(start(t, from, to, Plan{Delete: true}, true).Finish(t.Context()))
+	if _, err := to.Range(t.Context(), kv.Range{Key: []byte("own"), Revision: 1}); res.Obstacle != OwnData || err != nil {
+		t.Errorf("with Delete: got %+v, and %v for the history", res, err)
 	}
 }
 
