@@ -176,6 +176,8 @@ func (g *Gateway) serveDynamic(w http.ResponseWriter, r *http.Request, m protore
 		if err = in.NewDecoder(r.Body).Decode(request); err != nil && !errors.Is(err, io.EOF) {
 			err = status.Error(codes.InvalidArgument, err.Error())
 		} else {
+			// A further message of a websocket would block the reader that notices a disconnect.
+			_ = r.Body.Close()
 			err = serve(ctx, m, request, httpResponse{w, r, out})
 		}
 	}
