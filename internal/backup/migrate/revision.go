@@ -130,7 +130,10 @@ func differs(s, t *kv.KeyValue) bool { return s == nil || !bytes.Equal(s.Value, 
 // key for which isOwn is true. If isOwn is nil, the selected keys are not read.
 func (c *Copier) noteOwnData(ctx context.Context, isOwn func(s, t *kv.KeyValue) bool) error {
 	visit := func(s, t *kv.KeyValue) error {
-		if t == nil || !isData(t.Key) || s != nil && !isOwn(s, t) {
+		if t == nil || !isData(t.Key) {
+			return nil
+		}
+		if s != nil && !isOwn(s, t) {
 			return nil
 		}
 		c.revisions.obstacle = OwnData
