@@ -17,6 +17,7 @@ jobs:
           - simulator
           - search
           - aging
+          - mutation
           - race
           - fuzz
           - faults

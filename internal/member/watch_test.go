@@ -3,6 +3,7 @@ package member
 import (
 	"context"
 	"iter"
+	"math"
 	"runtime"
 	"testing"
 	"testing/synctest"
@@ -127,9 +128,10 @@ func testParkedWatchEnds(t *testing.T) {
 	if after := waitReleased(t, resources{goroutines: before, descriptors: 1 << 20}); after.goroutines > before {
 		t.Errorf("%d goroutines with one parked watch, want at most the %d from before the watches", after.goroutines, before)
 	}
-	n.stopServing(true)
+	n.differsAt(math.MaxInt64) // no comparison ends this difference
 	checkErr(t, "watch on a quarantined member", <-quarantinedEnd, kv.ErrQuarantined)
-	n.service.resume()
+	n.service.quarantine.difference.Store(nil)
+	n.updateQuarantine()
 	_, _, closedEnd := startWatchAs(withUser(t, n, "alice"), n, "a")
 	waitParked(t, n, 1)
 	checkErr(t, "close", n.Close(), nil)
