@@ -48,7 +48,6 @@ func (c *Core) beginSnapshotIfDue() bool {
 	}
 	s.taking = true
 	s.requested = false
-	c.storage.snapshotRequested = false
 	s.newBytes = 0
 	return true
 }
@@ -58,6 +57,7 @@ func (c *Core) beginSnapshotIfDue() bool {
 // is being installed.
 func (c *Core) snapshotCreated(s SnapshotInfo, oldest uint64) {
 	c.snapshots.taking = false
+	c.storage.snapshotRequested = false // raft asks again if s does not suffice
 	if s.Index == 0 { // no snapshot was taken
 		return
 	}

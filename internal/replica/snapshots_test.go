@@ -150,3 +150,19 @@ func TestUninstalledSnapshotsDoNotAccumulate(t *testing.T) {
 		c.waitFor("the learner", func() bool { return learner.Status().Applied == leader.Status().Applied })
 	})
 }
+
+// raft repeats its request with each heartbeat. A second snapshot would truncate the log up to the
+// first one, before the scheduled backups have uploaded these entries.
+func TestRepeatedRequestTakesOneSnapshot(t *testing.T) {
+	t.Parallel()
+	c, created, _ := twoSnapshots(t)
+	c.storage.snapshotRequested = true
+	if !c.beginSnapshotIfDue() {
+		t.Fatal("the first request starts no snapshot")
+	}
+	c.storage.snapshotRequested = true
+	c.snapshotCreated(created.Snapshot, created.Index)
+	if c.beginSnapshotIfDue() {
+		t.Error("a request during a snapshot starts a second one")
+	}
+}
