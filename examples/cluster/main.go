@@ -1,5 +1,4 @@
-// Command cluster is a complete program whose copies form a cluster. See
-// docs/guides/embedded-cluster.md.
+// Command cluster is the program of docs/guides/embedded-cluster.md. Its copies form a cluster.
 package main
 
 import (
