@@ -73,7 +73,7 @@ func New(p Plan) *Copier {
 	if p.Progress == nil {
 		p.Progress = io.Discard
 	}
-	c := &Copier{plan: p, leases: newLeases(p.From, p.To), writer: pager.NewWriter(p.To), key: p.Prefix, end: kv.Prefix(p.Prefix)}
+	c := &Copier{plan: p, leases: newLeases(p), writer: pager.NewWriter(p.To), key: p.Prefix, end: kv.Prefix(p.Prefix)}
 	if len(p.Prefix) == 0 {
 		c.key = []byte{0}
 		c.end = []byte{0}
@@ -99,7 +99,7 @@ func (c *Copier) Summary() Summary {
 // plan. Run renews the copied leases in the target until it returns.
 func (c *Copier) Run(ctx context.Context) error {
 	return c.leases.keepAliveDuring(ctx, nil, func(ctx context.Context) error {
-		if err := c.leases.load(ctx, len(c.plan.Prefix) == 0); err != nil {
+		if err := c.leases.load(ctx); err != nil {
 			return err
 		}
 		if !c.hasQuota(ctx) {

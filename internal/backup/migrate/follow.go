@@ -111,7 +111,7 @@ func (c *Copier) copyBacklog(ctx context.Context) error {
 	if err := c.advanceSource(ctx); err != nil {
 		return err
 	}
-	if err := c.leases.load(ctx, len(c.plan.Prefix) == 0); err != nil {
+	if err := c.leases.load(ctx); err != nil {
 		return err
 	}
 	if err := c.stayAhead(ctx, c.plan.From.Revision()); err != nil {

@@ -23,6 +23,9 @@ var errLeaseEnded = errors.New("the lease has ended")
 type leases struct {
 	from Source
 	to   kv.Store
+	// all is false if only the leases of selected keys are copied. A running source is then never
+	// asked for its list of leases, which needs the permission to read the keys of each lease.
+	all bool
 
 	// mu is not held during calls to the stores.
 	mu      sync.Mutex
@@ -56,9 +59,10 @@ func (l *leases) noteRenewal(id kv.LeaseID, sent time.Time, wasMissing bool) (ex
 	return expired
 }
 
-func newLeases(from Source, to kv.Store) *leases {
+func newLeases(p Plan) *leases {
 	return &leases{
-		from: from, to: to, known: map[kv.LeaseID]kv.LeaseResult{}, inUse: map[kv.LeaseID]copied{}, renewing: map[kv.LeaseID]renewal{},
+		from: p.From, to: p.To, all: len(p.Prefix) == 0,
+		known: map[kv.LeaseID]kv.LeaseResult{}, inUse: map[kv.LeaseID]copied{}, renewing: map[kv.LeaseID]renewal{},
 		ended: map[kv.LeaseID]bool{},
 	}
 }
@@ -69,9 +73,21 @@ func (l *leases) counts() (inUse, granted int64) {
 	return int64(len(l.inUse)), l.granted
 }
 
-// load reads the leases of the source. If grant is true, it creates all of them in the target.
-func (l *leases) load(ctx context.Context, grant bool) error {
-	all, err := l.from.Leases(ctx)
+// read returns leases that the source has now, including all that are in use.
+func (l *leases) read(ctx context.Context) ([]kv.LeaseResult, error) {
+	source, running := l.from.(*storeSource)
+	if l.all || !running {
+		return l.from.Leases(ctx)
+	}
+	l.mu.Lock()
+	ids := slices.Sorted(maps.Keys(l.inUse))
+	l.mu.Unlock()
+	return lookUpLeases(ctx, source.Store, ids)
+}
+
+// load reads the leases of the source. If l.all is true, it creates them in the target.
+func (l *leases) load(ctx context.Context) error {
+	found, err := l.read(ctx)
 	if err != nil {
 		return fmt.Errorf("read the leases of the source: %w", err)
 	}
@@ -81,13 +97,13 @@ func (l *leases) load(ctx context.Context, grant bool) error {
 		l.inUse[id] = copied{}
 		l.ended[id] = true
 	}
-	for _, lease := range all {
+	for _, lease := range found {
 		l.known[lease.ID] = lease
 		delete(l.ended, lease.ID)
 		ids = append(ids, lease.ID)
 	}
 	l.mu.Unlock()
-	if !grant {
+	if !l.all {
 		return nil
 	}
 	return forEachLease(ctx, ids, func(ctx context.Context, id kv.LeaseID) error {
@@ -183,8 +199,9 @@ func (l *leases) ensure(ctx context.Context, id kv.LeaseID) (kv.LeaseID, error) 
 	l.mu.Lock()
 	lease, known := l.known[id]
 	_, used := l.inUse[id]
+	_, renewed := l.renewing[id] // false if the source uses the ID of an ended lease again
 	l.mu.Unlock()
-	if used {
+	if used && renewed {
 		return id, nil
 	}
 	if !known {
@@ -296,11 +313,10 @@ func (l *leases) renew(ctx context.Context, source kv.Leaser) error {
 	ids := slices.Sorted(maps.Keys(l.renewing))
 	l.mu.Unlock()
 	if source != nil {
-		list, err := source.Leases(ctx)
-		if err != nil {
-			return err
+		var err error
+		if ids, err = l.existing(ctx, source, ids); err != nil {
+			return fmt.Errorf("read the leases of the source: %w", err)
 		}
-		ids = list.IDs
 	}
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxParallelCalls)
@@ -314,6 +330,20 @@ func (l *leases) renew(ctx context.Context, source kv.Leaser) error {
 	}
 	l.mu.Unlock()
 	return group.Wait()
+}
+
+// existing returns those of the leases ids that the source has, or all its leases if l.all is true.
+func (l *leases) existing(ctx context.Context, source kv.Leaser, ids []kv.LeaseID) ([]kv.LeaseID, error) {
+	if l.all {
+		list, err := source.Leases(ctx)
+		return list.IDs, err
+	}
+	found, err := lookUpLeases(ctx, source, ids)
+	var existing []kv.LeaseID
+	for _, lease := range found {
+		existing = append(existing, lease.ID)
+	}
+	return existing, err
 }
 
 // renewOne renews a lease in the target store. It does nothing if the lease has not been copied to

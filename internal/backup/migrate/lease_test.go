@@ -60,8 +60,12 @@ func (f slowProgress) Write(p []byte) (int, error) {
 func TestSlowCopyRenewsNewLeases(t *testing.T) {
 	for _, isFile := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			to := &observedTarget{Store: model(), written: func() { time.Sleep(7 * time.Second) }}
-			err := copyLeasedKey(t, to, isFile, func(from kv.Store) { _, _ = from.Revoke(t.Context(), 7) })
+			var source kv.Store
+			to := &observedTarget{Store: model(), written: func() {
+				_, _ = source.Revoke(t.Context(), 7)
+				time.Sleep(7 * time.Second)
+			}}
+			err := copyLeasedKey(t, to, isFile, func(from kv.Store) { source = from })
 			if err != nil || to.renewals.Load() != 3 {
 				t.Errorf("%d renewals, %v; want two during the copy and one at its end", to.renewals.Load(), err)
 			}
@@ -93,6 +97,51 @@ func TestCopyReportsExpiredLease(t *testing.T) {
 			}
 		})
 	}
+}
+
+// restrictedSource answers like etcd to a user who cannot read all keys with leases.
+type restrictedSource struct{ kv.Store }
+
+func (restrictedSource) Leases(context.Context) (kv.LeasesResult, error) {
+	return kv.LeasesResult{}, kv.ErrPermissionDenied
+}
+
+func (r restrictedSource) TimeToLive(ctx context.Context, id kv.LeaseID, keys bool) (kv.LeaseResult, error) {
+	if keys {
+		return kv.LeaseResult{}, kv.ErrPermissionDenied
+	}
+	return r.Store.TimeToLive(ctx, id, false)
+}
+
+func TestPrefixNeedsNoListOfLeases(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		from, to := model(), &observedTarget{Store: model(), written: func() {}}
+		for id, key := range map[kv.LeaseID]string{7: "a/reused", 8: "a/ended", 9: "other"} {
+			grant(t, from, id)
+			put(t, from, key, kv.WithLease(id))
+		}
+		c := start(t, restrictedSource{from}, to, Plan{Prefix: []byte("a/")}, false)
+		wantRenewals := func(want int64) {
+			t.Helper()
+			ctx, cancel := context.WithTimeout(t.Context(), 90*time.Second) // one round of renewals
+			defer cancel()
+			err := c.Follow(ctx, func() { to.renewals.Store(0) })
+			if got := to.renewals.Load(); err != nil || got != want {
+				t.Errorf("got %d renewals, %v; want %d", got, err, want)
+			}
+		}
+		must(from.Revoke(t.Context(), 7))
+		wantRenewals(1)
+		grant(t, from, 7)
+		put(t, from, "a/reused", kv.WithLease(7))
+		wantRenewals(2)
+		must(from.Revoke(t.Context(), 8))
+		catchUp(t, c)
+		must(c.Finish(t.Context()))
+		if got := must(to.Leases(t.Context())).IDs; len(got) != 1 || got[0] != 7 {
+			t.Errorf("got the leases %v, want only 7", got)
+		}
+	})
 }
 
 // expiringTarget ends a lease just after it has reported that the lease exists.

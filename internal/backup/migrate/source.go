@@ -98,19 +98,24 @@ func (l *storeSource) Leases(ctx context.Context) ([]kv.LeaseResult, error) {
 	if err != nil {
 		return nil, err
 	}
-	found := make([]kv.LeaseResult, len(list.IDs))
+	return lookUpLeases(ctx, l.Store, list.IDs)
+}
+
+// lookUpLeases returns those of the leases that exist. It needs no permission for their keys.
+func lookUpLeases(ctx context.Context, store kv.Leaser, ids []kv.LeaseID) ([]kv.LeaseResult, error) {
+	found := make([]kv.LeaseResult, len(ids))
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxParallelCalls)
-	for i, id := range list.IDs {
+	for i, id := range ids {
 		group.Go(func() (err error) {
-			found[i], err = l.TimeToLive(ctx, id, false)
+			found[i], err = store.TimeToLive(ctx, id, false)
 			if errors.Is(err, kv.ErrLeaseNotFound) {
 				err = nil // ended in the meantime
 			}
 			return err
 		})
 	}
-	err = group.Wait()
+	err := group.Wait()
 	return slices.DeleteFunc(found, func(l kv.LeaseResult) bool { return l.ID == 0 }), err
 }
 
