@@ -99,3 +99,16 @@ func TestImportWatchCatchesUpAtInterrupt(t *testing.T) {
 		t.Errorf("got the exit code %d and %d keys, want 0 and 2 keys: %s", code, len(keys), out.String())
 	}
 }
+
+// The second import cannot raise the target, but the first one has raised it enough.
+func TestImportRetryHasOneVerdictOnRevisions(t *testing.T) {
+	t.Parallel()
+	a := newAuthImport(t)
+	a.run(a.source, "put k 1")
+	a.copy("")
+	a.run(a.source, "put k 2", "put k 3")
+	_, out := a.watch("--delete", func() {})
+	if strings.Contains(out, "revisions can go back") || !strings.Contains(out, "revisions  continue above") {
+		t.Errorf("got %s, want only that the revisions continue", out)
+	}
+}

@@ -54,6 +54,11 @@ type comparison struct {
 	wentBack    bool // a key has a lower revision than in the source
 }
 
+// KeepLeasesDuring renews the copied leases while work runs between two steps of the Copier.
+func (c *Copier) KeepLeasesDuring(ctx context.Context, work func(context.Context) error) error {
+	return c.leases.keepAliveDuring(ctx, nil, work)
+}
+
 // Finish reads both stores again, and returns a [*DifferenceError] unless the target has the keys,
 // leases and TTLs of the source at [Summary.Revision]. It then completes [Copier.RaiseRevision].
 func (c *Copier) Finish(ctx context.Context) (res Result, err error) {

@@ -37,7 +37,9 @@ compacts the earlier ones. Otherwise it says which programs must restart. If etc
 credentials, the target must require them too.
 
 These are not copied: revisions and versions of keys, old values, and passwords. --auth copies
-users, roles and permissions. 'concord manual guides/migration' has the steps of a move.`
+users, roles and permissions, and lists those that only the target has. With --delete, the
+users and roles of etcd also lose their extra roles and permissions, except the role root.
+No user or role is deleted. 'concord manual guides/migration' has the steps of a move.`
 
 type importOptions struct {
 	endpoint, file string
@@ -217,15 +219,13 @@ func runImport(ctx context.Context, env *cmdutil.Env, o *importOptions) error {
 			return err
 		}
 	}
-	if err := checkProtection(ctx, source.protection, target, cfg); err != nil {
-		return err
-	}
 	run := etcdImport{stderr: env.Err, progress: output.NewProgress(env.Err, "import", "keys", count)}
-	run.summary.WithoutUsers = source.protection == authentication && !o.auth
+	access := accessImport{source: source, target: target, targetConfig: cfg, summary: &run.summary}
 	if o.auth {
-		if run.summary.Auth, err = migrate.CopyAuth(ctx, source.remote, target); err != nil {
-			return authImportError(err)
-		}
+		access.users = &migrate.AuthCopier{From: source.remote, To: target, Revoke: o.delete}
+	}
+	if err := access.begin(ctx); err != nil {
+		return err
 	}
 	run.copier = migrate.New(migrate.Plan{
 		From: source.Source, To: target, Prefix: []byte(o.prefix), Delete: o.delete, OnExtra: run.summary.Only.add, Progress: run.progress,
@@ -241,9 +241,13 @@ func runImport(ctx context.Context, env *cmdutil.Env, o *importOptions) error {
 	} else {
 		err = run.copy(ctx)
 	}
-	if err == nil {
-		run.summary.Result, err = run.copier.Finish(ctx)
+	if err != nil {
+		return importError(err, run.copier.Summary())
 	}
+	if err := run.copier.KeepLeasesDuring(ctx, access.finish); err != nil {
+		return err
+	}
+	run.summary.Result, err = run.copier.Finish(ctx)
 	run.summary.Summary, run.summary.Seconds = run.copier.Summary(), time.Since(started).Seconds()
 	if err != nil {
 		return importError(err, run.summary.Summary)
@@ -269,7 +273,8 @@ func importError(err error, s migrate.Summary) error {
 		return err // a repetition would fail in the same way
 	}
 	return clierr.WithHint(err, fmt.Sprintf("The copy is incomplete: %d keys were compared and %d changes were started. "+
-		"Run the command again to continue.", s.Keys, s.Written+s.Deleted+s.Changes))
+		"Run the command again to continue. With --delete, it also deletes the keys that the source does not have by then.",
+		s.Keys, s.Written+s.Deleted+s.Changes))
 }
 
 func checkDifferentClusters(ctx context.Context, source, target *client.Client, key []byte) error {
@@ -325,8 +330,12 @@ func (i *etcdImport) copyAndFollow(ctx context.Context) error {
 	}
 	// The user decides about the switch at "copy complete", and needs these facts before it.
 	listExtra(i.stderr, i.summary.Only.kept)
-	listNewUsers(i.stderr, i.summary.Auth.NewUsers)
-	warnOfRestarts(i.stderr, i.summary.Result.Obstacle)
+	listAuthChanges(i.stderr, i.summary.Auth)
+	warnOfExtraAccess(i.stderr, i.summary.Auth.Extra)
+	if obstacle := i.summary.Result.Obstacle; obstacle != "" { // an earlier import can have raised the target enough
+		fmt.Fprintf(i.stderr, "warning: this import does not raise the revision, because %s\n"+
+			"  At its end, it says whether programs must restart.\n", obstacle)
+	}
 	fmt.Fprintln(i.stderr, "copy complete; copying further changes until interrupted")
 	count := output.NewProgress(i.stderr, "import", "changes", 0)
 	defer count.End()

@@ -208,7 +208,7 @@ func printConsulImport(printer *cmdutil.Printer, source *migrate.Consul, s migra
 	list("not copied the sessions of %s, now permanent and not locked", source.Locked)
 	list("not copied %s with the prefix "+kv.ReservedPrefix, source.Reserved)
 	b.WriteString("not copied services, ACLs, other datacenters\n")
-	printEqual(&b, s.Extra)
+	printEqual(&b, s.Extra, nil)
 	_, err := io.WriteString(printer.Out, b.String())
 	return err
 }

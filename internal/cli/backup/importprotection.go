@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/backup/migrate"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/kv"
 )
@@ -34,6 +35,52 @@ func (o *importOptions) sourceProtection(ctx context.Context, source *client.Cli
 	return unprotected, nil
 }
 
+// accessImport moves the protection of the source to the target.
+type accessImport struct {
+	source       *etcdSource
+	target       *client.Client
+	targetConfig client.Config
+	users        *migrate.AuthCopier // nil without --auth
+	summary      *importSummary
+}
+
+// begin runs before the first key is copied.
+func (a *accessImport) begin(ctx context.Context) error {
+	if err := checkProtection(ctx, a.source.protection, a.target, a.targetConfig); err != nil {
+		return fmt.Errorf("%w; nothing was copied", err)
+	}
+	return a.copyUsers(ctx)
+}
+
+// finish repeats the steps of begin, because no watch reports changes of users or authentication.
+func (a *accessImport) finish(ctx context.Context) error {
+	if a.source.remote != nil && a.source.protection != authentication {
+		enabled, err := authEnabled(ctx, a.source.remote)
+		if err != nil {
+			return err
+		}
+		if enabled {
+			a.source.protection = authentication
+		}
+	}
+	if err := checkProtection(ctx, a.source.protection, a.target, a.targetConfig); err != nil {
+		return fmt.Errorf("%w; the keys are already in the target", err)
+	}
+	return a.copyUsers(ctx)
+}
+
+func (a *accessImport) copyUsers(ctx context.Context) error {
+	if a.users == nil {
+		a.summary.WithoutUsers = a.source.protection == authentication
+		return nil
+	}
+	if err := a.users.Copy(ctx); err != nil {
+		return authImportError(err)
+	}
+	a.summary.Auth = a.users.Summary()
+	return nil
+}
+
 // checkProtection returns an error if the target is less protected than the source. The import
 // never enables authentication itself, because it cannot know that someone can log in afterwards.
 func checkProtection(ctx context.Context, source protection, target *client.Client, cfg client.Config) error {
@@ -45,7 +92,7 @@ func checkProtection(ctx context.Context, source protection, target *client.Clie
 	}
 	const steps = "'concord user add root', 'concord user grant root root' and 'concord auth enable', and repeat the import with --user root."
 	if source == authentication {
-		return clierr.WithHint(errors.New("the source requires authentication, but the target does not; nothing was copied"), "Run "+steps)
+		return clierr.WithHint(errors.New("the source requires authentication, but the target does not"), "Run "+steps)
 	}
 	// The connection can break before the client has read the reason from the server.
 	const attempts = 3
@@ -55,7 +102,7 @@ func checkProtection(ctx context.Context, source protection, target *client.Clie
 			return nil
 		}
 	}
-	return clierr.WithHint(errors.New("the source requires client certificates, but the target requires no credentials; nothing was copied"),
+	return clierr.WithHint(errors.New("the source requires client certificates, but the target requires no credentials"),
 		"Start 'concord etcd' with --client-cert-auth. Or run "+steps)
 }
 
