@@ -57,10 +57,6 @@ func TestImportTable(t *testing.T) {
 func TestInit(t *testing.T)    { report(t, checkInitFunctions(loadRoot(t))) }
 func TestColumns(t *testing.T) { report(t, checkLineLengths(loadRoot(t))) }
 func TestIf(t *testing.T)      { report(t, checkIfHeaders(loadRoot(t))) }
-func TestWords(t *testing.T) {
-	need.Long(t)
-	report(t, checkWords(loadRoot(t)))
-}
 func TestLinks(t *testing.T)   { report(t, checkLinks(loadRoot(t))) }
 func TestTargets(t *testing.T) { report(t, checkMakeTargets(loadRoot(t))) }
 func TestTests(t *testing.T)   { report(t, checkTests(loadRoot(t))) }

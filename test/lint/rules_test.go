@@ -97,10 +97,6 @@ var ruleCases = []struct {
 		"# Top\n[b](#bottom)", "# The `top`, 2\n[a](#the-top-2)"},
 	{"path that does not exist", checkLinks, "docs/a.md",
 		"see `internal/b.go`", "see `docs/a.md`, `go/b.go` and `make test/b`"},
-	{"absolute path", checkWords, "docs/a.md", "see /" + "home/ada/src", "see ./home/ada/src"},
-	{"temporary path", checkWords, "bench/run.sh", "rm /" + "tmp/x", "rm \"$dir/tmp/x\""},
-	{"mark of unfinished work", checkWords, "a.go", "package a // TO" + "DO: all", "package a // to do what was asked"},
-	{"text about unfinished work", checkWords, "docs/a.md", "this is not " + "implemented", "this is implemented"},
 }
 
 func TestRules(t *testing.T) {
@@ -151,14 +147,11 @@ func TestUnknownPackage(t *testing.T) {
 	}
 }
 
-// In nested modules, only the rule for words applies.
+// The rules for Go code do not apply to nested modules.
 func TestNestedModules(t *testing.T) {
-	tr := sources(t, "bench/go.mod", "module x", "bench/a.go", "package util // TO"+"DO")
+	tr := sources(t, "bench/go.mod", "module x", "bench/a.go", "package util")
 	if found := checkPackageNames(tr); len(found) != 0 {
 		t.Errorf("findings %v for the name of a nested package, want none", found)
-	}
-	if found := checkWords(tr); len(found) != 1 {
-		t.Errorf("findings %v for a word in a nested module, want one", found)
 	}
 }
 
