@@ -4,6 +4,7 @@ import (
 	"go/ast"
 	"go/token"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -26,13 +27,13 @@ func checkPackageDocs(t *tree) []finding {
 	return out
 }
 
-// checkDocs reports exported names without a comment. A comment on a group of declarations
-// applies to the whole group. A method that implements an interface needs no comment, because
-// the interface describes it.
+// checkDocs reports exported names of public packages without a comment. A comment on a group of
+// declarations applies to the whole group. A method that implements an interface needs no comment,
+// because the interface describes it.
 func checkDocs(t *tree) []finding {
 	var out []finding
 	for _, f := range t.files {
-		if f.test || f.generated || f.syntax.Name.Name == "main" {
+		if f.test || f.generated || f.syntax.Name.Name == "main" || !isPublicDir(f.dir) {
 			continue
 		}
 		for _, decl := range f.syntax.Decls {
@@ -47,6 +48,10 @@ func checkDocs(t *tree) []finding {
 		}
 	}
 	return out
+}
+
+func isPublicDir(dir string) bool {
+	return !slices.Contains(strings.Split(dir, "/"), "internal") && !inDirectory(dir, "test")
 }
 
 func (t *tree) needsComment(f *file, fn *ast.FuncDecl) bool {

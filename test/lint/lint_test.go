@@ -208,7 +208,3 @@ func TestDefaultMux(t *testing.T) {
 		}
 	}
 }
-
-func isPublicDir(dir string) bool {
-	return !slices.Contains(strings.Split(dir, "/"), "internal") && !inDirectory(dir, "test")
-}

@@ -121,6 +121,14 @@ func TestLongLinesOutsideTheProduct(t *testing.T) {
 	}
 }
 
+func TestOnlyPublicNamesNeedComments(t *testing.T) {
+	for name, want := range map[string]int{"a.go": 1, "kv/a.go": 1, "internal/a/a.go": 0, "kv/internal/a.go": 0, "test/a/a.go": 0} {
+		if found := checkDocs(sources(t, name, "package a\nfunc F() {}")); len(found) != want {
+			t.Errorf("%s: got %v, want %d findings", name, found, want)
+		}
+	}
+}
+
 func TestImplementationsNeedNoComment(t *testing.T) {
 	tr := sources(t, "kv/a.go", `package kv
 		type sizer interface { Size() int; Reset() }
