@@ -30,4 +30,4 @@ bench-zookeeper: build ## compare the puts of three callers with ZooKeeper; need
 	go -C test/bench run ./network -concord "$(CURDIR)/bin/concord" -zookeeper -duration 3s $(NETWORK)
 
 bench-catchup: build ## let a follower with a backlog of 1 GB catch up at 100 Mbit/s under load; needs root, iproute2 and 15 GB of disk
-	go -C test/programs run ./catchup -binary "$(CURDIR)/bin/concord"
+	go -C test/programs run ./slowlink -binary "$(CURDIR)/bin/concord"

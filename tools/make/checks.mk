@@ -27,7 +27,7 @@ sdk: ## check, test and install the libraries for Python and TypeScript, and run
 	.ci/sdk
 
 browser: ## test event streams with Chromium while the leader is killed (as root, it installs Chromium)
-	go -C test/programs run ./browser
+	go -C test/programs run ./eventsource
 
 console: browser-tools ## test the web console in Chromium, with axe-core, nginx and killed members; SCREENSHOTS=DIR saves pictures (needs Node.js 20)
 	node --test --test-concurrency=1 test/browser/*.test.js

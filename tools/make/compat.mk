@@ -39,7 +39,7 @@ compat-coord: ## check that package coord, etcd's package concurrency, its servi
 	go -C test/compat test ./coord -count=1 -timeout 15m
 
 compat-locks: ## use the same lock from concord lock, HTTP and etcd's Go client, while the leader is killed and a holder is suspended (needs flock)
-	go -C test/compat test ./locks -count=1 -v -timeout 15m
+	go -C test/compat test ./mixedlocks -count=1 -v -timeout 15m
 
 compat-migrate: ## copy 100,000 keys from Concord to etcd with etcdutl, and from etcd to Concord with concord import
 	go -C test/compat test ./migrate -count=1 -v -timeout 30m
@@ -48,7 +48,7 @@ compat-shim: ## run concord as a replacement of the program etcd, with etcd's fl
 	go -C test/compat test ./shim -count=1 -timeout 15m
 
 compat-kubernetes: ## run the storage tests of k8s.io/apiserver on etcd and on clusters of one and three members (downloads both)
-	go -C test/compat/kubernetes test . -count=1 -v -timeout 30m
+	go -C test/compat/kubestorage test . -count=1 -v -timeout 30m
 
 FOREIGN = go -C test/compat test ./foreign -count=1 -v -timeout 30m -run
 

@@ -1,10 +1,10 @@
 //go:build unix
 
-// Command browser tests event streams with a real browser. It runs three members, and a page
+// Command eventsource tests event streams with a real browser. It runs three members, and a page
 // with an EventSource for each member. While a client writes, the program kills the leader and
 // starts it again. Each stream must receive each change once and in order.
 //
-//	go -C test/programs run ./browser
+//	go -C test/programs run ./eventsource
 //
 // The program needs Chromium. If Chromium is missing, the program installs Debian's package,
 // which requires root.

@@ -1,4 +1,4 @@
-module github.com/concord-kv/concord/test/compat/kubernetes
+module github.com/concord-kv/concord/test/compat/kubestorage
 
 go 1.26.8
 
