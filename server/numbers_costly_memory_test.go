@@ -19,7 +19,7 @@ import (
 	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
-// Only 'make limits' runs the tests whose names start with TestCostlyNumber.
+// Only 'make campaign SUITE=limits' runs the tests whose names start with TestCostlyNumber.
 
 // hundredMiB is a memory limit of which one MiB is one percent.
 const hundredMiB = 100 << 20

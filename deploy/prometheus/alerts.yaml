@@ -1,6 +1,7 @@
 # Alert rules for Prometheus. Load this file with rule_files. The rules apply to every job
 # that scrapes Concord members. Use one job per cluster. Alerts on durations read classic
-# histograms, or native ones if Prometheus stores only these. 'make telemetry' checks the rules.
+# histograms, or native ones if Prometheus stores only these. 'make check SUITE=telemetry' checks
+# the rules.
 groups:
   - name: concord
     rules:

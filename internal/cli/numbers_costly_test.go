@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// Only 'make limits' runs the tests whose names start with TestCostlyNumber.
+// Only 'make campaign SUITE=limits' runs the tests whose names start with TestCostlyNumber.
 
 // The command connects to Consul through the real network, so this test takes five minutes.
 func TestCostlyNumberOfConsulTime(t *testing.T) {

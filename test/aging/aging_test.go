@@ -58,7 +58,7 @@ func (s scenario) change(settings *concord.Settings) {
 	}
 }
 
-// TestAging is the program behind 'make aging'.
+// TestAging is the program behind 'make campaign SUITE=aging'.
 func TestAging(t *testing.T) {
 	need.Long(t)
 	s, known := scenarios()[*scenarioName]

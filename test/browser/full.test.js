@@ -1,4 +1,4 @@
-// Failures, proxies and the remaining views. 'make console' runs this file.
+// Failures, proxies and the remaining views. 'make check SUITE=console' runs this file.
 
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';

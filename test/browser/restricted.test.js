@@ -1,5 +1,5 @@
-// Tokens with several or unusual permissions, and the dialogs of locks and leases. 'make console'
-// runs this file.
+// Tokens with several or unusual permissions, and the dialogs of locks and leases.
+// 'make check SUITE=console' runs this file.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,4 +1,4 @@
-// Times, states and names that could mislead the user. 'make console' runs this file.
+// Times, states and names that could mislead the user. 'make check SUITE=console' runs this file.
 
 import assert from 'node:assert/strict';
 import { join } from 'node:path';

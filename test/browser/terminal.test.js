@@ -1,5 +1,5 @@
-// The commands that the views show, in a cluster with its own authority. 'make console' runs this
-// file.
+// The commands that the views show, in a cluster with its own authority. 'make check SUITE=console'
+// runs this file.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,4 +1,4 @@
-// A button changes only what its dialog shows. 'make console' runs this file.
+// A button changes only what its dialog shows. 'make check SUITE=console' runs this file.
 
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';

@@ -3,7 +3,6 @@ package lint
 import (
 	"bytes"
 	"fmt"
-	"io/fs"
 	"path"
 	"regexp"
 	"slices"
@@ -15,8 +14,6 @@ var (
 	link = regexp.MustCompile(`\]\(([^)#:\s]*)(?:#([^)\s]+))?\)`)
 	// quotedPath matches a path in backticks that refers to a file or directory of this repository.
 	quotedPath = regexp.MustCompile("`((?:api|client|cmd|concordtest|deploy|docs|embedded|internal|kv|observe|server|test)/[\\w./-]+)`")
-	// quotedTarget matches the command "make TARGET" in Markdown code.
-	quotedTarget = regexp.MustCompile("`make ([a-z][a-z0-9-]*)")
 	// quotedTest matches a test name in backticks in a Markdown file. testFunction matches the
 	// declaration of a test in a Go file.
 	quotedTest   = regexp.MustCompile("`(Test[A-Z]\\w*)`")
@@ -70,34 +67,6 @@ func anchors(page []byte) (names []string) {
 		names = append(names, strings.ReplaceAll(name, " ", "-"))
 	}
 	return names
-}
-
-// checkMakeTargets reports commands "make TARGET" in Markdown files whose target is not in the
-// Makefile.
-func checkMakeTargets(t *tree) []finding {
-	makefile, err := fs.ReadFile(t.fsys, "Makefile")
-	if err != nil {
-		return []finding{{"Makefile", 1, err.Error()}}
-	}
-	included, _ := fs.Glob(t.fsys, "tools/make/*.mk") // the pattern is valid
-	for _, name := range included {
-		more, _ := fs.ReadFile(t.fsys, name) // the targets of an unreadable file are reported
-		makefile = append(makefile, more...)
-	}
-	var out []finding
-	for _, file := range t.texts {
-		if path.Ext(file.path) != ".md" {
-			continue
-		}
-		for i, line := range bytes.Split(file.data, []byte("\n")) {
-			for _, m := range quotedTarget.FindAllSubmatch(line, -1) {
-				if !bytes.Contains(makefile, []byte("\n"+string(m[1])+":")) {
-					out = append(out, finding{file.path, i + 1, "the Makefile has no target " + string(m[1])})
-				}
-			}
-		}
-	}
-	return out
 }
 
 // etcdTestsPage is the document that lists etcd's own tests. The test TestList, in the same

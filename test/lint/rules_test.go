@@ -222,10 +222,14 @@ func TestOnlyCoreIsDeterministic(t *testing.T) {
 }
 
 func TestMakeTargetRule(t *testing.T) {
-	tree := sources(t, "Makefile", "\nlint: ## rules\n", "docs/a.md", "`make lint`\n`make lnt FILES=x`")
-	found := checkMakeTargets(tree)
-	if len(found) != 1 || found[0].line != 2 {
-		t.Errorf("findings %v, want one in line 2", found)
+	for text, want := range map[string]int{
+		"`make lint`": 0, "`make bench`": 0, "`make bench SUITE=scale`": 0, "`make bench SUITE=NAME`": 0, "make sure": 0,
+		"`make lnt FILES=x`": 1, "'make scale'": 1, "`make bench SUITE=scal`": 1, "`make lint SUITE=scale`": 1,
+	} {
+		tr := sources(t, "Makefile", "\nlint:\nbench:\n", "tools/make/bench.mk", "\nscale:\n", "docs/a.md", text)
+		if found := checkMakeTargets(tr); len(found) != want {
+			t.Errorf("%s: got %v, want %d findings", text, found, want)
+		}
 	}
 }
 

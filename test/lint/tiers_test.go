@@ -9,18 +9,16 @@ import (
 	"testing"
 )
 
-// stepOfTarget names the step of .ci/run that has the checks of a target.
-var stepOfTarget = map[string]string{
-	"test": "tests", "test-long": "tests", "rotation": "tests", "secrets": "tests", "rights": "tests", "lint": "staticcheck",
-	"sdk": "sdk", "openapi": "compat", "upgrade": "upgrade", "chaos-short": "chaos", "telemetry": "alerts", "packages": "packages",
+// stepOfSuite names the step of .ci/run that has the checks of a suite.
+var stepOfSuite = map[string]string{
+	"test": "tests", "test-long": "tests", "rotation": "tests", "secrets": "tests", "command-rights": "tests", "lint": "staticcheck",
+	"sdk": "sdk", "openapi": "compat", "upgrade": "upgrade", "telemetry": "alerts",
 }
 
-// partOfTarget names the target that runs the same checks.
-var partOfTarget = map[string]string{
-	"compat-prod": "compat-etcdctl", "sim-long": "sim", "search-repeat": "search", "search-coverage": "search",
-}
+// coveredBy names the suite that runs the same checks.
+var coveredBy = map[string]string{"prod": "etcdctl", "sim-long": "sim", "search-repeat": "search", "search-coverage": "search"}
 
-var targetsWithoutChecks = []string{"help", "help-all", "build", "generate", "proto", "ci", "nightly"}
+var targetsWithoutChecks = []string{"help", "build", "generate", "proto", "console-bundle", "packages", "ci", "nightly"}
 
 // readFiles returns the content of all files that match the patterns.
 func readFiles(t *testing.T, patterns ...string) string {
@@ -52,35 +50,69 @@ func findWords(pattern, text string) (words []string) {
 
 func stepsOfCI(t *testing.T) []string { return findWords(`local all="(.*)"`, readFiles(t, ".ci/run")) }
 
-func TestEveryTargetHasTier(t *testing.T) {
-	makefile, steps := readFiles(t, "Makefile", "tools/make/*.mk"), stepsOfCI(t)
-	targets := findWords(`(?m)^([a-z0-9-]+):`, makefile)
-	nightly := findWords(`(?m)^\t\t[a-z]+ ([a-z0-9 -]+)$`, readFiles(t, ".ci/nightly"))
-	for i := 0; i < len(nightly); i++ { // the list grows by the prerequisites
-		if !slices.Contains(targets, nightly[i]) {
-			t.Errorf(".ci/nightly names the unknown target %s", nightly[i])
+// rulesIn returns the names of the rules of a makefile. A line that sets a variable is no rule.
+func rulesIn(t *testing.T, makefile string) []string {
+	return findWords(`(?m)^([a-z0-9-]+):[a-z0-9 -]*(?:##.*)?$`, readFiles(t, makefile))
+}
+
+// suites returns the command of each suite by its name. It fails if two have the same name.
+func suites(t *testing.T) map[string]string {
+	commands := map[string]string{}
+	add := func(name, command string) {
+		if other, ok := commands[name]; ok {
+			t.Errorf("the suites '%s' and '%s' have the same name", other, command)
 		}
-		nightly = append(nightly, findWords(`(?m)^`+nightly[i]+`:([a-z0-9 -]*)(?:##.*)?$`, makefile)...)
+		commands[name] = command
 	}
-	for _, target := range targets {
-		isExempt := strings.HasPrefix(target, "bench") || slices.Contains(targetsWithoutChecks, target)
-		isNightly := slices.Contains(nightly, target) || slices.Contains(nightly, partOfTarget[target])
-		if !isExempt && !isNightly && !slices.Contains(steps, stepOfTarget[target]) {
-			t.Errorf("neither .ci/run nor .ci/nightly runs 'make %s'", target)
+	for _, target := range rulesIn(t, "Makefile") {
+		file := "tools/make/" + target + ".mk"
+		if exists(os.DirFS(root), file) {
+			for _, name := range rulesIn(t, file) {
+				add(name, "make "+target+" SUITE="+name)
+			}
+		} else if !slices.Contains(targetsWithoutChecks, target) {
+			add(target, "make "+target)
+		}
+	}
+	return commands
+}
+
+func TestEverySuiteHasTier(t *testing.T) {
+	commands, steps := suites(t), stepsOfCI(t)
+	nightly := findWords(`(?m)^\t\t[a-z]+ ([a-z0-9 -]+)$`, readFiles(t, ".ci/nightly"))
+	for _, name := range nightly {
+		if commands[name] == "" {
+			t.Errorf(".ci/nightly names the unknown suite %s", name)
+		}
+	}
+	for name, command := range commands {
+		isBenchmark := strings.HasPrefix(command, "make bench")
+		isNightly := slices.Contains(nightly, name) || slices.Contains(nightly, coveredBy[name])
+		if !isBenchmark && !isNightly && !slices.Contains(steps, stepOfSuite[name]) {
+			t.Errorf("neither .ci/run nor .ci/nightly runs '%s'", command)
+		}
+	}
+}
+
+func TestEverySuiteIsOnTheMap(t *testing.T) {
+	page := readFiles(t, "test/README.md")
+	for _, command := range suites(t) {
+		if !strings.Contains(page, "\n| `"+command+"` |") {
+			t.Errorf("test/README.md has no row for '%s'", command)
 		}
 	}
 }
 
 // The command 'go test ./...' does not reach these directories.
 func TestEveryTestProgramRuns(t *testing.T) {
-	callers := readFiles(t, "tools/make/*.mk", ".ci/*", "test/compat/foreign/*.go")
+	callers := readFiles(t, "Makefile", "tools/make/*.mk", ".ci/*", "test/compat/foreign/*.go")
 	for _, pattern := range []string{"test/compat/*/*_test.go", "test/programs/*/main.go", "test/*/run"} {
 		files, _ := filepath.Glob(filepath.Join(root, pattern))
 		for _, file := range files {
 			name := filepath.Base(filepath.Dir(file))
 			isCalled := regexp.MustCompile(`(\./|"|test/|compat/|programs/)` + name + `\b`).MatchString(callers)
 			if !isCalled && name != "surface" { // its test runs it
-				t.Errorf("no target of the Makefile and no script in .ci runs %s", file)
+				t.Errorf("no suite and no script in .ci runs %s", file)
 			}
 		}
 	}

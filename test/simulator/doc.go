@@ -44,9 +44,9 @@
 //     results of all members.
 //   - clientHistory: the operations of all clients, whose linearizability is checked.
 //
-// With Options.Shape, a run also checks that the autopilot restores the planned shape (make shape).
-// With Options.Lasting, it checks progress, the status and planned changes during failures that
-// never end (make lasting).
+// With Options.Shape, a run also checks that the autopilot restores the planned shape
+// (make campaign SUITE=shape). With Options.Lasting, it checks progress, the status and planned
+// changes during failures that never end (make campaign SUITE=lasting).
 //
 // [RunFormation] simulates the bootstrap of clusters by processes without data.
 //

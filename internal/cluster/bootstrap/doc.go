@@ -82,5 +82,5 @@
 //     of [Bootstrapper.Run] names the proposer.
 //
 // [Machine] implements the rules without I/O. test/simulator tests it in simulated time
-// with failures of processes, disks and networks (make formation).
+// with failures of processes, disks and networks (make campaign SUITE=formation).
 package bootstrap

@@ -16,7 +16,7 @@ import (
 )
 
 // These tests create network namespaces. They require root and the ip command of
-// iproute2: make discovery-netns.
+// iproute2: make campaign SUITE=discovery-netns.
 
 // namespace is a network namespace.
 type namespace struct{ name string }

@@ -25,7 +25,7 @@ func endpoints(t *testing.T) []string {
 	t.Helper()
 	list := os.Getenv("ENDPOINTS")
 	if list == "" {
-		t.Fatal("ENDPOINTS is not set; run make compat-coredns, which starts the servers")
+		t.Fatal("ENDPOINTS is not set; run make compat SUITE=coredns, which starts the servers")
 	}
 	return strings.Split(list, ",")
 }

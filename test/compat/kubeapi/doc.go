@@ -5,7 +5,7 @@
 // check that the logs and metrics of the processes contain no errors of the store.
 //
 // The package is a separate module with the dependencies of Kubernetes 1.37.2. The
-// tests import only the standard library. make compat-kube-apiserver sets the
+// tests import only the standard library. make compat SUITE=kube-apiserver sets the
 // environment variables: KUBE_APISERVER is the program, ADDRESSES contains three free
 // addresses, and CA, CERT and KEY are the TLS files.
 package kubeapi

@@ -15,7 +15,7 @@ import (
 func TestKubeAPI(t *testing.T) {
 	free := strings.Split(os.Getenv("ADDRESSES"), ",")
 	if len(free) < 3 || os.Getenv("KUBE_APISERVER") == "" {
-		t.Fatal("KUBE_APISERVER or ADDRESSES is not set; run make compat-kube-apiserver")
+		t.Fatal("KUBE_APISERVER or ADDRESSES is not set; run make compat SUITE=kube-apiserver")
 	}
 	rare := "--etcd-compaction-interval=1h"
 	servers := []*server{

@@ -1,8 +1,8 @@
 //go:build unix
 
 // Command clients runs Go, Python, TypeScript and shell clients together on three members, while it
-// kills, pauses and disconnects members. The clients use TLS and a restricted token. 'make clients'
-// prepares the libraries and runs it.
+// kills, pauses and disconnects members. The clients use TLS and a restricted token.
+// 'make campaign SUITE=clients' prepares the libraries and runs it.
 //
 // Each client is a process with the arguments NAME and REVISION. It appends lines of the form "NAME
 // EVENT VALUE" to a shared file, which is its standard output, and does these things at the same

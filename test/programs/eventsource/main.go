@@ -48,7 +48,7 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := run(ctx, &w, *changes); err != nil {
-		fmt.Fprintln(os.Stderr, "browser:", err)
+		fmt.Fprintln(os.Stderr, "eventsource:", err)
 		os.Exit(1)
 	}
 }

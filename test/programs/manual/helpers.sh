@@ -31,8 +31,8 @@ go() {
 	esac
 }
 
-# mock_consul returns one key on the port of Consul. 'make consul' tests the import with a real
-# Consul.
+# mock_consul returns one key on the port of Consul. 'make compat SUITE=consul' tests the import
+# with a real Consul.
 mock_consul() {
 	python3 - <<'EOF'
 from http.server import BaseHTTPRequestHandler, HTTPServer

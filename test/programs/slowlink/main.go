@@ -1,6 +1,6 @@
-// Slowlink tests that a follower catches up over a slow network. It stops the follower, writes data,
-// and restarts the follower while clients read and write. The traffic must not exceed twice the
-// size of the missed data. The program needs root and iproute2.
+// Slowlink tests that a follower catches up over a slow network. It stops the follower, writes
+// data, and restarts the follower while clients read and write. The traffic must not exceed twice
+// the size of the missed data. The program needs root and iproute2.
 package main
 
 import (

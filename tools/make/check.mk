@@ -1,7 +1,16 @@
-### Further checks and generators
+# Checks of one part of the product: make check SUITE=NAME
 
-proto: ## generate the Go code and descriptors from api/*.proto
-	go -C tools generate ./protogen
+include tools/make/common.mk
+include tools/make/browser.mk
+
+secrets: ## search the output and the files of one member and of three members for secrets
+	go test -tags long ./cmd/concord -run '^(TestScannerFindsLeaks|TestSecrets)' -count=1 -v -timeout 30m
+
+command-rights: ## run each client command with each kind of caller, in a new cluster, with a new leader and after a restart
+	go test -tags long ./cmd/concord -run '^TestRights$$' -count=1 -timeout 30m
+
+security: ## run govulncheck and gosec (downloads both); .ci/gosec.txt lists the reviewed findings
+	.ci/security
 
 # Fuzz tests of the decoders that process unauthenticated input; see docs/reference/security.md.
 UNAUTHENTICATED = ./server:FuzzMethods ./server:FuzzHTTP ./server:FuzzConnection ./internal/api/gate:FuzzJWT ./internal/api/etcdapi:FuzzExtensions \
@@ -10,36 +19,20 @@ UNAUTHENTICATED = ./server:FuzzMethods ./server:FuzzHTTP ./server:FuzzConnection
 	./internal/cluster/bootstrap:FuzzMessage ./internal/replica:FuzzReceive ./internal/replica:FuzzPayload ./internal/storage/snapshot:FuzzVerify \
 	./internal/cluster/discovery:FuzzGossip ./internal/cluster/discovery:FuzzState ./internal/cluster/discovery:FuzzAnnouncement ./internal/cluster/discovery:FuzzBeacon ./internal/cluster/discovery:FuzzSeeds
 LONG ?= 10m
-
 fuzz-long: ## fuzz all decoders of unauthenticated input, for LONG (10m) each
 	.ci/fuzz $(LONG) $(UNAUTHENTICATED)
 
-secrets: ## search the output and the files of one member and of three members for secrets
-	go test -tags long ./cmd/concord -run '^(TestScannerFindsLeaks|TestSecrets)' -count=1 -v -timeout 30m
+openapi: ## validate requests and responses against api/openapi.yaml (downloads a validator)
+	go -C test/compat/openapi test -count=1 .
 
-rights: ## run each client command with each kind of caller, in a new cluster, with a new leader and after a restart
-	go test -tags long ./cmd/concord -run '^TestRights$$' -count=1 -timeout 30m
-
-security: ## run govulncheck and gosec (downloads both); .ci/gosec.txt lists the reviewed findings
-	.ci/security
-
-sdk: ## check, test and install the libraries for Python and TypeScript, and run the short form of 'make clients' (needs Node.js 20)
+sdk: ## check, test and install the libraries for Python and TypeScript, and run the short form of the campaign clients (needs Node.js 20)
 	.ci/sdk
 
-browser: ## test event streams with Chromium while the leader is killed (as root, it installs Chromium)
+eventsource: ## test event streams with Chromium while the leader is killed (as root, it installs Chromium)
 	go -C test/programs run ./eventsource
 
 console: browser-tools ## test the web console in Chromium, with axe-core, nginx and killed members; SCREENSHOTS=DIR saves pictures (needs Node.js 20)
 	node --test --test-concurrency=1 test/browser/*.test.js
-
-browser-tools: console-bundle
-	$(MAKE) build
-	command -v chromium >/dev/null && PATH="$$PATH:/usr/sbin" command -v nginx >/dev/null || apt-get install -y --no-install-recommends chromium nginx
-	npm --prefix test/browser ci --no-audit --no-fund
-
-console-bundle: ## bundle the web console after a change in internal/server/console/ui or tools/console (needs Node.js 20)
-	npm --prefix tools/console ci --no-audit --no-fund
-	npm --prefix tools/console run bundle
 
 telemetry: ## check and test the alert rules (installs Debian's prometheus, which needs root)
 	command -v promtool >/dev/null || apt-get install -y --no-install-recommends prometheus
@@ -47,7 +40,12 @@ telemetry: ## check and test the alert rules (installs Debian's prometheus, whic
 	promtool test rules deploy/prometheus/alerts_test.yaml
 	go test ./internal/telemetry/metrics ./internal/telemetry/docgen -count=1
 
-packages-test: packages ## run the packages and the image on new Debian systems with systemd (needs root; debootstrap downloads Debian)
+kubernetes: ## check the Helm chart, and run its manual on a real Kubernetes, with random failures and seed SEED (1); needs root
+	go -C test/kubernetes test -count=1
+	SEED=$(SEED) test/kubernetes/run
+
+packages-test: ## run the packages and the image on new Debian systems with systemd (needs root; debootstrap downloads Debian)
+	$(MAKE) packages
 	apt-get install -y --no-install-recommends debootstrap
 	.ci/packages --fresh
 
