@@ -51,4 +51,15 @@
 // Serve the pages of your program with your own [net/http.ServeMux]. Dependencies of this package
 // add /debug/vars, /debug/requests and /debug/events to the default mux. These pages need no token,
 // and /debug/vars shows the command line.
+//
+// # Limits that depend on the version of gRPC
+//
+// Build your program with the minor version of google.golang.org/grpc that Concord's go.mod names.
+// Two limits rely on the internals of that version:
+//
+//   - A gRPC request above 256 KiB waits until the member has memory for it.
+//   - The memory of the messages that are queued in gRPC streams is limited.
+//
+// With a minor version that Concord has not tested, the member logs an error at its start and runs
+// without these limits. Network clients can then make the process exceed memory-limit.
 package embedded

@@ -20,6 +20,7 @@ jobs:
           - mutation
           - race
           - fuzz
+          - grpc
           - faults
           - networks
           - resources

@@ -22,6 +22,9 @@ LONG ?= 10m
 fuzz-long: ## fuzz all decoders of unauthenticated input, for LONG (10m) each
 	.ci/fuzz $(LONG) $(UNAUTHENTICATED)
 
+newest-grpc: ## test the server with the newest release of gRPC, in a copy of the source (downloads gRPC)
+	.ci/newest-grpc
+
 openapi: ## validate requests and responses against api/openapi.yaml (downloads a validator)
 	go -C test/compat/openapi test -count=1 .
 
