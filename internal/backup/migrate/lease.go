@@ -23,8 +23,7 @@ var errLeaseEnded = errors.New("the lease has ended")
 type leases struct {
 	from Source
 	to   kv.Store
-	// all is false if only the leases of selected keys are copied. A running source is then never
-	// asked for its list of leases, which needs the permission to read the keys of each lease.
+	// all is false if only the leases of selected keys are copied.
 	all bool
 
 	// mu is not held during calls to the stores.
@@ -73,11 +72,18 @@ func (l *leases) counts() (inUse, granted int64) {
 	return int64(len(l.inUse)), l.granted
 }
 
+// canSkipList reports whether single lookups can replace the list of the source's leases, which has
+// failed with err. etcd gives that list only to a user who can read the keys of each lease.
+func (l *leases) canSkipList(err error) bool {
+	return !l.all && errors.Is(err, kv.ErrPermissionDenied)
+}
+
 // read returns leases that the source has now, including all that are in use.
 func (l *leases) read(ctx context.Context) ([]kv.LeaseResult, error) {
+	found, err := l.from.Leases(ctx)
 	source, running := l.from.(*storeSource)
-	if l.all || !running {
-		return l.from.Leases(ctx)
+	if !running || !l.canSkipList(err) {
+		return found, err
 	}
 	l.mu.Lock()
 	ids := slices.Sorted(maps.Keys(l.inUse))
@@ -332,10 +338,9 @@ func (l *leases) renew(ctx context.Context, source kv.Leaser) error {
 	return group.Wait()
 }
 
-// existing returns those of the leases ids that the source has, or all its leases if l.all is true.
+// existing returns leases that the source has now, including all that are among ids.
 func (l *leases) existing(ctx context.Context, source kv.Leaser, ids []kv.LeaseID) ([]kv.LeaseID, error) {
-	if l.all {
-		list, err := source.Leases(ctx)
+	if list, err := source.Leases(ctx); !l.canSkipList(err) {
 		return list.IDs, err
 	}
 	found, err := lookUpLeases(ctx, source, ids)

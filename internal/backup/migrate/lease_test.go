@@ -60,12 +60,8 @@ func (f slowProgress) Write(p []byte) (int, error) {
 func TestSlowCopyRenewsNewLeases(t *testing.T) {
 	for _, isFile := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			var source kv.Store
-			to := &observedTarget{Store: model(), written: func() {
-				_, _ = source.Revoke(t.Context(), 7)
-				time.Sleep(7 * time.Second)
-			}}
-			err := copyLeasedKey(t, to, isFile, func(from kv.Store) { source = from })
+			to := &observedTarget{Store: model(), written: func() { time.Sleep(7 * time.Second) }}
+			err := copyLeasedKey(t, to, isFile, func(from kv.Store) { _, _ = from.Revoke(t.Context(), 7) })
 			if err != nil || to.renewals.Load() != 3 {
 				t.Errorf("%d renewals, %v; want two during the copy and one at its end", to.renewals.Load(), err)
 			}
