@@ -81,17 +81,17 @@ func (a *authImport) wantSame(commands ...string) {
 	}
 }
 
-func TestImportAuthReportsAndRevokesExtraAccess(t *testing.T) {
+// --delete concerns only keys: a permission can come from the import of another source.
+func TestImportAuthReportsExtraAccess(t *testing.T) {
 	t.Parallel()
 	a := newAuthImport(t)
 	a.copy("")
 	a.revokeInSource()
-	a.wantText(a.copy(""), `user "bob"`, `role "web" of user "alice"`, `permission of role "web" for "secret"`,
-		"equal, except for the extra access", "passwords  of existing users")
-	a.wantText(a.run(a.target, "user get alice"), "web")
-	a.wantText(a.copy("--delete -o json"), `"equal": false`, "bob")
+	a.wantText(a.copy("--delete"), `target has the user "bob"`, `target has the role "web" of user "alice"`,
+		`target has the permission of role "web" for "secret"`, "equal, except for the listed access", "passwords  of existing users")
+	a.wantText(a.copy("-o json"), `"equal": false`, "bob")
+	a.run(a.target, "user delete bob", "user revoke alice web", "role revoke web secret")
 	a.wantSame("user get alice", "role get web")
-	a.run(a.target, "user delete bob")
 	a.wantText(a.copy(""), "source and copy are equal\n")
 }
 
@@ -105,15 +105,15 @@ func TestImportAuthKeepsOwnUsersAndRootAccess(t *testing.T) {
 	a.wantText(a.run(a.target, "role get ops"), "metrics")
 }
 
-func TestImportAuthCopiesChangesDuringWatch(t *testing.T) {
+func TestImportAuthReportsChangesDuringWatch(t *testing.T) {
 	t.Parallel()
 	a := newAuthImport(t)
 	_, out := a.watch("--auth", func() {
-		a.revokeInSource()
-		a.run(a.source, "role add late")
+		a.run(a.source, "user delete bob", "role add late", "role grant web write secret")
+		a.run(a.target, "user revoke alice web")
 	})
-	a.wantText(out, `role "web" of user "bob"`, "equal, except for the extra access")
-	a.wantSame("user get alice", "role get web", "role get late")
+	a.wantText(out, `target has the user "bob"`, `source has the role "late"`, `source has the role "web" of user "alice"`,
+		`another access type in the permission of role "web" for "secret"`, "equal, except for the listed access")
 }
 
 func TestImportAuthDisabledDuringWatchFails(t *testing.T) {

@@ -35,6 +35,13 @@ func (e authEntry) owner() authEntry {
 	return authEntry{kind: roleEntry, role: e.role}
 }
 
+// isRootAccount reports whether e is the user root, the role root, or the grant that joins them.
+func (e authEntry) isRootAccount() bool {
+	otherUser := e.user != "" && e.user != kv.RootName
+	otherRole := e.role != "" && e.role != kv.RootName
+	return !otherUser && !otherRole
+}
+
 func (e authEntry) String() string {
 	switch {
 	case e.kind == roleEntry:
@@ -71,6 +78,16 @@ func (s authEntries) sorted() []authEntry {
 	return slices.SortedFunc(maps.Keys(s), func(a, b authEntry) int {
 		return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.user, b.user), cmp.Compare(a.role, b.role),
 			cmp.Compare(a.key, b.key), cmp.Compare(a.end, b.end))
+	})
+}
+
+// without returns the entries that other lacks. It omits the parts of a missing user or role, and
+// the root account, which a target needs to enable authentication.
+func (s authEntries) without(other authEntries) []authEntry {
+	return slices.DeleteFunc(s.sorted(), func(e authEntry) bool {
+		owner := e.owner()
+		ownerIsListed := e != owner && !other.has(owner) && !owner.isRootAccount()
+		return other.has(e) || ownerIsListed || e.isRootAccount()
 	})
 }
 

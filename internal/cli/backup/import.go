@@ -37,9 +37,8 @@ compacts the earlier ones. Otherwise it says which programs must restart. If etc
 credentials, the target must require them too.
 
 These are not copied: revisions and versions of keys, old values, and passwords. --auth copies
-users, roles and permissions, and lists those that only the target has. With --delete, the
-users and roles of etcd also lose their extra roles and permissions, except the role root.
-No user or role is deleted. 'concord manual guides/migration' has the steps of a move.`
+users, roles and permissions, and lists the differences that remain. It deletes none of them.
+'concord manual guides/migration' has the steps of a move.`
 
 type importOptions struct {
 	endpoint, file string
@@ -220,10 +219,7 @@ func runImport(ctx context.Context, env *cmdutil.Env, o *importOptions) error {
 		}
 	}
 	run := etcdImport{stderr: env.Err, progress: output.NewProgress(env.Err, "import", "keys", count)}
-	access := accessImport{source: source, target: target, targetConfig: cfg, summary: &run.summary}
-	if o.auth {
-		access.users = &migrate.AuthCopier{From: source.remote, To: target, Revoke: o.delete}
-	}
+	access := accessImport{source: source, target: target, targetConfig: cfg, withUsers: o.auth, summary: &run.summary}
 	if err := access.begin(ctx); err != nil {
 		return err
 	}
@@ -330,8 +326,8 @@ func (i *etcdImport) copyAndFollow(ctx context.Context) error {
 	}
 	// The user decides about the switch at "copy complete", and needs these facts before it.
 	listExtra(i.stderr, i.summary.Only.kept)
-	listAuthChanges(i.stderr, i.summary.Auth)
-	warnOfExtraAccess(i.stderr, i.summary.Auth.Extra)
+	listPasswords(i.stderr, i.summary.Auth)
+	warnOfAccessDifferences(i.stderr, i.summary.AccessDifferences)
 	if obstacle := i.summary.Result.Obstacle; obstacle != "" { // an earlier import can have raised the target enough
 		fmt.Fprintf(i.stderr, "warning: this import does not raise the revision, because %s\n"+
 			"  At its end, it says whether programs must restart.\n", obstacle)

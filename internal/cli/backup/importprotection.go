@@ -40,19 +40,24 @@ type accessImport struct {
 	source       *etcdSource
 	target       *client.Client
 	targetConfig client.Config
-	users        *migrate.AuthCopier // nil without --auth
+	withUsers    bool // --auth
 	summary      *importSummary
 }
 
 // begin runs before the first key is copied.
-func (a *accessImport) begin(ctx context.Context) error {
+func (a *accessImport) begin(ctx context.Context) (err error) {
 	if err := checkProtection(ctx, a.source.protection, a.target, a.targetConfig); err != nil {
 		return fmt.Errorf("%w; nothing was copied", err)
 	}
-	return a.copyUsers(ctx)
+	if a.withUsers {
+		if a.summary.Auth, err = migrate.CopyAuth(ctx, a.source.remote, a.target); err != nil {
+			return authImportError(err)
+		}
+	}
+	return a.compareUsers(ctx)
 }
 
-// finish repeats the steps of begin, because no watch reports changes of users or authentication.
+// finish repeats the checks of begin, because no watch reports changes of users or authentication.
 func (a *accessImport) finish(ctx context.Context) error {
 	if a.source.remote != nil && a.source.protection != authentication {
 		enabled, err := authEnabled(ctx, a.source.remote)
@@ -66,18 +71,17 @@ func (a *accessImport) finish(ctx context.Context) error {
 	if err := checkProtection(ctx, a.source.protection, a.target, a.targetConfig); err != nil {
 		return fmt.Errorf("%w; the keys are already in the target", err)
 	}
-	return a.copyUsers(ctx)
+	return a.compareUsers(ctx)
 }
 
-func (a *accessImport) copyUsers(ctx context.Context) error {
-	if a.users == nil {
+func (a *accessImport) compareUsers(ctx context.Context) (err error) {
+	if !a.withUsers {
 		a.summary.WithoutUsers = a.source.protection == authentication
 		return nil
 	}
-	if err := a.users.Copy(ctx); err != nil {
+	if a.summary.AccessDifferences, err = migrate.CompareAuth(ctx, a.source.remote, a.target); err != nil {
 		return authImportError(err)
 	}
-	a.summary.Auth = a.users.Summary()
 	return nil
 }
 

@@ -20,12 +20,14 @@ type importSummary struct {
 	Auth         migrate.AuthSummary
 	WithoutUsers bool // the source has authentication, but its users were not copied
 	Seconds      float64
+	// AccessDifferences is the result of the last comparison of users and roles.
+	AccessDifferences []string
 }
 
 func (d *importSummary) print(printer *cmdutil.Printer) error {
 	s := &d.Summary
 	warnOfRestarts(printer.Err, d.Result.Obstacle)
-	warnOfExtraAccess(printer.Err, d.Auth.Extra)
+	warnOfAccessDifferences(printer.Err, d.AccessDifferences)
 	if d.Result.Latest > s.Revision {
 		fmt.Fprintf(printer.Err, "warning: the source is still changing; its revisions %d to %d are not copied\n", s.Revision+1, d.Result.Latest)
 	}
@@ -34,10 +36,10 @@ func (d *importSummary) print(printer *cmdutil.Printer) error {
 			"read_revision": int64(d.Revision), "revision": int64(s.Revision), "seconds": d.Seconds,
 			"keys": s.Keys, "written": s.Written, "unchanged": s.Unchanged, "deleted": s.Deleted, "extra": s.Extra,
 			"deleted_keys": append([]string{}, d.Only.deleted...), "extra_keys": append([]string{}, d.Result.Extra...),
-			"equal": s.Extra == 0 && len(d.Auth.Extra) == 0, "restart_clients": d.Result.Obstacle != "",
+			"equal": s.Extra == 0 && len(d.AccessDifferences) == 0, "restart_clients": d.Result.Obstacle != "",
 			"without_lease": s.Orphans, "leases": s.Leases, "leases_granted": s.Granted, "changes_followed": s.Changes,
 			"roles": d.Auth.Roles, "users": d.Auth.Users, "new_users": append([]string{}, d.Auth.NewUsers...),
-			"revoked_access": append([]string{}, d.Auth.Revoked...), "extra_access": append([]string{}, d.Auth.Extra...),
+			"access_differences": append([]string{}, d.AccessDifferences...),
 		})
 	}
 	var b strings.Builder
@@ -55,12 +57,12 @@ func (d *importSummary) print(printer *cmdutil.Printer) error {
 	if a := &d.Auth; a.Roles+a.Users > 0 {
 		fmt.Fprintf(&b, "auth       %d roles, %d permissions added, %d users\n", a.Roles, a.Permissions, a.Users)
 	}
-	listAuthChanges(&b, d.Auth)
+	listPasswords(&b, d.Auth)
 	b.WriteString("not copied revisions and versions of keys, old values\n")
 	if d.WithoutUsers {
 		b.WriteString("not copied users and roles; --from with --auth copies and compares them\n")
 	}
-	printEqual(&b, s.Extra, d.Auth.Extra)
+	printEqual(&b, s.Extra, d.AccessDifferences)
 	if d.Result.Obstacle == "" {
 		b.WriteString("revisions  continue above those of the source\n")
 	}
@@ -69,21 +71,20 @@ func (d *importSummary) print(printer *cmdutil.Printer) error {
 }
 
 // printEqual prints the result of a successful comparison.
-func printEqual(w io.Writer, extraKeys int64, extraAccess []string) {
+func printEqual(w io.Writer, extraKeys int64, accessDifferences []string) {
 	var except string
 	switch {
-	case extraKeys > 0 && len(extraAccess) > 0:
-		except = ", except for the extra keys and the extra access"
+	case extraKeys > 0 && len(accessDifferences) > 0:
+		except = ", except for the extra keys and the listed access"
 	case extraKeys > 0:
 		except = ", except for the extra keys"
-	case len(extraAccess) > 0:
-		except = ", except for the extra access"
+	case len(accessDifferences) > 0:
+		except = ", except for the listed access"
 	}
 	fmt.Fprintf(w, "compared   source and copy are equal%s\n", except)
 }
 
-func listAuthChanges(w io.Writer, auth migrate.AuthSummary) {
-	listKeys(w, "revoked    this access, which the source does not give", auth.Revoked)
+func listPasswords(w io.Writer, auth migrate.AuthSummary) {
 	if len(auth.NewUsers) > 0 {
 		fmt.Fprintf(w, "passwords  set the passwords of these users with 'concord user passwd': %s\n", strings.Join(auth.NewUsers, ", "))
 	}
@@ -92,13 +93,12 @@ func listAuthChanges(w io.Writer, auth migrate.AuthSummary) {
 	}
 }
 
-func warnOfExtraAccess(w io.Writer, extra []string) {
-	if len(extra) == 0 {
+func warnOfAccessDifferences(w io.Writer, differences []string) {
+	if len(differences) == 0 {
 		return
 	}
-	listKeys(w, "warning: the target gives extra access, which the source does not give", extra)
-	fmt.Fprintln(w, "  --delete revokes the listed permissions and roles of users, except the role root. Remove the rest,\n"+
-		"  unless you need it, with 'concord user delete', 'concord role delete' or 'concord user revoke'.")
+	listKeys(w, "warning: the target gives other access than the source", differences)
+	fmt.Fprintln(w, "  Unless you need these differences, correct them with 'concord user' and 'concord role'.")
 }
 
 func listExtra(w io.Writer, keys []string) {
