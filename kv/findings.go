@@ -27,6 +27,16 @@ func (all *findings) find(kind string) *Finding {
 	return nil
 }
 
+// addEvidence adds the reason why m is unreachable to its finding of the given kind.
+func (all *findings) addEvidence(kind string, m *MemberOverview) {
+	for i := range *all {
+		if f := &(*all)[i]; f.Kind == kind && f.Subject == m.Label() {
+			f.Problem += m.evidence()
+			f.Next = cmp.Or(m.connectionFault().next, f.Next)
+		}
+	}
+}
+
 // Findings returns the problems in o, the worst first. [Overview.Health] describes the same
 // problems.
 func (o *Overview) Findings() []Finding {
@@ -42,29 +52,35 @@ func (o *Overview) Findings() []Finding {
 	case h.Up <= h.Voters/2 && !o.Commits:
 		next := h.Next
 		hearsOthers := slices.ContainsFunc(o.Members, func(m MemberOverview) bool { return m.ID != o.Asked && (m.Report != nil || m.LostData) })
-		if !hearsOthers {
+		evidence, remedy := o.unreachableVoters()
+		if remedy != "" && all.find("cluster_conflict") == nil {
+			next = remedy + "; otherwise " + next
+		} else if !hearsOthers {
 			next = "if they run, check the link of " + asked + "; otherwise " + next
 		}
-		all.add("no_majority", "", next, "as seen from %s, %s", asked, h.Summary)
+		all.add("no_majority", "", next, "as seen from %s, %s%s", asked, h.Summary, evidence)
 		return MergeFindings(all)
 	case !h.Serving() || h.Unknown:
 		all.add("leader", "", h.Next, "%s", h.Summary)
 	}
 	for i := range o.Members {
 		m := &o.Members[i]
+		if m.Learner && !m.Up() && m.Failure == "" {
+			all.addEvidence("learner", m)
+		}
 		explained := slices.ContainsFunc(all, func(f Finding) bool { return f.Subject == m.Label() && rankOf(f.Kind) < rankOf("member_fault") })
 		if m.Learner || m.votes() || explained {
 			continue
 		}
-		kind, evidence := "member_down", " ("+strings.ReplaceAll(m.Err, "\n", "; ")+")"
+		kind, evidence := "member_down", m.evidence()
 		if m.Failure != "" || m.startedEmpty() {
 			kind, evidence = "member_failed", ""
 		} else if m.Up() {
 			kind, evidence = "member_fault", ""
 		}
 		next := repairAdvice([]*MemberOverview{m})
-		if kind == "member_down" && strings.Contains(m.Err, "x509: ") {
-			next = "check the peer certificate and the clock of " + m.Label()
+		if remedy := m.connectionFault().next; kind == "member_down" && remedy != "" {
+			next = remedy + "; " + removalAdvice(m)
 		} else if kind == "member_down" && !strings.Contains(m.Err, "refused") {
 			next = "check the machine and the link of " + m.Label() + "; " + removalAdvice(m)
 		}
@@ -123,7 +139,8 @@ func (m *MemberOverview) Findings() []Finding {
 		all.add("other_secret", name, "use the same peer TLS settings on all members",
 			"%s has its own peer certificate, but another member derives its certificate from the cluster secret", name)
 	case r == nil && m.Connected && m.Failure == "" && !(m.Learner && strings.Contains(m.Err, "is starting")):
-		all.add("no_report", name, "check its load, its open files, its link for lost packets, and that its peer port accepts new connections",
+		const next = "check its load, its open files, its link for lost packets, and that its peer port accepts new connections"
+		all.add("no_report", name, cmp.Or(m.connectionFault().next, next),
 			"%s is connected but does not respond: %s", name, strings.ReplaceAll(m.Err, "\n", "; "))
 	case r != nil && r.Copy != nil:
 		all.add("copy", name, "", "%s is %v", name, r.Copy)

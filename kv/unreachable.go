@@ -1,0 +1,86 @@
+package kv
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+)
+
+// connectionFault is a reason why a request to a member has failed. [MemberOverview.Err] is a text
+// that can come from another version, so its words identify the reason.
+type connectionFault struct {
+	words []string
+	cause string
+	// next is empty if a stopped member or machine explains the fault. NAME stands for the member.
+	next string
+}
+
+// The first matching entry applies.
+var connectionFaults = []connectionFault{
+	{
+		words: []string{"does not use TLS between members", "does not use the peer protocol", "invalid handshake message"},
+		cause: "another program or protocol answers at its peer address",
+		next: "stop the other program on this port ('ss -ltnp'), and start NAME again; " +
+			"if NAME itself listens there, give it the secret or certificates of the others",
+	},
+	{
+		words: []string{"belongs to member", "belongs to cluster", "belongs to another", "belongs to a recovered"},
+		cause: "another member or cluster answers at its peer address",
+		next:  "start NAME with its own data directory, and with an address that no other process uses",
+	},
+	{words: []string{"another secret"}, cause: "another secret or cluster name", next: "compare the settings cluster and secret-file of NAME"},
+	{words: []string{"x509: ", "certificate"}, cause: "a certificate is rejected", next: "check the peer certificate and the clock of NAME"},
+	{words: []string{"of the peer protocol"}, cause: "an incompatible version", next: "run the same version on NAME as on the others"},
+	{
+		words: []string{"lookup "}, cause: "its name does not resolve",
+		next: "check that NAME runs, its DNS record, and the resolver of the others",
+	},
+	{words: []string{"is starting"}, cause: "it is starting", next: "wait for NAME; if it takes long, its log says what it waits for"},
+	{words: []string{"refused"}, cause: "connection refused"},
+	{words: []string{"no route", "unreachable"}, cause: "no route"},
+	{words: []string{"no response", "timeout", "timed out"}, cause: "timeout"},
+	{
+		words: []string{"EOF", "connection reset"}, cause: "its peer address accepts connections and closes them",
+		next: "check that NAME runs, its open files, and whether a proxy or another program holds its port ('ss -ltnp')",
+	},
+}
+
+// connectionFault returns why m has sent no report. The cause is never empty if m.Err is set.
+func (m *MemberOverview) connectionFault() connectionFault {
+	for _, fault := range connectionFaults {
+		if slices.ContainsFunc(fault.words, func(words string) bool { return strings.Contains(m.Err, words) }) {
+			fault.next = strings.ReplaceAll(fault.next, "NAME", m.Label())
+			return fault
+		}
+	}
+	return connectionFault{cause: strings.ReplaceAll(m.Err, "\n", "; ")}
+}
+
+// evidence returns the error of the request to m in parentheses, or "".
+func (m *MemberOverview) evidence() string {
+	if m.Err == "" {
+		return ""
+	}
+	text := strings.ReplaceAll(m.Err, "\n", "; ")
+	if fault := m.connectionFault(); fault.next != "" {
+		text = fault.cause + ": " + text
+	}
+	return " (" + text + ")"
+}
+
+// unreachableVoters returns why voters are unreachable, in parentheses. It also returns advice if
+// it would not help to start them.
+func (o *Overview) unreachableVoters() (evidence, next string) {
+	var causes []string
+	for i := range o.Members {
+		if m := &o.Members[i]; !m.Learner && m.Err != "" && !m.LostData && m.Failure == "" {
+			fault := m.connectionFault()
+			causes = append(causes, m.Label()+": "+fault.cause)
+			next = cmp.Or(next, fault.next)
+		}
+	}
+	if len(causes) == 0 {
+		return "", ""
+	}
+	return " (" + strings.Join(causes, "; ") + ")", next
+}
