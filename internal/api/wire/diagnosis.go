@@ -2,6 +2,7 @@ package wire
 
 import (
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -26,7 +27,31 @@ func SettingFindings(o *kv.Overview) (all []kv.Finding) {
 	for _, note := range backupNotes(fromBackups(o, time.Now()), o) {
 		problem, next, _ := strings.Cut(note, "; ")
 		subject, _, _ := strings.Cut(problem, ":")
+		// Uploads and the tests of all members fail for the same cause, so it is one finding.
+		if cause, remedy := storageFault(note); cause != "" {
+			subject, next = cause, remedy
+			problem = cause + ": " + note
+		}
 		all = append(all, kv.NewFinding("backups", subject, problem, next))
 	}
 	return append(all, differences(o)...)
+}
+
+// storageFault recognizes an error of a file system or of S3. Members report it only as a text.
+func storageFault(text string) (cause, next string) {
+	says := func(phrases ...string) bool {
+		return slices.ContainsFunc(phrases, func(phrase string) bool { return strings.Contains(text, phrase) })
+	}
+	const resume = "; the backups then resume by themselves"
+	switch {
+	case says("no space left", "not enough space", "quota exceeded", "QuotaExceeded", "StorageFull"):
+		return "the storage of the backups is full", "enlarge it, or delete files there that are no backups" + resume
+	case says("read-only file system"):
+		return "the storage of the backups is read-only", "mount it writable on every member" + resume
+	case says("permission denied", "operation not permitted"):
+		return "the directory of the backups denies access", "let the user of the members read and write it" + resume
+	case says("AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "ExpiredToken"):
+		return "the storage of the backups rejects the credentials", "correct the S3 credentials of every member, or the policy of the bucket"
+	}
+	return "", ""
 }
