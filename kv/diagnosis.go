@@ -36,11 +36,11 @@ const (
 // words "critical", "warning" and "info" are separators: each gives the severity of the kinds
 // before it. Within one severity, a cause is listed before its effects.
 var findingKinds = strings.Fields(`
-	lost_writes data_mismatch cluster_conflict other_secret certificate_expired address no_majority member_failed damaged disk_space
-	disk_writes memory descriptors alarm peer_port unresponsive member_fault member_down crash pause link leader critical
+	lost_writes data_mismatch cluster_conflict address_taken other_secret certificate_expired address no_majority member_failed damaged
+	disk_space disk_writes memory descriptors alarm peer_port unresponsive member_fault member_down crash pause link leader critical
 	panic clock reload certificate cpu client_port disk_latency slow_link large_reads token_expired issuer refusals throttled watch_lag
 	dns service queue backups quota disk_low history gossip_port keys duplicate_name healed learner behind no_report task
-	exporter elections slow_requests settings voters warning
+	exporter elections slow_requests settings voters failed_requests warning
 	empty_start stranger copy versions token_expiring service_gone dns_port info`)
 
 // rankOf returns the sort position of a [Finding.Kind]; the most severe kinds come first. A newer

@@ -24,6 +24,7 @@ func (s *Server) attach() {
 	if m.Wiring.Doctor != nil {
 		m.Wiring.Doctor.Attach(wiring.Examinations{
 			Own: s.findings, Cluster: wire.SettingFindings, Data: workloads.Examine, Metrics: s.metrics.WriteText, Log: s.cfg.Logger,
+			Refused: s.limits.Refused,
 		})
 	}
 }

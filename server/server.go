@@ -211,11 +211,12 @@ func (s *Server) newHTTPServer() *http.Server {
 		pages.AddProfiles(s.router)
 	}
 	if s.gateway != nil {
+		s.gateway.Failed = s.router.Failed
 		s.router.RequireMethodRights(gateway.Prefix, s.gateway)
 	}
 	filter := pages.FilterConfig{
 		Origins: cfg.Origins, Hosts: cfg.Hosts, Names: cfg.Names, IsEventPath: s.router.IsEventPath,
-		AuthEnabled: s.authEnabled,
+		AuthEnabled: s.authEnabled, Failed: s.router.Failed,
 	}
 	handler := pages.NewFilter(filter, s.router.LimitRate(s.limits.DelayLargeBodies(s.router, gateway.IsStream)))
 	handler = s.guardHTTP(conn.RefuseGRPC(handler))

@@ -3,7 +3,9 @@ package member
 import (
 	"context"
 	"log/slog"
+	"net"
 
+	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/sys/attempts"
 	"github.com/concord-kv/concord/kv"
 )
@@ -88,3 +90,6 @@ func (h RegistryHost) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 func (h RegistryHost) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
 	return h.grant(ctx, g, h.memory.FitsState)
 }
+
+// Refused counts a refusal of the DNS server for 'concord doctor'.
+func (h RegistryHost) Refused(client net.Addr, r *wiring.Refusal) { h.record.Refused(client, r) }

@@ -20,6 +20,7 @@ func (n *Node) newTransport(id memberfile.File, l net.Listener, h *peerHandler) 
 	unit := peercall.Unit(n.cfg.ElectionTimeout)
 	return transport.New(transport.Config{
 		ID: id.ID, Cluster: id.ClusterID, Scope: string(n.cfg.release), Listener: l, Handler: h, Logger: n.log,
+		HandshakeFailed: n.record.RefusedPeer,
 		RoundTrip: func(peer uint64, took time.Duration) {
 			n.counters.RoundTrips.Add(peer, took)
 			n.events.Peer(observe.RoundTrip, peer, took)

@@ -15,6 +15,7 @@ import (
 	"errors"
 	"iter"
 	"log/slog"
+	"net"
 	"net/netip"
 	"sync"
 	"time"
@@ -22,6 +23,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/dnsapi"
 	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/keys/retry"
+	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/internal/sys/attempts"
 	"github.com/concord-kv/concord/kv"
@@ -45,6 +47,8 @@ type Member interface {
 	Name() string
 	Logger() *slog.Logger
 	Attempts() *attempts.Tracker
+	// Refused counts a refusal of the DNS server for 'concord doctor'.
+	Refused(client net.Addr, r *wiring.Refusal)
 	Limits() kv.Limits
 	// LocalMembers returns the member list without a request to other members.
 	LocalMembers() []kv.Member
@@ -114,6 +118,7 @@ func Start(m Member, cfg Config) (_ *Registry, err error) {
 	if cfg.DNS != nil {
 		dns := *cfg.DNS
 		dns.Logger = r.log
+		dns.Refused = m.Refused
 		if r.dns, err = cfg.listenDNS(dns, dnsSource{r.mirror}); dnsapi.IsPortInUse(err) {
 			r.log.Warn("the DNS port is in use, so this member runs without a DNS server", "address", dns.Addr)
 		} else if err != nil {

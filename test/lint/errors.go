@@ -14,7 +14,9 @@ var libraryErrors = []string{
 	"client/errors.go", "client/failure.go", // gRPC, net/http and crypto/tls
 	"internal/config/configfile/yamlsyntax.go", // the YAML parser
 	"internal/registry/probe.go",               // net/http
+	"internal/server/conn/handshake.go",        // crypto/tls
 	"internal/server/conn/split.go",            // crypto/tls
+	"internal/server/limits/causes.go",         // gRPC
 	"service/check.go",                         // encoding/json
 }
 

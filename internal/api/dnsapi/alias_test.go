@@ -2,6 +2,7 @@ package dnsapi
 
 import (
 	"fmt"
+	"net/netip"
 	"strings"
 	"testing"
 	"time"
@@ -79,7 +80,7 @@ func TestAliasesInOwnDomainsAreFollowed(t *testing.T) {
 func TestResponsesWithAliasesFit(t *testing.T) {
 	s := newTestServer(newAliasSource())
 	for size := 512; size < 540; size++ {
-		packet := s.respond(pack(t, newQuery("TO-LARGE.SERVICE.CONCORD", dns.TypeA, uint16(size))), nil, overUDP)
+		packet := s.respond(netip.Addr{}, pack(t, newQuery("TO-LARGE.SERVICE.CONCORD", dns.TypeA, uint16(size))), nil, overUDP)
 		if response := unpack(t, packet); len(packet) > size || len(response.Answer) < 20 || !response.Truncated {
 			t.Errorf("limit %d: got %d answers in %d bytes, want a full response with TC", size, len(response.Answer), len(packet))
 		}

@@ -105,7 +105,7 @@ func unpack(t testing.TB, packet []byte) *dns.Msg {
 
 func ask(t testing.TB, s *Server, query *dns.Msg, via delivery) *dns.Msg {
 	t.Helper()
-	return unpack(t, s.respond(pack(t, query), nil, via))
+	return unpack(t, s.respond(netip.Addr{}, pack(t, query), nil, via))
 }
 
 // recordsText returns the sorted types and data of records.
@@ -310,7 +310,7 @@ func TestResponsesFit(t *testing.T) {
 			edns, limit int
 		}{{overUDP, 0, 512}, {overUDP, 100, 512}, {overUDP, 700, 700}, {overUDP, 4096, 1232}, {overTCP, 512, 65535}} {
 			for _, recordType := range []uint16{dns.TypeA, dns.TypeSRV} {
-				packet := s.respond(pack(t, newQuery("web.service.concord", recordType, uint16(c.edns))), nil, c.via)
+				packet := s.respond(netip.Addr{}, pack(t, newQuery("web.service.concord", recordType, uint16(c.edns))), nil, c.via)
 				response := unpack(t, packet)
 				answers := len(response.Answer)
 				name := fmt.Sprintf("%d instances, type %d, %+v: %d answers in %d bytes", n, recordType, c, answers, len(packet))
@@ -369,11 +369,11 @@ func BenchmarkRespond(b *testing.B) {
 		s := newTestServer(&testSource{services: map[string]*Service{"web": largeService(n)}})
 		for _, question := range []string{"A web.service.concord", "AAAA web.service.concord", "SRV all.web.service.concord"} {
 			packet, buf := pack(b, parseQuestion(question)), make([]byte, 1<<14)
-			s.respond(packet, buf, overUDP)
+			s.respond(netip.Addr{}, packet, buf, overUDP)
 			b.Run(fmt.Sprint(n, "/", strings.Fields(question)[0]), func(b *testing.B) {
 				b.ReportAllocs()
 				for b.Loop() {
-					s.respond(packet, buf, overUDP)
+					s.respond(netip.Addr{}, packet, buf, overUDP)
 				}
 			})
 		}

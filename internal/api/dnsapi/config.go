@@ -13,6 +13,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/concord-kv/concord/internal/keys/wiring"
 )
 
 const (
@@ -59,6 +61,8 @@ type Config struct {
 	TTL time.Duration
 	// Logger receives the errors of the server; nil discards them.
 	Logger *slog.Logger
+	// Refused receives a sample of the queries that the server refuses or fails. It may be nil.
+	Refused func(client net.Addr, r *wiring.Refusal)
 }
 
 // Check returns an error with one sentence for each invalid value.

@@ -2,6 +2,7 @@ package dnsapi
 
 import (
 	"encoding/binary"
+	"net/netip"
 
 	"github.com/miekg/dns"
 )
@@ -27,7 +28,7 @@ const (
 
 // respond returns the response to a packet, or nil if the packet must not have a response. The
 // result uses buf if buf is large enough.
-func (s *Server) respond(packet, buf []byte, via delivery) []byte {
+func (s *Server) respond(client netip.Addr, packet, buf []byte, via delivery) []byte {
 	defer s.recoverPanic()
 	const responseFlag = 0x80 // QR, in the third byte
 	if len(packet) < headerSize || packet[2]&responseFlag != 0 {
@@ -48,6 +49,7 @@ func (s *Server) respond(packet, buf []byte, via delivery) []byte {
 	default:
 		s.answer(r)
 	}
+	s.countError(client, r)
 	if r.opt != nil {
 		r.Extra = append(r.Extra, r.opt)
 	}
@@ -102,6 +104,8 @@ type response struct {
 	currentOnly bool
 	// noEndpoints is true if the queried service has no healthy instance that matches the query.
 	noEndpoints bool
+	// explanation is the text of the Extended DNS Error, also for a client without EDNS0.
+	explanation string
 	// limit is the maximum size of the response in bytes. size is an upper bound for the current
 	// size.
 	limit, size int
@@ -128,6 +132,7 @@ func newResponse(query *dns.Msg, opt *dns.OPT, via delivery) *response {
 // explain adds an Extended DNS Error (RFC 8914) if the client supports EDNS0.
 func (r *response) explain(code uint16, text string) {
 	const fixedSize = 6 // option code, option length and error code
+	r.explanation = text
 	if r.opt != nil && r.reserve(fixedSize+len(text)) {
 		r.opt.Option = append(r.opt.Option, &dns.EDNS0_EDE{InfoCode: code, ExtraText: text})
 	}

@@ -3,6 +3,7 @@ package dnsapi
 import (
 	"bytes"
 	"log/slog"
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -51,7 +52,7 @@ func TestResponseCodesOfPackets(t *testing.T) {
 	s := newTestServer(newTestSource())
 	for _, test := range packetTests(t) {
 		got := -1
-		if response := s.respond(test.packet, nil, overUDP); response != nil {
+		if response := s.respond(netip.Addr{}, test.packet, nil, overUDP); response != nil {
 			got = unpack(t, response).Rcode
 		}
 		if got != test.rcode {
@@ -76,7 +77,7 @@ func TestPanicDropsOnlyTheQuery(t *testing.T) {
 	var log bytes.Buffer
 	s := newServer(Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}, nil)
 	for range 2 {
-		if response := s.respond(pack(t, parseQuestion("A web.service.concord")), nil, overUDP); response != nil {
+		if response := s.respond(netip.Addr{}, pack(t, parseQuestion("A web.service.concord")), nil, overUDP); response != nil {
 			t.Errorf("got the response %x, want none", response)
 		}
 	}
@@ -102,7 +103,7 @@ func FuzzRespond(f *testing.F) {
 	f.Add(pack(f, newQuery("big.service.concord", dns.TypeSRV, 800)))
 	s := newTestServer(src)
 	f.Fuzz(func(t *testing.T, packet []byte) {
-		out := s.respond(packet, nil, overUDP)
+		out := s.respond(netip.Addr{}, packet, nil, overUDP)
 		if want := len(packet) >= headerSize && packet[2]&0x80 == 0; (out != nil) != want {
 			t.Fatalf("got the response %x; want a response: %t", out, want)
 		}
@@ -116,7 +117,7 @@ func FuzzRespond(f *testing.F) {
 		if len(out) > limit || !bytes.Equal(out[:2], packet[:2]) || !response.Response || response.RecursionAvailable {
 			t.Fatalf("want at most %d bytes, the ID of the query, QR and no RA; got %d bytes:\n%v", limit, len(out), response)
 		}
-		if limited := unpack(t, s.respond(packet, nil, overLimit)); len(limited.Answer)+len(limited.Ns) > 0 {
+		if limited := unpack(t, s.respond(netip.Addr{}, packet, nil, overLimit)); len(limited.Answer)+len(limited.Ns) > 0 {
 			t.Fatalf("want no records above the rate limit, got\n%v", limited)
 		}
 	})

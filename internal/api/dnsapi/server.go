@@ -46,6 +46,7 @@ type Server struct {
 	conns       connections
 	delayed     chan struct{} // a semaphore, see maxDelayed
 	initialized atomic.Bool   // Source.Initialized has returned true
+	nextRefusal atomic.Int64  // a duration since started; see refusalInterval
 
 	logMu   sync.Mutex
 	nextLog map[string]time.Duration // by message, as time since started
@@ -130,6 +131,8 @@ func (s *Server) allows(client netip.Addr) bool {
 	if slices.ContainsFunc(s.cfg.Allow, func(network netip.Prefix) bool { return network.Contains(client) }) {
 		return true
 	}
+	s.countRefusal(client, "NOT_ALLOWED", "it is outside the allowed networks",
+		"if this client needs DNS, add its network to --dns-allow of every member")
 	s.warn("DNS server ignores a client outside the allowed networks; see --dns-allow", "client", client, "allowed", s.cfg.Allow)
 	return false
 }

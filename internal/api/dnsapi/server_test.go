@@ -54,7 +54,7 @@ func (s *Server) respondUDP(packet, buf []byte, client netip.Addr) []byte {
 	if !admitted {
 		return nil
 	}
-	return s.respond(packet, buf, via)
+	return s.respond(netip.Addr{}, packet, buf, via)
 }
 
 func exchange(conn *dns.Conn) (*dns.Msg, error) {
@@ -229,7 +229,7 @@ func TestNewConnectionReplacesTheLongestIdleConnection(t *testing.T) {
 func TestIncompleteQueryTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, server := net.Pipe()
-		go newTestServer(newTestSource()).serveConnection(t.Context(), server)
+		go newTestServer(newTestSource()).serveConnection(t.Context(), server, netip.Addr{})
 		began := time.Now()
 		if _, err := client.Write([]byte{0, 30, 1}); err != nil {
 			t.Fatal(err)

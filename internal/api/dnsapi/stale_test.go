@@ -2,6 +2,7 @@ package dnsapi
 
 import (
 	"net"
+	"net/netip"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -66,7 +67,7 @@ func TestDelaysOfOneConnectionOverlap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, server := net.Pipe()
 		defer client.Close()
-		go newTestServer(newStaleSource()).serveConnection(t.Context(), server)
+		go newTestServer(newStaleSource()).serveConnection(t.Context(), server, netip.Addr{})
 		conn, began := &dns.Conn{Conn: client}, time.Now()
 		if err := conn.WriteMsg(parseQuestion("A web.service.concord")); err != nil {
 			t.Fatal(err)

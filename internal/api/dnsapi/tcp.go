@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"io"
 	"net"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -70,19 +71,20 @@ func (s *Server) serveTCP(ctx context.Context) {
 			s.pauseAfter(ctx, err)
 			continue
 		}
-		if client, ok := conn.RemoteAddr().(*net.TCPAddr); !ok || !s.allows(client.AddrPort().Addr()) {
+		client, ok := conn.RemoteAddr().(*net.TCPAddr)
+		if !ok || !s.allows(client.AddrPort().Addr()) {
 			_ = conn.Close()
 			continue
 		}
 		s.conns.add(conn)
-		wg.Go(func() { s.serveConnection(ctx, conn) })
+		wg.Go(func() { s.serveConnection(ctx, conn, client.AddrPort().Addr()) })
 	}
 }
 
 // serveConnection responds to the queries of one connection, and closes the connection. A delayed
 // response does not block the next query, because HAProxy sends the queries for all its services
 // over one connection. Each message starts with its length, in two bytes.
-func (s *Server) serveConnection(ctx context.Context, conn net.Conn) {
+func (s *Server) serveConnection(ctx context.Context, conn net.Conn, client netip.Addr) {
 	defer s.conns.close(conn)
 	var delayed sync.WaitGroup
 	defer delayed.Wait()
@@ -90,7 +92,7 @@ func (s *Server) serveConnection(ctx context.Context, conn net.Conn) {
 	respond := func(packet []byte) {
 		responding.Lock()
 		defer responding.Unlock()
-		response := s.respond(packet, nil, overTCP)
+		response := s.respond(client, packet, nil, overTCP)
 		if response == nil {
 			_ = conn.Close() // ends the next read
 			return

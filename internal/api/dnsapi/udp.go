@@ -95,9 +95,9 @@ func (s *Server) serveUDP(ctx context.Context) {
 		case !admitted:
 		case s.mustDelay(in[:n], via):
 			destination := slices.Clone(control[:controlLen])
-			s.delay(ctx, &delayed, in[:n], func(packet []byte) { s.udp.write(s.respond(packet, nil, via), destination, client) })
+			s.delay(ctx, &delayed, in[:n], func(packet []byte) { s.udp.write(s.respond(client.Addr(), packet, nil, via), destination, client) })
 		default:
-			s.udp.write(s.respond(in[:n], out, via), control[:controlLen], client)
+			s.udp.write(s.respond(client.Addr(), in[:n], out, via), control[:controlLen], client)
 		}
 	}
 }

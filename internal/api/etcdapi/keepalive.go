@@ -234,6 +234,7 @@ func (s *leaseServer) renew(ctx context.Context, r renewal) (kv.LeaseResult, err
 	}
 	result, err := s.storeFor(r.wanted).KeepAlive(ctx, r.id)
 	if errors.Is(err, kv.ErrLeaseNotFound) {
+		s.callerLimits.Failed(ClientOf(ctx), err)
 		return kv.LeaseResult{Header: s.currentHeader()}, nil
 	}
 	return result, toStatus(err)

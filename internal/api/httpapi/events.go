@@ -38,6 +38,8 @@ type Streams struct {
 	// AddMemory charges the extra memory of a stream ([Hooks.Memory]) to its client, until remove
 	// is called. It returns an error if a memory limit would be exceeded. Default: no limit.
 	AddMemory func(ctx context.Context, bytes int64) (remove func(), err error)
+	// FailedFunc returns the function that receives the error of a started stream. It may be nil.
+	FailedFunc func(r *Request) func(error)
 
 	mu     sync.Mutex
 	open   map[*Stream]struct{}
@@ -88,6 +90,7 @@ type Stream struct {
 	ctx       context.Context
 	cancel    context.CancelFunc
 	release   func()
+	failed    func(error) // can be nil
 	hooks     Hooks
 	heartbeat time.Duration // the longest time without data
 	head      bool          // the response to HEAD ends after its header
@@ -144,6 +147,9 @@ func (r *Request) NewStream(h Hooks) (*Stream, error) {
 		return nil, Invalid("invalid value of the parameter heartbeat", "write a time from 100ms to 15s, as in heartbeat=1s")
 	}
 	s.heartbeat = cmp.Or(requested, r.streams.Interval, KeepAlive)
+	if r.streams.FailedFunc != nil {
+		s.failed = r.streams.FailedFunc(r)
+	}
 	if r.streams.Admit != nil {
 		var err error
 		if s.release, err = r.streams.Admit(r); err != nil {
@@ -335,6 +341,9 @@ func (s *Stream) SendData(data []byte) error {
 // with an error.
 func (s *Stream) Fail(err error) {
 	if s.started() {
+		if s.failed != nil && s.ctx.Err() == nil {
+			s.failed(err)
+		}
 		defer time.AfterFunc(CallTimeout, s.Close).Stop() // for a client that does not read
 		_ = s.Send(failedEvent(err))                      // the stream is closed anyway
 	}

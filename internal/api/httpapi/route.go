@@ -283,6 +283,16 @@ func (route *Route) serve(w http.ResponseWriter, r *Request) (err error) {
 	return route.Serve(w, r)
 }
 
+// IsConsulPath reports whether a path belongs to Consul's API.
+func IsConsulPath(path string) bool {
+	for _, reserved := range consulPaths {
+		if rest, ok := strings.CutPrefix(path, reserved); ok && (rest == "" || rest[0] == '/') {
+			return true
+		}
+	}
+	return false
+}
+
 // NoRoute returns the handler for paths below [Prefix] that have no route. Its error names the
 // valid methods, or the route with the most similar path.
 func NoRoute(routes []Route) http.HandlerFunc {
@@ -300,12 +310,10 @@ func NoRoute(routes []Route) http.HandlerFunc {
 			return
 		}
 		shown := shorten(r.URL.Path)
-		for _, reserved := range consulPaths {
-			if rest, ok := strings.CutPrefix(r.URL.Path, reserved); ok && (rest == "" || rest[0] == '/') {
-				WriteError(w, kv.WithNextStep(kv.Errorf(kv.NotFound, "the path %s belongs to Consul's API, which this port does not serve", shown),
-					"use "+Prefix+"keys for keys; GET "+Prefix+"openapi.yaml describes all routes"))
-				return
-			}
+		if IsConsulPath(r.URL.Path) {
+			WriteError(w, kv.WithNextStep(kv.Errorf(kv.NotFound, "the path %s belongs to Consul's API, which this port does not serve", shown),
+				"use "+Prefix+"keys for keys; GET "+Prefix+"openapi.yaml describes all routes"))
+			return
 		}
 		closest := slices.MinFunc(routes, func(a, b Route) int { return spelling.Distance(a.Path, shown) - spelling.Distance(b.Path, shown) })
 		WriteError(w, kv.WithNextStep(kv.Errorf(kv.NotFound, "unknown path %s", shown),

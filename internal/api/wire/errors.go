@@ -93,6 +93,16 @@ func Advice(err error) (advice string, cause error) {
 	return row.advice, row.err
 }
 
+// Classify returns the reason of err, and a summary that contains nothing from the request.
+func Classify(err error) (reason, summary string) {
+	row := rowOf(err)
+	if row == nil {
+		return reasonOther, "an error of the class '" + knownCode(err).String() + "'"
+	}
+	summary, _, _ = strings.Cut(row.err.Message, "; ")
+	return row.reason, summary
+}
+
 // Reasons returns the reasons of all errors.
 func Reasons() []string {
 	all := make([]string, 0, len(errorTable)+1)

@@ -81,6 +81,9 @@ func (t *Transport) serve(conn net.Conn) {
 	t.handshakes.release()
 	if err != nil {
 		t.cfg.Logger.Log(context.Background(), t.handshakeLogLevel(from, err), "peer connection rejected", "address", from, "error", err)
+		if t.cfg.HandshakeFailed != nil && !isRoutine(err) {
+			t.cfg.HandshakeFailed(conn.RemoteAddr(), err)
+		}
 		return
 	}
 	switch h.purpose {
@@ -164,19 +167,27 @@ func (t *Transport) rejectionLogLevel(h hello, reason RejectReason) slog.Level {
 	return t.logLevel(fmt.Sprint(h.from, reason))
 }
 
-// handshakeLogLevel returns the level at which a failed handshake is logged. Connections that the
-// other side closes early are normal: load balancers and health checks cause them.
+// handshakeLogLevel returns the level at which a failed handshake is logged.
 func (t *Transport) handshakeLogLevel(from string, err error) slog.Level {
 	if host, _, splitErr := net.SplitHostPort(from); splitErr == nil {
 		from = host
 	}
+	if isRoutine(err) {
+		return slog.LevelDebug
+	}
+	return t.logLevel(from + err.Error())
+}
+
+// isRoutine reports whether a failed handshake needs no attention. Load balancers and health checks
+// close their connections early, and the other side reports a [RejectReason].
+func isRoutine(err error) bool {
 	var timeout net.Error
 	switch {
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, net.ErrClosed), posix.IsError(err, syscall.ECONNRESET),
 		errors.Is(err, syscall.EPIPE), errors.Is(err, errRejected), errors.As(err, &timeout) && timeout.Timeout():
-		return slog.LevelDebug
+		return true
 	}
-	return t.logLevel(from + err.Error())
+	return false
 }
 
 // releaseSlot stops counting a connection towards the connection limits. It is the opposite of

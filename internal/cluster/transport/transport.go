@@ -92,6 +92,9 @@ type Config struct {
 	Handler Handler
 	// Logger is optional; default none.
 	Logger *slog.Logger
+	// HandshakeFailed is called if a process connects with another protocol, secret or certificate.
+	// It may be nil, and must not block.
+	HandshakeFailed func(from net.Addr, err error)
 	// RoundTrip receives each measured round-trip time to a peer, several per second; optional. It
 	// must not block.
 	RoundTrip func(peer uint64, d time.Duration)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"log/slog"
+	"net"
 	"net/netip"
 	"time"
 
@@ -34,9 +35,25 @@ type Examinations struct {
 	Cluster func(*kv.Overview) []kv.Finding
 	Data    func(context.Context, kv.KV) ([]kv.Finding, error)
 	Metrics func(io.Writer) error
+	// Refused counts a refusal by a listener that does not belong to the server.
+	Refused func(client net.Addr, r *Refusal)
 	// Log is the logger of the server. Some of its warnings are findings.
 	Log *slog.Logger
 }
+
+// Refusal says why a member has not served a client. Everyone who may run 'concord doctor' can read
+// its texts, so they must not contain the name of a key, service or queue.
+type Refusal struct {
+	// Reason is a constant such as COMPACTED. Refusals are counted by caller and reason.
+	Reason string
+	// What is the subject of the finding, such as "connections". The default is "requests".
+	What        string
+	Cause, Next string
+	// Occasional means that a healthy program can get a burst of these refusals, and recovers.
+	Occasional bool
+}
+
+func (r *Refusal) Error() string { return r.Cause }
 
 // Linger is how long a [Doctor] keeps reporting a momentary event, such as a crash or a refused
 // request, as a current problem.

@@ -112,8 +112,10 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 	}
 	group.Wait()
 	measured := map[problem]bool{}
+	var names []string
 	for i, response := range responses {
 		m := &o.Members[i]
+		names = append(names, m.Label())
 		if m.ID == o.Leader && m.Report != nil {
 			all.Findings = append(all.Findings, d.missingVoters(m.Report)...)
 		}
@@ -129,7 +131,7 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 			all.Findings = append(all.Findings, silent.Findings()...)
 		}
 	}
-	all.Findings = summarize(withoutRemoved(all.Findings, &o, r.Since), measured)
+	all.Findings = summarize(withoutRemoved(all.Findings, &o, r.Since), measured, names)
 	all.Keys = mostUsed(all.Keys)
 	for i := range all.Findings {
 		all.Findings[i].Next = cmp.Or(all.Findings[i].Next, defaultAdvice(all.Findings[i].Kind))
@@ -159,7 +161,7 @@ func (h *history) markMeasured(measured map[problem]bool) {
 // withoutRemoved drops what the members have found out about a removed member. An ended problem
 // remains if the caller has asked for the past, because it explains the removal.
 func withoutRemoved(all []kv.Finding, o *kv.Overview, since time.Duration) []kv.Finding {
-	kinds := strings.Fields(absence + " peer_port member_failed other_secret")
+	kinds := strings.Fields(absence + " peer_port member_failed other_secret address_taken")
 	return slices.DeleteFunc(all, func(f kv.Finding) bool {
 		namesMember := f.Subject != "" && slices.Contains(kinds, f.Kind)
 		isListed := slices.ContainsFunc(o.Members, func(m kv.MemberOverview) bool { return m.Label() == f.Subject })

@@ -54,8 +54,8 @@ type Host struct {
 type Doctor struct {
 	*Record
 	Sampler
-	host   Host
-	server atomic.Pointer[wiring.Examinations]
+	host     Host
+	removals removals
 	// runs is true once [Doctor.Run] has started. Until then, diagnostic checks must not connect to
 	// other members.
 	runs atomic.Bool
@@ -110,6 +110,7 @@ func (d *Doctor) Run(ctx context.Context) error {
 	cluster := lingering(d.clusterExamination(), d.idsOf)
 	for name, examine := range map[string]func(context.Context) []kv.Finding{ // the order has no effect
 		"own": own.run, "ports": d.portExamination(), "cluster": cluster, "data": d.dataExamination(),
+		"machines": lingering(d.machineExamination(), d.idsOf),
 	} {
 		group.Go(func() {
 			for {
@@ -125,6 +126,7 @@ func (d *Doctor) Run(ctx context.Context) error {
 	}
 	for sleep(ctx, interval/2) {
 		d.setMembers(d.host.Machine.Members())
+		d.noteRemovals()
 		d.save(dir)
 	}
 	return nil
@@ -252,8 +254,8 @@ func lingering(examine func(context.Context) []kv.Finding, idsOf func(name strin
 			all = append(all, m.Finding)
 		}
 		for _, f := range found {
-			stopped := strings.Contains(f.Problem, "connection refused")
-			if !stopped && slices.Contains([]string{"no_report", "member_fault", "member_down", "link"}, f.Kind) {
+			stopped := strings.Contains(f.Problem, "connection refused") || strings.Contains(f.Problem, "is starting")
+			if !stopped && slices.Contains([]string{"no_report", "member_fault", "member_down", "link", "address_taken"}, f.Kind) {
 				recent = append(recent, measurement{Finding: f, at: time.Now(), ids: idsOf(f.Subject)})
 			}
 		}

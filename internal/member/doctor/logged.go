@@ -109,10 +109,6 @@ var warningRules = []*warningRule{
 		kind:     "dns", shown: "error", lasts: untilRepeated, next: "remove the cause in the error",
 	},
 	{
-		messages: []string{"DNS server ignores a client"},
-		kind:     "stranger", shown: "client", lasts: untilRepeated, next: "if this client needs DNS, add its network to dns-allow",
-	},
-	{
 		messages: []string{"DNS client network exceeds the response rate limit"},
 		kind:     "dns", shown: "client rate", lasts: untilRepeated, next: "give this client a caching resolver, or raise dns-rate",
 	},

@@ -50,10 +50,7 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 		e.add("empty_start", name, "if nobody has deleted or discarded its data, check that its volume is persistent",
 			"%s has started with an empty data directory, and asks to join as a new member", name)
 	}
-	e.changes = appendBounded(e.changes, int(wiring.Linger/interval), max(r.Figures.LeaderChanges, 1))
-	if n := e.changes[len(e.changes)-1] - e.changes[0]; n >= 4 {
-		e.add("elections", "", "the events (--events) show the reasons", "the leader has changed %d times in %v", n, wiring.Linger)
-	}
+	e.checkElections(r.Figures.LeaderChanges)
 	e.checkLinks(r.Peers)
 	e.checkWatches()
 	e.checkTasks()
@@ -66,6 +63,20 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 		e.all = append(e.all, s.Own(h.Name)...)
 	}
 	return e.seen.confirmed(e.all)
+}
+
+func (e *ownExamination) checkElections(leaderChanges uint64) {
+	latest := max(leaderChanges, 1)
+	isNew := !slices.Contains(e.changes, latest)
+	e.changes = appendBounded(e.changes, int(wiring.Linger/interval), latest)
+	n := latest - e.changes[0]
+	if n < 4 {
+		return
+	}
+	e.add("elections", "", "the events (--events) show the reasons", "the leader has changed %d times in %v", n, wiring.Linger)
+	if !isNew {
+		e.all[len(e.all)-1].Ended = now() // the finding lingers, as its cause may
+	}
 }
 
 func (e *ownExamination) checkWarnings(keys *kv.KeyReport) {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/transport"
@@ -85,7 +86,24 @@ func (d *Doctor) connect(ctx context.Context, addrs []string) error {
 
 func (p *ports) closed(m kv.Member, port string, err error) []kv.Finding {
 	return []kv.Finding{kv.NewFinding(port+"_port", m.Name,
-		fmt.Sprintf("%s runs, but %s cannot connect to its %s port (%v)", m.Name, p.host.Name, port, err), "open this port in the firewall")}
+		fmt.Sprintf("%s runs, but %s cannot connect to its %s port (%v)", m.Name, p.host.Name, port, err), portAdvice(m.Name, port, err))}
+}
+
+// portAdvice returns the advice for a failed connection to a port of a running member.
+func portAdvice(member, port string, err error) string {
+	const firewall = "open this port in the firewall"
+	if port == "gossip" {
+		return firewall
+	}
+	setting := "--" + port + "-advertise of " + member
+	failure, isNetwork := errors.AsType[net.Error](err)
+	switch {
+	case errors.As(err, new(*net.DNSError)):
+		return "the name does not resolve: correct its DNS record, or " + setting
+	case isNetwork && failure.Timeout():
+		return firewall + "; if the address is wrong, correct " + setting
+	}
+	return "nothing listens at this address: correct " + setting + ", or its listen address; if both are right, " + firewall
 }
 
 // ofPresent tests one port of a connected member.
@@ -105,7 +123,13 @@ func (p *ports) ofPresent(ctx context.Context, m kv.Member, port string, addrs .
 // cannot be tested. It is taken as intended unless other voters serve the network.
 func (p *ports) ofClientPort(ctx context.Context, m kv.Member, members []kv.Member) []kv.Finding {
 	if !onlyLoopback(m.ClientAddrs) || onlyLoopback(m.PeerAddrs) {
-		return p.ofPresent(ctx, m, "client", m.ClientAddrs...)
+		found := p.ofPresent(ctx, m, "client", m.ClientAddrs...)
+		if len(found) > 0 && !sharesHost(m.ClientAddrs, m.PeerAddrs) {
+			found[0].Problem += "; it advertises another host to clients than to members"
+			found[0].Next = "correct --client-advertise of " + m.Name +
+				"; if it is right, check its DNS record and route, and open this port in the firewall"
+		}
+		return found
 	}
 	servesNetwork := func(other kv.Member) bool { return !other.Learner && slices.ContainsFunc(other.ClientAddrs, isRemote) }
 	if m.Learner || !slices.ContainsFunc(members, servesNetwork) {
@@ -114,6 +138,16 @@ func (p *ports) ofClientPort(ctx context.Context, m kv.Member, members []kv.Memb
 	return []kv.Finding{kv.NewFinding("client_port", m.Name,
 		fmt.Sprintf("%s advertises the client address %s, which other machines cannot reach", m.Name, m.ClientAddrs[0]),
 		"restart it with a client address of its network")}
+}
+
+func sharesHost(addrs, others []string) bool {
+	hostOf := func(addr string) string {
+		host, _, _ := net.SplitHostPort(withoutScheme(addr)) // empty after an error
+		return host
+	}
+	return slices.ContainsFunc(addrs, func(addr string) bool {
+		return slices.ContainsFunc(others, func(other string) bool { return hostOf(other) == hostOf(addr) })
+	})
 }
 
 func onlyLoopback(addrs []string) bool {
@@ -138,6 +172,14 @@ func isClosedPort(err error) bool { return err != nil && !errors.Is(err, errUnte
 func (p *ports) ofAbsent(ctx context.Context, m kv.Member) []kv.Finding {
 	switch err := p.connect(ctx, p.host.Peers.Addrs(m)); {
 	case err == nil && p.leads() && p.host.Reports.IsSilent(ctx, m):
+		// A paused process would accept connections at its client port too.
+		_, wasOpen := p.opened.Load("client")
+		isTestable := wasOpen && onlyLoopback(m.ClientAddrs) == onlyLoopback(m.PeerAddrs)
+		if isTestable && posix.IsError(p.connect(ctx, m.ClientAddrs), syscall.ECONNREFUSED) {
+			return []kv.Finding{kv.NewFinding("unresponsive", m.Name,
+				"another program seems to hold the peer port of "+m.Name+": it accepts connections and does not answer, and the client port is closed",
+				"stop the program that listens on this port ('ss -ltnp'), and start "+m.Name+" again")}
+		}
 		return []kv.Finding{kv.NewFinding("unresponsive", m.Name, "the peer port of "+m.Name+" accepts connections, but nothing answers",
 			"check whether the process of "+m.Name+" is paused or has no CPU time; if it runs, check its link for lost packets and its MTU")}
 	case isClosedPort(err) && !p.sharesAddress(m) && p.connect(ctx, m.ClientAddrs) == nil:
@@ -175,7 +217,7 @@ func (d *Doctor) closedToNewConnections(ctx context.Context, o *kv.Overview) []k
 			if isClosedPort(err) && heardWithin(m.ID, time.Since(began)) {
 				found[i] = []kv.Finding{kv.NewFinding("peer_port", m.Label(),
 					fmt.Sprintf("%s runs, but %s cannot open a new connection to its peer port (%v)", m.Label(), d.host.Name, err),
-					"open this port in the firewall before a member restarts; only the established connections work")}
+					portAdvice(m.Label(), "peer", err)+"; only the established connections work, so do it before a member restarts")}
 			}
 		})
 	}

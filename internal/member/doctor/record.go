@@ -8,8 +8,10 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -44,6 +46,7 @@ type episode struct {
 // save and close wait for the disk.
 type Record struct {
 	warnings warnings
+	server   atomic.Pointer[wiring.Examinations] // nil until [Doctor.Attach]
 
 	mu      sync.Mutex
 	history history

@@ -21,12 +21,12 @@ type period struct{ from, to int64 }
 // occurrences lists the kinds of problems that are single events, such as a crash. 'concord doctor'
 // must not show a duration for them.
 var occurrences = strings.Fields(`crash panic stranger pause empty_start elections slow_requests refusals throttled token_expired
-	large_reads`)
+	large_reads failed_requests`)
 
 const (
 	absence     = "unresponsive member_fault member_down no_report behind learner link slow_link client_port gossip_port"
 	slowStorage = "member_fault behind learner disk_latency disk_low history"
-	instability = "leader elections slow_requests"
+	instability = "leader elections slow_requests failed_requests"
 )
 
 // effects maps each kind of problem to the other kinds that it can cause, either on the same member
@@ -34,6 +34,7 @@ const (
 var effects = map[string]struct{ member, cluster string }{
 	"cluster_conflict":    {cluster: instability + " no_majority member_down voters"},
 	"other_secret":        {member: absence, cluster: instability},
+	"address_taken":       {member: absence + " peer_port other_secret", cluster: instability + " link no_majority"},
 	"address":             {cluster: instability + " no_majority"},
 	"no_majority":         {cluster: instability + " member_down link no_report learner behind"},
 	"certificate_expired": {member: absence, cluster: instability},
@@ -56,8 +57,8 @@ var effects = map[string]struct{ member, cluster string }{
 
 // summarize merges all findings about the same problem into one. The most urgent problem comes
 // first, followed by those that it may have caused. measured contains the recorded problems that
-// the latest measurement of a member has found.
-func summarize(all []kv.Finding, measured map[problem]bool) []kv.Finding {
+// the latest measurement of a member has found. members contains the names of the members.
+func summarize(all []kv.Finding, measured map[problem]bool, members []string) []kv.Finding {
 	foundNow := map[problem]bool{}
 	periods := map[problem][]period{}
 	for _, f := range all {
@@ -67,9 +68,10 @@ func summarize(all []kv.Finding, measured map[problem]bool) []kv.Finding {
 			foundNow[problemOf(f)] = true
 		}
 	}
-	var groups [][]kv.Finding // each begins with its cause
-	for _, f := range kv.MergeFindings(all) {
-		id := problemOf(f)
+	merged := kv.MergeFindings(all)
+	for i := range merged {
+		f := &merged[i]
+		id := problemOf(*f)
 		periods[id] = join(periods[id])
 		f.Count = len(periods[id])
 		// Recompute f.Millis as the total duration of all occurrences of the problem.
@@ -79,6 +81,12 @@ func summarize(all []kv.Finding, measured map[problem]bool) []kv.Finding {
 				f.Millis += p.to - p.from
 			}
 		}
+	}
+	rank := func(f kv.Finding) urgency { return urgencyOf(f, measured[problemOf(f)] || foundNow[problemOf(f)]) }
+	// Only an earlier finding can become a cause, so what is over never explains what goes on.
+	slices.SortStableFunc(merged, func(a, b kv.Finding) int { return cmp.Compare(rank(a), rank(b)) })
+	var groups [][]kv.Finding // each begins with its cause
+	for _, f := range merged {
 		explainsIt := func(cause kv.Finding) bool { return mayCause(cause, f) && coincide(cause, f, periods) }
 		i := slices.IndexFunc(groups, func(group []kv.Finding) bool { return slices.ContainsFunc(group, explainsIt) })
 		if i < 0 {
@@ -88,15 +96,7 @@ func summarize(all []kv.Finding, measured map[problem]bool) []kv.Finding {
 		f.Symptom = true
 		groups[i] = append(groups[i], f)
 	}
-	mostUrgent := func(group []kv.Finding) urgency {
-		most := over
-		for _, f := range group {
-			most = min(most, urgencyOf(f, measured[problemOf(f)] || foundNow[problemOf(f)]))
-		}
-		return most
-	}
-	slices.SortStableFunc(groups, func(a, b []kv.Finding) int { return cmp.Compare(mostUrgent(a), mostUrgent(b)) })
-	return append([]kv.Finding{}, slices.Concat(groups...)...)
+	return withoutRepetitions(groups, members, rank)
 }
 
 // urgency orders findings before their severity does, so that the first one is the one to act on.
@@ -148,10 +148,6 @@ func mayCause(cause, effect kv.Finding) bool {
 // coincide reports whether one problem was present whenever another one occurred, and so could be
 // its cause.
 func coincide(cause, effect kv.Finding, periods map[problem][]period) bool {
-	// A problem that has ended does not count as the cause of one that is still going on.
-	if cause.Ended != 0 && effect.Ended == 0 {
-		return false
-	}
 	// A problem and its cause may be reported up to this many milliseconds apart. A crash, for
 	// example, is reported only after the restart.
 	tolerance := wiring.Linger.Milliseconds()

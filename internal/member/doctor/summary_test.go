@@ -22,7 +22,7 @@ func diagnose(since time.Duration, records ...*Record) []kv.Finding {
 		h.markMeasured(measured)
 		merge(&all, new(kv.MemberOverview), &Response{History: h}, since)
 	}
-	return summarize(all.Findings, measured)
+	return summarize(all.Findings, measured, []string{"n1", "n2", "n3"})
 }
 
 func TestSymptomsFollowTheirCause(t *testing.T) {
@@ -44,7 +44,7 @@ func TestSymptomsFollowTheirCause(t *testing.T) {
 		"[member_down pause]": {ended("pause", "n2", 1), current("member_down", "n2")},
 	} {
 		var got []string
-		for _, f := range summarize(all, nil) {
+		for _, f := range summarize(all, nil, nil) {
 			if f.Symptom {
 				f.Kind = ">" + f.Kind
 			}
@@ -177,5 +177,30 @@ func TestRemovedMemberHasNoFinding(t *testing.T) {
 	found, id = nil, 2
 	if got := examine(t.Context()); len(got) != 0 {
 		t.Errorf("got %+v after a replacement with the same name, want nothing", got)
+	}
+}
+
+func TestWhatIsOverExplainsNothingCurrent(t *testing.T) {
+	restart := kv.NewFinding("member_down", "n3", "", "")
+	restart.Ended = now()
+	for _, over := range []kv.Finding{restart, kv.NewFinding("crash", "n3", "", "")} {
+		var r Record
+		r.setCurrent([]kv.Finding{over, kv.NewFinding("client_port", "n3", "", "")})
+		if got := diagnose(0, &r); got[0].Kind != "client_port" || got[0].Symptom {
+			t.Errorf("got %+v, want the current finding first", got)
+		}
+	}
+}
+
+func TestFindingOfSeveralMembersAppearsOnce(t *testing.T) {
+	var all []kv.Finding
+	for i, name := range []string{"n1", "n2", "n3"} {
+		all = append(all, kv.NewFinding("issuer", "ci at "+name, fmt.Sprintf("%s cannot read from port 4%d", name, i), "check it"),
+			kv.NewFinding("learner", name, name+" does not respond", "start "+name))
+	}
+	var r Record
+	r.setCurrent(append(all, kv.NewFinding("issuer", "sso at n2", "n2 cannot read from port 40", "check it")))
+	if got := diagnose(0, &r); len(got) != 5 || got[0].Problem != "n1 cannot read from port 40 (likewise n2, n3)" {
+		t.Errorf("got %+v, want two issuers and three learners", got)
 	}
 }

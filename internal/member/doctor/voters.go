@@ -26,7 +26,12 @@ func (d *Doctor) missingVoters(leader *kv.MemberReport) []kv.Finding {
 		return nil
 	}
 	problem := fmt.Sprintf("the cluster has only %d of %d planned voters", voters, target)
-	return []kv.Finding{kv.NewFinding("voters", "", problem, voterAdvice(len(members) >= target, leader.KeyIDs))}
+	next := voterAdvice(len(members) >= target, leader.KeyIDs)
+	if r := d.removals.latest.Load(); r != nil {
+		problem += ": " + r.String()
+		next = "a removed member can return only as a new one: " + next
+	}
+	return []kv.Finding{kv.NewFinding("voters", "", problem, next)}
 }
 
 func voterAdvice(hasEnoughMembers bool, keys *kv.KeyReport) string {

@@ -125,7 +125,7 @@ func RefuseGRPC(next http.Handler) http.Handler {
 			return
 		}
 		if a, ok := r.Context().Value(http.LocalAddrContextKey).(localAddr); ok {
-			a.conn.account.WrongProtocol("it sends gRPC over HTTP/1")
+			a.conn.account.Refused("it sends gRPC over HTTP/1", limits.ProtocolAdvice)
 		}
 		h := w.Header()
 		h.Set("Connection", "close") // or net/http would wait for the end of a stream of requests

@@ -143,7 +143,8 @@ func (s *Splitter) logRejection(remote net.Addr, err error) {
 			err = fmt.Errorf("the certificate %.64q: %w", invalid.UnverifiedCertificates[0].Subject.CommonName, err)
 		}
 		record := func() {
-			s.cfg.Limits.RefusedConnection(remote, fmt.Sprintf("%.250v", err), "check the TLS settings and the certificates of this client")
+			cause, next := explainHandshake(err)
+			s.cfg.Limits.RefusedConnection(remote, fmt.Sprintf("%s (%.200v)", cause, err), next)
 		}
 		if isAlertOfClient(err) {
 			s.distrust.recordUnlessRetried(remote, record)
@@ -191,7 +192,11 @@ func (s *Splitter) detectProtocol(ctx context.Context, c *conn, from *listener) 
 	c.peeked = first
 	grpc := string(first) == grpcwire.Preface
 	if err := c.serving.allows(grpc); err != nil {
+		c.account.Refused(err.Error(), "give this client another address of the member")
 		return err
+	}
+	if first[0] == tlsHandshake { // net/http sends the error
+		c.account.Refused("it uses TLS, but this port does not", "let this client connect with http://, or give the member a certificate")
 	}
 	// Stop the handshake timeout, so that it cannot interrupt the established connection.
 	if !unbind() {

@@ -1,6 +1,7 @@
 package grpcwire
 
 import (
+	"bytes"
 	"encoding/binary"
 	"math/bits"
 	"sync"
@@ -16,8 +17,8 @@ const (
 	prefaceRest   = 24 - len(Preface) // length of the connection preface after Preface
 	messagePrefix = 5
 
-	frameData, frameHeaders, frameReset = 0, 1, 3
-	flagEndStream, flagPadded           = 1, 8
+	frameData, frameHeaders, frameReset, frameGoAway = 0, 1, 3, 7
+	flagEndStream, flagPadded                        = 1, 8
 )
 
 // These constants estimate gRPC's memory for partly received messages, in bytes. PendingCallMemory
@@ -201,7 +202,7 @@ func (i *Parser) frameEnd() {
 			c.complete = true
 			c.messages.wake()
 			if kind == frameHeaders { // a request without a body, such as GET, is no gRPC call
-				i.account.WrongProtocol("it sends requests other than gRPC over HTTP/2")
+				i.account.Refused("it sends requests other than gRPC over HTTP/2", limits.ProtocolAdvice)
 			}
 		}
 	}
@@ -277,8 +278,13 @@ func (i *Parser) payload(piece []byte) {
 func (i *Parser) OnWrite(b []byte) {
 	for len(b) > 0 {
 		var header bool
-		_, b, header = i.fromServer.next(b)
+		var payload []byte
+		payload, b, header = i.fromServer.next(b)
 		if !header {
+			// gRPC tells only the client why it closes the connection.
+			if i.fromServer.frameType() == frameGoAway && bytes.HasSuffix(payload, []byte("too_many_pings")) {
+				i.account.Refused("it sends too many keep-alive pings", "raise the keep-alive interval of this client")
+			}
 			continue
 		}
 		kind := i.fromServer.frameType()

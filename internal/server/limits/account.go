@@ -144,9 +144,9 @@ func (c *Account) Write(w io.Writer, p []byte) (n int, err error) {
 // ProtocolAdvice is the remedy for a request over the wrong version of HTTP.
 const ProtocolAdvice = "give the proxy two backends: one with only HTTP/2 (ALPN h2) for gRPC, and one with HTTP/1.1 for the rest"
 
-// WrongProtocol records a request over the wrong version of HTTP for 'concord doctor'.
-func (c *Account) WrongProtocol(cause string) {
-	c.limits.RefusedConnection(c.conn.RemoteAddr(), cause, ProtocolAdvice)
+// Refused records for 'concord doctor' why the server does not serve this connection.
+func (c *Account) Refused(cause, next string) {
+	c.limits.RefusedConnection(c.conn.RemoteAddr(), cause, next)
 }
 
 // SetCalls sets the number of gRPC calls in progress. started is true if a call has just started.

@@ -37,7 +37,7 @@ func (l *Limits) reject(s sender, err error) error {
 	if n := s.rejected.Add(1); s.lastRejection.due() && l.mayLog() {
 		l.log.Warn("rejected a request", "caller", s.name, "cause", err, "rejected", n, "remote", s.address())
 	}
-	l.refuse(s, "", err)
+	l.refuse(s, "", "", err)
 	return err
 }
 

@@ -2,6 +2,7 @@ package limits
 
 import (
 	"context"
+	"path"
 	"strings"
 
 	"google.golang.org/grpc"
@@ -76,7 +77,7 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 			l.charge(s, method, l.clock()-began, dataBytes(response))
 		}
 		if err != nil && !isProbe {
-			l.failedCall(client, err)
+			l.failedCall(ctx, method, client, err)
 		}
 		return response, err
 	}
@@ -123,7 +124,7 @@ func (l *Limits) openStream(name string, serve func(grpc.ServerStream) error, st
 	}
 	defer s.streams.Add(-1)
 	if err = l.serveStream(stream.Context(), name, serve, l.LimitQueues(stream), s); err != nil {
-		l.failedCall(client, err)
+		l.failedCall(stream.Context(), path.Base(name), client, err)
 	}
 	return err
 }

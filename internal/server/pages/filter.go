@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/etcdapi/gateway"
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/server/conn"
 	"github.com/concord-kv/concord/internal/server/router"
 	"github.com/concord-kv/concord/kv"
@@ -28,6 +29,8 @@ type FilterConfig struct {
 	// IsEventPath reports whether a URL path belongs to an event stream of the HTTP API.
 	// [NewFilter] checks the origin of requests to these paths as it does for websocket requests.
 	IsEventPath func(path string) bool
+	// Failed receives the reason for each refused request.
+	Failed func(*http.Request, error)
 }
 
 type requestFilter struct {
@@ -55,6 +58,7 @@ func (a *requestFilter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	state, serving := conn.Describe(r)
 	healthOnly := serving == conn.OnlyHealth
 	if healthOnly && !isHealthPage(r.URL.Path) {
+		a.count(r, "ONLY_HEALTH", "this port serves only health and metrics", "give this client the client address of the member")
 		http.NotFound(w, r)
 		return
 	}
@@ -67,10 +71,13 @@ func (a *requestFilter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	// Do not check the host name for health pages, because they are public, and monitoring systems
 	// reach them under many host names.
 	if host := requestHost(r); r.TLS == nil && !healthOnly && !a.allowsHost(r, host) {
+		a.count(r, "HOST", fmt.Sprintf("the host name %.100q is not allowed", host),
+			"if this name is yours, add it to --allowed-hosts (concord etcd: --host-whitelist), and restart the members one by one")
 		reject(w, r, http.StatusMisdirectedRequest, fmt.Sprintf(hostRejectedText, host))
 		return
 	}
 	if r.TLS != nil && a.hasOnlyCertificate(r) {
+		a.count(r, "ONLY_CERTIFICATE", "the JSON gateway accepts no client certificate as a login", "give the program a token")
 		http.Error(w, "CommonName of client sending a request against gateway will be ignored and not used as expected", http.StatusBadRequest)
 		return
 	}
@@ -82,15 +89,28 @@ func (a *requestFilter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Access-Control-Allow-Credentials", "true") // the cookie with the login token
 		}
 	} else if a.isCrossSite(r) {
+		a.countOrigin(r)
 		reject(w, r, http.StatusForbidden, fmt.Sprintf(originRejectedText, origin))
 		return
 	}
 	// Answer a browser's CORS preflight request here. Pass other OPTIONS requests for the HTTP API
 	// to the router, which lists the allowed methods.
 	if r.Method == http.MethodOptions && (r.Header.Get("Origin") != "" || !strings.HasPrefix(r.URL.Path, httpapi.Prefix)) {
+		if r.Header.Get("Origin") != "" && w.Header().Get("Access-Control-Allow-Origin") == "" {
+			a.countOrigin(r) // the browser will not send the request
+		}
 		return
 	}
 	a.next.ServeHTTP(w, r)
+}
+
+func (a *requestFilter) count(r *http.Request, reason, cause, next string) {
+	a.cfg.Failed(r, &wiring.Refusal{Reason: reason, Cause: cause, Next: next})
+}
+
+func (a *requestFilter) countOrigin(r *http.Request) {
+	a.count(r, "ORIGIN", fmt.Sprintf("web pages of the origin %.100q are not allowed", r.Header.Get("Origin")),
+		"if this site is yours, add it to --allowed-origins (concord etcd: --cors), and restart the members one by one")
 }
 
 // reject sends an error response. The first paragraph of text is the cause, and the second is

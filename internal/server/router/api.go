@@ -83,10 +83,14 @@ func (p *Router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			serve(w, r)
 		} else {
 			methods.serveOtherMethod(w, r)
+			p.countUnknownRoute(r)
 		}
 		return
 	}
 	p.mux.ServeHTTP(w, r)
+	if r.Pattern == "" || r.Pattern == httpapi.Prefix {
+		p.countUnknownRoute(r)
+	}
 }
 
 // handleREST registers a route of the HTTP API. Before the route runs, the client is authorized,
@@ -141,7 +145,7 @@ func (p *Router) serveREST(route *httpapi.Route, w http.ResponseWriter, r *http.
 		err = p.checkCluster(r)
 	}
 	if err != nil {
-		p.limits.Failed(p.client(r), err)
+		p.Failed(r, err)
 		return route.WriteError(w, r, err)
 	}
 	if r.ContentLength > limits.SmallMessage || r.ContentLength < 0 && route.Body > limits.SmallMessage {
@@ -151,7 +155,7 @@ func (p *Router) serveREST(route *httpapi.Route, w http.ResponseWriter, r *http.
 	defer store.Release()
 	request := httpapi.NewRequest(ctx, r, store, p.streams)
 	request.Name, request.Member = name, p.member
-	return route.Handle(w, request, func(err error) { p.limits.Failed(p.client(r), err) })
+	return route.Handle(w, request, func(err error) { p.Failed(r, err) })
 }
 
 // checkCluster rejects a request that names another cluster. A recreated cluster uses the same

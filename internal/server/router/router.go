@@ -45,8 +45,9 @@ func New(g *gate.Gate, l *limits.Limits, m *metrics.Metrics) *Router {
 		rest: map[string]restRoutes{}, eventPaths: map[string]bool{}, requirements: map[string]string{},
 	}
 	p.streams = &httpapi.Streams{
-		Admit:     func(r *httpapi.Request) (func(), error) { return l.OpenEvents(r.Context(), p.client(r.Request)) },
-		AddMemory: func(ctx context.Context, bytes int64) (func(), error) { return p.streamMemory(ctx).Add(bytes) },
+		Admit:      func(r *httpapi.Request) (func(), error) { return l.OpenEvents(r.Context(), p.client(r.Request)) },
+		FailedFunc: p.streamFailed,
+		AddMemory:  func(ctx context.Context, bytes int64) (func(), error) { return p.streamMemory(ctx).Add(bytes) },
 	}
 	p.member = &httpapi.Member{
 		Cluster:  func() kv.ClusterID { return g.Config().Cluster.Status().Cluster },
@@ -85,9 +86,13 @@ func (p *Router) RequireMethodRights(pattern string, h http.Handler) {
 func (p *Router) RequireRight(pattern string, need kv.Right, h http.Handler) {
 	p.requirements[pattern] = "right"
 	p.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
-		switch _, err := p.gate.Authorize(r.Context(), p.routeCredentials(new(httpapi.Route), r), need); {
-		case err == nil:
+		_, err := p.gate.Authorize(r.Context(), p.routeCredentials(new(httpapi.Route), r), need)
+		if err == nil {
 			h.ServeHTTP(w, r)
+			return
+		}
+		p.Failed(r, err)
+		switch {
 		case kv.CodeOf(err) == kv.Unauthenticated:
 			w.Header().Set("WWW-Authenticate", "Bearer")
 			http.Error(w, err.Error(), http.StatusUnauthorized)

@@ -29,6 +29,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/etcdapi/lockpb"
 	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/keys/wiring"
 )
 
 const (
@@ -66,6 +67,10 @@ type Limits interface {
 
 // Gateway is the [http.Handler] for the paths below [Prefix].
 type Gateway struct {
+	// Failed receives the errors of requests that have not reached a gRPC method. It may be
+	// replaced until the first request.
+	Failed func(*http.Request, error)
+
 	// Set by New, then read only.
 	gate     *gate.Gate
 	pipe     *bufconn.Listener
@@ -94,7 +99,7 @@ type Gateway struct {
 func New(entrance *gate.Gate, limit int64, elements int, limits Limits, log *slog.Logger) (*Gateway, error) {
 	g := &Gateway{
 		gate: entrance, pipe: bufconn.Listen(pipeBytes), limit: limit * jsonGrowth, elements: elements * jsonElementsPerOp,
-		limits: limits, log: log,
+		limits: limits, log: log, Failed: func(*http.Request, error) {},
 	}
 	g.stopping, g.stopReading = context.WithCancel(context.Background())
 	g.killed, g.kill = context.WithCancel(context.Background())
@@ -111,7 +116,8 @@ func New(entrance *gate.Gate, limit int64, elements int, limits Limits, log *slo
 	if err != nil {
 		return nil, err
 	}
-	g.mux = runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, marshaler), runtime.WithMetadata(connMetadata))
+	g.mux = runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, marshaler), runtime.WithMetadata(connMetadata),
+		runtime.WithErrorHandler(g.writeError))
 	return g, errors.Join(g.register(), g.registerLockAndElection())
 }
 
@@ -178,12 +184,13 @@ func (g *Gateway) serveDynamic(w http.ResponseWriter, r *http.Request, m protore
 		} else {
 			// A further message of a websocket would block the reader that notices a disconnect.
 			_ = r.Body.Close()
-			err = serve(ctx, m, request, httpResponse{w, r, out})
+			if err := serve(ctx, m, request, httpResponse{w, r, out}); err != nil {
+				runtime.DefaultHTTPErrorHandler(ctx, g.mux, out, w, r, err) // the method has counted it
+			}
+			return
 		}
 	}
-	if err != nil {
-		runtime.HTTPError(ctx, g.mux, out, w, r, err)
-	}
+	runtime.HTTPError(ctx, g.mux, out, w, r, err)
 }
 
 func (g *Gateway) unary(ctx context.Context, m protoreflect.MethodDescriptor, request proto.Message, a httpResponse) error {
@@ -246,6 +253,29 @@ func (g *Gateway) refuse(w http.ResponseWriter, r *http.Request, err error) {
 	w.Header().Set("Connection", "close")
 	_, out := runtime.MarshalerForRequest(g.mux, r)
 	runtime.HTTPError(r.Context(), g.mux, out, w, r, err)
+}
+
+var errMalformed = &wiring.Refusal{
+	Reason: "MALFORMED", Cause: "the JSON gateway cannot decode their path or body", Occasional: true,
+	Next: "correct the program: it must POST valid JSON within the size limit, with keys and values in base64",
+}
+
+// writeError sends an error response. It counts the error unless a gRPC method has done so.
+func (g *Gateway) writeError(
+	ctx context.Context, mux *runtime.ServeMux, out runtime.Marshaler, w http.ResponseWriter, r *http.Request, err error,
+) {
+	md, _ := runtime.ServerMetadataFromContext(ctx)
+	reachedMethod := len(md.HeaderMD)+len(md.TrailerMD) > 0
+	s := status.Convert(err)
+	isMalformed := s.Code() == codes.InvalidArgument || s.Code() == codes.NotFound || s.Code() == codes.Unimplemented
+	switch {
+	case reachedMethod:
+	case isMalformed && wire.FromStatus(s) == nil:
+		g.Failed(r, errMalformed)
+	default:
+		g.Failed(r, err)
+	}
+	runtime.DefaultHTTPErrorHandler(ctx, mux, out, w, r, err)
 }
 
 // StopReading makes the websockets discard further requests.

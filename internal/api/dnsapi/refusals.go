@@ -1,0 +1,43 @@
+package dnsapi
+
+import (
+	"net"
+	"net/netip"
+	"strings"
+	"time"
+
+	"github.com/miekg/dns"
+
+	"github.com/concord-kv/concord/internal/keys/wiring"
+)
+
+// refusalInterval is the minimum time between two calls of [Config.Refused], so that a flood of
+// queries stays cheap.
+const refusalInterval = 10 * time.Millisecond
+
+func (s *Server) countRefusal(client netip.Addr, reason, cause, next string) {
+	now, due := time.Since(s.started), s.nextRefusal.Load()
+	if s.cfg.Refused == nil || int64(now) < due || !s.nextRefusal.CompareAndSwap(due, int64(now+refusalInterval)) {
+		return
+	}
+	r := &wiring.Refusal{Reason: "DNS_" + reason, What: "DNS queries", Cause: cause, Next: next, Occasional: true}
+	s.cfg.Refused(&net.UDPAddr{IP: client.AsSlice()}, r)
+}
+
+// countError counts a response unless it is normal for a healthy client. It does not repeat the
+// question, which can name a service.
+func (s *Server) countError(client netip.Addr, r *response) {
+	if r.Rcode == dns.RcodeSuccess || r.Rcode == dns.RcodeNameError {
+		return
+	}
+	code := dns.RcodeToString[r.Rcode]
+	switch {
+	case r.Rcode == dns.RcodeRefused && strings.HasSuffix(lowerASCII(r.name), ".arpa."): // an unknown address
+	case r.Rcode == dns.RcodeRefused && r.name != "":
+		s.countRefusal(client, code, "their names are outside the served domains ("+strings.Join(s.cfg.Domains, ", ")+")",
+			"add the domain that this client uses to --dns-domain of every member, or let it send only queries for the served domains")
+	default:
+		s.countRefusal(client, code, strings.TrimSuffix("the response is "+code+": "+r.explanation, ": "),
+			"check the queries of this client, and the instances of the services that it asks for")
+	}
+}

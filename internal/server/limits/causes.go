@@ -1,0 +1,122 @@
+package limits
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/kv"
+)
+
+// fromStatus converts a gRPC status to an error of package kv. It returns other errors unchanged.
+func fromStatus(err error) error {
+	s, isStatus := status.FromError(err)
+	if !isStatus {
+		return err
+	}
+	if known := wire.FromStatus(s); known != nil {
+		return known
+	}
+	switch {
+	case s.Code() == codes.DeadlineExceeded:
+		return context.DeadlineExceeded
+	case s.Code() == codes.ResourceExhausted && strings.Contains(s.Message(), "larger than max"): // gRPC has no type for it
+		return kv.ErrRequestTooLarge
+	}
+	return &kv.Error{Code: wire.CodeOfStatus(s.Code()), Message: s.Message()}
+}
+
+// normalReasons lists the errors that answer the question of a healthy program.
+var normalReasons = strings.Fields(`CONDITION_FAILED LOCK_HELD UNDO_CONFLICT AUTH_NOT_ENABLED AUTH_OLD_REVISION
+	HISTORY_DISABLED HISTORY_GAP LEARNER_NOT_READY`)
+
+// isNormal reports whether a healthy program can get err again and again. All other errors count
+// for 'concord doctor'. operation is a gRPC method, an HTTP route, or empty.
+func isNormal(operation string, err error) bool {
+	switch code := kv.CodeOf(err); {
+	case code == kv.Canceled, errors.Is(err, context.DeadlineExceeded), errors.Is(err, io.EOF): // the end of a wait or stream
+		return true
+	case errors.Is(err, kv.ErrLeaseNotFound): // normal unless the program relies on the lease
+		verb, _, _ := strings.Cut(operation, " ")
+		return slices.Contains([]string{"GET", "DELETE", "LeaseRevoke", "LeaseTimeToLive"}, verb)
+	case errors.Is(err, kv.ErrUserNotFound): // except in the management of users, the caller itself is unknown
+		return strings.HasPrefix(operation, "User") || strings.Contains(operation, "/")
+	case code == kv.NotFound, code == kv.Exists:
+		return true
+	case operation == "Compact" && errors.Is(err, kv.ErrCompacted): // another program was faster
+		return true
+	case operation == "Leader" && code == kv.Internal: // etcd's code for an election without a candidate
+		return true
+	}
+	reason, _ := wire.Classify(err)
+	return slices.Contains(normalReasons, reason)
+}
+
+// isFaultOfMember reports whether err says nothing about the request or its caller.
+func isFaultOfMember(err error) bool {
+	code := kv.CodeOf(err)
+	return (code == kv.Unavailable || code == kv.Internal || code == kv.DataLoss) && !errors.Is(err, kv.ErrSlowReader)
+}
+
+// refusalTexts explains the errors that no healthy program gets. The last matching entry applies.
+var refusalTexts = []struct {
+	err         error
+	cause, next string
+}{
+	{kv.ErrInvalidAuthToken, "the token is unknown or revoked", "give the program a new token; 'concord audit --admin' shows revocations"},
+	{kv.ErrUserEmpty, "they have no credentials", "give the program a token"},
+	{kv.ErrAuthFailed, "the user name or the password is wrong", "correct the password of the program"},
+	{kv.ErrLoginRefused, "no issuer or rule accepts its JWT", "'concord can - read KEY < JWT-FILE' shows the cause"},
+	{kv.ErrPermissionDenied, "a permission is missing", "'concord doctor --keys' shows the keys, and 'concord can' the permission"},
+	{kv.ErrTokenSuspended, "the token is suspended", "stop the program, or run 'concord token resume'"},
+	{kv.ErrSchemaViolation, "the values violate a schema", "'concord doctor --keys' shows the keys"},
+	{kv.ErrNoSpace, "a member has no memory or disk space", "'concord cluster status' names the member, and 'concord du' the largest keys"},
+	{kv.ErrQuotaExceeded, "a quota is reached", "'concord quota ls' shows the prefix"},
+	{kv.ErrRequestTooLarge, "they are too large", "split the values, or raise max-request-bytes"},
+}
+
+// adviceByReason has advice for an operator where [wire.Advice] has none.
+var adviceByReason = map[string]string{
+	"COMPACTED":       "restart the program, or let it read the current state and continue from that revision",
+	"FUTURE_REVISION": "restart the program; its revision is from another cluster, or from before a restore",
+	"OTHER_CLUSTER":   "check the endpoints of the program; after a restore, restart it",
+	"LEASE_NOT_FOUND": "its lease has expired or was revoked: let the program create a new one, and renew it in time or use a longer TTL",
+	"LOCK_LOST":       "let the program renew its lease in time, or use a longer TTL",
+	"SLOW_READER":     "check whether this program still reads its responses",
+}
+
+// explain describes any error without its own message, which can reveal the names of keys.
+func explain(operation string, err error) *wiring.Refusal {
+	reason, summary := wire.Classify(err)
+	advice, _ := wire.Advice(err)
+	r := &wiring.Refusal{Reason: reason}
+	for _, t := range slices.Backward(refusalTexts) {
+		if errors.Is(err, t.err) {
+			r.Cause, r.Next = t.cause, t.next
+			return r
+		}
+	}
+	if kv.CodeOf(err) == kv.ResourceExhausted {
+		r.Cause = "a limit is reached (" + reason + "): " + summary
+		r.Next = strings.TrimPrefix(advice+"; 'concord top --callers' shows its load and its limits", "; ")
+		return r
+	}
+	r.Occasional = true
+	r.Cause = summary
+	if operation != "" {
+		r.Cause += " (" + operation + ")"
+	}
+	r.Next = cmp.Or(adviceByReason[reason], advice, "correct the program; the error that it receives has the details")
+	if isFaultOfMember(err) {
+		r.Next = "'concord doctor --events' shows what has happened to the members; the error that the program receives has the details"
+	}
+	return r
+}

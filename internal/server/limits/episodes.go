@@ -1,0 +1,98 @@
+package limits
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/kv"
+)
+
+// maxEpisodes limits the number of problems (see [episode]) that are tracked separately for
+// 'concord doctor', so that failing requests from many addresses cannot use much memory.
+const maxEpisodes = 256
+
+// episode groups repeated occurrences of one problem for 'concord doctor', such as the refused
+// requests of one caller.
+type episode struct {
+	kv.Finding
+	first, last time.Time
+	count, sum  int64
+	seconds     int           // in how many different seconds the problem has occurred
+	gap         time.Duration // the pause before the latest of these seconds
+	matters     bool
+}
+
+// lasts reports whether the same problem, such as a refused request, has occurred many times. The
+// cause is then probably a program that keeps failing, and not a person who has mistyped a command.
+func (e *episode) lasts() bool {
+	return e.count >= 50 || e.count >= 5 && e.last.Sub(e.first) >= 2*time.Second
+}
+
+// persists is like lasts, but ignores a burst, such as the errors during one election.
+func (e *episode) persists() bool { return e.seconds >= 5 }
+
+// isOverdue reports whether the problem should have occurred again by now. It allows for a client
+// that doubles its pause after each attempt.
+func (e *episode) isOverdue() bool {
+	const shortest, longest = 5 * time.Second, 150 * time.Second // gRPC pauses for up to 144 s
+	return time.Since(e.last) > min(max(3*e.gap, shortest), longest)
+}
+
+func (e *episode) hasEnded() bool {
+	isAwaited := e.matters && !e.isOverdue()
+	return time.Since(e.last) > wiring.Linger && !isAwaited
+}
+
+type episodes struct {
+	mu  sync.Mutex
+	all map[[3]string]*episode
+}
+
+// add counts one occurrence of a problem for 'concord doctor'. The callback must fill in the
+// problem's description and advice, and return whether it is worth reporting.
+func (s *episodes) add(kind, subject, reason string, amount int64, describe func(*episode) bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	id, now := [3]string{kind, subject, reason}, time.Now()
+	if s.all[id] == nil && len(s.all) >= maxEpisodes { // all further subjects share one episode per kind
+		id = [3]string{kind}
+	}
+	e := s.all[id]
+	if e == nil {
+		e = &episode{Finding: kv.NewFinding(kind, id[1], "", ""), first: now, last: now, seconds: 1}
+		e.Began, s.all[id] = now.UnixMilli(), e
+	}
+	if now.Unix() != e.last.Unix() {
+		e.seconds++
+		e.gap = now.Sub(e.last)
+	}
+	e.last, e.count, e.sum = now, e.count+1, e.sum+amount
+	e.matters = describe(e)
+	if id[1] != subject {
+		e.Problem = "many further callers count together: " + e.Problem
+	}
+}
+
+// Findings returns the problems that 'concord doctor' reports about the callers of this server,
+// such as repeatedly refused requests. The most frequent problem is first.
+func (l *Limits) Findings() (found []kv.Finding) {
+	s := &l.episodes
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.all, func(_ [3]string, e *episode) bool { return e.hasEnded() })
+	for _, e := range slices.SortedFunc(maps.Values(s.all), func(a, b *episode) int { return cmp.Compare(b.count, a.count) }) {
+		if !e.matters {
+			continue
+		}
+		f := e.Finding
+		if e.isOverdue() {
+			f.Ended = e.last.UnixMilli() // the finding lingers
+		}
+		found = append(found, f)
+	}
+	return found
+}

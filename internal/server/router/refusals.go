@@ -1,0 +1,37 @@
+package router
+
+import (
+	"net/http"
+	"strings"
+
+	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/keys/wiring"
+)
+
+// Failed counts the error of a request for 'concord doctor'.
+func (p *Router) Failed(r *http.Request, err error) { p.limits.FailedIn(r.Pattern, p.client(r), err) }
+
+// streamFailed returns a function like Failed that does not keep r in memory.
+func (p *Router) streamFailed(r *httpapi.Request) func(error) {
+	pattern, client := r.Pattern, p.client(r.Request)
+	return func(err error) { p.limits.FailedIn(pattern, client, err) }
+}
+
+// countUnknownRoute does not repeat the path, which can contain a key.
+func (p *Router) countUnknownRoute(r *http.Request) {
+	refusal := &wiring.Refusal{
+		Reason: "UNKNOWN_ROUTE", Cause: "the member does not serve their HTTP method or path", Occasional: true,
+		Next: "correct the URL in the program or its proxy; health checks use /readyz, and /v1/openapi.yaml lists the routes",
+	}
+	switch path := r.URL.Path; {
+	case r.Method == http.MethodOptions, path == "/favicon.ico":
+		return
+	case strings.HasPrefix(path, "/v2/"):
+		refusal.Cause = "they use version 2 of etcd's API, which Concord does not serve"
+		refusal.Next = "let the program use version 3"
+	case httpapi.IsConsulPath(path):
+		refusal.Cause = "they use Consul's API, which Concord does not serve"
+		refusal.Next = "let the program use etcd's API, or the routes in /v1/openapi.yaml"
+	}
+	p.Failed(r, refusal)
+}
