@@ -140,3 +140,49 @@ incident_other_name() {
 	stop 3 && start 3 --cluster other --data-dir n3/other --bootstrap-expect 1
 	expect 'n3 have different .*cluster names' 'compare their settings' restart 3
 }
+incident_wrong_client_address() {
+	sleep 10 # the members test each other's client ports
+	stop 3 KILL && start 3 --client-advertise 10.0.0.4:2379
+	await prints 'client port' c doctor
+	first 'n3 runs.*client port'
+	finds 'n3 runs.*10.0.0.4:2379' 'correct --client-advertise of n3'
+	restart 3 && recovers
+}
+forget_neighbors() { for i in 1 2; do on $i ip neigh flush all; done; }
+release_address() { on 4 ip addr del 10.0.0.3/24 dev eth0 && on 3 nft flush ruleset && forget_neighbors; }
+incident_duplicate_address() {
+	sleep 6 # the members note each other's hardware addresses
+	on 4 ip addr add 10.0.0.3/24 dev eth0
+	# Machine 4 wins each race for the address.
+	on 3 nft 'add table arp t; add chain arp t out { type filter hook output priority 0; policy drop; }'
+	forget_neighbors
+	expect 'another machine uses the IP address 10.0.0.3 of n3' 'another IP address' release_address
+}
+
+# hold_peer_port GREETING replaces n3 by a program that sends GREETING on each connection.
+hold_peer_port() {
+	sleep 10 # the members test each other's client ports
+	stop 3
+	CONCORD=python3 launch 3 -c '
+import collections, contextlib, socket, sys
+server, recent = socket.create_server(("", 2380)), collections.deque(maxlen=200)
+while True:
+    recent.append(server.accept()[0])
+    with contextlib.suppress(OSError):
+        recent[-1].send(sys.argv[1].encode())' "$1"
+	finds 'n3.*another program|another program.*n3' 'stop the .*program.*start n3 again'
+	restart 3 && recovers
+}
+incident_foreign_program() { hold_peer_port 'HTTP/1.1 400 Bad Request'; }
+incident_silent_program() { hold_peer_port ''; }
+incident_removed_by_mistake() {
+	sleep 2 && c cluster remove n3
+	finds 'n3 was removed at .* while it was running' 'only as a new one.*empty data director'
+	wait "${pids[3]}" || true
+	start_empty 3 && recovers
+}
+incident_full_backups() {
+	mount -o remount,size=8m n4 && schedule_backups n4/backups
+	cp /dev/zero n4/other || keep c put k v
+	expect 'storage of the backups is full' 'delete files there that are no backups' rm n4/other
+}

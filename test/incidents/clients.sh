@@ -1,0 +1,69 @@
+# shellcheck shell=bash
+# The incidents of the script run in which a healthy member refuses a client.
+
+# corrected COMMAND... replaces the command of keep by one that must succeed.
+corrected() { touch repaired && "$@"; }
+
+ordinary_requests() {
+	http root /v1/keys/missing
+	http root /v1/keys/kept -X PUT -H 'If-None-Match: *' -d no
+	http root /v3/lease/revoke -d '{"ID":7}'
+	http root /v3/election/leader -d '{"name":"ZQ=="}'
+	http root /favicon.ico
+	http root /metrics
+	http root '/v1/watch?prefix=app/' -m 0.2
+	http root /v3/watch -d '{"create_request":{"key":"ZQ=="}}' -m 0.2
+	timeout -s KILL 0.5 "$CONCORD" watch kept
+	: <>/dev/tcp/10.0.0.1/2379
+	: <>/dev/tcp/10.0.0.1/2380
+}
+incident_ordinary_clients() {
+	keep ordinary_requests && sleep 20
+	c doctor --since 20s >output || true
+	if grep 'so far' output; then return 1; fi
+	recovers && cp output found
+}
+incident_compacted_revision() {
+	token cache && c put app/a 1 && c put app/a 2 && http root /v3/kv/compaction -d '{"revision":3}'
+	keep http cache /v3/watch -d '{"create_request":{"key":"YXBwL2E=","start_revision":1}}' -m 0.5
+	expect 'token:cache.*compacted' 'read the current state' corrected as cache get app/a
+}
+incident_expired_lease() {
+	token web && keep http web /v3/lease/keepalive -d '{"ID":7}' -m 0.5
+	expect 'token:web.*lease not found' 'create a new one' corrected http web /v3/lease/grant -d '{"TTL":60}'
+}
+incident_unlisted_host() {
+	restart 1 --allowed-hosts old.test && keep http root /v1/keys/kept -H 'Host: new.test'
+	finds 'host name "new.test"' 'add it to --allowed-hosts'
+	for i in 1 2 3; do restart $i --allowed-hosts old.test,new.test; done
+	recovers
+	http root /v1/keys/kept -H 'Host: new.test'
+}
+incident_consul_client() {
+	keep http root /v1/kv/kept
+	expect "10.0.0.100.*Consul's API" 'the routes in' corrected http root /v1/keys/kept
+}
+incident_missing_base64() {
+	keep http root /v3/kv/range -d '{"key":"a.b"}'
+	expect '10.0.0.100.*cannot decode' base64 corrected http root /v3/kv/range -d '{"key":"YS5i"}'
+}
+incident_needless_tls() {
+	keep curl -m 5 https://10.0.0.1:2379/version
+	expect '10.0.0.100.*it uses TLS' 'with http://' corrected http root /version
+}
+incident_client_at_peer_port() {
+	keep curl -m 5 http://10.0.0.1:2380/version
+	expect '10.0.0.100.*the peer port' 'the client port' corrected http root /version
+}
+incident_installed_missing_ca() {
+	keep on 4 curl -m 5 https://10.0.0.1:2379/version
+	expect '10.0.0.4.*does not trust' 'the CA certificate' \
+		corrected on 4 curl -f -m 5 --cacert "$(find n1/member -name ca.pem -print -quit)" https://10.0.0.1:2379/version
+}
+ask_for_consul() { printf '\0\1\0\0\0\1\0\0\0\0\0\0\2n1\4node\6consul\0\0\1\0\1' >/dev/udp/10.0.0.3/8600; }
+incident_unserved_domain() {
+	restart 3 --dns-addr :8600 && keep ask_for_consul
+	finds 'DNS queries.*10.0.0.100.*outside the served domains' 'to --dns-domain of every member'
+	for i in 1 2 3; do restart $i --dns-addr :8600 --dns-domain concord,consul; done
+	sleep 8 && recovers
+}
