@@ -110,6 +110,9 @@ func (c *Copier) compareKey(ctx context.Context, found *comparison, s, t *kv.Key
 		if t != nil && !c.isInternal(t.Key) {
 			found.extra = append(found.extra, string(t.Key))
 		}
+		if s != nil {
+			return c.confirmEnded(ctx, found, s)
+		}
 		return nil
 	}
 	difference, err := c.difference(ctx, s, t, lease)
@@ -126,6 +129,23 @@ func (c *Copier) compareKey(ctx context.Context, found *comparison, s, t *kv.Key
 	if lease != 0 {
 		source := kv.KeyValue{Key: bytes.Clone(s.Key), CreateRevision: s.CreateRevision}
 		found.leased = append(found.leased, leasedKey{source: source, created: t.CreateRevision})
+	}
+	return nil
+}
+
+// confirmEnded notes a difference if the source key s, which has no copy because its lease has
+// ended, was taken off that lease in time.
+func (c *Copier) confirmEnded(ctx context.Context, found *comparison, s *kv.KeyValue) error {
+	source, running := c.plan.From.(*storeSource)
+	if !running {
+		return nil
+	}
+	now, err := source.Range(ctx, kv.Range{Key: s.Key})
+	if err != nil {
+		return fmt.Errorf("read the source: %w", err)
+	}
+	if len(now.KVs) > 0 && now.KVs[0].CreateRevision == s.CreateRevision && now.KVs[0].Lease != s.Lease {
+		found.differences.add("the key %.100q has changed its lease during the import", s.Key)
 	}
 	return nil
 }

@@ -162,3 +162,24 @@ func TestLeaseOfEarlierCopyExpiresBeforeItsRenewal(t *testing.T) {
 		}
 	})
 }
+
+// The lease has ended, but its key exists throughout.
+func TestKeyThatChangesItsLeaseIsNotSilentlyOmitted(t *testing.T) {
+	for _, changes := range []bool{false, true} {
+		from := model()
+		grant(t, from, 7)
+		put(t, from, "k", kv.WithLease(7))
+		c := New(Plan{From: must(FromStore(t.Context(), from)), To: model()})
+		if changes {
+			grant(t, from, 8)
+			put(t, from, "k", kv.WithLease(8))
+		}
+		must(from.Revoke(t.Context(), 7))
+		if err := c.Run(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := c.Finish(t.Context()); (err != nil) != changes {
+			t.Errorf("the key changes its lease: %t; got the error %v", changes, err)
+		}
+	}
+}
