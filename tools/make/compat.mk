@@ -61,7 +61,7 @@ python: ## run Debian's python3-etcd3 and python3-etcd3gw on the same clusters (
 coredns: ## run CoreDNS with its etcd plugin on the same clusters (downloads CoreDNS)
 	$(FOREIGN) TestCoreDNS
 
-PATRONI_PACKAGES = patroni python3-psycopg2 postgresql procps iproute2
+PATRONI_PACKAGES = patroni python3-idna python3-psycopg2 postgresql procps iproute2
 
 patroni: ## run Debian's Patroni with three PostgreSQL servers on the same clusters (installs them with apt-get, which needs root)
 	dpkg -s $(PATRONI_PACKAGES) >/dev/null 2>&1 || apt-get install -y --no-install-recommends $(PATRONI_PACKAGES)
