@@ -58,6 +58,7 @@ func (c *Core) beginSnapshotIfDue() bool {
 func (c *Core) snapshotCreated(s SnapshotInfo, oldest uint64) {
 	c.snapshots.taking = false
 	c.storage.snapshotRequested = false // raft asks again if s does not suffice
+
 	if s.Index == 0 { // no snapshot was taken
 		return
 	}
