@@ -184,5 +184,5 @@ incident_removed_by_mistake() {
 incident_full_backups() {
 	mount -o remount,size=8m n4 && schedule_backups n4/backups
 	cp /dev/zero n4/other || keep c put k v
-	expect 'storage of the backups is full' 'delete files there that are no backups' rm n4/other
+	expect 'storage of the backups is full' 'enlarge it' mount -o remount,size=400m n4
 }

@@ -44,8 +44,9 @@ func storageFault(text string) (cause, next string) {
 	}
 	const resume = "; the backups then resume by themselves"
 	switch {
+	case says("dial tcp", "connect: "): // a firewall causes the same errors as a directory
 	case says("no space left", "not enough space", "quota exceeded", "QuotaExceeded", "StorageFull"):
-		return "the storage of the backups is full", "enlarge it, or delete files there that are no backups" + resume
+		return "the storage of the backups is full", "enlarge it, or shorten the retention of the backups" + resume
 	case says("read-only file system"):
 		return "the storage of the backups is read-only", "mount it writable on every member" + resume
 	case says("permission denied", "operation not permitted"):
