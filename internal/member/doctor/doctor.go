@@ -110,7 +110,7 @@ func (d *Doctor) Run(ctx context.Context) error {
 	cluster := lingering(d.clusterExamination(), d.idsOf)
 	for name, examine := range map[string]func(context.Context) []kv.Finding{ // the order has no effect
 		"own": own.run, "ports": d.portExamination(), "cluster": cluster, "data": d.dataExamination(),
-		"machines": lingering(d.machineExamination(), d.idsOf),
+		"machines": d.machineExamination(),
 	} {
 		group.Go(func() {
 			for {
@@ -180,6 +180,7 @@ type streaks map[problem]int
 var minStreak = map[string]int{
 	"leader": 3, "no_majority": 2, "member_fault": 2, "link": 2, "learner": 3, "behind": 2, "copy": 3, "slow_link": 3, "cpu": 3,
 	"no_report": 2, "watch_lag": 2, "peer_port": 2, "unresponsive": 2, "client_port": 3, "gossip_port": 3, "address": 3, "voters": 5,
+	"address_taken": 5, // a recreated container has a new hardware address before its member responds
 }
 
 // confirmed filters out short-lived problems. Pass it the problems that the latest measurement has
@@ -255,7 +256,7 @@ func lingering(examine func(context.Context) []kv.Finding, idsOf func(name strin
 		}
 		for _, f := range found {
 			stopped := strings.Contains(f.Problem, "connection refused") || strings.Contains(f.Problem, "is starting")
-			if !stopped && slices.Contains([]string{"no_report", "member_fault", "member_down", "link", "address_taken"}, f.Kind) {
+			if !stopped && slices.Contains([]string{"no_report", "member_fault", "member_down", "link"}, f.Kind) {
 				recent = append(recent, measurement{Finding: f, at: time.Now(), ids: idsOf(f.Subject)})
 			}
 		}

@@ -65,6 +65,7 @@ func readARPTable() string {
 // machineExamination returns a check for members whose IP address another machine has taken.
 func (d *Doctor) machineExamination() func(context.Context) []kv.Finding {
 	var machines map[uint64]peerMachine
+	var seen streaks
 	return func(context.Context) (found []kv.Finding) {
 		if d.host.Transport == nil || d.server.Load() == nil {
 			return nil
@@ -91,6 +92,6 @@ func (d *Doctor) machineExamination() func(context.Context) []kv.Finding {
 				fmt.Sprintf("another machine uses the IP address %s of %s: its hardware address is %s instead of %s", m.ip, name, m.latest, m.own),
 				"give that machine another IP address; if it replaces the machine of "+name+", start the member there"))
 		}
-		return found
+		return seen.confirmed(found)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/kv"
 )
 
 func TestSecondMachineWithTheAddressOfAMember(t *testing.T) {
@@ -25,6 +26,15 @@ func TestSecondMachineWithTheAddressOfAMember(t *testing.T) {
 		peer := transport.PeerStatus{Connected: step.connected, Addr: "10.0.0.3:2380"}
 		if got := m.measure(peer, func(ip string) string { return hardwareIn(table, ip) }); got != step.isTaken {
 			t.Errorf("step %d: got %v, want %v", i, got, step.isTaken)
+		}
+	}
+}
+
+func TestTakenAddressNeedsSeveralMeasurements(t *testing.T) {
+	var seen streaks
+	for i, want := range []int{0, 0, 0, 0, 1} {
+		if got := seen.confirmed([]kv.Finding{kv.NewFinding("address_taken", "n3", "", "")}); len(got) != want {
+			t.Errorf("measurement %d: got %d findings, want %d", i, len(got), want)
 		}
 	}
 }
