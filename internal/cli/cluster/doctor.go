@@ -160,19 +160,23 @@ func describeTimes(f kv.Finding) string {
 }
 
 func printFindings(w io.Writer, d *kv.Diagnosis) error {
-	for _, f := range d.Findings {
+	for _, f := range foldFindings(d.Findings) {
 		if f.Symptom {
 			fmt.Fprintf(w, "  symptom: %s\n", output.OneLine(f.Problem))
-			if times := describeTimes(f); times != "" {
+			if times := describeTimes(f.Finding); times != "" {
 				fmt.Fprintf(w, "    %s\n", times)
 			}
 			continue
 		}
 		fmt.Fprintf(w, "%s: %s\n", f.Severity, output.OneLine(f.Problem))
-		if times := describeTimes(f); times != "" {
+		if times := describeTimes(f.Finding); times != "" {
 			fmt.Fprintf(w, "  %s\n", times)
 		}
 		fmt.Fprintf(w, "  next: %s\n", output.OneLine(f.Next))
+		for _, other := range f.likewise {
+			line := output.OneLine(nameIn(other.Subject)) + ": " + describeTimes(other)
+			fmt.Fprintf(w, "  likewise %s\n", strings.TrimSuffix(line, ": "))
+		}
 	}
 	verdict := "now"
 	if len(d.Findings) == 0 {

@@ -19,3 +19,25 @@ func TestSymptomsArePrintedBelowTheirCause(t *testing.T) {
 		t.Errorf("got the error %v and:\n%s", err, &out)
 	}
 }
+
+func TestOnlyEqualFindingsAreFolded(t *testing.T) {
+	var out strings.Builder
+	err := printFindings(&out, &kv.Diagnosis{Summary: "fine", Findings: []kv.Finding{
+		kv.NewFinding("disk_low", "n1", "n1 has 9 MiB", "enlarge n1"),
+		kv.NewFinding("disk_low", "n2", "n2 has 1 MiB", "enlarge n2"),
+		kv.NewFinding("disk_low", "n3", "n3 has 9 MiB", "enlarge n3"),
+		kv.NewFinding("disk_low", "n4", "n4 has 9 MiB", "wait"),
+	}})
+	want := `warning: n1 has 9 MiB
+  next: enlarge n1
+  likewise n3
+warning: n2 has 1 MiB
+  next: enlarge n2
+warning: n4 has 9 MiB
+  next: wait
+now: fine
+`
+	if err != nil || out.String() != want {
+		t.Errorf("got the error %v and:\n%s", err, &out)
+	}
+}

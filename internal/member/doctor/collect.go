@@ -112,10 +112,8 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 	}
 	group.Wait()
 	measured := map[problem]bool{}
-	var names []string
 	for i, response := range responses {
 		m := &o.Members[i]
-		names = append(names, m.Label())
 		if m.ID == o.Leader && m.Report != nil {
 			all.Findings = append(all.Findings, d.missingVoters(m.Report)...)
 		}
@@ -131,7 +129,7 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 			all.Findings = append(all.Findings, silent.Findings()...)
 		}
 	}
-	all.Findings = summarize(withoutRemoved(all.Findings, &o, r.Since), measured, names)
+	all.Findings = summarize(withoutRemoved(all.Findings, &o, r.Since), measured)
 	all.Keys = mostUsed(all.Keys)
 	for i := range all.Findings {
 		all.Findings[i].Next = cmp.Or(all.Findings[i].Next, defaultAdvice(all.Findings[i].Kind))

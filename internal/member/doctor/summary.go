@@ -21,7 +21,7 @@ type period struct{ from, to int64 }
 // occurrences lists the kinds of problems that are single events, such as a crash. 'concord doctor'
 // must not show a duration for them.
 var occurrences = strings.Fields(`crash panic stranger pause empty_start elections slow_requests refusals throttled token_expired
-	large_reads failed_requests`)
+	large_reads client_errors failed_requests stray_requests`)
 
 const (
 	absence     = "unresponsive member_fault member_down no_report behind learner link slow_link client_port gossip_port"
@@ -57,8 +57,8 @@ var effects = map[string]struct{ member, cluster string }{
 
 // summarize merges all findings about the same problem into one. The most urgent problem comes
 // first, followed by those that it may have caused. measured contains the recorded problems that
-// the latest measurement of a member has found. members contains the names of the members.
-func summarize(all []kv.Finding, measured map[problem]bool, members []string) []kv.Finding {
+// the latest measurement of a member has found.
+func summarize(all []kv.Finding, measured map[problem]bool) []kv.Finding {
 	foundNow := map[problem]bool{}
 	periods := map[problem][]period{}
 	for _, f := range all {
@@ -96,7 +96,7 @@ func summarize(all []kv.Finding, measured map[problem]bool, members []string) []
 		f.Symptom = true
 		groups[i] = append(groups[i], f)
 	}
-	return withoutRepetitions(groups, members, rank)
+	return append([]kv.Finding{}, slices.Concat(groups...)...) // never null in JSON
 }
 
 // urgency orders findings before their severity does, so that the first one is the one to act on.

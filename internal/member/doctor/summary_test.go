@@ -22,7 +22,7 @@ func diagnose(since time.Duration, records ...*Record) []kv.Finding {
 		h.markMeasured(measured)
 		merge(&all, new(kv.MemberOverview), &Response{History: h}, since)
 	}
-	return summarize(all.Findings, measured, []string{"n1", "n2", "n3"})
+	return summarize(all.Findings, measured)
 }
 
 func TestSymptomsFollowTheirCause(t *testing.T) {
@@ -44,7 +44,7 @@ func TestSymptomsFollowTheirCause(t *testing.T) {
 		"[member_down pause]": {ended("pause", "n2", 1), current("member_down", "n2")},
 	} {
 		var got []string
-		for _, f := range summarize(all, nil, nil) {
+		for _, f := range summarize(all, nil) {
 			if f.Symptom {
 				f.Kind = ">" + f.Kind
 			}
@@ -192,7 +192,7 @@ func TestWhatIsOverExplainsNothingCurrent(t *testing.T) {
 	}
 }
 
-func TestFindingOfSeveralMembersAppearsOnce(t *testing.T) {
+func TestEachMemberKeepsItsFinding(t *testing.T) {
 	var all []kv.Finding
 	for i, name := range []string{"n1", "n2", "n3"} {
 		all = append(all, kv.NewFinding("issuer", "ci at "+name, fmt.Sprintf("%s cannot read from port 4%d", name, i), "check it"),
@@ -200,7 +200,7 @@ func TestFindingOfSeveralMembersAppearsOnce(t *testing.T) {
 	}
 	var r Record
 	r.setCurrent(append(all, kv.NewFinding("issuer", "sso at n2", "n2 cannot read from port 40", "check it")))
-	if got := diagnose(0, &r); len(got) != 5 || got[0].Problem != "n1 cannot read from port 40 (likewise n2, n3)" {
-		t.Errorf("got %+v, want two issuers and three learners", got)
+	if got := diagnose(0, &r); len(got) != 7 || got[1].Problem != "n2 cannot read from port 41" {
+		t.Errorf("got %+v, want four issuers and three learners", got)
 	}
 }
