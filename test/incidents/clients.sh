@@ -26,7 +26,7 @@ incident_ordinary_clients() {
 incident_compacted_revision() {
 	token cache && c put app/a 1 && c put app/a 2 && http root /v3/kv/compaction -d '{"revision":3}'
 	keep http cache /v3/watch -d '{"create_request":{"key":"YXBwL2E=","start_revision":1}}' -m 0.5
-	expect 'token:cache.*compacted' 'read the current state' corrected as cache get app/a
+	expect '^warning: .*token:cache.*compacted' 'read the current state' corrected as cache get app/a
 }
 incident_expired_lease() {
 	token web && keep http web /v3/lease/keepalive -d '{"ID":7}' -m 0.5
@@ -43,6 +43,13 @@ incident_consul_client() {
 	keep http root /v1/kv/kept
 	expect "10.0.0.100.*Consul's API" 'the routes in' corrected http root /v1/keys/kept
 }
+incident_unknown_path() {
+	keep http root /ping && keep http root /v3/ping
+	finds '^info: .*10.0.0.100.*method or path' 'correct its URL'
+	c doctor # the exit code is 0
+	echo wrong >wrong && keep http wrong /v1/keys/kept
+	expect '^warning: .*10.0.0.100.*token is unknown' 'a new token' corrected http root /v1/keys/kept
+}
 incident_missing_base64() {
 	keep http root /v3/kv/range -d '{"key":"a.b"}'
 	expect '10.0.0.100.*cannot decode' base64 corrected http root /v3/kv/range -d '{"key":"YS5i"}'
@@ -53,7 +60,7 @@ incident_needless_tls() {
 }
 incident_client_at_peer_port() {
 	keep curl -m 5 http://10.0.0.1:2380/version
-	expect '10.0.0.100.*the peer port' 'the client port' corrected http root /version
+	expect '^info: .*10.0.0.100.*the peer port' 'the client port' corrected http root /version
 }
 incident_installed_missing_ca() {
 	keep on 4 curl -m 5 https://10.0.0.1:2379/version
@@ -63,7 +70,7 @@ incident_installed_missing_ca() {
 ask_for_consul() { printf '\0\1\0\0\0\1\0\0\0\0\0\0\2n1\4node\6consul\0\0\1\0\1' >/dev/udp/10.0.0.3/8600; }
 incident_unserved_domain() {
 	restart 3 --dns-addr :8600 && keep ask_for_consul
-	finds 'DNS queries.*10.0.0.100.*outside the served domains' 'to --dns-domain of every member'
+	finds '^info: DNS queries.*10.0.0.100.*outside the served domains' 'search suffixes.*to --dns-domain of every member'
 	for i in 1 2 3; do restart $i --dns-addr :8600 --dns-domain concord,consul; done
 	sleep 8 && recovers
 }

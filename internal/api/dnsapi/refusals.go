@@ -20,7 +20,7 @@ func (s *Server) countRefusal(client netip.Addr, reason, cause, next string) {
 	if s.cfg.Refused == nil || int64(now) < due || !s.nextRefusal.CompareAndSwap(due, int64(now+refusalInterval)) {
 		return
 	}
-	r := &wiring.Refusal{Reason: "DNS_" + reason, What: "DNS queries", Cause: cause, Next: next, Occasional: true}
+	r := &wiring.Refusal{Reason: "DNS_" + reason, What: "DNS queries", Cause: cause, Next: next, Kind: wiring.StrayRequests}
 	s.cfg.Refused(&net.UDPAddr{IP: client.AsSlice()}, r)
 }
 
@@ -35,7 +35,8 @@ func (s *Server) countError(client netip.Addr, r *response) {
 	case r.Rcode == dns.RcodeRefused && strings.HasSuffix(lowerASCII(r.name), ".arpa."): // an unknown address
 	case r.Rcode == dns.RcodeRefused && r.name != "":
 		s.countRefusal(client, code, "their names are outside the served domains ("+strings.Join(s.cfg.Domains, ", ")+")",
-			"add the domain that this client uses to --dns-domain of every member, or let it send only queries for the served domains")
+			"ignore this if the client only tries its search suffixes, or let it send only queries for the served domains; "+
+				"if Concord should answer for the whole domain, add it to --dns-domain of every member")
 	default:
 		s.countRefusal(client, code, strings.TrimSuffix("the response is "+code+": "+r.explanation, ": "),
 			"check the queries of this client, and the instances of the services that it asks for")

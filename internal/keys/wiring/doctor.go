@@ -49,9 +49,19 @@ type Refusal struct {
 	// What is the subject of the finding, such as "connections". The default is "requests".
 	What        string
 	Cause, Next string
-	// Occasional means that a healthy program can get a burst of these refusals, and recovers.
-	Occasional bool
+	// Kind is the kind of the finding.
+	Kind string
 }
+
+// The values of [Refusal.Kind]. Findings are merged and limited by kind, so that frequent errors of
+// one kind cannot hide those of another.
+const (
+	Refusals       = "refusals" // no healthy program gets them
+	TokenExpired   = "token_expired"
+	ClientErrors   = "client_errors"   // a healthy program can get a burst of them, and recovers
+	FailedRequests = "failed_requests" // the cause is on the member's side
+	StrayRequests  = "stray_requests"  // resolvers, health checks and scanners send them without harm
+)
 
 func (r *Refusal) Error() string { return r.Cause }
 

@@ -17,7 +17,7 @@ func (r *Record) Refused(client net.Addr, refusal *wiring.Refusal) {
 // RefusedPeer counts a failed handshake at the peer port.
 func (r *Record) RefusedPeer(from net.Addr, err error) {
 	r.Refused(from, &wiring.Refusal{
-		Reason: "PEER_PORT", What: "connections", Occasional: true,
+		Reason: "PEER_PORT", What: "connections", Kind: wiring.StrayRequests,
 		Cause: fmt.Sprintf("it connects to the peer port, and is not accepted as a member (%.220v)", err),
 		Next:  "give a client the client port; give a new member the cluster name, and the secret or certificates, of this cluster",
 	})

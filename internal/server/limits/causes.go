@@ -97,7 +97,7 @@ var adviceByReason = map[string]string{
 func explain(operation string, err error) *wiring.Refusal {
 	reason, summary := wire.Classify(err)
 	advice, _ := wire.Advice(err)
-	r := &wiring.Refusal{Reason: reason}
+	r := &wiring.Refusal{Reason: reason, Kind: wiring.Refusals}
 	for _, t := range slices.Backward(refusalTexts) {
 		if errors.Is(err, t.err) {
 			r.Cause, r.Next = t.cause, t.next
@@ -109,13 +109,14 @@ func explain(operation string, err error) *wiring.Refusal {
 		r.Next = strings.TrimPrefix(advice+"; 'concord top --callers' shows its load and its limits", "; ")
 		return r
 	}
-	r.Occasional = true
+	r.Kind = wiring.ClientErrors
 	r.Cause = summary
 	if operation != "" {
 		r.Cause += " (" + operation + ")"
 	}
 	r.Next = cmp.Or(adviceByReason[reason], advice, "correct the program; the error that it receives has the details")
 	if isFaultOfMember(err) {
+		r.Kind = wiring.FailedRequests
 		r.Next = "'concord doctor --events' shows what has happened to the members; the error that the program receives has the details"
 	}
 	return r

@@ -12,7 +12,8 @@ import (
 )
 
 // maxEpisodes limits the number of problems (see [episode]) that are tracked separately for
-// 'concord doctor', so that failing requests from many addresses cannot use much memory.
+// 'concord doctor', so that failing requests from many addresses cannot use much memory. It applies
+// to each share; see [shareOf].
 const maxEpisodes = 256
 
 // episode groups repeated occurrences of one problem for 'concord doctor', such as the refused
@@ -24,6 +25,9 @@ type episode struct {
 	seconds     int           // in how many different seconds the problem has occurred
 	gap         time.Duration // the pause before the latest of these seconds
 	matters     bool
+	isOverflow  bool // it counts all subjects that have found no room
+	// format, if set, returns the Problem. It saves formatting a text for each occurrence.
+	format func(count int64) string
 }
 
 // lasts reports whether the same problem, such as a refused request, has occurred many times. The
@@ -48,8 +52,18 @@ func (e *episode) hasEnded() bool {
 }
 
 type episodes struct {
-	mu  sync.Mutex
-	all map[[3]string]*episode
+	mu   sync.Mutex
+	all  map[[3]string]*episode
+	used map[string]int // the number of episodes in each share
+}
+
+// shareOf gives each occasional kind its own share of the episodes. All other kinds have one
+// together.
+func shareOf(kind string) string {
+	if isOccasional(kind) {
+		return kind
+	}
+	return ""
 }
 
 // add counts one occurrence of a problem for 'concord doctor'. The callback must fill in the
@@ -58,13 +72,18 @@ func (s *episodes) add(kind, subject, reason string, amount int64, describe func
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	id, now := [3]string{kind, subject, reason}, time.Now()
-	if s.all[id] == nil && len(s.all) >= maxEpisodes { // all further subjects share one episode per kind
-		id = [3]string{kind}
+	if s.all[id] == nil && s.used[shareOf(kind)] >= maxEpisodes {
+		if isOccasional(kind) { // single errors of many callers must not add up to a finding
+			return
+		}
+		id = [3]string{kind} // all further subjects share one episode per kind
 	}
 	e := s.all[id]
 	if e == nil {
 		e = &episode{Finding: kv.NewFinding(kind, id[1], "", ""), first: now, last: now, seconds: 1}
 		e.Began, s.all[id] = now.UnixMilli(), e
+		e.isOverflow = id[1] != subject
+		s.used[shareOf(kind)]++
 	}
 	if now.Unix() != e.last.Unix() {
 		e.seconds++
@@ -72,9 +91,6 @@ func (s *episodes) add(kind, subject, reason string, amount int64, describe func
 	}
 	e.last, e.count, e.sum = now, e.count+1, e.sum+amount
 	e.matters = describe(e)
-	if id[1] != subject {
-		e.Problem = "many further callers count together: " + e.Problem
-	}
 }
 
 // Findings returns the problems that 'concord doctor' reports about the callers of this server,
@@ -83,12 +99,23 @@ func (l *Limits) Findings() (found []kv.Finding) {
 	s := &l.episodes
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.all, func(_ [3]string, e *episode) bool { return e.hasEnded() })
+	for id, e := range s.all { // the order has no effect
+		if e.hasEnded() {
+			delete(s.all, id)
+			s.used[shareOf(e.Kind)]--
+		}
+	}
 	for _, e := range slices.SortedFunc(maps.Values(s.all), func(a, b *episode) int { return cmp.Compare(b.count, a.count) }) {
 		if !e.matters {
 			continue
 		}
 		f := e.Finding
+		if e.format != nil {
+			f.Problem = e.format(e.count)
+		}
+		if e.isOverflow {
+			f.Problem = "many further callers count together: " + f.Problem
+		}
 		if e.isOverdue() {
 			f.Ended = e.last.UnixMilli() // the finding lingers
 		}

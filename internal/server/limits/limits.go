@@ -108,6 +108,7 @@ func New(o Options) *Limits {
 	l.incomplete = newIncompleteLimit(l.cfg.ArrivingBytes, l.connectionClosed)
 	l.Requests.StallGrace = stallGrace
 	l.episodes.all = map[[3]string]*episode{}
+	l.episodes.used = map[string]int{}
 	if o.Doctor != nil {
 		l.slowAfter = o.Doctor.SlowAfter()
 	}

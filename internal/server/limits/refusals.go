@@ -22,7 +22,7 @@ func (l *Limits) Failed(c gate.Client, err error) { l.FailedIn("", c, err) }
 func (l *Limits) FailedIn(operation string, c gate.Client, err error) {
 	if r, ok := errors.AsType[*wiring.Refusal](err); ok {
 		s := l.recognize(c)
-		l.countRefusal(s, "refusals", s.name, r)
+		l.countRefusal(s, s.name, r)
 		return
 	}
 	err = fromStatus(err)
@@ -46,21 +46,18 @@ func (l *Limits) failedCall(ctx context.Context, method string, c gate.Client, e
 }
 
 func (l *Limits) refuse(s sender, operation, token string, err error) {
-	kind, subject := "refusals", s.name
-	if isFaultOfMember(err) {
-		kind = "failed_requests"
-	}
+	subject := s.name
 	r := explain(operation, err)
 	if errors.Is(err, kv.ErrInvalidAuthToken) && l.opts.Doctor != nil {
 		if e := l.opts.Doctor.InvalidToken(token, addressOfPeer(s.from.Addr).ip); e != nil {
-			kind, subject = "token_expired", "token:"+cmp.Or(e.Name, e.ID)
+			r.Kind, subject = wiring.TokenExpired, "token:"+cmp.Or(e.Name, e.ID)
 			r.Reason = "TOKEN_EXPIRED"
 			r.Cause = subject + " expired at " + time.UnixMilli(e.Deadline).UTC().Format(time.RFC3339)
 			r.Next = "give the program a new token"
 		}
 	}
-	l.countRefusal(s, kind, subject, r)
-	if !r.Occasional && s.lastRejection.due() && l.mayLog() {
+	l.countRefusal(s, subject, r)
+	if !isOccasional(r.Kind) && s.lastRejection.due() && l.mayLog() {
 		l.log.Warn("refused a request", "caller", s.name, "remote", s.address(), "cause", r.Cause)
 	}
 }
@@ -73,27 +70,36 @@ func (l *Limits) Refused(from net.Addr, r *wiring.Refusal) {
 // RefusedConnection counts a connection that the server has refused or closed. next is advice for
 // the operator.
 func (l *Limits) RefusedConnection(from net.Addr, cause, next string) {
-	l.Refused(from, &wiring.Refusal{Reason: "CONNECTION", What: "connections", Cause: cause, Next: next})
+	l.Refused(from, &wiring.Refusal{Reason: "CONNECTION", What: "connections", Cause: cause, Next: next, Kind: wiring.Refusals})
 }
 
 // countRefusal receives the refusals and failures of all listeners.
-func (l *Limits) countRefusal(s sender, kind, subject string, r *wiring.Refusal) {
-	s.mu.Lock()
-	if s.refusals == nil {
-		s.refusals = map[string]int64{}
+func (l *Limits) countRefusal(s sender, subject string, r *wiring.Refusal) {
+	if !isOccasional(r.Kind) {
+		s.mu.Lock()
+		if s.refusals == nil {
+			s.refusals = map[string]int64{}
+		}
+		s.refusals[r.Reason]++
+		s.mu.Unlock()
 	}
-	s.refusals[r.Reason]++
-	s.mu.Unlock()
-	verb := "are refused"
-	if kind == "failed_requests" {
+	caller, verb := s.describe(), "are refused"
+	if r.Kind == wiring.FailedRequests {
 		verb = "fail"
 	}
-	l.episodes.add(kind, subject, r.Reason, 0, func(e *episode) bool {
-		e.Problem = fmt.Sprintf("%s of %s %s, %d so far: %s", cmp.Or(r.What, "requests"), s.describe(), verb, e.count, r.Cause)
-		e.Next = r.Next
-		if r.Occasional {
+	format := func(count int64) string {
+		return fmt.Sprintf("%s of %s %s, %d so far: %s", cmp.Or(r.What, "requests"), caller, verb, count, r.Cause)
+	}
+	l.episodes.add(r.Kind, subject, r.Reason, 0, func(e *episode) bool {
+		e.format, e.Next = format, r.Next
+		if isOccasional(r.Kind) {
 			return e.persists()
 		}
-		return e.lasts() || kind == "token_expired"
+		return e.lasts() || r.Kind == wiring.TokenExpired
 	})
+}
+
+// isOccasional reports whether a kind of finding counts errors that a healthy cluster has too.
+func isOccasional(kind string) bool {
+	return kind == wiring.ClientErrors || kind == wiring.FailedRequests || kind == wiring.StrayRequests
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -92,4 +93,41 @@ func TestFindingFollowsThePausesOfItsClient(t *testing.T) {
 			t.Errorf("got %v after the end", found)
 		}
 	})
+}
+
+func TestOccasionalErrorsHideNoRefusal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := New(Options{})
+		host := func(i int) gate.Client {
+			return gate.Client{Origin: gate.Origin{Addr: &net.TCPAddr{IP: net.IPv4(10, 0, byte(i>>8), byte(i))}}}
+		}
+		for range 2 { // ended episodes must free their share
+			for range 5 {
+				for i := range maxEpisodes + 10 {
+					l.Failed(host(i), kv.ErrCompacted)
+				}
+				l.Failed(host(1), kv.ErrInvalidAuthToken)
+				time.Sleep(time.Second)
+			}
+			found := kv.MergeFindings(l.Findings())
+			if len(found) != 1+maxEpisodes {
+				t.Fatalf("got %d findings, want %d", len(found), 1+maxEpisodes)
+			}
+			if found[0].Subject != "address:10.0.0.1" || !strings.Contains(found[0].Problem, "token") || found[1].Kind != "client_errors" {
+				t.Fatalf("got %v, want the refused token first, and then another kind", found[:2])
+			}
+			time.Sleep(time.Minute)
+			l.Findings()
+		}
+	})
+}
+
+func TestCostCountsOnlyRefusals(t *testing.T) {
+	l := New(Options{})
+	for _, err := range []error{kv.ErrLeaderChanged, kv.ErrCompacted, kv.ErrPermissionDenied} {
+		l.Failed(gate.Client{}, err)
+	}
+	if got := l.recognize(gate.Client{}).refusals; len(got) != 1 || got["PERMISSION_DENIED"] != 1 {
+		t.Errorf("got %v, want only the missing permission", got)
+	}
 }

@@ -58,7 +58,10 @@ func (a *requestFilter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	state, serving := conn.Describe(r)
 	healthOnly := serving == conn.OnlyHealth
 	if healthOnly && !isHealthPage(r.URL.Path) {
-		a.count(r, "ONLY_HEALTH", "this port serves only health and metrics", "give this client the client address of the member")
+		a.cfg.Failed(r, &wiring.Refusal{
+			Reason: "ONLY_HEALTH", Cause: "this port serves only health and metrics", Kind: wiring.StrayRequests,
+			Next: "if this client needs the API, give it the client address of the member",
+		})
 		http.NotFound(w, r)
 		return
 	}
@@ -105,7 +108,7 @@ func (a *requestFilter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (a *requestFilter) count(r *http.Request, reason, cause, next string) {
-	a.cfg.Failed(r, &wiring.Refusal{Reason: reason, Cause: cause, Next: next})
+	a.cfg.Failed(r, &wiring.Refusal{Reason: reason, Cause: cause, Next: next, Kind: wiring.ClientErrors})
 }
 
 func (a *requestFilter) countOrigin(r *http.Request) {

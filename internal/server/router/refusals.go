@@ -20,16 +20,18 @@ func (p *Router) streamFailed(r *httpapi.Request) func(error) {
 // countUnknownRoute does not repeat the path, which can contain a key.
 func (p *Router) countUnknownRoute(r *http.Request) {
 	refusal := &wiring.Refusal{
-		Reason: "UNKNOWN_ROUTE", Cause: "the member does not serve their HTTP method or path", Occasional: true,
-		Next: "correct the URL in the program or its proxy; health checks use /readyz, and /v1/openapi.yaml lists the routes",
+		Reason: "UNKNOWN_ROUTE", Cause: "the member does not serve their HTTP method or path", Kind: wiring.StrayRequests,
+		Next: "if the program does not work, correct its URL or its proxy; health checks use /readyz, and /v1/openapi.yaml lists the routes",
 	}
 	switch path := r.URL.Path; {
 	case r.Method == http.MethodOptions, path == "/favicon.ico":
 		return
 	case strings.HasPrefix(path, "/v2/"):
+		refusal.Kind = wiring.ClientErrors
 		refusal.Cause = "they use version 2 of etcd's API, which Concord does not serve"
 		refusal.Next = "let the program use version 3"
 	case httpapi.IsConsulPath(path):
+		refusal.Kind = wiring.ClientErrors
 		refusal.Cause = "they use Consul's API, which Concord does not serve"
 		refusal.Next = "let the program use etcd's API, or the routes in /v1/openapi.yaml"
 	}

@@ -256,8 +256,13 @@ func (g *Gateway) refuse(w http.ResponseWriter, r *http.Request, err error) {
 }
 
 var errMalformed = &wiring.Refusal{
-	Reason: "MALFORMED", Cause: "the JSON gateway cannot decode their path or body", Occasional: true,
+	Reason: "MALFORMED", Cause: "the JSON gateway cannot decode their body", Kind: wiring.ClientErrors,
 	Next: "correct the program: it must POST valid JSON within the size limit, with keys and values in base64",
+}
+
+var errUnknownRoute = &wiring.Refusal{
+	Reason: "UNKNOWN_ROUTE", Cause: "the JSON gateway does not serve their HTTP method or path", Kind: wiring.StrayRequests,
+	Next: "if the program does not work, correct its URL, and let it use POST",
 }
 
 // writeError sends an error response. It counts the error unless a gRPC method has done so.
@@ -267,10 +272,12 @@ func (g *Gateway) writeError(
 	md, _ := runtime.ServerMetadataFromContext(ctx)
 	reachedMethod := len(md.HeaderMD)+len(md.TrailerMD) > 0
 	s := status.Convert(err)
-	isMalformed := s.Code() == codes.InvalidArgument || s.Code() == codes.NotFound || s.Code() == codes.Unimplemented
+	isOfGateway := wire.FromStatus(s) == nil
 	switch {
 	case reachedMethod:
-	case isMalformed && wire.FromStatus(s) == nil:
+	case isOfGateway && (s.Code() == codes.NotFound || s.Code() == codes.Unimplemented):
+		g.Failed(r, errUnknownRoute)
+	case isOfGateway && s.Code() == codes.InvalidArgument:
 		g.Failed(r, errMalformed)
 	default:
 		g.Failed(r, err)
