@@ -186,9 +186,18 @@ func (l *Limits) connectionClosed(n uint64) {
 }
 
 func (l *Limits) StartLogin(ctx context.Context, from gate.Origin, user string) (done func(right bool), err error) {
-	done, err = l.logins.attempt(ctx, user, addressOfPeer(from.Addr))
+	finish, err := l.logins.attempt(ctx, user, addressOfPeer(from.Addr))
 	if err != nil {
 		l.limitReached("logins", freeFailuresPerAddress)
+		return nil, err
 	}
-	return done, err
+	began := l.clock() // after the deliberate delay
+	return func(right bool) {
+		finish(right)
+		isBrowser := user == "" // it waits for its issuer
+		// The password of an abandoned login may have been wrong.
+		if right && !isBrowser && ctx.Err() == nil {
+			l.charge(l.recognize(gate.Client{Origin: from}), "Authenticate", l.clock()-began, 0)
+		}
+	}, nil
 }
