@@ -112,6 +112,7 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 	}
 	group.Wait()
 	measured := map[problem]bool{}
+	seenAt := witnesses{}
 	for i, response := range responses {
 		m := &o.Members[i]
 		if m.ID == o.Leader && m.Report != nil {
@@ -120,7 +121,9 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 		if errs[i] == nil {
 			d.hideKeys(ctx, response)
 			response.History.markMeasured(measured)
+			known := len(all.Findings)
 			merge(&all, m, response, r.Since)
+			seenAt.add(m.Label(), all.Findings[known:])
 			continue
 		}
 		all.Missing = append(all.Missing, fmt.Sprintf("%s: %v", m.Label(), errs[i]))
@@ -132,6 +135,7 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 	all.Findings = summarize(withoutRemoved(all.Findings, &o, r.Since), measured)
 	all.Keys = mostUsed(all.Keys)
 	for i := range all.Findings {
+		all.Findings[i].Problem = seenAt.describe(all.Findings[i])
 		all.Findings[i].Next = cmp.Or(all.Findings[i].Next, defaultAdvice(all.Findings[i].Kind))
 	}
 	slices.SortStableFunc(all.Events, func(a, b kv.ClusterEvent) int { return cmp.Compare(a.Time, b.Time) })

@@ -71,7 +71,8 @@ var refusalTexts = []struct {
 	err         error
 	cause, next string
 }{
-	{kv.ErrInvalidAuthToken, "the token is unknown or revoked", "give the program a new token; 'concord audit --admin' shows revocations"},
+	{kv.ErrInvalidAuthToken, "the token is unknown or revoked", "give the program a new token; 'concord audit --admin' shows revocations; " +
+		"if other members accept the token, give all members the same auth-token setting and signing key"},
 	{kv.ErrUserEmpty, "they have no credentials", "give the program a token"},
 	{kv.ErrAuthFailed, "the user name or the password is wrong", "correct the password of the program"},
 	{kv.ErrLoginRefused, "no issuer or rule accepts its JWT", "'concord can - read KEY < JWT-FILE' shows the cause"},
