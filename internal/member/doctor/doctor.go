@@ -163,8 +163,15 @@ func (d *Doctor) AddReport(r *kv.MemberReport) {
 			r.Findings = append(r.Findings, f)
 		}
 	}
-	// A lack of CPU time makes the disk look slow. In that case, warn about the CPU instead of the
-	// disk.
+	d.explainSlowWrites(r, d.host.Reports.MedianLogWrite())
+}
+
+// explainSlowWrites warns about the CPU instead of the disk if a lack of CPU time makes the disk
+// look slow. That is not the case if a typical log write takes far longer than the worst delay.
+func (d *Doctor) explainSlowWrites(r *kv.MemberReport, medianWrite time.Duration) {
+	if medianWrite > 2*time.Duration(d.timerDelay.Load()) {
+		return
+	}
 	i := slices.IndexFunc(r.Wrong, func(c kv.Condition) bool { return c.Name == "disk_latency" })
 	if cpu, lacks := d.lackOfCPU(); lacks && i >= 0 {
 		r.Wrong[i] = cpu

@@ -133,10 +133,22 @@ func TestLackOfCPUBlamesNoDiskOrLink(t *testing.T) {
 		e := &ownExamination{Doctor: New(Host{Name: "n1"}, new(Record))}
 		e.timerDelay.Store(int64(starvation(slices.Repeat([]time.Duration{0, 0, delay}, 10))))
 		report := kv.MemberReport{Wrong: []kv.Condition{{Name: "disk_latency"}}}
-		e.AddReport(&report)
+		e.explainSlowWrites(&report, 110*time.Millisecond)
 		e.checkLinks([]kv.PeerReport{{Connected: true, RoundTrip: 300 * time.Millisecond}})
 		if got := []string{report.Wrong[0].Name, e.all[0].Kind}; !slices.Equal(got, want) {
 			t.Errorf("timers that are %v late: got %v, want %v", delay, got, want)
+		}
+	}
+}
+
+func TestShortDelaysDoNotHideASlowDisk(t *testing.T) {
+	for delay, want := range map[time.Duration]string{87 * time.Millisecond: "disk_latency", 200 * time.Millisecond: "cpu"} {
+		d := New(Host{Name: "n1"}, new(Record))
+		d.timerDelay.Store(int64(delay))
+		report := kv.MemberReport{Wrong: []kv.Condition{{Name: "disk_latency"}}}
+		d.explainSlowWrites(&report, 300*time.Millisecond)
+		if got := report.Wrong[0].Name; got != want {
+			t.Errorf("timers that are %v late: got %s, want %s", delay, got, want)
 		}
 	}
 }

@@ -158,6 +158,12 @@ func lagCondition(commits []stats.CommitSample, applied, committed kv.Index) kv.
 	return c
 }
 
+// MedianLogWrite returns the typical duration of the writes that decide whether the disk is slow.
+func (rep *Reporter) MedianLogWrite() time.Duration {
+	writes := rep.history.RecentWrites(&rep.host.Counters.LogWrites, stats.LastTwentySeconds)
+	return writes.Quantile(0.5)
+}
+
 // A disk counts as slow if 10% of the writes to the log take longer than slowWrite. There must also
 // be at least minSlowWrites such writes, because fewer can have a temporary cause. slowWrite equals
 // the threshold of the alert ConcordDiskSlow. For comparison, etcd's tuning guide recommends 10 ms.
