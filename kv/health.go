@@ -170,6 +170,8 @@ func repairAdvice(failed []*MemberOverview) string {
 	switch {
 	case m.startedEmpty():
 		return "check the volume of " + m.Label() + "; it joins as a new member, and copies the data"
+	case strings.Contains(m.Failure, "input/output error"), strings.Contains(m.Failure, "read-only file system"):
+		return "repair the disk or the file system of " + m.Label() + " (see the kernel's log), and start it again; " + removalAdvice(m)
 	case m.Failure != "":
 		return "remove the cause of the failure of " + m.Label() + "; its log names the next step"
 	case strings.Contains(m.Fault, "link"):

@@ -285,3 +285,13 @@ func TestFormatDuration(t *testing.T) {
 		}
 	}
 }
+
+func TestAdviceAfterADiskError(t *testing.T) {
+	for _, cause := range []string{"input/output error", "read-only file system"} {
+		o := overviewOf("n1", "n2", "n3!")
+		o.Members[2].Failure = "write log: write 1.wal: " + cause
+		if got := o.Health().Next; !strings.Contains(got, "repair the disk or the file system of n3") {
+			t.Errorf("%s: got %q, want the advice to repair the disk", cause, got)
+		}
+	}
+}
