@@ -46,7 +46,7 @@ func storageFault(text string) (cause, next string) {
 	switch {
 	case says("dial tcp", "connect: "): // a firewall causes the same errors as a directory
 	case says("no space left", "not enough space", "quota exceeded", "QuotaExceeded", "StorageFull"):
-		return "the storage of the backups is full", "enlarge it, or shorten the retention of the backups" + resume
+		return "the storage of the backups is full", "enlarge it" + resume
 	case says("read-only file system"):
 		return "the storage of the backups is read-only", "mount it writable on every member" + resume
 	case says("permission denied", "operation not permitted"):

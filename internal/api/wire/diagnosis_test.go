@@ -7,7 +7,7 @@ import (
 
 func TestAdviceFitsTheStorageFault(t *testing.T) {
 	for text, want := range map[string]string{
-		"write /b/x: no space left on device":               "enlarge it, or shorten the retention of the backups",
+		"write /b/x: no space left on device":               "enlarge it",
 		"open /b/x: permission denied":                      "let the user of the members read and write it",
 		"dial tcp 10.0.0.4:443: connect: permission denied": "",
 	} {
