@@ -213,7 +213,9 @@ func (c *cluster) observedConfig(p *process, listener net.Listener) member.Confi
 	cfg := c.config(p.machine, listener)
 	cfg.Logger = slog.New(observedLog{Handler: cfg.Logger.Handler(), process: p, report: c.report, raft: c.raft})
 	cfg.Hooks.WrapMachine = func(inner replica.Machine) replica.Machine {
-		sleep(p.ctx, c.loadTime) // the member listens, and is about to read its snapshot
+		if p.machine.hasData() {
+			sleep(p.ctx, c.loadTime) // the member listens, and is about to read its snapshot
+		}
 		return observedMachine{Machine: inner, process: p, raft: c.raft}
 	}
 	cfg.Hooks.WrapTransport = func(inner replica.Transport) replica.Transport {
