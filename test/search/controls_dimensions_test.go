@@ -59,3 +59,15 @@ func TestIdleOutsiderControls(t *testing.T) {
 		wantFinding(t, a.report.err(), "has started beside its original")
 	})
 }
+
+// The reads of all members together take longer than one request may take.
+func TestIdleExpiryCheckWithDistance(t *testing.T) {
+	withIdleCluster(t, 5, func(t *testing.T, a *action) {
+		for _, from := range a.planned() {
+			for _, to := range a.planned() {
+				a.addRouteFaults(route{from.addr, to.addr}, routeFaults{delay: 200 * time.Millisecond})
+			}
+		}
+		must(t, a.checkExpired())
+	})
+}

@@ -389,13 +389,13 @@ const expiringPrefix = "lease/"
 const expiryLimit = 6 * time.Second
 
 func (c *cluster) checkExpired() error {
-	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
-	defer cancel()
 	prefix := []byte(expiringPrefix)
 	for _, p := range c.running() {
+		ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 		result, err := p.node.Load().Range(ctx, kv.Range{Key: prefix, End: kv.Prefix(prefix)})
+		cancel()
 		if err != nil {
-			return err
+			return fmt.Errorf("read the expiring keys on %s: %w", p.machine.name, err)
 		}
 		if len(result.KVs) > 0 {
 			return fmt.Errorf("the key %s has not expired %v after the last request", result.KVs[0].Key, c.scaled(expiryLimit))
