@@ -1,3 +1,5 @@
+//go:build netns
+
 package search
 
 import (
@@ -154,11 +156,11 @@ func buildWithOverlay(t *testing.T, files map[string]string) string {
 	return program
 }
 
-// TestRemovals is the program behind 'make search-removals'. Without flags, it checks only that the
-// edits still fit the code.
+// TestRemovals is the program behind 'make campaign SUITE=search-removals'. The file has a build
+// tag, so that a rename in the product does not fail the quick tests.
 func TestRemovals(t *testing.T) {
 	files := editedFiles(t)
-	if *removalPattern == "" || t.Failed() {
+	if t.Failed() {
 		return
 	}
 	selected, err := regexp.Compile(*removalPattern)

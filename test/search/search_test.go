@@ -65,7 +65,7 @@ func runSeed(t *testing.T, seed uint64, selected selection) *report {
 		if !bounds.Variable { // make sets the build tag
 			omitted += "," + withSmallBounds
 		}
-		t.Errorf("seed %d: %v\n%sevidence: %s\nrepeat it until it fails: make search-repeat SEED=%d WITH=%s WITHOUT=%s",
+		t.Errorf("seed %d: %v\n%sevidence: %s\nrepeat it until it fails: make campaign SUITE=search-repeat SEED=%d WITH=%s WITHOUT=%s",
 			seed, err, s.describeDimensions(), dir, seed, *with, omitted)
 		return r
 	}

@@ -33,7 +33,7 @@ search-coverage: ## like 'make search' from seed START (1), and print the share 
 
 REMOVALS ?= .
 search-removals: ## remove the corrections of known faults one at a time, and print how many scenarios find each; REMOVALS selects some
-	go test ./test/search -run '^TestRemovals$$' -count=1 -v -timeout 0 -search.removals='$(REMOVALS)' \
+	go test -tags netns ./test/search -run '^TestRemovals$$' -count=1 -v -timeout 0 -search.removals='$(REMOVALS)' \
 		-search.start=$(START) -search.seeds=$(SEEDS) -search.time=$(TIME) -search.with='$(WITH)' -search.without='$(WITHOUT)'
 
 MUTANTS ?= 300
