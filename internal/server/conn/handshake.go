@@ -19,7 +19,8 @@ func explainHandshake(err error) (cause, next string) {
 		return "it takes the member's certificate for expired", "check the clock of this client, and the member's certificate"
 	case isAlertOfClient(err) && says("certificate"), says("bad record MAC"): // OpenSSL does not encrypt this alert
 		return "it does not trust the member's certificate",
-			"give this client the CA certificate of the cluster; if it has it, let it use a name or address that the member's certificate contains, " +
+			"give this client the CA certificate of the cluster; " +
+				"if it has it, let it use a name or address that the member's certificate contains, " +
 				"or give the member a certificate of that CA for the name or address that the client uses"
 	}
 	return "the TLS handshake fails", "check the TLS settings and the certificates of this client"
