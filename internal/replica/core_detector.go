@@ -350,9 +350,6 @@ func (d *detector) isPresent(id uint64) bool {
 	return id == d.id || d.responds(id) || d.failedFor(id) < d.electionTimeout
 }
 
-// isNewLeader reports whether this leader has had its role for less than an election timeout.
-func (d *detector) isNewLeader() bool { return d.within(1, d.roleSince) }
-
 // othersAreSlow reports whether the other voters are overloaded, for example by slow disks. If they
 // are, replacing a slow leader would not help, and the election would add load.
 func (d *detector) othersAreSlow() bool {
