@@ -15,6 +15,7 @@ import (
 type contactTimes struct {
 	received    map[uint64]int64
 	leaderSince int64
+	commits     commitAges // since then
 }
 
 // recordContact records a message from a member.
@@ -25,9 +26,6 @@ func (m *member) recordContact(id uint64) {
 	m.contacts.received[id] = m.sim.loop.now
 }
 
-// maxPromotionLag is the maximum number of entries that a learner may lack when it is promoted.
-const maxPromotionLag = 16
-
 // checkAction checks that a membership change of the autopilot is safe.
 func (s *simulation) checkAction(p *process, a *autopilot.Action) {
 	conf := p.member.expectedLog.conf
@@ -36,8 +34,8 @@ func (s *simulation) checkAction(p *process, a *autopilot.Action) {
 	for _, id := range a.Promote {
 		m := s.memberByID(uint64(id))
 		newVoters = append(newVoters, m.id)
-		if m.expectedLog.written.last()+maxPromotionLag < p.member.state.Commit {
-			violate("%s promotes %s, whose log ends at %d, but the commit index is %d", p.member, m, m.expectedLog.written.last(), p.member.state.Commit)
+		if last, due := m.expectedLog.written.last(), p.member.contacts.commits.due; last < due {
+			violate("%s promotes %s, whose log ends at %d, but entry %d is overdue", p.member, m, last, due)
 		}
 		if p.member.knowsLossOf(m) {
 			violate("%s promotes %s, which has stopped permanently and sent its last message %v ago", p.member, m, time.Duration(s.loop.now-p.member.contacts.received[m.id]))

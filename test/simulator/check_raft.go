@@ -27,8 +27,12 @@ func (m *member) checkOutput(out *replica.Output) {
 	if s.Role == replica.Leader && sim.raft.recordLeader(m.id, s.Term) {
 		sim.stats.elections++
 		m.contacts.leaderSince = sim.loop.now
+		m.contacts.commits = commitAges{due: old.Commit, recordedAt: sim.loop.now}
 		sim.logf("%s leads term %d", m, s.Term)
 		m.checkLeader(s.Term)
+	}
+	if s.Role == replica.Leader {
+		m.contacts.commits.record(s.Commit, sim.loop.now, sim.settings.election)
 	}
 	if s.Commit > old.Commit || old.Term == 0 {
 		m.checkCommit(max(old.Commit, m.expectedLog.issued.first), s.Commit)
