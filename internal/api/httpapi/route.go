@@ -286,7 +286,7 @@ func (route *Route) serve(w http.ResponseWriter, r *Request) (err error) {
 // IsConsulPath reports whether a path belongs to Consul's API.
 func IsConsulPath(path string) bool {
 	for _, reserved := range consulPaths {
-		if rest, ok := strings.CutPrefix(path, reserved); ok && (rest == "" || rest[0] == '/') {
+		if path == reserved || strings.HasPrefix(path, reserved+"/") {
 			return true
 		}
 	}

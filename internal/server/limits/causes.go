@@ -63,7 +63,8 @@ func isNormal(operation string, err error) bool {
 // isFaultOfMember reports whether err says nothing about the request or its caller.
 func isFaultOfMember(err error) bool {
 	code := kv.CodeOf(err)
-	return (code == kv.Unavailable || code == kv.Internal || code == kv.DataLoss) && !errors.Is(err, kv.ErrSlowReader)
+	isServerError := code == kv.Unavailable || code == kv.Internal || code == kv.DataLoss
+	return isServerError && !errors.Is(err, kv.ErrSlowReader)
 }
 
 // refusalTexts explains the errors that no healthy program gets. The last matching entry applies.

@@ -33,7 +33,9 @@ type episode struct {
 // lasts reports whether the same problem, such as a refused request, has occurred many times. The
 // cause is then probably a program that keeps failing, and not a person who has mistyped a command.
 func (e *episode) lasts() bool {
-	return e.count >= 50 || e.count >= 5 && e.last.Sub(e.first) >= 2*time.Second
+	isFlood := e.count >= 50
+	isRepeated := e.count >= 5 && e.last.Sub(e.first) >= 2*time.Second
+	return isFlood || isRepeated
 }
 
 // persists is like lasts, but ignores a burst, such as the errors during one election.

@@ -273,9 +273,10 @@ func (g *Gateway) writeError(
 	reachedMethod := len(md.HeaderMD)+len(md.TrailerMD) > 0
 	s := status.Convert(err)
 	isOfGateway := wire.FromStatus(s) == nil
+	hasNoRoute := s.Code() == codes.NotFound || s.Code() == codes.Unimplemented
 	switch {
 	case reachedMethod:
-	case isOfGateway && (s.Code() == codes.NotFound || s.Code() == codes.Unimplemented):
+	case isOfGateway && hasNoRoute:
 		g.Failed(r, errUnknownRoute)
 	case isOfGateway && s.Code() == codes.InvalidArgument:
 		g.Failed(r, errMalformed)
