@@ -115,18 +115,18 @@ func (c *Core) requeueLostGroups(term uint64) {
 	c.failOldUnsentGroups()
 }
 
-// abandonSentGroups fails all pending commands that were already sent to a leader. Call it when
+// abandonSentGroups fails the n oldest groups that were already sent to a leader. Call it when
 // this member can no longer learn their results. That happens when the member installs a snapshot,
 // or when lost commands are too old to resend.
-func (c *Core) abandonSentGroups() {
+func (c *Core) abandonSentGroups(n int) {
 	q := &c.queue
-	for _, g := range q.groups[:q.sent] {
+	for _, g := range q.groups[:n] {
 		c.respond(ResponseGroup, g.Seq, ErrLeaderChanged)
 		q.lastAbandoned = g.Seq
 	}
-	q.groups = append([]*Group(nil), q.groups[q.sent:]...)
-	q.sent = 0
-	c.flow.forwards = pipeline{}
+	q.groups = append([]*Group(nil), q.groups[n:]...)
+	q.sent -= n
+	c.flow.forwards.finish(q.lastAbandoned, c.now)
 }
 
 func (c *Core) failUnsentGroups(err error) {
@@ -226,9 +226,11 @@ func (c *Core) receiveForwardStatus(from uint64, m forwardStatusMessage) {
 	if m == q.resentFor && c.now-q.resentAt < int64(c.options.HeartbeatInterval) {
 		return
 	}
-	isLostAndOld := func(g *Group) bool { return g.stream >= m.nextStream && c.isTooOld(g) }
-	if slices.ContainsFunc(q.groups[:q.sent], isLostAndOld) {
-		c.abandonSentGroups()
+	for i, g := range slices.Backward(q.groups[:q.sent]) {
+		if g.stream >= m.nextStream && c.isTooOld(g) {
+			c.abandonSentGroups(i + 1)
+			break
+		}
 	}
 	first := q.lastStream + 1
 	if q.sent > 0 {

@@ -156,7 +156,7 @@ func (c *Core) reportApplied(ents []*raftpb.Entry) {
 // abandonRequests is called after a snapshot was installed. It ends the requests in progress with
 // an error, because the snapshot may contain their effects, and their results are unknown.
 func (c *Core) abandonRequests() {
-	c.abandonSentGroups()
+	c.abandonSentGroups(c.queue.sent)
 	for len(c.conf.local) > 0 {
 		c.failLocalChange(c.conf.local[0].id, ErrLeaderChanged)
 	}

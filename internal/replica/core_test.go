@@ -353,3 +353,27 @@ func TestIdleMemberEmptiesCache(t *testing.T) {
 		}
 	}
 }
+
+// A follower gives up on a lost group that is too old. The young group behind it is sent again.
+func TestYoungGroupOutlivesOldGroup(t *testing.T) {
+	t.Parallel()
+	s := newSimulation(t, 1, 3, Options{})
+	s.run(3 * time.Second)
+	c := s.find(Follower).core
+	for seq := uint64(1); seq <= 2; seq++ {
+		g := &Group{Seq: seq}
+		g.Add([]byte("command"))
+		c.Step(Input{Kind: InputPropose, Now: s.now, Group: g})
+		c.Take()
+	}
+	c.queue.groups[0].CreatedAt -= int64(maxGroupAge)
+	c.receiveForwardStatus(c.state.Leader, forwardStatusMessage{term: c.state.Term, incarnation: c.incarnation, nextStream: 1})
+	out := c.Take()
+	want := Response{Kind: ResponseGroup, ID: 1, Err: ErrLeaderChanged}
+	if len(out.Responses) != 1 || out.Responses[0] != want {
+		t.Errorf("responses are %+v, want only %+v", out.Responses, want)
+	}
+	if len(out.Messages) != 2 {
+		t.Errorf("%d messages were sent, want the cancellation and the young group", len(out.Messages))
+	}
+}
