@@ -32,6 +32,7 @@ func (s *settings) releaseRows() []releaseRow {
 	rows := []releaseRow{
 		{"put, 1 caller", three, all, s.etcdClient(put, 1)},
 		{"put, 3 callers", three, all, s.etcdClient(put, 3)},
+		{"put, 99 callers", three, all, s.etcdClient(put, 99)},
 		{"benchmark put", one, all, s.etcdTool(20_000, many+"put --total 20000 --val-size 256 --key-space-size 10000")},
 		{"benchmark range", both, all, s.etcdTool(20_000, many+"range ready --total 20000")},
 		{"benchmark lease-keepalive", one, all, s.etcdTool(15_000, many+"lease-keepalive --total 15000")},
