@@ -9,7 +9,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/cli/clierr"
-	"github.com/concord-kv/concord/internal/cli/settings"
+	"github.com/concord-kv/concord/internal/daemon"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
 )
@@ -31,7 +31,7 @@ import (
 // [context.DeadlineExceeded].
 func Run(ctx context.Context, work func(ctx context.Context, db *concord.Node) error, opts ...Option) error {
 	c := newConfig(opts)
-	s, err := settings.ForProgram(c.values)
+	s, err := daemon.ForProgram(c.values)
 	if err != nil {
 		return explain(err)
 	}
@@ -43,7 +43,7 @@ func Run(ctx context.Context, work func(ctx context.Context, db *concord.Node) e
 		pending = false
 		return work(ctx, db)
 	}
-	err = settings.ServeProgram(ctx, s, c.program)
+	err = daemon.ServeProgram(ctx, s, c.program)
 	if pending && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		err = errors.Join(err, fmt.Errorf("the member was not ready in time, so the work has not started: %w", ctx.Err()))
 	}
@@ -71,7 +71,7 @@ type Option func(*config)
 
 type config struct {
 	values  map[string]string // by the name of the setting
-	program settings.Program
+	program daemon.Program
 }
 
 func newConfig(opts []Option) config {

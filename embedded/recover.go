@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/concord-kv/concord/internal/cli/recovery"
-	"github.com/concord-kv/concord/internal/cli/settings"
+	"github.com/concord-kv/concord/internal/daemon"
+	"github.com/concord-kv/concord/internal/daemon/recovery"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -59,7 +59,7 @@ func PreviewRecovery(ctx context.Context, opts ...Option) (Recovery, error) {
 }
 
 func runRecovery(ctx context.Context, how recovery.Options, opts []Option) (Recovery, error) {
-	s, err := settings.ForProgram(newConfig(opts).values)
+	s, err := daemon.ForProgram(newConfig(opts).values)
 	if err != nil {
 		return Recovery{}, explain(err)
 	}

@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/concord-kv/concord/internal/cli/backupsource"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/settings"
+	"github.com/concord-kv/concord/internal/daemon"
+	"github.com/concord-kv/concord/internal/daemon/backupsource"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -66,7 +66,7 @@ type Restored struct {
 // First stop all members of the old cluster. Restore only one member and start it. Then start the
 // others with empty directories.
 func Restore(ctx context.Context, from Backup, opts ...Option) (Restored, error) {
-	s, err := settings.ForProgram(newConfig(opts).values)
+	s, err := daemon.ForProgram(newConfig(opts).values)
 	if err != nil {
 		return Restored{}, explain(err)
 	}

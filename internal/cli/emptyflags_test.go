@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/input/flagvalue"
 )
 
 // All other flags reject an empty value and 0, or warn of them. Entries are FLAG or COMMAND --FLAG.

@@ -19,9 +19,9 @@ import (
 
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/internal/cli/etcd"
 	"github.com/concord-kv/concord/internal/cli/keys"
+	"github.com/concord-kv/concord/internal/daemon/process"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/internal/sys/cmdline"
 	"github.com/concord-kv/concord/internal/text/pasttime"
@@ -39,18 +39,18 @@ func Main() int {
 	root := newRootFor(args, std)
 	cmd, _, _ := root.Find(args) // execute reports an unknown command
 	if cmdutil.Has(cmd, cmdutil.RunsMembers) || cmdutil.Has(cmd, cmdutil.MayRunMember) {
-		daemon.IncreaseTimerSlack()
+		process.IncreaseTimerSlack()
 	}
 	if cmdutil.Has(cmd, cmdutil.RunsMembers) {
-		daemon.TuneRuntime()
-		std, flush = daemon.MemberOutput()
+		process.TuneRuntime()
+		std, flush = process.MemberOutput()
 		root = newRootFor(args, std)
 	}
 	ctx, stop := signalContext(cmd)
 	discardGRPCLog()
 	var background sync.WaitGroup
 	if cmdutil.Has(cmd, cmdutil.RunsMembers) {
-		background.Go(func() { daemon.ReleaseIdleMemory(ctx) })
+		background.Go(func() { process.ReleaseIdleMemory(ctx) })
 	}
 	code := execute(ctx, root, args)
 	stop()

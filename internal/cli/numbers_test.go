@@ -17,8 +17,8 @@ import (
 	"github.com/concord-kv/concord/internal/backup/archive"
 	"github.com/concord-kv/concord/internal/cli"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/settings"
 	"github.com/concord-kv/concord/internal/config/configfile"
+	"github.com/concord-kv/concord/internal/daemon"
 	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/server"
@@ -155,7 +155,7 @@ func TestNumbersOfCommandFlags(t *testing.T) {
 func TestNumbersOfMemberSettings(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
 	load := func(text string) error {
-		s, flags := settings.Default(), pflag.NewFlagSet("serve", pflag.ContinueOnError)
+		s, flags := daemon.Default(), pflag.NewFlagSet("serve", pflag.ContinueOnError)
 		s.AddFlags(flags)
 		if err := s.Load(flags, inputFile(t, "a.yaml", text)); err != nil {
 			return err
@@ -170,7 +170,7 @@ func TestNumbersOfMemberSettings(t *testing.T) {
 }
 
 func TestNumbersOfMemoryForRequests(t *testing.T) {
-	limits := settings.Default().Limits
+	limits := daemon.Default().Limits
 	if limits.Memory != "75%" {
 		t.Errorf("the default memory limit is %q, want 75%%", limits.Memory)
 	}

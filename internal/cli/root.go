@@ -15,7 +15,6 @@ import (
 	"github.com/concord-kv/concord/internal/cli/config"
 	"github.com/concord-kv/concord/internal/cli/coordination"
 	"github.com/concord-kv/concord/internal/cli/etcd"
-	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/history"
 	"github.com/concord-kv/concord/internal/cli/keys"
 	"github.com/concord-kv/concord/internal/cli/machine"
@@ -23,6 +22,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/profiles"
 	"github.com/concord-kv/concord/internal/cli/serve"
 	"github.com/concord-kv/concord/internal/cli/tls"
+	"github.com/concord-kv/concord/internal/input/flagvalue"
 )
 
 //go:generate go test -run TestReference . -update

@@ -74,8 +74,8 @@ var mayImport = map[string]string{
 	".": "kv observe internal/api/dnsapi internal/cluster/secret internal/keys/wiring internal/layout/... " +
 		"internal/member/... internal/registry internal/sys/logqueue",
 	"examples": ". embedded",
-	"embedded": helpers + ". kv observe internal/cli/backupsource internal/cli/clierr internal/cli/cmdutil internal/cli/recovery " +
-		"internal/cli/settings",
+	"embedded": helpers + ". kv observe internal/daemon/backupsource internal/cli/clierr internal/cli/cmdutil internal/daemon/recovery " +
+		"internal/daemon",
 	"concordtest": ". kv internal/cluster/memnet internal/storage/vfs internal/member/testhooks",
 	"api":         "kv internal/api/httpapi/... internal/api/wire internal/keys/wiring internal/member",
 	"internal/setup": helpers + "kv client internal/setup/... internal/api/wire internal/backup internal/cluster/secret " +

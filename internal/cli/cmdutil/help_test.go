@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/input/flagvalue"
 )
 
 func TestFlagGroupKeepsThePolicyForEmptyValues(t *testing.T) {

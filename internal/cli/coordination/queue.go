@@ -15,9 +15,9 @@ import (
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/daemon"
-	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/daemon/process"
+	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -45,7 +45,7 @@ func newQueue(std cmdutil.Streams, s kv.Store, name string, opts ...coord.Option
 }
 
 func logTo(std cmdutil.Streams) coord.Option {
-	log, _, _ := daemon.NewLogger(std, "info", "text") // the level and the format are valid
+	log, _, _ := process.NewLogger(std, "info", "text") // the level and the format are valid
 	return coord.Logger(log)
 }
 

@@ -19,8 +19,8 @@ import (
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/daemon"
-	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/daemon/process"
+	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )
@@ -197,7 +197,7 @@ func newServiceRegisterCommand(std cmdutil.Streams) *cobra.Command {
 }
 
 func register(ctx context.Context, std cmdutil.Streams, s kv.Store, in service.Instance, ttl time.Duration) (*service.Registration, error) {
-	log, _, _ := daemon.NewLogger(std, "info", "text") // the level and the format are valid
+	log, _, _ := process.NewLogger(std, "info", "text") // the level and the format are valid
 	return service.Register(ctx, s, in, service.TTL(ttl), service.Logger(log))
 }
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/internal/registry/target"
 	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/internal/text/textfile"

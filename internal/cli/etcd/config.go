@@ -19,7 +19,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/daemon"
+	"github.com/concord-kv/concord/internal/daemon/process"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/telemetry/tracing"
 	"github.com/concord-kv/concord/internal/text/duration"
@@ -102,7 +102,7 @@ func (v etcdValues) serverConfig(log *slog.Logger) server.Config {
 			// As in etcd, the minimum is one and a half election timeouts, rounded up to seconds.
 			MinLeaseTTL:   (election*3/2 + time.Second - 1).Truncate(time.Second),
 			WatchProgress: v.duration("watch-progress-notify-interval"), Quota: v.quota(),
-			RequestTimeout: daemon.EtcdRequestTimeout(election),
+			RequestTimeout: process.EtcdRequestTimeout(election),
 		},
 		Auth: server.AuthConfig{Token: v.text("auth-token"), TTL: time.Duration(v.number("auth-token-ttl")) * time.Second},
 		HTTP: server.HTTPConfig{
@@ -303,7 +303,7 @@ func (v etcdValues) logger(std cmdutil.Streams, level *slog.LevelVar) (log *slog
 		return nil, nil, clierr.Usagef("unrecognized level: %q", v.text("log-level"))
 	}
 	level.Set(initial)
-	format, ok := map[string]daemon.HandlerFunc{"json": daemon.LogFormats["json"], "console": daemon.LogFormats["text"]}[v.text("log-format")]
+	format, ok := map[string]process.HandlerFunc{"json": process.LogFormats["json"], "console": process.LogFormats["text"]}[v.text("log-format")]
 	if !ok {
 		return nil, nil, clierr.Usagef("unknown log format: %q", v.text("log-format"))
 	}
@@ -327,12 +327,12 @@ func (v etcdValues) logger(std cmdutil.Streams, level *slog.LevelVar) (log *slog
 			if err != nil {
 				return nil, nil, errors.Join(fmt.Errorf("open log file: %w", err), close())
 			}
-			w := daemon.NewLogWriter(f)
+			w := process.NewLogWriter(f)
 			outputs = append(outputs, w)
 			closers = append(closers, func() error { w.Wait(time.Second); return f.Close() })
 		}
 	}
-	return daemon.NewMemberLogger(format, &slog.HandlerOptions{Level: level, ReplaceAttr: zapAttr}, outputs...), close, nil
+	return process.NewMemberLogger(format, &slog.HandlerOptions{Level: level, ReplaceAttr: zapAttr}, outputs...), close, nil
 }
 
 // zapAttr changes an attribute to the format of etcd's log: the time has the key ts, levels are in

@@ -23,7 +23,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/cli/daemon"
+	"github.com/concord-kv/concord/internal/daemon/process"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/logtest"
@@ -76,7 +76,7 @@ func withFlags(t *testing.T, flags string, test func(*testing.T, *flaggedMember)
 		var serving sync.WaitGroup
 		t.Cleanup(serving.Wait)
 		serving.Go(func() {
-			if err := daemon.ServeClients(t.Context(), m.Node, inflatedCluster{etcdCluster{m.Node, v}, &m.extraBytes}, cfg); err != nil {
+			if err := process.ServeClients(t.Context(), m.Node, inflatedCluster{etcdCluster{m.Node, v}, &m.extraBytes}, cfg); err != nil {
 				t.Error(err)
 			}
 		})

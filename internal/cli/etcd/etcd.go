@@ -21,8 +21,8 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/settings"
 	"github.com/concord-kv/concord/internal/config/configfile"
+	"github.com/concord-kv/concord/internal/daemon"
 )
 
 // etcdVersion is the version of etcd whose flags are supported.
@@ -127,7 +127,7 @@ func (v etcdValues) readEnv(env map[string]string) (notes []startupWarning, err 
 		case value.isSet:
 			notes = append(notes, startupWarning{"ignoring environment variable because the flag is set", []any{"variable", variable}})
 		default:
-			if err := settings.CheckLiteral(text, variable); err != nil && name == "data-dir" { // other values are as in etcd
+			if err := daemon.CheckLiteral(text, variable); err != nil && name == "data-dir" { // other values are as in etcd
 				return nil, err
 			}
 			if err := value.Set(text); err != nil {

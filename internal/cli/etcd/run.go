@@ -21,7 +21,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/daemon"
+	"github.com/concord-kv/concord/internal/daemon/process"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/internal/sys/logqueue"
 	"github.com/concord-kv/concord/kv"
@@ -57,10 +57,10 @@ func runEtcd(
 	if err != nil {
 		return err
 	}
-	m := daemon.Member{
+	m := process.Member{
 		Dir: v.text("data-dir"), Server: v.serverConfig(log), Limits: limits,
 		Cluster: func(node *concord.Node) kv.Cluster { return etcdCluster{node, v} },
-		Serving: func(node *concord.Node) []daemon.Task { return []daemon.Task{v.logReady(node, log)} },
+		Serving: func(node *concord.Node) []process.Task { return []process.Task{v.logReady(node, log)} },
 	}
 	if v.enabled("enable-distributed-tracing") {
 		m.Traces = new(v.tracing())
@@ -71,14 +71,14 @@ func runEtcd(
 	}
 	m.Server.Listeners, m.Server.LogLevel = l.clients, level
 	m.Options = append(opts, concord.PeerListener(peerListener{mergeListeners(l.peers), &l}))
-	sd := daemon.NewSystemd()
+	sd := process.NewSystemd()
 	sd.Reload = func() error { return v.reload(level, read) }
 	defer sd.Start(ctx, log)()
 	_, err = m.Run(ctx, sd)
 	return errors.Join(err, l.close())
 }
 
-func (v etcdValues) logReady(node *concord.Node, log *slog.Logger) daemon.Task {
+func (v etcdValues) logReady(node *concord.Node, log *slog.Logger) process.Task {
 	return func(ctx context.Context, _ *server.Server) error {
 		if node.Ready(ctx) == nil {
 			// Tools such as Testcontainers wait for this message or for this status in the log of
@@ -105,8 +105,8 @@ func (v etcdValues) memberOptions(log *slog.Logger, started bool) ([]concord.Opt
 
 // etcdLimits returns Concord's defaults for the limits that have no flag in etcd.
 // CONCORD_MEMORY_LIMIT changes the memory limit.
-func etcdLimits() (l daemon.Limits, err error) {
-	l.Memory = cmp.Or(os.Getenv(envvar.MemoryLimit), daemon.DefaultMemoryLimit)
+func etcdLimits() (l process.Limits, err error) {
+	l.Memory = cmp.Or(os.Getenv(envvar.MemoryLimit), process.DefaultMemoryLimit)
 	return l, l.Check()
 }
 
@@ -237,7 +237,7 @@ func (l *etcdListeners) openClient(u *url.URL, cfg *tls.Config, what server.Serv
 func (l *etcdListeners) listen(u *url.URL) (net.Listener, error) {
 	reusePort, reuseAddress := l.v.enabled("socket-reuse-port"), l.v.enabled("socket-reuse-address")
 	config := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) (err error) {
-		failed := c.Control(func(fd uintptr) { err = daemon.ReuseSocket(fd, reusePort, reuseAddress) })
+		failed := c.Control(func(fd uintptr) { err = process.ReuseSocket(fd, reusePort, reuseAddress) })
 		return errors.Join(failed, err)
 	}}
 	if u.Scheme == "unix" || u.Scheme == "unixs" {

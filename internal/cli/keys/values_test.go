@@ -3,7 +3,7 @@ package keys
 import (
 	"testing"
 
-	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/concord-kv/concord/internal/cli/clierr"
-	"github.com/concord-kv/concord/internal/cli/settings"
+	"github.com/concord-kv/concord/internal/daemon"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/kv"
@@ -54,7 +54,7 @@ func undoAddrs(undo func() error, cause error) error {
 
 // checkChangedAddrs checks that the member can listen on the new --client-addr and --peer-addr.
 func (m *machine) checkChangedAddrs(saved map[string]string) error {
-	for flag, standard := range map[string]string{"client-addr": defaultClientAddr, "peer-addr": settings.DefaultPeerAddr} {
+	for flag, standard := range map[string]string{"client-addr": defaultClientAddr, "peer-addr": daemon.DefaultPeerAddr} {
 		if !m.flags.Changed(flag) {
 			continue
 		}

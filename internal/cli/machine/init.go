@@ -15,12 +15,12 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/cli/backupsource"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
-	"github.com/concord-kv/concord/internal/cli/settings"
+	"github.com/concord-kv/concord/internal/daemon"
+	"github.com/concord-kv/concord/internal/daemon/backupsource"
+	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/kv"
@@ -152,7 +152,7 @@ func (o *initOptions) check(dir string) error {
 	case o.expect < 1:
 		return clierr.Usagef("invalid value %d for --bootstrap-expect: must be at least 1, usually 3 or 5", o.expect)
 	}
-	if err := settings.CheckClusterName(o.cluster); err != nil {
+	if err := daemon.CheckClusterName(o.cluster); err != nil {
 		return err
 	}
 	if len(o.hosts) == 0 {
@@ -204,7 +204,7 @@ func (o *initOptions) createFiles(dir string) (err error) {
 	in := func(name string) string { return filepath.Join(dir, name) }
 	return cmp.Or( // the files usually fail for the same reason
 		certs.CreateFile(in(secretFileName), []byte(concord.NewSecret()+"\n"), 0o600),
-		certs.CreateFile(in(settings.RootTokenFileName), []byte(kv.NewSecretToken()+"\n"), 0o600),
+		certs.CreateFile(in(daemon.RootTokenFileName), []byte(kv.NewSecretToken()+"\n"), 0o600),
 		authority.Issue(in(serverCertName+".pem"), in(serverCertName+".key"),
 			certs.Certificate{Name: o.cluster, Hosts: o.certificateHosts(), Server: true, Lifetime: o.lifetime}),
 		authority.Issue(in(adminCertName+".pem"), in(adminCertName+".key"),
@@ -229,7 +229,7 @@ func (o *initOptions) nextSteps(dir string) string {
 	}
 	fmt.Fprintf(&b, "  concord serve --env prod --cluster %s --secret-file %s --root-token-file %s --tls-cert %s --tls-key %s "+
 		"--tls-client-ca %s --client-addr %s",
-		output.ShellQuote(o.cluster), in(secretFileName), in(settings.RootTokenFileName), in(serverCertName+".pem"),
+		output.ShellQuote(o.cluster), in(secretFileName), in(daemon.RootTokenFileName), in(serverCertName+".pem"),
 		in(serverCertName+".key"), in("ca.pem"), output.ShellQuote(o.clientAddr))
 	if o.expect != 3 {
 		fmt.Fprintf(&b, " --bootstrap-expect %d", o.expect)
@@ -251,7 +251,7 @@ func (o *initOptions) nextSteps(dir string) string {
 		"export CONCORD_CLIENT_TLS_CA=" + in("ca.pem"),
 		"export CONCORD_CLIENT_TLS_CERT=" + in(adminCertName+".pem"),
 		"export CONCORD_CLIENT_TLS_KEY=" + in(adminCertName+".key"),
-		"export CONCORD_TOKEN_FILE=" + in(settings.RootTokenFileName),
+		"export CONCORD_TOKEN_FILE=" + in(daemon.RootTokenFileName),
 		"concord put greeting hello",
 		"concord get greeting",
 		"concord cluster status",
@@ -267,9 +267,9 @@ func (o *initOptions) peerAddrs() (all []string) {
 	if o.defaultHost {
 		return nil
 	}
-	_, port, _ := net.SplitHostPort(cmp.Or(o.peerAddr, settings.DefaultPeerAddr)) // validated by check
+	_, port, _ := net.SplitHostPort(cmp.Or(o.peerAddr, daemon.DefaultPeerAddr)) // validated by check
 	for _, host := range o.hosts {
-		if !settings.IsLoopback(host) && !strings.HasPrefix(host, "*") {
+		if !daemon.IsLoopback(host) && !strings.HasPrefix(host, "*") {
 			all = append(all, net.JoinHostPort(host, port))
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/settings"
+	"github.com/concord-kv/concord/internal/daemon"
 	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/kv"
@@ -107,7 +107,7 @@ func invite(ctx context.Context, c *client.Client, uses int, ttl time.Duration) 
 // peer network.
 func otherEndpoints(clientAddrs, peerAddrs []string) (others []string) {
 	for _, peer := range peerAddrs {
-		if host, _, err := net.SplitHostPort(peer); err == nil && !settings.IsLoopback(host) && len(clientAddrs) > 0 {
+		if host, _, err := net.SplitHostPort(peer); err == nil && !daemon.IsLoopback(host) && len(clientAddrs) > 0 {
 			others = append(others, net.JoinHostPort(host, portOf(clientAddrs[0])))
 		}
 	}

@@ -13,9 +13,9 @@ import (
 
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
-	"github.com/concord-kv/concord/internal/cli/settings"
+	"github.com/concord-kv/concord/internal/daemon"
+	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/internal/setup/profile"
@@ -43,7 +43,7 @@ func NewJoinCommand(std cmdutil.Streams) *cobra.Command {
 	f.String("name", "", "name of this member (default: the host name)")
 	f.StringSlice("host", nil, "additional host name or IP address for the certificate of this member; can be repeated")
 	f.String("client-addr", defaultClientAddr, "address on which the member listens for clients")
-	f.String("peer-addr", settings.DefaultPeerAddr, "address on which the member listens for other members")
+	f.String("peer-addr", daemon.DefaultPeerAddr, "address on which the member listens for other members")
 	f.String("data-dir", "", "data directory (default: below /var/lib/concord, or in --dir)")
 	f.String("zone", "", zoneUsage)
 	f.Bool("never-vote", false, "remain a learner, for example in a distant region")
@@ -112,7 +112,7 @@ func (m *machine) receiveKeys(ctx context.Context, token *invitation.Token) (*se
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range settings.Shared {
+	for _, name := range daemon.Shared {
 		if value := r.Settings[name]; value != "" {
 			pending.Settings = pending.Settings.Set(name, value)
 		}

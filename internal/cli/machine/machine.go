@@ -15,11 +15,11 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/concord-kv/concord/internal/cli/backupsource"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/settings"
 	"github.com/concord-kv/concord/internal/cluster/discovery"
+	"github.com/concord-kv/concord/internal/daemon"
+	"github.com/concord-kv/concord/internal/daemon/backupsource"
 	"github.com/concord-kv/concord/internal/setup"
 )
 
@@ -39,7 +39,7 @@ type machine struct {
 	source *backupsource.Options // the flags for --restore
 	// settings contains the member's settings from the flags, the environment and the settings
 	// file. They are loaded again only after the settings file was edited.
-	settings settings.Member
+	settings daemon.Member
 	// unchanged is true if 'concord join' had nothing to do: the member was already running and
 	// ready, and was not restarted.
 	unchanged bool
@@ -70,7 +70,7 @@ func newMachine(std cmdutil.Streams, flags *pflag.FlagSet, dir, withDir string) 
 // readSettings loads m.settings from the flags, the environment variables and the settings file.
 // The flags take precedence. A missing settings file is an error only if needsFile is true.
 func (m *machine) readSettings(needsFile bool) (err error) {
-	s, flags := settings.Default(), pflag.NewFlagSet("", pflag.ContinueOnError)
+	s, flags := daemon.Default(), pflag.NewFlagSet("", pflag.ContinueOnError)
 	s.AddFlags(flags)
 	for flag, name := range machineFlags {
 		if m.flags.Changed(flag) {
@@ -84,7 +84,7 @@ func (m *machine) readSettings(needsFile bool) (err error) {
 	if err = errors.Join(err, s.Load(flags, path)); err == nil && m.flags.Changed("data-dir") {
 		s.DataDir, err = filepath.Abs(s.DataDir)
 	}
-	s.Peers.Addr = cmp.Or(s.Peers.Addr, settings.DefaultPeerAddr)
+	s.Peers.Addr = cmp.Or(s.Peers.Addr, daemon.DefaultPeerAddr)
 	m.settings = s
 	return err
 }
@@ -99,7 +99,7 @@ func (m *machine) flagText(name string) string {
 
 // plan contains the checked settings of a new member.
 type plan struct {
-	settings.Member
+	daemon.Member
 	// listeners keep the new member's ports reserved. If a second 'concord join' runs at the same
 	// time, it finds the ports taken and fails before it has spent its join token.
 	listeners []net.Listener
@@ -139,9 +139,9 @@ func (m *machine) plan(ctx context.Context) (p *plan, err error) {
 
 // completeSettings sets the defaults of a new member in s, and checks the settings that the member
 // will have.
-func (m *machine) completeSettings(s *settings.Member) (err error) {
+func (m *machine) completeSettings(s *daemon.Member) (err error) {
 	for _, path := range []string{s.Cluster.SecretFile, s.Auth.RootTokenFile, s.TLS.Cert, s.TLS.ClientCA, s.TLS.Authority} {
-		if _, err := os.Stat(m.Resolve(path)); path != "" && err == nil && !settings.IsInside(m.Resolve(path), m.KeysDir()) {
+		if _, err := os.Stat(m.Resolve(path)); path != "" && err == nil && !daemon.IsInside(m.Resolve(path), m.KeysDir()) {
 			return setup.Occupied(fmt.Sprintf("the settings of this machine use the keys in %s", path))
 		}
 	}
@@ -150,7 +150,7 @@ func (m *machine) completeSettings(s *settings.Member) (err error) {
 			"Remove these settings from "+m.SettingsFile()+" and from the environment, or start the member with 'concord serve'.")
 	}
 	if s.Name == "" {
-		if s.Name, err = settings.HostName(); err != nil {
+		if s.Name, err = daemon.HostName(); err != nil {
 			return err
 		}
 	}
@@ -172,7 +172,7 @@ func (m *machine) completeSettings(s *settings.Member) (err error) {
 func (m *machine) pending(p *plan, keys setup.Keys, token string, joined *setup.Joined) *setup.Pending {
 	changes := setup.Settings{}.Set("env", "prod").Set("cluster", p.Cluster.Name).Set("name", p.Name)
 	changes = append(changes, m.KeySettings()...).Set("tls-hosts", p.TLS.Hosts...).Set("client-addr", p.ClientAddr)
-	if p.Peers.Addr != settings.DefaultPeerAddr || m.flags.Changed("peer-addr") {
+	if p.Peers.Addr != daemon.DefaultPeerAddr || m.flags.Changed("peer-addr") {
 		changes = changes.Set("peer-addr", p.Peers.Addr)
 	}
 	if p.DataDir != "" {
@@ -223,8 +223,8 @@ func unique(items []string) (out []string) {
 }
 
 // portsText lists the ports on which a member with these settings listens for other machines.
-func portsText(s *settings.Member) string {
+func portsText(s *daemon.Member) string {
 	gossip := portOf(cmp.Or(s.Cluster.GossipAddr, fmt.Sprint(discovery.DefaultGossipPort)))
 	return fmt.Sprintf("TCP %s, %s and %s, and UDP %[3]s",
-		portOf(s.ClientAddr), portOf(cmp.Or(s.Peers.Addr, settings.DefaultPeerAddr)), gossip)
+		portOf(s.ClientAddr), portOf(cmp.Or(s.Peers.Addr, daemon.DefaultPeerAddr)), gossip)
 }

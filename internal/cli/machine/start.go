@@ -13,9 +13,9 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/clierr"
-	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/internal/cli/output"
-	"github.com/concord-kv/concord/internal/cli/settings"
+	"github.com/concord-kv/concord/internal/daemon"
+	"github.com/concord-kv/concord/internal/daemon/process"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/internal/sys/envvar"
@@ -40,7 +40,7 @@ const (
 
 // started describes a member that this command has started, and that serves requests.
 type started struct {
-	settings *settings.Member
+	settings *daemon.Member
 	client   *client.Client // with the profile of the machine
 	status   client.ClusterStatus
 	self     client.MemberStatus
@@ -96,18 +96,18 @@ func (m *machine) runService(ctx context.Context, state *setup.State, restart bo
 
 // runForeground runs the member in this process until ctx ends. failed is true if the member has
 // stopped with an error before it began to serve clients.
-func (m *machine) runForeground(ctx context.Context, state *setup.State, s *settings.Member, report reportFunc) (failed bool, _ error) {
+func (m *machine) runForeground(ctx context.Context, state *setup.State, s *daemon.Member, report reportFunc) (failed bool, _ error) {
 	if err := os.Chdir(m.Dir); err != nil {
 		return true, err
 	}
-	daemon.TuneRuntime()
-	std, flush := daemon.MemberOutput()
+	process.TuneRuntime()
+	std, flush := process.MemberOutput()
 	defer flush()
 	ctx, cancel := context.WithCancel(ctx)
 	var background sync.WaitGroup
 	defer background.Wait()
 	defer cancel()
-	background.Go(func() { daemon.ReleaseIdleMemory(ctx) })
+	background.Go(func() { process.ReleaseIdleMemory(ctx) })
 	serving := make(chan struct{})
 	s.OnServing = sync.OnceFunc(func() { close(serving) })
 	background.Go(func() {
@@ -123,7 +123,7 @@ func (m *machine) runForeground(ctx context.Context, state *setup.State, s *sett
 			clierr.Report(std.Err, err) // the member continues to wait
 		}
 	})
-	err := settings.Serve(ctx, std, *s)
+	err := daemon.Serve(ctx, std, *s)
 	select {
 	case <-serving:
 		return false, err
@@ -133,7 +133,7 @@ func (m *machine) runForeground(ctx context.Context, state *setup.State, s *sett
 }
 
 // connect returns a client for the member of this machine.
-func (m *machine) connect(state *setup.State, s *settings.Member) (*client.Client, error) {
+func (m *machine) connect(state *setup.State, s *daemon.Member) (*client.Client, error) {
 	cfg, err := client.LoadProfile(m.ProfileFile(state.Cluster))
 	if err != nil {
 		return nil, err
@@ -144,7 +144,7 @@ func (m *machine) connect(state *setup.State, s *settings.Member) (*client.Clien
 
 // checkMemory returns an error if the data does not fit into the memory of this machine's member.
 // It asks the other members, because a member without data serves no status.
-func (m *machine) checkMemory(ctx context.Context, state *setup.State, s *settings.Member) error {
+func (m *machine) checkMemory(ctx context.Context, state *setup.State, s *daemon.Member) error {
 	status, err := m.statusFromOthers(ctx, state, s)
 	if err != nil {
 		return nil // the caller continues to wait
@@ -163,7 +163,7 @@ func (m *machine) checkMemory(ctx context.Context, state *setup.State, s *settin
 	return nil
 }
 
-func (m *machine) statusFromOthers(ctx context.Context, state *setup.State, s *settings.Member) (status client.ClusterStatus, _ error) {
+func (m *machine) statusFromOthers(ctx context.Context, state *setup.State, s *daemon.Member) (status client.ClusterStatus, _ error) {
 	cfg, err := client.LoadProfile(m.ProfileFile(state.Cluster))
 	if err != nil {
 		return status, err
@@ -197,7 +197,7 @@ func (m *machine) serviceIsReady(ctx context.Context, state *setup.State) bool {
 
 // await waits until the started member is ready. It then calls the function report, which prints
 // the result of the command.
-func (m *machine) await(ctx context.Context, state *setup.State, s *settings.Member, report reportFunc) error {
+func (m *machine) await(ctx context.Context, state *setup.State, s *daemon.Member, report reportFunc) error {
 	c, err := m.connect(state, s)
 	if err != nil {
 		return clierr.WithHint(fmt.Errorf("the member was started, but its state is unknown: %w", err),
@@ -235,7 +235,7 @@ func (m *machine) await(ctx context.Context, state *setup.State, s *settings.Mem
 	return report(ctx, running)
 }
 
-func notReady(s *settings.Member, cause error) error {
+func notReady(s *daemon.Member, cause error) error {
 	addrs := strings.Join(s.JoinedPeerAddrs(s.Cluster.Join), ", ")
 	next := "open " + portsText(s) + " in both directions, and check that a majority of the members runs; " +
 		"the member keeps trying. If the other members cannot reach that address, repeat the command with --peer-addr"

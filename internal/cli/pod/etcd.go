@@ -12,7 +12,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/recovery"
+	"github.com/concord-kv/concord/internal/daemon/recovery"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -23,7 +23,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/daemon"
+	"github.com/concord-kv/concord/internal/daemon/process"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/internal/sys/envvar"
@@ -174,7 +174,7 @@ func (s *supervisor) runMember(ctx context.Context) error {
 		}()
 	}
 	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = os.Stdout, os.Stderr, 25*time.Second
-	cmd.Env = append(os.Environ(), daemon.ReleaseVariable+"="+s.domain)
+	cmd.Env = append(os.Environ(), process.ReleaseVariable+"="+s.domain)
 	if slices.Contains(cmd.Args, "--join-only") {
 		cmd.Env = slices.DeleteFunc(cmd.Env, func(v string) bool { return strings.HasPrefix(v, expectVariable+"=") })
 	}

@@ -20,9 +20,9 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/daemon"
-	"github.com/concord-kv/concord/internal/cli/flagvalue"
-	"github.com/concord-kv/concord/internal/cli/settings"
+	"github.com/concord-kv/concord/internal/daemon"
+	"github.com/concord-kv/concord/internal/daemon/process"
+	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/schema"
 	"github.com/concord-kv/concord/server"
@@ -55,7 +55,7 @@ func NewDevCommand(std cmdutil.Streams) *cobra.Command {
 	cmd.Flags().IntVar(&opts.port, "port", 2379,
 		"client port of the first member; each further member uses the next port plus 100; 0 means any free ports")
 	cmd.Flags().StringVar(&opts.dnsAddr, "dns-addr", "",
-		"address of the DNS server of the first member, or off (default "+settings.DefaultDNSAddr+", or with --port 0 a free port)")
+		"address of the DNS server of the first member, or off (default "+daemon.DefaultDNSAddr+", or with --port 0 a free port)")
 	cmd.Flags().StringVar(&opts.logLevel, "log-level", "warn", "debug, info, warn or error")
 	cmd.Flags().BoolVar(&opts.noConsole, "no-console", false, "do not serve the web console at /ui/")
 	untilEOF := cmd.Flags().Bool("until-stdin-ends", false, "stop at the end of standard input, so that the cluster ends with a test")
@@ -80,14 +80,14 @@ func runDev(ctx context.Context, std cmdutil.Streams, opts devOptions) (err erro
 	if opts.port < 0 || opts.port+100*(opts.nodes-1) > 65535 {
 		return clierr.Usagef("invalid value %d for --port: the ports of all members must be at most 65535; 0 means any free ports", opts.port)
 	}
-	services := settings.Services{DNSAddr: cmp.Or(opts.dnsAddr, settings.DefaultDNSAddr)}
+	services := daemon.Services{DNSAddr: cmp.Or(opts.dnsAddr, daemon.DefaultDNSAddr)}
 	if opts.dnsAddr == "" && opts.port == 0 {
 		services.DNSAddr = "127.0.0.1:0"
 	}
 	if err := services.Check(); err != nil {
 		return err
 	}
-	log, level, err := daemon.NewLogger(std, opts.logLevel, "text")
+	log, level, err := process.NewLogger(std, opts.logLevel, "text")
 	if err != nil {
 		return err
 	}
@@ -116,7 +116,7 @@ type devCluster struct {
 	level    *slog.LevelVar
 	keepData bool
 	console  bool
-	services settings.Services // of the first member
+	services daemon.Services // of the first member
 	clients  []net.Listener
 	peers    []net.Listener
 	names    map[string]string // peer addresses by member name
@@ -194,8 +194,8 @@ func (c *devCluster) runMember(ctx context.Context, i int, ready func(*concord.N
 		})
 	}
 	group.Go(func() error {
-		daemon.WaitUntilReady(ctx, node)
-		return daemon.ServeClients(ctx, node, node, server.Config{
+		process.WaitUntilReady(ctx, node)
+		return process.ServeClients(ctx, node, node, server.Config{
 			Listeners: []net.Listener{c.clients[i]}, Logger: c.log, LogLevel: c.level,
 			HTTP: server.HTTPConfig{Profiles: true, Console: c.console, ConsoleName: "dev"},
 		})

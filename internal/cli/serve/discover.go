@@ -14,7 +14,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
-	"github.com/concord-kv/concord/internal/cli/settings"
+	"github.com/concord-kv/concord/internal/daemon"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/internal/text/duration"
 )
@@ -22,7 +22,7 @@ import (
 // NewDiscoverCommand returns the command 'concord cluster discover'.
 func NewDiscoverCommand(std cmdutil.Streams) *cobra.Command {
 	printer := cmdutil.NewPrinter(std)
-	var c settings.Cluster
+	var c daemon.Cluster
 	var timeout time.Duration
 	cmd := &cobra.Command{
 		Use: "discover", Short: "List the clusters and members that this machine can discover",
@@ -56,7 +56,7 @@ func NewDiscoverCommand(std cmdutil.Streams) *cobra.Command {
 	return cmd
 }
 
-func runClusterDiscover(ctx context.Context, printer *cmdutil.Printer, c *settings.Cluster, timeout time.Duration) error {
+func runClusterDiscover(ctx context.Context, printer *cmdutil.Printer, c *daemon.Cluster, timeout time.Duration) error {
 	switch err := c.ReadSecret("dev"); {
 	case err != nil:
 		return err
@@ -67,7 +67,7 @@ func runClusterDiscover(ctx context.Context, printer *cmdutil.Printer, c *settin
 	case c.Secret == "":
 		return clierr.Usagef("missing secret of cluster %s: specify --secret-file, or omit --cluster to list only cluster names", c.Name)
 	}
-	options := (&settings.Member{Cluster: *c}).ClusterOptions()
+	options := (&daemon.Member{Cluster: *c}).ClusterOptions()
 	if c.Name == "" && c.NoMulticast {
 		return clierr.Usagef("--no-multicast requires --cluster and --join")
 	}

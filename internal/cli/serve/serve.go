@@ -7,14 +7,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/flagvalue"
-	"github.com/concord-kv/concord/internal/cli/settings"
+	"github.com/concord-kv/concord/internal/daemon"
+	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 )
 
 // NewServeCommand returns the command 'concord serve'.
 func NewServeCommand(std cmdutil.Streams) *cobra.Command {
-	s := settings.Default()
+	s := daemon.Default()
 	var config string
 	cmd := &cobra.Command{
 		Use: "serve", Short: "Run one member",
@@ -37,7 +37,7 @@ func NewServeCommand(std cmdutil.Streams) *cobra.Command {
 	s.AddFlags(cmd.Flags())
 	cmd.Flags().StringVar(&config, "config", os.Getenv(envvar.Config), "settings file (CONCORD_CONFIG)")
 	flags := cmd.Flags()
-	settings.SetValueRules(flags)
+	daemon.SetValueRules(flags)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := s.Load(cmd.Flags(), config); err != nil {
 			return err
@@ -45,7 +45,7 @@ func NewServeCommand(std cmdutil.Streams) *cobra.Command {
 		if err := flagvalue.Check(flags, std.Err); err != nil { // check again, now with the values from the environment and the file
 			return err
 		}
-		return settings.Serve(cmd.Context(), std, s)
+		return daemon.Serve(cmd.Context(), std, s)
 	}
 	return cmd
 }

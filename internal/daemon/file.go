@@ -1,0 +1,39 @@
+package daemon
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+
+	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/config/configfile"
+)
+
+// readSettings reads a settings file, and returns a map from setting names to values. Each value is
+// the original text from the file. For example, 0123 is returned as "0123", although YAML defines
+// it as a number.
+func readSettings(path string, names map[string]bool) (map[string]string, error) {
+	values := map[string]string{}
+	if path == "" {
+		return values, nil
+	}
+	settings, err := configfile.ReadSettings(path)
+	if errors.As(err, new(*fs.PathError)) {
+		return nil, clierr.Usage(fmt.Errorf("read settings file: %w", err),
+			"Check the path in --config or CONCORD_CONFIG, and the permissions of the file.")
+	}
+	for _, s := range settings {
+		if !names[s.Name] {
+			return nil, unknownSetting(fmt.Sprintf("unknown setting %q in %s", s.Name, path), s.Name, names)
+		}
+		if values[s.Name], err = s.Text(); err != nil {
+			err = fmt.Errorf("line %d: setting %s: %w", s.Line(), s.Name, err)
+			break
+		}
+	}
+	if err != nil {
+		return nil, clierr.Usage(fmt.Errorf("read settings file %s: %w", path, err),
+			"The file must be YAML with one setting per line, for example 'client-addr: 127.0.0.1:2379'.")
+	}
+	return values, nil
+}
