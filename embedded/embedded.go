@@ -8,8 +8,8 @@ import (
 	"log/slog"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/daemon"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
 )
@@ -59,10 +59,10 @@ func waitForStop(ctx context.Context, _ *concord.Node) error {
 // its command-line flags. It adds the code InvalidArgument and a hint on how to fix the setting. It
 // returns other errors unchanged.
 func explain(err error) error {
-	if !clierr.IsUsage(err) {
+	if !usererr.IsUsage(err) {
 		return err
 	}
-	hint := cmp.Or(clierr.UsageHint(err), "A flag --x-y is the environment variable CONCORD_X_Y.")
+	hint := cmp.Or(usererr.UsageHint(err), "A flag --x-y is the environment variable CONCORD_X_Y.")
 	return &kv.Error{Code: kv.InvalidArgument, Message: fmt.Sprintf("%v. %s", err, hint), Err: err}
 }
 

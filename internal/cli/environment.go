@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/internal/text/spelling"
 )
@@ -28,7 +28,7 @@ func checkClientEnv(environ []string) error {
 		}
 		for _, known := range clientVariables {
 			if spelling.Distance(name, known) == 1 || sortedLetters(name) == sortedLetters(known) {
-				return clierr.Usage(fmt.Errorf("unknown environment variable %s", name), "The name of the variable is "+known+".")
+				return usererr.Usage(fmt.Errorf("unknown environment variable %s", name), "The name of the variable is "+known+".")
 			}
 		}
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/docs"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -118,11 +118,11 @@ func findPage(pages []manualPage, typed string) (manualPage, error) {
 	}
 	switch len(candidates) {
 	case 0:
-		return manualPage{}, clierr.WithHint(kv.Errorf(kv.NotFound, "the manual has no page %q", typed), "'concord manual' lists the pages.")
+		return manualPage{}, usererr.WithHint(kv.Errorf(kv.NotFound, "the manual has no page %q", typed), "'concord manual' lists the pages.")
 	case 1:
 		return found, nil
 	default:
-		return manualPage{}, clierr.Usage(fmt.Errorf("several pages have the name %q", name), "Use "+strings.Join(candidates, " or ")+".")
+		return manualPage{}, usererr.Usage(fmt.Errorf("several pages have the name %q", name), "Use "+strings.Join(candidates, " or ")+".")
 	}
 }
 

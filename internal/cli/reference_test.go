@@ -20,6 +20,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/daemon"
+	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -140,7 +141,7 @@ type settingGroup struct {
 
 func groupSettings(flags *pflag.FlagSet) (groups []settingGroup) {
 	flags.VisitAll(func(f *pflag.Flag) {
-		title := strings.TrimSuffix(cmdutil.FlagGroup(f), ":")
+		title := strings.TrimSuffix(flagvalue.Group(f), ":")
 		if title == "Flags" {
 			title = "General"
 		}

@@ -51,7 +51,7 @@ func newRootFor(args []string, std cmdutil.Streams) *cobra.Command {
 	root.SetErr(std.Err)
 	root.SetFlagErrorFunc(flagError)
 	root.SetUsageFunc(cmdutil.UsageFunc(root.UsageFunc()))
-	root.SetGlobalNormalizationFunc(cmdutil.NormalizeFlagName)
+	root.SetGlobalNormalizationFunc(flagvalue.NormalizeFlagName)
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		if cmd.Flags().Lookup("endpoints") != nil {
 			warnOfEmptyTarget(std.Err, cmd.Flags())

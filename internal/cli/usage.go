@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/text/spelling"
 )
 
@@ -20,7 +20,7 @@ func checkArgs(cmd *cobra.Command) {
 	if check := cmd.Args; check != nil {
 		cmd.Args = func(cmd *cobra.Command, args []string) error {
 			err := check(cmd, args)
-			if err == nil || clierr.IsUsage(err) {
+			if err == nil || usererr.IsUsage(err) {
 				return err
 			}
 			return argumentError(cmd, args, err)
@@ -40,7 +40,7 @@ func argumentError(cmd *cobra.Command, args []string, err error) error {
 		if similar := similarCommands(cmd, args[0]); len(similar) > 0 {
 			hint = "Did you mean '" + strings.Join(similar, "' or '") + "'?"
 		}
-		return clierr.Usage(err, hint)
+		return usererr.Usage(err, hint)
 	}
 	names := strings.Fields(cmd.Use)[1:]
 	required := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return strings.HasPrefix(name, "[") })
@@ -56,7 +56,7 @@ func argumentError(cmd *cobra.Command, args []string, err error) error {
 	if slices.ContainsFunc(args, func(arg string) bool { return !strings.HasPrefix(arg, "-") && cmdutil.CheckKey("", arg) != nil }) {
 		hint = "Type flags with - or --, and quotes as \" or ', not with typographic characters."
 	}
-	return clierr.Usage(err, hint)
+	return usererr.Usage(err, hint)
 }
 
 // rejectUnknownTopics makes 'concord help' and 'concord completion' reject unknown arguments.
@@ -70,7 +70,7 @@ func rejectUnknownTopics(root *cobra.Command) {
 				topic, rest, err := root.Find(args)
 				if err == nil && len(rest) > 0 {
 					hint := "'" + topic.CommandPath() + " --help' lists the commands."
-					err = clierr.Usage(fmt.Errorf("unknown command %q for %q", rest[0], topic.CommandPath()), hint)
+					err = usererr.Usage(fmt.Errorf("unknown command %q for %q", rest[0], topic.CommandPath()), hint)
 				}
 				return err
 			}
@@ -89,7 +89,7 @@ func flagError(cmd *cobra.Command, err error) error {
 	case errors.As(err, &invalid) && errors.Is(err, cmdutil.ErrRepeated):
 		err = fmt.Errorf("--%s %w", invalid.GetFlag().Name, cmdutil.ErrRepeated)
 	case errors.As(err, &invalid):
-		err = cmdutil.InvalidValue("--"+invalid.GetFlag().Name, invalid.GetFlag(), invalid.GetValue(), invalid.Unwrap())
+		err = flagvalue.InvalidValue("--"+invalid.GetFlag().Name, invalid.GetFlag(), invalid.GetValue(), invalid.Unwrap())
 	case errors.As(err, &unknown) && unknown.GetSpecifiedShortnames() == "":
 		if similar := similarFlags(cmd, unknown.GetSpecifiedName()); len(similar) > 0 {
 			hint = "Did you mean " + strings.Join(similar, " or ") + "? " + hint
@@ -102,16 +102,16 @@ func flagError(cmd *cobra.Command, err error) error {
 		}
 		hint += " Write -- before an argument that starts with -, for example 'concord put KEY -- -v'."
 	}
-	return clierr.Usage(err, hint)
+	return usererr.Usage(err, hint)
 }
 
 // negativeArgument is the error for an argument such as -5, which pflag parses as a
 // flag.
 func negativeArgument(cmd *cobra.Command, arg string) error {
 	if strings.Contains(cmd.UseLine(), " TTL") {
-		return clierr.Usagef("invalid TTL %q: %w", arg, flagvalue.ErrTTL)
+		return usererr.Usagef("invalid TTL %q: %w", arg, flagvalue.ErrTTL)
 	}
-	return clierr.Usage(
+	return usererr.Usage(
 		fmt.Errorf("unknown flag %s of '%s'", arg, cmd.CommandPath()),
 		"If it is an argument, write -- before the arguments: '"+cmd.CommandPath()+" -- "+arg+"'.",
 	)

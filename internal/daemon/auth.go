@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"net"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/server"
 )
@@ -18,13 +18,13 @@ type authSettings struct {
 
 func (s *authSettings) check(env string) error {
 	if err := (server.AuthConfig{Token: s.Token}).Check(); err != nil {
-		return clierr.Usagef("--auth-token: %w", err)
+		return usererr.Usagef("--auth-token: %w", err)
 	}
 	if s.RootTokenFile == "" {
 		return nil
 	}
 	if env != "prod" {
-		return clierr.Usagef("--root-token-file requires --env prod, not %s, where 'concord auth enable' enables authentication", env)
+		return usererr.Usagef("--root-token-file requires --env prod, not %s, where 'concord auth enable' enables authentication", env)
 	}
 	_, err := readRootToken(s.RootTokenFile)
 	return err

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/daemon/process"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/layout/revokedkey"
 	"github.com/concord-kv/concord/internal/member/keyhost"
 	"github.com/concord-kv/concord/internal/setup/certs"
@@ -29,14 +29,14 @@ const RootTokenFileName = "root.token"
 // readRootToken returns the ID of the token in a file. It fails if other users can read the file.
 func readRootToken(path string) (id kv.TokenID, err error) {
 	if err := certs.CheckSecretFile(path); err != nil {
-		return id, clierr.Usagef("root token: %w", err)
+		return id, usererr.Usagef("root token: %w", err)
 	}
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return id, fmt.Errorf("root token: %w", err)
 	}
 	if id, err = kv.ParseSecretToken(strings.Join(textfile.Lines(data), "\n")); err != nil {
-		return id, clierr.Usagef("root token in %s: %w", path, err)
+		return id, usererr.Usagef("root token in %s: %w", path, err)
 	}
 	return id, nil
 }

@@ -12,8 +12,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cluster/discovery"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/server"
 )
@@ -68,7 +68,7 @@ func HostName() (string, error) {
 	host, err := os.Hostname()
 	host, _, _ = strings.Cut(host, ".")
 	if err != nil || host == "" {
-		return "", clierr.Usagef("unknown host name: specify the name of the member with --name")
+		return "", usererr.Usagef("unknown host name: specify the name of the member with --name")
 	}
 	return host, nil
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/concord-kv/concord/internal/backup/archive"
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/schedule"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/daemon/process"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/member/backups"
 	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/kv"
@@ -48,9 +48,9 @@ func defaultBackupSettings() backupSettings {
 func (s *backupSettings) check(dataDir string) error {
 	switch {
 	case min(s.KeepDaily, s.KeepWeekly, s.KeepMonthly) < 0:
-		return clierr.Usagef("--backup-keep-daily, --backup-keep-weekly and --backup-keep-monthly must not be negative")
+		return usererr.Usagef("--backup-keep-daily, --backup-keep-weekly and --backup-keep-monthly must not be negative")
 	case s.To == "" && (len(s.Recipients) > 0 || s.Interval != defaultBackupSettings().Interval):
-		return clierr.Usagef("--backup-recipient and --backup-interval require --backup-to")
+		return usererr.Usagef("--backup-recipient and --backup-interval require --backup-to")
 	}
 	_, err := s.schedule(dataDir)
 	return err
@@ -85,18 +85,18 @@ func (s *backupSettings) schedule(dataDir string) (out kv.BackupSchedule, err er
 	out = kv.BackupSchedule{KeepDaily: s.KeepDaily, KeepWeekly: s.KeepWeekly, KeepMonthly: s.KeepMonthly, KeepForever: s.KeepForever}
 	out.Interval, err = parseWithUnit(s.Interval)
 	if err != nil || out.Interval < kv.MinBackupInterval || out.Interval > kv.MaxBackupInterval {
-		return out, clierr.Usagef("invalid value %q for --backup-interval: must be 1s to 366d with a unit, for example 6h", s.Interval)
+		return out, usererr.Usagef("invalid value %q for --backup-interval: must be 1s to 366d with a unit, for example 6h", s.Interval)
 	}
 	if out.KeepAll, err = parseWithUnit(s.KeepAll); err != nil {
-		return out, clierr.Usagef("invalid value %q for --backup-keep-all: %w", s.KeepAll, err)
+		return out, usererr.Usagef("invalid value %q for --backup-keep-all: %w", s.KeepAll, err)
 	}
 	recipients, err := archive.ParseRecipients(s.Recipients)
 	if err != nil {
-		return out, clierr.Usagef("invalid value for --backup-recipient: %w", err)
+		return out, usererr.Usagef("invalid value for --backup-recipient: %w", err)
 	}
 	store, err := s.open(s.To, dataDir, nil)
 	if err != nil {
-		return out, clierr.Usagef("--backup-to: %w", err)
+		return out, usererr.Usagef("--backup-to: %w", err)
 	}
 	out.Destination, out.Recipients = store.String(), recipients.Texts()
 	return out, nil

@@ -9,7 +9,7 @@ import (
 	"unicode"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/internal/text/textfile"
@@ -53,15 +53,15 @@ func (c *Cluster) check(s *Member) error {
 			"--wait-after-removal": c.WaitAfterRemoval, "--join-only": c.JoinOnly, "--leave-on-stop": c.LeaveOnStop,
 		} {
 			if isSet {
-				return clierr.Usagef("%s requires --cluster", flag)
+				return usererr.Usagef("%s requires --cluster", flag)
 			}
 		}
 	}
 	if c.JoinOnly && c.Expect != 0 {
-		return clierr.Usagef("--join-only and --bootstrap-expect cannot be combined: such a member never forms a cluster")
+		return usererr.Usagef("--join-only and --bootstrap-expect cannot be combined: such a member never forms a cluster")
 	}
 	if c.Name != "" && len(s.Peers.All) > 0 {
-		return clierr.Usagef("--cluster and --peers cannot be combined: members are either discovered or listed")
+		return usererr.Usagef("--cluster and --peers cannot be combined: members are either discovered or listed")
 	}
 	if dir := s.installedKeysDir(); dir != "" {
 		if err := s.checkKeyFiles(dir, "secret"); err != nil {
@@ -75,7 +75,7 @@ func (c *Cluster) check(s *Member) error {
 		return nil
 	}
 	if c.Secret == "" && !c.secretPending {
-		return clierr.Usagef("--cluster %s requires a cluster secret: create a file with 'concord secret FILE', copy it to all members, "+
+		return usererr.Usagef("--cluster %s requires a cluster secret: create a file with 'concord secret FILE', copy it to all members, "+
 			"and specify it with --secret-file", c.Name)
 	}
 	if err := CheckClusterName(c.Name); err != nil {
@@ -84,7 +84,7 @@ func (c *Cluster) check(s *Member) error {
 	for flag, addr := range map[string]string{"--peer-addr": s.Peers.Addr, "--gossip-addr": c.GossipAddr} {
 		_, port, err := net.SplitHostPort(addr)
 		if _, perr := strconv.ParseUint(port, 10, 16); addr != "" && (err != nil || perr != nil) {
-			return clierr.Usagef("invalid value %q for %s: must be HOST:PORT, for example :2380 or 10.0.0.1:2380", addr, flag)
+			return usererr.Usagef("invalid value %q for %s: must be HOST:PORT, for example :2380 or 10.0.0.1:2380", addr, flag)
 		}
 	}
 	c.findMember = s.Name == "" && s.DataDir == ""
@@ -98,7 +98,7 @@ func (c *Cluster) check(s *Member) error {
 // CheckClusterName validates the value of --cluster.
 func CheckClusterName(name string) error {
 	if name == "" || name == "." || name == ".." || strings.ContainsAny(name, "/\\=,\x00") || strings.ContainsFunc(name, unicode.IsSpace) {
-		return clierr.Usagef("invalid value %q for --cluster: use letters, digits and dashes", name)
+		return usererr.Usagef("invalid value %q for --cluster: use letters, digits and dashes", name)
 	}
 	return nil
 }
@@ -109,25 +109,25 @@ func (c *Cluster) ReadSecret(env string) error {
 	isHidden := c.secretInCode || os.Getenv(envvar.Secret) == c.Secret
 	switch {
 	case c.SecretFile != "" && c.Secret != "":
-		return clierr.Usagef("--secret (or CONCORD_SECRET) and --secret-file cannot be combined")
+		return usererr.Usagef("--secret (or CONCORD_SECRET) and --secret-file cannot be combined")
 	case c.Secret != "" && env == "prod" && !isHidden:
-		return clierr.Usagef("--secret cannot be used with --env prod, because other users can see it in the process list: " +
+		return usererr.Usagef("--secret cannot be used with --env prod, because other users can see it in the process list: " +
 			"use --secret-file or CONCORD_SECRET")
 	case c.SecretFile == "":
 		return nil
 	}
 	data, err := os.ReadFile(c.SecretFile)
 	if err != nil {
-		return clierr.Usagef("--secret-file: %w; copy the file of another member; only for a new cluster, create it with 'concord secret %s'",
+		return usererr.Usagef("--secret-file: %w; copy the file of another member; only for a new cluster, create it with 'concord secret %s'",
 			err, c.SecretFile)
 	}
 	c.secretExposed = certs.CheckSecretFile(c.SecretFile)
 	if c.secretExposed != nil && env == "prod" {
-		return clierr.Usagef("--secret-file: %w", c.secretExposed)
+		return usererr.Usagef("--secret-file: %w", c.secretExposed)
 	}
 	c.Secret = strings.Join(textfile.Lines(data), "\n")
 	if c.Secret == "" {
-		return clierr.Usagef("--secret-file: %s contains no secret; use the file of another member, "+
+		return usererr.Usagef("--secret-file: %s contains no secret; use the file of another member, "+
 			"or create a new secret with 'concord secret FILE'", c.SecretFile)
 	}
 	return nil

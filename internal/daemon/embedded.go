@@ -12,9 +12,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/internal/backup/destination"
-	"github.com/concord-kv/concord/internal/cli/clierr"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/internal/sys/posix"
 )
@@ -57,10 +56,10 @@ func ForProgram(values map[string]string) (Member, error) {
 
 func setFromCode(f *pflag.Flag, value string) error {
 	if value == "" {
-		return clierr.Usagef("the program has set an empty value for the setting %s; to use the default, omit the option", f.Name)
+		return usererr.Usagef("the program has set an empty value for the setting %s; to use the default, omit the option", f.Name)
 	}
 	if err := f.Value.Set(value); err != nil {
-		return clierr.Usagef("%w", cmdutil.InvalidValue("the setting "+f.Name, f, value, err))
+		return usererr.Usagef("%w", flagvalue.InvalidValue("the setting "+f.Name, f, value, err))
 	}
 	f.Changed = true
 	return nil
@@ -87,11 +86,11 @@ func (s *Member) checkSingleMember() error {
 	}
 	for _, setting := range []string{"cluster", "peers"} {
 		if _, defined := os.LookupEnv(envvar.OfSetting(setting)); defined {
-			return clierr.Usagef("the environment variable %s is empty; for a single store, remove it", envvar.OfSetting(setting))
+			return usererr.Usagef("the environment variable %s is empty; for a single store, remove it", envvar.OfSetting(setting))
 		}
 	}
 	if s.Cluster.Secret != "" || s.Cluster.SecretFile != "" {
-		return clierr.Usagef("a cluster secret is set, but neither --cluster nor --peers")
+		return usererr.Usagef("a cluster secret is set, but neither --cluster nor --peers")
 	}
 	return nil
 }

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"io/fs"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/config/configfile"
+	"github.com/concord-kv/concord/internal/input/usererr"
 )
 
 // readSettings reads a settings file, and returns a map from setting names to values. Each value is
@@ -19,7 +19,7 @@ func readSettings(path string, names map[string]bool) (map[string]string, error)
 	}
 	settings, err := configfile.ReadSettings(path)
 	if errors.As(err, new(*fs.PathError)) {
-		return nil, clierr.Usage(fmt.Errorf("read settings file: %w", err),
+		return nil, usererr.Usage(fmt.Errorf("read settings file: %w", err),
 			"Check the path in --config or CONCORD_CONFIG, and the permissions of the file.")
 	}
 	for _, s := range settings {
@@ -32,7 +32,7 @@ func readSettings(path string, names map[string]bool) (map[string]string, error)
 		}
 	}
 	if err != nil {
-		return nil, clierr.Usage(fmt.Errorf("read settings file %s: %w", path, err),
+		return nil, usererr.Usage(fmt.Errorf("read settings file %s: %w", path, err),
 			"The file must be YAML with one setting per line, for example 'client-addr: 127.0.0.1:2379'.")
 	}
 	return values, nil

@@ -13,10 +13,10 @@ import (
 	"syscall"
 
 	"github.com/concord-kv/concord/internal/backup"
-	"github.com/concord-kv/concord/internal/cli/clierr"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/sys/posix"
+	"github.com/concord-kv/concord/internal/text/quote"
 )
 
 // findMember selects the member's name and data directory if neither --name nor --data-dir is set.
@@ -57,7 +57,7 @@ func (s *Member) findMember(log *slog.Logger) error {
 		return nil
 	}
 	if len(stopped) > 1 {
-		return clierr.Usagef("%s contains the data of several members, but none has the name of this host, %s: "+
+		return usererr.Usagef("%s contains the data of several members, but none has the name of this host, %s: "+
 			"select one of them with --data-dir", s.DataDir, host)
 	}
 	s.Name, s.DataDir = stopped[0].Name, stopped[0].Dir
@@ -76,15 +76,15 @@ func (s *Member) checkStrayData() error {
 	if started, err := backup.Started(s.DataDir); started || err != nil {
 		return nil // the start of the member reports the error
 	}
-	peers, _ := cmdutil.ParsePeers(s.Peers.All) // validated by check
+	peers, _ := flagvalue.ParsePeers(s.Peers.All) // validated by check
 	for _, m := range backup.FindStray(s.dataBase, s.DataDir) {
 		if m.Name != s.Name && peers[m.Name] != "" {
 			continue // another member of this cluster
 		}
-		return clierr.Usage(
+		return usererr.Usage(
 			fmt.Errorf("%s contains the data of the member %s, but this member would start without data in %s", m.Dir, m.Name, s.DataDir),
 			fmt.Sprintf("To use the data, set --name %s --data-dir %s (name and data-dir in a settings file). "+
-				"To start without them, set --data-dir to a new directory.", output.ShellQuote(m.Name), output.ShellQuote(m.Dir)))
+				"To start without them, set --data-dir to a new directory.", quote.Shell(m.Name), quote.Shell(m.Dir)))
 	}
 	return nil
 }
@@ -130,7 +130,7 @@ func (s *Member) findPorts(host string, members, stopped []backup.FoundMember) e
 	return errNoLocalPorts
 }
 
-var errNoLocalPorts = clierr.Usagef("all ports for %d members on this machine are in use (2380, 2480, …): "+
+var errNoLocalPorts = usererr.Usagef("all ports for %d members on this machine are in use (2380, 2480, …): "+
 	"specify --peer-addr, --client-addr and --data-dir", maxLocalMembers)
 
 // findPortsOfNamedMember listens on the first free client and peer ports, for a member whose name

@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/daemon/process"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/member/keyhost"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/internal/setup/certs"
@@ -54,7 +54,7 @@ func (s *Member) checkKeyFiles(dir string, names ...string) error {
 	for _, name := range names {
 		path := filepath.Join(dir, name)
 		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-			return clierr.Usage(fmt.Errorf("this member of the cluster %s has lost its key file %s", s.Cluster.Name, path),
+			return usererr.Usage(fmt.Errorf("this member of the cluster %s has lost its key file %s", s.Cluster.Name, path),
 				"Run 'concord cluster invite' on another member, and 'concord join' with the new token on this machine; the data remains. "+
 					"Without another member, restore the directory from your archive of the keys.")
 		}

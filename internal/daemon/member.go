@@ -17,10 +17,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/cli/clierr"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/daemon/process"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -75,11 +74,11 @@ type requestSettings struct {
 func (s *requestSettings) check() error {
 	switch {
 	case s.MaxKeyBytes < 1 || s.MaxKeyBytes > 64<<10:
-		return clierr.Usagef("invalid value %s for --max-key-bytes: must be 1 to 64KiB", s.MaxKeyBytes)
+		return usererr.Usagef("invalid value %s for --max-key-bytes: must be 1 to 64KiB", s.MaxKeyBytes)
 	case s.MaxBytes < 1 || s.MaxBytes > 1<<30:
-		return clierr.Usagef("invalid value %s for --max-request-bytes: must be 1 to 1GiB", s.MaxBytes)
+		return usererr.Usagef("invalid value %s for --max-request-bytes: must be 1 to 1GiB", s.MaxBytes)
 	case s.MaxTxnOps < 1:
-		return clierr.Usagef("invalid value %d for --max-txn-ops: must be positive", s.MaxTxnOps)
+		return usererr.Usagef("invalid value %d for --max-txn-ops: must be positive", s.MaxTxnOps)
 	}
 	return nil
 }
@@ -116,12 +115,12 @@ func Default() Member {
 // AddFlags adds a flag for each setting.
 func (s *Member) AddFlags(flags *pflag.FlagSet) {
 	addSettingFlags(flags, s)
-	setSettingsGroup(flags, cmdutil.ClusterFlags, &s.Cluster, &s.Placement, &s.Peers, &s.Timing)
-	setSettingsGroup(flags, cmdutil.AccessFlags, &s.TLS, &s.Auth, &s.Web)
-	setSettingsGroup(flags, cmdutil.ServiceFlags, &s.Services)
-	setSettingsGroup(flags, cmdutil.BackupFlags, &s.Backups)
-	setSettingsGroup(flags, cmdutil.LimitFlags, &s.Requests, &s.Limits)
-	setSettingsGroup(flags, cmdutil.TelemetryFlags, &s.Log, &s.Metrics, &s.Traces)
+	setSettingsGroup(flags, flagvalue.ClusterFlags, &s.Cluster, &s.Placement, &s.Peers, &s.Timing)
+	setSettingsGroup(flags, flagvalue.AccessFlags, &s.TLS, &s.Auth, &s.Web)
+	setSettingsGroup(flags, flagvalue.ServiceFlags, &s.Services)
+	setSettingsGroup(flags, flagvalue.BackupFlags, &s.Backups)
+	setSettingsGroup(flags, flagvalue.LimitFlags, &s.Requests, &s.Limits)
+	setSettingsGroup(flags, flagvalue.TelemetryFlags, &s.Log, &s.Metrics, &s.Traces)
 }
 
 // SetValueRules defines how [flagvalue.Check] treats empty values, zeros and paths in the flags of
@@ -150,7 +149,7 @@ func (s *Member) Check() error {
 		s.Name = "n1"
 	}
 	if s.Name != "" {
-		if err := cmdutil.CheckMemberName(s.Name); err != nil {
+		if err := flagvalue.CheckMemberName(s.Name); err != nil {
 			return err
 		}
 	}
@@ -160,7 +159,7 @@ func (s *Member) Check() error {
 	case "prod":
 		base = "/var/lib/concord"
 	default:
-		return clierr.Usagef("invalid value %q for --env: must be dev or prod", s.Env)
+		return usererr.Usagef("invalid value %q for --env: must be dev or prod", s.Env)
 	}
 	if err := s.Cluster.check(s); err != nil {
 		return err
@@ -172,7 +171,7 @@ func (s *Member) Check() error {
 	if s.DataDir == "" {
 		s.dataBase, s.DataDir = base, filepath.Join(base, s.Cluster.Name, s.Name)
 	}
-	s.ClientAddr = cmp.Or(s.ClientAddr, cmdutil.DefaultEndpoint)
+	s.ClientAddr = cmp.Or(s.ClientAddr, flagvalue.DefaultEndpoint)
 	if err := errors.Join(s.Requests.check(), s.Limits.Check(), s.Web.check(), s.Metrics.check(), s.Backups.check(s.DataDir)); err != nil {
 		return err
 	}
@@ -199,7 +198,7 @@ func (s *Member) checkAddrs() error {
 		for _, addr := range addrs {
 			host, port, err := net.SplitHostPort(addr)
 			if ip := net.ParseIP(host); err != nil || host == "" || port == "" || ip != nil && ip.IsUnspecified() {
-				return clierr.Usagef("invalid value %q for %s: must be the HOST:PORT at which others connect to this member, "+
+				return usererr.Usagef("invalid value %q for %s: must be the HOST:PORT at which others connect to this member, "+
 					"for example 10.0.0.1:2379", addr, flag)
 			}
 		}
@@ -215,24 +214,24 @@ func (s *Member) checkAddrs() error {
 	}
 	if len(s.Peers.All) == 0 {
 		if s.Peers.Addr != "" {
-			return clierr.Usagef("--peer-addr requires --cluster or --peers")
+			return usererr.Usagef("--peer-addr requires --cluster or --peers")
 		}
 		return nil
 	}
-	peers, err := cmdutil.ParsePeers(s.Peers.All)
+	peers, err := flagvalue.ParsePeers(s.Peers.All)
 	if err != nil {
 		return err
 	}
 	own, ok := peers[s.Name]
 	if !ok {
-		return clierr.Usagef("--peers does not contain this member, %s, but only %s",
+		return usererr.Usagef("--peers does not contain this member, %s, but only %s",
 			s.Name, strings.Join(slices.Sorted(maps.Keys(peers)), ", "))
 	}
 	if s.Peers.Addr == "" {
 		s.Peers.Addr = own
 	}
 	if s.prod() && s.Cluster.Secret == "" && s.TLS.PeerCert == "" {
-		return clierr.Usagef("--env prod with --peers requires a cluster secret: create a file with 'concord secret FILE', " +
+		return usererr.Usagef("--env prod with --peers requires a cluster secret: create a file with 'concord secret FILE', " +
 			"copy it to all members, and specify it with --secret-file")
 	}
 	return s.checkAddr("--peer-addr", s.Peers.Addr)
@@ -241,14 +240,14 @@ func (s *Member) checkAddrs() error {
 func (s *Member) checkAddr(flag, addr string) error {
 	host, port, err := net.SplitHostPort(addr)
 	if _, perr := strconv.ParseUint(port, 10, 16); err != nil || perr != nil {
-		return clierr.Usagef("invalid value %q for %s: must be HOST:PORT, for example 127.0.0.1:2379", addr, flag)
+		return usererr.Usagef("invalid value %q for %s: must be HOST:PORT, for example 127.0.0.1:2379", addr, flag)
 	}
 	encrypted := s.TLS.enabled()
 	if flag == "--peer-addr" {
 		encrypted = s.TLS.PeerCert != "" || s.Cluster.Secret != ""
 	}
 	if !s.Insecure && !encrypted && !IsLoopback(host) {
-		return clierr.Usagef("%s %s permits connections from the network without TLS: "+
+		return usererr.Usagef("%s %s permits connections from the network without TLS: "+
 			"use a loopback address, configure certificates, or specify --insecure if the network is trusted", flag, addr)
 	}
 	return nil
@@ -296,7 +295,7 @@ func (s *Member) nodeOptions(log *slog.Logger) ([]concord.Option, error) {
 	if len(s.Peers.All) == 0 {
 		return opts, nil
 	}
-	members, err := cmdutil.ParsePeers(s.Peers.All)
+	members, err := flagvalue.ParsePeers(s.Peers.All)
 	if err != nil {
 		return nil, err
 	}

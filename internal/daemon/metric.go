@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/daemon/process"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/telemetry/tracing"
 	"github.com/concord-kv/concord/server"
 )
@@ -42,10 +42,10 @@ func (s *metricSettings) config(member string) tracing.Config {
 
 func (s *metricSettings) check() error {
 	if s.Interval < 0 {
-		return clierr.Usagef("invalid value %v for --metrics-interval: must not be negative", s.Interval)
+		return usererr.Usagef("invalid value %v for --metrics-interval: must not be negative", s.Interval)
 	}
 	if err := s.config("").Check(); err != nil {
-		return clierr.Usagef("metrics: %w", err)
+		return usererr.Usagef("metrics: %w", err)
 	}
 	return nil
 }

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -20,29 +20,29 @@ type Placement struct {
 
 func (p *Placement) check(s *Member) error {
 	if p.NeverVote && s.Cluster.Name == "" && len(s.Peers.All) == 0 {
-		return clierr.Usagef("--never-vote requires --cluster or --peers")
+		return usererr.Usagef("--never-vote requires --cluster or --peers")
 	}
 	if err := kv.CheckZone(p.Zone); err != nil {
-		return clierr.Usagef("--zone: %w", err)
+		return usererr.Usagef("--zone: %w", err)
 	}
 	p.zone = p.Zone
 	if len(p.ZoneList) == 0 {
 		return nil
 	}
 	if p.Zone != "" {
-		return clierr.Usagef("--zone and --zone-list cannot be combined")
+		return usererr.Usagef("--zone and --zone-list cannot be combined")
 	}
 	for _, zone := range p.ZoneList {
 		if err := kv.CheckZone(zone); err != nil {
-			return clierr.Usagef("--zone-list: %w", err)
+			return usererr.Usagef("--zone-list: %w", err)
 		} else if zone == "" {
-			return clierr.Usagef("--zone-list contains an empty zone")
+			return usererr.Usagef("--zone-list contains an empty zone")
 		}
 	}
 	dash := strings.LastIndexByte(s.Name, '-')
 	number, err := strconv.ParseUint(s.Name[dash+1:], 10, 32)
 	if dash < 0 || err != nil {
-		return clierr.Usagef("--zone-list requires a --name that ends with a dash and a number, such as concord-0")
+		return usererr.Usagef("--zone-list requires a --name that ends with a dash and a number, such as concord-0")
 	}
 	p.zone = p.ZoneList[number%uint64(len(p.ZoneList))]
 	return nil

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/input/usererr"
 )
 
 // DefaultDNSAddr is the default of --dns-addr.
@@ -38,12 +38,12 @@ func (s *Services) Check() error {
 			network, err = addr.Prefix(addr.BitLen())
 		}
 		if err != nil {
-			return clierr.Usagef("invalid value %q for --dns-allow: must be an IP address or a network, for example 10.0.0.0/8", text)
+			return usererr.Usagef("invalid value %q for --dns-allow: must be an IP address or a network, for example 10.0.0.0/8", text)
 		}
 		dns.Allow = append(dns.Allow, network)
 	}
 	if err := dns.Check(); err != nil {
-		return clierr.Usage(err, "Correct the flags --dns-addr, --dns-domain, --dns-datacenter and --dns-ttl, or specify --dns-addr off.")
+		return usererr.Usage(err, "Correct the flags --dns-addr, --dns-domain, --dns-datacenter and --dns-ttl, or specify --dns-addr off.")
 	}
 	s.dns = dns
 	return nil

@@ -14,9 +14,8 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/internal/text/textfile"
@@ -91,7 +90,7 @@ func loadSettings(flags *pflag.FlagSet, settings any, path string) (map[string]s
 			if errors.As(err, &invalid) {
 				err = invalid.Unwrap()
 			}
-			err = clierr.Usagef("%w", cmdutil.InvalidValue(source, flags.Lookup(name), value, err))
+			err = usererr.Usagef("%w", flagvalue.InvalidValue(source, flags.Lookup(name), value, err))
 		}
 	})
 	return values, err
@@ -111,7 +110,7 @@ func settingKeys(settings any) map[string]bool {
 // settingNames returns the name of a setting, and its former name if it was renamed.
 func settingNames(name string) []string {
 	names := []string{name}
-	for former, current := range cmdutil.RenamedFlags {
+	for former, current := range flagvalue.RenamedFlags {
 		if current == name {
 			names = append(names, former)
 		}
@@ -155,7 +154,7 @@ func CheckLiteral(value, source string) error {
 	if _, err := os.Stat(value); err == nil {
 		return nil
 	}
-	return clierr.Usagef("invalid value %s for %s: %s", strings.TrimSpace(value), source, next)
+	return usererr.Usagef("invalid value %s for %s: %s", strings.TrimSpace(value), source, next)
 }
 
 // unknownSetting returns an error that suggests a setting with similar spelling, if one exists.
@@ -167,7 +166,7 @@ func unknownSetting(text, unknown string, names map[string]bool) error {
 			hint = "The name of the setting is " + name + ", or " + envvar.OfSetting(name) + " in the environment."
 		}
 	}
-	return clierr.Usage(errors.New(text), hint)
+	return usererr.Usage(errors.New(text), hint)
 }
 
 // otherVariables matches the CONCORD_ environment variables that are allowed although they are not
@@ -199,6 +198,6 @@ func checkEnv(environ []string, names map[string]bool) error {
 
 func setSettingsGroup(flags *pflag.FlagSet, group string, settings ...any) {
 	for _, s := range settings {
-		eachSetting(s, func(name, _ string, _ reflect.Value) { cmdutil.SetFlagGroup(group, flags.Lookup(name)) })
+		eachSetting(s, func(name, _ string, _ reflect.Value) { flagvalue.SetGroup(group, flags.Lookup(name)) })
 	}
 }

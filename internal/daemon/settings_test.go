@@ -12,7 +12,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/internal/cli/clierr"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/internal/text/duration"
 )
@@ -69,7 +68,7 @@ func TestRenamedSettings(t *testing.T) {
 				t.Setenv(c.env, "4s")
 			}
 			serve := newCommand()
-			serve.SetGlobalNormalizationFunc(cmdutil.NormalizeFlagName)
+			serve.SetGlobalNormalizationFunc(flagvalue.NormalizeFlagName)
 			if err := serve.ParseFlags([]string{c.flag}); err != nil {
 				t.Fatal(err)
 			}

@@ -5,7 +5,7 @@ import (
 	"log/slog"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/setup/rotation"
 )
@@ -36,27 +36,27 @@ var minVersions = map[string]uint16{"1.2": tls.VersionTLS12, "1.3": tls.VersionT
 func (s *tlsSettings) check(hasPeers bool) error {
 	switch {
 	case minVersions[s.MinVersion] == 0:
-		return clierr.Usagef("invalid value %q for --tls-min-version: must be 1.3 or 1.2", s.MinVersion)
+		return usererr.Usagef("invalid value %q for --tls-min-version: must be 1.3 or 1.2", s.MinVersion)
 	case (s.Cert == "") != (s.Key == ""):
-		return clierr.Usagef("--tls-cert and --tls-key must be specified together")
+		return usererr.Usagef("--tls-cert and --tls-key must be specified together")
 	case s.Authority != "" && s.Cert != "":
-		return clierr.Usagef("--tls-authority and --tls-cert cannot be combined")
+		return usererr.Usagef("--tls-authority and --tls-cert cannot be combined")
 	case len(s.Hosts) > 0 && s.Authority == "":
-		return clierr.Usagef("--tls-hosts requires --tls-authority")
+		return usererr.Usagef("--tls-hosts requires --tls-authority")
 	case (s.PublicCert == "") != (s.PublicKey == ""):
-		return clierr.Usagef("--tls-public-cert and --tls-public-key must be specified together")
+		return usererr.Usagef("--tls-public-cert and --tls-public-key must be specified together")
 	case s.PublicCert != "" && s.Authority == "":
-		return clierr.Usagef("--tls-public-cert requires --tls-authority; for a single certificate, use --tls-cert")
+		return usererr.Usagef("--tls-public-cert requires --tls-authority; for a single certificate, use --tls-cert")
 	case s.ClientCA != "" && !s.enabled():
-		return clierr.Usagef("--tls-client-ca requires --tls-cert and --tls-key")
+		return usererr.Usagef("--tls-client-ca requires --tls-cert and --tls-key")
 	case (s.PeerCert == "") != (s.PeerKey == "") || (s.PeerCert == "") != (s.PeerCA == ""):
-		return clierr.Usagef("--peer-tls-cert, --peer-tls-key and --peer-tls-ca must be specified together")
+		return usererr.Usagef("--peer-tls-cert, --peer-tls-key and --peer-tls-ca must be specified together")
 	case s.PeerCert != "" && !hasPeers:
-		return clierr.Usagef("--peer-tls-cert requires --peers or --cluster")
+		return usererr.Usagef("--peer-tls-cert requires --peers or --cluster")
 	}
 	for _, host := range s.Hosts {
 		if err := certs.CheckHost(host); err != nil {
-			return clierr.Usagef("--tls-hosts: %w", err)
+			return usererr.Usagef("--tls-hosts: %w", err)
 		}
 	}
 	return nil

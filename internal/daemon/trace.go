@@ -4,7 +4,7 @@ import (
 	"strconv"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/telemetry/tracing"
 )
 
@@ -20,11 +20,11 @@ func (s *traceSettings) config(member string) (tracing.Config, error) {
 	if s.Sample != "" {
 		var err error
 		if c.Sample, err = strconv.ParseFloat(s.Sample, 64); err != nil || c.Sample < 0 {
-			return c, clierr.Usagef("invalid value %q for --trace-sample: must be 0 to 1, for example 0.01 for 1 %% of the requests", s.Sample)
+			return c, usererr.Usagef("invalid value %q for --trace-sample: must be 0 to 1, for example 0.01 for 1 %% of the requests", s.Sample)
 		}
 	}
 	if err := c.Check(); err != nil {
-		return c, clierr.Usagef("traces: %w", err)
+		return c, usererr.Usagef("traces: %w", err)
 	}
 	return c, nil
 }

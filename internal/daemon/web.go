@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/server"
 )
 
@@ -22,14 +22,14 @@ type webSettings struct {
 func (s *webSettings) check() error {
 	for _, host := range s.Hosts {
 		if strings.ContainsAny(host, "/: ") || host == "" {
-			return clierr.Usagef("invalid value %q for --allowed-hosts: must be a host name without scheme and port, "+
+			return usererr.Usagef("invalid value %q for --allowed-hosts: must be a host name without scheme and port, "+
 				"for example kv.example.com or *.example.com", host)
 		}
 	}
 	for _, origin := range s.Origins {
 		u, err := url.Parse(origin)
 		if origin != "*" && (err != nil || u.Scheme == "" || u.Host == "" || origin != u.Scheme+"://"+u.Host) {
-			return clierr.Usagef("invalid value %q for --allowed-origins: must be the origin of a web page, "+
+			return usererr.Usagef("invalid value %q for --allowed-origins: must be the origin of a web page, "+
 				"for example https://ui.example.com or https://ui.example.com:8443", origin)
 		}
 	}
@@ -57,7 +57,7 @@ func (s *webSettings) apply(cfg *server.Config, addrs ...string) {
 // connect to this member.
 func (s *Member) advertisedAddrs() []string {
 	addrs := slices.Concat([]string{s.ClientAddr, s.Peers.Addr}, s.Advertise, s.Cluster.Advertise)
-	if peers, err := cmdutil.ParsePeers(s.Peers.All); err == nil {
+	if peers, err := flagvalue.ParsePeers(s.Peers.All); err == nil {
 		addrs = append(addrs, peers[s.Name])
 	}
 	return addrs

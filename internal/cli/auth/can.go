@@ -10,6 +10,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/kv"
 )
@@ -39,7 +40,7 @@ func runCan(ctx context.Context, env *cmdutil.Env, flags *cmdutil.RangeFlags, ar
 		return err
 	}
 	if len(key) == 0 {
-		return clierr.Usagef("invalid argument KEY: it is empty; --prefix '' selects all keys")
+		return usererr.Usagef("invalid argument KEY: it is empty; --prefix '' selects all keys")
 	}
 	who, err := readArgument(env.Streams, args[0])
 	if err != nil {

@@ -11,10 +11,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/kv"
 )
@@ -58,7 +58,7 @@ func newIssuerSetCommand(std cmdutil.Streams) *cobra.Command {
 	return env.Command(cmd, trustFormats, func(ctx context.Context, args []string) (err error) {
 		s.URL, s.Scopes = strings.Join(args[1:], ""), strings.Join(*scopes, " ")
 		if s.Audience == "" {
-			return clierr.Usagef("missing --audience; without it, a JWT for any other service would give access")
+			return usererr.Usagef("missing --audience; without it, a JWT for any other service would give access")
 		}
 		if *caFile != "" {
 			if s.CA, err = certs.ReadCertificates(*caFile); err != nil {
@@ -101,7 +101,7 @@ func newRuleSetCommand(std cmdutil.Streams) *cobra.Command {
 	return env.Command(cmd, trustFormats, func(ctx context.Context, args []string) error {
 		s.TTLMillis = time.Duration(ttl).Milliseconds()
 		if s.Issuer == "" || len(s.Claims) == 0 || len(s.Roles) == 0 {
-			return clierr.Usagef("a rule needs --issuer, --claim and --role")
+			return usererr.Usagef("a rule needs --issuer, --claim and --role")
 		}
 		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
 			if err := confirmTrustChange(ctx, env, c, func(old client.Issuers) string { return ruleChange(old, args[0], s) }); err != nil {

@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/kv"
 )
@@ -47,7 +47,7 @@ func withOwnToken(env *cmdutil.Env, f func(c *client.Client, token string) error
 
 func logOut(ctx context.Context, env *cmdutil.Env, c *client.Client, token string) error {
 	if _, isLogin := trust.LoginID(token); !isLogin {
-		return clierr.WithHint(kv.Errorf(kv.FailedPrecondition, "this connection has no login of 'concord login --sso'; nothing was changed"),
+		return usererr.WithHint(kv.Errorf(kv.FailedPrecondition, "this connection has no login of 'concord login --sso'; nothing was changed"),
 			"'concord token revoke' ends an access token, and 'concord profile rm' deletes a profile.")
 	}
 	err := endLogin(ctx, env, c, token)
@@ -95,7 +95,7 @@ func newLoginListCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-var errWho = clierr.Usagef("WHO must be the ID of a login, an email address or oidc:ISSUER:SUBJECT; " +
+var errWho = usererr.Usagef("WHO must be the ID of a login, an email address or oidc:ISSUER:SUBJECT; " +
 	"for the token of a login, use 'concord token revoke -'")
 
 // isWho reports whether text is valid as the argument that selects whose logins a command affects.
@@ -135,7 +135,7 @@ func endLogins(ctx context.Context, env *cmdutil.Env, c *client.Client, who, own
 		return err
 	}
 	if len(all.Logins) == 0 {
-		return clierr.WithHint(kv.Errorf(kv.NotFound, "no current login belongs to %q", who), "'concord issuer login ls' lists the logins.")
+		return usererr.WithHint(kv.Errorf(kv.NotFound, "no current login belongs to %q", who), "'concord issuer login ls' lists the logins.")
 	}
 	if err := printLogins(env.Err, all.Logins); err != nil {
 		return err

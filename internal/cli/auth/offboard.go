@@ -11,9 +11,9 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/kv"
 )
@@ -51,7 +51,7 @@ func newOffboardCommand(std cmdutil.Streams) *cobra.Command {
 	return env.Command(cmd, []string{"table", "json"}, func(ctx context.Context, args []string) error {
 		r.Who, r.KeepBefore = args[0], keepBefore.Time
 		if r.Who == "" || trust.IsSecret(r.Who) {
-			return clierr.Usagef("NAME must be the name of a user, token or machine; 'concord token ls' lists the tokens")
+			return usererr.Usagef("NAME must be the name of a user, token or machine; 'concord token ls' lists the tokens")
 		}
 		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error { return runOffboard(ctx, env, c, r) })
 	})
@@ -85,7 +85,7 @@ func runOffboard(ctx context.Context, env *cmdutil.Env, c *client.Client, r clie
 	if !slices.ContainsFunc(steps, isKnown) {
 		err := kv.Errorf(kv.NotFound, "no credential is known to belong to %q, or to come from it; nothing was changed", r.Who)
 		if strings.Contains(r.Who, "@") || strings.HasPrefix(r.Who, trust.NamePrefix) {
-			return clierr.WithHint(err, "Specify oidc:ISSUER:SUBJECT as 'concord issuer login ls' or 'concord audit' shows it. "+
+			return usererr.WithHint(err, "Specify oidc:ISSUER:SUBJECT as 'concord issuer login ls' or 'concord audit' shows it. "+
 				"If that finds nothing, the identity has no login and no token. "+
 				"Its JWTs then work until they expire, or until you change its rule.")
 		}

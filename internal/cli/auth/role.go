@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -33,7 +33,7 @@ func newRoleAddCommand(std cmdutil.Streams) *cobra.Command {
 	}
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		if args[0] == "" {
-			return clierr.Usagef("invalid argument NAME: it is empty")
+			return usererr.Usagef("invalid argument NAME: it is empty")
 		}
 		return changeAuth(ctx, env, "role "+args[0]+" added", func(ctx context.Context, c *client.Client) (kv.Header, error) {
 			return c.AddRole(ctx, args[0])
@@ -150,7 +150,7 @@ func newRoleGrantCommand(std cmdutil.Streams) *cobra.Command {
 		for p.Access.String() != args[1] {
 			p.Access++
 			if p.Access > kv.ReadWriteAccess {
-				return clierr.Usagef("invalid access %q: must be read, write or readwrite", args[1])
+				return usererr.Usagef("invalid access %q: must be read, write or readwrite", args[1])
 			}
 		}
 		var err error

@@ -15,10 +15,10 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/kv"
@@ -84,15 +84,15 @@ func (o *tokenOptions) request() (r kv.NewAccessToken, err error) {
 	hasKeys := len(o.prefixes)+len(o.keys) > 0
 	switch {
 	case o.allow != "" && !known:
-		return r, clierr.Usagef("invalid value %q for --allow: must be read, write or readwrite", o.allow)
+		return r, usererr.Usagef("invalid value %q for --allow: must be read, write or readwrite", o.allow)
 	case o.allow != "" && !hasKeys:
-		return r, clierr.Usagef("--allow requires --prefix or --key")
+		return r, usererr.Usagef("--allow requires --prefix or --key")
 	case hasKeys && o.allow == "":
-		return r, clierr.Usagef("--prefix and --key require --allow read, write or readwrite")
+		return r, usererr.Usagef("--prefix and --key require --allow read, write or readwrite")
 	case !utf8.ValidString(o.name): // the JSON encoder would change the name
-		return r, clierr.Usagef("invalid value %q for --name: it is not valid UTF-8", o.name)
+		return r, usererr.Usagef("invalid value %q for --name: it is not valid UTF-8", o.name)
 	case !hasKeys && len(o.roles) == 0:
-		return r, clierr.Usagef("the token would have no permissions: specify --role, or --prefix or --key with --allow")
+		return r, usererr.Usagef("the token would have no permissions: specify --role, or --prefix or --key with --allow")
 	}
 	r = kv.NewAccessToken{Name: o.name, Roles: o.roles, TTL: time.Duration(o.ttl)}
 	for _, key := range slices.Concat(o.prefixes, o.keys) {
@@ -109,7 +109,7 @@ func (o *tokenOptions) request() (r kv.NewAccessToken, err error) {
 	}
 	for _, key := range o.keys {
 		if key == "" {
-			return r, clierr.Usagef("invalid value for --key: it is empty; --prefix '' selects all keys")
+			return r, usererr.Usagef("invalid value for --key: it is empty; --prefix '' selects all keys")
 		}
 		r.Permissions = append(r.Permissions, kv.Permission{Access: allowed, Key: []byte(key)})
 	}
@@ -290,7 +290,7 @@ func newTokenRevokeCommand(std cmdutil.Streams) *cobra.Command {
 			return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error { return endLogin(ctx, env, c, text) })
 		}
 		if trust.IsJWT(text) {
-			return clierr.Usagef("a JWT cannot be revoked; end the access of its subject with 'concord auth offboard'")
+			return usererr.Usagef("a JWT cannot be revoked; end the access of its subject with 'concord auth offboard'")
 		}
 		token, _, err := parseTokenArgument(text)
 		if err != nil {
@@ -316,7 +316,7 @@ func newTokenRevokeCommand(std cmdutil.Streams) *cobra.Command {
 // revokeMachine revokes the credentials of a machine.
 func revokeMachine(ctx context.Context, env *cmdutil.Env, machine string) error {
 	if strings.HasPrefix(machine, kv.TokenPrefix) {
-		return clierr.Usagef("--machine requires the name of a machine, not a token")
+		return usererr.Usagef("--machine requires the name of a machine, not a token")
 	}
 	cfg, err := env.ClientConfig()
 	if err != nil {
@@ -394,7 +394,7 @@ func parseTokenArgument(arg string) (name string, isSecret bool, err error) {
 		id, err := cmdutil.ParseAccessToken(arg)
 		return wire.FromTokenID(id), true, err
 	case arg == "":
-		return "", false, clierr.Usagef("invalid token name: it is empty; 'concord token ls' lists names and IDs")
+		return "", false, usererr.Usagef("invalid token name: it is empty; 'concord token ls' lists names and IDs")
 	}
 	return arg, false, nil
 }

@@ -8,8 +8,8 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -43,13 +43,13 @@ func newTokenSetCommand(std cmdutil.Streams) *cobra.Command {
 				return nil
 			}
 			if *n < 0 || *n > kv.MaxTokenLimit {
-				err = clierr.Usagef("invalid value %d for --%s: must be 0 to %d", *n, flag, kv.MaxTokenLimit)
+				err = usererr.Usagef("invalid value %d for --%s: must be 0 to %d", *n, flag, kv.MaxTokenLimit)
 			}
 			return n
 		}
 		c = kv.TokenChange{Rate: ifSet("rate", rate), Watches: ifSet("watches", watches), Leases: ifSet("leases", leases)}
 		if c == (kv.TokenChange{}) {
-			err = clierr.Usagef("specify --rate, --watches or --leases; 'concord token ls' shows the current limits")
+			err = usererr.Usagef("specify --rate, --watches or --leases; 'concord token ls' shows the current limits")
 		}
 		return c, err
 	})

@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -35,7 +35,7 @@ func newUserAddCommand(std cmdutil.Streams) *cobra.Command {
 	cmd.Flags().BoolVar(&noPassword, "no-password", false, "add a user that can log in only with a client certificate")
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		if args[0] == "" {
-			return clierr.Usagef("invalid argument NAME: it is empty")
+			return usererr.Usagef("invalid argument NAME: it is empty")
 		}
 		user := kv.NewUser{Name: args[0], NoPassword: noPassword}
 		if !noPassword {

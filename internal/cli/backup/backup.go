@@ -8,10 +8,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/daemon/backupsource"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -67,12 +67,12 @@ func newBackupRestoreCommand(std cmdutil.Streams) *cobra.Command {
 
 func runBackupRestore(std cmdutil.Streams, opts restoreOptions, file string) error {
 	if opts.dataDir == "" {
-		return clierr.Usagef("missing flag --data-dir")
+		return usererr.Usagef("missing flag --data-dir")
 	}
-	if err := cmdutil.CheckMemberName(opts.name); err != nil {
+	if err := flagvalue.CheckMemberName(opts.name); err != nil {
 		return err
 	}
-	peers, err := cmdutil.ParsePeers(opts.peers)
+	peers, err := flagvalue.ParsePeers(opts.peers)
 	if err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func runBackupRestore(std cmdutil.Streams, opts restoreOptions, file string) err
 	if addr := peers[opts.name]; addr != "" {
 		self.PeerAddrs = []string{addr}
 	} else if len(peers) > 0 {
-		return clierr.Usagef("--peers does not contain this member, %s: add %s=HOST:PORT", opts.name, opts.name)
+		return usererr.Usagef("--peers does not contain this member, %s: add %s=HOST:PORT", opts.name, opts.name)
 	}
 	dir, err := filepath.Abs(opts.dataDir)
 	if err != nil {

@@ -14,10 +14,10 @@ import (
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/backup/archive"
 	"github.com/concord-kv/concord/internal/backup/destination"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 )
 
 type createOptions struct {
@@ -52,11 +52,11 @@ func runBackupCreate(ctx context.Context, env *cmdutil.Env, opts createOptions, 
 		return err
 	}
 	if destination.IsURL(file) {
-		return clierr.Usage(errors.New("FILE must be a file, not a URL"), "'concord backup schedule' stores backups in S3.")
+		return usererr.Usage(errors.New("FILE must be a file, not a URL"), "'concord backup schedule' stores backups in S3.")
 	}
 	recipients, err := archive.ParseRecipients(opts.recipients)
 	if err != nil {
-		return clierr.Usagef("invalid value for --recipient: %w", err)
+		return usererr.Usagef("invalid value for --recipient: %w", err)
 	}
 	c, err := env.Connect()
 	if err != nil {

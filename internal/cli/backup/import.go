@@ -16,10 +16,10 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/backup/migrate"
 	"github.com/concord-kv/concord/internal/backup/migrate/etcdfile"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/kv"
@@ -110,18 +110,18 @@ type etcdSource struct {
 func (o *importOptions) source(ctx context.Context, env *cmdutil.Env) (*etcdSource, error) {
 	switch {
 	case (o.endpoint == "") == (o.file == ""):
-		return nil, clierr.Usagef("missing source: specify either --from or --file, for example --from http://127.0.0.1:2379")
+		return nil, usererr.Usagef("missing source: specify either --from or --file, for example --from http://127.0.0.1:2379")
 	case o.file == "":
 		return o.connect(ctx, env)
 	case o.watch || o.auth:
-		return nil, clierr.Usagef("--watch and --auth require --from: only keys and leases are read from a file")
+		return nil, usererr.Usagef("--watch and --auth require --from: only keys and leases are read from a file")
 	}
 	f, err := etcdfile.Open(o.file)
 	if path := (*fs.PathError)(nil); errors.As(err, &path) {
 		return nil, fmt.Errorf("--file: %w", path)
 	}
 	if err != nil {
-		return nil, clierr.WithHint(err,
+		return nil, usererr.WithHint(err,
 			"Specify a file that 'etcdctl snapshot save' wrote, or the file member/snap/db of a stopped etcd member.")
 	}
 	if !f.Snapshot {
@@ -170,9 +170,9 @@ func (o *importOptions) sourceError(err error) error {
 	err = fmt.Errorf("read etcd at %s: %w", o.endpoint, err)
 	switch {
 	case isDenied(err):
-		return clierr.WithHint(err, "Specify a user of etcd who can read the keys with --etcd-user, or select fewer keys with --prefix.")
+		return usererr.WithHint(err, "Specify a user of etcd who can read the keys with --etcd-user, or select fewer keys with --prefix.")
 	case kv.CodeOf(err) == kv.Unavailable:
-		return clierr.WithHint(err, "Check that etcd is running, and that --from is its client address. "+
+		return usererr.WithHint(err, "Check that etcd is running, and that --from is its client address. "+
 			"For TLS, specify --etcd-cacert, --etcd-cert and --etcd-key.")
 	}
 	return err
@@ -183,7 +183,7 @@ func (o *importOptions) tls() (func() *tls.Config, error) {
 		return nil, nil
 	}
 	if (o.certFile == "") != (o.keyFile == "") {
-		return nil, clierr.Usagef("--etcd-cert and --etcd-key must be specified together")
+		return nil, usererr.Usagef("--etcd-cert and --etcd-key must be specified together")
 	}
 	source, err := certs.Open(certs.Files{Cert: o.certFile, Key: o.keyFile, CA: o.caFile}, nil)
 	if err != nil {
@@ -254,7 +254,7 @@ func runImport(ctx context.Context, env *cmdutil.Env, o *importOptions) error {
 func authImportError(err error) error {
 	err = fmt.Errorf("import users and roles: %w", err)
 	if isDenied(err) {
-		return clierr.WithHint(err, "--auth needs the role root in etcd (--etcd-user) and in the target (--user or --token).")
+		return usererr.WithHint(err, "--auth needs the role root in etcd (--etcd-user) and in the target (--user or --token).")
 	}
 	return err
 }
@@ -263,12 +263,12 @@ func authImportError(err error) error {
 func importError(err error, s migrate.Summary) error {
 	err = fmt.Errorf("import: %w", err)
 	if errors.As(err, new(*migrate.DifferenceError)) {
-		return clierr.WithHint(err, "Check whether a program writes to the target. Another run of the command replaces these keys there.")
+		return usererr.WithHint(err, "Check whether a program writes to the target. Another run of the command replaces these keys there.")
 	}
 	if code := kv.CodeOf(err); code == kv.InvalidArgument || code == kv.PermissionDenied {
 		return err // a repetition would fail in the same way
 	}
-	return clierr.WithHint(err, fmt.Sprintf("The copy is incomplete: %d keys were compared and %d changes were started. "+
+	return usererr.WithHint(err, fmt.Sprintf("The copy is incomplete: %d keys were compared and %d changes were started. "+
 		"Run the command again to continue. With --delete, it also deletes the keys that the source does not have by then.",
 		s.Keys, s.Written+s.Deleted+s.Changes))
 }
@@ -288,7 +288,7 @@ func checkDifferentClusters(ctx context.Context, source, target *client.Client, 
 		return err
 	}
 	if x.Cluster == y.Cluster {
-		return clierr.Usagef("--from (source) and --endpoints (target) are addresses of the same cluster, %v", x.Cluster)
+		return usererr.Usagef("--from (source) and --endpoints (target) are addresses of the same cluster, %v", x.Cluster)
 	}
 	return nil
 }

@@ -18,10 +18,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/internal/backup/migrate"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/setup/certs"
+	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/internal/text/textfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -61,7 +62,7 @@ func newImportConsulCommand(std cmdutil.Streams) *cobra.Command {
 		// Reject a leading slash if --delete is set, because the wrong keys could be deleted. The
 		// slash may be an accident: "$APP/web/" becomes "/web/" if APP is unset.
 		if prefix, slash := strings.CutPrefix(opts.prefix, "/"); slash && opts.delete {
-			return clierr.Usage(fmt.Errorf("--prefix is %q, but the keys of Consul do not start with /; nothing was done", opts.prefix),
+			return usererr.Usage(fmt.Errorf("--prefix is %q, but the keys of Consul do not start with /; nothing was done", opts.prefix),
 				"Check that the variable in the command is set, or omit the slash. To use --delete for all keys, omit --prefix.")
 		} else if slash { // the program consul also removes a leading slash
 			fmt.Fprintf(env.Err, "note: the keys of Consul do not start with /, so the command uses --prefix %q\n", prefix)
@@ -72,7 +73,7 @@ func newImportConsulCommand(std cmdutil.Streams) *cobra.Command {
 			return err
 		}
 		if opts.delete && source.Filtered {
-			return clierr.WithHint(kv.Errorf(kv.PermissionDenied, "--delete would delete the copies of keys that the token cannot read in Consul"),
+			return usererr.WithHint(kv.Errorf(kv.PermissionDenied, "--delete would delete the copies of keys that the token cannot read in Consul"),
 				"Nothing was written. Set CONSUL_HTTP_TOKEN to a token that can read all keys, or use a longer --prefix.")
 		}
 		return env.WithStore(ctx, func(ctx context.Context, target kv.Store) error {
@@ -110,7 +111,7 @@ func (o *onlyInConcord) add(key []byte, deleted bool) {
 func readConsul(ctx context.Context, address, prefix string) (*migrate.Consul, error) {
 	for _, name := range []string{"CONSUL_NAMESPACE", "CONSUL_PARTITION"} {
 		if value := os.Getenv(name); value != "" && value != "default" {
-			return nil, clierr.Usage(fmt.Errorf("%s is %q, but the command cannot select a namespace or a partition", name, value),
+			return nil, usererr.Usage(fmt.Errorf("%s is %q, but the command cannot select a namespace or a partition", name, value),
 				"Unset the variable, or use 'consul kv export' and 'concord load'. Nothing was written.")
 		}
 	}
@@ -136,7 +137,7 @@ func readConsul(ctx context.Context, address, prefix string) (*migrate.Consul, e
 		}
 	}
 	if err != nil {
-		return nil, clierr.WithHint(fmt.Errorf("read Consul at %s: %w", r.Address.Redacted(), err),
+		return nil, usererr.WithHint(fmt.Errorf("read Consul at %s: %w", r.Address.Redacted(), err),
 			"Nothing was written. Check ADDRESS, and the variables CONSUL_HTTP_TOKEN and CONSUL_CACERT.")
 	}
 	return source, nil
@@ -145,11 +146,11 @@ func readConsul(ctx context.Context, address, prefix string) (*migrate.Consul, e
 func consulURL(address string) (*url.URL, error) {
 	secure, err := strconv.ParseBool(cmp.Or(os.Getenv("CONSUL_HTTP_SSL"), "false"))
 	if err != nil {
-		return nil, clierr.Usagef("invalid value %q for CONSUL_HTTP_SSL: must be true or false", os.Getenv("CONSUL_HTTP_SSL"))
+		return nil, usererr.Usagef("invalid value %q for CONSUL_HTTP_SSL: must be true or false", os.Getenv("CONSUL_HTTP_SSL"))
 	}
 	u, ok := migrate.ConsulURL(address, secure)
 	if !ok {
-		return nil, clierr.Usage(errors.New("invalid argument ADDRESS"), "Specify HOST:PORT, http://HOST:PORT or https://HOST:PORT.")
+		return nil, usererr.Usage(errors.New("invalid argument ADDRESS"), "Specify HOST:PORT, http://HOST:PORT or https://HOST:PORT.")
 	}
 	return u, nil
 }
@@ -159,7 +160,7 @@ func consulToken() (string, error) {
 	if path == "" {
 		return strings.TrimSpace(os.Getenv("CONSUL_HTTP_TOKEN")), nil
 	}
-	in, closeFile, err := cmdutil.OpenInput(path)
+	in, closeFile, err := childprocess.OpenInput(path)
 	if err != nil {
 		return "", fmt.Errorf("CONSUL_HTTP_TOKEN_FILE: %w", err)
 	}
@@ -172,7 +173,7 @@ func consulTLS() (*tls.Config, error) {
 	config := &tls.Config{}
 	files := certs.Files{CA: os.Getenv("CONSUL_CACERT"), Cert: os.Getenv("CONSUL_CLIENT_CERT"), Key: os.Getenv("CONSUL_CLIENT_KEY")}
 	if (files.Cert == "") != (files.Key == "") {
-		return nil, clierr.Usagef("CONSUL_CLIENT_CERT and CONSUL_CLIENT_KEY must be set together")
+		return nil, usererr.Usagef("CONSUL_CLIENT_CERT and CONSUL_CLIENT_KEY must be set together")
 	}
 	if files.CA+files.Cert != "" {
 		source, err := certs.Open(files, nil)

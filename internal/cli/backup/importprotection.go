@@ -9,7 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/backup/migrate"
-	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -96,7 +96,7 @@ func checkProtection(ctx context.Context, source protection, target *client.Clie
 	}
 	const steps = "'concord user add root', 'concord user grant root root' and 'concord auth enable', and repeat the import with --user root."
 	if source == authentication {
-		return clierr.WithHint(errors.New("the source requires authentication, but the target does not"), "Run "+steps)
+		return usererr.WithHint(errors.New("the source requires authentication, but the target does not"), "Run "+steps)
 	}
 	// The connection can break before the client has read the reason from the server.
 	const attempts = 3
@@ -106,7 +106,7 @@ func checkProtection(ctx context.Context, source protection, target *client.Clie
 			return nil
 		}
 	}
-	return clierr.WithHint(errors.New("the source requires client certificates, but the target requires no credentials"),
+	return usererr.WithHint(errors.New("the source requires client certificates, but the target requires no credentials"),
 		"Start 'concord etcd' with --client-cert-auth. Or run "+steps)
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup/migrate"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -112,7 +113,7 @@ func listKeys(w io.Writer, heading string, keys []string) {
 		fmt.Fprintln(w, heading)
 	}
 	for _, key := range keys[:min(len(keys), most)] {
-		fmt.Fprintf(w, "           %s\n", output.OneLine(key))
+		fmt.Fprintf(w, "           %s\n", quote.OneLine(key))
 	}
 	if len(keys) > most {
 		fmt.Fprintf(w, "           and %d more; -o json lists all\n", len(keys)-most)

@@ -12,10 +12,10 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/series"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/daemon/backupsource"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 )
 
@@ -56,7 +56,7 @@ func runBackupList(ctx context.Context, printer *cmdutil.Printer, opts *backupso
 		return fmt.Errorf("list backups: %w", err)
 	}
 	if !backupsource.IsDestination(location) {
-		return clierr.Usage(fmt.Errorf("%s is not a directory", location), "'concord backup verify' describes a single backup.")
+		return usererr.Usage(fmt.Errorf("%s is not a directory", location), "'concord backup verify' describes a single backup.")
 	}
 	_, all, branch, err := opts.List(ctx, location)
 	if err != nil {

@@ -15,11 +15,12 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/backup/archive"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/text/duration"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -97,7 +98,7 @@ func (o *scheduleOptions) change(f *pflag.FlagSet, args []string) (c kv.BackupSc
 	}
 	recipients, err := archive.ParseRecipients(o.Recipients) // a private key must not leave this machine
 	if err != nil {
-		return c, clierr.Usagef("invalid value for --recipient: %w", err)
+		return c, usererr.Usagef("invalid value for --recipient: %w", err)
 	}
 	if o.plain || len(recipients) > 0 {
 		c.Recipients = new(recipients.Texts())
@@ -108,18 +109,18 @@ func (o *scheduleOptions) change(f *pflag.FlagSet, args []string) (c kv.BackupSc
 		if text := f.Lookup(flag).Value.String(); f.Changed(flag) {
 			d, err := duration.Parse(text)
 			if err != nil {
-				return c, clierr.Usagef("invalid value %q for --%s: must have a unit, for example 7d or 12h", text, flag)
+				return c, usererr.Usagef("invalid value %q for --%s: must have a unit, for example 7d or 12h", text, flag)
 			}
 			*field = &d
 		}
 	}
 	switch {
 	case o.plain && len(recipients) > 0:
-		return c, clierr.Usagef("--recipient and --no-encryption cannot be combined")
+		return c, usererr.Usagef("--recipient and --no-encryption cannot be combined")
 	case o.KeepForever && (c.KeepAll != nil || c.KeepDaily != nil || c.KeepWeekly != nil || c.KeepMonthly != nil):
-		return c, clierr.Usagef("--keep-forever cannot be combined with another --keep flag")
+		return c, usererr.Usagef("--keep-forever cannot be combined with another --keep flag")
 	case o.off && c != (kv.BackupScheduleChange{}):
-		return c, clierr.Usagef("--off cannot be combined with a destination or with flags that change the schedule")
+		return c, usererr.Usagef("--off cannot be combined with a destination or with flags that change the schedule")
 	}
 	return c, nil
 }
@@ -157,10 +158,10 @@ func runSchedule(ctx context.Context, env *cmdutil.Env, c *client.Client, change
 		err = printSchedule(env.Out, &s)
 	}
 	for _, warning := range s.Warnings {
-		fmt.Fprintln(env.Err, "warning:", output.OneLine(warning))
+		fmt.Fprintln(env.Err, "warning:", quote.OneLine(warning))
 	}
 	if err == nil && changes && hasTest(&s, wire.TestFailed) {
-		return clierr.WithHint(errors.New("the schedule is stored, but not every member can use the destination"),
+		return usererr.WithHint(errors.New("the schedule is stored, but not every member can use the destination"),
 			"Backups stop while such a member is the leader. Correct its settings or its mount, and repeat the command.")
 	}
 	return err
@@ -176,7 +177,7 @@ func printSchedule(out io.Writer, s *client.BackupSchedule) error {
 		for _, m := range s.Members {
 			if m.OwnDestination != "" {
 				fmt.Fprintf(out, "%s has the setting backup-to, and stores backups in %s when it is the leader.\n",
-					output.OneLine(m.Name), output.OneLine(m.OwnDestination))
+					quote.OneLine(m.Name), quote.OneLine(m.OwnDestination))
 			}
 		}
 		return err
@@ -192,7 +193,7 @@ func printSchedule(out io.Writer, s *client.BackupSchedule) error {
 		encryption = "for " + strings.Join(s.Recipients, ", ")
 	}
 	fmt.Fprintf(out, "destination  %s\nencryption   %s\nfull backup  every %s\nkeep         %s\n\n",
-		output.OneLine(s.Destination), output.OneLine(encryption), millis(s.IntervalMillis), keep)
+		quote.OneLine(s.Destination), quote.OneLine(encryption), millis(s.IntervalMillis), keep)
 	if s.Paused {
 		_, err := fmt.Fprintln(out, "The schedule is paused after a restore, a recovery or a copy. "+
 			"If this cluster replaces the original, run: concord backup schedule --confirm")

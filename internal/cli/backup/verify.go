@@ -11,9 +11,9 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/backup/series"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/daemon/backupsource"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/kv"
 )
@@ -83,7 +83,7 @@ func verifyDestination(ctx context.Context, printer *cmdutil.Printer, opts *back
 	}
 	defer b.Close()
 	if len(b.Skipped) > 0 {
-		return clierr.WithHint(b.Skipped[0], "An older full backup can still restore the state of "+backupsource.FormatTime(b.Time)+".")
+		return usererr.WithHint(b.Skipped[0], "An older full backup can still restore the state of "+backupsource.FormatTime(b.Time)+".")
 	}
 	if b.Locked > 0 {
 		fmt.Fprintf(printer.Err, "warning: older full backups that need another key were not verified: %d; add their key with --identity\n",

@@ -20,6 +20,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/kv"
@@ -108,7 +109,7 @@ func selectOperations(names []string) (selected []bench.Operation, err error) {
 			for _, op := range all {
 				known = append(known, op.Name)
 			}
-			return nil, clierr.Usagef("unknown operation %q: must be %s", name, output.OneOf(known))
+			return nil, usererr.Usagef("unknown operation %q: must be %s", name, output.OneOf(known))
 		}
 		selected = append(selected, all[i])
 	}
@@ -124,20 +125,20 @@ func (o *options) check() error {
 		{"keys", o.keys, maxKeys}, {"watches", o.watches, maxClients},
 	} {
 		if n.value < 1 || n.value > n.most {
-			return clierr.Usagef("invalid value %d for --%s: must be between 1 and %d", n.value, n.flag, n.most)
+			return usererr.Usagef("invalid value %d for --%s: must be between 1 and %d", n.value, n.flag, n.most)
 		}
 	}
 	switch {
 	case math.IsNaN(o.load.Rate) || o.load.Rate < 0 || o.load.Rate > maxRate:
-		return clierr.Usagef("invalid value %v for --rate: must be between 0 and %d", o.load.Rate, maxRate)
+		return usererr.Usagef("invalid value %v for --rate: must be between 0 and %d", o.load.Rate, maxRate)
 	case o.load.Duration < time.Millisecond || o.load.Duration > maxDuration:
-		return clierr.Usagef("invalid value %v for --duration: must be between 1ms and %v", o.load.Duration, maxDuration)
+		return usererr.Usagef("invalid value %v for --duration: must be between 1ms and %v", o.load.Duration, maxDuration)
 	case o.load.Rate > 0 && o.load.Rate*o.load.Duration.Seconds() < 1:
-		return clierr.Usagef("no call is due within --duration %v at --rate %v; raise one of them", o.load.Duration, o.load.Rate)
+		return usererr.Usagef("no call is due within --duration %v at --rate %v; raise one of them", o.load.Duration, o.load.Rate)
 	case o.value > maxValue:
-		return clierr.Usagef("invalid value %v for --value-size: must be at most %v", o.value, flagvalue.ByteSize(maxValue))
+		return usererr.Usagef("invalid value %v for --value-size: must be at most %v", o.value, flagvalue.ByteSize(maxValue))
 	case o.compareUser != "" && o.compare == "":
-		return clierr.Usagef("--compare-user needs --compare")
+		return usererr.Usagef("--compare-user needs --compare")
 	}
 	return nil
 }
@@ -168,7 +169,7 @@ func (o *options) connect(ctx context.Context, cfg client.Config) (_ *target, er
 	if err := t.Delete(ctx); err != nil {
 		t.close()
 		if errors.Is(err, kv.ErrPermissionDenied) {
-			err = clierr.WithHint(err, "Choose a prefix that you may read and write with --prefix.")
+			err = usererr.WithHint(err, "Choose a prefix that you may read and write with --prefix.")
 		}
 		return nil, fmt.Errorf("%s: %w", t.name, err)
 	}
@@ -214,9 +215,9 @@ func (o *options) configs(env *cmdutil.Env) ([]client.Config, error) {
 // must name the flags for that cluster, such as --compare instead of --endpoints.
 func withCompareHint(err error) error {
 	if code := kv.CodeOf(err); code == kv.PermissionDenied || code == kv.Unauthenticated {
-		return clierr.WithHint(err, "With --compare-user, specify a user of the second cluster that may read and write the keys of --prefix.")
+		return usererr.WithHint(err, "With --compare-user, specify a user of the second cluster that may read and write the keys of --prefix.")
 	}
-	return clierr.WithHint(err, strings.ReplaceAll(clierr.HintFor(err), "--endpoints", "--compare"))
+	return usererr.WithHint(err, strings.ReplaceAll(clierr.HintFor(err), "--endpoints", "--compare"))
 }
 
 // run runs the benchmark. It prints the results only after it has deleted the keys, because a write
@@ -263,7 +264,7 @@ func measure(ctx context.Context, env *cmdutil.Env, opts *options, operations []
 	case ctx.Err() != nil && !errors.Is(err, bench.ErrLeasesRemain):
 		return nil, errors.New("the benchmark was interrupted")
 	case errors.Is(err, bench.ErrPreparation) && errors.Is(err, kv.ErrRateLimited):
-		return nil, clierr.WithHint(err, "The keys and leases are created at full speed, also with --rate. Lower --keys and --clients.")
+		return nil, usererr.WithHint(err, "The keys and leases are created at full speed, also with --rate. Lower --keys and --clients.")
 	case err != nil:
 		return nil, err
 	}

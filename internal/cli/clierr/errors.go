@@ -12,6 +12,7 @@ import (
 	"syscall"
 
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/sys/posix"
 	"github.com/concord-kv/concord/kv"
 )
@@ -64,11 +65,10 @@ func Report(stderr io.Writer, err error) int {
 // ExitCode returns the exit code for an error.
 func ExitCode(err error) int {
 	var silent *exitCodeError
-	var usage *usageError
 	switch {
 	case errors.As(err, &silent):
 		return silent.code
-	case errors.As(err, &usage):
+	case usererr.IsUsage(err):
 		return ExitUsage
 	case errors.Is(err, ErrConflict):
 		return ExitConflict
@@ -88,40 +88,6 @@ func ExitCode(err error) int {
 // ErrConflict means that the condition of a write, such as --if-rev, is not met.
 var ErrConflict = errors.New("the condition is not met; nothing was written")
 
-// usageError is an error about a flag, an argument or a setting. If its field hint is empty, the
-// user is told to see --help.
-type usageError struct {
-	err  error
-	hint string
-}
-
-func (e *usageError) Error() string { return e.err.Error() }
-func (e *usageError) Unwrap() error { return e.err }
-
-// Usage marks err as an error about a flag, an argument or a setting. hint is the next step for the
-// user.
-func Usage(err error, hint string) error { return &usageError{err, hint} }
-
-// IsUsage reports whether err is an error of [Usage] or [Usagef].
-func IsUsage(err error) bool {
-	var usage *usageError
-	return errors.As(err, &usage)
-}
-
-// UsageHint returns the hint that was passed to [Usage] for err, or "".
-func UsageHint(err error) string {
-	var usage *usageError
-	if errors.As(err, &usage) {
-		return usage.hint
-	}
-	return ""
-}
-
-// Usagef is like [Usage] with a formatted message. Its hint refers to --help.
-func Usagef(format string, args ...any) error {
-	return &usageError{err: fmt.Errorf(format, args...)}
-}
-
 // exitCodeError sets the exit code without an error message: the command has printed its result.
 type exitCodeError struct{ code int }
 
@@ -129,18 +95,6 @@ func (e *exitCodeError) Error() string { return fmt.Sprintf("exit code %d", e.co
 
 // Exit returns an error that sets the exit code and prints no message.
 func Exit(code int) error { return &exitCodeError{code} }
-
-// WithHint adds the next step for the user to err.
-func WithHint(err error, hint string) error { return &hintedError{err, hint} }
-
-// hintedError is an error with a next step for the user.
-type hintedError struct {
-	err  error
-	hint string
-}
-
-func (e *hintedError) Error() string { return e.err.Error() }
-func (e *hintedError) Unwrap() error { return e.err }
 
 // errorText returns the message of err as one line.
 func errorText(err error) string {

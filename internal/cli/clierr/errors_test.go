@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cluster/secret"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -26,8 +27,8 @@ func TestExitCodes(t *testing.T) {
 	}{
 		{errors.New("x"), ExitError, ""},
 		{Exit(9), 9, ""},
-		{Usagef("x"), ExitUsage, "--help"},
-		{Usage(errors.New("x"), "do this"), ExitUsage, "do this"},
+		{usererr.Usagef("x"), ExitUsage, "--help"},
+		{usererr.Usage(errors.New("x"), "do this"), ExitUsage, "do this"},
 		{fmt.Errorf("put: %w", ErrConflict), ExitConflict, "concord get KEY"},
 		{kv.ErrKeyNotFound, ExitNotFound, ""},
 		{kv.ErrLeaseExists, ExitConflict, "--id"},
@@ -69,7 +70,7 @@ func TestExitCodes(t *testing.T) {
 		{kv.ErrCorrupt, ExitError, ""},
 		{&kv.CompactedError{Compacted: 3}, ExitError, "later revision"},
 		{fmt.Errorf("open: %w", fs.ErrNotExist), ExitError, "path"},
-		{WithHint(errors.New("x"), "do that"), ExitError, "do that"},
+		{usererr.WithHint(errors.New("x"), "do that"), ExitError, "do that"},
 	} {
 		if got := ExitCode(c.err); got != c.want {
 			t.Errorf("error %q: exit code %d, want %d", c.err, got, c.want)

@@ -9,23 +9,24 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/sys/posix"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
 // HintFor returns advice that tells the user what to do about err, or "" if there is none.
 func HintFor(err error) string {
-	if hinted, ok := errors.AsType[*hintedError](err); ok {
+	if own, ok := usererr.Hint(err); ok {
 		// Put the hint about the quota first, because repeating the command cannot succeed while
 		// the quota is exceeded.
 		if errors.Is(err, kv.ErrQuotaExceeded) {
-			return findHint(err).text + " " + hinted.hint
+			return findHint(err).text + " " + own
 		}
-		return hinted.hint
+		return own
 	}
-	if usage, ok := errors.AsType[*usageError](err); ok {
-		return cmp.Or(usage.hint, "Run the command with --help for a description of its flags and arguments.")
+	if usererr.IsUsage(err) {
+		return cmp.Or(usererr.UsageHint(err), "Run the command with --help for a description of its flags and arguments.")
 	}
 	h := findHint(err)
 	general, _ := wire.Advice(err) // the general advice, which the HTTP API sends for an error without a next step of its own
@@ -49,7 +50,7 @@ func HintFor(err error) string {
 	if h.profile == "" && errors.Is(err, client.ErrUnreachable) {
 		h.profile = noMemberProfileHint
 	}
-	return cmp.Or(strings.ReplaceAll(h.profile, "PROFILE", output.ShellQuote(p.name)), h.text)
+	return cmp.Or(strings.ReplaceAll(h.profile, "PROFILE", quote.Shell(p.name)), h.text)
 }
 
 func findHint(err error) hint {

@@ -11,8 +11,8 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -128,7 +128,7 @@ func newClusterLeaveCommand(std cmdutil.Streams) *cobra.Command {
 			return leaveWithProfile(ctx, env, strings.Join(args, ""))
 		}
 		if strings.Contains(env.Endpoints, ",") {
-			return clierr.Usagef("invalid value %q for --endpoints: 'concord cluster leave' requires the address of one member", env.Endpoints)
+			return usererr.Usagef("invalid value %q for --endpoints: 'concord cluster leave' requires the address of one member", env.Endpoints)
 		}
 		if err := cmdutil.CheckNotEmpty("MEMBER", args); err != nil {
 			return err
@@ -142,7 +142,7 @@ func newClusterLeaveCommand(std cmdutil.Streams) *cobra.Command {
 // request only to that member.
 func leaveWithProfile(ctx context.Context, env *cmdutil.Env, member string) error {
 	if member == "" {
-		return clierr.Usage(errors.New("missing argument MEMBER: the profile contains several members"),
+		return usererr.Usage(errors.New("missing argument MEMBER: the profile contains several members"),
 			"Run 'concord cluster leave NAME'. 'concord cluster members' lists the names.")
 	}
 	members, err := cmdutil.Call(ctx, env, (*client.Client).ClusterMembers)

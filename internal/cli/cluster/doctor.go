@@ -23,6 +23,7 @@ import (
 	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 	"github.com/concord-kv/concord/internal/text/duration"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -82,7 +83,7 @@ func (o *doctorOptions) run(ctx context.Context, env *cmdutil.Env) error {
 	case o.Files:
 		err = atomicfile.Write(o.archive, atomicfile.Options{}, func(file *os.File) error { return writeArchive(file, d) })
 		if err == nil {
-			fmt.Fprintln(env.Err, "wrote", output.OneLine(o.archive))
+			fmt.Fprintln(env.Err, "wrote", quote.OneLine(o.archive))
 		}
 	case env.Format == "json":
 		err = output.PrintJSON(env.Out, d)
@@ -90,7 +91,7 @@ func (o *doctorOptions) run(ctx context.Context, env *cmdutil.Env) error {
 		err = o.print(env.Out, &d)
 	}
 	for _, missing := range d.Missing {
-		fmt.Fprintln(env.Err, "could not ask", output.OneLine(missing))
+		fmt.Fprintln(env.Err, "could not ask", quote.OneLine(missing))
 	}
 	switch {
 	case err != nil || o.Files || o.events || o.slow || o.Keys:
@@ -110,7 +111,7 @@ func (o *doctorOptions) print(w io.Writer, d *kv.Diagnosis) error {
 	add := func(cells ...any) {
 		row := make([]string, len(cells))
 		for i, cell := range cells {
-			row[i] = output.OneLine(fmt.Sprint(cell))
+			row[i] = quote.OneLine(fmt.Sprint(cell))
 		}
 		rows = append(rows, row)
 	}
@@ -162,19 +163,19 @@ func describeTimes(f kv.Finding) string {
 func printFindings(w io.Writer, d *kv.Diagnosis) error {
 	for _, f := range foldFindings(d.Findings) {
 		if f.Symptom {
-			fmt.Fprintf(w, "  symptom: %s\n", output.OneLine(f.Problem))
+			fmt.Fprintf(w, "  symptom: %s\n", quote.OneLine(f.Problem))
 			if times := describeTimes(f.Finding); times != "" {
 				fmt.Fprintf(w, "    %s\n", times)
 			}
 			continue
 		}
-		fmt.Fprintf(w, "%s: %s\n", f.Severity, output.OneLine(f.Problem))
+		fmt.Fprintf(w, "%s: %s\n", f.Severity, quote.OneLine(f.Problem))
 		if times := describeTimes(f.Finding); times != "" {
 			fmt.Fprintf(w, "  %s\n", times)
 		}
-		fmt.Fprintf(w, "  next: %s\n", output.OneLine(f.Next))
+		fmt.Fprintf(w, "  next: %s\n", quote.OneLine(f.Next))
 		for _, other := range f.likewise {
-			line := output.OneLine(nameIn(other.Subject)) + ": " + describeTimes(other)
+			line := quote.OneLine(nameIn(other.Subject)) + ": " + describeTimes(other)
 			fmt.Fprintf(w, "  likewise %s\n", strings.TrimSuffix(line, ": "))
 		}
 	}
@@ -182,7 +183,7 @@ func printFindings(w io.Writer, d *kv.Diagnosis) error {
 	if len(d.Findings) == 0 {
 		verdict = "no problem found"
 	}
-	_, err := fmt.Fprintf(w, "%s: %s\n", verdict, output.OneLine(d.Summary))
+	_, err := fmt.Fprintf(w, "%s: %s\n", verdict, quote.OneLine(d.Summary))
 	return err
 }
 

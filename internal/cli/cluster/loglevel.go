@@ -11,9 +11,9 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 )
 
 type endpointLogLevel struct {
@@ -40,7 +40,7 @@ func NewLogLevelCommand(std cmdutil.Streams) *cobra.Command {
 		if len(args) > 0 {
 			to = new(slog.Level)
 			if to.UnmarshalText([]byte(args[0])) != nil {
-				return clierr.Usagef("invalid log level %q: must be debug, info, warn or error", args[0])
+				return usererr.Usagef("invalid log level %q: must be debug, info, warn or error", args[0])
 			}
 		}
 		if all {

@@ -8,9 +8,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -29,7 +30,7 @@ func NewCompactCommand(std cmdutil.Streams) *cobra.Command {
 	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		rev, err := strconv.ParseInt(args[0], 10, 64)
 		if err != nil || rev < 1 {
-			return clierr.Usage(fmt.Errorf("invalid revision %q: must be a positive whole number", args[0]),
+			return usererr.Usage(fmt.Errorf("invalid revision %q: must be a positive whole number", args[0]),
 				"The output of 'concord get KEY -o json' contains revisions.")
 		}
 		return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {
@@ -123,7 +124,7 @@ func printAlarms(printer *cmdutil.Printer, active []jsonAlarm) error {
 		return output.PrintJSONLines(printer.Out, active)
 	case "value":
 		for i := range active {
-			fmt.Fprintln(printer.Out, output.OneLine(active[i].label()), active[i].Alarm)
+			fmt.Fprintln(printer.Out, quote.OneLine(active[i].label()), active[i].Alarm)
 		}
 		return nil
 	}

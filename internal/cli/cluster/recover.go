@@ -7,12 +7,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/daemon/recovery"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/sys/envvar"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -51,7 +51,7 @@ func newClusterRecoverCommand(std cmdutil.Streams) *cobra.Command {
 	return cmdutil.DataDirCommand(printer, cmd, func(dir string) error {
 		result, err := recovery.Run(cmd.Context(), dir, opts)
 		if err != nil && os.Getenv("POD_NAME") != "" {
-			return clierr.WithHint(err, "In a pod of the Helm chart, run 'concord pod recover'.")
+			return usererr.WithHint(err, "In a pod of the Helm chart, run 'concord pod recover'.")
 		} else if err != nil {
 			return err
 		}
@@ -174,5 +174,5 @@ func (r *recoveryResult) startText(name, dir string) string {
 		return "as before, with the same settings: start its service, " +
 			"or repeat its 'concord init --start', 'concord join' or 'concord serve'."
 	}
-	return fmt.Sprintf("with: concord serve --name %s --data-dir %s", output.ShellQuote(name), output.ShellQuote(dir))
+	return fmt.Sprintf("with: concord serve --name %s --data-dir %s", quote.Shell(name), quote.Shell(dir))
 }

@@ -10,10 +10,11 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/retry"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -71,7 +72,7 @@ func runRemove(ctx context.Context, env *cmdutil.Env, member string) error {
 	}
 	m, err := c.ClusterRemove(ctx, member)
 	if errors.Is(err, kv.ErrMemberNotFound) && id.Authorities != "" {
-		return clierr.WithHint(err, "If the autopilot has removed this machine, its credentials still work. "+lockOutAdvice(member))
+		return usererr.WithHint(err, "If the autopilot has removed this machine, its credentials still work. "+lockOutAdvice(member))
 	}
 	if err != nil {
 		return err
@@ -122,13 +123,13 @@ func (r *removal) note(format string, args ...any) {
 func (r *removal) lockOut(ctx context.Context, cfg client.Config, machine string, members []kv.Member) {
 	if err := r.revoke(ctx, cfg, machine, members); err != nil {
 		r.note("Tokens of %s may still be valid: %v. Run 'concord token revoke --machine %s' with the role root.",
-			machine, err, output.ShellQuote(machine))
+			machine, err, quote.Shell(machine))
 	}
 	r.note("%s still has the data, the cluster secret and the key of the authority, and can join again. %s", machine, lockOutAdvice(machine))
 }
 
 func lockOutAdvice(machine string) string {
-	return "To lock it out, run 'concord auth offboard " + output.ShellQuote("machine:"+machine) + " --keep-before TIME' " +
+	return "To lock it out, run 'concord auth offboard " + quote.Shell("machine:"+machine) + " --keep-before TIME' " +
 		"with a time at which it was still safe, and 'concord cluster rotate-keys --now'."
 }
 

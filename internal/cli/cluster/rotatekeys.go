@@ -15,11 +15,12 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/text/duration"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -77,10 +78,10 @@ func newClusterRotateKeysCommand(std cmdutil.Streams) *cobra.Command {
 
 func (r *keyRotation) run(ctx context.Context) (err error) {
 	if r.request.Now && r.request.Finish {
-		return clierr.Usagef("--now and --finish cannot be combined: --now has no transition period")
+		return usererr.Usagef("--now and --finish cannot be combined: --now has no transition period")
 	}
 	if r.wait <= 0 {
-		return clierr.Usagef("invalid value %v for --wait: must be positive", r.wait)
+		return usererr.Usagef("invalid value %v for --wait: must be positive", r.wait)
 	}
 	if r.cfg, err = r.env.ClientConfig(); err != nil {
 		return err
@@ -169,9 +170,9 @@ func (r *keyRotation) step(ctx context.Context) (result kv.KeyRotationResult, er
 		case err == nil:
 			err = kv.WithNextStep(kv.Errorf(kv.Unavailable, "the replacement cannot continue: %s", strings.Join(result.Reasons, "; ")),
 				"start or repair these members, and repeat the command; to continue without them, add --skip "+
-					output.ShellQuote(strings.Join(result.Members, ",")))
+					quote.Shell(strings.Join(result.Members, ",")))
 		case errors.Is(err, kv.ErrInvalidAuthToken) && r.authorities != "":
-			return result, clierr.WithHint(err, "The token was that of a machine. Repeat the command with sudo on a member.")
+			return result, usererr.WithHint(err, "The token was that of a machine. Repeat the command with sudo on a member.")
 		case !retry.Temporary(err):
 			return result, err
 		}
@@ -183,7 +184,7 @@ func (r *keyRotation) step(ctx context.Context) (result kv.KeyRotationResult, er
 			fmt.Fprintln(r.env.Err, "Waiting for "+cmdutil.NameList(result.Members))
 		}
 		if !retry.Sleep(ctx, rotationPoll) {
-			return result, clierr.WithHint(ctx.Err(), "Repeat the command to continue.")
+			return result, usererr.WithHint(ctx.Err(), "Repeat the command to continue.")
 		}
 	}
 }
@@ -254,7 +255,7 @@ func (r *keyRotation) report(ctx context.Context, result *kv.KeyRotationResult) 
 	if err := r.env.PrintValue(summary, strings.Join(lines, "\n")); err != nil || listErr == nil {
 		return err
 	}
-	return clierr.WithHint(fmt.Errorf("list the remaining tokens: %w", listErr), "'concord token ls' shows their creators.")
+	return usererr.WithHint(fmt.Errorf("list the remaining tokens: %w", listErr), "'concord token ls' shows their creators.")
 }
 
 func (s *rotationSummary) listRules(rules []client.IssuerRule) []string {

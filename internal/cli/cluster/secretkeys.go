@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 )
 
 const secretKeysHelp = `List or change the rules for secret keys. apply, diff, history, undo and the console say that
@@ -36,17 +36,17 @@ func newClusterSecretKeysCommand(std cmdutil.Streams) *cobra.Command {
 	return env.Command(cmd, []string{"table", "json"}, func(ctx context.Context, _ []string) error {
 		texts := slices.Concat(change.Prefixes, change.Patterns)
 		if change.Remove && len(texts) == 0 {
-			return clierr.Usagef("--remove requires --prefix or --pattern")
+			return usererr.Usagef("--remove requires --prefix or --pattern")
 		}
 		for _, text := range texts {
 			if err := cmdutil.CheckKey("prefix or pattern", text); err != nil {
 				return err
 			} else if !utf8.ValidString(text) { // the JSON encoder would replace the invalid bytes
-				return clierr.Usagef("invalid prefix or pattern %q: it is not valid UTF-8", text)
+				return usererr.Usagef("invalid prefix or pattern %q: it is not valid UTF-8", text)
 			}
 		}
 		if !change.Remove && slices.ContainsFunc(change.Prefixes, func(p string) bool { return strings.Contains(p, "*") }) {
-			return clierr.Usagef("a * in --prefix would match only itself; use --pattern")
+			return usererr.Usagef("a * in --prefix would match only itself; use --pattern")
 		}
 		rules, err := cmdutil.Call(ctx, env, func(c *client.Client, ctx context.Context) (client.SecretKeys, error) {
 			if len(texts) == 0 {

@@ -12,6 +12,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -84,7 +85,7 @@ func printStatus(printer *cmdutil.Printer, s *client.ClusterStatus, upgrade bool
 	}
 	if b := s.Backups; b != nil {
 		fmt.Fprintf(printer.Out, "\nbackups to %s: last verified backup %s, last upload %s\n",
-			output.OneLine(b.Destination), ageText(b.VerifiedAgeMillis), ageText(b.UploadAgeMillis))
+			quote.OneLine(b.Destination), ageText(b.VerifiedAgeMillis), ageText(b.UploadAgeMillis))
 	}
 	if !upgrade {
 		return nil

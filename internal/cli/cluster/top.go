@@ -17,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/text/duration"
 )
@@ -111,10 +112,10 @@ const maxRates = 30
 func runTop(ctx context.Context, env *cmdutil.Env, opts topOptions) error {
 	t := &top{printer: &env.Printer, interval: opts.interval, callers: opts.callers, order: slices.Index(orderNames(opts.callers), opts.sort)}
 	if t.order < 0 {
-		return clierr.Usagef("invalid value %q for --sort: must be %s", opts.sort, output.OneOf(orderNames(opts.callers)))
+		return usererr.Usagef("invalid value %q for --sort: must be %s", opts.sort, output.OneOf(orderNames(opts.callers)))
 	}
 	if opts.interval < 100*time.Millisecond {
-		return clierr.Usagef("invalid value %v for --interval: must be at least 100ms", opts.interval)
+		return usererr.Usagef("invalid value %v for --interval: must be at least 100ms", opts.interval)
 	}
 	var err error
 	if t.client, err = newStatusClient(env, opts.callers); err != nil {

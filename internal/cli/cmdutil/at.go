@@ -11,9 +11,9 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/history"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/filter"
 	"github.com/concord-kv/concord/internal/text/pasttime"
 	"github.com/concord-kv/concord/kv"
@@ -88,7 +88,7 @@ func (env *Env) AddStateFlags(flags *pflag.FlagSet, rev *flagvalue.NonNegative) 
 // if set, to a revision in *rev.
 func (env *Env) WithState(ctx context.Context, rev *kv.Revision, f func(context.Context, *State) error) error {
 	if !env.at.IsZero() && *rev != 0 {
-		return clierr.Usagef("--rev and --at cannot be combined")
+		return usererr.Usagef("--rev and --at cannot be combined")
 	}
 	return env.WithClient(ctx, func(ctx context.Context, c *client.Client) (err error) {
 		if !env.at.IsZero() {
@@ -100,7 +100,7 @@ func (env *Env) WithState(ctx context.Context, rev *kv.Revision, f func(context.
 		}
 		s := &State{history.NewReader(c), c}
 		if err = f(ctx, s); errors.As(err, new(*history.NotRecordedError)) && *rev != 0 {
-			return clierr.WithHint(err, "Use a later revision. 'concord cluster history --enable' keeps future changes on disk.")
+			return usererr.WithHint(err, "Use a later revision. 'concord cluster history --enable' keeps future changes on disk.")
 		} else if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
 			return err
 		}

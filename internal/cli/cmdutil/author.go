@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"os/user"
-	"slices"
 	"strings"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/sys/envvar"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -39,7 +39,7 @@ func authorName() string {
 func (env *Env) CommandLine(args ...string) string {
 	if env.command != nil {
 		env.command.Flags().Visit(func(f *pflag.Flag) {
-			if !slices.Contains(f.Annotations[groupKey], clientFlags) || f.Name == "timeout" {
+			if !IsConnectionFlag(f) || f.Name == "timeout" {
 				return
 			}
 			switch value := f.Value.String(); {
@@ -66,7 +66,7 @@ func (env *Env) CommandLine(args ...string) string {
 // accept.
 func quoteArgument(arg string) string {
 	if output.ReplaceUnprintable(arg) == arg && strings.ToValidUTF8(arg, "") == arg {
-		return output.ShellQuote(arg)
+		return quote.Shell(arg)
 	}
 	var b strings.Builder
 	for _, c := range []byte(arg) {

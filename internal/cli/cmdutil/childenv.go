@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/internal/setup/jwtsource"
 	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/internal/sys/envvar"
@@ -33,7 +34,7 @@ func (env *Env) ConnectionVariables() (variables []string) {
 	// are the default. Without a variable such as CONCORD_ENDPOINTS, the child would use a saved
 	// connection profile instead.
 	onlyFlags := env.changed(connectionFlags...) && ConnectionVariable() == ""
-	if onlyFlags || env.Endpoints != cmp.Or(os.Getenv(envvar.Endpoints), DefaultEndpoint) {
+	if onlyFlags || env.Endpoints != cmp.Or(os.Getenv(envvar.Endpoints), flagvalue.DefaultEndpoint) {
 		set(envvar.Endpoints, env.Endpoints)
 	}
 	for _, f := range env.clientTLS.flags() {

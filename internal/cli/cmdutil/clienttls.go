@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 )
@@ -48,7 +48,7 @@ func (c *clientTLS) apply(cfg *client.Config) error {
 		return nil
 	}
 	if (c.cert == "") != (c.key == "") {
-		return clierr.Usagef("--tls-cert and --tls-key must be specified together")
+		return usererr.Usagef("--tls-cert and --tls-key must be specified together")
 	}
 	source, err := certs.Open(certs.Files{Cert: c.cert, Key: c.key, CA: c.ca}, nil)
 	if err != nil {

@@ -1,13 +1,11 @@
 package cmdutil
 
 import (
-	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/input/usererr"
 )
 
 // DataDirCommand sets up a command that works on a data directory. The user names the directory
@@ -20,21 +18,16 @@ func DataDirCommand(printer *Printer, cmd *cobra.Command, run func(dir string) e
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		switch {
 		case len(args) == 1 && dir != "":
-			return clierr.Usagef("DIR and --data-dir cannot be combined")
+			return usererr.Usagef("DIR and --data-dir cannot be combined")
 		case len(args) == 1:
 			dir = args[0]
 		}
 		if dir == "" {
-			return clierr.Usage(fmt.Errorf("missing argument DIR"), "For example: "+cmd.CommandPath()+" data")
+			return usererr.Usage(fmt.Errorf("missing argument DIR"), "For example: "+cmd.CommandPath()+" data")
 		}
 		return run(dir)
 	}
 	return cmd
-}
-
-// RenamedFlags maps old flag names, which still work but are not in the help, to the current names.
-var RenamedFlags = map[string]string{
-	"expect": "bootstrap-expect", "level": "consistency", "slow-reader": "slow-reader-timeout", "slow-request": "slow-request-threshold",
 }
 
 // NewGroup returns a command with subcommands. Without a subcommand, it prints
@@ -46,26 +39,4 @@ func NewGroup(use, short, long string, cmds ...*cobra.Command) *cobra.Command {
 	}
 	group.AddCommand(cmds...)
 	return group
-}
-
-// NormalizeFlagName returns the current name of a flag. It is the normalization function of all
-// commands.
-func NormalizeFlagName(_ *pflag.FlagSet, name string) pflag.NormalizedName {
-	if current := RenamedFlags[name]; current != "" {
-		name = current
-	}
-	return pflag.NormalizedName(name)
-}
-
-var valueFormats = map[string]string{
-	"int": "a whole number", "int64": "a whole number", "bool": "true or false",
-}
-
-// InvalidValue is the error for a value that flag does not accept. source is the origin
-// of the value: the name of the flag or variable, or the file and line.
-func InvalidValue(source string, flag *pflag.Flag, value string, cause error) error {
-	if format := valueFormats[flag.Value.Type()]; format != "" {
-		cause = errors.New("must be " + format)
-	}
-	return fmt.Errorf("invalid value %q for %s: %w", value, source, cause)
 }

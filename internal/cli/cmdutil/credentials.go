@@ -13,8 +13,8 @@ import (
 	"golang.org/x/term"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/internal/setup/jwtsource"
@@ -58,13 +58,13 @@ func credentialVariables() credentials {
 func (c credentials) resolve() (user, token, jwtSource string, err error) {
 	switch {
 	case c.user != "" && c.token != "":
-		return "", "", "", clierr.Usagef("--user and --token cannot be combined")
+		return "", "", "", usererr.Usagef("--user and --token cannot be combined")
 	case c.tokenFile != "" && (c.user != "" || c.token != ""):
-		return "", "", "", clierr.Usagef("--token-file cannot be combined with --user or --token")
+		return "", "", "", usererr.Usagef("--token-file cannot be combined with --user or --token")
 	case c.jwtSource != "" && c.user+c.token+c.tokenFile != "":
-		return "", "", "", clierr.Usagef("--jwt-source cannot be combined with --user, --token or --token-file")
+		return "", "", "", usererr.Usagef("--jwt-source cannot be combined with --user, --token or --token-file")
 	case c.tokenFile != "":
-		c.token, err = readTokenFile(c.tokenFile, OpenInput)
+		c.token, err = readTokenFile(c.tokenFile, childprocess.OpenInput)
 	}
 	if strings.HasPrefix(c.token, kv.TokenPrefix) {
 		_, err = ParseAccessToken(c.token)
@@ -100,7 +100,7 @@ func (std Streams) ReadPassword(user, variable, suffix string) (name, password s
 	}
 	terminal := output.Terminal(std.In)
 	if terminal == nil {
-		return name, "", clierr.Usagef("missing password of user %s%s: set %s, or run the command on a terminal", name, suffix, variable)
+		return name, "", usererr.Usagef("missing password of user %s%s: set %s, or run the command on a terminal", name, suffix, variable)
 	}
 	password, err = promptPassword(terminal, std.Err, "Password of "+name+suffix)
 	return name, password, err
@@ -140,7 +140,7 @@ func readTokenFile(path string, open func(string) (io.Reader, func() error, erro
 	defer closeFile()
 	err = certs.CheckSecretFile(path)
 	if exposed := (*certs.ExposedError)(nil); errors.As(err, &exposed) {
-		return "", clierr.Usage(
+		return "", usererr.Usage(
 			fmt.Errorf("other users can access the token file %s: its mode is %04o", path, exposed.Mode.Perm()),
 			"Run 'chmod 600 "+path+"'. If another user may have read the file, revoke the token and create a new one.",
 		)
@@ -158,7 +158,7 @@ func ReadFirstLine(r io.Reader, empty string) (string, error) {
 		return "", fmt.Errorf("read token: %w", err)
 	}
 	if line == "" {
-		return "", clierr.Usagef("%s", empty)
+		return "", usererr.Usagef("%s", empty)
 	}
 	return line, nil
 }
@@ -169,11 +169,11 @@ func ParseAccessToken(secret string) (kv.TokenID, error) {
 	id, err := kv.ParseSecretToken(secret)
 	switch {
 	case err != nil && strings.HasPrefix(secret, invitation.JoinPrefix):
-		err = clierr.WithHint(err, "This is a join token, which only 'concord join' accepts.")
+		err = usererr.WithHint(err, "This is a join token, which only 'concord join' accepts.")
 	case err != nil && strings.HasPrefix(secret, invitation.LoginPrefix):
-		err = clierr.WithHint(err, "This is a login code. Run 'concord login', and paste it at the prompt.")
+		err = usererr.WithHint(err, "This is a login code. Run 'concord login', and paste it at the prompt.")
 	case err != nil:
-		err = clierr.WithHint(err, fmt.Sprintf("Copy the token again. It consists of %s and %d letters and digits.",
+		err = usererr.WithHint(err, fmt.Sprintf("Copy the token again. It consists of %s and %d letters and digits.",
 			kv.TokenPrefix, kv.SecretLength-len(kv.TokenPrefix)))
 	}
 	return id, err
@@ -200,7 +200,7 @@ func (std Streams) ReadNewPassword(prompt string) (string, error) {
 		case line == "":
 			return "", missingPassword("no password in standard input")
 		case !utf8.ValidString(line):
-			return "", clierr.Usagef("invalid password in standard input: it is not in UTF-8")
+			return "", usererr.Usagef("invalid password in standard input: it is not in UTF-8")
 		}
 		return line, nil
 	}
@@ -213,7 +213,7 @@ func (std Streams) ReadNewPassword(prompt string) (string, error) {
 	case err != nil:
 		return "", err
 	case password != again:
-		return "", clierr.Usagef("the two passwords are different")
+		return "", usererr.Usagef("the two passwords are different")
 	case password == "":
 		return "", missingPassword("the password is empty")
 	}
@@ -221,7 +221,7 @@ func (std Streams) ReadNewPassword(prompt string) (string, error) {
 }
 
 func missingPassword(text string) error {
-	return clierr.Usage(errors.New(text),
+	return usererr.Usage(errors.New(text),
 		"Enter the password at the prompt, or read it from a file: 'concord user add NAME < password-file'. "+
 			"'concord user add NAME --no-password' adds a user without a password.")
 }

@@ -14,16 +14,14 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/kv"
 )
-
-// DefaultEndpoint is the default client address, for members and for clients.
-const DefaultEndpoint = "127.0.0.1:2379"
 
 // Env contains the options of one command that connects to a cluster: its output, its connection
 // and its credentials. Each command has its own Env.
@@ -60,7 +58,7 @@ func (env *Env) Command(cmd *cobra.Command, formats []string, run func(ctx conte
 func (env *Env) AddConnectionFlags(cmd *cobra.Command) {
 	endpoints := os.Getenv(envvar.Endpoints)
 	if endpoints == "" {
-		endpoints = DefaultEndpoint
+		endpoints = flagvalue.DefaultEndpoint
 	}
 	f := pflag.NewFlagSet("", pflag.ContinueOnError)
 	f.StringVar(&env.Endpoints, "endpoints", endpoints,
@@ -72,7 +70,7 @@ func (env *Env) AddConnectionFlags(cmd *cobra.Command) {
 	env.addCredentialFlags(f)
 	env.clientTLS.addFlags(f)
 	RejectRepeated(f, "token-file", "jwt-source", "tls-ca", "tls-cert", "tls-key", "profile")
-	f.VisitAll(func(f *pflag.Flag) { SetFlagGroup(clientFlags, f) })
+	f.VisitAll(func(f *pflag.Flag) { flagvalue.SetGroup(clientFlags, f) })
 	cmd.Flags().AddFlagSet(f)
 	env.flags, cmd.PreRun = f, env.selectProfile
 	_ = cmd.RegisterFlagCompletionFunc("profile", completeProfile) // fails only for unknown flags
@@ -134,7 +132,7 @@ func splitEndpoints(list string) (endpoints []string) {
 // baseConfig returns a configuration without TLS and credentials.
 func (env *Env) baseConfig(endpoints []string) (client.Config, error) {
 	if env.Timeout < 0 {
-		return client.Config{}, clierr.Usagef("invalid value %v for --timeout: must be positive, or 0 for no limit", env.Timeout)
+		return client.Config{}, usererr.Usagef("invalid value %v for --timeout: must be positive, or 0 for no limit", env.Timeout)
 	}
 	timeout := env.Timeout
 	if timeout == 0 {

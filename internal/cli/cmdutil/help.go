@@ -2,48 +2,23 @@ package cmdutil
 
 import (
 	"fmt"
-	"slices"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/input/flagvalue"
 )
 
-// The titles of the flag groups in the help. Flags without a group are printed under
-// commandFlags.
-const (
-	commandFlags   = "Flags:"
-	ClusterFlags   = "Cluster:"
-	AccessFlags    = "TLS and access:"
-	ServiceFlags   = "Service discovery:"
-	BackupFlags    = "Scheduled backups:"
-	LimitFlags     = "Limits:"
-	TelemetryFlags = "Log, metrics and traces:"
-	clientFlags    = "connection" // printed only in the help topic
-)
+// clientFlags is the group of the flags that only 'concord help connection' prints.
+const clientFlags = "connection"
 
-var flagGroups = []string{commandFlags, ClusterFlags, AccessFlags, ServiceFlags, BackupFlags, LimitFlags, TelemetryFlags}
-
-const groupKey = "group"
+var flagGroups = []string{
+	flagvalue.CommandFlags, flagvalue.ClusterFlags, flagvalue.AccessFlags, flagvalue.ServiceFlags,
+	flagvalue.BackupFlags, flagvalue.LimitFlags, flagvalue.TelemetryFlags,
+}
 
 const helpWidth = 100
-
-// SetFlagGroup selects the title under which the help prints f.
-func SetFlagGroup(group string, f *pflag.Flag) {
-	if f.Annotations == nil {
-		f.Annotations = map[string][]string{}
-	}
-	f.Annotations[groupKey] = []string{group}
-}
-
-// FlagGroup returns the title under which the help prints f.
-func FlagGroup(f *pflag.Flag) string {
-	if annotation := f.Annotations[groupKey]; annotation != nil {
-		return annotation[0]
-	}
-	return commandFlags
-}
 
 // UsageFunc returns a cobra usage function that prints a command's flags in groups, and refers to
 // related help topics. For a command with subcommands, the returned function just calls
@@ -64,7 +39,7 @@ func UsageFunc(standard func(*cobra.Command) error) func(*cobra.Command) error {
 		for _, group := range flagGroups {
 			flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 			cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
-				if FlagGroup(f) == group {
+				if flagvalue.Group(f) == group {
 					flags.AddFlag(f)
 				}
 			})
@@ -87,12 +62,14 @@ const ExitCodesReference = "'concord help exit-codes' lists the exit codes.\n"
 // IsConnectionFlag reports whether f is one of the flags that 'concord help connection' describes.
 // It returns false if f is nil.
 func IsConnectionFlag(f *pflag.Flag) bool {
-	return f != nil && slices.Contains(f.Annotations[groupKey], clientFlags)
+	return f != nil && flagvalue.Group(f) == clientFlags
 }
 
 // ShowFlag lists a connection flag among the command's own flags in the help of cmd. Use it if the
 // flag has a special meaning for cmd.
-func ShowFlag(cmd *cobra.Command, name string) { SetFlagGroup(commandFlags, cmd.Flag(name)) }
+func ShowFlag(cmd *cobra.Command, name string) {
+	flagvalue.SetGroup(flagvalue.CommandFlags, cmd.Flag(name))
+}
 
 // HelpTopics returns the pages of 'concord help TOPIC', which describe subjects that many commands
 // share.

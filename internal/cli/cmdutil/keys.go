@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/text/textfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -44,7 +44,7 @@ func (f *RangeFlags) Range(args []string) (key, end []byte, err error) {
 	to := f.To
 	switch {
 	case len(args) == 2 && to != "":
-		return nil, nil, clierr.Usagef("END and --to cannot be combined")
+		return nil, nil, usererr.Usagef("END and --to cannot be combined")
 	case len(args) == 2 && args[1] == "":
 		return nil, nil, CheckNotEmpty("END", args[1:])
 	case len(args) == 2:
@@ -66,15 +66,15 @@ func (f *RangeFlags) RangeToDelete(args []string, all bool) (key, end []byte, er
 	case f.Prefix && args[0] == "" && !all:
 		return nil, nil, ErrEmptyPrefix
 	case (len(args) == 2 || f.To != "") && args[0] == "" && !all:
-		return nil, nil, clierr.Usage(errors.New("an empty KEY selects all keys up to END; nothing was deleted"), emptyPrefixHint)
+		return nil, nil, usererr.Usage(errors.New("an empty KEY selects all keys up to END; nothing was deleted"), emptyPrefixHint)
 	case all && !f.Prefix && args[0] != "":
-		return nil, nil, clierr.Usagef("--all cannot be combined with KEY; nothing was deleted")
+		return nil, nil, usererr.Usagef("--all cannot be combined with KEY; nothing was deleted")
 	}
 	return f.Range(args)
 }
 
 // ErrEmptyPrefix rejects a deletion with an empty prefix.
-var ErrEmptyPrefix = clierr.Usage(
+var ErrEmptyPrefix = usererr.Usage(
 	errors.New("an empty prefix matches all keys; nothing was deleted"),
 	emptyPrefixHint,
 )
@@ -94,11 +94,11 @@ func KeyRange(key, end []byte, prefix, fromKey bool) (first, last []byte, err er
 		}
 	}
 	if selections > 1 {
-		return nil, nil, clierr.Usagef("END, --to, --prefix and --from-key cannot be combined")
+		return nil, nil, usererr.Usagef("END, --to, --prefix and --from-key cannot be combined")
 	}
 	switch {
 	case len(end) > 0 && string(end) != "\x00" && bytes.Compare(end, key) <= 0:
-		return nil, nil, clierr.Usagef("invalid range: END %q must sort after KEY %q", end, key)
+		return nil, nil, usererr.Usagef("invalid range: END %q must sort after KEY %q", end, key)
 	case prefix:
 		end = kv.Prefix(key)
 	case fromKey:
@@ -143,7 +143,7 @@ func CheckKey(what, key string) error {
 	default:
 		return nil
 	}
-	return clierr.Usage(
+	return usererr.Usage(
 		fmt.Errorf("invalid %s %q: it starts with %s; nothing was done", what, key, start),
 		`Type flags with - or --, and quotes as " or '. If the key really starts with this character, write -- before the keys.`,
 	)
@@ -156,14 +156,14 @@ func CheckNoPattern(prefix string) error {
 	if !strings.Contains(prefix+"/", "*/") {
 		return nil
 	}
-	return clierr.Usage(fmt.Errorf("the prefix %q would match only keys that contain the character *; nothing was changed", prefix),
+	return usererr.Usage(fmt.Errorf("the prefix %q would match only keys that contain the character *; nothing was changed", prefix),
 		"A prefix is no pattern. Omit the * at its end, or run the command once for each prefix.")
 }
 
 // CheckNotEmpty rejects empty arguments, which often come from unset shell variables.
 func CheckNotEmpty(name string, args []string) error {
 	if slices.Contains(args, "") {
-		return clierr.Usage(fmt.Errorf("invalid argument %s: it is empty; nothing was done", name),
+		return usererr.Usage(fmt.Errorf("invalid argument %s: it is empty; nothing was done", name),
 			"Check that the variable in the command is set.")
 	}
 	return nil

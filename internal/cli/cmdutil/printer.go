@@ -9,8 +9,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -51,7 +52,7 @@ func (env *Env) PrintNames(
 			return output.PrintJSON(env.Out, map[string]any{field: append([]string{}, names...), "revision": int64(h.Revision)})
 		}
 		for _, name := range names {
-			if _, err := fmt.Fprintln(env.Out, output.OneLine(name)); err != nil {
+			if _, err := fmt.Fprintln(env.Out, quote.OneLine(name)); err != nil {
 				return err
 			}
 		}
@@ -102,7 +103,7 @@ func CheckOutputFlag(cmd *cobra.Command) error {
 		return nil
 	}
 	if formats := f.Annotations[formatsKey]; !slices.Contains(formats, f.Value.String()) {
-		return clierr.Usagef("invalid value %q for --output: must be %s", f.Value.String(), output.OneOf(formats))
+		return usererr.Usagef("invalid value %q for --output: must be %s", f.Value.String(), output.OneOf(formats))
 	}
 	return nil
 }

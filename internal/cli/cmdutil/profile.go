@@ -10,6 +10,7 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/internal/sys/envvar"
@@ -117,13 +118,13 @@ func (env *Env) followProfile(cfg *client.Config) {
 func (env *Env) profileName() (string, error) {
 	switch {
 	case env.changed("profile") && env.profile.flag == "":
-		return "", clierr.Usagef("invalid value for --profile: it is empty")
+		return "", usererr.Usagef("invalid value for --profile: it is empty")
 	case env.profile.flag != "":
 		return env.profile.flag, nil
 	case os.Getenv(envvar.Profile) != "":
 		for _, name := range connectionVariables {
 			if os.Getenv(name) != "" {
-				return "", clierr.Usage(fmt.Errorf("both %s and %s are set; nothing was done", envvar.Profile, name),
+				return "", usererr.Usage(fmt.Errorf("both %s and %s are set; nothing was done", envvar.Profile, name),
 					"Unset one of the variables, or specify --profile, which ignores both.")
 			}
 		}
@@ -227,7 +228,7 @@ func (env *Env) ProfileConfig(p *profile.Profile, password *string) (cfg client.
 
 // NameProfile adds the name of the profile that cmd has used to err; see [clierr.ProfileError].
 func NameProfile(cmd *cobra.Command, err error) error {
-	if err == nil || cmd == nil || cmd.Annotations[profileAnnotation] == "" || clierr.IsUsage(err) {
+	if err == nil || cmd == nil || cmd.Annotations[profileAnnotation] == "" || usererr.IsUsage(err) {
 		return err
 	}
 	return clierr.ProfileError(cmd.Annotations[profileAnnotation], err)

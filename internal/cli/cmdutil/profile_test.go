@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/internal/sys/envvar"
@@ -29,10 +30,10 @@ func TestProfileAndChildVariables(t *testing.T) {
 		{"CONCORD_PASSWORD=x", "", "prod:1", "CONCORD_PROFILE=DIR/prod.json"},
 		{"CONCORD_PROFILE=prod", "--endpoints b:1", "b:1", "CONCORD_PROFILE=DIR/prod.json"},
 		{"CONCORD_ENDPOINTS=a:1", "--profile prod", "prod:1", "CONCORD_ENDPOINTS= CONCORD_PROFILE=DIR/prod.json"},
-		{"CONCORD_ENDPOINTS=", "", DefaultEndpoint, ""},
-		{"CONCORD_CLIENT_TLS_CA=ca.pem", "", DefaultEndpoint, ""},
-		{"", "--token secret", DefaultEndpoint, "CONCORD_ENDPOINTS=" + DefaultEndpoint},
-		{"", "--endpoints " + DefaultEndpoint, DefaultEndpoint, "CONCORD_ENDPOINTS=" + DefaultEndpoint},
+		{"CONCORD_ENDPOINTS=", "", flagvalue.DefaultEndpoint, ""},
+		{"CONCORD_CLIENT_TLS_CA=ca.pem", "", flagvalue.DefaultEndpoint, ""},
+		{"", "--token secret", flagvalue.DefaultEndpoint, "CONCORD_ENDPOINTS=" + flagvalue.DefaultEndpoint},
+		{"", "--endpoints " + flagvalue.DefaultEndpoint, flagvalue.DefaultEndpoint, "CONCORD_ENDPOINTS=" + flagvalue.DefaultEndpoint},
 	} {
 		t.Run(c.variable+c.flags, func(t *testing.T) {
 			t.Setenv(envvar.ProfileDir, dir)

@@ -9,8 +9,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/internal/cli/clierr"
-	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
+	"github.com/concord-kv/concord/internal/text/quote"
 )
 
 // WriteTemporary writes a value to a new file that only this user can read. For pattern, see
@@ -39,17 +40,17 @@ func ProgramArgs(cmd *cobra.Command, args []string) (name string, program []stri
 	}
 	switch {
 	case len(args) == 0:
-		return "", nil, clierr.Usage(errors.New("missing argument NAME"), usage)
+		return "", nil, usererr.Usage(errors.New("missing argument NAME"), usage)
 	case len(args) > 1:
-		return "", nil, clierr.Usage(
+		return "", nil, usererr.Usage(
 			fmt.Errorf("unexpected argument %q; nothing was done", args[1]),
-			"Write -- before the program: '"+cmd.CommandPath()+" "+output.ShellQuote(args[0])+" -- "+output.ShellQuote(args[1])+"'.",
+			"Write -- before the program: '"+cmd.CommandPath()+" "+quote.Shell(args[0])+" -- "+quote.Shell(args[1])+"'.",
 		)
 	case args[0] == "":
-		return "", nil, clierr.Usage(errors.New("the argument NAME is empty; nothing was done"),
+		return "", nil, usererr.Usage(errors.New("the argument NAME is empty; nothing was done"),
 			"Check that the variable in the command is set.")
 	case dash >= 0 && (len(program) == 0 || program[0] == ""):
-		return "", nil, clierr.Usage(errors.New("there is no program after --; nothing was done"), usage)
+		return "", nil, usererr.Usage(errors.New("there is no program after --; nothing was done"), usage)
 	}
 	return args[0], program, nil
 }

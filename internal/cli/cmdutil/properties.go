@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -113,7 +113,7 @@ func ApplyProperties(cmd *cobra.Command) {
 			if name == names[0] {
 				name = names[1]
 			}
-			return NormalizeFlagName(flags, name)
+			return flagvalue.NormalizeFlagName(flags, name)
 		})
 	}
 }
@@ -129,7 +129,7 @@ func addAuthorFlags(cmd *cobra.Command) {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		author := kv.Author{Message: *message, OverrideSchema: override}
 		if err := author.Check(); err != nil {
-			return clierr.Usagef("invalid value for --message: %v; nothing was done", err)
+			return usererr.Usagef("invalid value for --message: %v; nothing was done", err)
 		}
 		// Put --message and --override-schema into the context, so that the client sends them with
 		// each call.

@@ -21,6 +21,7 @@ import (
 	"github.com/concord-kv/concord/internal/config/configfile"
 	"github.com/concord-kv/concord/internal/config/configfile/apply"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/layout/schemakey"
 	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/kv"
@@ -96,12 +97,12 @@ func NewApplyCommand(std cmdutil.Streams) *cobra.Command {
 			return err
 		}
 		if flags.Changed("wait") && opts.wait == 0 {
-			return clierr.Usagef("--wait must be positive")
+			return usererr.Usagef("--wait must be positive")
 		}
 		if !flags.Changed("name") {
 			opts.name = opts.prefix
 		} else if opts.name == "" && opts.prefix != "" { // the empty name belongs to the configuration without a prefix
-			return clierr.Usage(errors.New("--name is empty; nothing was written"),
+			return usererr.Usage(errors.New("--name is empty; nothing was written"),
 				"Check that the variable in the command is set, or omit --name.")
 		}
 		return runApply(ctx, env, &opts)
@@ -118,15 +119,15 @@ func noFileArguments(cmd *cobra.Command, args []string) error {
 	if cmd.Flags().Changed("file") {
 		hint = "Write -f before each directory or file."
 	}
-	return clierr.Usage(fmt.Errorf("unexpected argument %q; nothing was written", args[0]), hint)
+	return usererr.Usage(fmt.Errorf("unexpected argument %q; nothing was written", args[0]), hint)
 }
 
 func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 	if o.check && o.dryRun {
-		return clierr.Usagef("--check and --dry-run cannot be combined")
+		return usererr.Usagef("--check and --dry-run cannot be combined")
 	}
 	if o.wait < 0 || o.wait == 0 && len(o.undoIf) > 0 {
-		return clierr.Usagef("--wait must not be negative, and --undo-if requires it")
+		return usererr.Usagef("--wait must not be negative, and --undo-if requires it")
 	}
 	if o.wait > 0 && (o.check || o.dryRun) {
 		fmt.Fprintln(env.Err, "note: nothing is written, so --wait has no effect")

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/config/configfile"
 	"github.com/concord-kv/concord/internal/config/configfile/apply"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
@@ -39,11 +39,11 @@ func commitPlan(ctx context.Context, env *cmdutil.Env, s *client.Client, o *appl
 	revision, err := commitChecked(ctx, env, s, o, file, p)
 	switch {
 	case errors.Is(err, apply.ErrConflict):
-		return clierr.WithHint(err, "Run the command again to see the new differences.")
+		return usererr.WithHint(err, "Run the command again to see the new differences.")
 	case p.OnlyLists() && cannotWrite(err): // all keys have their values
 		fmt.Fprintf(env.Err, "warning: the list of keys is not updated, so --prune of another configuration can delete them: %v\n", err)
 	case apply.IsTooLarge(err):
-		return clierr.WithHint(fmt.Errorf("apply %d changes: %w", len(p.Changes), err),
+		return usererr.WithHint(fmt.Errorf("apply %d changes: %w", len(p.Changes), err),
 			"Nothing was written. Apply parts of the configuration with their own --prefix, or start the members with a higher limit.")
 	case err != nil:
 		return err

@@ -11,12 +11,13 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/config/configfile/apply"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/report"
 	"github.com/concord-kv/concord/internal/keys/retry"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -55,7 +56,7 @@ func newRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *appl
 		return nil, fmt.Errorf("list the readers for --wait: %w; nothing was written", err)
 	}
 	if len(o.undoIf) > 0 && !slices.ContainsFunc(r.readers, r.selects) {
-		return nil, clierr.WithHint(errors.New("no reader matches --undo-if; nothing was written"),
+		return nil, usererr.WithHint(errors.New("no reader matches --undo-if; nothing was written"),
 			"'concord readers PREFIX' lists them. If the programs are down and this change repairs them, omit --undo-if.")
 	}
 	return r, nil
@@ -194,7 +195,7 @@ func (r *rollout) overrideNotes(p *apply.Plan, written kv.Revision) (notes []str
 		keys := slices.Sorted(maps.Keys(report.Overridden(&reader.ConfigReader)))
 		keys = slices.DeleteFunc(keys, isForeign)
 		if len(keys) > 0 {
-			notes = append(notes, fmt.Sprintf("note: %s overrides %s with a later --prefix", output.OneLine(reader.label()), someOf(keys)))
+			notes = append(notes, fmt.Sprintf("note: %s overrides %s with a later --prefix", quote.OneLine(reader.label()), someOf(keys)))
 		}
 	}
 	return notes
@@ -232,7 +233,7 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 		default:
 			v.pending++
 		}
-		v.problems = append(v.problems, output.OneLine(reader.label()+" "+problem))
+		v.problems = append(v.problems, quote.OneLine(reader.label()+" "+problem))
 	}
 	return v
 }
@@ -285,15 +286,15 @@ func (r *rollout) await(ctx context.Context, p *apply.Plan, written kv.Revision)
 	case len(v.problems) > 0:
 		return fmt.Errorf("the change remains, but %d of %s accepted it", v.accepted, total)
 	case len(v.untested) > 0:
-		return clierr.WithHint(fmt.Errorf("the change remains, but no program has run with the value of %s", someOf(v.untested)),
+		return usererr.WithHint(fmt.Errorf("the change remains, but no program has run with the value of %s", someOf(v.untested)),
 			"Delete or change the overriding keys, and repeat the command. To change a default that no program uses, omit --wait.")
 	case v.accepted == 0 && len(v.overridden) > 0:
 		return errors.New("no program runs with these values, because later prefixes override all of them")
 	case v.accepted == 0 && len(p.Changes) > 0 && len(r.readers) > 0:
-		return clierr.WithHint(errors.New("the change remains, but no program reads the changed keys"),
+		return usererr.WithHint(errors.New("the change remains, but no program reads the changed keys"),
 			"Their program may be down. 'concord readers PREFIX' lists the programs that report.")
 	case v.accepted == 0:
-		return clierr.WithHint(errors.New("the change remains, but no program reports on its keys"),
+		return usererr.WithHint(errors.New("the change remains, but no program reports on its keys"),
 			"Start the programs with 'concord run --report NAME', or with the option report of their library.")
 	}
 	if err := p.StillCurrent(ctx, r.client, written); err != nil {

@@ -5,10 +5,10 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/config/keyfiles"
 	"github.com/concord-kv/concord/internal/config/lastgood"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -33,7 +33,7 @@ func openCache(env *cmdutil.Env, s kv.Store, path, subject, written string) (*la
 		err = checkSeparate(path, written)
 	}
 	if err != nil {
-		return nil, clierr.Usage(err, "For --cache, specify a new file in an existing directory.")
+		return nil, usererr.Usage(err, "For --cache, specify a new file in an existing directory.")
 	}
 	return cache, nil
 }

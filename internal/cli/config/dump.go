@@ -11,13 +11,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/config/configfile"
 	"github.com/concord-kv/concord/internal/config/keyfiles"
 	"github.com/concord-kv/concord/internal/config/keyschema"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
@@ -58,13 +58,13 @@ func NewDumpCommand(std cmdutil.Streams) *cobra.Command {
 			return err
 		}
 		if len(args) == 1 && args[0] == "-" {
-			return clierr.Usage(errors.New("DIR cannot be standard output"), "To print the keys, omit DIR.")
+			return usererr.Usage(errors.New("DIR cannot be standard output"), "To print the keys, omit DIR.")
 		}
 		if len(args) == 1 && flags.Changed("output") {
-			return clierr.Usagef("DIR and --output cannot be combined")
+			return usererr.Usagef("DIR and --output cannot be combined")
 		}
 		if typed && (len(args) == 1 || !configfile.Format(env.Format).HasTypes()) {
-			return clierr.Usagef("--typed requires the format yaml, json or toml, and no DIR")
+			return usererr.Usagef("--typed requires the format yaml, json or toml, and no DIR")
 		}
 		revision := kv.Revision(rev)
 		return env.WithState(ctx, &revision, func(ctx context.Context, s *cmdutil.State) error {
@@ -79,7 +79,7 @@ func NewDumpCommand(std cmdutil.Streams) *cobra.Command {
 				err = dumpEntries(ctx, &env.Printer, s, r, strings.Join(args, ""), typed)
 			}
 			if errors.Is(err, kv.ErrCompacted) && r.Revision != revision {
-				return clierr.WithHint(err, "The dump is incomplete. Run the command again, and write to a file instead of a slow pipe.")
+				return usererr.WithHint(err, "The dump is incomplete. Run the command again, and write to a file instead of a slow pipe.")
 			}
 			return err
 		})
@@ -169,9 +169,9 @@ func dumpEntries(ctx context.Context, printer *cmdutil.Printer, s *cmdutil.State
 	err := keyfiles.WriteDirectory(dir, entries)
 	switch {
 	case errors.Is(err, keyfiles.ErrInUse):
-		return clierr.Usage(err, "Specify another directory.")
+		return usererr.Usage(err, "Specify another directory.")
 	case errors.Is(err, keyfiles.ErrNotEmpty):
-		return clierr.Usage(err, "Specify a new directory, or delete the files in it.")
+		return usererr.Usage(err, "Specify a new directory, or delete the files in it.")
 	case err != nil:
 		return lossError(err)
 	}
@@ -233,13 +233,13 @@ func printFile(printer *cmdutil.Printer, entries []configfile.Entry, typed bool)
 // namelessError reports that a key cannot be dumped to a file. The key equals --prefix, so its file
 // name would be empty.
 func namelessError(k *kv.KeyValue) error {
-	return clierr.WithHint(fmt.Errorf("the key %s is equal to the prefix, so its file would have no name", output.Printable(k.Key)),
+	return usererr.WithHint(fmt.Errorf("the key %s is equal to the prefix, so its file would have no name", output.Printable(k.Key)),
 		"Use a shorter --prefix, or the format jsonl.")
 }
 
 func lossError(err error) error {
 	if invalid := (*configfile.KeyError)(nil); errors.As(err, &invalid) {
-		return clierr.WithHint(err, "Nothing was written. A directory (DIR), -o yaml or -o jsonl can store more keys.")
+		return usererr.WithHint(err, "Nothing was written. A directory (DIR), -o yaml or -o jsonl can store more keys.")
 	}
 	return err
 }

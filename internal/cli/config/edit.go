@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/config/configfile"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/internal/text/textfile"
 	"github.com/concord-kv/concord/kv"
@@ -55,7 +56,7 @@ func runEdit(ctx context.Context, env *cmdutil.Env, s kv.Store, key string) erro
 		return err
 	}
 	if !utf8.Valid(old.Value) || strings.Contains(string(old.Value), "\x00") {
-		return clierr.WithHint(fmt.Errorf("the value of %s is not text", output.Printable([]byte(key))),
+		return usererr.WithHint(fmt.Errorf("the value of %s is not text", output.Printable([]byte(key))),
 			"'concord get KEY -o raw > FILE' and 'concord put KEY < FILE' change binary values.")
 	}
 	header, err := s.Range(ctx, kv.Range{Key: []byte(key), KeysOnly: true}) // the cluster time, for the remaining TTL
@@ -76,7 +77,7 @@ func runEdit(ctx context.Context, env *cmdutil.Env, s kv.Store, key string) erro
 		err = checkDocument(format, value)
 	}
 	if err != nil {
-		return clierr.WithHint(err, "Nothing was written. Your text is in "+path+"; 'concord put KEY < FILE' writes a file.")
+		return usererr.WithHint(err, "Nothing was written. Your text is in "+path+"; 'concord put KEY < FILE' writes a file.")
 	}
 	t := kv.Txn{
 		Compare: []kv.Compare{{Key: []byte(key), Target: kv.CompareMod, Relation: kv.Equal, Number: int64(old.ModRevision)}},
@@ -91,7 +92,7 @@ func runEdit(ctx context.Context, env *cmdutil.Env, s kv.Store, key string) erro
 		err = fmt.Errorf("edit %s: another client has changed the key in the meantime: %w", output.Printable([]byte(key)), clierr.ErrConflict)
 	}
 	if err != nil {
-		return clierr.WithHint(err, "Your text is in "+path+". Compare it with 'concord get KEY', and write it with 'concord put KEY < FILE'.")
+		return usererr.WithHint(err, "Your text is in "+path+". Compare it with 'concord get KEY', and write it with 'concord put KEY < FILE'.")
 	}
 	return errors.Join(cmdutil.PrintPut(printer, res), os.Remove(path))
 }

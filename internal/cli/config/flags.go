@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 )
 
@@ -40,19 +40,19 @@ func (f *accessFlags) parse() (a atomicfile.Access, err error) {
 	if f.mode != "" {
 		mode, err := strconv.ParseUint(strings.TrimPrefix(f.mode, "0o"), 8, 32)
 		if err != nil || mode > 0o777 || mode&0o400 == 0 {
-			return a, clierr.Usagef("invalid value %q for --mode: must be an octal number from 0400 to 0777, for example 0640", f.mode)
+			return a, usererr.Usagef("invalid value %q for --mode: must be an octal number from 0400 to 0777, for example 0640", f.mode)
 		}
 		a.Mode = new(fs.FileMode(mode))
 	}
 	if strings.HasSuffix(f.owner, ":") {
-		return a, clierr.Usagef("invalid value %q for --owner: the group is empty; write USER, USER:GROUP or :GROUP", f.owner)
+		return a, usererr.Usagef("invalid value %q for --owner: the group is empty; write USER, USER:GROUP or :GROUP", f.owner)
 	}
 	name, group, _ := strings.Cut(f.owner, ":")
 	if a.UID, err = ownerID(name, user.Lookup, func(u *user.User) string { return u.Uid }); err == nil {
 		a.GID, err = ownerID(group, user.LookupGroup, func(g *user.Group) string { return g.Gid })
 	}
 	if err != nil {
-		return a, clierr.Usagef("invalid value %q for --owner: %v", f.owner, err)
+		return a, usererr.Usagef("invalid value %q for --owner: %v", f.owner, err)
 	}
 	return a, nil
 }

@@ -9,11 +9,13 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/config/configfile"
 	"github.com/concord-kv/concord/internal/config/keyfiles"
+	"github.com/concord-kv/concord/internal/input/usererr"
+	"github.com/concord-kv/concord/internal/sys/childprocess"
+	"github.com/concord-kv/concord/internal/text/quote"
 )
 
 // inputs are the flags that select the files of 'concord apply'.
@@ -36,13 +38,13 @@ func (in *inputs) check() error {
 	}
 	switch {
 	case len(in.files) == 0:
-		return clierr.Usage(errors.New("missing flag --file"), "Specify a directory or file with -f.")
+		return usererr.Usage(errors.New("missing flag --file"), "Specify a directory or file with -f.")
 	case in.format != "" && !slices.Contains(formatNames(), in.format):
-		return clierr.Usagef("invalid value %q for --format: must be %s", in.format, output.OneOf(formatNames()))
+		return usererr.Usagef("invalid value %q for --format: must be %s", in.format, output.OneOf(formatNames()))
 	}
 	for _, d := range in.documents {
 		if err := configfile.Selector(d).Check(); err != nil {
-			return clierr.Usagef("invalid value for --document: %v", err)
+			return usererr.Usagef("invalid value for --document: %v", err)
 		}
 	}
 	return nil
@@ -87,25 +89,25 @@ func (in *inputs) read(std cmdutil.Streams, prune bool) (*configfile.File, error
 		// Reject an empty input if it is a pipe, or if --prune is set. The command that generates
 		// the input may have failed.
 		if len(documents) == 0 && len(in.files) > 1 && (prune || isPipe(path)) {
-			return nil, clierr.Usage(fmt.Errorf("%s contains no values; nothing was done", path),
+			return nil, usererr.Usage(fmt.Errorf("%s contains no values; nothing was done", path),
 				"Check the command that writes this input. If the layer is meant to be empty, write a comment into its file.")
 		}
 		empty = append(empty, path)
 	}
 	if len(empty) == len(in.files) {
-		return nil, clierr.Usage(fmt.Errorf("%s contains no values; nothing was done", empty[0]), "Check the path and the content.")
+		return nil, usererr.Usage(fmt.Errorf("%s contains no values; nothing was done", empty[0]), "Check the path and the content.")
 	}
 	for _, path := range empty {
 		fmt.Fprintf(std.Err, "note: %s contains no values, and changes nothing\n", path)
 	}
 	for _, d := range in.documents {
 		if !matched[d] {
-			return nil, clierr.Usagef("--document %s selects no document; nothing was done", output.ShellQuote(d))
+			return nil, usererr.Usagef("--document %s selects no document; nothing was done", quote.Shell(d))
 		}
 	}
 	merged, notes, err := configfile.Merge(all...)
 	if err != nil {
-		return nil, clierr.Usage(err, "Nothing was written.")
+		return nil, usererr.Usage(err, "Nothing was written.")
 	}
 	for _, note := range notes {
 		fmt.Fprintf(std.Err, "note: %s\n", note)
@@ -139,7 +141,7 @@ func (in *inputs) selectDocuments(
 	for _, d := range all[:min(len(all), 20)] {
 		lines = append(lines, strconv.Itoa(d.Line))
 	}
-	return nil, clierr.Usage(
+	return nil, usererr.Usage(
 		fmt.Errorf("%s has %d documents, which start in the lines %s, and none is selected", path, len(all), strings.Join(lines, ", ")),
 		"Nothing was written. --document base selects those without a profile; add others with --document NAME=VALUE or --document NUMBER.")
 }
@@ -184,7 +186,7 @@ func (in *inputs) readDocuments(std cmdutil.Streams, path string) ([]configfile.
 	switch info, err := os.Stat(path); {
 	case path == "-":
 		if format == "" {
-			return nil, clierr.Usagef("standard input has no file name; specify its format with --format")
+			return nil, usererr.Usagef("standard input has no file name; specify its format with --format")
 		}
 		if data, err = configfile.ReadAll(std.In, configfile.MaxBytes); err != nil {
 			return nil, fmt.Errorf("read standard input: %w", err)
@@ -192,18 +194,18 @@ func (in *inputs) readDocuments(std cmdutil.Streams, path string) ([]configfile.
 	case err != nil:
 		return nil, err
 	case info.IsDir() && format != "" && len(in.files) == 1:
-		return nil, clierr.Usage(fmt.Errorf("--format has no effect on the directory %s, whose files are stored unchanged", path),
+		return nil, usererr.Usage(fmt.Errorf("--format has no effect on the directory %s, whose files are stored unchanged", path),
 			"Omit --format, or write -f before each file.")
 	case info.IsDir():
 		return readDirectory(std, path)
 	case info.Size() > configfile.MaxBytes:
-		return nil, clierr.Usagef("%s has %d bytes; the maximum is %d", path, info.Size(), int64(configfile.MaxBytes))
+		return nil, usererr.Usagef("%s has %d bytes; the maximum is %d", path, info.Size(), int64(configfile.MaxBytes))
 	default:
 		// With several inputs, --format applies only to the files whose extension does not indicate
 		// a format.
 		named, err := configfile.FormatOf(path)
 		if err != nil && format == "" {
-			return nil, clierr.Usage(err, "If the file has one of these formats, rename it or specify --format.\n"+
+			return nil, usererr.Usage(err, "If the file has one of these formats, rename it or specify --format.\n"+
 				"To store another format, such as INI, unchanged in one key, put the file in a directory, and apply the directory.")
 		}
 		if err == nil && (format == "" || len(in.files) > 1) {
@@ -218,7 +220,7 @@ func (in *inputs) readDocuments(std cmdutil.Streams, path string) ([]configfile.
 	}
 	documents, err := configfile.ParseDocuments(format, data)
 	if err != nil {
-		return nil, clierr.Usage(fmt.Errorf("%s: %w", path, err), "Correct the file. Nothing was written.")
+		return nil, usererr.Usage(fmt.Errorf("%s: %w", path, err), "Correct the file. Nothing was written.")
 	}
 	if len(documents) == 0 { // only comments
 		documents = []configfile.Document{{Line: 1}}
@@ -242,7 +244,7 @@ func readDirectory(std cmdutil.Streams, path string) ([]configfile.Document, err
 }
 
 func readFile(path string, limit int64) ([]byte, error) {
-	in, closeFile, err := cmdutil.OpenInput(path)
+	in, closeFile, err := childprocess.OpenInput(path)
 	if err != nil {
 		return nil, err
 	}

@@ -9,10 +9,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/config/configfile/load"
+	"github.com/concord-kv/concord/internal/input/usererr"
+	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -55,7 +56,7 @@ func NewLoadCommand(std cmdutil.Streams) *cobra.Command {
 		}
 		in := env.In
 		if args[0] != "-" {
-			f, closeFile, err := cmdutil.OpenInput(args[0])
+			f, closeFile, err := childprocess.OpenInput(args[0])
 			if err != nil {
 				return err
 			}
@@ -164,9 +165,9 @@ func loadError(name string, err error, hint string) error {
 		if errors.Is(err, kv.ErrLeaseNotFound) {
 			hint += " --ignore-leases writes such keys as permanent keys."
 		}
-		return clierr.Usage(err, hint)
+		return usererr.Usage(err, hint)
 	}
-	return clierr.WithHint(err, hint)
+	return usererr.WithHint(err, hint)
 }
 
 func isRegular(f *os.File) bool {

@@ -14,6 +14,7 @@ import (
 	"github.com/concord-kv/concord/internal/config/reload"
 	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/keys/report"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -53,7 +54,7 @@ func NewReadersCommand(std cmdutil.Streams) *cobra.Command {
 			}
 			row := []string{r.Name, cmp.Or(r.Caller, "-"), r.Instance, fmt.Sprint(r.Revision), rejected}
 			for i := range row {
-				row[i] = output.OneLine(row[i])
+				row[i] = quote.OneLine(row[i])
 			}
 			rows = append(rows, row)
 		}

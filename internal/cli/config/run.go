@@ -15,13 +15,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/config/configfile"
 	"github.com/concord-kv/concord/internal/config/keyfiles"
 	"github.com/concord-kv/concord/internal/config/lastgood"
 	"github.com/concord-kv/concord/internal/config/reload"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/internal/text/duration"
@@ -108,26 +108,26 @@ func NewRunCommand(std cmdutil.Streams) *cobra.Command {
 func (o *runOptions) check() error {
 	switch {
 	case o.prefixes.String() == "":
-		return clierr.Usage(errors.New("missing flag --prefix"), "Specify the start of the keys, for example --prefix app/.")
+		return usererr.Usage(errors.New("missing flag --prefix"), "Specify the start of the keys, for example --prefix app/.")
 	case o.randomDelay < 0 || o.grace <= 0:
-		return clierr.Usagef("invalid duration: --random-delay must not be negative, and --grace must be positive")
+		return usererr.Usagef("invalid duration: --random-delay must not be negative, and --grace must be positive")
 	case o.checkTimeout < 0:
-		return clierr.Usagef("invalid duration: --command-timeout must not be negative")
+		return usererr.Usagef("invalid duration: --command-timeout must not be negative")
 	case o.files != "" && o.checkCommand != "" && !strings.Contains(o.checkCommand, "{}"):
-		return clierr.Usage(errors.New("--check does not contain {}, so it would check the old files"),
+		return usererr.Usage(errors.New("--check does not contain {}, so it would check the old files"),
 			"Write {} for the directory of the new files, for example --check 'nginx -t -c {}/nginx.conf'.")
 	case o.settle < 0 || o.settle == 0 && o.ready != "":
-		return clierr.Usagef("--settle must not be negative, and --ready requires it")
+		return usererr.Usagef("--settle must not be negative, and --ready requires it")
 	case o.files != "" && o.keepNames:
-		return clierr.Usagef("--files and --keep-names cannot be combined")
+		return usererr.Usagef("--files and --keep-names cannot be combined")
 	case o.files != "" && o.separator != "":
-		return clierr.Usagef("--files and --separator cannot be combined")
+		return usererr.Usagef("--files and --separator cannot be combined")
 	case !configfile.VariableName.MatchString("A" + o.separator):
-		return clierr.Usagef("invalid value %q for --separator: must consist of letters, digits and _", o.separator)
+		return usererr.Usagef("invalid value %q for --separator: must consist of letters, digits and _", o.separator)
 	case o.once && o.signal != "", o.once && o.report != "":
-		return clierr.Usagef("--once ignores changes, so it cannot be combined with --signal or --report")
+		return usererr.Usagef("--once ignores changes, so it cannot be combined with --signal or --report")
 	case o.files == "" && o.access != (accessFlags{}):
-		return clierr.Usagef("--mode and --owner require --files")
+		return usererr.Usagef("--mode and --owner require --files")
 	}
 	for _, prefix := range o.prefixes {
 		if err := cmdutil.CheckKey("value of --prefix", prefix); err != nil {
@@ -187,7 +187,7 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 				r.cluster, o.prefixes.GetSlice(), o.signal != "", strings.TrimLeft(o.access.mode, "0o"), o.access.owner,
 				sha256.Sum256([]byte(o.checkCommand))))
 			if errors.Is(err, keyfiles.ErrNotEmpty) || errors.Is(err, keyfiles.ErrInUse) {
-				return clierr.Usage(err, "Specify a new directory: 'concord run' deletes all other files in it.")
+				return usererr.Usage(err, "Specify a new directory: 'concord run' deletes all other files in it.")
 			} else if err != nil {
 				return err
 			}
@@ -294,14 +294,14 @@ func (r *runner) environment(entries []configfile.Entry) ([]string, error) {
 		name, key := r.nameOf(e), output.Printable([]byte(e.Source))
 		switch other, exists := variables[name]; {
 		case !configfile.VariableName.MatchString(name):
-			return nil, clierr.WithHint(fmt.Errorf("key %s: %q is not a valid name of an environment variable", key, name),
+			return nil, usererr.WithHint(fmt.Errorf("key %s: %q is not a valid name of an environment variable", key, name),
 				"Use letters, digits and _, and no digit at the start, or use --files.")
 		case exists && prefixOf(other) == prefixOf(e) && !bytes.Equal(other.Value, e.Value):
-			return nil, clierr.WithHint(fmt.Errorf("the keys %s and %s are the same environment variable %s, but have different values",
+			return nil, usererr.WithHint(fmt.Errorf("the keys %s and %s are the same environment variable %s, but have different values",
 				output.Printable([]byte(other.Source)), key, name),
 				"Rename a key, or use --files.")
 		case strings.Contains(string(e.Value), "\x00"):
-			return nil, clierr.WithHint(fmt.Errorf("key %s: an environment variable cannot contain a zero byte", key), "Use --files.")
+			return nil, usererr.WithHint(fmt.Errorf("key %s: an environment variable cannot contain a zero byte", key), "Use --files.")
 		}
 		variables[name] = e
 	}

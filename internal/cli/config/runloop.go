@@ -15,6 +15,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/config/reload"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/kv"
@@ -96,7 +97,7 @@ func (r *runner) runOnce(ctx context.Context, env []string) (again bool, _ error
 	case r.restarts:
 		if err := r.starts.Check(); err != nil { // the program has read its input while it stopped
 			r.loop.Reject(reasonRestart)
-			return false, clierr.WithHint(fmt.Errorf("the program was stopped after a change, but %w", err), "With --once, it runs to its end.")
+			return false, usererr.WithHint(fmt.Errorf("the program was stopped after a change, but %w", err), "With --once, it runs to its end.")
 		}
 		if r.settle == 0 {
 			r.previous, r.mayUseCache = entries, false

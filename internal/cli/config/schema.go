@@ -12,12 +12,13 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/config/configfile"
 	"github.com/concord-kv/concord/internal/config/keyschema"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/layout/schemakey"
+	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -52,7 +53,7 @@ func newSchemaSetCommand(std cmdutil.Streams) *cobra.Command {
 			return err
 		}
 		if *warn && *strict {
-			return clierr.Usagef("--warn and --strict cannot be combined")
+			return usererr.Usagef("--warn and --strict cannot be combined")
 		}
 		s, err := loadSchemaFile(std, *file, kv.Schema{Prefix: args[0], Warn: *warn, Strict: *strict})
 		if err != nil {
@@ -60,7 +61,7 @@ func newSchemaSetCommand(std cmdutil.Streams) *cobra.Command {
 		}
 		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
 			if old, _ := c.Schema(ctx, s.Prefix); old.Strict && !*warn && !*strict { // SetSchema reports other errors
-				return clierr.Usagef("the current schema is strict; add --strict, or --warn to give that up")
+				return usererr.Usagef("the current schema is strict; add --strict, or --warn to give that up")
 			}
 			return setSchema(ctx, env, c, s, *dryRun)
 		})
@@ -71,7 +72,7 @@ func newSchemaSetCommand(std cmdutil.Streams) *cobra.Command {
 // schema's other fields, such as its key prefix.
 func loadSchemaFile(std cmdutil.Streams, path string, s kv.Schema) (_ *compiledSchema, err error) {
 	if !strings.HasSuffix(s.Prefix, "/") {
-		return nil, clierr.Usagef("the prefix of a schema must end with a slash, as in app/")
+		return nil, usererr.Usagef("the prefix of a schema must end with a slash, as in app/")
 	}
 	if err := cmdutil.CheckNoPattern(s.Prefix); err != nil {
 		return nil, err
@@ -81,7 +82,7 @@ func loadSchemaFile(std cmdutil.Streams, path string, s kv.Schema) (_ *compiledS
 	}
 	compiled, err := compileSchema(s)
 	if err != nil {
-		return nil, clierr.Usage(fmt.Errorf("%s: %w", path, err), "Nothing was changed. See 'concord manual reference/schemas'.")
+		return nil, usererr.Usage(fmt.Errorf("%s: %w", path, err), "Nothing was changed. See 'concord manual reference/schemas'.")
 	}
 	return compiled, nil
 }
@@ -94,11 +95,11 @@ func (s *compiledSchema) warnOfIgnored(w io.Writer) {
 
 func readSchema(std cmdutil.Streams, path string) (string, error) {
 	if path == "" {
-		return "", clierr.Usagef("specify the file of the schema with -f")
+		return "", usererr.Usagef("specify the file of the schema with -f")
 	}
 	in := std.In
 	if path != "-" {
-		file, closeFile, err := cmdutil.OpenInput(path)
+		file, closeFile, err := childprocess.OpenInput(path)
 		if err != nil {
 			return "", err
 		}
@@ -121,7 +122,7 @@ func readSchema(std cmdutil.Streams, path string) (string, error) {
 		text, err = configfile.ToJSON(format, text)
 	}
 	if err != nil {
-		return "", clierr.Usage(fmt.Errorf("%s: %w", path, err), "Nothing was changed. The file must have a JSON Schema in JSON, YAML or TOML.")
+		return "", usererr.Usage(fmt.Errorf("%s: %w", path, err), "Nothing was changed. The file must have a JSON Schema in JSON, YAML or TOML.")
 	}
 	return text, nil
 }

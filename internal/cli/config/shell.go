@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
+	"github.com/concord-kv/concord/internal/text/quote"
 )
 
 // shellCommand is the command of --check or --reload.
@@ -53,7 +53,7 @@ func withPath(command, path string) string {
 	if runtime.GOOS == "windows" {
 		path = `"` + path + `"` // a path on Windows cannot contain this quote
 	} else {
-		path = output.ShellQuote(path)
+		path = quote.Shell(path)
 	}
 	return strings.NewReplacer(`'{}'`, path, `"{}"`, path, "{}", path).Replace(command)
 }

@@ -5,9 +5,9 @@ package config
 import (
 	"os"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/input/usererr"
 )
 
 func parseSignal(string) (os.Signal, error) {
-	return nil, clierr.Usagef("--signal is not supported on this operating system; omit it to restart the program")
+	return nil, usererr.Usagef("--signal is not supported on this operating system; omit it to restart the program")
 }

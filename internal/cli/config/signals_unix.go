@@ -7,7 +7,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/input/usererr"
 )
 
 // reloadSignals are the signals that 'concord run --signal' can send.
@@ -19,7 +19,7 @@ var reloadSignals = map[string]syscall.Signal{
 func parseSignal(name string) (os.Signal, error) {
 	s, ok := reloadSignals[strings.TrimPrefix(strings.ToUpper(name), "SIG")]
 	if !ok {
-		return nil, clierr.Usagef("invalid value %q for --signal: must be HUP, INT, QUIT, TERM, USR1, USR2 or WINCH", name)
+		return nil, usererr.Usagef("invalid value %q for --signal: must be HUP, INT, QUIT, TERM, USR1, USR2 or WINCH", name)
 	}
 	return s, nil
 }

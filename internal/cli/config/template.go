@@ -23,6 +23,7 @@ import (
 	"github.com/concord-kv/concord/internal/config/lastgood"
 	"github.com/concord-kv/concord/internal/config/reload"
 	"github.com/concord-kv/concord/internal/config/render"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 	"github.com/concord-kv/concord/internal/text/duration"
@@ -97,7 +98,7 @@ func NewTemplateCommand(std cmdutil.Streams) *cobra.Command {
 		}
 		if !opts.dryRun {
 			if err := r.claim(); err != nil {
-				return clierr.Usage(err, "Specify another FILE, or stop the other command.")
+				return usererr.Usage(err, "Specify another FILE, or stop the other command.")
 			}
 		}
 		defer r.reserved.Release()
@@ -129,15 +130,15 @@ type renderer struct {
 func newRenderer(env *cmdutil.Env, o *templateOptions, source, file string) (*renderer, error) {
 	switch {
 	case file == "" && !o.dryRun:
-		return nil, clierr.Usage(errors.New("missing argument FILE"), "To print the output, specify --dry-run.")
+		return nil, usererr.Usage(errors.New("missing argument FILE"), "To print the output, specify --dry-run.")
 	case o.report != "" && (o.once || o.dryRun):
-		return nil, clierr.Usagef("--report cannot be combined with --once or --dry-run")
+		return nil, usererr.Usagef("--report cannot be combined with --once or --dry-run")
 	case file == "-":
-		return nil, clierr.Usage(errors.New("FILE cannot be standard output"), "To print the output, specify --dry-run.")
+		return nil, usererr.Usage(errors.New("FILE cannot be standard output"), "To print the output, specify --dry-run.")
 	case o.wait < 0 || o.maxWait < 0 || o.runTimeout < 0:
-		return nil, clierr.Usagef("invalid duration: --wait, --max-wait and --command-timeout must not be negative")
+		return nil, usererr.Usagef("invalid duration: --wait, --max-wait and --command-timeout must not be negative")
 	case o.check != "" && !strings.Contains(o.check, "{}"):
-		return nil, clierr.Usage(errors.New("--check does not contain {}, so it would check the old file"),
+		return nil, usererr.Usage(errors.New("--check does not contain {}, so it would check the old file"),
 			"Write {} for the path of the new file, for example --check 'nginx -t -c {}'.")
 	}
 	access, err := o.access.parse()
@@ -148,13 +149,13 @@ func newRenderer(env *cmdutil.Env, o *templateOptions, source, file string) (*re
 	if file != "" {
 		_, existing, err := r.file.Target()
 		if err != nil {
-			return nil, clierr.Usage(err, "FILE must be a file in an existing directory. To print the output, specify --dry-run.")
+			return nil, usererr.Usage(err, "FILE must be a file in an existing directory. To print the output, specify --dry-run.")
 		}
 		if info, err := os.Stat(source); err == nil && existing != nil && os.SameFile(info, existing) {
-			return nil, clierr.Usagef("TEMPLATE and FILE are the same file; nothing was done")
+			return nil, usererr.Usagef("TEMPLATE and FILE are the same file; nothing was done")
 		}
 		if strings.HasSuffix(file, ".tmpl") || strings.HasSuffix(file, ".ctmpl") { // swapped arguments, or the pattern *.tmpl
-			return nil, clierr.Usage(fmt.Errorf("FILE %s has the name of a template; nothing was done", file),
+			return nil, usererr.Usage(fmt.Errorf("FILE %s has the name of a template; nothing was done", file),
 				"The first argument is the template, and the second is the file that the command replaces.")
 		}
 	}
@@ -163,15 +164,15 @@ func newRenderer(env *cmdutil.Env, o *templateOptions, source, file string) (*re
 		return nil, fmt.Errorf("read the template: %w", err)
 	}
 	if textfile.Decode(data) == "" {
-		return nil, clierr.Usage(fmt.Errorf("the template %s is empty; nothing was done", source), `For an empty file, write {{ "" }}.`)
+		return nil, usererr.Usage(fmt.Errorf("the template %s is empty; nothing was done", source), `For an empty file, write {{ "" }}.`)
 	}
 	r.text = data
 	if r.template, err = render.Parse(source, data, o.delimiters); err != nil {
 		if confd, _ := regexp.Match(`\b(getvs?|gets|getenv|lsdir) +["($]`, data); confd {
-			return nil, clierr.Usage(err, "Replace the functions of confd: getv by key or keyOrDefault, gets and getvs by ls, lsdir by tree, "+
+			return nil, usererr.Usage(err, "Replace the functions of confd: getv by key or keyOrDefault, gets and getvs by ls, lsdir by tree, "+
 				"exists by keyExists, getenv by env, and json by parseJSON.")
 		}
-		return nil, clierr.Usage(err, "Correct the template. 'concord manual reference/templates' lists the functions.")
+		return nil, usererr.Usage(err, "Correct the template. 'concord manual reference/templates' lists the functions.")
 	}
 	if r.template.ChangedLineEnds {
 		fmt.Fprintf(env.Err, "note: the lines of %s end with CRLF or CR, but those of the output end with LF; "+

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/internal/api/dnsapi"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/input/usererr"
 )
 
 // resolver is a DNS resolver that can forward the queries for some domains to a member.
@@ -140,12 +140,12 @@ func newDNSSetupCommand(std cmdutil.Streams) *cobra.Command {
 	domains := cmd.Flags().StringSlice("dns-domain", []string{"concord"}, "`DOMAIN` to forward to the member; can be repeated")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if len(args) == 1 && !slices.Contains(cmd.ValidArgs, args[0]) {
-			return clierr.Usagef("unknown resolver %q: specify one of %s", args[0], strings.Join(cmd.ValidArgs, ", "))
+			return usererr.Usagef("unknown resolver %q: specify one of %s", args[0], strings.Join(cmd.ValidArgs, ", "))
 		}
 		servers, addrErr := forwardAddrs(*addrs)
 		names, domainErr := forwardDomains(*domains)
 		if err := errors.Join(addrErr, domainErr); err != nil {
-			return clierr.Usage(err, "")
+			return usererr.Usage(err, "")
 		}
 		var sections []string
 		for _, r := range resolvers {

@@ -15,8 +15,10 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -66,11 +68,11 @@ func NewElectCommand(std cmdutil.Streams) *cobra.Command {
 		case err != nil:
 			return err
 		case !opts.watch && opts.limit > 0:
-			err = clierr.Usagef("--limit requires --watch")
+			err = usererr.Usagef("--limit requires --watch")
 		case !opts.watch:
 			err = opts.check()
 		case len(program) > 0 || flags.Changed("value") || flags.Changed("ttl") || flags.Changed("on-lost"):
-			err = clierr.Usagef("--watch only prints the leader: it cannot be combined with a program, --value, --ttl or --on-lost")
+			err = usererr.Usagef("--watch only prints the leader: it cannot be combined with a program, --value, --ttl or --on-lost")
 		}
 		if err != nil {
 			return err
@@ -177,6 +179,6 @@ func printLeader(printer *cmdutil.Printer, name string, leader *coord.Leader) er
 		fmt.Fprintln(printer.Err, "no leader")
 		return nil
 	}
-	_, err := fmt.Fprintln(printer.Out, output.OneLine(leader.Value))
+	_, err := fmt.Fprintln(printer.Out, quote.OneLine(leader.Value))
 	return err
 }

@@ -14,10 +14,10 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/coord"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/withlock"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 )
 
@@ -39,7 +39,7 @@ func (o *programOptions) add(flags *pflag.FlagSet, what string) {
 
 func (o *programOptions) check() error {
 	if time.Duration(o.ttl) < minLockTTL {
-		return clierr.Usagef("invalid value %v for --ttl: must be at least %v", time.Duration(o.ttl), minLockTTL)
+		return usererr.Usagef("invalid value %v for --ttl: must be at least %v", time.Duration(o.ttl), minLockTTL)
 	}
 	return nil
 }

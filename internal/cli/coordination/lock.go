@@ -19,9 +19,11 @@ import (
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/cli/withlock"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/internal/text/duration"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -104,19 +106,19 @@ func (o *lockOptions) check(cmd *cobra.Command, program []string) error {
 	flags := cmd.Flags()
 	switch {
 	case flags.Changed("slots") && o.slots == 0:
-		return clierr.Usagef("invalid value 0 for --slots: must be at least 1")
+		return usererr.Usagef("invalid value 0 for --slots: must be at least 1")
 	case o.shared && flags.Changed("slots"):
-		return clierr.Usagef("--shared and --slots cannot be combined")
+		return usererr.Usagef("--shared and --slots cannot be combined")
 	case o.try && flags.Changed("wait"):
-		return clierr.Usagef("--try and --wait cannot be combined")
+		return usererr.Usagef("--try and --wait cannot be combined")
 	case flags.Changed("wait") && o.wait <= 0:
-		return clierr.Usagef("invalid value %v for --wait: must be positive; --try does not wait", o.wait)
+		return usererr.Usagef("invalid value %v for --wait: must be positive; --try does not wait", o.wait)
 	case flags.Changed("once-per") && o.oncePer < time.Second:
-		return clierr.Usagef("invalid value %v for --once-per: must be at least 1s", o.oncePer)
+		return usererr.Usagef("invalid value %v for --once-per: must be at least 1s", o.oncePer)
 	case o.oncePer > 0 && (o.shared || flags.Changed("slots")):
-		return clierr.Usagef("--once-per cannot be combined with --shared or --slots")
+		return usererr.Usagef("--once-per cannot be combined with --shared or --slots")
 	case o.oncePer > 0 && len(program) == 0:
-		return clierr.Usage(errors.New("--once-per needs a program; nothing was done"), "Write -- and the program after the flags.")
+		return usererr.Usage(errors.New("--once-per needs a program; nothing was done"), "Write -- and the program after the flags.")
 	}
 	return o.programOptions.check()
 }
@@ -203,7 +205,7 @@ func acquireLock(
 	case ctx.Err() != nil:
 		return nil, clierr.Exit(exitInterrupted)
 	case errors.Is(context.Cause(limited), errHeldByParent):
-		return nil, clierr.WithHint(errHeldByParent, "Remove the inner 'concord lock', or give it another name.")
+		return nil, usererr.WithHint(errHeldByParent, "Remove the inner 'concord lock', or give it another name.")
 	case limited.Err() != nil:
 		reason := cmp.Or(cmdutil.CheckQuorum(ctx, s, []byte(name+"/")), retry.Throttled(ctx), error(coord.ErrHeld))
 		err = fmt.Errorf("the lock was not acquired within %v: %w", opts.wait, reason)
@@ -211,7 +213,7 @@ func acquireLock(
 		err = kv.Errorf(kv.FailedPrecondition, "the lock was not acquired, because the lease of this client has ended")
 	}
 	if errors.Is(err, coord.ErrHeld) {
-		err = clierr.WithHint(err, "'concord lock ls "+output.ShellQuote(name)+"' shows the holder.")
+		err = usererr.WithHint(err, "'concord lock ls "+quote.Shell(name)+"' shows the holder.")
 	}
 	return nil, err
 }

@@ -14,9 +14,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/coord"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -38,7 +38,7 @@ func newLockListCommand(std cmdutil.Streams) *cobra.Command {
 		Example: "  concord lock ls\n  concord lock ls deploy -o json", Aliases: []string{"list"},
 		Args: func(cmd *cobra.Command, args []string) error {
 			if cmd.ArgsLenAtDash() >= 0 {
-				return clierr.Usage(errReservedName, "Choose another name for the lock.")
+				return usererr.Usage(errReservedName, "Choose another name for the lock.")
 			}
 			return cobra.MaximumNArgs(1)(cmd, args)
 		},
@@ -115,7 +115,7 @@ func newLockBreakCommand(std cmdutil.Streams) *cobra.Command {
 		Example: "  concord lock break deploy",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if cmd.ArgsLenAtDash() >= 0 {
-				return clierr.Usage(errReservedName, "Choose another name for the lock.")
+				return usererr.Usage(errReservedName, "Choose another name for the lock.")
 			}
 			return cobra.ExactArgs(1)(cmd, args)
 		},
@@ -150,7 +150,7 @@ func breakLock(ctx context.Context, env *cmdutil.Env, s kv.Store, name string) e
 		return err
 	}
 	if len(holders) == 0 {
-		return clierr.WithHint(fmt.Errorf("lock %s: %w", output.Printable([]byte(name)), coord.ErrNotHeld),
+		return usererr.WithHint(fmt.Errorf("lock %s: %w", output.Printable([]byte(name)), coord.ErrNotHeld),
 			"'concord lock ls' lists the locks.")
 	}
 	text := "release lock " + output.Printable([]byte(name)) + " by force; holders:"

@@ -13,9 +13,11 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/layout/lockkey"
 	"github.com/concord-kv/concord/internal/sys/envvar"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -78,7 +80,7 @@ func (s oncePerSchedule) isDue(ctx context.Context, store kv.KV) (last lastRun, 
 	case err != nil:
 		return last, false, s.explain(err)
 	case json.Unmarshal(k.Value, &last) != nil || last.Period.IsZero():
-		return last, false, clierr.WithHint(fmt.Errorf("the key %s does not contain a run of --once-per", output.Printable(k.Key)),
+		return last, false, usererr.WithHint(fmt.Errorf("the key %s does not contain a run of --once-per", output.Printable(k.Key)),
 			"Use another name for the lock, or delete the key.")
 	}
 	return last, !time.Now().Before(s.earliest(last)), nil
@@ -182,7 +184,7 @@ func (h *holder) runIfDue(
 	// interrupted.
 	if err == nil && cmdutil.InheritedStartID().Repeats(last.Unfinished) {
 		err = kv.Errorf(kv.FailedPrecondition, "%s: the program was interrupted or has failed, and --once-per permits no restart", h.what)
-		return clierr.WithHint(err, "'concord del "+output.ShellQuote(plan.key)+"' permits another run. "+
+		return usererr.WithHint(err, "'concord del "+quote.Shell(plan.key)+"' permits another run. "+
 			"With 'concord run --once', a change of the keys does not interrupt the program.")
 	}
 	if err == nil && !h.quiet {
@@ -205,7 +207,7 @@ func (h *holder) recordAndRun(ctx context.Context, fenced kv.KV, plan oncePerSch
 		defer cancel()
 		if err := plan.store(limited, fenced, last); err != nil {
 			fmt.Fprintf(h.env.Err, "%s: the program has not run, but the period may be used up; delete the key %s to permit a run: %v\n",
-				h.what, output.ShellQuote(plan.key), err)
+				h.what, quote.Shell(plan.key), err)
 		}
 	}
 	run := plan.next(last, time.Now().UTC())
@@ -234,7 +236,7 @@ func (h *holder) recordAndRun(ctx context.Context, fenced kv.KV, plan oncePerSch
 
 func (s oncePerSchedule) explain(err error) error {
 	if errors.Is(err, kv.ErrPermissionDenied) {
-		return clierr.WithHint(err, "--once-per also needs the permission to read and write the key "+output.ShellQuote(s.key)+".")
+		return usererr.WithHint(err, "--once-per also needs the permission to read and write the key "+quote.Shell(s.key)+".")
 	}
 	return err
 }

@@ -13,11 +13,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/coord"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/daemon/process"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -32,7 +33,7 @@ func NewQueueCommand(std cmdutil.Streams) *cobra.Command {
 
 func withQueue(ctx context.Context, env *cmdutil.Env, name string, f func(context.Context, *coord.Queue) error) error {
 	if name == "" {
-		return clierr.Usage(errors.New("the argument NAME is empty; nothing was done"), "Check that the variable in the command is set.")
+		return usererr.Usage(errors.New("the argument NAME is empty; nothing was done"), "Check that the variable in the command is set.")
 	}
 	if err := cmdutil.CheckKey("name", name); err != nil {
 		return err
@@ -64,9 +65,9 @@ func newQueueAddCommand(std cmdutil.Streams) *cobra.Command {
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		switch {
 		case flags.Changed("id") && *id == "":
-			return clierr.Usage(errors.New("--id is empty; nothing was added"), "Check that the variable in the command is set.")
+			return usererr.Usage(errors.New("--id is empty; nothing was added"), "Check that the variable in the command is set.")
 		case flags.Changed("remember") && (*id == "" || remember == 0):
-			return clierr.Usagef("--remember needs --id and a time above 0; nothing was added")
+			return usererr.Usagef("--remember needs --id and a time above 0; nothing was added")
 		}
 		data, err := jobData(std, args[1:])
 		if err != nil {
@@ -102,7 +103,7 @@ func jobData(std cmdutil.Streams, args []string) ([]byte, error) {
 	case err != nil:
 		return nil, fmt.Errorf("read the job from standard input: %w", err)
 	case len(data) == 0 && len(args) == 0: // for example, an unset variable in a script
-		return nil, clierr.Usage(errors.New("missing argument DATA, and standard input is empty; nothing was added"),
+		return nil, usererr.Usage(errors.New("missing argument DATA, and standard input is empty; nothing was added"),
 			"To add a job without data, specify '' or -.")
 	}
 	return data, nil
@@ -150,7 +151,7 @@ func newQueueListCommand(std cmdutil.Streams) *cobra.Command {
 func printQueues(ctx context.Context, printer *cmdutil.Printer, s kv.KV, onlyDead bool) error {
 	all, err := coord.ListQueues(ctx, s, "")
 	if errors.Is(err, kv.ErrPermissionDenied) {
-		return clierr.WithHint(err, "The list of the queues needs the permission to read all keys; 'concord queue ls NAME' shows one queue.")
+		return usererr.WithHint(err, "The list of the queues needs the permission to read all keys; 'concord queue ls NAME' shows one queue.")
 	} else if err != nil {
 		return err
 	}
@@ -250,8 +251,8 @@ func newQueueRetryCommand(std cmdutil.Streams) *cobra.Command {
 	all := cmd.Flags().Bool("all", false, "retry all dead letters")
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		if *all == (len(args) > 1) {
-			return clierr.Usage(errors.New("specify either IDs or --all; nothing was done"),
-				"'concord queue ls "+output.ShellQuote(args[0])+" --dead' lists the IDs.")
+			return usererr.Usage(errors.New("specify either IDs or --all; nothing was done"),
+				"'concord queue ls "+quote.Shell(args[0])+" --dead' lists the IDs.")
 		}
 		return withQueue(ctx, env, args[0], func(ctx context.Context, q *coord.Queue) error {
 			jobs, err := selectJobs(ctx, q, args[0], args[1:], checkFailed)
@@ -303,7 +304,7 @@ func selectJobs(
 	}
 	if missing := slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return found[id] }); len(missing) > 0 {
 		err := kv.Errorf(kv.NotFound, "the queue has no job %s; nothing was done", output.ReplaceUnprintable(strings.Join(missing, ", ")))
-		return nil, clierr.WithHint(err, "'concord queue ls "+output.ShellQuote(name)+"' lists the IDs.")
+		return nil, usererr.WithHint(err, "'concord queue ls "+quote.Shell(name)+"' lists the IDs.")
 	}
 	return jobs, nil
 }

@@ -8,9 +8,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/coord"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -49,5 +49,5 @@ func checkNotRunning(j *coord.JobInfo) error {
 		return nil
 	}
 	err := kv.Errorf(kv.FailedPrecondition, "the job %s is running; nothing was done", output.Printable([]byte(j.ID)))
-	return clierr.WithHint(err, "Wait for the end of the attempt, or stop its worker.")
+	return usererr.WithHint(err, "Wait for the end of the attempt, or stop its worker.")
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/layout/queuekey"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
@@ -107,9 +108,9 @@ func newQueueWorkCommand(std cmdutil.Streams) *cobra.Command {
 		case err != nil:
 			return err
 		case len(w.program) == 0:
-			return clierr.Usage(errors.New("missing program; nothing was done"), "Write -- and the program after the flags.")
+			return usererr.Usage(errors.New("missing program; nothing was done"), "Write -- and the program after the flags.")
 		case w.delay < 0 || w.maxDelay < w.delay:
-			return clierr.Usagef("invalid delay: --retry-delay must not be negative, and must not exceed --max-retry-delay")
+			return usererr.Usagef("invalid delay: --retry-delay must not be negative, and must not exceed --max-retry-delay")
 		}
 		if err := (&programOptions{ttl: w.ttl}).check(); err != nil {
 			return err

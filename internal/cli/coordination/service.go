@@ -17,10 +17,10 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/daemon/process"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )
@@ -63,9 +63,9 @@ func (o *instanceOptions) parse(flags *pflag.FlagSet, name string) (in service.I
 	in.Service = name
 	switch {
 	case !flags.Changed("port"):
-		return in, clierr.Usage(errors.New("missing flag --port"), "Specify the port on which the service listens, for example --port 8080.")
+		return in, usererr.Usage(errors.New("missing flag --port"), "Specify the port on which the service listens, for example --port 8080.")
 	case in.Weight == 0:
-		return in, clierr.Usagef("invalid value 0 for --weight: must be 1 to 65535")
+		return in, usererr.Usagef("invalid value 0 for --weight: must be 1 to 65535")
 	}
 	if in.Check, err = o.check.parse(); err != nil {
 		return in, err
@@ -73,18 +73,18 @@ func (o *instanceOptions) parse(flags *pflag.FlagSet, name string) (in service.I
 	for _, entry := range o.meta {
 		key, value, ok := strings.Cut(entry, "=")
 		if !ok {
-			return in, clierr.Usagef("invalid value %q for --meta: must be NAME=VALUE", entry)
+			return in, usererr.Usagef("invalid value %q for --meta: must be NAME=VALUE", entry)
 		}
 		if in.Meta == nil {
 			in.Meta = map[string]string{}
 		}
 		if first, exists := in.Meta[key]; exists && first != value {
-			return in, clierr.Usagef("--meta sets %q to two different values; nothing was done", key)
+			return in, usererr.Usagef("--meta sets %q to two different values; nothing was done", key)
 		}
 		in.Meta[key] = value
 	}
 	if d := time.Duration(o.ttl); d != 0 && d < service.MinTTL {
-		return in, clierr.Usagef("invalid value %v for --ttl: must be at least %v", d, service.MinTTL)
+		return in, usererr.Usagef("invalid value %v for --ttl: must be at least %v", d, service.MinTTL)
 	}
 	test := in // report invalid flags before the command connects to a member
 	if test.Address == "" {
@@ -173,7 +173,7 @@ func newServiceRegisterCommand(std cmdutil.Streams) *cobra.Command {
 		ttl := time.Duration(opts.ttl)
 		if ttl == 0 && (in.Check == nil || keepAlive) {
 			if cmd.Flags().Changed("ttl") {
-				return clierr.Usagef("invalid value 0 for --ttl: an instance without a TTL needs --check, and cannot use --keep-alive")
+				return usererr.Usagef("invalid value 0 for --ttl: an instance without a TTL needs --check, and cannot use --keep-alive")
 			}
 			ttl = service.DefaultTTL
 		}

@@ -10,10 +10,10 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/registry/target"
+	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/internal/text/textfile"
 	"github.com/concord-kv/concord/kv"
@@ -56,7 +56,7 @@ func (o *checkOptions) parse() (*service.Check, error) {
 				return nil, err
 			}
 		} else if strings.TrimSpace(header) == "" || strings.ContainsAny(header, "\r\n") {
-			return nil, clierr.Usagef("invalid value for --check-header: must be one line of the form 'NAME: VALUE'")
+			return nil, usererr.Usagef("invalid value for --check-header: must be one line of the form 'NAME: VALUE'")
 		}
 		c.Headers += header + "\n"
 	}
@@ -71,7 +71,7 @@ func (o *checkOptions) parse() (*service.Check, error) {
 	case c.URL != "":
 		return &c, nil
 	case c != service.Check{}:
-		return nil, clierr.Usage(errors.New("flags that start with --check- need the flag --check"),
+		return nil, usererr.Usage(errors.New("flags that start with --check- need the flag --check"),
 			"Specify the type of the health check, for example --check tcp.")
 	}
 	return nil, nil
@@ -82,9 +82,9 @@ func (o *checkOptions) parse() (*service.Check, error) {
 const maxCheckFile = 8 * service.MaxValue
 
 func readCheckFile(flag, path string) (string, error) {
-	in, closeFile, err := cmdutil.OpenInput(path)
+	in, closeFile, err := childprocess.OpenInput(path)
 	if err != nil {
-		return "", clierr.Usagef("read the file of %s: %v", flag, err)
+		return "", usererr.Usagef("read the file of %s: %v", flag, err)
 	}
 	defer closeFile()
 	data, err := io.ReadAll(io.LimitReader(in, maxCheckFile+1))
@@ -93,9 +93,9 @@ func readCheckFile(flag, path string) (string, error) {
 	case err != nil:
 		return "", fmt.Errorf("read the file of %s: %w", flag, err)
 	case len(data) > maxCheckFile:
-		return "", clierr.Usagef("the file %s of %s is too large: a check has at most %d bytes", path, flag, service.MaxValue)
+		return "", usererr.Usagef("the file %s of %s is too large: a check has at most %d bytes", path, flag, service.MaxValue)
 	case strings.TrimSpace(text) == "":
-		return "", clierr.Usagef("the file %s of %s is empty", path, flag)
+		return "", usererr.Usagef("the file %s of %s is empty", path, flag)
 	}
 	return text, nil
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )
@@ -63,7 +63,7 @@ func newServiceEnableCommand(std cmdutil.Streams) *cobra.Command {
 
 func withIDHint(err error, name string) error {
 	if errors.Is(err, service.ErrNotRegistered) {
-		return clierr.WithHint(err, "'concord service ls "+name+" --all' lists the IDs.")
+		return usererr.WithHint(err, "'concord service ls "+name+" --all' lists the IDs.")
 	}
 	return err
 }

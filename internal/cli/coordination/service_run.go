@@ -16,9 +16,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/internal/sys/envvar"
@@ -70,10 +70,10 @@ func newServiceRunCommand(std cmdutil.Streams) *cobra.Command {
 		case err != nil:
 			return err
 		case len(program) == 0:
-			return clierr.Usage(errors.New("missing program; nothing was done"),
+			return usererr.Usage(errors.New("missing program; nothing was done"),
 				"Write -- and the program after the flags, or use 'concord service register'.")
 		case opts.ttl == 0 || drain < 0:
-			return clierr.Usagef("invalid duration: --ttl must be at least %v, and --drain must not be negative", service.MinTTL)
+			return usererr.Usagef("invalid duration: --ttl must be at least %v, and --drain must not be negative", service.MinTTL)
 		}
 		in, err := opts.parse(cmd.Flags(), name)
 		if err != nil {
@@ -314,7 +314,7 @@ func (s *serviceProcess) keepRegistered(ctx context.Context, portInUse bool) (re
 		if !s.noPortCheck && !accepts(ctx, s.instance.HostPort()) {
 			late := time.Since(started) > portHint
 			if late && !portInUse && s.listensElsewhere(ctx) {
-				return false, clierr.WithHint(fmt.Errorf("the program listens only at %s, which was chosen without the cluster, and not at %s",
+				return false, usererr.WithHint(fmt.Errorf("the program listens only at %s, which was chosen without the cluster, and not at %s",
 					s.announced, s.instance.HostPort()), "Start the command again, or specify --address.")
 			}
 			if !hinted && late && ctx.Err() == nil {

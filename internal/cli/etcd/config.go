@@ -17,9 +17,9 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/daemon/process"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/telemetry/tracing"
 	"github.com/concord-kv/concord/internal/text/duration"
@@ -52,7 +52,7 @@ func (v etcdValues) compaction() (c concord.Compaction, err error) {
 		c.Age = time.Duration(n) * time.Hour
 	default:
 		if c.Age, err = duration.Parse(text); err != nil || c.Age < 0 || v.text("auto-compaction-mode") == "revision" {
-			return c, clierr.Usagef("error parsing CompactionRetention: invalid value %q for the mode %s", text, v.text("auto-compaction-mode"))
+			return c, usererr.Usagef("error parsing CompactionRetention: invalid value %q for the mode %s", text, v.text("auto-compaction-mode"))
 		}
 		return c, nil
 	}
@@ -140,7 +140,7 @@ func (v etcdValues) members() (map[string]string, error) {
 		name, text, ok := strings.Cut(item, "=")
 		urls, err := parseURLs(text)
 		if !ok || err != nil || len(urls) != 1 {
-			return nil, clierr.Usagef("--initial-cluster: invalid item %q: must be NAME=URL", item)
+			return nil, usererr.Usagef("--initial-cluster: invalid item %q: must be NAME=URL", item)
 		}
 		if members[name] == "" {
 			members[name] = peerAddr(&urls[0])
@@ -148,11 +148,11 @@ func (v etcdValues) members() (map[string]string, error) {
 	}
 	own, ok := members[v.text("name")]
 	if !ok {
-		return nil, clierr.Usagef("couldn't find local name %q in the initial cluster configuration", v.text("name"))
+		return nil, usererr.Usagef("couldn't find local name %q in the initial cluster configuration", v.text("name"))
 	}
 	advertised := v.urls("initial-advertise-peer-urls")
 	if !slices.ContainsFunc(advertised, func(u url.URL) bool { return peerAddr(&u) == own }) {
-		return nil, clierr.Usagef("--initial-cluster has %s=%s but missing from --initial-advertise-peer-urls=%s",
+		return nil, usererr.Usagef("--initial-cluster has %s=%s but missing from --initial-advertise-peer-urls=%s",
 			v.text("name"), own, v.text("initial-advertise-peer-urls"))
 	}
 	return members, nil
@@ -240,7 +240,7 @@ func (v etcdValues) createCertificate(f *certs.Files, use string, flags ...strin
 	}
 	years := v.number("self-signed-cert-validity")
 	if years <= 0 {
-		return clierr.Usagef("selfSignedCertValidity is invalid,it should be greater than 0")
+		return usererr.Usagef("selfSignedCertValidity is invalid,it should be greater than 0")
 	}
 	f.Cert, f.Key, err = certs.SelfSigned(filepath.Join(v.text("data-dir"), "fixtures", use), hosts, time.Duration(years)*365*24*time.Hour)
 	return err
@@ -253,9 +253,9 @@ func (v etcdValues) peerTLS(log *slog.Logger) (concord.Option, error) {
 	for _, u := range append(listen, v.urls("initial-advertise-peer-urls")...) {
 		switch {
 		case u.Scheme == "unixs":
-			return nil, clierr.Usagef("invalid peer URL %s: TLS is not supported on Unix sockets between members", u.String())
+			return nil, usererr.Usagef("invalid peer URL %s: TLS is not supported on Unix sockets between members", u.String())
 		case usesTLS(&u) != encrypted:
-			return nil, clierr.Usagef("peer URLs must either all use http or all use https")
+			return nil, usererr.Usagef("peer URLs must either all use http or all use https")
 		}
 	}
 	if !encrypted {
@@ -273,7 +273,7 @@ func (v etcdValues) peerTLS(log *slog.Logger) (concord.Option, error) {
 	f.MatchAddress = !v.enabled("peer-skip-client-san-verification")
 	if f.Cert == "" && f.Key == "" {
 		if !v.enabled("peer-auto-tls") {
-			return nil, clierr.Usagef("TLS key/cert (--peer-cert-file, --peer-key-file) must be provided for peer URLs with HTTPS scheme")
+			return nil, usererr.Usagef("TLS key/cert (--peer-cert-file, --peer-key-file) must be provided for peer URLs with HTTPS scheme")
 		}
 		f.TrustServer = true
 		if err := v.createCertificate(&f, "peer", "listen-peer-urls"); err != nil {
@@ -300,12 +300,12 @@ var logLevels = map[string]slog.Level{
 func (v etcdValues) logger(std cmdutil.Streams, level *slog.LevelVar) (log *slog.Logger, close func() error, err error) {
 	initial, ok := logLevels[v.text("log-level")]
 	if !ok {
-		return nil, nil, clierr.Usagef("unrecognized level: %q", v.text("log-level"))
+		return nil, nil, usererr.Usagef("unrecognized level: %q", v.text("log-level"))
 	}
 	level.Set(initial)
 	format, ok := map[string]process.HandlerFunc{"json": process.LogFormats["json"], "console": process.LogFormats["text"]}[v.text("log-format")]
 	if !ok {
-		return nil, nil, clierr.Usagef("unknown log format: %q", v.text("log-format"))
+		return nil, nil, usererr.Usagef("unknown log format: %q", v.text("log-format"))
 	}
 	var closers []func() error
 	close = func() error {

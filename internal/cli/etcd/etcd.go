@@ -19,10 +19,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/config/configfile"
 	"github.com/concord-kv/concord/internal/daemon"
+	"github.com/concord-kv/concord/internal/input/usererr"
 )
 
 // etcdVersion is the version of etcd whose flags are supported.
@@ -79,9 +79,9 @@ func parseEtcd(std cmdutil.Streams, args, environ []string) (etcdValues, []start
 	case errors.Is(err, flag.ErrHelp):
 		return nil, nil, printEtcdHelp(std.Out)
 	case err != nil:
-		return nil, nil, clierr.Usage(err, "'concord etcd --help' lists the flags.")
+		return nil, nil, usererr.Usage(err, "'concord etcd --help' lists the flags.")
 	case fs.NArg() > 0:
-		return nil, nil, clierr.Usagef("%q is not a valid flag", fs.Arg(0))
+		return nil, nil, usererr.Usagef("%q is not a valid flag", fs.Arg(0))
 	case *version:
 		_, err := fmt.Fprintf(std.Out, "etcd Version: %s\nConcord Version: %s\nGo Version: %s\nGo OS/Arch: %s/%s\n",
 			etcdVersion, concord.Version, runtime.Version(), runtime.GOOS, runtime.GOARCH)
@@ -131,7 +131,7 @@ func (v etcdValues) readEnv(env map[string]string) (notes []startupWarning, err 
 				return nil, err
 			}
 			if err := value.Set(text); err != nil {
-				return nil, clierr.Usagef("invalid value %q for %s: %w", text, variable, err)
+				return nil, usererr.Usagef("invalid value %q for %s: %w", text, variable, err)
 			}
 		}
 	}
@@ -160,7 +160,7 @@ func (v etcdValues) readFile(path string) (notes []startupWarning, err error) {
 	if errors.As(err, new(*fs.PathError)) {
 		return nil, fmt.Errorf("read settings file: %w", err)
 	} else if err != nil {
-		return nil, clierr.Usagef("read settings file %s: %w", path, err)
+		return nil, usererr.Usagef("read settings file %s: %w", path, err)
 	}
 	for _, setting := range settings {
 		prefix, isSection := etcdFileSections[setting.Name]
@@ -181,7 +181,7 @@ func (v etcdValues) readFile(path string) (notes []startupWarning, err error) {
 			}
 		}
 		if err != nil {
-			return nil, clierr.Usagef("settings file %s: %w", path, err)
+			return nil, usererr.Usagef("settings file %s: %w", path, err)
 		}
 	}
 	return notes, nil
@@ -218,7 +218,7 @@ func (v etcdValues) complete() (notes []startupWarning, err error) {
 		switch {
 		case !value.isSet || value.value == "":
 		case f.rejected != "" && value.value != f.def:
-			return nil, clierr.Usagef("--%s is not supported: %s", f.name, f.rejected)
+			return nil, usererr.Usagef("--%s is not supported: %s", f.name, f.rejected)
 		case f.ignored != "" && value.value != f.def:
 			notes = append(notes, startupWarning{"flag has no effect", []any{"flag", f.name, "reason", f.ignored}})
 		}
@@ -282,7 +282,7 @@ func (v etcdValues) checkEtcd() error {
 			perMillion)},
 	} {
 		if bad.is {
-			return clierr.Usagef("%s", bad.text)
+			return usererr.Usagef("%s", bad.text)
 		}
 	}
 	_, err := v.compaction()

@@ -19,9 +19,9 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/backup"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/daemon/process"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/internal/sys/logqueue"
 	"github.com/concord-kv/concord/kv"
@@ -128,7 +128,7 @@ func (s etcdCluster) MemberRules() (strict bool, maxLearners int) {
 func (v etcdValues) prepareDataDir(log *slog.Logger) (started bool, err error) {
 	dir := v.text("data-dir")
 	if _, err := os.Stat(filepath.Join(dir, "member", "snap", "db")); err == nil {
-		return false, clierr.WithHint(fmt.Errorf("%s contains data of etcd", dir),
+		return false, usererr.WithHint(fmt.Errorf("%s contains data of etcd", dir),
 			"Save a snapshot with etcdctl, start this member with another --data-dir, and copy the data with 'concord import etcd --file'.")
 	}
 	if started, err = backup.Started(dir); err != nil || !started {
@@ -214,7 +214,7 @@ func (p peerListener) Again() (net.Listener, error) {
 func (l *etcdListeners) openClient(u *url.URL, cfg *tls.Config, what server.Serving, optionalTLS bool) error {
 	switch {
 	case usesTLS(u) && cfg == nil:
-		return clierr.Usagef("TLS key/cert (--cert-file, --key-file) must be provided for client url %s with HTTPS scheme", u.String())
+		return usererr.Usagef("TLS key/cert (--cert-file, --key-file) must be provided for client url %s with HTTPS scheme", u.String())
 	case !usesTLS(u) && cfg != nil:
 		l.log.Warn("ignoring certificates for a URL with the scheme http", "url", u.String())
 		cfg = nil
@@ -250,7 +250,7 @@ func (l *etcdListeners) listen(u *url.URL) (net.Listener, error) {
 		return net.Listen("unix", path)
 	}
 	if host := u.Hostname(); host != "localhost" && net.ParseIP(host) == nil {
-		return nil, clierr.Usagef("expected IP in URL for binding (%s)", u.String())
+		return nil, usererr.Usagef("expected IP in URL for binding (%s)", u.String())
 	}
 	return config.Listen(context.Background(), "tcp", u.Host)
 }

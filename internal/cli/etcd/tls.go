@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"slices"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/input/usererr"
 )
 
 // tlsVersions maps etcd's names of TLS versions to their numbers.
@@ -23,11 +23,11 @@ func cipherSuites(names []string, log *slog.Logger) ([]uint16, error) {
 		} else if slices.ContainsFunc(tls.InsecureCipherSuites(), is) {
 			log.Warn("ignoring an insecure cipher suite in the TLS settings", "suite", name)
 		} else {
-			return nil, clierr.Usagef("unexpected TLS cipher suite %q", name)
+			return nil, usererr.Usagef("unexpected TLS cipher suite %q", name)
 		}
 	}
 	if len(names) > 0 && len(ids) == 0 {
-		return nil, clierr.Usagef("--cipher-suites contains only insecure suites: add a secure suite, or omit the flag")
+		return nil, usererr.Usagef("--cipher-suites contains only insecure suites: add a secure suite, or omit the flag")
 	}
 	return ids, nil
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -53,7 +53,7 @@ func NewAuditCommand(std cmdutil.Streams) *cobra.Command {
 		}
 		q.Audit = true
 		if *admin && (len(args) > 0 || q.Series != 0) {
-			return clierr.Usagef("--admin cannot be combined with KEY and --series")
+			return usererr.Usagef("--admin cannot be combined with KEY and --series")
 		} else if *admin {
 			q.Series, q.HideRoutine = kv.SeriesAdmin, false
 		}

@@ -9,9 +9,9 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/history"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -43,7 +43,7 @@ func NewBlameCommand(std cmdutil.Streams) *cobra.Command {
 			}
 			printReserved(env.Err, all.Hidden)
 			if len(all.Keys) == 0 {
-				return clierr.WithHint(fmt.Errorf("%s: %w", cmdutil.RangeText(r.Key, r.End), kv.ErrKeyNotFound),
+				return usererr.WithHint(fmt.Errorf("%s: %w", cmdutil.RangeText(r.Key, r.End), kv.ErrKeyNotFound),
 					"--prefix selects all keys that start with KEY. 'concord history' also lists deleted keys.")
 			}
 			defer cmdutil.PrintGaps(env.Err, all.Gaps)

@@ -17,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -36,7 +37,7 @@ func (s *pastState) isSet() bool { return !s.at.IsZero() || s.revision != 0 }
 
 func (s *pastState) check(atFlag, revFlag string) error {
 	if !s.at.IsZero() && s.revision != 0 {
-		return clierr.Usagef("--%s and --%s cannot be combined", revFlag, atFlag)
+		return usererr.Usagef("--%s and --%s cannot be combined", revFlag, atFlag)
 	}
 	return nil
 }
@@ -91,7 +92,7 @@ func runDiff(ctx context.Context, env *cmdutil.Env, o *diffOptions, args []strin
 		return err
 	}
 	if !o.from.isSet() {
-		return clierr.Usage(errors.New("missing flag --at or --rev"), "Select the old state, for example with --at 1h.")
+		return usererr.Usage(errors.New("missing flag --at or --rev"), "Select the old state, for example with --at 1h.")
 	}
 	if err := cmp.Or(o.from.check("at", "rev"), o.to.check("to-at", "to-rev")); err != nil {
 		return err

@@ -16,10 +16,10 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/history"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 	"github.com/concord-kv/concord/internal/text/textfile"
@@ -45,13 +45,13 @@ func (o *followOptions) addFlags(flags *pflag.FlagSet) {
 func (o *followOptions) check(flags *pflag.FlagSet, format string) error {
 	switch {
 	case !o.on && o.after+o.file != "":
-		return clierr.Usagef("--after and --position-file need --follow")
+		return usererr.Usagef("--after and --position-file need --follow")
 	case o.after != "" && o.file != "":
-		return clierr.Usagef("--after and --position-file cannot be combined")
+		return usererr.Usagef("--after and --position-file cannot be combined")
 	case o.on && slices.ContainsFunc([]string{"until", "rev", "limit"}, flags.Changed):
-		return clierr.Usagef("--follow cannot be combined with --until, --rev and --limit")
+		return usererr.Usagef("--follow cannot be combined with --until, --rev and --limit")
 	case o.on && flags.Changed("output") && format != "jsonl":
-		return clierr.Usagef("--follow prints only the format jsonl")
+		return usererr.Usagef("--follow prints only the format jsonl")
 	}
 	return nil
 }

@@ -17,10 +17,10 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/history"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
@@ -50,7 +50,7 @@ func NewHistoryCommand(std cmdutil.Streams) *cobra.Command {
 			return err
 		}
 		if q.Series == kv.SeriesAdmin {
-			return clierr.Usagef("the history of keys has no administrative changes; 'concord audit --admin' lists them")
+			return usererr.Usagef("the history of keys has no administrative changes; 'concord audit --admin' lists them")
 		}
 		list.omitted = func(_ *kv.HistoryRecord, text string) { fmt.Fprintln(env.Out, "  "+text) }
 		return list.print(ctx, q, func(r *kv.HistoryRecord, continued bool) error { return printRecord(&env.Printer, r, continued) })
@@ -109,9 +109,9 @@ func (l *recordList) query(args []string) (q kv.HistoryQuery, err error) {
 	var valid bool
 	switch q.Series, valid = wire.ParseSeries(l.series); {
 	case !valid:
-		return q, clierr.Usagef("invalid value %q for --series: write main, busy or admin, separated by commas", l.series)
+		return q, usererr.Usagef("invalid value %q for --series: write main, busy or admin, separated by commas", l.series)
 	case !l.until.IsZero() && l.since.After(l.until.Time):
-		return q, clierr.Usagef("--since (%v) is after --until (%v)", l.since, l.until)
+		return q, usererr.Usagef("--since (%v) is after --until (%v)", l.since, l.until)
 	case len(args) > 0 || l.keys.Prefix || l.keys.FromKey || l.keys.To != "":
 		if q.Key, q.End, err = selectKeys(&l.keys, args); err != nil {
 			return q, err
@@ -123,7 +123,7 @@ func (l *recordList) query(args []string) (q kv.HistoryQuery, err error) {
 // selectKeys returns the range that the argument KEY and the flags select.
 func selectKeys(flags *cmdutil.RangeFlags, args []string) (key, end []byte, err error) {
 	if len(args) == 0 {
-		return nil, nil, clierr.Usagef("missing argument KEY")
+		return nil, nil, usererr.Usagef("missing argument KEY")
 	}
 	if key, end, err = flags.Range(args); err == nil && len(key) == 0 {
 		err = cmdutil.CheckNotEmpty("KEY", args)
@@ -243,7 +243,7 @@ func noMatchError(q *kv.HistoryQuery, all *kv.HistoryPage) error {
 		err = kv.Errorf(kv.NotFound, "no matching change was found; the notes above name what the search has omitted")
 	}
 	if len(q.Key) > 0 && len(q.End) == 0 {
-		return clierr.WithHint(err, "--prefix selects all keys that start with KEY.")
+		return usererr.WithHint(err, "--prefix selects all keys that start with KEY.")
 	}
 	return err
 }

@@ -11,9 +11,9 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -59,7 +59,7 @@ func runPurge(ctx context.Context, env *cmdutil.Env, c *client.Client, key, end 
 	}
 	res, err := c.Purge(ctx, key, end)
 	if errors.Is(err, kv.ErrKeyNotFound) {
-		return clierr.WithHint(err, nothingPurgedHint(ctx, env, c, key, end))
+		return usererr.WithHint(err, nothingPurgedHint(ctx, env, c, key, end))
 	} else if err != nil {
 		return err
 	}

@@ -12,10 +12,10 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/kv"
 )
@@ -105,7 +105,7 @@ func (o *settingsOptions) change(flags *pflag.FlagSet) (*kv.HistoryChange, error
 	c := &kv.HistoryChange{AddExclude: o.exclude, RemoveExclude: o.include}
 	switch {
 	case flags.Changed("enable") != o.enable || flags.Changed("disable") != o.disable || o.enable && o.disable:
-		return nil, clierr.Usagef("specify either --enable or --disable, without a value")
+		return nil, usererr.Usagef("specify either --enable or --disable, without a value")
 	case o.enable || o.disable:
 		c.Enabled = &o.enable
 	}
@@ -123,7 +123,7 @@ func (o *settingsOptions) change(flags *pflag.FlagSet) (*kv.HistoryChange, error
 			return nil, err
 		}
 		if strings.HasSuffix(prefix, "*") {
-			return nil, clierr.Usagef("invalid value %q for --exclude: it is a prefix and not a pattern, so omit the *", prefix)
+			return nil, usererr.Usagef("invalid value %q for --exclude: it is a prefix and not a pattern, so omit the *", prefix)
 		}
 	}
 	return c, nil

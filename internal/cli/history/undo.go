@@ -15,9 +15,9 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/history"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
@@ -87,7 +87,7 @@ func (o *undoOptions) request(flags *pflag.FlagSet, args []string) (r history.Un
 	for _, arg := range args {
 		rev, err := strconv.ParseInt(arg, 10, 64)
 		if err != nil || rev < 1 {
-			return r, clierr.Usage(fmt.Errorf("invalid revision %q: must be a positive whole number; nothing was done", arg),
+			return r, usererr.Usage(fmt.Errorf("invalid revision %q: must be a positive whole number; nothing was done", arg),
 				"'concord history KEY' lists the revisions of a key. 'concord undo --key KEY --at TIME' restores an earlier value.")
 		}
 		r.Revisions = append(r.Revisions, kv.Revision(rev))
@@ -97,7 +97,7 @@ func (o *undoOptions) request(flags *pflag.FlagSet, args []string) (r history.Un
 	}
 	switch {
 	case o.prefix != "" && o.key != "", o.all && o.prefix+o.key != "":
-		return r, clierr.Usagef("--prefix, --key and --all cannot be combined")
+		return r, usererr.Usagef("--prefix, --key and --all cannot be combined")
 	case o.all:
 		r.Key, r.End = []byte{0}, []byte{0}
 	case o.prefix != "":
@@ -107,14 +107,14 @@ func (o *undoOptions) request(flags *pflag.FlagSet, args []string) (r history.Un
 	}
 	switch {
 	case flags.Changed("rev") && o.to.revision == 0:
-		return r, clierr.Usagef("invalid value 0 for --rev: the first revision is 1")
+		return r, usererr.Usagef("invalid value 0 for --rev: the first revision is 1")
 	case o.to.isSet() && len(args) > 0:
-		return r, clierr.Usagef("REV cannot be combined with --at and --rev")
+		return r, usererr.Usagef("REV cannot be combined with --at and --rev")
 	case o.to.isSet() && r.Key == nil:
-		return r, clierr.Usage(errors.New("--at and --rev need --prefix, --key or --all; nothing was done"),
+		return r, usererr.Usage(errors.New("--at and --rev need --prefix, --key or --all; nothing was done"),
 			"To revert one revision, run 'concord undo REV'.")
 	case !o.to.isSet() && (o.all || r.Key != nil && len(args) == 0):
-		return r, clierr.Usage(errors.New("missing flag --at or --rev; nothing was done"),
+		return r, usererr.Usage(errors.New("missing flag --at or --rev; nothing was done"),
 			"Select the state to restore, for example with --at 14:05. 'concord history' lists the changes.")
 	}
 	return r, nil
@@ -139,11 +139,11 @@ func runUndo(ctx context.Context, env *cmdutil.Env, c *client.Client, o *undoOpt
 	switch err = p.Check(); {
 	case errors.Is(err, history.ErrConflict):
 		printLaterChange(ctx, env, c, p)
-		err = clierr.WithHint(err, "Undo the later revisions first. --force overwrites the later changes, and --partial skips these keys.")
+		err = usererr.WithHint(err, "Undo the later revisions first. --force overwrites the later changes, and --partial skips these keys.")
 	case err != nil && slices.ContainsFunc(p.Skipped, func(s history.Skipped) bool { return s.Reason == history.Unchecked }):
-		err = clierr.WithHint(err, "Register the instance again with 'concord service register'. --partial reverts the other keys.")
+		err = usererr.WithHint(err, "Register the instance again with 'concord service register'. --partial reverts the other keys.")
 	case err != nil:
-		err = clierr.WithHint(err, "--partial reverts the other keys. "+otherSources(ctx, env, c, &p.Request))
+		err = usererr.WithHint(err, "--partial reverts the other keys. "+otherSources(ctx, env, c, &p.Request))
 	case len(p.Changes) == 0 && len(p.Skipped) > 0:
 		fmt.Fprintln(env.Err, "nothing to undo, except for the skipped keys; nothing was written")
 	case len(p.Changes) == 0 && len(p.Gaps) > 0:
@@ -184,10 +184,10 @@ func planHint(ctx context.Context, env *cmdutil.Env, c *client.Client, r *histor
 		if rev != 0 && len(doubt.Revisions) > 0 && rev < doubt.Revisions[0] {
 			hint += "\nTo revert your last change of settings, run: " + env.CommandLine("undo", fmt.Sprint(rev))
 		}
-		return clierr.WithHint(err, hint)
+		return usererr.WithHint(err, hint)
 	}
 	if errors.Is(err, kv.ErrHistoryGap) && len(r.Revisions) > 0 {
-		return clierr.WithHint(err, otherSources(ctx, env, c, r))
+		return usererr.WithHint(err, otherSources(ctx, env, c, r))
 	}
 	return err
 }
@@ -301,9 +301,9 @@ func commit(ctx context.Context, env *cmdutil.Env, o *undoOptions, p *history.Pl
 	}
 	switch again := env.CommandLine(o.resumeArgs(&p.Request)...); {
 	case err != nil && (res.Keys > 0 || errors.Is(err, kv.ErrUnavailable) || ctx.Err() != nil):
-		return res, clierr.WithHint(err, "To resume the undo, run: "+again)
+		return res, usererr.WithHint(err, "To resume the undo, run: "+again)
 	case errors.Is(err, history.ErrConflict):
-		return res, clierr.WithHint(err, "To see the new differences, run: "+again)
+		return res, usererr.WithHint(err, "To see the new differences, run: "+again)
 	}
 	return res, err
 }

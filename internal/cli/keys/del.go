@@ -12,6 +12,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/cli/withlock"
 	"github.com/concord-kv/concord/internal/layout/keyclass"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -90,7 +91,7 @@ func printDel(printer *cmdutil.Printer, res kv.TxnResult) error {
 			return err
 		}
 		for i := range deleted.Prev {
-			if _, err := fmt.Fprintf(printer.Out, "%s\n%s\n", output.OneLine(deleted.Prev[i].Key), deleted.Prev[i].Value); err != nil {
+			if _, err := fmt.Fprintf(printer.Out, "%s\n%s\n", quote.OneLine(deleted.Prev[i].Key), deleted.Prev[i].Value); err != nil {
 				return err
 			}
 		}

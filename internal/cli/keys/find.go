@@ -7,9 +7,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -61,7 +61,7 @@ func NewFindCommand(std cmdutil.Streams) *cobra.Command {
 func searchedRange(f *cmdutil.RangeFlags, args []string) (key, end []byte, err error) {
 	if len(args) == 0 {
 		if f.Prefix || f.FromKey || f.To != "" {
-			return nil, nil, clierr.Usagef("--prefix, --from-key and --to require KEY before the condition")
+			return nil, nil, usererr.Usagef("--prefix, --from-key and --to require KEY before the condition")
 		}
 		return cmdutil.KeyRange(nil, nil, true, false)
 	}

@@ -12,10 +12,11 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -81,7 +82,7 @@ func runGet(ctx context.Context, env *cmdutil.Env, opts getOptions, keys *cmduti
 	case !single && !formatSet:
 		env.Format = "table"
 	case !single && env.Format == "raw":
-		return clierr.Usagef("--output raw requires a single key")
+		return usererr.Usagef("--output raw requires a single key")
 	}
 	return printRange(ctx, env, r, single)
 }
@@ -99,15 +100,15 @@ func (o *getOptions) addFlags(env *cmdutil.Env, flags *pflag.FlagSet) {
 func (o *getOptions) request(key []byte, end []byte) (kv.Range, error) {
 	level, err := kv.ParseReadLevel(o.consistency)
 	if err != nil {
-		return kv.Range{}, clierr.Usagef("invalid value %q for --consistency: must be strong, leader or eventual", o.consistency)
+		return kv.Range{}, usererr.Usagef("invalid value %q for --consistency: must be strong, leader or eventual", o.consistency)
 	}
 	by, ok := sortTargets[o.sort]
 	if !ok {
-		return kv.Range{}, clierr.Usagef("invalid value %q for --sort: must be key, version, create, mod or value", o.sort)
+		return kv.Range{}, usererr.Usagef("invalid value %q for --sort: must be key, version, create, mod or value", o.sort)
 	}
 	order, ok := sortOrders[o.order]
 	if !ok {
-		return kv.Range{}, clierr.Usagef("invalid value %q for --order: must be asc or desc", o.order)
+		return kv.Range{}, usererr.Usagef("invalid value %q for --order: must be asc or desc", o.order)
 	}
 	return kv.Range{
 		Key: key, End: end, Revision: kv.Revision(o.revision), Limit: int64(o.limit), Level: level,
@@ -146,8 +147,8 @@ func suggestPrefix(ctx context.Context, std cmdutil.Streams, s kv.KV, r kv.Range
 	if res, err := s.Range(ctx, r); err != nil || len(res.KVs) == 0 {
 		return notFound
 	}
-	command := "concord get --prefix " + output.ShellQuote(output.OneLine(prefix))
-	return clierr.WithHint(notFound, "Other keys start with this name. To print them, run: "+command)
+	command := "concord get --prefix " + quote.Shell(quote.OneLine(prefix))
+	return usererr.WithHint(notFound, "Other keys start with this name. To print them, run: "+command)
 }
 
 func printRangeResult(printer *cmdutil.Printer, r kv.Range, res kv.RangeResult, single bool) error {
@@ -179,7 +180,7 @@ func printKVs(printer *cmdutil.Printer, res kv.RangeResult, values bool) error {
 		for i := range res.KVs {
 			text := string(res.KVs[i].Value)
 			if !values {
-				text = output.OneLine(res.KVs[i].Key)
+				text = quote.OneLine(res.KVs[i].Key)
 			}
 			if _, err := io.WriteString(out, text+end); err != nil {
 				return err

@@ -6,9 +6,9 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -20,7 +20,7 @@ var rangeFlags = []string{"prefix", "from-key", "to", "limit", "sort", "order", 
 func getKeys(ctx context.Context, env *cmdutil.Env, flags *pflag.FlagSet, revision kv.Revision, keys []string) error {
 	for _, name := range rangeFlags {
 		if flags.Changed(name) {
-			return clierr.Usagef("--keys and --%s cannot be combined", name)
+			return usererr.Usagef("--keys and --%s cannot be combined", name)
 		}
 	}
 	if err := cmdutil.CheckKeys(flags, 0, len(keys)); err != nil {
@@ -30,7 +30,7 @@ func getKeys(ctx context.Context, env *cmdutil.Env, flags *pflag.FlagSet, revisi
 	case !flags.Changed("output"):
 		env.Format = "table"
 	case env.Format == "raw":
-		return clierr.Usagef("--output raw requires a single key")
+		return usererr.Usagef("--output raw requires a single key")
 	}
 	return env.WithState(ctx, &revision, func(ctx context.Context, s *cmdutil.State) error {
 		found, err := kv.GetKeys(ctx, s, revision, keys...)

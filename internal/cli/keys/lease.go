@@ -8,12 +8,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/layout/keyclass"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -37,7 +38,7 @@ func newLeaseGrantCommand(std cmdutil.Streams) *cobra.Command {
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		duration, err := flagvalue.ParseTTL(args[0])
 		if err != nil {
-			return clierr.Usagef("invalid TTL %q: %w", args[0], err)
+			return usererr.Usagef("invalid TTL %q: %w", args[0], err)
 		}
 		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
 			res, err := c.Grant(ctx, kv.Grant{TTL: duration, ID: kv.LeaseID(id)})
@@ -162,7 +163,7 @@ func newLeaseTTLCommand(std cmdutil.Streams) *cobra.Command {
 		}
 		text := fmt.Sprintf("lease %s: TTL %v, %v remaining", res.ID, res.TTL, res.Left)
 		for _, k := range res.Keys {
-			text += "\n" + output.OneLine(k)
+			text += "\n" + quote.OneLine(k)
 		}
 		return printLease(&env.Printer, res, text)
 	})

@@ -12,9 +12,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -57,14 +58,14 @@ func NewListCommand(std cmdutil.Streams) *cobra.Command {
 		}
 		for _, name := range []string{"sort", "order", "count"} {
 			if cmd.Flags().Changed(name) {
-				return clierr.Usagef("--one-level and --tree cannot be combined with --%s", name)
+				return usererr.Usagef("--one-level and --tree cannot be combined with --%s", name)
 			}
 		}
 		switch formatSet := cmd.Flags().Changed("output"); {
 		case oneLevel && tree:
-			return clierr.Usagef("--one-level and --tree cannot be combined")
+			return usererr.Usagef("--one-level and --tree cannot be combined")
 		case tree && (formatSet || opts.limit > 0):
-			return clierr.Usagef("--tree cannot be combined with --output and --limit")
+			return usererr.Usagef("--tree cannot be combined with --output and --limit")
 		case tree:
 			return env.WithState(ctx, &r.Revision, func(ctx context.Context, s *cmdutil.State) error {
 				return printTree(ctx, std, s, prefix, r.Revision)
@@ -183,7 +184,7 @@ func printChildren(printer *cmdutil.Printer, res kv.ChildrenResult) error {
 		return output.PrintJSONLines(printer.Out, children)
 	case "value":
 		for _, c := range res.Children {
-			if _, err := fmt.Fprintln(printer.Out, output.OneLine(c.Key)); err != nil {
+			if _, err := fmt.Fprintln(printer.Out, quote.OneLine(c.Key)); err != nil {
 				return err
 			}
 		}

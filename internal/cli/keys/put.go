@@ -14,6 +14,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/cli/withlock"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -64,7 +65,7 @@ func runPut(ctx context.Context, env *cmdutil.Env, opts putOptions, args []strin
 			return err
 		}
 		if len(value) == 0 && len(args) == 1 { // for example, an unset variable in a script
-			return clierr.Usage(
+			return usererr.Usage(
 				fmt.Errorf("missing argument VALUE for key %s, and standard input is empty; nothing was written", args[0]),
 				"To write an empty value, specify '' or -.",
 			)
@@ -133,7 +134,7 @@ func runWrite(
 func writeConditions(key []byte, ifAbsent bool, ifRev revisionCondition) ([]kv.Compare, error) {
 	switch {
 	case ifAbsent && ifRev.isSet:
-		return nil, clierr.Usagef("--if-absent and --if-rev cannot be combined")
+		return nil, usererr.Usagef("--if-absent and --if-rev cannot be combined")
 	case ifAbsent:
 		return []kv.Compare{{Key: key, Target: kv.CompareCreate, Relation: kv.Equal}}, nil
 	case ifRev.isSet:

@@ -11,10 +11,10 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -51,7 +51,7 @@ func newQuotaSetCommand(std cmdutil.Streams) *cobra.Command {
 			change.MaxKeys = new(int64(keys))
 		}
 		if change.MaxBytes == nil && change.MaxKeys == nil {
-			return clierr.Usagef("specify --max-bytes, --max-keys or both")
+			return usererr.Usagef("specify --max-bytes, --max-keys or both")
 		}
 		if err := cmdutil.CheckKey("prefix", change.Prefix); err != nil {
 			return err

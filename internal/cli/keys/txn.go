@@ -12,6 +12,9 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/cli/withlock"
+	"github.com/concord-kv/concord/internal/input/usererr"
+	"github.com/concord-kv/concord/internal/sys/childprocess"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/internal/text/textfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -62,7 +65,7 @@ func NewTxnCommand(std cmdutil.Streams) *cobra.Command {
 func runTxn(ctx context.Context, env *cmdutil.Env, lock *withlock.Condition, args []string) error {
 	in := env.In
 	if len(args) == 1 && args[0] != "-" {
-		f, closeFile, err := cmdutil.OpenInput(args[0])
+		f, closeFile, err := childprocess.OpenInput(args[0])
 		if err != nil {
 			return fmt.Errorf("read the transaction: %w", err)
 		}
@@ -76,10 +79,10 @@ func runTxn(ctx context.Context, env *cmdutil.Env, lock *withlock.Condition, arg
 	t, err := parseTxn(textfile.Decode(text))
 	if err != nil {
 		hint := "'concord txn --help' describes the format."
-		if own := clierr.UsageHint(err); own != "" {
+		if own := usererr.UsageHint(err); own != "" {
 			hint = own
 		}
-		return clierr.Usage(err, hint)
+		return usererr.Usage(err, hint)
 	}
 	return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {
 		if err := confirmDelete(ctx, env, s, slices.Concat(t.Success, t.Failure)...); err != nil {
@@ -127,7 +130,7 @@ func printTxn(printer *cmdutil.Printer, res kv.TxnResult) error {
 			fmt.Fprintln(printer.Out, op.Deleted)
 		case kv.OpRange:
 			for j := range op.Range.KVs {
-				fmt.Fprintf(printer.Out, "%s\n%s\n", output.OneLine(op.Range.KVs[j].Key), op.Range.KVs[j].Value)
+				fmt.Fprintf(printer.Out, "%s\n%s\n", quote.OneLine(op.Range.KVs[j].Key), op.Range.KVs[j].Value)
 			}
 		}
 	}

@@ -181,7 +181,7 @@ func parseOp(line string) (kv.Op, error) {
 	if err := flags.Parse(words[1:]); err != nil {
 		var invalid *pflag.InvalidValueError
 		if errors.As(err, &invalid) {
-			err = cmdutil.InvalidValue("--"+invalid.GetFlag().Name, invalid.GetFlag(), invalid.GetValue(), invalid.Unwrap())
+			err = flagvalue.InvalidValue("--"+invalid.GetFlag().Name, invalid.GetFlag(), invalid.GetValue(), invalid.Unwrap())
 		}
 		return kv.Op{}, fmt.Errorf("%s: %w", words[0], err)
 	}

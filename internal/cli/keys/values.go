@@ -4,8 +4,8 @@ import (
 	"errors"
 	"strconv"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -59,7 +59,7 @@ func (l leaseID) Type() string { return "id" }
 func parseLease(text string) (kv.LeaseID, error) {
 	var id leaseID
 	if err := id.Set(text); err != nil {
-		return 0, clierr.Usagef("invalid lease ID %q: %w", text, err)
+		return 0, usererr.Usagef("invalid lease ID %q: %w", text, err)
 	}
 	return kv.LeaseID(id), nil
 }

@@ -11,12 +11,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/keys/retry"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -75,7 +76,7 @@ func runWatch(ctx context.Context, env *cmdutil.Env, opts *watchOptions, args []
 		return err
 	}
 	if opts.initial && opts.revision != 0 {
-		return clierr.Usagef("--initial and --rev cannot be combined")
+		return usererr.Usagef("--initial and --rev cannot be combined")
 	}
 	if opts.exec != "" {
 		w.PrevKV = true
@@ -103,9 +104,9 @@ func followChanges(ctx context.Context, env *cmdutil.Env, opts *watchOptions, c 
 		case ctx.Err() != nil:
 			return nil // an interrupt is the normal end
 		case errors.Is(err, keymirror.ErrReplaced):
-			return clierr.WithHint(err, "Start the command again. With --initial, it prints the differences and continues in the new cluster.")
+			return usererr.WithHint(err, "Start the command again. With --initial, it prints the differences and continues in the new cluster.")
 		case errors.Is(err, kv.ErrCompacted):
-			return clierr.WithHint(err,
+			return usererr.WithHint(err,
 				"Use a later revision, or --initial: the command then starts with the current keys, and continues after a compaction.")
 		case err != nil:
 			return err
@@ -179,10 +180,10 @@ func printEvent(printer *cmdutil.Printer, rev kv.Revision, ev *kv.Event) error {
 	}
 	_, err := fmt.Fprintln(printer.Out, effect)
 	if err == nil && ev.Prev != nil {
-		_, err = fmt.Fprintf(printer.Out, "%s\n%s\n", output.OneLine(ev.Prev.Key), ev.Prev.Value)
+		_, err = fmt.Fprintf(printer.Out, "%s\n%s\n", quote.OneLine(ev.Prev.Key), ev.Prev.Value)
 	}
 	if err == nil {
-		_, err = fmt.Fprintf(printer.Out, "%s\n%s\n", output.OneLine(ev.KV.Key), ev.KV.Value)
+		_, err = fmt.Fprintf(printer.Out, "%s\n%s\n", quote.OneLine(ev.KV.Key), ev.KV.Value)
 	}
 	return err
 }

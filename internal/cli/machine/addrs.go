@@ -9,8 +9,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/daemon"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/kv"
@@ -77,16 +77,16 @@ func (m *machine) checkAddressFlags() error {
 	hosts, _ := m.flags.GetStringSlice("host") // the flag exists
 	for _, host := range hosts {
 		if err := certs.CheckHost(host); err != nil {
-			return clierr.Usagef("--host: %w", err)
+			return usererr.Usagef("--host: %w", err)
 		}
 	}
 	if err := kv.CheckZone(m.flagText("zone")); err != nil {
-		return clierr.Usagef("--zone: %w", err)
+		return usererr.Usagef("--zone: %w", err)
 	}
 	for _, flag := range []string{"client-addr", "peer-addr"} {
 		_, port, err := net.SplitHostPort(m.flagText(flag))
 		if n, portErr := strconv.ParseUint(port, 10, 16); m.flags.Changed(flag) && (err != nil || portErr != nil || n == 0) {
-			return clierr.Usagef("invalid value %q for --%s: must be HOST:PORT, with a port other than 0", m.flagText(flag), flag)
+			return usererr.Usagef("invalid value %q for --%s: must be HOST:PORT, with a port other than 0", m.flagText(flag), flag)
 		}
 	}
 	return nil

@@ -15,14 +15,14 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/daemon"
 	"github.com/concord-kv/concord/internal/daemon/backupsource"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/text/duration"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -88,7 +88,7 @@ func NewInitCommand(std cmdutil.Streams) *cobra.Command {
 	f.String("zone", "", "with --start: "+zoneUsage)
 	source, restoreFlags := new(backupsource.Options), pflag.NewFlagSet("", pflag.ContinueOnError)
 	source.AddRestoreFlags(restoreFlags)
-	restoreFlags.VisitAll(func(flag *pflag.Flag) { cmdutil.SetFlagGroup(cmdutil.BackupFlags, flag) })
+	restoreFlags.VisitAll(func(flag *pflag.Flag) { flagvalue.SetGroup(flagvalue.BackupFlags, flag) })
 	f.AddFlagSet(restoreFlags)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		for _, dir := range args {
@@ -98,16 +98,16 @@ func NewInitCommand(std cmdutil.Streams) *cobra.Command {
 		}
 		switch flag := changedFlag(restoreFlags); {
 		case flag != "" && !f.Changed("restore"):
-			return clierr.Usagef("--%s requires --start and --restore", flag)
+			return usererr.Usagef("--%s requires --start and --restore", flag)
 		case *start:
 			if err := cmdutil.CheckNotEmpty("DIR", args); err != nil {
 				return err
 			}
 			return runInitStart(cmd.Context(), std, f, strings.Join(args, ""), *restore, source)
 		case f.Changed("restore") || f.Changed("name"):
-			return clierr.Usagef("--restore and --name require --start")
+			return usererr.Usagef("--restore and --name require --start")
 		case f.Changed("zone"):
-			return clierr.Usagef("--zone requires --start; without it, add --zone to the 'concord serve' command of each member")
+			return usererr.Usagef("--zone requires --start; without it, add --zone to the 'concord serve' command of each member")
 		case len(args) > 0:
 			return runInit(std, &opts, args[0])
 		}
@@ -139,18 +139,18 @@ func runInit(std cmdutil.Streams, opts *initOptions, dir string) error {
 
 func (o *initOptions) check(dir string) error {
 	if dir == "" || strings.HasPrefix(dir, "-") {
-		return clierr.Usagef("invalid argument DIR %q: must be the name of a directory", dir)
+		return usererr.Usagef("invalid argument DIR %q: must be the name of a directory", dir)
 	}
 	for flag, addr := range map[string]string{"--client-addr": o.clientAddr, "--peer-addr": o.peerAddr} {
 		if _, _, err := net.SplitHostPort(addr); err != nil && (addr != "" || flag == "--client-addr") {
-			return clierr.Usagef("invalid value %q for %s: must be HOST:PORT, for example 0.0.0.0:2379", addr, flag)
+			return usererr.Usagef("invalid value %q for %s: must be HOST:PORT, for example 0.0.0.0:2379", addr, flag)
 		}
 	}
 	switch {
 	case o.lifetime <= 0:
-		return clierr.Usagef("invalid value %v for --ttl: must be positive", o.lifetime)
+		return usererr.Usagef("invalid value %v for --ttl: must be positive", o.lifetime)
 	case o.expect < 1:
-		return clierr.Usagef("invalid value %d for --bootstrap-expect: must be at least 1, usually 3 or 5", o.expect)
+		return usererr.Usagef("invalid value %d for --bootstrap-expect: must be at least 1, usually 3 or 5", o.expect)
 	}
 	if err := daemon.CheckClusterName(o.cluster); err != nil {
 		return err
@@ -187,7 +187,7 @@ func (o *initOptions) createFiles(dir string) (err error) {
 		return err
 	} else if len(entries) > 0 {
 		err := &fs.PathError{Op: "init", Path: dir, Err: errNotEmpty}
-		return clierr.WithHint(err, "Specify a new directory, or remove this one. Nothing was changed.")
+		return usererr.WithHint(err, "Specify a new directory, or remove this one. Nothing was changed.")
 	}
 	defer func() {
 		if err != nil { // an incomplete directory would block the next attempt
@@ -219,7 +219,7 @@ func (o *initOptions) nextSteps(dir string) string {
 	if abs, err := filepath.Abs(dir); err == nil {
 		dir = abs // the commands then work in any directory
 	}
-	in := func(name string) string { return output.ShellQuote(filepath.Join(dir, name)) }
+	in := func(name string) string { return quote.Shell(filepath.Join(dir, name)) }
 	fmt.Fprintf(&b, "%s contains the files for the cluster. Keep ca.key and admin.key on this machine. The members need all other files.\n\n",
 		dir)
 	if o.expect > 1 {
@@ -229,25 +229,25 @@ func (o *initOptions) nextSteps(dir string) string {
 	}
 	fmt.Fprintf(&b, "  concord serve --env prod --cluster %s --secret-file %s --root-token-file %s --tls-cert %s --tls-key %s "+
 		"--tls-client-ca %s --client-addr %s",
-		output.ShellQuote(o.cluster), in(secretFileName), in(daemon.RootTokenFileName), in(serverCertName+".pem"),
-		in(serverCertName+".key"), in("ca.pem"), output.ShellQuote(o.clientAddr))
+		quote.Shell(o.cluster), in(secretFileName), in(daemon.RootTokenFileName), in(serverCertName+".pem"),
+		in(serverCertName+".key"), in("ca.pem"), quote.Shell(o.clientAddr))
 	if o.expect != 3 {
 		fmt.Fprintf(&b, " --bootstrap-expect %d", o.expect)
 	}
 	if o.peerAddr != "" {
-		fmt.Fprintf(&b, " --peer-addr %s", output.ShellQuote(o.peerAddr))
+		fmt.Fprintf(&b, " --peer-addr %s", quote.Shell(o.peerAddr))
 	}
 	if o.dataDir != "" {
-		fmt.Fprintf(&b, " --data-dir %s", output.ShellQuote(o.dataDir))
+		fmt.Fprintf(&b, " --data-dir %s", quote.Shell(o.dataDir))
 	}
 	if join := o.peerAddrs(); len(join) > 0 && o.expect > 1 {
-		fmt.Fprintf(&b, " --join %s", output.ShellQuote(strings.Join(join, ",")))
+		fmt.Fprintf(&b, " --join %s", quote.Shell(strings.Join(join, ",")))
 	} else if o.expect > 1 {
 		fmt.Fprintf(&b, "\n\nIf the network does not support multicast, add --join with the addresses of the members.")
 	}
 	fmt.Fprintf(&b, "\n\nThen run on this machine:\n\n")
 	for _, line := range []string{
-		"export CONCORD_ENDPOINTS=" + output.ShellQuote(strings.Join(o.endpoints(), ",")),
+		"export CONCORD_ENDPOINTS=" + quote.Shell(strings.Join(o.endpoints(), ",")),
 		"export CONCORD_CLIENT_TLS_CA=" + in("ca.pem"),
 		"export CONCORD_CLIENT_TLS_CERT=" + in(adminCertName+".pem"),
 		"export CONCORD_CLIENT_TLS_KEY=" + in(adminCertName+".key"),

@@ -14,14 +14,15 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/backup/destination"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/cluster/secret"
 	"github.com/concord-kv/concord/internal/daemon/backupsource"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/internal/setup/rotation"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -35,7 +36,7 @@ const maxClusterName = 50
 // is the value of --restore.
 func runInitStart(ctx context.Context, std cmdutil.Streams, flags *pflag.FlagSet, dir, file string, source *backupsource.Options) error {
 	if flags.Changed("ttl") || flags.Changed("bootstrap-expect") {
-		return clierr.Usage(errors.New("--start cannot be combined with --ttl or --bootstrap-expect"),
+		return usererr.Usage(errors.New("--start cannot be combined with --ttl or --bootstrap-expect"),
 			"Members renew their certificates, and join one by one. For five voters, run 'concord cluster autopilot --voters 5' later.")
 	}
 	m, err := newMachine(std, flags, dir, "concord init --start DIR")
@@ -95,7 +96,7 @@ func (m *machine) createCluster(ctx context.Context, old *setup.State, r request
 // firstKeys returns the cluster secret and the certificate authority for a new cluster.
 func (m *machine) firstKeys(saved bool, cluster string) (setup.Keys, error) {
 	if err := profile.CheckName(cluster); err != nil || len(cluster) > maxClusterName {
-		return setup.Keys{}, clierr.Usagef("invalid value %q for --cluster: use at most %d letters, digits and dashes",
+		return setup.Keys{}, usererr.Usagef("invalid value %q for --cluster: use at most %d letters, digits and dashes",
 			cluster, maxClusterName)
 	}
 	if saved {
@@ -220,7 +221,7 @@ func (m *machine) reportFirst(ctx context.Context, state *setup.State, member *s
 	}
 	command := "sudo concord join "
 	if !m.Service {
-		command = "concord join --dir " + output.ShellQuote(filepath.Base(m.Dir)) + " "
+		command = "concord join --dir " + quote.Shell(filepath.Base(m.Dir)) + " "
 	}
 	_, err = fmt.Fprintf(out, "Run this on %s within 1 hour:\n\n  %s%s\n\n", machinesText(missing, "more "), command, token.Encode())
 	return err
@@ -242,5 +243,5 @@ func (m *machine) command(args string) string {
 	if m.Service {
 		return "sudo concord " + args
 	}
-	return "concord " + args + " --profile " + output.ShellQuote(m.Dir)
+	return "concord " + args + " --profile " + quote.Shell(m.Dir)
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/daemon"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/kv"
@@ -40,10 +40,10 @@ func NewInviteCommand(std cmdutil.Streams) *cobra.Command {
 	cmd.Flags().Var(duration.Flag(ttl, defaultInviteTTL), "ttl", "time until the token expires")
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, _ []string) error {
 		if *machines < 1 || *machines > invitation.MaxUses {
-			return clierr.Usagef("invalid value %d for --machines: must be 1 to %d", *machines, invitation.MaxUses)
+			return usererr.Usagef("invalid value %d for --machines: must be 1 to %d", *machines, invitation.MaxUses)
 		}
 		if *ttl < time.Second || *ttl > maxInviteTTL {
-			return clierr.Usagef("invalid value %v for --ttl: must be 1s to 8760h", *ttl)
+			return usererr.Usagef("invalid value %v for --ttl: must be 1s to 8760h", *ttl)
 		}
 		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
 			token, err := invite(ctx, c, *machines, *ttl)

@@ -11,11 +11,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/daemon"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/internal/setup/profile"
@@ -107,7 +107,7 @@ func (m *machine) receiveKeys(ctx context.Context, token *invitation.Token) (*se
 	defer p.close()
 	r, pending, err := m.redeem(ctx, p, token)
 	if kv.CodeOf(err) == kv.Unauthenticated { // the usual hint for this code is about credentials
-		return nil, clierr.WithHint(err, "Run 'concord cluster invite' on a member for a new token.")
+		return nil, usererr.WithHint(err, "Run 'concord cluster invite' on a member for a new token.")
 	}
 	if err != nil {
 		return nil, err
@@ -137,7 +137,7 @@ func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invi
 	if kv.CodeOf(err) == kv.Exists && m.Service {
 		err = fmt.Errorf("%w; if that is the member of this machine, run 'systemctl stop concord' first", err)
 		if m.rejectsProfile(ctx, state) { // waiting for the running member would not help
-			return clierr.WithHint(err, "This machine needs a new root token. Stop its member, and repeat the command.")
+			return usererr.WithHint(err, "This machine needs a new root token. Stop its member, and repeat the command.")
 		}
 	}
 	// If no new cluster secret and certificate authority were received, keep the old ones. This
@@ -199,7 +199,7 @@ func (m *machine) saveKeys(state *setup.State, pending *setup.Pending, token *in
 		err = m.SaveState(state)
 	}
 	if err != nil {
-		return clierr.WithHint(fmt.Errorf("save the keys of the cluster: %w", err),
+		return usererr.WithHint(fmt.Errorf("save the keys of the cluster: %w", err),
 			"One use of the token is consumed. Remove the cause, and run 'concord cluster invite' on a member for a new token.")
 	}
 	return nil

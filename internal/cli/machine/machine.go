@@ -15,11 +15,11 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cluster/discovery"
 	"github.com/concord-kv/concord/internal/daemon"
 	"github.com/concord-kv/concord/internal/daemon/backupsource"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/setup"
 )
 
@@ -61,7 +61,7 @@ func newMachine(std cmdutil.Streams, flags *pflag.FlagSet, dir, withDir string) 
 		return m, err
 	}
 	if m.Layout, err = setup.OfService(); err != nil {
-		return nil, clierr.Usage(err, "With the package and systemd, run the command with sudo. "+
+		return nil, usererr.Usage(err, "With the package and systemd, run the command with sudo. "+
 			"To run the member in the foreground, specify a directory for its files: "+withDir)
 	}
 	return m, nil
@@ -146,7 +146,7 @@ func (m *machine) completeSettings(s *daemon.Member) (err error) {
 		}
 	}
 	if s.Cluster.Secret != "" || s.TLS.PeerCert != "" || len(s.Peers.All) > 0 {
-		return clierr.Usage(errors.New("secret, peers or peer-tls-cert is set; nothing was changed"),
+		return usererr.Usage(errors.New("secret, peers or peer-tls-cert is set; nothing was changed"),
 			"Remove these settings from "+m.SettingsFile()+" and from the environment, or start the member with 'concord serve'.")
 	}
 	if s.Name == "" {
@@ -160,7 +160,7 @@ func (m *machine) completeSettings(s *daemon.Member) (err error) {
 	}
 	for _, addr := range []string{s.ClientAddr, s.Peers.Addr} {
 		if strings.HasSuffix(addr, ":0") {
-			return clierr.Usagef("invalid address %s: other machines must know the port, so it cannot be 0", addr)
+			return usererr.Usagef("invalid address %s: other machines must know the port, so it cannot be 0", addr)
 		}
 	}
 	s.Cluster.Name = cmp.Or(s.Cluster.Name, "concord")

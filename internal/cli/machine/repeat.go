@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/concord-kv/concord/internal/backup"
-	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/kv"
 )
@@ -27,7 +27,7 @@ func (m *machine) checkFlags(state *setup.State) error {
 			same = samePath(m.flagText(flag), value)
 		}
 		if !same {
-			return clierr.Usage(fmt.Errorf("this machine is already set up, with another value of --%s, %s; nothing was changed", flag, value),
+			return usererr.Usage(fmt.Errorf("this machine is already set up, with another value of --%s, %s; nothing was changed", flag, value),
 				fmt.Sprintf("Repeat the command without the flag, unless this machine is a copy of another one. "+
 					"The value is the setting %s in %s. %s", flag, m.SettingsFile(), m.copyAdvice(state)))
 		}
@@ -53,7 +53,7 @@ func (m *machine) checkNoCopy(state *setup.State, refusal error) error {
 	}
 	// The cluster already has this member, but it is not running here. So it must be running on
 	// another machine.
-	return clierr.WithHint(kv.Errorf(kv.Exists, "the member %s runs on another machine, so this machine is a copy; nothing was changed", name),
+	return usererr.WithHint(kv.Errorf(kv.Exists, "the member %s runs on another machine, so this machine is a copy; nothing was changed", name),
 		m.copyAdvice(state))
 }
 

@@ -13,12 +13,13 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/clierr"
-	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/daemon"
 	"github.com/concord-kv/concord/internal/daemon/process"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/internal/sys/envvar"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -55,7 +56,7 @@ func (m *machine) start(ctx context.Context, state *setup.State, report reportFu
 	edited := state.Phase() == setup.NeedsFiles
 	if edited {
 		if err := m.Finish(state); err != nil {
-			return clierr.WithHint(err, "Remove the cause, and repeat the command. It continues where it has stopped.")
+			return usererr.WithHint(err, "Remove the cause, and repeat the command. It continues where it has stopped.")
 		}
 		if err := m.readSettings(true); err != nil {
 			return err
@@ -118,7 +119,7 @@ func (m *machine) runForeground(ctx context.Context, state *setup.State, s *daem
 		}
 		if err := m.await(ctx, state, s, report); err == nil {
 			fmt.Fprintf(m.std.Out, "The member runs until you press Ctrl-C. For commands in another terminal, run: export %s=%s\n",
-				envvar.Profile, output.ShellQuote(m.ProfileFile(state.Cluster)))
+				envvar.Profile, quote.Shell(m.ProfileFile(state.Cluster)))
 		} else if ctx.Err() == nil {
 			clierr.Report(std.Err, err) // the member continues to wait
 		}
@@ -200,7 +201,7 @@ func (m *machine) serviceIsReady(ctx context.Context, state *setup.State) bool {
 func (m *machine) await(ctx context.Context, state *setup.State, s *daemon.Member, report reportFunc) error {
 	c, err := m.connect(state, s)
 	if err != nil {
-		return clierr.WithHint(fmt.Errorf("the member was started, but its state is unknown: %w", err),
+		return usererr.WithHint(fmt.Errorf("the member was started, but its state is unknown: %w", err),
 			"For a new profile, "+renewProfile+".")
 	}
 	defer c.Close()
@@ -211,7 +212,7 @@ func (m *machine) await(ctx context.Context, state *setup.State, s *daemon.Membe
 			break
 		}
 		if !retry.Sleep(ctx, pollInterval) {
-			return clierr.WithHint(ctx.Err(), "The service continues to start. 'systemctl status concord' shows its state.")
+			return usererr.WithHint(ctx.Err(), "The service continues to start. 'systemctl status concord' shows its state.")
 		}
 		if m.Service {
 			if err := setup.ServiceFailure(ctx); err != nil {

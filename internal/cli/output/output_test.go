@@ -47,14 +47,3 @@ func TestProgress(t *testing.T) {
 		t.Errorf("output that is not a terminal: %q, want none", got)
 	}
 }
-
-func TestShellQuote(t *testing.T) {
-	for word, want := range map[string]string{
-		"": "''", "n1.example.com:2379": "n1.example.com:2379", "/etc/a b": "'/etc/a b'", "it's": `'it'\''s'`,
-		"[::]:2379": "'[::]:2379'", "$HOME": "'$HOME'", "~": "'~'", "*": "'*'",
-	} {
-		if got := ShellQuote(word); got != want {
-			t.Errorf("shellQuote(%q) = %s, want %s", word, got, want)
-		}
-	}
-}

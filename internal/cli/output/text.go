@@ -26,15 +26,6 @@ func PrintTable(w io.Writer, header []string, rows [][]string) error {
 	return tw.Flush()
 }
 
-// OneLine returns a key or name for output with one item per line. It quotes text with line breaks:
-// otherwise a script that reads the lines would process the wrong keys.
-func OneLine[T string | []byte](text T) string {
-	if strings.ContainsAny(string(text), "\r\n") {
-		return strconv.Quote(string(text))
-	}
-	return string(text)
-}
-
 // Printable returns b for display, shortened to 80 bytes. It quotes text with
 // unprintable characters.
 func Printable(b []byte) string { return printablePart(b, len(b)) }
@@ -107,16 +98,4 @@ func OneOf(values []string) string {
 		return strings.Join(values, "")
 	}
 	return strings.Join(values[:last], ", ") + " or " + values[last]
-}
-
-// ShellQuote quotes a word for a shell, unless it contains only characters without a special
-// meaning.
-func ShellQuote(word string) string {
-	plain := func(r rune) bool {
-		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("_-./:,@%+=", r)
-	}
-	if word != "" && !strings.ContainsFunc(word, func(r rune) bool { return !plain(r) }) {
-		return word
-	}
-	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }

@@ -10,9 +10,9 @@ import (
 	"slices"
 
 	"github.com/concord-kv/concord/internal/backup"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/daemon/recovery"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -61,7 +61,7 @@ func (p pod) checkOthersAreEmpty(ctx context.Context) error {
 	if withData == nil {
 		return nil
 	}
-	return clierr.WithHint(kv.Errorf(kv.FailedPrecondition, "%s may still have data, and could form a second cluster; nothing was changed",
+	return usererr.WithHint(kv.Errorf(kv.FailedPrecondition, "%s may still have data, and could form a second cluster; nothing was changed",
 		cmdutil.NameList(withData)),
 		fmt.Sprintf("The last write of this pod has %s. Backups: %v. "+
 			"If the majority cannot return, keep the volume with the highest term, and then the highest index. "+

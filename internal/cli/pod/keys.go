@@ -16,9 +16,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
@@ -144,7 +144,7 @@ func (o *keysOptions) createSecret(ctx context.Context, api *kubeAPI, files map[
 	if o.previous != "" {
 		old, err := readSecret(ctx, api, o.previous, o.version-1)
 		if err != nil {
-			return clierr.WithHint(err, "The new keys need the previous secret, to revoke its token. Raise keys.version by exactly 1.")
+			return usererr.WithHint(err, "The new keys need the previous secret, to revoke its token. Raise keys.version by exactly 1.")
 		}
 		// Ignore a parse error. A malformed token has never worked, so it does not have to be
 		// revoked.

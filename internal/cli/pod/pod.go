@@ -17,8 +17,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 )
 
@@ -59,7 +59,7 @@ func findPod() (p pod, err error) {
 	p.name = os.Getenv("POD_NAME")
 	p.set, p.number = splitName(p.name)
 	if p.number < 0 {
-		return p, clierr.Usage(errors.New("this is no pod of the Helm chart"), "Run the command with 'kubectl exec'.")
+		return p, usererr.Usage(errors.New("this is no pod of the Helm chart"), "Run the command with 'kubectl exec'.")
 	}
 	p.domain = p.set + "-headless." + os.Getenv("POD_NAMESPACE") + ".svc"
 	return p, nil

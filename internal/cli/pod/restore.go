@@ -17,10 +17,10 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/backup"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/daemon/backupsource"
 	"github.com/concord-kv/concord/internal/daemon/recovery"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
@@ -67,7 +67,7 @@ func newRecoverCommand(std cmdutil.Streams) *cobra.Command {
 			return err
 		}
 		if ready, err := p.ask(cmd.Context(), probePort, "/readyz"); (len(ready) > 0 || err != nil) && !*force {
-			return clierr.WithHint(kv.Errorf(kv.FailedPrecondition, "%v; nothing was changed", cmp.Or(err, errors.New("the cluster works"))),
+			return usererr.WithHint(kv.Errorf(kv.FailedPrecondition, "%v; nothing was changed", cmp.Or(err, errors.New("the cluster works"))),
 				"A single pod with lost data copies it from the others. To replace the cluster nevertheless, add --force.")
 		}
 		if isModeEtcd() && !*previous && *chosen == "" {
@@ -84,7 +84,7 @@ func newRecoverCommand(std cmdutil.Streams) *cobra.Command {
 	return cmd
 }
 
-var errNoData = clierr.WithHint(kv.Errorf(kv.NotFound, "this pod has no such data; nothing was changed"),
+var errNoData = usererr.WithHint(kv.Errorf(kv.NotFound, "this pod has no such data; nothing was changed"),
 	"Run the command in a pod whose volume has survived, or restore a backup.")
 
 func hasData(dir string) bool {
@@ -121,11 +121,11 @@ func (p pod) recover(ctx context.Context, std cmdutil.Streams, from, dir string)
 // recovery. It calls create to write the new data, and then waits until the other pods have joined.
 func (p pod) startGeneration(ctx context.Context, std cmdutil.Streams, create func(current, next string) error) error {
 	if isModeEtcd() {
-		return clierr.Usage(errors.New("this command needs the mode serve"),
+		return usererr.Usage(errors.New("this command needs the mode serve"),
 			"The reference of the Helm chart has the steps for the mode etcd.")
 	}
 	if os.Getenv("POD_MAINTENANCE") != "" {
-		return clierr.Usage(errors.New("no member can start, because maintenance is true; nothing was changed"),
+		return usererr.Usage(errors.New("no member can start, because maintenance is true; nothing was changed"),
 			"Run 'helm upgrade' with --reuse-values --set maintenance=false, and repeat this command.")
 	}
 	if err := p.checkOthersCanFollow(ctx); err != nil {
@@ -155,7 +155,7 @@ func (p pod) checkOthersCanFollow(ctx context.Context) error {
 	if len(cutOff) == 0 {
 		return nil
 	}
-	return clierr.WithHint(kv.Errorf(kv.FailedPrecondition,
+	return usererr.WithHint(kv.Errorf(kv.FailedPrecondition,
 		"the pods at %s would continue the old cluster, because they send no valid response on port %s; nothing was changed",
 		strings.Join(cutOff, ", "), generationPort), generationPortHint+" All pods must have the same keys.")
 }
@@ -185,7 +185,7 @@ func (p pod) awaitOthers(ctx context.Context, std cmdutil.Streams) error {
 			return nil
 		}
 	}
-	return clierr.WithHint(fmt.Errorf("the data is in place, but %s joined; they may still serve the old data", missing),
+	return usererr.WithHint(fmt.Errorf("the data is in place, but %s joined; they may still serve the old data", missing),
 		"Do not repeat the command: a pod joins as soon as it reaches this one. See 'kubectl get pods -o wide'. "+generationPortHint)
 }
 

@@ -24,6 +24,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/daemon/process"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/internal/sys/envvar"
@@ -252,11 +253,11 @@ func checkKeys(given, wanted, newest int64) error {
 	given = max(given, 1)
 	// Skip this check if no particular version was requested (wanted == 0).
 	if wanted != 0 && given != wanted {
-		return clierr.WithHint(fmt.Errorf("the secret for version %d of the keys belongs to another release", wanted),
+		return usererr.WithHint(fmt.Errorf("the secret for version %d of the keys belongs to another release", wanted),
 			"The names of the releases differ only by -vN. Undo the change of keys.version, or use keys.secretName.")
 	}
 	if given < newest {
-		return clierr.WithHint(errors.New("these keys were replaced, and must not be used again"),
+		return usererr.WithHint(errors.New("these keys were replaced, and must not be used again"),
 			fmt.Sprintf("Run 'helm upgrade' with --set keys.version=%d, and then delete the pods that still fail.", newest))
 	}
 	return nil

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -28,7 +28,7 @@ func newShrinkCommand(std cmdutil.Streams) *cobra.Command {
 		p, err := findPod()
 		replicas, _ := strconv.Atoi(args[0])
 		if err != nil || replicas <= p.number {
-			return cmp.Or(err, clierr.Usagef("REPLICAS must be a number above %d, so that this pod remains", p.number))
+			return cmp.Or(err, usererr.Usagef("REPLICAS must be a number above %d, so that this pod remains", p.number))
 		}
 		if !cmd.Flags().Changed("timeout") {
 			env.Timeout = time.Minute // a removal can include a change of the leader

@@ -11,12 +11,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -33,7 +33,7 @@ func newExportCommand(std cmdutil.Streams) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			format := map[string]func(*profile.Profile, string) (string, error){"etcdctl": etcdctlVariables, "curl": curlConfig}[args[0]]
 			if format == nil {
-				return clierr.Usagef("invalid argument PROGRAM %q: must be etcdctl or curl", args[0])
+				return usererr.Usagef("invalid argument PROGRAM %q: must be etcdctl or curl", args[0])
 			}
 			p, err := loadSelected(cmd, args[1:])
 			if err == nil {
@@ -43,7 +43,7 @@ func newExportCommand(std cmdutil.Streams) *cobra.Command {
 				return err
 			}
 			if p.JWTSource != "" {
-				return clierr.Usagef("the profile has no token to export, because it logs in with a JWT; give the program the JWT as its password")
+				return usererr.Usagef("the profile has no token to export, because it logs in with a JWT; give the program the JWT as its password")
 			}
 			if args[0] == "curl" {
 				p.Endpoints = []string{respondingEndpoint(cmd.Context(), p)}
@@ -123,7 +123,7 @@ func etcdctlVariables(p *profile.Profile, authorities string) (string, error) {
 		if v[1] == "" {
 			fmt.Fprintf(&b, "unset ETCDCTL_%s\n", v[0])
 		} else {
-			fmt.Fprintf(&b, "export ETCDCTL_%s=%s\n", v[0], output.ShellQuote(v[1]))
+			fmt.Fprintf(&b, "export ETCDCTL_%s=%s\n", v[0], quote.Shell(v[1]))
 		}
 	}
 	return b.String(), err

@@ -16,14 +16,15 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/internal/sys/envvar"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -46,7 +47,7 @@ func NewLoginCommand(std cmdutil.Streams) *cobra.Command {
 			"  concord login --sso --endpoints n1:2379 --tls-ca ca.pem\n  concord login --refresh",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return clierr.Usage(errors.New("'concord login' accepts no arguments, because other users of this machine can see them"),
+				return usererr.Usage(errors.New("'concord login' accepts no arguments, because other users of this machine can see them"),
 					"Run 'concord login', and paste the code at the prompt.")
 			}
 			return nil
@@ -63,7 +64,7 @@ func NewLoginCommand(std cmdutil.Streams) *cobra.Command {
 		name := cmp.Or(cmd.Flags().Lookup("profile").Value.String(), os.Getenv(envvar.Profile))
 		yes, _ := cmd.Flags().GetBool("yes") // the flag exists
 		if sso.enabled && slices.ContainsFunc([]string{"user", "token", "token-file", "jwt-source"}, cmd.Flags().Changed) {
-			return clierr.Usagef("--sso cannot be combined with other credentials")
+			return usererr.Usagef("--sso cannot be combined with other credentials")
 		}
 		if *refresh {
 			return runRefresh(cmd.Context(), env, &sso, name, yes)
@@ -72,7 +73,7 @@ func NewLoginCommand(std cmdutil.Streams) *cobra.Command {
 			return sso.run(cmd.Context(), env, name, yes)
 		}
 		if cmd.Flags().Changed("issuer") || cmd.Flags().Changed("sso-port") {
-			return clierr.Usagef("--issuer and --sso-port require --sso")
+			return usererr.Usagef("--issuer and --sso-port require --sso")
 		}
 		p, cfg, err := connection(env)
 		if err != nil {
@@ -123,7 +124,7 @@ func saveLogin(ctx context.Context, env *cmdutil.Env, p *profile.Profile, cfg cl
 	if variable := cmdutil.ConnectionVariable(); variable != "" {
 		fmt.Fprintf(env.Err, "%s is set, so commands in this shell use the profile only with --profile.\n", variable)
 	} else if selected, err := profile.Default(); err != nil || selected != p.Name {
-		fmt.Fprintf(env.Err, "Select it with --profile %s or %s=%[1]s.\n", output.ShellQuote(p.Name), envvar.Profile)
+		fmt.Fprintf(env.Err, "Select it with --profile %s or %s=%[1]s.\n", quote.Shell(p.Name), envvar.Profile)
 	}
 	return nil
 }
@@ -154,7 +155,7 @@ func connection(env *cmdutil.Env) (p *profile.Profile, cfg client.Config, err er
 	}
 	for _, endpoint := range p.Endpoints {
 		if strings.Contains(endpoint, "://") && !strings.HasPrefix(endpoint, "https://") {
-			return nil, cfg, clierr.Usagef("invalid endpoint %s: a login code requires TLS; write HOST:PORT", endpoint)
+			return nil, cfg, usererr.Usagef("invalid endpoint %s: a login code requires TLS; write HOST:PORT", endpoint)
 		}
 	}
 	cfg, err = env.ProfileConfig(p, nil)
@@ -167,12 +168,12 @@ func loginError(err error, withCode bool) error {
 	case !withCode:
 		return err
 	case errors.Is(err, client.ErrServerCertExpired):
-		return clierr.WithHint(err, "Compare the output of 'date -u' on this machine and on a member.")
+		return usererr.WithHint(err, "Compare the output of 'date -u' on this machine and on a member.")
 	case errors.Is(err, kv.ErrInvalidAuthToken), errors.Is(err, client.ErrOtherCluster), errors.Is(err, client.ErrServerCertUntrusted):
-		return clierr.WithHint(err, "The code was revoked, has expired, or belongs to another cluster. "+
+		return usererr.WithHint(err, "The code was revoked, has expired, or belongs to another cluster. "+
 			"Create a new one with 'concord token create --login'.")
 	case kv.CodeOf(err) == kv.Unavailable:
-		return clierr.WithHint(err, "If this machine reaches the members at other addresses, specify them with --endpoints.")
+		return usererr.WithHint(err, "If this machine reaches the members at other addresses, specify them with --endpoints.")
 	}
 	return err
 }
@@ -211,7 +212,7 @@ func replacedProfile(p *profile.Profile) (*profile.Profile, error) {
 		return old, err
 	}
 	return nil, kv.WithNextStep(kv.Errorf(kv.Exists, "the profile %s belongs to another cluster; nothing was saved", p.Name),
-		"choose another name with --profile, or remove the old profile with 'concord profile rm "+output.ShellQuote(p.Name)+"'")
+		"choose another name with --profile, or remove the old profile with 'concord profile rm "+quote.Shell(p.Name)+"'")
 }
 
 // confirmCredentials asks the user before the credentials in a saved profile are overwritten. The

@@ -7,9 +7,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/kv"
@@ -25,7 +26,7 @@ func NewProfileCommand(std cmdutil.Streams) *cobra.Command {
 			"  2. CONCORD_PROFILE, in the same way. Other connection variables are an error.\n"+
 			"  3. A flag or variable for endpoints, TLS, token or user. No profile is used.\n"+
 			"  4. The only profile. Several profiles are an error.\n"+
-			"  5. "+cmdutil.DefaultEndpoint,
+			"  5. "+flagvalue.DefaultEndpoint,
 		newListCommand(std), newShowCommand(std), newRemoveCommand(std), newExportCommand(std))
 }
 
@@ -60,9 +61,9 @@ func loadSelected(cmd *cobra.Command, names []string) (*profile.Profile, error) 
 	case len(names) == 0:
 		return load(flag)
 	case flag != "":
-		return nil, clierr.Usagef("NAME and --profile cannot be combined")
+		return nil, usererr.Usagef("NAME and --profile cannot be combined")
 	case names[0] == "": // a script that has failed to compute the name must not receive another profile
-		return nil, clierr.Usagef("invalid argument NAME: it is empty")
+		return nil, usererr.Usagef("invalid argument NAME: it is empty")
 	}
 	return load(names[0])
 }

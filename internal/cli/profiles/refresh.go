@@ -12,7 +12,9 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/setup/profile"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -88,7 +90,7 @@ func findCluster(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, cfg *cl
 	switch {
 	case !errors.Is(err, kv.ErrInvalidAuthToken):
 	case fromBrowser(p) && !sso.enabled && !output.IsTerminal(env.In): // a script must not wait for a browser
-		return nil, clierr.WithHint(err, "The login has ended. To log in with a browser although there is no terminal, add --sso.")
+		return nil, usererr.WithHint(err, "The login has ended. To log in with a browser although there is no terminal, add --sso.")
 	case fromBrowser(p) || sso.enabled:
 		// The token is no longer valid, for example after a restore. Log in again through the
 		// browser.
@@ -100,9 +102,9 @@ func findCluster(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, cfg *cl
 		p.Token, cfg.Token = login.Token, login.Token
 		return update(ctx, *cfg, p)
 	case hasOtherID:
-		return nil, clierr.WithHint(fmt.Errorf("the cluster has another ID, and does not have the token; nothing was saved: %w", err),
+		return nil, usererr.WithHint(fmt.Errorf("the cluster has another ID, and does not have the token; nothing was saved: %w", err),
 			"The cluster was created again, or restored from a backup without the token. Run 'concord profile rm "+
-				output.ShellQuote(p.Name)+"', and 'concord login' with a new code of 'concord token create --login'.")
+				quote.Shell(p.Name)+"', and 'concord login' with a new code of 'concord token create --login'.")
 	}
 	return members, err
 }

@@ -19,9 +19,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/setup/profile"
@@ -158,7 +158,7 @@ func (o *ssoOptions) logIn(ctx context.Context, env *cmdutil.Env, cfg client.Con
 	defer c.Close()
 	listener, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(o.port)))
 	if err != nil {
-		return login, clierr.WithHint(err, "End the other login, or specify another registered port with --sso-port.")
+		return login, usererr.WithHint(err, "End the other login, or specify another registered port with --sso-port.")
 	}
 	defer listener.Close()
 	login, err = c.BrowserLogin(ctx, o.issuer, "http://"+listener.Addr().String()+"/callback", func(address, state string) (string, error) {
@@ -176,11 +176,11 @@ func (o *ssoOptions) logIn(ctx context.Context, env *cmdutil.Env, cfg client.Con
 	mayNeedTLS := errors.Is(err, client.ErrOtherProtocol) || errors.Is(err, kv.ErrUnavailable)
 	switch {
 	case kv.CodeOf(err) == kv.InvalidArgument:
-		return login, clierr.WithHint(err, "Specify it with --issuer.")
+		return login, usererr.WithHint(err, "Specify it with --issuer.")
 	case mayNeedTLS && cfg.LoadTLS == nil:
-		return login, clierr.WithHint(err, "If the member uses TLS, add --tls-ca or --profile, or start the address with https://.")
+		return login, usererr.WithHint(err, "If the member uses TLS, add --tls-ca or --profile, or start the address with https://.")
 	case errors.Is(err, kv.ErrLoginRefused):
-		return login, clierr.WithHint(err, "Try again, or send this message to an administrator.")
+		return login, usererr.WithHint(err, "Try again, or send this message to an administrator.")
 	}
 	return login, err
 }
@@ -222,7 +222,7 @@ func awaitBrowser(ctx context.Context, listener net.Listener, state string) (str
 	case <-ctx.Done():
 		return "", ctx.Err()
 	case <-time.After(browserTimeout):
-		return "", clierr.WithHint(errors.New("the browser has not returned within "+kv.FormatDuration(browserTimeout)),
+		return "", usererr.WithHint(errors.New("the browser has not returned within "+kv.FormatDuration(browserTimeout)),
 			fmt.Sprintf("Check that the issuer permits the redirect address http://%s/callback.", listener.Addr()))
 	}
 }

@@ -18,11 +18,11 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/daemon"
 	"github.com/concord-kv/concord/internal/daemon/process"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/schema"
 	"github.com/concord-kv/concord/server"
@@ -75,10 +75,10 @@ func NewDevCommand(std cmdutil.Streams) *cobra.Command {
 
 func runDev(ctx context.Context, std cmdutil.Streams, opts devOptions) (err error) {
 	if opts.nodes < 1 || opts.nodes > 9 {
-		return clierr.Usagef("invalid value %d for --nodes: must be 1 to 9", opts.nodes)
+		return usererr.Usagef("invalid value %d for --nodes: must be 1 to 9", opts.nodes)
 	}
 	if opts.port < 0 || opts.port+100*(opts.nodes-1) > 65535 {
-		return clierr.Usagef("invalid value %d for --port: the ports of all members must be at most 65535; 0 means any free ports", opts.port)
+		return usererr.Usagef("invalid value %d for --port: the ports of all members must be at most 65535; 0 means any free ports", opts.port)
 	}
 	services := daemon.Services{DNSAddr: cmp.Or(opts.dnsAddr, daemon.DefaultDNSAddr)}
 	if opts.dnsAddr == "" && opts.port == 0 {
@@ -102,7 +102,7 @@ func runDev(ctx context.Context, std cmdutil.Streams, opts devOptions) (err erro
 	}
 	c := &devCluster{dir: dir, keepData: opts.dataDir != "", log: log, level: level, services: services, console: !opts.noConsole}
 	if err := c.listen(opts); err != nil {
-		return clierr.WithHint(errors.Join(err, c.closeListeners()),
+		return usererr.WithHint(errors.Join(err, c.closeListeners()),
 			"Another cluster may be running. Specify --port 0 to use free ports.")
 	}
 	started := time.Now()
@@ -225,7 +225,7 @@ func (c *devCluster) printReady(out io.Writer, started time.Time, dns string) {
 		endpointFlag = " --endpoints " + endpoints[0]
 		fmt.Fprintf(out, "Warning: commands without --endpoints use a profile (%s), not this cluster.\n\n",
 			cmp.Or(name, strings.Join(profile.Names(), ", ")))
-	} else if endpoints[0] != cmdutil.DefaultEndpoint {
+	} else if endpoints[0] != flagvalue.DefaultEndpoint {
 		endpointFlag = " --endpoints " + endpoints[0]
 	}
 	console := "off"

@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/daemon"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/internal/text/duration"
 )
@@ -46,7 +47,7 @@ func NewDiscoverCommand(std cmdutil.Streams) *cobra.Command {
 	printer.AddOutputFlag(cmd, cmdutil.TableFormats...)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if timeout <= 0 {
-			return clierr.Usagef("invalid value %v for --timeout: must be positive", timeout)
+			return usererr.Usagef("invalid value %v for --timeout: must be positive", timeout)
 		}
 		if c.SecretFile == "" {
 			c.Secret = os.Getenv(envvar.Secret)
@@ -61,15 +62,15 @@ func runClusterDiscover(ctx context.Context, printer *cmdutil.Printer, c *daemon
 	case err != nil:
 		return err
 	case c.Name == "" && c.SecretFile+strings.Join(append(c.Join, c.JoinDNS...), "") != "":
-		return clierr.Usagef("--secret-file, --join and --join-dns require --cluster")
+		return usererr.Usagef("--secret-file, --join and --join-dns require --cluster")
 	case c.Name == "":
 		c.Secret = ""
 	case c.Secret == "":
-		return clierr.Usagef("missing secret of cluster %s: specify --secret-file, or omit --cluster to list only cluster names", c.Name)
+		return usererr.Usagef("missing secret of cluster %s: specify --secret-file, or omit --cluster to list only cluster names", c.Name)
 	}
 	options := (&daemon.Member{Cluster: *c}).ClusterOptions()
 	if c.Name == "" && c.NoMulticast {
-		return clierr.Usagef("--no-multicast requires --cluster and --join")
+		return usererr.Usagef("--no-multicast requires --cluster and --join")
 	}
 	s, err := concord.Discover(ctx, timeout, options...)
 	if err != nil {

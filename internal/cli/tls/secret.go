@@ -8,9 +8,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/setup/certs"
 )
 
@@ -33,7 +33,7 @@ func NewSecretCommand(std cmdutil.Streams) *cobra.Command {
 			}
 			err := certs.CreateFile(args[0], []byte(concord.NewSecret()+"\n"), 0o600)
 			if errors.Is(err, fs.ErrExist) {
-				err = clierr.WithHint(err,
+				err = usererr.WithHint(err,
 					"The file was not changed, because all members of a cluster need the same secret. For another cluster, specify another file.")
 			}
 			return err

@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/text/duration"
 )
@@ -58,7 +58,7 @@ func newTLSCACommand(std cmdutil.Streams) *cobra.Command {
 			name = args[0]
 		}
 		if opts.lifetime <= 0 {
-			return clierr.Usagef("invalid value %v for --ttl: must be positive", opts.lifetime)
+			return usererr.Usagef("invalid value %v for --ttl: must be positive", opts.lifetime)
 		}
 		if _, err := certs.NewAuthority(opts.dir, name, opts.lifetime); err != nil {
 			return err
@@ -118,17 +118,17 @@ func newTLSClientCommand(std cmdutil.Streams) *cobra.Command {
 // issueCertificate creates or renews a certificate. The authority in the directory o.dir signs it.
 func issueCertificate(std cmdutil.Streams, o *certificateOptions, c certs.Certificate) error {
 	if c.Name == "" || strings.ContainsAny(c.Name, "/\\\x00") || strings.HasPrefix(c.Name, ".") || c.Name == "ca" {
-		return clierr.Usagef("invalid argument NAME %q: must be a file name other than ca", c.Name)
+		return usererr.Usagef("invalid argument NAME %q: must be a file name other than ca", c.Name)
 	}
 	if o.lifetime <= 0 {
-		return clierr.Usagef("invalid value %v for --ttl: must be positive", o.lifetime)
+		return usererr.Usagef("invalid value %v for --ttl: must be positive", o.lifetime)
 	}
 	if o.renew && o.peer {
-		return clierr.Usagef("--renew cannot be combined with --peer: the new certificate has the same purpose")
+		return usererr.Usagef("--renew cannot be combined with --peer: the new certificate has the same purpose")
 	}
 	authority, err := certs.OpenAuthority(o.dir)
 	if err != nil {
-		return clierr.WithHint(err, "Create an authority with 'concord tls ca --dir "+o.dir+"', or specify its directory with --dir.")
+		return usererr.WithHint(err, "Create an authority with 'concord tls ca --dir "+o.dir+"', or specify its directory with --dir.")
 	}
 	cert, key := filepath.Join(o.dir, c.Name+".pem"), filepath.Join(o.dir, c.Name+".key")
 	c.Lifetime = o.lifetime

@@ -12,11 +12,12 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/coord"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/layout/queuekey"
 	"github.com/concord-kv/concord/internal/sys/envvar"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -67,19 +68,19 @@ func (c *Condition) Store(s kv.Store) (kv.Store, error) {
 	token, err := strconv.ParseInt(fence, 10, 64)
 	switch {
 	case key == "":
-		return nil, clierr.Usage(
+		return nil, usererr.Usage(
 			fmt.Errorf("this process does not hold the lock %s: %s is not set; nothing was written",
 				output.Printable([]byte(c.name)), LockVariable),
-			"Start the script with 'concord lock "+output.ShellQuote(c.name)+" -- SCRIPT'.",
+			"Start the script with 'concord lock "+quote.Shell(c.name)+" -- SCRIPT'.",
 		)
 	case name != c.name && name+"/" != c.name+queuekey.Claims || lease == "": // the second form is a job of the queue c.name
-		return nil, clierr.Usage(
+		return nil, usererr.Usage(
 			fmt.Errorf("this process does not hold the lock %s; it holds the lock %s; nothing was written",
 				output.Printable([]byte(c.name)), output.Printable([]byte(name))),
 			LockVariable+" contains the key of the lock that was acquired last.",
 		)
 	case err != nil || token <= 0:
-		return nil, clierr.Usagef("invalid fencing token %q in %s: must be a positive number; nothing was written", fence, FenceVariable)
+		return nil, usererr.Usagef("invalid fencing token %q in %s: must be a positive number; nothing was written", fence, FenceVariable)
 	}
 	return lockedStore{s, kv.Compare{Key: []byte(key), Target: kv.CompareCreate, Number: token}}, nil
 }
@@ -97,7 +98,7 @@ func (s lockedStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 		return kv.TxnResult{}, err
 	}
 	if !res.Succeeded {
-		return kv.TxnResult{}, clierr.WithHint(
+		return kv.TxnResult{}, usererr.WithHint(
 			fmt.Errorf("nothing was written: %w", coord.ErrLost),
 			"'concord lock ls' shows the current holder.",
 		)

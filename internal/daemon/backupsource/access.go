@@ -13,9 +13,9 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/backup/series"
-	"github.com/concord-kv/concord/internal/cli/clierr"
-	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -106,7 +106,7 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 	}
 	if o.newestAccess && len(s.later)+len(later) > 0 {
 		if err := takeNewestAccess(state, own, later, report); err != nil {
-			return clierr.WithHint(err, "Omit --newest-access. The restore then lists who can no longer get in.")
+			return usererr.WithHint(err, "Omit --newest-access. The restore then lists who can no longer get in.")
 		}
 	}
 	for _, l := range later {
@@ -139,7 +139,7 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 		fmt.Fprintln(report, "Each other machine needs a new root token: run 'concord join' there with a new join token.")
 	case o.Machine != nil && !o.Machine.Pod && !state.Retired(o.Machine.Secrets):
 		fmt.Fprintf(report, "The backup has the members %s. A machine that joined after the backup has no valid root token: "+
-			"stop its member, and run 'concord join' there with a new join token.\n", output.OneLine(strings.Join(state.MemberNames(), ", ")))
+			"stop its member, and run 'concord join' there with a new join token.\n", quote.OneLine(strings.Join(state.MemberNames(), ", ")))
 	}
 	report.listCredentials(state, known)
 	if o.Machine != nil {
@@ -302,7 +302,7 @@ func (r *accessReport) finish(stderr io.Writer, dir string) error {
 	}
 	path := filepath.Join(dir, rootTokenFile)
 	if err := atomicfile.ReplaceSecret(path, []byte(r.rootToken+"\n")); err != nil {
-		return clierr.WithHint(fmt.Errorf("save the new root token: %w", err), "Delete "+dir+", and repeat the restore.")
+		return usererr.WithHint(fmt.Errorf("save the new root token: %w", err), "Delete "+dir+", and repeat the restore.")
 	}
 	fmt.Fprintf(stderr, "A new root token is in %s. Move it to a safe place.\n", path)
 	return nil
@@ -310,7 +310,7 @@ func (r *accessReport) finish(stderr io.Writer, dir string) error {
 
 func (m *Machine) checkKeys(state *backup.State, notes io.Writer) error {
 	if state.Retired(m.Authorities) {
-		return clierr.WithHint(kv.Errorf(kv.FailedPrecondition,
+		return usererr.WithHint(kv.Errorf(kv.FailedPrecondition,
 			"the cluster has replaced the keys in %s, and a removed machine may have them; nothing was restored", m.KeysDir),
 			"Put the current files secret, ca.pem and ca.key there, or empty the directory to create new keys.")
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup/archive"
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/series"
-	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -43,7 +43,7 @@ func (o *Options) checkCopy(ctx context.Context, store destination.Store) error 
 		switch dir, name := path.Split(object.Name); {
 		case path.Base(dir) != "full":
 		case series.IsFullName(name + ".age"):
-			return clierr.Usage(fmt.Errorf("%v contains decrypted backups, whose names lack the suffix .age", store),
+			return usererr.Usage(fmt.Errorf("%v contains decrypted backups, whose names lack the suffix .age", store),
 				"Add .age again to each name that ends with .zst; the content can stay decrypted. Or use the encrypted backups.")
 		case series.IsFullName(name):
 			return o.checkClusterDir(ctx, store, object.Name)
@@ -65,7 +65,7 @@ func (o *Options) checkClusterDir(ctx context.Context, store destination.Store, 
 	if named, notID := strconv.ParseUint(path.Base(dir), 16, 64); notID == nil && (err != nil || kv.ClusterID(named) == id) {
 		return nil
 	}
-	return clierr.Usage(fmt.Errorf("%s contains backups, but is not named after their cluster", dir),
+	return usererr.Usage(fmt.Errorf("%s contains backups, but is not named after their cluster", dir),
 		"Rename it to "+want+", and specify the directory above it.")
 }
 

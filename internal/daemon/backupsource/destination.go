@@ -14,9 +14,9 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/series"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/kv"
 )
@@ -41,7 +41,7 @@ func (o *Options) parseCluster() (id kv.ClusterID, branch int, err error) {
 	b, branchErr := strconv.ParseUint(suffix, 10, 30)
 	switch {
 	case err != nil || hasBranch && branchErr != nil:
-		return 0, 0, clierr.Usagef("invalid value %q for --cluster-id: must be an ID that 'concord backup ls' prints", o.cluster)
+		return 0, 0, usererr.Usagef("invalid value %q for --cluster-id: must be an ID that 'concord backup ls' prints", o.cluster)
 	case hasBranch:
 		return kv.ClusterID(n), int(b), nil
 	}
@@ -55,7 +55,7 @@ func (o *Options) parseCluster() (id kv.ClusterID, branch int, err error) {
 func (o *Options) List(ctx context.Context, location string) (_ destination.Store, _ []series.Branches, branch int, err error) {
 	store, err := o.open(location)
 	if err != nil {
-		return nil, nil, 0, clierr.Usagef("invalid destination: %w", err)
+		return nil, nil, 0, usererr.Usagef("invalid destination: %w", err)
 	}
 	id, branch, err := o.parseCluster()
 	if err != nil {
@@ -96,16 +96,16 @@ func (o *Options) noBackups(ctx context.Context, location string, store destinat
 		}
 		if above, err := o.open(parent); err == nil {
 			if b, _ := series.List(ctx, above, kv.ClusterID(id)); !b.Latest().Empty() { // only for a better message
-				return clierr.Usage(fmt.Errorf("%s is a directory inside the destination %v", location, above),
+				return usererr.Usage(fmt.Errorf("%s is a directory inside the destination %v", location, above),
 					fmt.Sprintf("Specify %v and --cluster-id %v.", above, kv.ClusterID(id)))
 			}
 		}
 	}
 	if destination.IsURL(location) {
-		return clierr.WithHint(kv.Errorf(kv.NotFound, "%v contains no scheduled backups", store),
+		return usererr.WithHint(kv.Errorf(kv.NotFound, "%v contains no scheduled backups", store),
 			"Specify the destination of the schedule, or the value of --backup-to.")
 	}
-	return clierr.Usage(fmt.Errorf("%s is a directory without scheduled backups", location),
+	return usererr.Usage(fmt.Errorf("%s is a directory without scheduled backups", location),
 		"Specify the destination of the schedule, the value of --backup-to, or a file that 'concord backup create' wrote.")
 }
 
@@ -144,7 +144,7 @@ func (o *Options) OpenSeries(
 		return nil, nil, err
 	}
 	if len(all) > 1 {
-		return nil, nil, clierr.Usage(fmt.Errorf("%v contains the backups of %d clusters: %s", store, len(all), describeClusters(all)), choose)
+		return nil, nil, usererr.Usage(fmt.Errorf("%v contains the backups of %d clusters: %s", store, len(all), describeClusters(all)), choose)
 	}
 	o.branches = all[0]
 	s := all[0].Get(branch)
@@ -153,7 +153,7 @@ func (o *Options) OpenSeries(
 	}
 	switch {
 	case errors.Is(err, series.ErrConcurrent):
-		return nil, nil, clierr.Usage(err, choose)
+		return nil, nil, usererr.Usage(err, choose)
 	case err != nil:
 		return nil, nil, Explain(err)
 	}

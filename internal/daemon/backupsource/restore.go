@@ -13,10 +13,10 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/backup/series"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -36,7 +36,7 @@ func (o *Options) Selection() string {
 	var words []string
 	for _, name := range []string{"cluster-id", "at", "bump-revision"} {
 		if o.changed(name) {
-			words = append(words, "--"+name, output.ShellQuote(o.flags.Lookup(name).Value.String()))
+			words = append(words, "--"+name, quote.Shell(o.flags.Lookup(name).Value.String()))
 		}
 	}
 	if o.keepAccess {
@@ -60,13 +60,13 @@ func (o *Options) RestoreContext(
 	ctx context.Context, std cmdutil.Streams, location, dir string, self kv.Member,
 ) (restored backup.Restored, err error) {
 	if o.bump < 0 || o.bump > 1<<40 {
-		return restored, clierr.Usagef("invalid value %d for --bump-revision: must be 0 to %d", o.bump, int64(1)<<40)
+		return restored, usererr.Usagef("invalid value %d for --bump-revision: must be 0 to %d", o.bump, int64(1)<<40)
 	}
 	if o.newestAccess && o.keepAccess {
-		return restored, clierr.Usagef("--newest-access cannot be combined with --keep-access")
+		return restored, usererr.Usagef("--newest-access cannot be combined with --keep-access")
 	}
 	if o.newestAccess && !IsDestination(location) {
-		return restored, clierr.Usagef("--newest-access needs the destination of scheduled backups, but %s is none", location)
+		return restored, usererr.Usagef("--newest-access needs the destination of scheduled backups, but %s is none", location)
 	}
 	plan := backup.Plan{Members: []kv.Member{self}, Bump: kv.Revision(o.bump)}
 	if !o.changed("bump-revision") {

@@ -19,9 +19,10 @@ import (
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/migrate/etcdfile"
 	"github.com/concord-kv/concord/internal/backup/series"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/input/usererr"
+	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/internal/text/pasttime"
 )
@@ -86,7 +87,7 @@ func (o *Options) Moment() (time.Time, error) {
 		err = errors.New("must be after 1970")
 	}
 	if err != nil {
-		return m.Time, clierr.Usagef("invalid value %q for --at: %w", o.at, err)
+		return m.Time, usererr.Usagef("invalid value %q for --at: %w", o.at, err)
 	}
 	return m.Time, nil
 }
@@ -99,9 +100,9 @@ func (o *Options) readKeys(std cmdutil.Streams, location string) (all archive.Id
 	for _, file := range files {
 		switch {
 		case strings.Contains(strings.ToUpper(file), "AGE-SECRET-KEY-"):
-			return nil, clierr.Usagef("--identity and CONCORD_BACKUP_IDENTITY take the name of a file, not the key itself")
+			return nil, usererr.Usagef("--identity and CONCORD_BACKUP_IDENTITY take the name of a file, not the key itself")
 		case file == "-" && location == "-":
-			return nil, clierr.Usagef("the backup and the key cannot both be read from standard input")
+			return nil, usererr.Usagef("the backup and the key cannot both be read from standard input")
 		}
 		in, _, closeFile, err := openFile(std, file)
 		if err != nil {
@@ -109,7 +110,7 @@ func (o *Options) readKeys(std cmdutil.Streams, location string) (all archive.Id
 		}
 		keys, err := archive.ReadIdentities(in)
 		if err = errors.Join(err, closeFile()); err != nil {
-			return nil, clierr.Usagef("--identity %s: %w", file, err)
+			return nil, usererr.Usagef("--identity %s: %w", file, err)
 		}
 		all = append(all, keys...)
 	}
@@ -120,14 +121,14 @@ func (o *Options) readKeys(std cmdutil.Streams, location string) (all archive.Id
 func openFile(std cmdutil.Streams, file string) (in io.Reader, size int64, closeFile func() error, err error) {
 	if file == "-" {
 		if output.IsTerminal(std.In) {
-			return nil, 0, nil, clierr.Usagef("- means standard input, which is a terminal; use a pipe or <FILE")
+			return nil, 0, nil, usererr.Usagef("- means standard input, which is a terminal; use a pipe or <FILE")
 		}
 		return std.In, 0, func() error { return nil }, nil
 	}
 	if info, err := os.Stat(file); err == nil {
 		size = info.Size()
 	}
-	in, closeFile, err = cmdutil.OpenInput(file)
+	in, closeFile, err = childprocess.OpenInput(file)
 	return in, size, closeFile, err
 }
 
@@ -153,7 +154,7 @@ func (o *Options) OpenBackup(std cmdutil.Streams, task, name string) (*File, err
 		if _, err := os.Stat(name); err != nil && name != "-" {
 			return nil, fmt.Errorf("%s: %w", task, err)
 		}
-		return nil, clierr.Usagef("--at and --cluster-id need the destination of scheduled backups, but %s is a single backup", name)
+		return nil, usererr.Usagef("--at and --cluster-id need the destination of scheduled backups, but %s is a single backup", name)
 	}
 	keys, err := o.readKeys(std, name)
 	if err != nil {
@@ -194,19 +195,19 @@ func (f *File) Read(use func(content io.Reader) error) error {
 	case err == nil, unreadable:
 		return err
 	case etcdfile.HasSignature(head):
-		return clierr.WithHint(fmt.Errorf("%s is a snapshot in the format of etcd, not a backup of Concord", f.Name),
+		return usererr.WithHint(fmt.Errorf("%s is a snapshot in the format of etcd, not a backup of Concord", f.Name),
 			"'concord import etcd --file FILE' copies its keys into a running cluster.")
 	case packedFormat(contentHead) != "":
-		return clierr.WithHint(fmt.Errorf("%s is an archive in the format %s", f.Name, packedFormat(contentHead)),
+		return usererr.WithHint(fmt.Errorf("%s is an archive in the format %s", f.Name, packedFormat(contentHead)),
 			"Unpack it first, and specify the resulting file or directory.")
 	case damage != nil:
 		// Remove the prefix "snapshot: " from the message, because the name of a Go package means
 		// nothing to the user.
-		return clierr.WithHint(errors.New(strings.TrimPrefix(damage.Error(), "snapshot: ")), hint)
+		return usererr.WithHint(errors.New(strings.TrimPrefix(damage.Error(), "snapshot: ")), hint)
 	case errors.Is(err, archive.ErrNoIdentity), errors.Is(err, archive.ErrWrongIdentity):
 		return Explain(fmt.Errorf("%s: %w", f.Name, err))
 	}
-	return clierr.WithHint(fmt.Errorf("%s is damaged or has an unknown format: %w", f.Name, err), hint)
+	return usererr.WithHint(fmt.Errorf("%s is damaged or has an unknown format: %w", f.Name, err), hint)
 }
 
 // Explain adds a hint for the user to an error from reading a backup. It returns errors without a
@@ -215,11 +216,11 @@ func Explain(err error) error {
 	limit, limited := errors.AsType[*series.LimitError](err)
 	switch {
 	case errors.Is(err, archive.ErrNoIdentity), errors.Is(err, archive.ErrWrongIdentity):
-		return clierr.WithHint(err, "Specify the file with the private key in --identity or CONCORD_BACKUP_IDENTITY.")
+		return usererr.WithHint(err, "Specify the file with the private key in --identity or CONCORD_BACKUP_IDENTITY.")
 	case limited && limit.Time() != "":
-		return clierr.WithHint(err, "'concord backup restore' restores that state with --at "+limit.Time())
+		return usererr.WithHint(err, "'concord backup restore' restores that state with --at "+limit.Time())
 	case limited:
-		return clierr.WithHint(err, "'concord backup ls' shows the periods in the destination.")
+		return usererr.WithHint(err, "'concord backup ls' shows the periods in the destination.")
 	}
 	return err
 }

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/server"
 )
 
@@ -43,11 +43,11 @@ func (l *Limits) Check() error {
 		"--max-streams": l.Streams, "--max-watches": l.Watches,
 	} {
 		if n < 0 {
-			return clierr.Usagef("invalid value %d for %s: must be positive", n, flag)
+			return usererr.Usagef("invalid value %d for %s: must be positive", n, flag)
 		}
 	}
 	if l.SlowReader != 0 && l.SlowReader < time.Second {
-		return clierr.Usagef("invalid value %v for --slow-reader-timeout: must be at least 1s", l.SlowReader)
+		return usererr.Usagef("invalid value %v for --slow-reader-timeout: must be at least 1s", l.SlowReader)
 	}
 	if err := l.checkRate(); err != nil {
 		return err
@@ -68,7 +68,7 @@ func (l *Limits) checkRate() error {
 		burst, err = strconv.Atoi(burstText)
 	}
 	if err != nil || !(rate > 0 && rate <= 1e9) || burst < 1 || burst > 1e9 {
-		return clierr.Usagef("invalid value %q for --rate-limit: must be requests per second, for example 1000, "+
+		return usererr.Usagef("invalid value %q for --rate-limit: must be requests per second, for example 1000, "+
 			"with an optional burst limit, for example 1000/5000, or off", l.Rate)
 	}
 	l.rate, l.burst = rate, burst
@@ -85,7 +85,7 @@ func (l *Limits) checkMemory(root fs.FS) error {
 	if share, ok := strings.CutSuffix(l.Memory, "%"); ok {
 		percent, err := strconv.ParseFloat(share, 64)
 		if err != nil || !(percent > 0 && percent <= 100) {
-			return clierr.Usagef("invalid value %q for --memory-limit: must be more than 0%% and at most 100%%", l.Memory)
+			return usererr.Usagef("invalid value %q for --memory-limit: must be more than 0%% and at most 100%%", l.Memory)
 		}
 		if available := AvailableMemory(root); available > 0 {
 			l.memory = max(int64(float64(available)*percent/100), minMemoryLimit)
@@ -94,11 +94,11 @@ func (l *Limits) checkMemory(root fs.FS) error {
 	}
 	var bytes flagvalue.ByteSize
 	if err := bytes.Set(l.Memory); err != nil {
-		return clierr.Usagef("invalid value %q for --memory-limit: must be a share or a number of bytes, for example 75%% or 4GiB, or off",
+		return usererr.Usagef("invalid value %q for --memory-limit: must be a share or a number of bytes, for example 75%% or 4GiB, or off",
 			l.Memory)
 	}
 	if bytes < minMemoryLimit {
-		return clierr.Usagef("invalid value %s for --memory-limit: must be at least %s, or off", bytes, flagvalue.ByteSize(minMemoryLimit))
+		return usererr.Usagef("invalid value %s for --memory-limit: must be at least %s, or off", bytes, flagvalue.ByteSize(minMemoryLimit))
 	}
 	l.memory = int64(bytes)
 	return nil

@@ -12,8 +12,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/input/usererr"
 )
 
 const logBuffer = 1 << 20
@@ -155,11 +155,11 @@ func NewMemberLogger(format HandlerFunc, opts *slog.HandlerOptions, outputs ...i
 func NewLogger(std cmdutil.Streams, level, name string) (*slog.Logger, *slog.LevelVar, error) {
 	l := new(slog.LevelVar)
 	if err := l.UnmarshalText([]byte(level)); err != nil {
-		return nil, nil, clierr.Usagef("invalid value %q for --log-level: must be debug, info, warn or error", level)
+		return nil, nil, usererr.Usagef("invalid value %q for --log-level: must be debug, info, warn or error", level)
 	}
 	format, ok := LogFormats[name]
 	if !ok {
-		return nil, nil, clierr.Usagef("invalid value %q for --log-format: must be text or json", name)
+		return nil, nil, usererr.Usagef("invalid value %q for --log-format: must be text or json", name)
 	}
 	return NewMemberLogger(format, &slog.HandlerOptions{Level: l}, std.Err), l, nil
 }

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/backup"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/daemon"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/kv"
 )
@@ -52,14 +52,14 @@ func (r *Result) InState(state member.PeerState) []string {
 // checkOldCluster returns an error if the old cluster may still accept writes.
 func (r *Result) checkOldCluster() error {
 	if names := r.InState(member.PeerWithLeader); len(names) > 0 {
-		return clierr.WithHint(
+		return usererr.WithHint(
 			kv.Errorf(kv.FailedPrecondition, "the cluster still has a leader, according to %s; nothing was changed", strings.Join(names, ", ")),
 			"No recovery is necessary: start this member as before, or with --rejoin if its data is damaged "+
 				"or if another member was already recovered. "+
 				"To replace the cluster, stop its members first. With --force, the recovered member rejects writes while it reaches that cluster.")
 	}
 	if names := r.InState(member.PeerUnknown); len(names) > 0 {
-		return clierr.WithHint(
+		return usererr.WithHint(
 			kv.Errorf(kv.FailedPrecondition, "a process runs at the peer address of %s, and may have a leader; nothing was changed",
 				strings.Join(names, ", ")),
 			"Stop that member, or add --secret-file so that the command can ask it. --force skips this check.")

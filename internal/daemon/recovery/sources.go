@@ -13,11 +13,11 @@ import (
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/backup/schedule"
 	"github.com/concord-kv/concord/internal/backup/series"
-	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/daemon"
 	"github.com/concord-kv/concord/internal/daemon/backupsource"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/internal/sys/envvar"
+	"github.com/concord-kv/concord/internal/text/quote"
 )
 
 // listTimeout limits how long an unreachable destination of backups delays a recovery.
@@ -76,13 +76,13 @@ func CompareBackups(ctx context.Context, dir string, data *backup.Salvaged, s *d
 
 // String returns the result of the comparison as one line.
 func (b Backups) String() string {
-	place := output.OneLine(b.Destination)
+	place := quote.OneLine(b.Destination)
 	end := fmt.Sprintf("term %d, index %d, at %s", b.End.Term, b.End.Last, backupsource.FormatTime(b.End.To))
 	switch {
 	case b.Destination == "":
 		return "this member knows of no schedule"
 	case b.Err != nil:
-		return fmt.Sprintf("cannot compare %s: %s; see 'concord manual guides/repair'", place, output.OneLine(b.Err.Error()))
+		return fmt.Sprintf("cannot compare %s: %s; see 'concord manual guides/repair'", place, quote.OneLine(b.Err.Error()))
 	case b.Newer:
 		return fmt.Sprintf("%s is NEWER than this member: %s", place, end)
 	}

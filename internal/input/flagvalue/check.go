@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/config/keyfiles"
+	"github.com/concord-kv/concord/internal/input/usererr"
 )
 
 // Policy defines what a command does if the user explicitly sets a flag to "" or 0. Without a
@@ -133,7 +133,7 @@ func check(f *pflag.Flag, warnings io.Writer) error {
 			fmt.Fprintf(warnings, "warning: the value of --%s is empty, so it is not used; check that its variable is set\n", f.Name)
 			f.Annotations[onEmpty] = []string{string(Accept)}
 		default:
-			return clierr.Usage(fmt.Errorf("empty value for --%s; nothing was done", f.Name),
+			return usererr.Usage(fmt.Errorf("empty value for --%s; nothing was done", f.Name),
 				"Check that the variable in the command is set. To use the default, omit the flag.")
 		}
 	case !f.Changed:
@@ -141,7 +141,7 @@ func check(f *pflag.Flag, warnings io.Writer) error {
 		return CheckPath(text)
 	case text != "0" && text != "0s":
 	case policy(onZero) == Reject:
-		return clierr.Usagef("invalid value 0 for --%s: must be positive; to use the default, omit the flag", f.Name)
+		return usererr.Usagef("invalid value 0 for --%s: must be positive; to use the default, omit the flag", f.Name)
 	case policy(onZero) == Warn:
 		fmt.Fprintf(warnings, "warning: the value 0 of --%s selects the default\n", f.Name)
 		delete(f.Annotations, onZero)
@@ -153,7 +153,7 @@ func check(f *pflag.Flag, warnings io.Writer) error {
 // because that command deletes all other files in its directory.
 func CheckPath(path string) error {
 	if err := keyfiles.CheckOutside(path); err != nil {
-		return clierr.Usage(err, "Specify another path.")
+		return usererr.Usage(err, "Specify another path.")
 	}
 	return nil
 }

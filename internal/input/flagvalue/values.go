@@ -1,12 +1,16 @@
-// Package flagvalue contains the types of flag values that several commands use.
+// Package flagvalue contains what the flags of commands and the settings of the daemon share: the
+// types and checks of values, former names, and the groups of the help.
 package flagvalue
 
 import (
 	"errors"
+	"fmt"
 	"math"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/kv"
@@ -106,3 +110,16 @@ func (s ByteSize) String() string {
 }
 
 func (s ByteSize) Type() string { return "bytes" }
+
+var valueFormats = map[string]string{
+	"int": "a whole number", "int64": "a whole number", "bool": "true or false",
+}
+
+// InvalidValue is the error for a value that flag does not accept. source is the origin
+// of the value: the name of the flag or variable, or the file and line.
+func InvalidValue(source string, flag *pflag.Flag, value string, cause error) error {
+	if format := valueFormats[flag.Value.Type()]; format != "" {
+		cause = errors.New("must be " + format)
+	}
+	return fmt.Errorf("invalid value %q for %s: %w", value, source, cause)
+}

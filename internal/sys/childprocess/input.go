@@ -22,6 +22,17 @@ func Input(f *os.File) io.Reader {
 	return input{f}
 }
 
+// OpenInput opens a file that the user has named, and returns a function that closes it. Opening or
+// reading a named pipe can block. A signal ends the process during such a wait.
+func OpenInput(path string) (in io.Reader, closeFile func() error, err error) {
+	defer ExitOnSignal(nil)()
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, nil, err
+	}
+	return Input(f), f.Close, nil
+}
+
 // File returns the *os.File behind a stream, or nil if there is none. It accepts a plain *os.File,
 // or a wrapper from [Input].
 func File(stream any) *os.File {
