@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+	"golang.org/x/term"
 
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/daemon"
 	"github.com/concord-kv/concord/internal/daemon/backupsource"
 	"github.com/concord-kv/concord/kv"
@@ -81,7 +81,7 @@ func Restore(ctx context.Context, from Backup, opts ...Option) (Restored, error)
 		return Restored{}, err
 	}
 	var report strings.Builder
-	std := cmdutil.Streams{In: os.Stdin, Out: &report, Err: &report}
-	restored, err := source.RestoreContext(ctx, std, from.Location, dir, kv.Member{Name: name})
+	std := backupsource.Streams{In: os.Stdin, Interactive: term.IsTerminal(int(os.Stdin.Fd())), Err: &report}
+	restored, err := source.Restore(ctx, std, from.Location, dir, kv.Member{Name: name})
 	return Restored{Dir: dir, Status: restored.Status, Report: report.String()}, explain(err)
 }

@@ -69,8 +69,8 @@ var inputCommands = map[string]string{
 	"join --dir d -":                      "cmdutil/credentials.go",
 	"token revoke -":                      "auth/token.go",
 	"can - read key":                      "auth/token.go",
-	"backup restore - --data-dir d":       "backupsource/source.go",
-	"backup verify in.env --identity -":   "backupsource/source.go",
+	"backup restore - --data-dir d":       "backupinput/backupinput.go",
+	"backup verify in.env --identity -":   "backupinput/backupinput.go",
 	"backup verify in.env":                "backup/backup.go",
 	"backup restore in.env --data-dir d":  "backup/backup.go",
 }
@@ -92,7 +92,8 @@ var endSignals = []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHU
 func TestSignalTablesAreComplete(t *testing.T) {
 	t.Parallel()
 	// These files only pass the input on.
-	tested := []string{"root.go", "main.go", "cmdutil/completion.go", "cmdutil/streams.go", "daemon/logwriter.go"}
+	tested := []string{"root.go", "main.go", "cmdutil/completion.go", "cmdutil/streams.go"}
+	tested = append(tested, "backupsource/source.go")         // it reads the input of backupinput
 	tested = append(tested, "config/shell.go")                // the row "template" and the script lastgood.txtar
 	tested = append(tested, "profiles/refresh.go")            // it only tests whether the input is a terminal
 	tested = append(tested, "serve/dev.go", "pod/run.go")     // the tests of the libraries, and test/kubernetes
@@ -107,14 +108,21 @@ func TestSignalTablesAreComplete(t *testing.T) {
 		tested = append(tested, c.source)
 	}
 	uses := regexp.MustCompile(`childprocess\.Run\(|exec\.Command|\.In\b[^(]|os\.Stdin[^.]|InOrStdin`)
-	sources := os.DirFS("../../internal/cli")
+	for _, dir := range []string{"internal/cli", "internal/daemon"} {
+		checkSourcesAreTested(t, dir, uses, tested)
+	}
+}
+
+// checkSourcesAreTested reports the files below dir that match uses, and are not in tested.
+func checkSourcesAreTested(t *testing.T, dir string, uses *regexp.Regexp, tested []string) {
+	sources := os.DirFS("../../" + dir)
 	err := fs.WalkDir(sources, ".", func(path string, _ fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 			return err
 		}
 		text, err := fs.ReadFile(sources, path)
 		if use := uses.Find(text); use != nil && !slices.Contains(tested, path) {
-			t.Errorf("internal/cli/%s contains %q; add its command to a table in this file", path, use)
+			t.Errorf("%s/%s contains %q; add its command to a table in this file", dir, path, use)
 		}
 		return err
 	})

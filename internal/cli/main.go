@@ -43,7 +43,8 @@ func Main() int {
 	}
 	if cmdutil.Has(cmd, cmdutil.RunsMembers) {
 		process.TuneRuntime()
-		std, flush = process.MemberOutput()
+		std.In = os.Stdin
+		std.Out, std.Err, flush = process.MemberOutput()
 		root = newRootFor(args, std)
 	}
 	ctx, stop := signalContext(cmd)

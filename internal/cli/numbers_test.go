@@ -155,7 +155,7 @@ func TestNumbersOfCommandFlags(t *testing.T) {
 func TestNumbersOfMemberSettings(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
 	load := func(text string) error {
-		s, flags := daemon.Default(), pflag.NewFlagSet("serve", pflag.ContinueOnError)
+		s, flags := daemon.DefaultSettings(), pflag.NewFlagSet("serve", pflag.ContinueOnError)
 		s.AddFlags(flags)
 		if err := s.Load(flags, inputFile(t, "a.yaml", text)); err != nil {
 			return err
@@ -170,7 +170,7 @@ func TestNumbersOfMemberSettings(t *testing.T) {
 }
 
 func TestNumbersOfMemoryForRequests(t *testing.T) {
-	limits := daemon.Default().Limits
+	limits := daemon.DefaultSettings().Limits
 	if limits.Memory != "75%" {
 		t.Errorf("the default memory limit is %q, want 75%%", limits.Memory)
 	}

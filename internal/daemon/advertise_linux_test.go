@@ -27,7 +27,7 @@ func TestJoinOnlyAdvertisesTheDefaultRoute(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	var s Member
+	var s Settings
 	s.Peers.Addr = ":2380"
 	if got, want := s.JoinedPeerAddrs(nil), []string{"10.9.0.1:2380"}; !slices.Equal(got, want) {
 		t.Errorf("addresses %v, want %v", got, want)

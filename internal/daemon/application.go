@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/daemon/process"
 	"github.com/concord-kv/concord/internal/sys/logqueue"
 	"github.com/concord-kv/concord/kv"
@@ -24,7 +23,7 @@ type Program struct {
 
 // ServeProgram is like [Serve] for a member inside an application. It handles no signals, and sends
 // nothing to systemd. The settings must come from [ForProgram].
-func ServeProgram(ctx context.Context, s Member, program Program) (err error) {
+func ServeProgram(ctx context.Context, s Settings, program Program) (err error) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	app := &application{Program: program, stop: stop}
@@ -33,7 +32,7 @@ func ServeProgram(ctx context.Context, s Member, program Program) (err error) {
 		stderr := process.NewLogWriter(os.Stderr)
 		defer stderr.Wait(time.Second)
 		p.stderr = stderr
-		if p.log, p.level, err = process.NewLogger(cmdutil.Streams{Err: stderr}, s.Log.Level, s.Log.Format); err != nil {
+		if p.log, p.level, err = process.NewLogger(stderr, s.Log.Level, s.Log.Format); err != nil {
 			return err
 		}
 	}

@@ -30,9 +30,9 @@ func (s *authSettings) check(env string) error {
 	return err
 }
 
-func (s *Member) prod() bool { return s.Env == "prod" }
+func (s *Settings) prod() bool { return s.Env == "prod" }
 
-func (s *Member) logSecurityWarnings(log *slog.Logger) {
+func (s *Settings) logSecurityWarnings(log *slog.Logger) {
 	host, _, _ := net.SplitHostPort(s.ClientAddr) // the address was checked
 	open := !IsLoopback(host)
 	switch {

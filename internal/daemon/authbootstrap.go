@@ -207,7 +207,7 @@ func (f *authBootstrap) rootToken() (id kv.TokenID, path string, created bool, e
 }
 
 // authTask returns the task that enables authentication. It does nothing without --env prod.
-func (s *Member) authTask(node *concord.Node, log *slog.Logger) process.Task {
+func (s *Settings) authTask(node *concord.Node, log *slog.Logger) process.Task {
 	f := &authBootstrap{
 		node: node, dataDir: s.DataDir, log: log,
 		file: s.Auth.RootTokenFile, generatedFile: filepath.Join(s.DataDir, RootTokenFileName),

@@ -60,7 +60,7 @@ func TestRootTokenFileRevivesNoToken(t *testing.T) {
 				}
 			}
 			ctx, node := t.Context(), concordtest.Start(t, 1, concord.InitialLevel(c.level)).Node(0)
-			s := &Member{Env: "prod", DataDir: t.TempDir()}
+			s := &Settings{Env: "prod", DataDir: t.TempDir()}
 			s.Auth.RootTokenFile = filepath.Join(t.TempDir(), "token")
 			worksAfterStart := func(secret string) bool {
 				must(nil, os.WriteFile(s.Auth.RootTokenFile, []byte(secret), 0o600))

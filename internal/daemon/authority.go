@@ -18,14 +18,14 @@ import (
 	"github.com/concord-kv/concord/server"
 )
 
-// Shared lists the settings that a joining machine receives from the cluster.
-var Shared = []string{"heartbeat-interval", "election-timeout"}
+// SharedSettings lists the settings that a joining machine receives from the cluster.
+var SharedSettings = []string{"heartbeat-interval", "election-timeout"}
 
 // joinKeys returns what a new machine needs to join the cluster: the current cluster secrets, the
 // certificate authority and the shared settings.
-func (s *Member) joinKeys() (server.JoinKeys, error) {
+func (s *Settings) joinKeys() (server.JoinKeys, error) {
 	keys := server.JoinKeys{Cluster: s.Cluster.Name, Secrets: s.Cluster.Secret, Settings: map[string]string{
-		Shared[0]: s.Timing.Heartbeat.String(), Shared[1]: s.Timing.ElectionTimeout.String(),
+		SharedSettings[0]: s.Timing.Heartbeat.String(), SharedSettings[1]: s.Timing.ElectionTimeout.String(),
 	}}
 	keys.Refusal = s.joinRefusal()
 	if s.TLS.Authority == "" {
@@ -48,7 +48,7 @@ func (s *Member) joinKeys() (server.JoinKeys, error) {
 
 // joinRefusal returns why this member's settings do not allow it to give the cluster keys to a
 // joining machine. It returns "" if they allow it.
-func (s *Member) joinRefusal() string {
+func (s *Settings) joinRefusal() string {
 	switch {
 	case s.TLS.Cert != "":
 		return "it uses tls-cert, and cannot create certificates for other machines"
@@ -79,7 +79,7 @@ const maxMachineAddrs = 64
 
 // certificateHosts returns a function that lists the current names and addresses of the member. It
 // includes the addresses that the member has advertised at its start.
-func (s *Member) certificateHosts() func() []string {
+func (s *Settings) certificateHosts() func() []string {
 	fixed := append([]string{"localhost", "127.0.0.1", "::1"}, s.TLS.Hosts...)
 	advertised, _ := discovery.Advertise(s.ClientAddr) // the start of the member reports the error
 	for _, addr := range append(advertised, s.Advertise...) {
@@ -113,7 +113,7 @@ func machineAddrs() (all []netip.Addr) {
 
 // JoinedPeerAddrs returns the peer addresses that a member with the setting "join-only" advertises.
 // They are not saved, because they can change.
-func (s *Member) JoinedPeerAddrs(seeds []string) (addrs []string) {
+func (s *Settings) JoinedPeerAddrs(seeds []string) (addrs []string) {
 	switch { // the start of the member reports errors
 	case len(s.Cluster.Advertise) > 0:
 		addrs = s.Cluster.Advertise
@@ -150,7 +150,7 @@ const lookupTimeout = 2 * time.Second
 // defaultAdvertise returns the addresses to advertise to clients if --client-advertise is not set.
 // With --tls-cert, it prefers addresses that the certificate covers, because clients reject all
 // others.
-func (s *Member) defaultAdvertise(ctx context.Context, listen net.Addr, secure *tls.Config, log *slog.Logger) []string {
+func (s *Settings) defaultAdvertise(ctx context.Context, listen net.Addr, secure *tls.Config, log *slog.Logger) []string {
 	addrs, err := discovery.Advertise(listen.String())
 	if s.Cluster.JoinOnly && len(s.Cluster.Join) > 0 {
 		addrs, err = discovery.AdvertiseTo(listen.String(), s.Cluster.Join[0])

@@ -45,7 +45,7 @@ type Cluster struct {
 }
 
 // check validates the settings, and sets the defaults that depend on other settings.
-func (c *Cluster) check(s *Member) error {
+func (c *Cluster) check(s *Settings) error {
 	if c.Name == "" {
 		for flag, isSet := range map[string]bool{
 			"--bootstrap-expect": c.Expect != 0, "--join": len(c.Join) > 0, "--join-dns": len(c.JoinDNS) > 0, "--join-file": c.JoinFile != "",
@@ -134,7 +134,7 @@ func (c *Cluster) ReadSecret(env string) error {
 }
 
 // ClusterOptions returns the options with which a process finds its cluster.
-func (s *Member) ClusterOptions() []concord.Option {
+func (s *Settings) ClusterOptions() []concord.Option {
 	c := &s.Cluster
 	var opts []concord.Option
 	switch {

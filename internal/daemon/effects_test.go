@@ -31,8 +31,8 @@ func succeed(t *testing.T, err error) {
 }
 
 // parseFlags returns the settings of a command line of 'concord serve', and its options.
-func parseFlags(t *testing.T, log *slog.Logger, line string) (*Member, []concord.Option) {
-	s := Default()
+func parseFlags(t *testing.T, log *slog.Logger, line string) (*Settings, []concord.Option) {
+	s := DefaultSettings()
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	s.AddFlags(flags)
 	succeed(t, flags.Parse(strings.Fields("--dns-addr=off "+line)))

@@ -21,8 +21,8 @@ import (
 // ForProgram returns the checked settings of a member that runs inside an application. values
 // contains the settings from the code of the application, by name. Like flags, they take precedence
 // over the environment and the settings file.
-func ForProgram(values map[string]string) (Member, error) {
-	s := Default()
+func ForProgram(values map[string]string) (Settings, error) {
+	s := DefaultSettings()
 	s.embedded = true
 	s.Cluster.secretInCode = values["secret"] != ""
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
@@ -67,7 +67,7 @@ func setFromCode(f *pflag.Flag, value string) error {
 
 // emptyVariables returns the variables of settings that are defined but empty, as after a template
 // with an unset value. They are no error, because deployments use them to select the default.
-func emptyVariables(s *Member) (names []string) {
+func emptyVariables(s *Settings) (names []string) {
 	for _, setting := range slices.Sorted(maps.Keys(settingKeys(s))) {
 		name := envvar.OfSetting(setting)
 		if value, defined := os.LookupEnv(name); defined && value == "" {
@@ -80,7 +80,7 @@ func emptyVariables(s *Member) (names []string) {
 // checkSingleMember detects incomplete cluster settings, such as a cluster secret without --cluster
 // or --peers. Without this error, each process of the application would silently run its own
 // separate store.
-func (s *Member) checkSingleMember() error {
+func (s *Settings) checkSingleMember() error {
 	if s.Cluster.Name != "" || len(s.Peers.All) > 0 {
 		return nil
 	}
@@ -97,7 +97,7 @@ func (s *Member) checkSingleMember() error {
 
 // makePathsAbsolute resolves all relative paths in the settings, because the application can change
 // its working directory later.
-func (s *Member) makePathsAbsolute() {
+func (s *Settings) makePathsAbsolute() {
 	if !destination.IsURL(s.Backups.To) {
 		s.Backups.To = posix.AbsPath(s.Backups.To)
 	}
@@ -119,7 +119,7 @@ func (s *Member) makePathsAbsolute() {
 
 // Locate returns the name and the data directory with which the member would start. It opens no
 // port.
-func (s Member) Locate() (name, dir string, err error) {
+func (s Settings) Locate() (name, dir string, err error) {
 	s.Cluster.findPorts = false
 	if err := s.findMember(slog.New(slog.DiscardHandler)); err != nil {
 		return "", "", err

@@ -10,11 +10,11 @@ import (
 // equal returns the settings that must be the same on all members; see [kv.MemberReport.Settings].
 // The values are normalized, so that they can be compared as strings. They contain no secrets. For
 // the backup settings, see [kv.BackupSchedule.Settings].
-func (s *Member) equal() map[string]string {
+func (s *Settings) equal() map[string]string {
 	all := map[string]string{
 		"env":                s.Env,
-		"heartbeat-interval": cmp.Or(s.Timing.Heartbeat, Default().Timing.Heartbeat).String(),
-		"election-timeout":   cmp.Or(s.Timing.ElectionTimeout, Default().Timing.ElectionTimeout).String(),
+		"heartbeat-interval": cmp.Or(s.Timing.Heartbeat, DefaultSettings().Timing.Heartbeat).String(),
+		"election-timeout":   cmp.Or(s.Timing.ElectionTimeout, DefaultSettings().Timing.ElectionTimeout).String(),
 		"max-request-bytes":  s.Requests.MaxBytes.String(),
 		"max-key-bytes":      s.Requests.MaxKeyBytes.String(),
 		"max-txn-ops":        strconv.Itoa(s.Requests.MaxTxnOps),

@@ -22,7 +22,7 @@ import (
 // findMember selects the member's name and data directory if neither --name nor --data-dir is set.
 // It looks for existing data below s.DataDir, so that a member keeps its data when its host name or
 // ports change.
-func (s *Member) findMember(log *slog.Logger) error {
+func (s *Settings) findMember(log *slog.Logger) error {
 	if !s.Cluster.findMember {
 		return s.findPortsOfNamedMember()
 	}
@@ -69,7 +69,7 @@ func (s *Member) findMember(log *slog.Logger) error {
 
 // checkStrayData keeps a member from starting empty by mistake. Before the first start, it returns
 // an error if the member's data seems to be in the wrong directory, for example after a restore.
-func (s *Member) checkStrayData() error {
+func (s *Settings) checkStrayData() error {
 	if s.dataBase == "" {
 		return nil
 	}
@@ -97,7 +97,7 @@ const (
 )
 
 // findPorts picks a member name, a data directory and free ports for this process.
-func (s *Member) findPorts(host string, members, stopped []backup.FoundMember) error {
+func (s *Settings) findPorts(host string, members, stopped []backup.FoundMember) error {
 	type choice struct {
 		backup.FoundMember
 		port int // number of the pair of ports
@@ -135,7 +135,7 @@ var errNoLocalPorts = usererr.Usagef("all ports for %d members on this machine a
 
 // findPortsOfNamedMember listens on the first free client and peer ports, for a member whose name
 // is already known. It does nothing unless ports are chosen automatically.
-func (s *Member) findPortsOfNamedMember() error {
+func (s *Settings) findPortsOfNamedMember() error {
 	if !s.Cluster.findPorts {
 		return nil
 	}
@@ -162,7 +162,7 @@ func localPort(host, name string) int {
 
 // listenLocal listens on the client and peer ports with the given index. Index 0 means the ports
 // 2379 and 2380. After an error, neither port is open.
-func (s *Member) listenLocal(pair int) error {
+func (s *Settings) listenLocal(pair int) error {
 	peerPort := 2380 + pair*localPortStep
 	clientPort := peerPort - 1
 	peers, err := net.Listen("tcp", fmt.Sprintf(":%d", peerPort))

@@ -21,7 +21,7 @@ import (
 
 // openKeys makes the member use the cluster secret and the certificate authority from the latest
 // key rotation. It affects only members that 'concord init --start' or 'concord join' has set up.
-func (s *Member) openKeys() (err error) {
+func (s *Settings) openKeys() (err error) {
 	dir := s.installedKeysDir()
 	if dir == "" {
 		return nil
@@ -34,7 +34,7 @@ func (s *Member) openKeys() (err error) {
 
 // installedKeysDir returns the directory of the member's keys if 'concord init --start' or
 // 'concord join' has written them, and otherwise "".
-func (s *Member) installedKeysDir() string {
+func (s *Settings) installedKeysDir() string {
 	if s.TLS.Authority == "" || filepath.Clean(s.Cluster.SecretFile) != filepath.Join(s.TLS.Authority, "secret") {
 		return ""
 	}
@@ -50,7 +50,7 @@ func (s *Member) installedKeysDir() string {
 
 // checkKeyFiles returns an error if a file that the setup of the machine has written is gone. The
 // advice for a first start would create keys that the cluster does not know.
-func (s *Member) checkKeyFiles(dir string, names ...string) error {
+func (s *Settings) checkKeyFiles(dir string, names ...string) error {
 	for _, name := range names {
 		path := filepath.Join(dir, name)
 		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
@@ -63,7 +63,7 @@ func (s *Member) checkKeyFiles(dir string, names ...string) error {
 }
 
 // secretFile returns the current path of the cluster secret, or "".
-func (s *Member) secretFile() string {
+func (s *Settings) secretFile() string {
 	if s.TLS.keys != nil {
 		return s.TLS.keys.SecretFile()
 	}
@@ -81,7 +81,7 @@ func (s *tlsSettings) authorityDir() string {
 
 // attachKeys makes the member report which cluster secret and certificate authority it uses, and
 // take part in key rotations.
-func (s *Member) attachKeys(node *concord.Node, p *memberProcess) process.Task {
+func (s *Settings) attachKeys(node *concord.Node, p *memberProcess) process.Task {
 	cfg := rotation.Config{
 		Cluster: s.Cluster.Name, Name: node.Name(), Files: s.TLS.keys, Refusal: s.joinRefusal(),
 		SecretFile: s.secretFile(), AuthorityDir: s.TLS.authorityDir(), Logger: p.log,

@@ -15,7 +15,7 @@ func TestLostKeyFilesNeedAJoin(t *testing.T) {
 	if err := os.WriteFile(layout.StateFile(), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s := Default()
+	s := DefaultSettings()
 	s.Cluster.Name = "prod"
 	s.Cluster.SecretFile = filepath.Join(layout.KeysDir(), "secret")
 	s.TLS.Authority = layout.KeysDir()

@@ -1,5 +1,3 @@
-// Package daemon reads the settings of a member from flags, variables and a file, and runs a
-// member with them.
 package daemon
 
 import (
@@ -23,8 +21,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Member contains the settings of a member. The file settings.go explains the struct tags.
-type Member struct {
+// Settings contains the settings of a member. The file settings.go explains the struct tags.
+type Settings struct {
 	Env        string   `set:"env" usage:"dev (data in ./data, authentication is optional) or prod (data in /var/lib/concord, authentication is required)"`
 	Name       string   `set:"name" usage:"name of this member (default n1, or with --cluster the host name)"`
 	DataDir    string   `set:"data-dir" usage:"data directory, which only this member can use (default ./data/dev/NAME, or with --env prod /var/lib/concord/NAME; with --cluster, CLUSTER/NAME replaces NAME)"`
@@ -97,10 +95,10 @@ type logSettings struct {
 	configured func() (string, error) // reads the level again; see configuredLogLevel
 }
 
-// Default returns the settings that a member uses if no flag, environment variable or settings file
-// changes them.
-func Default() Member {
-	return Member{
+// DefaultSettings returns the settings that a member uses if no flag, environment variable or
+// settings file changes them.
+func DefaultSettings() Settings {
+	return Settings{
 		Env:      "dev",
 		Timing:   timingSettings{Heartbeat: 100 * time.Millisecond, ElectionTimeout: time.Second},
 		Requests: requestSettings{MaxBytes: 64 << 20, MaxKeyBytes: 1024, MaxTxnOps: 10_000},
@@ -113,7 +111,7 @@ func Default() Member {
 }
 
 // AddFlags adds a flag for each setting.
-func (s *Member) AddFlags(flags *pflag.FlagSet) {
+func (s *Settings) AddFlags(flags *pflag.FlagSet) {
 	addSettingFlags(flags, s)
 	setSettingsGroup(flags, flagvalue.ClusterFlags, &s.Cluster, &s.Placement, &s.Peers, &s.Timing)
 	setSettingsGroup(flags, flagvalue.AccessFlags, &s.TLS, &s.Auth, &s.Web)
@@ -124,7 +122,7 @@ func (s *Member) AddFlags(flags *pflag.FlagSet) {
 }
 
 // SetValueRules defines how [flagvalue.Check] treats empty values, zeros and paths in the flags of
-// [Member.AddFlags].
+// [Settings.AddFlags].
 func SetValueRules(flags *pflag.FlagSet) {
 	// By default, only warn about an empty or zero flag value. Earlier releases accepted such
 	// values, and existing command lines must keep working.
@@ -137,14 +135,14 @@ func SetValueRules(flags *pflag.FlagSet) {
 
 // Load reads settings from the environment and from the settings file. Command-line flags take
 // precedence. path names the settings file, or is "" if there is none.
-func (s *Member) Load(flags *pflag.FlagSet, path string) (err error) {
+func (s *Settings) Load(flags *pflag.FlagSet, path string) (err error) {
 	s.Log.configured, s.path = configuredLogLevel(flags, path), path
 	s.File, err = loadSettings(flags, s, path)
 	return err
 }
 
 // Check validates the settings, and sets the defaults that depend on other settings.
-func (s *Member) Check() error {
+func (s *Settings) Check() error {
 	if s.Name == "" && s.Cluster.Name == "" {
 		s.Name = "n1"
 	}
@@ -186,14 +184,14 @@ func (s *Member) Check() error {
 
 // CheckBeforeSetup validates the settings of a member whose files are not written yet. It assumes
 // that the cluster secret and the certificate authority will be in keysDir.
-func (s Member) CheckBeforeSetup(keysDir string) error {
+func (s Settings) CheckBeforeSetup(keysDir string) error {
 	s.Env, s.Auth.RootTokenFile, s.Cluster.SecretFile, s.Cluster.secretPending = "prod", "", "", true
 	s.TLS.Cert, s.TLS.Key, s.TLS.ClientCA, s.TLS.Authority = "", "", "", keysDir
 	s.Cluster.Expect, s.Cluster.JoinOnly = 0, true
 	return s.Check()
 }
 
-func (s *Member) checkAddrs() error {
+func (s *Settings) checkAddrs() error {
 	for flag, addrs := range map[string][]string{"--client-advertise": s.Advertise, "--peer-advertise": s.Cluster.Advertise} {
 		for _, addr := range addrs {
 			host, port, err := net.SplitHostPort(addr)
@@ -237,7 +235,7 @@ func (s *Member) checkAddrs() error {
 	return s.checkAddr("--peer-addr", s.Peers.Addr)
 }
 
-func (s *Member) checkAddr(flag, addr string) error {
+func (s *Settings) checkAddr(flag, addr string) error {
 	host, port, err := net.SplitHostPort(addr)
 	if _, perr := strconv.ParseUint(port, 10, 16); err != nil || perr != nil {
 		return usererr.Usagef("invalid value %q for %s: must be HOST:PORT, for example 127.0.0.1:2379", addr, flag)
@@ -259,12 +257,12 @@ func IsLoopback(host string) bool {
 	return host == "localhost" || ip != nil && ip.IsLoopback()
 }
 
-func (s *Member) limits() kv.Limits {
+func (s *Settings) limits() kv.Limits {
 	return kv.Limits{KeyBytes: int(s.Requests.MaxKeyBytes), RequestBytes: int64(s.Requests.MaxBytes), Ops: s.Requests.MaxTxnOps}
 }
 
 // nodeOptions returns the options for concord.Open.
-func (s *Member) nodeOptions(log *slog.Logger) ([]concord.Option, error) {
+func (s *Settings) nodeOptions(log *slog.Logger) ([]concord.Option, error) {
 	opts := []concord.Option{
 		concord.Name(s.Name), concord.Logger(log), concord.Limits(s.limits()),
 		concord.Timing(s.Timing.Heartbeat, s.Timing.ElectionTimeout), concord.SlowRequests(s.Log.Slow), concord.ServeConflict(),
@@ -304,7 +302,7 @@ func (s *Member) nodeOptions(log *slog.Logger) ([]concord.Option, error) {
 
 // OfflineOptions returns the options for concord.Open that open the data of a single member for
 // changes, without listening on any port.
-func (s Member) OfflineOptions() ([]concord.Option, error) {
+func (s Settings) OfflineOptions() ([]concord.Option, error) {
 	s.Cluster, s.Services = Cluster{}, Services{DNSAddr: "off"}
 	opts, err := s.nodeOptions(slog.New(slog.DiscardHandler))
 	return append(opts, concord.MemoryLimit(0), concord.NoHealthChecks()), err

@@ -29,7 +29,7 @@ func TestSafeStart(t *testing.T) {
 				for _, insecure := range []bool{false, true} {
 					for _, kind := range []string{"single", "list", "cluster"} {
 						for _, secrets := range []bool{false, true} {
-							s := Default()
+							s := DefaultSettings()
 							s.Env, s.Name, s.ClientAddr, s.Insecure, s.DataDir = env, "n1", addr, insecure, dir
 							if security != "none" {
 								s.TLS.Cert, s.TLS.Key = "server.pem", "server.key"
@@ -86,7 +86,7 @@ func TestSafeStart(t *testing.T) {
 	}
 }
 
-func outcome(s *Member) string {
+func outcome(s *Settings) string {
 	if err := s.Check(); err != nil {
 		return err.Error()
 	}
@@ -122,7 +122,7 @@ func TestSecretFiles(t *testing.T) {
 		{"prod", file("empty", "\n", 0o600), "", "contains no secret", ""},
 		{"dev", good, token, "requires --env prod", ""},
 	} {
-		s := Default()
+		s := DefaultSettings()
 		s.Env, s.Name, s.DataDir = c.env, "n1", dir
 		s.Cluster.Name, s.Cluster.SecretFile, s.Auth.RootTokenFile = "c", c.secret, c.token
 		s.TLS.Cert, s.TLS.Key = key, key
@@ -144,7 +144,7 @@ func TestSecretFiles(t *testing.T) {
 
 func TestAdvertiseSettings(t *testing.T) {
 	for addr, want := range map[string]string{"10.0.0.1:2379": "starts", "n1.example.com:2379": "starts", "0.0.0.0:2379": "invalid value", "[::]:2379": "invalid value", ":2379": "invalid value", "n1": "invalid value"} {
-		s := Default()
+		s := DefaultSettings()
 		s.Advertise = []string{addr}
 		if got := outcome(&s); !strings.Contains(got, want) {
 			t.Errorf("--client-advertise %s: result %q, want %q", addr, got, want)
@@ -154,7 +154,7 @@ func TestAdvertiseSettings(t *testing.T) {
 
 func TestMinVersion(t *testing.T) {
 	for value, want := range map[string]string{"1.3": "starts", "1.2": "starts", "1.1": "must be 1.3 or 1.2", "": "must be 1.3 or 1.2"} {
-		s := Default()
+		s := DefaultSettings()
 		s.TLS.MinVersion = value
 		if got := outcome(&s); !strings.Contains(got, want) {
 			t.Errorf("--tls-min-version %q: result %q, want %q", value, got, want)

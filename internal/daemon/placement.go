@@ -18,7 +18,7 @@ type Placement struct {
 	zone string // from Zone or ZoneList
 }
 
-func (p *Placement) check(s *Member) error {
+func (p *Placement) check(s *Settings) error {
 	if p.NeverVote && s.Cluster.Name == "" && len(s.Peers.All) == 0 {
 		return usererr.Usagef("--never-vote requires --cluster or --peers")
 	}

@@ -19,7 +19,7 @@ func configuredLogLevel(flags *pflag.FlagSet, path string) func() (string, error
 		return func() (string, error) { return level, nil }
 	}
 	return func() (string, error) {
-		settings := Default()
+		settings := DefaultSettings()
 		values, err := readSettings(path, settingKeys(&settings))
 		level, _ := findSetting("log-level", values, path)
 		return cmp.Or(level, "info"), err
@@ -28,7 +28,7 @@ func configuredLogLevel(flags *pflag.FlagSet, path string) func() (string, error
 
 // reload applies the configured log level, and validates the certificate files and the cluster
 // secret.
-func (s *Member) reload(level *slog.LevelVar) error {
+func (s *Settings) reload(level *slog.LevelVar) error {
 	text, err := s.Log.configured()
 	if err == nil && level.UnmarshalText([]byte(text)) != nil {
 		err = fmt.Errorf("invalid value %q for log-level: must be debug, info, warn or error", text)

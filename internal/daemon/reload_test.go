@@ -29,7 +29,7 @@ func TestReloadServe(t *testing.T) {
 	writeFile(t, secret, "first\n")
 	writeFile(t, config, "log-level: warn\ntls-cert: "+cert+"\ntls-key: "+key+"\ncluster: c\nsecret-file: "+secret+"\n")
 	flags := newCommand().Flags()
-	settings := Default()
+	settings := DefaultSettings()
 	settings.Log.configured = configuredLogLevel(flags, config)
 	settings.TLS.Cert, settings.TLS.Key, settings.Cluster.SecretFile = cert, key, secret
 	if settings.Cluster.ReadSecret("prod") != nil {

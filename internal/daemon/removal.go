@@ -11,7 +11,7 @@ import (
 // waitAfterRemoval implements --wait-after-removal: it keeps the process of a removed member alive
 // until ctx ends. If the process exited, Kubernetes would restart it, and the member would join the
 // cluster again.
-func (p *memberProcess) waitAfterRemoval(ctx context.Context, s Member, runErr error) error {
+func (p *memberProcess) waitAfterRemoval(ctx context.Context, s Settings, runErr error) error {
 	// A member that has left the cluster on its own stops without an error.
 	removed := runErr == nil || errors.Is(runErr, concord.ErrRemoved)
 	if !s.Cluster.WaitAfterRemoval || !removed || ctx.Err() != nil {

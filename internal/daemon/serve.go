@@ -12,7 +12,6 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/backup"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/daemon/process"
 	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/sys/logqueue"
@@ -20,28 +19,37 @@ import (
 	"github.com/concord-kv/concord/server"
 )
 
+// ServeOptions describes the process in which [Serve] runs.
+type ServeOptions struct {
+	Stderr io.Writer // receives the log
+	// ReloadOnHangup makes SIGHUP load the log level, certificates and secrets again.
+	ReloadOnHangup bool
+}
+
 // Serve runs a member with the settings s until ctx ends or the member stops.
-func Serve(ctx context.Context, std cmdutil.Streams, s Member) error {
+func Serve(ctx context.Context, s Settings, opts ServeOptions) error {
 	if err := s.Check(); err != nil {
 		return err
 	}
-	log, level, err := process.NewLogger(std, s.Log.Level, s.Log.Format)
+	log, level, err := process.NewLogger(opts.Stderr, s.Log.Level, s.Log.Format)
 	if err != nil {
 		return err
 	}
 	log = logqueue.Wrap(log) // one queue for the member and its server keeps their lines in order
 	defer logqueue.Flush(log)
-	p := &memberProcess{stderr: std.Err, log: log, level: level, systemd: process.NewSystemd()}
+	p := &memberProcess{stderr: opts.Stderr, log: log, level: level, systemd: process.NewSystemd()}
 	if err := p.prepare(&s); err != nil {
 		return err
 	}
-	p.systemd.Reload = func() error { return s.reload(level) }
+	if opts.ReloadOnHangup {
+		p.systemd.Reload = func() error { return s.reload(level) }
+	}
 	defer p.systemd.Start(ctx, log)()
 	return p.serve(ctx, s)
 }
 
 // prepare loads the keys and certificates of the member, and warns of unsafe settings.
-func (p *memberProcess) prepare(s *Member) (err error) {
+func (p *memberProcess) prepare(s *Settings) (err error) {
 	if err := s.openKeys(); err != nil {
 		return err
 	}
@@ -60,7 +68,7 @@ func (p *memberProcess) prepare(s *Member) (err error) {
 
 // serve runs the member until ctx ends or the member stops. If the member can continue with a new
 // member ID, serve starts it again.
-func (p *memberProcess) serve(ctx context.Context, s Member) error {
+func (p *memberProcess) serve(ctx context.Context, s Settings) error {
 	for {
 		again, err := p.run(ctx, s)
 		if !again {
@@ -91,7 +99,7 @@ type memberProcess struct {
 
 // run runs a member until ctx ends or the member fails. It returns true if the caller must start
 // over, with another data directory or as a new member.
-func (p *memberProcess) run(ctx context.Context, s Member) (again bool, err error) {
+func (p *memberProcess) run(ctx context.Context, s Settings) (again bool, err error) {
 	if err := s.findMember(p.log); err != nil {
 		return false, err
 	}
@@ -160,7 +168,7 @@ func (p *memberProcess) run(ctx context.Context, s Member) (again bool, err erro
 	return s.Cluster.Name != "" && !wasReady && errors.Is(err, concord.ErrRemoved), err
 }
 
-func (s *Member) serverConfig(p *memberProcess) (cfg server.Config, err error) {
+func (s *Settings) serverConfig(p *memberProcess) (cfg server.Config, err error) {
 	if s.clients == nil {
 		if s.clients, err = net.Listen("tcp", s.ClientAddr); err != nil {
 			return cfg, fmt.Errorf("--client-addr: %w", err)
@@ -181,7 +189,7 @@ func (s *Member) serverConfig(p *memberProcess) (cfg server.Config, err error) {
 
 // reportClientAddr prints the client address. It logs the address instead if stderr is nil or the
 // log format is json.
-func (s *Member) reportClientAddr(stderr io.Writer, log *slog.Logger, name string, addr net.Addr) {
+func (s *Settings) reportClientAddr(stderr io.Writer, log *slog.Logger, name string, addr net.Addr) {
 	if dir, err := filepath.Abs(s.DataDir); err == nil {
 		s.DataDir = dir // the default depends on the current directory
 	}

@@ -72,7 +72,7 @@ func TestRenamedSettings(t *testing.T) {
 			if err := serve.ParseFlags([]string{c.flag}); err != nil {
 				t.Fatal(err)
 			}
-			s := Default()
+			s := DefaultSettings()
 			if _, err := loadSettings(serve.Flags(), &s, path); err != nil {
 				t.Fatal(err)
 			}
@@ -118,7 +118,7 @@ func TestQuotedVariable(t *testing.T) {
 		`"data"`: "remove the quotes", "“data”": "remove the quotes", "data\r": "line ends", "~/data": "complete path",
 	} {
 		t.Setenv("CONCORD_DATA_DIR", value)
-		s := Default()
+		s := DefaultSettings()
 		flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 		addSettingFlags(flags, &s)
 		if _, err := loadSettings(flags, &s, ""); err == nil || !strings.Contains(err.Error(), want) {
@@ -150,7 +150,7 @@ func TestCheckEnv(t *testing.T) {
 }
 
 func newCommand() *cobra.Command {
-	cmd, s := new(cobra.Command), Default()
+	cmd, s := new(cobra.Command), DefaultSettings()
 	s.AddFlags(cmd.Flags())
 	return cmd
 }

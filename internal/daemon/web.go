@@ -55,7 +55,7 @@ func (s *webSettings) apply(cfg *server.Config, addrs ...string) {
 
 // advertisedAddrs returns the configured addresses at which clients and other members
 // connect to this member.
-func (s *Member) advertisedAddrs() []string {
+func (s *Settings) advertisedAddrs() []string {
 	addrs := slices.Concat([]string{s.ClientAddr, s.Peers.Addr}, s.Advertise, s.Cluster.Advertise)
 	if peers, err := flagvalue.ParsePeers(s.Peers.All); err == nil {
 		addrs = append(addrs, peers[s.Name])

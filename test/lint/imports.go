@@ -73,17 +73,19 @@ var mayImport = map[string]string{
 	// may use the HTTP API only through package client.
 	".": "kv observe internal/api/dnsapi internal/cluster/secret internal/keys/wiring internal/layout/... " +
 		"internal/member/... internal/registry internal/sys/logqueue",
-	"examples": ". embedded",
-	"embedded": helpers + ". kv observe internal/daemon/backupsource internal/cli/clierr internal/cli/cmdutil internal/daemon/recovery " +
-		"internal/daemon",
+	"examples":    ". embedded",
+	"embedded":    helpers + ". kv observe internal/daemon/... internal/input/usererr",
 	"concordtest": ". kv internal/cluster/memnet internal/storage/vfs internal/member/testhooks",
 	"api":         "kv internal/api/httpapi/... internal/api/wire internal/keys/wiring internal/member",
 	"internal/setup": helpers + "kv client internal/setup/... internal/api/wire internal/backup internal/cluster/secret " +
 		"internal/layout/trust internal/member/keyhost internal/storage/...",
+	"internal/input": helpers + "kv internal/input/... internal/config/keyfiles",
+	"internal/daemon": helpers + ". kv client schema server internal/daemon/... internal/input/... internal/backup/... internal/setup/... " +
+		"internal/cluster/discovery internal/config/configfile internal/layout/revokedkey internal/member internal/member/backups " +
+		"internal/member/keyhost internal/server/pages internal/telemetry/tracing",
 	"internal/cli": anyStore + ". client coord docs history schema service server internal/cli/... internal/config/... " +
 		"internal/setup/... internal/api/dnsapi internal/api/wire internal/backup/... internal/cluster/discovery internal/cluster/secret " +
-		"internal/member internal/member/backups internal/member/keyhost internal/member/memlimit " +
-		"internal/registry/target internal/server/pages internal/storage/vfs internal/telemetry/tracing",
+		"internal/daemon/... internal/input/... internal/member internal/registry/target internal/storage/vfs internal/telemetry/tracing",
 	"cmd/concord": "internal/cli",
 }
 

@@ -90,7 +90,8 @@ func printsMessages(file text) bool {
 	if strings.HasSuffix(file.path, "_test.go") {
 		return false
 	}
-	return inDirectory(file.path, "internal/cli") || inDirectory(file.path, "internal/setup")
+	dirs := []string{"internal/cli", "internal/daemon", "internal/input", "internal/setup"}
+	return slices.ContainsFunc(dirs, func(dir string) bool { return inDirectory(file.path, dir) })
 }
 
 // manualCommand matches a command that prints a page. A help text can have a line break between its

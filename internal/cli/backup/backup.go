@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/concord-kv/concord/internal/cli/backupinput"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/daemon/backupsource"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
@@ -86,7 +87,7 @@ func runBackupRestore(std cmdutil.Streams, opts restoreOptions, file string) err
 	if err != nil {
 		return fmt.Errorf("restore: %w", err)
 	}
-	restored, err := opts.source.Restore(std, file, dir, self)
+	restored, err := backupinput.Restore(std, &opts.source, file, dir, self)
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/cli/backupinput"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/daemon/backupsource"
@@ -36,7 +37,7 @@ func newBackupDumpCommand(std cmdutil.Streams) *cobra.Command {
 		if err := cmdutil.CheckKey("value of --prefix", *prefix); err != nil {
 			return err
 		}
-		selected, err := source.Select(context.WithoutCancel(cmd.Context()), std, "dump", args[0])
+		selected, err := source.Select(context.WithoutCancel(cmd.Context()), backupinput.Streams(std), "dump", args[0])
 		if err != nil {
 			return err
 		}

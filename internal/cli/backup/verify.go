@@ -11,6 +11,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/backup/series"
+	"github.com/concord-kv/concord/internal/cli/backupinput"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/daemon/backupsource"
 	"github.com/concord-kv/concord/internal/input/usererr"
@@ -43,7 +44,7 @@ func newBackupVerifyCommand(std cmdutil.Streams) *cobra.Command {
 }
 
 func verifyFile(printer *cmdutil.Printer, opts *backupsource.Options, name string) error {
-	f, err := opts.OpenBackup(printer.Streams, "verify", name)
+	f, err := opts.OpenBackup(backupinput.Streams(printer.Streams), "verify", name)
 	if err != nil {
 		return err
 	}
@@ -67,7 +68,7 @@ func verifyDestination(ctx context.Context, printer *cmdutil.Printer, opts *back
 	if err != nil {
 		return err
 	}
-	r, count, err := opts.OpenSeries(ctx, printer.Streams, "verify", location, at)
+	r, count, err := opts.OpenSeries(ctx, backupinput.Streams(printer.Streams), "verify", location, at)
 	if err != nil {
 		return err
 	}

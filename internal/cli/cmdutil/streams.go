@@ -1,6 +1,11 @@
 package cmdutil
 
-import "io"
+import (
+	"io"
+	"os"
+
+	"github.com/concord-kv/concord/internal/cli/output"
+)
 
 // Streams contains the standard input, output and error of a command.
 type Streams struct {
@@ -10,3 +15,7 @@ type Streams struct {
 	In       io.Reader
 	Out, Err io.Writer
 }
+
+// ReloadOnHangup reports whether a member in this process treats SIGHUP as a request to reload its
+// files. In a terminal it does not, so that closing the terminal ends the process.
+func ReloadOnHangup() bool { return !output.IsTerminal(os.Stdin) }

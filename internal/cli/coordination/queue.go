@@ -46,7 +46,7 @@ func newQueue(std cmdutil.Streams, s kv.Store, name string, opts ...coord.Option
 }
 
 func logTo(std cmdutil.Streams) coord.Option {
-	log, _, _ := process.NewLogger(std, "info", "text") // the level and the format are valid
+	log, _, _ := process.NewLogger(std.Err, "info", "text") // the level and the format are valid
 	return coord.Logger(log)
 }
 

@@ -197,7 +197,7 @@ func newServiceRegisterCommand(std cmdutil.Streams) *cobra.Command {
 }
 
 func register(ctx context.Context, std cmdutil.Streams, s kv.Store, in service.Instance, ttl time.Duration) (*service.Registration, error) {
-	log, _, _ := process.NewLogger(std, "info", "text") // the level and the format are valid
+	log, _, _ := process.NewLogger(std.Err, "info", "text") // the level and the format are valid
 	return service.Register(ctx, s, in, service.TTL(ttl), service.Logger(log))
 }
 

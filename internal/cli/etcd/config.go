@@ -303,7 +303,8 @@ func (v etcdValues) logger(std cmdutil.Streams, level *slog.LevelVar) (log *slog
 		return nil, nil, usererr.Usagef("unrecognized level: %q", v.text("log-level"))
 	}
 	level.Set(initial)
-	format, ok := map[string]process.HandlerFunc{"json": process.LogFormats["json"], "console": process.LogFormats["text"]}[v.text("log-format")]
+	formats := map[string]process.HandlerFunc{"json": process.LogFormats["json"], "console": process.LogFormats["text"]}
+	format, ok := formats[v.text("log-format")]
 	if !ok {
 		return nil, nil, usererr.Usagef("unknown log format: %q", v.text("log-format"))
 	}

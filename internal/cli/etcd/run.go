@@ -72,7 +72,9 @@ func runEtcd(
 	m.Server.Listeners, m.Server.LogLevel = l.clients, level
 	m.Options = append(opts, concord.PeerListener(peerListener{mergeListeners(l.peers), &l}))
 	sd := process.NewSystemd()
-	sd.Reload = func() error { return v.reload(level, read) }
+	if cmdutil.ReloadOnHangup() {
+		sd.Reload = func() error { return v.reload(level, read) }
+	}
 	defer sd.Start(ctx, log)()
 	_, err = m.Run(ctx, sd)
 	return errors.Join(err, l.close())

@@ -14,6 +14,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/backup/destination"
+	"github.com/concord-kv/concord/internal/cli/backupinput"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/cluster/secret"
@@ -166,7 +167,7 @@ func (m *machine) restore(dir string, state *setup.State) error {
 			m.source.Machine.Token = old.Token
 		}
 	}
-	_, err := m.source.Restore(m.std, state.Backup, dir, kv.Member{Name: state.Pending.Member})
+	_, err := backupinput.Restore(m.std, m.source, state.Backup, dir, kv.Member{Name: state.Pending.Member})
 	return err
 }
 

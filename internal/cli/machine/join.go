@@ -112,7 +112,7 @@ func (m *machine) receiveKeys(ctx context.Context, token *invitation.Token) (*se
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range daemon.Shared {
+	for _, name := range daemon.SharedSettings {
 		if value := r.Settings[name]; value != "" {
 			pending.Settings = pending.Settings.Set(name, value)
 		}
@@ -124,7 +124,7 @@ func (m *machine) receiveKeys(ctx context.Context, token *invitation.Token) (*se
 // renewKeys uses a new join token to fetch the cluster's current cryptographic keys and a root
 // token. It is for a machine that has already joined.
 func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invitation.Token) error {
-	p, saved := &plan{Member: m.settings}, m.settings.File
+	p, saved := &plan{Settings: m.settings}, m.settings.File
 	p.DataDir = saved["data-dir"]
 	defer p.close()
 	if l, err := listen("--peer-addr", p.Peers.Addr); err == nil { // fails if the running service already listens on the port

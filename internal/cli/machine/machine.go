@@ -39,7 +39,7 @@ type machine struct {
 	source *backupsource.Options // the flags for --restore
 	// settings contains the member's settings from the flags, the environment and the settings
 	// file. They are loaded again only after the settings file was edited.
-	settings daemon.Member
+	settings daemon.Settings
 	// unchanged is true if 'concord join' had nothing to do: the member was already running and
 	// ready, and was not restarted.
 	unchanged bool
@@ -70,7 +70,7 @@ func newMachine(std cmdutil.Streams, flags *pflag.FlagSet, dir, withDir string) 
 // readSettings loads m.settings from the flags, the environment variables and the settings file.
 // The flags take precedence. A missing settings file is an error only if needsFile is true.
 func (m *machine) readSettings(needsFile bool) (err error) {
-	s, flags := daemon.Default(), pflag.NewFlagSet("", pflag.ContinueOnError)
+	s, flags := daemon.DefaultSettings(), pflag.NewFlagSet("", pflag.ContinueOnError)
 	s.AddFlags(flags)
 	for flag, name := range machineFlags {
 		if m.flags.Changed(flag) {
@@ -99,7 +99,7 @@ func (m *machine) flagText(name string) string {
 
 // plan contains the checked settings of a new member.
 type plan struct {
-	daemon.Member
+	daemon.Settings
 	// listeners keep the new member's ports reserved. If a second 'concord join' runs at the same
 	// time, it finds the ports taken and fails before it has spent its join token.
 	listeners []net.Listener
@@ -114,8 +114,8 @@ func (p *plan) close() {
 // plan validates the settings of a new member and reserves its ports. It makes only the checks that
 // need no other machine, and changes no files. The caller must close the result.
 func (m *machine) plan(ctx context.Context) (p *plan, err error) {
-	p = &plan{Member: m.settings}
-	if err := m.completeSettings(&p.Member); err != nil {
+	p = &plan{Settings: m.settings}
+	if err := m.completeSettings(&p.Settings); err != nil {
 		return nil, err
 	}
 	if err := cmp.Or(m.CheckNoData(p.DataDir), m.CheckWritable(p.DataDir)); err != nil {
@@ -139,7 +139,7 @@ func (m *machine) plan(ctx context.Context) (p *plan, err error) {
 
 // completeSettings sets the defaults of a new member in s, and checks the settings that the member
 // will have.
-func (m *machine) completeSettings(s *daemon.Member) (err error) {
+func (m *machine) completeSettings(s *daemon.Settings) (err error) {
 	for _, path := range []string{s.Cluster.SecretFile, s.Auth.RootTokenFile, s.TLS.Cert, s.TLS.ClientCA, s.TLS.Authority} {
 		if _, err := os.Stat(m.Resolve(path)); path != "" && err == nil && !daemon.IsInside(m.Resolve(path), m.KeysDir()) {
 			return setup.Occupied(fmt.Sprintf("the settings of this machine use the keys in %s", path))
@@ -223,7 +223,7 @@ func unique(items []string) (out []string) {
 }
 
 // portsText lists the ports on which a member with these settings listens for other machines.
-func portsText(s *daemon.Member) string {
+func portsText(s *daemon.Settings) string {
 	gossip := portOf(cmp.Or(s.Cluster.GossipAddr, fmt.Sprint(discovery.DefaultGossipPort)))
 	return fmt.Sprintf("TCP %s, %s and %s, and UDP %[3]s",
 		portOf(s.ClientAddr), portOf(cmp.Or(s.Peers.Addr, daemon.DefaultPeerAddr)), gossip)

@@ -53,7 +53,8 @@ func (m *machine) checkNoCopy(state *setup.State, refusal error) error {
 	}
 	// The cluster already has this member, but it is not running here. So it must be running on
 	// another machine.
-	return usererr.WithHint(kv.Errorf(kv.Exists, "the member %s runs on another machine, so this machine is a copy; nothing was changed", name),
+	return usererr.WithHint(
+		kv.Errorf(kv.Exists, "the member %s runs on another machine, so this machine is a copy; nothing was changed", name),
 		m.copyAdvice(state))
 }
 

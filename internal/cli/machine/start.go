@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/daemon"
 	"github.com/concord-kv/concord/internal/daemon/process"
 	"github.com/concord-kv/concord/internal/input/usererr"
@@ -41,7 +42,7 @@ const (
 
 // started describes a member that this command has started, and that serves requests.
 type started struct {
-	settings *daemon.Member
+	settings *daemon.Settings
 	client   *client.Client // with the profile of the machine
 	status   client.ClusterStatus
 	self     client.MemberStatus
@@ -97,12 +98,12 @@ func (m *machine) runService(ctx context.Context, state *setup.State, restart bo
 
 // runForeground runs the member in this process until ctx ends. failed is true if the member has
 // stopped with an error before it began to serve clients.
-func (m *machine) runForeground(ctx context.Context, state *setup.State, s *daemon.Member, report reportFunc) (failed bool, _ error) {
+func (m *machine) runForeground(ctx context.Context, state *setup.State, s *daemon.Settings, report reportFunc) (failed bool, _ error) {
 	if err := os.Chdir(m.Dir); err != nil {
 		return true, err
 	}
 	process.TuneRuntime()
-	std, flush := process.MemberOutput()
+	_, stderr, flush := process.MemberOutput()
 	defer flush()
 	ctx, cancel := context.WithCancel(ctx)
 	var background sync.WaitGroup
@@ -121,10 +122,10 @@ func (m *machine) runForeground(ctx context.Context, state *setup.State, s *daem
 			fmt.Fprintf(m.std.Out, "The member runs until you press Ctrl-C. For commands in another terminal, run: export %s=%s\n",
 				envvar.Profile, quote.Shell(m.ProfileFile(state.Cluster)))
 		} else if ctx.Err() == nil {
-			clierr.Report(std.Err, err) // the member continues to wait
+			clierr.Report(stderr, err) // the member continues to wait
 		}
 	})
-	err := daemon.Serve(ctx, std, *s)
+	err := daemon.Serve(ctx, *s, daemon.ServeOptions{Stderr: stderr, ReloadOnHangup: cmdutil.ReloadOnHangup()})
 	select {
 	case <-serving:
 		return false, err
@@ -134,7 +135,7 @@ func (m *machine) runForeground(ctx context.Context, state *setup.State, s *daem
 }
 
 // connect returns a client for the member of this machine.
-func (m *machine) connect(state *setup.State, s *daemon.Member) (*client.Client, error) {
+func (m *machine) connect(state *setup.State, s *daemon.Settings) (*client.Client, error) {
 	cfg, err := client.LoadProfile(m.ProfileFile(state.Cluster))
 	if err != nil {
 		return nil, err
@@ -145,7 +146,7 @@ func (m *machine) connect(state *setup.State, s *daemon.Member) (*client.Client,
 
 // checkMemory returns an error if the data does not fit into the memory of this machine's member.
 // It asks the other members, because a member without data serves no status.
-func (m *machine) checkMemory(ctx context.Context, state *setup.State, s *daemon.Member) error {
+func (m *machine) checkMemory(ctx context.Context, state *setup.State, s *daemon.Settings) error {
 	status, err := m.statusFromOthers(ctx, state, s)
 	if err != nil {
 		return nil // the caller continues to wait
@@ -164,7 +165,7 @@ func (m *machine) checkMemory(ctx context.Context, state *setup.State, s *daemon
 	return nil
 }
 
-func (m *machine) statusFromOthers(ctx context.Context, state *setup.State, s *daemon.Member) (status client.ClusterStatus, _ error) {
+func (m *machine) statusFromOthers(ctx context.Context, state *setup.State, s *daemon.Settings) (status client.ClusterStatus, _ error) {
 	cfg, err := client.LoadProfile(m.ProfileFile(state.Cluster))
 	if err != nil {
 		return status, err
@@ -198,7 +199,7 @@ func (m *machine) serviceIsReady(ctx context.Context, state *setup.State) bool {
 
 // await waits until the started member is ready. It then calls the function report, which prints
 // the result of the command.
-func (m *machine) await(ctx context.Context, state *setup.State, s *daemon.Member, report reportFunc) error {
+func (m *machine) await(ctx context.Context, state *setup.State, s *daemon.Settings, report reportFunc) error {
 	c, err := m.connect(state, s)
 	if err != nil {
 		return usererr.WithHint(fmt.Errorf("the member was started, but its state is unknown: %w", err),
@@ -236,7 +237,7 @@ func (m *machine) await(ctx context.Context, state *setup.State, s *daemon.Membe
 	return report(ctx, running)
 }
 
-func notReady(s *daemon.Member, cause error) error {
+func notReady(s *daemon.Settings, cause error) error {
 	addrs := strings.Join(s.JoinedPeerAddrs(s.Cluster.Join), ", ")
 	next := "open " + portsText(s) + " in both directions, and check that a majority of the members runs; " +
 		"the member keeps trying. If the other members cannot reach that address, repeat the command with --peer-addr"

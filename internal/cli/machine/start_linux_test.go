@@ -65,7 +65,7 @@ func TestStartedMemberMustBeReadyItself(t *testing.T) {
 }
 
 func TestUnusableProfileNamesItsRenewal(t *testing.T) {
-	m, s := &machine{Layout: setup.Layout{Dir: t.TempDir()}}, daemon.Default()
+	m, s := &machine{Layout: setup.Layout{Dir: t.TempDir()}}, daemon.DefaultSettings()
 	s.Peers.Addr = "127.0.0.1:2380"
 	for _, err := range []error{
 		m.await(t.Context(), &setup.State{Cluster: "prod"}, &s, nil),
@@ -81,7 +81,7 @@ func TestUnusableProfileNamesItsRenewal(t *testing.T) {
 
 func TestConflictAtStartHasItsOwnAdvice(t *testing.T) {
 	conflict := &wire.Report{Wrong: []wire.Problem{{Name: "cluster_conflict", Reason: "found cluster 1"}}}
-	var s daemon.Member
+	var s daemon.Settings
 	s.Peers.Addr, s.ClientAddr = loopback.For(t), loopback.For(t)
 	var out strings.Builder
 	clierr.Report(&out, notReady(&s, new(started).accept(wire.Status{Members: []wire.MemberStatus{{}, {Report: conflict}}})))

@@ -17,6 +17,7 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/cli/backupinput"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/daemon/backupsource"
 	"github.com/concord-kv/concord/internal/daemon/recovery"
@@ -43,7 +44,7 @@ func newRestoreCommand(std cmdutil.Streams) *cobra.Command {
 		}
 		source.Machine = &backupsource.Machine{Pod: true}
 		return p.startGeneration(cmd.Context(), std, func(_, dir string) error {
-			_, err := source.Restore(std, args[0], dir, kv.Member{Name: p.name})
+			_, err := backupinput.Restore(std, &source, args[0], dir, kv.Member{Name: p.name})
 			return err
 		})
 	}

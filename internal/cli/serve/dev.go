@@ -87,7 +87,7 @@ func runDev(ctx context.Context, std cmdutil.Streams, opts devOptions) (err erro
 	if err := services.Check(); err != nil {
 		return err
 	}
-	log, level, err := process.NewLogger(std, opts.logLevel, "text")
+	log, level, err := process.NewLogger(std.Err, opts.logLevel, "text")
 	if err != nil {
 		return err
 	}

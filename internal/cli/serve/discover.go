@@ -68,7 +68,7 @@ func runClusterDiscover(ctx context.Context, printer *cmdutil.Printer, c *daemon
 	case c.Secret == "":
 		return usererr.Usagef("missing secret of cluster %s: specify --secret-file, or omit --cluster to list only cluster names", c.Name)
 	}
-	options := (&daemon.Member{Cluster: *c}).ClusterOptions()
+	options := (&daemon.Settings{Cluster: *c}).ClusterOptions()
 	if c.Name == "" && c.NoMulticast {
 		return usererr.Usagef("--no-multicast requires --cluster and --join")
 	}

@@ -14,7 +14,7 @@ import (
 
 // NewServeCommand returns the command 'concord serve'.
 func NewServeCommand(std cmdutil.Streams) *cobra.Command {
-	s := daemon.Default()
+	s := daemon.DefaultSettings()
 	var config string
 	cmd := &cobra.Command{
 		Use: "serve", Short: "Run one member",
@@ -45,7 +45,7 @@ func NewServeCommand(std cmdutil.Streams) *cobra.Command {
 		if err := flagvalue.Check(flags, std.Err); err != nil { // check again, now with the values from the environment and the file
 			return err
 		}
-		return daemon.Serve(cmd.Context(), std, s)
+		return daemon.Serve(cmd.Context(), s, daemon.ServeOptions{Stderr: std.Err, ReloadOnHangup: cmdutil.ReloadOnHangup()})
 	}
 	return cmd
 }

@@ -17,7 +17,6 @@ import (
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/backup/series"
 	"github.com/concord-kv/concord/internal/cli/clierr"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -56,7 +55,7 @@ func TestIntactCopyIsNotCalledDamaged(t *testing.T) {
 			t.Fatal(err)
 		}
 		var out strings.Builder
-		_, err := new(Options).Restore(cmdutil.Streams{Err: &out}, filepath.Join(dir, c.location), t.TempDir(), kv.Member{Name: "n1"})
+		_, err := new(Options).Restore(t.Context(), Streams{Err: &out}, filepath.Join(dir, c.location), t.TempDir(), kv.Member{Name: "n1"})
 		clierr.Report(&out, err)
 		if !strings.Contains(out.String(), c.want) || strings.Contains(out.String(), "damaged") {
 			t.Errorf("%s as %s: got %q, want %q", c.file, c.location, &out, c.want)

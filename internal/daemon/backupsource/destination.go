@@ -14,8 +14,6 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/series"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/kv"
@@ -131,8 +129,8 @@ func describeClusters(all []series.Branches) string {
 // OpenSeries opens the sequence of backups from which the given time can be restored. It prints the
 // age of the newest backup file. The caller must call End on the returned progress display.
 func (o *Options) OpenSeries(
-	ctx context.Context, std cmdutil.Streams, task, location string, at time.Time,
-) (*series.Reader, *output.Progress, error) {
+	ctx context.Context, std Streams, task, location string, at time.Time,
+) (*series.Reader, Progress, error) {
 	const choose = "Select one with --cluster-id. 'concord backup ls' shows their periods."
 	keys, err := o.readKeys(std, location)
 	if err != nil {
@@ -165,7 +163,7 @@ func (o *Options) OpenSeries(
 		fmt.Fprintf(std.Err, "warning: the backups end at %s, %s before --at; any changes after that time are missing\n",
 			FormatTime(newest), kv.FormatDuration(at.Sub(newest).Round(time.Second)))
 	}
-	count := output.NewProgress(std.Err, task, "bytes", 0)
+	count := std.startProgress(task, 0)
 	return &series.Reader{Store: store, Series: s, Keys: keys, Progress: count}, count, nil
 }
 

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/backup/series"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
 )
 
 func TestSelectionInDestination(t *testing.T) {
@@ -42,7 +41,7 @@ func TestSelectionInDestination(t *testing.T) {
 	} {
 		var out bytes.Buffer
 		opts := Options{cluster: c.cluster}
-		if _, count, err := opts.OpenSeries(t.Context(), cmdutil.Streams{Err: &out}, "verify", filepath.Join(dir, c.below), c.at); err != nil {
+		if _, count, err := opts.OpenSeries(t.Context(), Streams{Err: &out}, "verify", filepath.Join(dir, c.below), c.at); err != nil {
 			out.WriteString(err.Error())
 		} else {
 			count.End()

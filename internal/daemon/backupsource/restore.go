@@ -13,9 +13,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/backup/series"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/input/usererr"
-	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
@@ -48,16 +46,9 @@ func (o *Options) Selection() string {
 	return strings.Join(words, " ")
 }
 
-// Restore calls [Options.RestoreContext] on behalf of a CLI command. During the restore, a signal
-// such as SIGINT ends the process at once.
-func (o *Options) Restore(std cmdutil.Streams, location, dir string, self kv.Member) (backup.Restored, error) {
-	defer childprocess.ExitOnSignal(nil)() // the next restore removes an incomplete one
-	return o.RestoreContext(context.Background(), std, location, dir, self)
-}
-
-// RestoreContext creates the data directory dir of a cluster whose only member is self.
-func (o *Options) RestoreContext(
-	ctx context.Context, std cmdutil.Streams, location, dir string, self kv.Member,
+// Restore creates the data directory dir of a cluster whose only member is self.
+func (o *Options) Restore(
+	ctx context.Context, std Streams, location, dir string, self kv.Member,
 ) (restored backup.Restored, err error) {
 	if o.bump < 0 || o.bump > 1<<40 {
 		return restored, usererr.Usagef("invalid value %d for --bump-revision: must be 0 to %d", o.bump, int64(1)<<40)
@@ -121,7 +112,7 @@ type Selected struct {
 // Select opens a backup location (a file, bucket or directory), and finds the state that the user
 // has requested with flags such as --at. The argument task is the verb to use in progress and error
 // messages, such as "restore".
-func (o *Options) Select(ctx context.Context, std cmdutil.Streams, task, location string) (*Selected, error) {
+func (o *Options) Select(ctx context.Context, std Streams, task, location string) (*Selected, error) {
 	if !IsDestination(location) {
 		f, err := o.OpenBackup(std, task, location)
 		if err != nil {

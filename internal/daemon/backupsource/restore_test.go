@@ -10,7 +10,6 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/series"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -40,7 +39,7 @@ func TestConcurrentCopySuppliesNoAccess(t *testing.T) {
 	if err := flags.Parse([]string{"--cluster-id", "1.0", "--at", "2026-01-01T02:00:00Z"}); err != nil {
 		t.Fatal(err)
 	}
-	s, err := o.Select(t.Context(), cmdutil.Streams{Err: io.Discard}, "restore", dir)
+	s, err := o.Select(t.Context(), Streams{Err: io.Discard}, "restore", dir)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,5 +1,5 @@
-// Package backupsource reads the backup that a command line selects: a single file, or the cluster
-// state at one point in time from a bucket or directory with scheduled backups.
+// Package backupsource reads and restores the backup that a user selects: a single file, or the
+// cluster state at one point in time from a bucket or directory with scheduled backups.
 package backupsource
 
 import (
@@ -19,8 +19,6 @@ import (
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/migrate/etcdfile"
 	"github.com/concord-kv/concord/internal/backup/series"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/internal/sys/envvar"
@@ -92,7 +90,7 @@ func (o *Options) Moment() (time.Time, error) {
 	return m.Time, nil
 }
 
-func (o *Options) readKeys(std cmdutil.Streams, location string) (all archive.Identities, err error) {
+func (o *Options) readKeys(std Streams, location string) (all archive.Identities, err error) {
 	files := o.identities
 	if file := os.Getenv(envvar.BackupIdentity); len(files) == 0 && file != "" {
 		files = []string{file}
@@ -118,9 +116,9 @@ func (o *Options) readKeys(std cmdutil.Streams, location string) (all archive.Id
 }
 
 // openFile opens a file, or standard input for -. The size is 0 if it is unknown.
-func openFile(std cmdutil.Streams, file string) (in io.Reader, size int64, closeFile func() error, err error) {
+func openFile(std Streams, file string) (in io.Reader, size int64, closeFile func() error, err error) {
 	if file == "-" {
-		if output.IsTerminal(std.In) {
+		if std.Interactive {
 			return nil, 0, nil, usererr.Usagef("- means standard input, which is a terminal; use a pipe or <FILE")
 		}
 		return std.In, 0, func() error { return nil }, nil
@@ -143,13 +141,13 @@ type File struct {
 	Name  string
 	in    io.Reader
 	keys  archive.Identities
-	count *output.Progress
+	count Progress
 	Close func() error
 }
 
 // OpenBackup opens a single backup file. task is the verb that describes the operation in error
 // messages and in the progress display.
-func (o *Options) OpenBackup(std cmdutil.Streams, task, name string) (*File, error) {
+func (o *Options) OpenBackup(std Streams, task, name string) (*File, error) {
 	if o.changed("at") || o.cluster != "" {
 		if _, err := os.Stat(name); err != nil && name != "-" {
 			return nil, fmt.Errorf("%s: %w", task, err)
@@ -167,7 +165,7 @@ func (o *Options) OpenBackup(std cmdutil.Streams, task, name string) (*File, err
 	if name == "-" {
 		name = "standard input"
 	}
-	return &File{name, in, keys, output.NewProgress(std.Err, task, "bytes", size), closeFile}, nil
+	return &File{name, in, keys, std.startProgress(task, size), closeFile}, nil
 }
 
 // fileHead keeps the first bytes that are written to it.

@@ -1,5 +1,6 @@
-// Package process prepares a process that runs for a long time: its log output, the tuning of the Go
-// runtime, and the options of the operating system. [Member.Run] runs a member in such a process.
+// Package process prepares a process that runs for a long time: its log output, the tuning of the
+// Go runtime, and the options of the operating system. [Member.Run] runs one start of a member in
+// such a process, for package daemon and for the command that accepts the flags of etcd.
 package process
 
 import (
@@ -12,7 +13,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/input/usererr"
 )
 
@@ -115,14 +115,14 @@ func (w *LogWriter) Wait(timeout time.Duration) {
 	}
 }
 
-// MemberOutput returns the standard streams for a server process. Writing to them never blocks or
+// MemberOutput returns the output streams for a server process. Writing to them never blocks or
 // kills the process, even if the output is stalled or closed. flush waits up to a second per stream
 // for the last lines.
-func MemberOutput() (std cmdutil.Streams, flush func()) {
+func MemberOutput() (stdout, stderr io.Writer, flush func()) {
 	ignoreOutputSignals()
 	out, errs := NewLogWriter(os.Stdout), NewLogWriter(crashSafeStderr())
 	log.SetOutput(errs) // for packages that use the standard logger
-	return cmdutil.Streams{In: os.Stdin, Out: out, Err: errs}, func() {
+	return out, errs, func() {
 		out.Wait(time.Second)
 		errs.Wait(time.Second)
 	}
@@ -152,7 +152,7 @@ func NewMemberLogger(format HandlerFunc, opts *slog.HandlerOptions, outputs ...i
 
 // NewLogger returns a logger that writes to standard error. The parameter level is the value of
 // --log-level, and name is the value of --log-format.
-func NewLogger(std cmdutil.Streams, level, name string) (*slog.Logger, *slog.LevelVar, error) {
+func NewLogger(stderr io.Writer, level, name string) (*slog.Logger, *slog.LevelVar, error) {
 	l := new(slog.LevelVar)
 	if err := l.UnmarshalText([]byte(level)); err != nil {
 		return nil, nil, usererr.Usagef("invalid value %q for --log-level: must be debug, info, warn or error", level)
@@ -161,5 +161,5 @@ func NewLogger(std cmdutil.Streams, level, name string) (*slog.Logger, *slog.Lev
 	if !ok {
 		return nil, nil, usererr.Usagef("invalid value %q for --log-format: must be text or json", name)
 	}
-	return NewMemberLogger(format, &slog.HandlerOptions{Level: l}, std.Err), l, nil
+	return NewMemberLogger(format, &slog.HandlerOptions{Level: l}, stderr), l, nil
 }

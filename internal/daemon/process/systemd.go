@@ -15,8 +15,6 @@ import (
 	"syscall"
 	"time"
 
-	"golang.org/x/term"
-
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/server/pages"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
@@ -29,7 +27,7 @@ import (
 type Systemd struct {
 	socket   string        // empty if systemd expects no reports
 	watchdog time.Duration // 0 means no watchdog
-	Reload   func() error  // reads the files of the member again
+	Reload   func() error  // reads the files of the member again at SIGHUP; nil leaves the signal alone
 	state    atomic.Pointer[memberState]
 	started  bool // the member was ready
 }
@@ -84,7 +82,7 @@ func (s *Systemd) Start(ctx context.Context, log *slog.Logger) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	ended := make(chan struct{})
 	hangup, restore := make(chan os.Signal, 1), func() {}
-	if !term.IsTerminal(int(os.Stdin.Fd())) { // a closed terminal still ends the process
+	if s.Reload != nil {
 		signal.Notify(hangup, syscall.SIGHUP)
 		// From here on, SIGHUP reloads the settings. So disable the handler that makes 'concord
 		// init --start' and 'concord join' exit on SIGHUP.

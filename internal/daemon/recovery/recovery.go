@@ -25,7 +25,7 @@ type Options struct {
 	// their leader. Both are optional.
 	Secret, SecretFile string
 	// Settings are those of the member, or nil; see [CompareBackups].
-	Settings *daemon.Member
+	Settings *daemon.Settings
 }
 
 // Result describes a data directory before or after its recovery.

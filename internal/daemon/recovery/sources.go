@@ -42,9 +42,9 @@ type Backups struct {
 
 // CompareBackups compares data, which was read from dir, with the scheduled backups. If s is nil,
 // the settings of the member come from the environment and from its settings file.
-func CompareBackups(ctx context.Context, dir string, data *backup.Salvaged, s *daemon.Member) (b Backups) {
+func CompareBackups(ctx context.Context, dir string, data *backup.Salvaged, s *daemon.Settings) (b Backups) {
 	if s == nil {
-		s = new(daemon.Default())
+		s = new(daemon.DefaultSettings())
 		flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 		s.AddFlags(flags)
 		b.Err = s.Load(flags, cmp.Or(os.Getenv(envvar.Config), setup.ServiceSettingsOf(dir)))

@@ -1,0 +1,22 @@
+package lint
+
+import "testing"
+
+// The table mayImport limits only direct imports within this module. These tests cover everything
+// that a package links.
+
+func TestDaemonIsBelowCommandLine(t *testing.T) {
+	const cli, cobra = module + "/internal/cli", "github.com/spf13/cobra"
+	for pattern, forbidden := range map[string][]string{
+		"./embedded":            {cli, cobra},
+		"./internal/daemon/...": {cli, cobra, "golang.org/x/term"},
+	} {
+		for _, p := range list(t, pattern) {
+			for _, dir := range forbidden {
+				if inDirectory(p.ImportPath, dir) {
+					t.Errorf("%s depends on %s, which belongs to the command line", pattern, p.ImportPath)
+				}
+			}
+		}
+	}
+}
