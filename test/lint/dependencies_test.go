@@ -20,3 +20,13 @@ func TestDaemonIsBelowCommandLine(t *testing.T) {
 		}
 	}
 }
+
+func TestClientLinksNoStorage(t *testing.T) {
+	const storage = module + "/internal/storage"
+	for _, p := range list(t, "./client") {
+		isFileSystem := p.ImportPath == storage+"/vfs" // a client saves its profile through it
+		if inDirectory(p.ImportPath, storage) && !isFileSystem {
+			t.Errorf("package client depends on %s, which only a member needs", p.ImportPath)
+		}
+	}
+}

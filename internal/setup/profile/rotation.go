@@ -11,7 +11,6 @@ import (
 	"sync"
 
 	"github.com/concord-kv/concord/internal/setup/certs"
-	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -20,13 +19,16 @@ import (
 // rotation; see [Replacement].
 const ReplacementFile = "login.json"
 
+// rotatedKeys repeats datadir.KeysDir, so that clients do not link the storage of a member.
+const rotatedKeys = "rotated-keys"
+
 // RotatedKeysDir returns the directory in which a member stores the secrets and certificates that
 // key rotations create. dir is the member's settings directory.
 func RotatedKeysDir(dir string) string {
 	if dir == filepath.Dir(SystemDir) { // the service cannot write to /etc/concord
 		dir = "/var/lib/concord"
 	}
-	return filepath.Join(dir, datadir.KeysDir)
+	return filepath.Join(dir, rotatedKeys)
 }
 
 // Replacement contains the new CA certificates and the new root token after a key rotation. The
