@@ -8,9 +8,13 @@ import (
 	"syscall"
 	"time"
 
+	"go.etcd.io/raft/v3/raftpb"
+
 	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/member/peercall"
+	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/sys/posix"
 	"github.com/concord-kv/concord/kv"
 )
@@ -22,7 +26,8 @@ import (
 // The local member list cannot prove that an ID is unused, because it may be outdated. A majority
 // can. But a majority may need the new process, as in a cluster that grows from one voter to two.
 // The member then counts witnesses: voters that cannot have worked with the ID. If the remaining
-// voters are no majority, nothing was committed with that ID.
+// voters are no majority, nothing was committed with that ID. A witness reads its whole log,
+// because it can store a claim without having learned or stored that the claim is committed.
 
 // claims contains what this process knows about claims, apart from the member list.
 type claims struct {
@@ -96,16 +101,14 @@ func (n *Node) hasWitnesses(ctx context.Context, members []kv.Member, id kv.Memb
 	ctx, cancel := context.WithTimeout(ctx, 2*peercall.Unit(n.cfg.ElectionTimeout))
 	defer cancel()
 	voters := slices.DeleteFunc(slices.Clone(members), func(m kv.Member) bool { return m.Learner })
-	// A stopped voter is a witness only if this member has caught up since its start, and has not
-	// given the ID to another directory in that voter's absence.
+	// A stopped voter is a witness only if this member is one, has caught up since its start, and
+	// has not given the ID to another directory in that voter's absence.
 	givenToOther := claimant.ID != id && n.claims.isUnrecorded(id)
-	countsStopped := n.timeline.caughtUp.Load() && !givenToOther
+	countsStopped := n.timeline.caughtUp.Load() && !givenToOther && n.listsAsFree(ctx, kv.Member{ID: n.id}, id, claimant)
 	isWitness := func(voter kv.Member) bool {
 		switch {
 		case voter.ID == id:
 			return false
-		case voter.ID == n.id:
-			return true
 		case countsStopped && n.hasStayedStopped(voter.ID):
 			return true
 		}
@@ -124,23 +127,69 @@ func (n *Node) hasWitnesses(ctx context.Context, members []kv.Member, id kv.Memb
 	return int(others.Load()) <= len(voters)/2
 }
 
-// serveMembers returns the local member list. During the replay of the log, that list could show a
-// used ID as free.
+// serveMembers returns the local member list, and its updates in the rest of the log.
 func (n *Node) serveMembers(context.Context, membersRequest) (membersResponse, error) {
 	if err := n.checkHasData(); err != nil {
 		return membersResponse{}, err
 	}
-	return membersResponse{Cluster: n.machine.Cluster(), Members: n.machine.Members()}, nil
+	// Read the log first. An entry that is applied meanwhile is then in the list.
+	unapplied, err := n.unappliedMemberUpdates()
+	if err != nil {
+		return membersResponse{}, err
+	}
+	return membersResponse{Cluster: n.machine.Cluster(), Members: n.machine.Members(), Unapplied: unapplied}, nil
 }
 
-// listsAsFree reports whether a voter responds with a member list in which id is not taken.
+func (n *Node) unappliedMemberUpdates() (updates []kv.Member, err error) {
+	const batchBytes = 1 << 20
+	for next, last := n.replica.Applied()+1, n.wal.LastIndex(); next <= last; {
+		entries, err := n.wal.Entries(next, last+1, batchBytes)
+		if err != nil {
+			return nil, err
+		}
+		for _, e := range entries {
+			if raftpb.EntryType(e.Type) != raftpb.EntryNormal {
+				continue
+			}
+			commands, err := replica.CommandsOf(e.Data)
+			if err != nil {
+				return nil, err
+			}
+			updates = append(updates, memberUpdatesIn(commands)...)
+		}
+		next += uint64(len(entries))
+	}
+	return updates, nil
+}
+
+func memberUpdatesIn(commands [][]byte) (updates []kv.Member) {
+	for _, command := range commands {
+		details, _ := machine.DetailsOf(command) // empty for other kinds of commands
+		for _, change := range details.Members {
+			updates = append(updates, change.Member)
+		}
+	}
+	return updates
+}
+
+// listsAsFree reports whether a voter responds, and id is taken neither in its member list nor in
+// its log.
 func (n *Node) listsAsFree(ctx context.Context, voter kv.Member, id kv.MemberID, claimant kv.Member) bool {
-	var response membersResponse
-	err := n.callPeer(ctx, n.peerAddr(voter), membersRequest{Members: true}, &response)
+	response, err := n.requestMembers(ctx, voter)
 	if err != nil || response.Cluster != n.machine.Cluster() {
 		return false
 	}
-	return !slices.ContainsFunc(response.Members, func(m kv.Member) bool { return m.ID == id && isTaken(m, claimant) })
+	takesID := func(m kv.Member) bool { return m.ID == id && isTaken(m, claimant) }
+	return !slices.ContainsFunc(slices.Concat(response.Members, response.Unapplied), takesID)
+}
+
+func (n *Node) requestMembers(ctx context.Context, from kv.Member) (response membersResponse, err error) {
+	request := membersRequest{Members: true}
+	if from.ID == n.id {
+		return n.serveMembers(ctx, request)
+	}
+	err = n.callPeer(ctx, n.peerAddr(from), request, &response)
+	return response, err
 }
 
 // hasStayedStopped reports whether the port of a member has been closed ever since this member had

@@ -3,7 +3,9 @@ package member
 import (
 	"context"
 	"errors"
+	"maps"
 	"net"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -11,6 +13,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/internal/storage/wal"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -39,12 +42,12 @@ func (c *testCluster) waitPublished(i int) {
 }
 
 // checkClaimWaits checks that member i gets no ID, because there is no majority.
-func (c *testCluster) checkClaimWaits(i int) {
+func (c *testCluster) checkClaimWaits(i int, more ...Option) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), 15*time.Second)
 	defer cancel()
 	var err error
-	c.nodes[i], err = openWith(ctx, c.dirs[i], c.options(i)...)
+	c.nodes[i], err = openWith(ctx, c.dirs[i], c.options(i, more...)...)
 	if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "without a majority") {
 		c.t.Fatalf("open with an empty disk: %v, want to wait for a majority", err)
 	}
@@ -107,26 +110,85 @@ func TestLateFounderCompletesMajority(t *testing.T) {
 	}
 }
 
+// newAddedVoter returns a cluster of n voters, of which the last was added and has never run.
+func newAddedVoter(t *testing.T, n int) *testCluster {
+	c := newTestCluster(t, n, OperatorManaged())
+	added := c.name(n - 1)
+	addr := c.peers[added]
+	delete(c.peers, added)
+	var group sync.WaitGroup
+	for i := range n - 1 {
+		group.Go(func() { c.start(i) })
+	}
+	group.Wait()
+	for i := range n - 1 {
+		c.waitPublished(i)
+	}
+	c.waitFor(func() error {
+		_, err := c.nodes[0].AddMember(t.Context(), kv.Member{PeerAddrs: []string{addr}})
+		return err
+	})
+	c.peers = maps.Clone(c.peers) // the running members read the old map
+	c.peers[added] = addr
+	return c
+}
+
+// loseCommit lowers the commit index of a stopped member, as if it had crashed before storing it.
+func (c *testCluster) loseCommit(i int, commit uint64) {
+	c.t.Helper()
+	log := succeeds[*wal.Log](c.t)(wal.Open(vfs.OS(), filepath.Join(c.dirs[i], "wal"), wal.Options{Synchronous: true, Reserve: -1}))
+	state := log.State()
+	state.Commit = commit
+	checkErr(c.t, "lower the commit index", errors.Join(log.Append(wal.Batch{State: state}), log.Close()), nil)
+}
+
+// n1 has stored the claim of n4, but not its commit. n2 has missed both. n4 asks each of them.
+func TestVoterWithUnappliedClaimIsNoWitness(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		c := newAddedVoter(t, 4)
+		c.lead(2)
+		time.Sleep(time.Second)
+		beforeClaim := c.nodes[0].replica.Applied()
+		c.close(1)
+		c.open(3, JoinExisting())
+		c.waitPublished(3)
+		c.put(3, "acknowledged")
+		for _, i := range []int{0, 2, 3} {
+			c.kill(i)
+		}
+		c.loseCommit(0, beforeClaim)
+		c.dirs[3] += "-lost"
+		c.start(0)
+		c.start(1)
+		c.checkClaimWaits(3, JoinExisting())
+		c.open(2)
+		c.waitReady(0)
+		checkRejected(t, c.tryOpen(3, JoinExisting()), "already been bootstrapped")
+	})
+}
+
+// Only the new voter can commit the waiting write, so that write must not delay its claim.
+func TestSecondVoterStartsWhileAWriteWaits(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		c := newAddedVoter(t, 2)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		err := c.nodes[0].UpdateMember(ctx, c.nodes[0].memberEntry())
+		if s := c.nodes[0].replica.Status(); s.LastIndex == s.Applied {
+			t.Fatalf("no entry waits; the write has returned %v", err)
+		}
+		c.open(1, JoinExisting())
+		c.put(1, "k")
+	})
+}
+
 // Two of four voters are no majority, but prove that the other two have committed nothing.
 func TestAddedVoterCompletesMajority(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
-		c := newTestCluster(t, 4, OperatorManaged())
-		addr := c.peers["n4"]
-		delete(c.peers, "n4")
-		var group sync.WaitGroup
-		for i := range 3 {
-			group.Go(func() { c.start(i) })
-		}
-		group.Wait()
-		c.waitPublished(2)
-		c.waitFor(func() error {
-			_, err := c.nodes[0].AddMember(t.Context(), kv.Member{PeerAddrs: []string{addr}})
-			return err
-		})
+		c := newAddedVoter(t, 4)
 		for i := range 3 {
 			c.close(i)
 		}
-		c.peers["n4"] = addr
 		c.start(0)
 		c.start(1)
 		c.open(3, JoinExisting())

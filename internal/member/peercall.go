@@ -56,6 +56,9 @@ type (
 	membersResponse struct {
 		Cluster kv.ClusterID `json:"cluster,string,omitempty"`
 		Members []kv.Member  `json:"members,omitempty"`
+		// Unapplied contains the updates of members that are only in the log. It is set for a
+		// membersRequest, except by releases up to 0.5.0.
+		Unapplied []kv.Member `json:"unapplied,omitempty"`
 	}
 	joinResponse struct {
 		membersResponse

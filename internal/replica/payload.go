@@ -128,6 +128,27 @@ func appendCommands(dst [][]byte, g encodedGroup) ([][]byte, error) {
 	return dst, nil
 }
 
+// CommandsOf returns the commands in the data of a normal log entry. They point into data.
+func CommandsOf(data []byte) (commands [][]byte, err error) {
+	if len(data) == 0 {
+		return nil, nil
+	}
+	_, _, rest, err := payloadTime(data)
+	if err != nil {
+		return nil, err
+	}
+	for len(rest) > 0 {
+		var g encodedGroup
+		if g, rest, err = parseGroup(rest); err != nil {
+			return nil, err
+		}
+		if commands, err = appendCommands(commands, g); err != nil {
+			return nil, err
+		}
+	}
+	return commands, nil
+}
+
 // encodedChange is the content of the field raftpb.ConfChangeV2.Context in a log entry.
 type encodedChange struct {
 	time, wall              int64 // in milliseconds
