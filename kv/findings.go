@@ -183,9 +183,11 @@ func (m *MemberOverview) Findings() []Finding {
 			all.add(c.Name, subject, c.Next, "%s: %s", name, c.Reason)
 		}
 	}
-	if !paused && m.Behind > slowAge {
+	// The leader decides whether a member keeps up. This finding only adds the measured lag.
+	const precision = 100 * time.Millisecond
+	if !paused && m.Unacknowledged && m.Behind > precision {
 		all.add("behind", name, "check its CPU, disk and link", "%s is %d entries (%v) behind the leader",
-			name, m.Lag, m.Behind.Round(100*time.Millisecond))
+			name, m.Lag, m.Behind.Round(precision))
 	}
 	return append(all, r.Findings...)
 }

@@ -29,10 +29,6 @@ type Health struct {
 // Serving reports whether the cluster serves writes and linearizable reads.
 func (h *Health) Serving() bool { return h.Survives >= 0 }
 
-// slowAge is the lag from which a member is reported as slow. The number of entries says nothing,
-// because it grows with the load and the distance.
-const slowAge = 5 * time.Second
-
 // Health returns the summary of o.
 func (o *Overview) Health() Health {
 	h := Health{Survives: -1, Unknown: o.Unconfirmed}

@@ -143,6 +143,20 @@ func TestAdviceRestartsNoRunningMember(t *testing.T) {
 	wantPrefix(t, "next step", o.Health().Next, "start n2 again;")
 }
 
+// Which lag is too long depends on the election timeout, which only the leader knows.
+func TestLeaderDecidesWhoIsBehind(t *testing.T) {
+	for _, c := range []struct {
+		behind               time.Duration
+		unacknowledged, want bool
+	}{{8 * time.Second, false, false}, {time.Second, true, true}, {0, true, false}} {
+		m := overviewOf("n1", "n2").Members[1]
+		m.Behind, m.Unacknowledged = c.behind, c.unacknowledged
+		if got := slices.ContainsFunc(m.Findings(), func(f Finding) bool { return f.Kind == "behind" }); got != c.want {
+			t.Errorf("%+v: got the findings %v", c, m.Findings())
+		}
+	}
+}
+
 func TestHealthNotes(t *testing.T) {
 	o := overviewOf("n1", "n2", "")
 	if notes := o.Health().Notes; len(notes) > 0 {
@@ -158,6 +172,7 @@ func TestHealthNotes(t *testing.T) {
 	o.Members[1].Report.Version = "0.9.0"
 	o.Members[2].Report.Hash = 2
 	o.Members[2].Lag, o.Members[2].Behind = 12, 6*time.Second
+	o.Members[2].Unacknowledged = true
 	want := []string{
 		"n1 is quarantined",
 		"the data of n2 and 3 differs after entry 7",

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"time"
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/kv"
@@ -27,10 +26,6 @@ type upgradeAdvice struct {
 
 	canRaise bool // all members support ProgramLevel
 }
-
-// maxLagAge is how far a member may be behind the leader before another one is stopped. The number
-// of entries says nothing, because it grows with the load and the distance.
-const maxLagAge = time.Second
 
 func adviseUpgrade(s *client.ClusterStatus, programLevel uint32) upgradeAdvice {
 	// An upgrade is always reversible, because it does not raise the cluster's feature level.
@@ -87,14 +82,12 @@ func memberProblem(s *client.ClusterStatus, m *client.MemberStatus) string {
 	switch {
 	case m.Report == nil:
 		return "does not respond"
-	case m.Fault != "":
+	case m.Fault != "": // includes a member that does not keep up
 		return m.Fault
 	// Check directly whether the member is in contact with the leader. An empty m.Fault does not
 	// prove this, because a leader that runs an older version never sets it.
 	case !m.Connected || m.Unacknowledged || m.Term != s.Term:
 		return "is not connected to the leader"
-	case m.LagMillis > maxLagAge.Milliseconds():
-		return fmt.Sprintf("is %d entries behind the leader", m.LagEntries)
 	case m.Disk.Full:
 		return "has a full disk"
 	}
