@@ -114,3 +114,19 @@ func TestPauseDelaysNoNecessaryTransfer(t *testing.T) {
 		}
 	}
 }
+
+func TestLaggingVoterIsTheLastChoice(t *testing.T) {
+	t.Parallel()
+	s := newQuietSimulation(t)
+	leader := s.find(Leader).core
+	lagging, other := s.members[leader.id%3], s.members[(leader.id+1)%3]
+	leader.rank = func(id uint64) int { return int(oneIf(id == other.id)) }
+	for _, departure := range []Departure{Staying, Stopping} {
+		other.step(Input{Kind: InputDeparture, ID: uint64(departure)})
+		s.run(time.Second)
+		leader.detector.peer(lagging.id).stored = unknownLag
+		if id, _ := leader.successor(); id != other.id {
+			t.Errorf("departure %d: the successor is %d, want %d", departure, id, other.id)
+		}
+	}
+}
