@@ -68,7 +68,7 @@ func (n *Node) startDiscovery(id memberfile.File, listen net.Addr, h *peerHandle
 	cfg := n.discoveryConfig()
 	cfg.Self = func() discovery.Announcement { return *d.self.Load() }
 	cfg.Handler = d
-	cfg.Gossip = discovery.Gossip{Addr: g.Gossip}
+	cfg.Gossip = discovery.Gossip{Addr: g.Gossip, Timeout: peercall.Timeout(n.cfg.ElectionTimeout)}
 	if addr, ok := listen.(*net.TCPAddr); ok && !addr.IP.IsUnspecified() {
 		cfg.Gossip.Host = addr.IP.String() // do not open a port on other addresses than the peer port
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/cluster/secret"
 	"github.com/concord-kv/concord/internal/member/keyhost"
+	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/member/peertls"
 	"github.com/concord-kv/concord/kv"
 )
@@ -54,6 +55,7 @@ func (n *Node) initSecurity() (err error) {
 func (n *Node) newKeyHost() *keyhost.Host {
 	host := &keyhost.Host{
 		ID: n.id, Machine: n.machine, Tokens: n, Members: n.Members, Caller: n.Caller, CallAddr: n.callPeer,
+		Unit: peercall.Unit(n.cfg.ElectionTimeout),
 		Propose: func(ctx context.Context, encode func([]byte) []byte) (any, error) {
 			return n.propose(asCluster(ctx), nil, encode)
 		},

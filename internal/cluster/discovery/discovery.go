@@ -89,6 +89,8 @@ type Gossip struct {
 	// Advertise is the IP:PORT at which other processes reach this one. If it is empty, the first
 	// result of [Advertise] for the listen address is used.
 	Advertise string
+	// Timeout limits an exchange of all announcements with another process; default 5 s.
+	Timeout time.Duration
 }
 
 // Seeds configures the seed addresses that are queried for other processes.

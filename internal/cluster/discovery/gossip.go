@@ -31,9 +31,6 @@ const (
 	// leaving. The time is enough for one or two gossip rounds of 200 ms. Processes that miss the
 	// message detect later that this process has stopped.
 	leaveTimeout = 300 * time.Millisecond
-	// streamTimeout limits the duration of a connection on which two processes exchange all their
-	// announcements.
-	streamTimeout = 5 * time.Second
 	// maxJoins is the maximum number of concurrent attempts to start gossip with another process.
 	maxJoins = 8
 )
@@ -237,7 +234,7 @@ func (g *gossip) config(id uint64, addr netip.AddrPort, transport *boundedTransp
 	cfg.Transport = transport
 	cfg.AdvertiseAddr = addr.Addr().String()
 	cfg.AdvertisePort = int(addr.Port())
-	cfg.TCPTimeout = streamTimeout
+	cfg.TCPTimeout = cmp.Or(g.cfg.Timeout, defaultQueryTimeout)
 	cfg.EnableCompression = false // messages are small
 	cfg.Delegate = delegate{g: g}
 	cfg.Logger = g.debugLogger()

@@ -159,6 +159,13 @@ func loopbackNetwork() hostNetwork {
 	return hostNetwork{func() ([]iface, error) { return []iface{fakeInterface(1, "lo", "ul", "127.0.0.1")}, nil }, func() []netip.Addr { return nil }}
 }
 
+func TestGossipUsesTheGivenTimeout(t *testing.T) {
+	g, _ := newTestGossip(t, Gossip{Timeout: time.Minute}, loopbackNetwork(), nil)
+	if got := g.config(1, netip.MustParseAddrPort("127.0.0.1:5"), nil).TCPTimeout; got != time.Minute {
+		t.Errorf("an exchange may take %v, want a minute", got)
+	}
+}
+
 func TestGossipUsesAnotherPort(t *testing.T) {
 	busy, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

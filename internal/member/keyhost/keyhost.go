@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/concord-kv/concord/internal/state/auth"
 	"github.com/concord-kv/concord/internal/state/machine"
@@ -43,6 +44,8 @@ type Host struct {
 	Caller  func(context.Context) *kv.Caller
 	Propose func(ctx context.Context, encode func([]byte) []byte) (any, error)
 	Audit   func(ctx context.Context, action, target, details string)
+	// Unit is the duration from which the timeouts of requests follow; see peercall.Unit.
+	Unit time.Duration
 	// CallAddr sends a request to the peer port at addr.
 	CallAddr func(ctx context.Context, addr string, request, response any) error
 	// Secrets returns the IDs of the cluster secrets that this member accepts, and the number of

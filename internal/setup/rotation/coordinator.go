@@ -16,7 +16,7 @@ import (
 
 // askTimeout is the time within which a member must respond when it is asked for its key rotation
 // status.
-const askTimeout = 2 * time.Second
+func (s *service) askTimeout() time.Duration { return 2 * s.host.Unit }
 
 // awaited is an error that lists the members that have not yet completed the current step of a key
 // rotation, and the reasons. The cause can be temporary, so the client repeats its request.
@@ -155,7 +155,7 @@ func withoutSkipped(all []kv.Member, skip []string, self kv.MemberID) (members [
 
 // ask fetches a member's key rotation status, and stores it in p.
 func (s *service) ask(ctx context.Context, p *participant) error {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, s.askTimeout())
 	defer cancel()
 	tries := []participant{*p}
 	if p.ID != s.host.ID {
@@ -285,7 +285,7 @@ func (s *service) check(ctx context.Context, p *participant, v version) error {
 	for _, old := range stored.Retired {
 		ring, err := newRing(s.Cluster, old, stored.Next.Secret)
 		if err == nil {
-			err = expectRejection(ctx, p.addr, ring.Client())
+			err = s.expectRejection(ctx, p.addr, ring.Client())
 		}
 		if err != nil {
 			return fmt.Errorf("was not seen to reject an old secret: %w", err)
@@ -296,8 +296,8 @@ func (s *service) check(ctx context.Context, p *participant, v version) error {
 
 // expectRejection returns nil if the server at addr responds to the certificate in cfg with a TLS
 // alert.
-func expectRejection(ctx context.Context, addr string, cfg *tls.Config) error {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+func (s *service) expectRejection(ctx context.Context, addr string, cfg *tls.Config) error {
+	ctx, cancel := context.WithTimeout(ctx, s.askTimeout())
 	defer cancel()
 	conn, err := (&tls.Dialer{Config: cfg}).DialContext(ctx, "tcp", addr)
 	if err != nil {

@@ -6,15 +6,11 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/concord-kv/concord/internal/member/keyhost"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/kv"
 )
-
-// holdingsTimeout is short because one offboarding asks several times, also if a member is down.
-const holdingsTimeout = time.Second
 
 // holding identifies the root token that this machine has in the state s.
 func (f *Files) holding(s *state) keyhost.Holding {
@@ -26,7 +22,8 @@ func (f *Files) holding(s *state) keyhost.Holding {
 }
 
 func (s *service) Holdings(ctx context.Context, names []string) map[string]keyhost.Holding {
-	ctx, cancel := context.WithTimeout(ctx, holdingsTimeout)
+	// The timeout is short because one offboarding asks several times, also if a member is down.
+	ctx, cancel := context.WithTimeout(ctx, s.host.Unit)
 	defer cancel()
 	var members []participant
 	count := map[string]int{}

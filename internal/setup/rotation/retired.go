@@ -66,7 +66,7 @@ func (s *service) followRetiredKeys(ctx context.Context) error {
 					"put the current files secret, ca.pem and ca.key there, or join again with a new join token")
 			}
 		} else if now := s.Files.state.Load(); s.retire(ctx, append(Fingerprints(now.Retired, ""), first...), now) != nil {
-			retry = time.After(askTimeout)
+			retry = time.After(s.askTimeout())
 		} else if !tokensChecked {
 			tokensChecked = s.replaceOldTokens(ctx, now) == nil
 			if !tokensChecked {
@@ -91,7 +91,7 @@ func (s *service) replaceOldTokens(ctx context.Context, keys *state) error {
 	if keys.Phase != checked || invalid != nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(kv.WithAuthor(ctx, kv.Author{Interface: kv.InterfaceCluster}), askTimeout)
+	ctx, cancel := context.WithTimeout(kv.WithAuthor(ctx, kv.Author{Interface: kv.InterfaceCluster}), s.askTimeout())
 	defer cancel()
 	members, err := s.host.Members(ctx)
 	tokens := s.host.Machine.AuthTables().AccessTokens()
