@@ -29,10 +29,10 @@ const (
 )
 
 // AskPeer asks the member at the peer address addr for its state. A member of a different cluster
-// counts as absent. The calling process does not join the cluster. Of cfg, only the cluster name
-// and the secret are used.
-func AskPeer(ctx context.Context, cfg ClusterConfig, cluster kv.ClusterID, addr string) (PeerState, error) {
-	n := newNode(Config{Cluster: cfg, Logger: slog.New(slog.DiscardHandler)})
+// counts as absent. The calling process does not join the cluster. Of cfg, only the cluster name,
+// the secret and the election timeout are used.
+func AskPeer(ctx context.Context, cfg Config, cluster kv.ClusterID, addr string) (PeerState, error) {
+	n := newNode(Config{Cluster: cfg.Cluster, ElectionTimeout: cfg.ElectionTimeout, Logger: slog.New(slog.DiscardHandler)})
 	var connected atomic.Bool
 	n.cfg.Hooks.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 		conn, err := dialAddr(ctx, addr)

@@ -363,7 +363,7 @@ func TestAskPeer(t *testing.T) {
 		"stopped":       {own, id, f.addrs[1], PeerAbsent},
 	} {
 		eventually(t, func() error {
-			if got, err := AskPeer(t.Context(), test.cfg, test.cluster, test.addr); got != test.want || err != nil {
+			if got, err := AskPeer(t.Context(), Config{Cluster: test.cfg}, test.cluster, test.addr); got != test.want || err != nil {
 				return fmt.Errorf("%s: state %d and error %v, want state %d", name, got, err, test.want)
 			}
 			return nil

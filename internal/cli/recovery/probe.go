@@ -10,19 +10,18 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/member"
+	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/kv"
 )
-
-// probeTimeout is the time limit for a request that tests a member of the cluster being recovered.
-// A member without a leader responds only after three election timeouts.
-const probeTimeout = 5 * time.Second
 
 // probeMembers returns the state of each member of a cluster. It tries both the peer addresses and
 // the client addresses, because either can fail: a peer address can require the cluster secret, and
 // a client address can be unreachable from this machine.
-func probeMembers(ctx context.Context, cfg member.ClusterConfig, cluster kv.ClusterID, members []kv.Member) ([]member.PeerState, error) {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+func probeMembers(ctx context.Context, cfg member.Config, cluster kv.ClusterID, members []kv.Member) ([]member.PeerState, error) {
+	// A member without a leader responds only after three election timeouts.
+	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout(cfg.ElectionTimeout))
 	defer cancel()
+	dialTimeout := 2 * peercall.Unit(cfg.ElectionTimeout)
 	states := make([]member.PeerState, len(members))
 	var mu sync.Mutex
 	var failed error
@@ -41,11 +40,11 @@ func probeMembers(ctx context.Context, cfg member.ClusterConfig, cluster kv.Clus
 		}
 		for _, addr := range m.ClientAddrs {
 			if strings.Contains(addr, "://") {
-				probes.Go(func() { record(probeClientAddr(ctx, cluster, addr), nil) })
+				probes.Go(func() { record(probeClientAddr(ctx, cluster, addr, dialTimeout), nil) })
 				continue
 			}
-			probes.Go(func() { record(probeClientAddr(ctx, cluster, "http://"+addr), nil) })
-			probes.Go(func() { record(probeClientAddr(ctx, cluster, "https://"+addr), nil) })
+			probes.Go(func() { record(probeClientAddr(ctx, cluster, "http://"+addr, dialTimeout), nil) })
+			probes.Go(func() { record(probeClientAddr(ctx, cluster, "https://"+addr, dialTimeout), nil) })
 		}
 	}
 	probes.Wait()
@@ -54,8 +53,8 @@ func probeMembers(ctx context.Context, cfg member.ClusterConfig, cluster kv.Clus
 
 // probeClientAddr finds out whether the member at endpoint is running and has a leader. It uses a
 // request that needs no credentials, and succeeds only with a quorum.
-func probeClientAddr(ctx context.Context, cluster kv.ClusterID, endpoint string) member.PeerState {
-	cfg := client.Config{Endpoints: []string{endpoint}, ClusterID: cluster, ConnectTimeout: 2 * time.Second}
+func probeClientAddr(ctx context.Context, cluster kv.ClusterID, endpoint string, dialTimeout time.Duration) member.PeerState {
+	cfg := client.Config{Endpoints: []string{endpoint}, ClusterID: cluster, DialTimeout: dialTimeout, ConnectTimeout: dialTimeout}
 	if strings.HasPrefix(endpoint, "https://") {
 		// The certificate cannot be verified, because the data directory does not contain the
 		// certificate authority. This is safe: the request contains no secret, and a forged

@@ -75,7 +75,9 @@ func Run(ctx context.Context, dir string, opts Options) (r Result, err error) {
 	}
 	r.Backups = CompareBackups(ctx, dir, &r.Salvaged, opts.Settings)
 	cluster := member.ClusterConfig{Name: r.Member.ClusterName, SecretFile: opts.SecretFile, Secret: opts.Secret}
-	if r.states, err = probeMembers(ctx, cluster, r.Status.Cluster, r.Others); err != nil || !opts.Confirmed {
+	s, _ := settingsOf(dir, opts.Settings) // invalid settings must not prevent a recovery
+	cfg := member.Config{Cluster: cluster, ElectionTimeout: s.Timing.ElectionTimeout}
+	if r.states, err = probeMembers(ctx, cfg, r.Status.Cluster, r.Others); err != nil || !opts.Confirmed {
 		return r, err
 	}
 	if err := ctx.Err(); err != nil {

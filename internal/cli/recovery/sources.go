@@ -40,15 +40,22 @@ type Backups struct {
 	Newer       bool          // the backups have committed entries that the member lacks
 }
 
+// settingsOf returns s. If s is nil, it reads the settings of the member in dir from the
+// environment and from its settings file. The result is not nil, even after an error.
+func settingsOf(dir string, s *settings.Member) (*settings.Member, error) {
+	if s != nil {
+		return s, nil
+	}
+	s = new(settings.Default())
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	s.AddFlags(flags)
+	return s, s.Load(flags, cmp.Or(os.Getenv(envvar.Config), setup.ServiceSettingsOf(dir)))
+}
+
 // CompareBackups compares data, which was read from dir, with the scheduled backups. If s is nil,
 // the settings of the member come from the environment and from its settings file.
 func CompareBackups(ctx context.Context, dir string, data *backup.Salvaged, s *settings.Member) (b Backups) {
-	if s == nil {
-		s = new(settings.Default())
-		flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-		s.AddFlags(flags)
-		b.Err = s.Load(flags, cmp.Or(os.Getenv(envvar.Config), setup.ServiceSettingsOf(dir)))
-	}
+	s, b.Err = settingsOf(dir, s)
 	stored := data.Schedule
 	stored.Destination = cmp.Or(stored.Destination, s.Backups.To)
 	b.Destination = stored.Destination
