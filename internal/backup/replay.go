@@ -14,6 +14,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/journal"
 	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/replica/core"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
@@ -93,7 +94,7 @@ type State struct {
 	From snapshot.Meta
 
 	machine *machine.Machine
-	applier *replica.Applier
+	applier *core.Applier
 	conf    *raftpb.ConfState
 }
 
@@ -120,7 +121,7 @@ func newState(m *machine.Machine, meta snapshot.Meta) (*State, error) {
 	if err := proto.Unmarshal(meta.ConfState, conf); err != nil {
 		return nil, fmt.Errorf("invalid Raft configuration in the snapshot: %w", err)
 	}
-	a := replica.NewApplier(m, 0, 0, replica.SnapshotInfo{Index: meta.Index, Term: meta.Term, ConfState: conf, Time: meta.Time})
+	a := core.NewApplier(m, 0, 0, core.SnapshotInfo{Index: meta.Index, Term: meta.Term, ConfState: conf, Time: meta.Time})
 	return &State{From: meta, machine: m, applier: a, conf: conf}, nil
 }
 
@@ -170,9 +171,9 @@ func (s *State) Close() { s.machine.Close() }
 
 // applyEntry applies one log entry. conf is the Raft configuration before the entry, and the result
 // is the configuration after the entry.
-func applyEntry(a *replica.Applier, conf *raftpb.ConfState, e *wal.Entry) (*raftpb.ConfState, error) {
+func applyEntry(a *core.Applier, conf *raftpb.ConfState, e *wal.Entry) (*raftpb.ConfState, error) {
 	entry := &raftpb.Entry{Index: &e.Index, Term: &e.Term, Type: raftpb.EntryType(e.Type).Enum(), Data: e.Data}
-	task := replica.Task{Entries: []*raftpb.Entry{entry}}
+	task := core.Task{Entries: []*raftpb.Entry{entry}}
 	after := conf
 	if entry.GetType() != raftpb.EntryNormal {
 		cc := &raftpb.ConfChangeV2{}
@@ -183,7 +184,7 @@ func applyEntry(a *replica.Applier, conf *raftpb.ConfState, e *wal.Entry) (*raft
 		after, err = applyConfChange(conf, cc)
 		task.RejectChange = err != nil
 	}
-	done, err := a.Apply(task, func(replica.Result) {})
+	done, err := a.Apply(task, func(core.Result) {})
 	if err != nil {
 		return nil, err
 	}

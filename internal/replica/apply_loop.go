@@ -4,11 +4,12 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/concord-kv/concord/internal/replica/core"
 	"github.com/concord-kv/concord/internal/sys/wakeup"
 )
 
 type applyWork struct {
-	task   Task
+	task   core.Task
 	queued time.Time // zero if times are not recorded
 }
 
@@ -25,7 +26,7 @@ func (r *Replica) runTasks() error {
 				return err
 			}
 			r.progress.set(done.Index)
-			r.inbox.put(Input{Kind: InputApplied, Applied: &done})
+			r.inbox.put(core.Input{Kind: core.InputApplied, Applied: &done})
 			r.respondToChanges()
 			if f, n := r.cfg.Observer.EntriesApplied, len(work.task.Entries); f != nil && n > 0 {
 				f(n, time.Since(began))
@@ -58,26 +59,26 @@ func (r *Replica) runTasks() error {
 	}
 }
 
-func (r *Replica) runTask(work applyWork) (Applied, error) {
+func (r *Replica) runTask(work applyWork) (core.Applied, error) {
 	t := work.task
 	switch {
 	case t.Install.Index != 0:
 		began := time.Now()
 		if err := restore(r.cfg, t.Install.Index); err != nil {
-			return Applied{}, fmt.Errorf("install snapshot %d: %w", t.Install.Index, err)
+			return core.Applied{}, fmt.Errorf("install snapshot %d: %w", t.Install.Index, err)
 		}
 		if f := r.cfg.Observer.SnapshotInstalled; f != nil {
 			f(t.Install, time.Since(began))
 		}
 		r.applier.Reset(t.Install)
-		return Applied{Index: t.Install.Index}, nil
+		return core.Applied{Index: t.Install.Index}, nil
 	case t.TakeSnapshot != nil:
 		r.takeSnapshot(t.TakeSnapshot)
-		return Applied{Index: r.applier.index}, nil
+		return core.Applied{Index: r.applier.Snapshot().Index}, nil
 	}
 	times := r.cfg.EntryTimes
 	times.committed = work.queued
-	return r.applier.Apply(t, func(res Result) {
+	return r.applier.Apply(t, func(res core.Result) {
 		if res.Change {
 			r.changes = append(r.changes, changeResult{id: res.Seq, value: res.Values[0]})
 			return
@@ -96,8 +97,8 @@ type changeResult struct {
 }
 
 // respondToChanges returns the results of configuration changes to their callers. Call it only
-// after sending InputApplied to the [Core]. Until then, the Core considers the change pending, and
-// could reject the caller's next one with ErrChangePending.
+// after sending InputApplied to the [core.Core]. Until then, the Core considers the change pending,
+// and could reject the caller's next one with ErrChangePending.
 func (r *Replica) respondToChanges() {
 	for _, c := range r.changes {
 		r.proposals.resolveChange(c.id, c.value, nil)

@@ -15,34 +15,16 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/internal/storage/raftlog"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/internal/storage/wal"
+	"github.com/concord-kv/concord/test/harness/fakereplica"
 )
 
 // noopMachine ignores all commands.
-type noopMachine struct{ testMachine }
+type noopMachine struct{ fakereplica.Machine }
 
 func (m *noopMachine) Apply(_ Position, _ [][]byte, results []any) { clear(results) }
-
-// recentLog is a log in memory that retains only the last 2,048 to 4,096 entries.
-type recentLog struct{ memLog }
-
-func (l *recentLog) Append(batches ...Batch) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, b := range batches {
-		if b.Reset {
-			l.first, l.state = b.Snapshot.Index+1, b.State
-		}
-		l.entries = append(l.entries, b.Entries...)
-	}
-	if len(l.entries) > 4096 {
-		n := len(l.entries) - 2048
-		l.first += uint64(n)
-		l.entries = append([]Entry(nil), l.entries[n:]...)
-	}
-	return nil
-}
 
 // benchmarkPropose proposes b.N commands. The callers are distributed evenly over the
 // nodes.
@@ -90,7 +72,7 @@ func startBenchCluster(b *testing.B, n int, real bool) *testCluster {
 	var nodes []*tcpNode
 	for _, id := range voters {
 		node := c.add(id)
-		node.machine, node.log = &noopMachine{}, &recentLog{}
+		node.machine, node.log = &noopMachine{}, &fakereplica.RecentLog{}
 		if real {
 			log, err := wal.Open(vfs.OS(), b.TempDir(), wal.Options{})
 			if err != nil {
@@ -179,7 +161,7 @@ func BenchmarkLogAlone(b *testing.B) {
 	defer log.Close()
 	data, next := make([]byte, 300), uint64(1)
 	for b.Loop() {
-		if err := log.Append(Batch{Entries: []Entry{{Index: next, Term: 1, Data: data}}}); err != nil {
+		if err := log.Append(raftlog.Batch{Entries: []raftlog.Entry{{Index: next, Term: 1, Data: data}}}); err != nil {
 			b.Fatal(err)
 		}
 		next++

@@ -5,6 +5,9 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/concord-kv/concord/internal/replica/core"
+	"github.com/concord-kv/concord/internal/storage/raftlog"
 )
 
 // BootstrapSnapshot returns the metadata for the first snapshot of a cluster that is new or
@@ -12,7 +15,7 @@ import (
 // snapshot and then writes [BootstrapBatch] to its log.
 func BootstrapSnapshot(cluster uint64, voters []uint64) (SnapshotMeta, error) {
 	conf := &raftpb.ConfState{Voters: voters}
-	if err := checkConfState(conf); err != nil {
+	if err := core.CheckConfState(conf); err != nil {
 		return SnapshotMeta{}, err
 	}
 	data, err := proto.Marshal(conf)
@@ -23,6 +26,6 @@ func BootstrapSnapshot(cluster uint64, voters []uint64) (SnapshotMeta, error) {
 }
 
 // BootstrapBatch returns the first write to the Raft log of each member that forms a new cluster.
-func BootstrapBatch() Batch {
-	return Batch{State: HardState{Term: 1, Commit: 1}, Snapshot: LogPosition{Index: 1, Term: 1}, Reset: true}
+func BootstrapBatch() raftlog.Batch {
+	return raftlog.Batch{State: raftlog.HardState{Term: 1, Commit: 1}, Snapshot: raftlog.Position{Index: 1, Term: 1}, Reset: true}
 }

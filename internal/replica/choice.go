@@ -6,6 +6,8 @@ import (
 	"log/slog"
 	"slices"
 
+	"github.com/concord-kv/concord/internal/replica/core"
+	"github.com/concord-kv/concord/internal/storage/raftlog"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/wal"
 )
@@ -14,7 +16,7 @@ import (
 type Stored struct {
 	// ID and Cluster identify the member. They are 0 if they are unknown.
 	ID, Cluster uint64
-	Log         LogReader
+	Log         core.LogReader
 	// Snapshots are sorted, newest first.
 	Snapshots []SnapshotMeta
 }
@@ -114,11 +116,11 @@ func ChooseSnapshot(s Stored, load func(SnapshotMeta) error) (Choice, error) {
 // commitInLog returns the commit index that is stored in the log, limited to the range
 // [FirstIndex-1, LastIndex]. The lower bound is safe, because compaction removes only committed
 // entries.
-func commitInLog(log LogReader) uint64 {
+func commitInLog(log core.LogReader) uint64 {
 	return min(max(log.State().Commit, log.FirstIndex()-1), log.LastIndex())
 }
 
-func relationToLog(m SnapshotMeta, log LogReader) (logRelation, error) {
+func relationToLog(m SnapshotMeta, log core.LogReader) (logRelation, error) {
 	if m.Index == 0 { // up to version 0.4.0, a new member with a full disk could write such an empty snapshot
 		return contradicted, nil
 	}
@@ -168,7 +170,7 @@ func (s Stored) missingSnapshot(failed error) error {
 // missing from the end of the log.
 func (s Stored) checkLogEnd(c Choice) error {
 	state, last := s.Log.State(), s.Log.LastIndex()
-	neverWritten := state == HardState{} && last == 0
+	neverWritten := state == raftlog.HardState{} && last == 0
 	switch {
 	case neverWritten && c.Snapshot.Index != 0:
 		return mismatch("the data directory contains snapshots, but its wal directory with the log is missing")
@@ -191,7 +193,7 @@ func isOnlyVoter(id uint64, m SnapshotMeta) bool {
 }
 
 // RestoreState restores cfg.Machine from the snapshot that [ChooseSnapshot] selects, and prepares
-// the storage for [NewCore]. It uses only the fields ID, Cluster, Machine, Log, Snapshots and
+// the storage for [core.New]. It uses only the fields ID, Cluster, Machine, Log, Snapshots and
 // Logger. It writes nothing if ChooseSnapshot fails.
 func RestoreState(cfg Config) (SnapshotInfo, error) {
 	logger := cfg.Logger
@@ -223,7 +225,7 @@ func RestoreState(cfg Config) (SnapshotInfo, error) {
 	}
 	if choice.ReplacesLog {
 		logger.Info("installing a snapshot that was received before the last stop", "index", info.Index)
-		if err := cfg.Log.Append(ResetBatch(cfg.Log.State(), LogPosition{Index: info.Index, Term: info.Term})); err != nil {
+		if err := cfg.Log.Append(ResetBatch(cfg.Log.State(), raftlog.Position{Index: info.Index, Term: info.Term})); err != nil {
 			return SnapshotInfo{}, fmt.Errorf("reset the log to snapshot %d: %w", info.Index, err)
 		}
 	}
@@ -232,10 +234,15 @@ func RestoreState(cfg Config) (SnapshotInfo, error) {
 
 // ResetBatch returns a log write that discards all entries, so that the log continues after a
 // snapshot. Pass the log's current hard state and the snapshot's position.
-func ResetBatch(state HardState, at LogPosition) Batch {
+func ResetBatch(state raftlog.HardState, at raftlog.Position) raftlog.Batch {
 	if at.Term > state.Term {
-		state = HardState{Term: at.Term} // the vote belongs to the old term
+		state = raftlog.HardState{Term: at.Term} // the vote belongs to the old term
 	}
 	state.Commit = at.Index
-	return Batch{State: state, Snapshot: at, Reset: true}
+	return raftlog.Batch{State: state, Snapshot: at, Reset: true}
+}
+
+// LastTime returns the latest timestamp in the snapshot and in the log up to the given index.
+func LastTime(log core.LogReader, from SnapshotMeta, last uint64) (int64, error) {
+	return core.LastTime(log, SnapshotInfo{Index: from.Index, Time: from.Time}, last)
 }

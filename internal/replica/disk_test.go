@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -10,10 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"context"
-
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/internal/storage/wal"
+	"github.com/concord-kv/concord/test/harness/fakereplica"
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
@@ -25,8 +25,10 @@ func TestFatalErrors(t *testing.T) {
 		cause func(n *testNode)
 		want  string
 	}{
-		"log write fails": {func(n *testNode) { n.log.(*memLog).setBeforeAppend(func() error { return diskError }) }, diskError.Error()},
-		"machine panics":  {func(n *testNode) { n.machine.(*testMachine).panicOn("fatal") }, "unknown command"},
+		"log write fails": {
+			func(n *testNode) { n.log.(*fakereplica.Log).SetBeforeAppend(func() error { return diskError }) }, diskError.Error(),
+		},
+		"machine panics": {func(n *testNode) { n.machine.(*fakereplica.Machine).PanicOn("fatal") }, "unknown command"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			virtualTime(t, func(t *testing.T) {
@@ -62,7 +64,7 @@ func TestDiskFull(t *testing.T) {
 		n := c.nodes[1]
 		c.propose(n, "before")
 		freeAt := time.Now().Add(5 * time.Second)
-		n.log.(*memLog).setBeforeAppend(func() error {
+		n.log.(*fakereplica.Log).SetBeforeAppend(func() error {
 			if time.Now().Before(freeAt) {
 				return fmt.Errorf("append: %w", wal.ErrNoSpace)
 			}
@@ -86,7 +88,7 @@ func TestDiskStalls(t *testing.T) {
 				unblock := make(chan struct{})
 				for _, n := range c.nodes {
 					if n == leader || all {
-						n.log.(*memLog).setBeforeAppend(func() error { <-unblock; return nil })
+						n.log.(*fakereplica.Log).SetBeforeAppend(func() error { <-unblock; return nil })
 					}
 				}
 				term := leader.Status().Term
@@ -153,8 +155,10 @@ func TestSlowDisk(t *testing.T) {
 		"all are slow":                  {delays(slow, slow, slow), 0, 0},
 		"all take 20ms":                 {delays(20*time.Millisecond, 20*time.Millisecond, 20*time.Millisecond), 0, 0},
 		"followers are 4 times as fast": {delays(slow, slow/4, slow/4), 0, 0},
-		"every third write is slow":     {func(_ int, n *testNode) { n.log.(*memLog).setBeforeAppend(everyThird(slow)) }, 0, 0},
-		"each leader is slow":           {func(_ int, n *testNode) { n.log.(*memLog).setBeforeAppend(slowWhileLeading(n, slow)) }, 1, 6},
+		"every third write is slow":     {func(_ int, n *testNode) { n.log.(*fakereplica.Log).SetBeforeAppend(everyThird(slow)) }, 0, 0},
+		"each leader is slow": {
+			func(_ int, n *testNode) { n.log.(*fakereplica.Log).SetBeforeAppend(slowWhileLeading(n, slow)) }, 1, 6,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			virtualTime(t, func(t *testing.T) {
@@ -162,7 +166,7 @@ func TestSlowDisk(t *testing.T) {
 				defer c.stop()
 				leader := c.leader()
 				c.propose(leader, "before")
-				time.Sleep(15 * time.Second) // longer than firstPause
+				time.Sleep(15 * time.Second) // longer than FirstPause
 				for i, n := 0, leader; i < 3; i, n = i+1, c.after(n) {
 					test.setDisk(i, n)
 				}
@@ -287,7 +291,7 @@ func TestInvalidConfig(t *testing.T) {
 		"negative limit":           {ID: 1, Options: Options{MaxPending: -1}},
 		"in flight < message size": {ID: 1, Options: Options{MaxInflightBytes: 1}},
 		"tick > heartbeat":         {ID: 1, Options: Options{TickInterval: time.Second}},
-		"no snapshot for the log":  {ID: 1, Snapshots: newMemSnapshots()},
+		"no snapshot for the log":  {ID: 1, Snapshots: fakereplica.NewSnapshots()},
 	} {
 		cfg.Machine, cfg.Log = n.machine, n.log
 		if cfg.Snapshots == nil {

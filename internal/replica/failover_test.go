@@ -10,6 +10,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/concord-kv/concord/internal/replica/core"
+	"github.com/concord-kv/concord/test/harness/fakereplica"
 )
 
 // startLoad proposes commands on all running members until stop is called. stop returns
@@ -116,10 +119,10 @@ func TestLeaderIsIsolated(t *testing.T) {
 			})
 		}
 		c.checkCommands(commands)
-		// A voter that was cut off in an earlier round can still wait for campaignDelay. That must
+		// A voter that was cut off in an earlier round can still wait for CampaignDelay. That must
 		// be rare, and within the promised time.
 		checkOutages(t, outages, 1500*time.Millisecond, 10*time.Second)
-		prompt := slices.DeleteFunc(outages, func(d time.Duration) bool { return d > campaignDelay*time.Second })
+		prompt := slices.DeleteFunc(outages, func(d time.Duration) bool { return d > core.CampaignDelay*time.Second })
 		if len(prompt) < 396 {
 			t.Errorf("only %d of 400 elections started without a delay", len(prompt))
 		}
@@ -200,11 +203,11 @@ func TestLearnerSavesCommitIndex(t *testing.T) {
 		c := startCluster(t, 1, Options{})
 		defer c.stop()
 		leader, learner := c.leader(), c.add(2)
-		c.change(leader, "add 2", MemberChange{AddLearner, 2})
+		c.change(leader, "add 2", MemberChange{Kind: AddLearner, ID: 2})
 		learner.start(t)
 		c.checkCommands(nil) // the learner has received the log
 		// The learner writes the entry before the leader commits it.
-		leader.log.(*memLog).setBeforeAppend(func() error { <-time.After(10 * time.Millisecond); return nil })
+		leader.log.(*fakereplica.Log).SetBeforeAppend(func() error { <-time.After(10 * time.Millisecond); return nil })
 		c.propose(leader, "last")
 		time.Sleep(time.Second) // the log is idle
 		if saved, applied := learner.log.State().Commit, leader.Status().Applied; saved != applied {
@@ -221,7 +224,7 @@ func TestSlowDiskSavesCommitIndexOnlyWhenIdle(t *testing.T) {
 		n := c.leader()
 		synctest.Wait() // the new leader writes an empty entry, which must not be counted
 		var writes atomic.Int32
-		n.log.(*memLog).setBeforeAppend(func() error {
+		n.log.(*fakereplica.Log).SetBeforeAppend(func() error {
 			writes.Add(1)
 			time.Sleep(150 * time.Millisecond) // longer than a heartbeat interval
 			return nil
@@ -244,7 +247,7 @@ func TestRemovedMemberSavesNoCommitIndex(t *testing.T) {
 		c := startCluster(t, 2, Options{})
 		defer c.stop()
 		n := c.leader()
-		c.change(n, "remove the leader", MemberChange{RemoveMember, n.id})
+		c.change(n, "remove the leader", MemberChange{Kind: RemoveMember, ID: n.id})
 		time.Sleep(time.Second) // the log is idle
 		if saved, applied := n.log.State().Commit, n.Status().Applied; saved >= applied {
 			t.Errorf("commit index on disk is %d, want less than the index %d of the removal", saved, applied)
@@ -258,7 +261,7 @@ func TestLearnerLosesLeader(t *testing.T) {
 		c := startCluster(t, 1, Options{})
 		defer c.stop()
 		leader, learner := c.leader(), c.add(2)
-		c.change(leader, "add 2", MemberChange{AddLearner, 2})
+		c.change(leader, "add 2", MemberChange{Kind: AddLearner, ID: 2})
 		learner.start(t)
 		c.propose(leader, "before")
 		c.checkCommands([]string{"before"})

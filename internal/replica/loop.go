@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/internal/replica/core"
 )
 
 // runCore passes inputs and requests to the core, and distributes its output, until the replica
@@ -19,12 +20,12 @@ func (r *Replica) runCore() error {
 	timer := time.NewTimer(time.Hour)
 	var scheduled int64 // the time of the next tick; see Core.NextTick
 	defer timer.Stop()
-	var inputs []Input
+	var inputs []core.Input
 	for {
-		r.core.Step(Input{Kind: InputTick, Now: r.cfg.Now()})
+		r.core.Step(core.Input{Kind: core.InputTick, Now: r.cfg.Now()})
 		inputs = r.inbox.take(inputs)
 		for i := range inputs {
-			inputs[i].Now = r.core.now
+			inputs[i].Now = r.core.Now()
 			r.core.Step(inputs[i])
 		}
 		r.awaitMoreCalls()
@@ -37,7 +38,7 @@ func (r *Replica) runCore() error {
 		}
 		if next := r.core.NextTick(scheduled); next != scheduled {
 			scheduled = next
-			timer.Reset(time.Duration(next - r.core.now))
+			timer.Reset(time.Duration(next - r.core.Now()))
 		}
 		select {
 		case <-r.stopped():
@@ -51,11 +52,11 @@ func (r *Replica) runCore() error {
 	}
 }
 
-// takeOutput returns the work that the core has requested; see [Core.Take].
-func (r *Replica) takeOutput() Output {
+// takeOutput returns the work that the core has requested; see [core.Core.Take].
+func (r *Replica) takeOutput() core.Output {
 	// Read the clock as late as possible, so that no write gets a timestamp from before its request
 	// started.
-	r.core.wall = r.cfg.Wall()
+	r.core.SetWall(r.cfg.Wall())
 	return r.core.Take()
 }
 
@@ -88,35 +89,35 @@ func yieldWhileGrowing(n int, count func() int) {
 // whether it passed any.
 func (r *Replica) stepRequests() (stepped bool) {
 	for g := r.proposals.takeTermBound(); g != nil; g = r.proposals.takeTermBound() {
-		r.core.Step(Input{Kind: InputPropose, Now: r.core.now, Group: g})
+		r.core.Step(core.Input{Kind: core.InputPropose, Now: r.core.Now(), Group: g})
 		stepped = true
 	}
-	if r.core.forwarded.count > 0 { // delayed commands can share the entry of the forwarded commands
+	if r.core.HasForwardedCommands() { // delayed commands can share the entry of the forwarded commands
 		r.proposals.endDelay()
 	}
-	r.proposals.wakeAt.Store(int64(r.core.writePipeline().minBatch() - r.core.forwarded.count))
+	r.proposals.wakeAt.Store(int64(r.core.MinCommands()))
 	if g := r.proposals.take(r.core.ReadyForGroup); g != nil {
-		r.core.Step(Input{Kind: InputPropose, Now: r.core.now, Group: g})
+		r.core.Step(core.Input{Kind: core.InputPropose, Now: r.core.Now(), Group: g})
 		stepped = true
 	}
 	id, count := r.reads.start(r.core.MinReads())
 	if count > 0 {
-		r.core.Step(Input{Kind: InputRead, Now: r.core.now, ID: id, Count: count})
+		r.core.Step(core.Input{Kind: core.InputRead, Now: r.core.Now(), ID: id, Count: count})
 		stepped = true
 	}
 	return stepped
 }
 
 // dispatch hands the messages, log writes and other work in o to the goroutines that execute them.
-func (r *Replica) dispatch(o Output) {
+func (r *Replica) dispatch(o core.Output) {
 	// Publish the state before sending messages. Local reads must see that our read lease has ended
 	// before a message lets another member become leader.
 	r.publishState(o.State)
-	r.snapshots.installing.Store(r.core.isInstalling())
+	r.snapshots.installing.Store(r.core.IsInstalling())
 	for _, m := range o.Messages {
 		sent := r.cfg.Transport != nil && r.cfg.Transport.Send(m.To, m.Channel, m.Payload)
 		if !sent && m.Channel == transport.Append { // the messages of the other channels are repeated anyway
-			r.inbox.put(Input{Kind: InputUnreachable, Peer: m.To})
+			r.inbox.put(core.Input{Kind: core.InputUnreachable, Peer: m.To})
 		}
 	}
 	if len(o.Writes) > 0 {
@@ -163,7 +164,7 @@ type rejectedMessages struct {
 
 // reportRejected logs an invalid message. If the message shows that this member has lost
 // log entries, reportRejected stops the replica.
-func (r *Replica) reportRejected(m Rejected) {
+func (r *Replica) reportRejected(m core.Rejected) {
 	if errors.Is(m.Err, ErrLostEntries) {
 		r.fail(m.Err)
 		return
@@ -172,19 +173,19 @@ func (r *Replica) reportRejected(m Rejected) {
 		f(m.From, m.Err)
 	}
 	r.rejected.unlogged++
-	if last := r.rejected.loggedAt; last == 0 || r.core.now-last >= int64(time.Second) {
+	if last := r.rejected.loggedAt; last == 0 || r.core.Now()-last >= int64(time.Second) {
 		r.cfg.Logger.Warn("dropped invalid messages", "peer", strconv.FormatUint(m.From, 16), "error", m.Err, "messages", r.rejected.unlogged)
-		r.rejected = rejectedMessages{loggedAt: max(r.core.now, 1)}
+		r.rejected = rejectedMessages{loggedAt: max(r.core.Now(), 1)}
 	}
 }
 
-func (r *Replica) respond(response Response) {
+func (r *Replica) respond(response core.Response) {
 	switch response.Kind {
-	case ResponseGroup:
+	case core.ResponseGroup:
 		r.proposals.resolve(response.ID, nil, response.Err, Timing{})
-	case ResponseConfChange:
+	case core.ResponseConfChange:
 		r.proposals.resolveChange(response.ID, nil, response.Err)
-	case ResponseRead:
+	case core.ResponseRead:
 		waiters := r.reads.end()
 		if response.Err == nil {
 			r.progress.waitFor(response.Index, waiters...)
@@ -206,7 +207,7 @@ func (r *Replica) publishState(s State) {
 	r.state.Store(&s)
 	r.rejectCalls(old, &s)
 	leaderChanged := old.Term != s.Term || old.Leader != s.Leader || old.Role != s.Role
-	if leaderChanged || s.LostIndex != old.LostIndex || s.confState != old.confState {
+	if leaderChanged || s.LostIndex != old.LostIndex || s.ConfState() != old.ConfState() {
 		next := make(chan struct{})
 		previous := r.changed.Swap(&next)
 		close(*previous)
@@ -235,11 +236,11 @@ func (r *Replica) logProblems(old, s *State) {
 			"check the network of this member, in particular its MTU")
 	}
 	if s.Yielded != old.Yielded {
-		reason := cmp.Or(r.core.detector.ownCondition().fault.String(), "cannot reach all voters")
+		reason := cmp.Or(r.core.Fault().String(), "cannot reach all voters")
 		r.cfg.Logger.Warn("leadership is transferred, because this member " + reason)
 	}
 	if s.Renewed != old.Renewed {
-		r.cfg.Logger.Info("starting a new term, because members have restarted very often in this one", "starts", maxStreams)
+		r.cfg.Logger.Info("starting a new term, because members have restarted very often in this one", "starts", core.MaxStreams)
 	}
 	if s.LostIndex != old.LostIndex {
 		r.cfg.Logger.Error("acknowledged writes were lost: this member has committed entries that the leader lacks; keep its data directory",

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/concord-kv/concord/internal/replica/core"
 )
 
 // ProposeConfChange changes the Raft configuration of the cluster. When this member has applied the
@@ -14,7 +16,7 @@ func (r *Replica) ProposeConfChange(ctx context.Context, change ConfChange) (any
 	if err != nil {
 		return nil, err
 	}
-	r.inbox.put(Input{Kind: InputConfChange, ID: id, Change: &change})
+	r.inbox.put(core.Input{Kind: core.InputConfChange, ID: id, Change: &change})
 	return w.wait(ctx)
 }
 
@@ -55,7 +57,7 @@ func (r *Replica) TransferLeader(ctx context.Context, to uint64) error {
 	if from.Leader == to {
 		return nil
 	}
-	r.inbox.put(Input{Kind: InputTransferLeader, Peer: to})
+	r.inbox.put(core.Input{Kind: core.InputTransferLeader, Peer: to})
 	timer := time.NewTimer(2 * r.cfg.Options.ElectionTimeout)
 	defer timer.Stop()
 	for {
@@ -90,8 +92,8 @@ type Status struct {
 func (r *Replica) Status() Status {
 	s := Status{State: *r.state.Load(), FirstIndex: r.cfg.Log.FirstIndex(), LastIndex: r.cfg.Log.LastIndex()}
 	s.Applied = r.progress.applied.Load()
-	s.Voters = s.confState.GetVoters()
-	s.Learners = s.confState.GetLearners()
+	s.Voters = s.ConfState().GetVoters()
+	s.Learners = s.ConfState().GetLearners()
 	return s
 }
 
@@ -108,7 +110,9 @@ func (r *Replica) Term() uint64 { return r.state.Load().Term }
 
 // AdvanceTime lets tests make deadlines expire. On a leader, it moves the cluster time forward to
 // ms milliseconds. It is asynchronous, so the next entry may still get an earlier time.
-func (r *Replica) AdvanceTime(ms int64) { r.inbox.put(Input{Kind: InputAdvanceTime, Time: ms}) }
+func (r *Replica) AdvanceTime(ms int64) {
+	r.inbox.put(core.Input{Kind: core.InputAdvanceTime, Time: ms})
+}
 
 // Changed returns a channel that is closed at the next change of the term, leader, role,
 // configuration or [State.LostIndex].

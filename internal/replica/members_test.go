@@ -7,6 +7,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/concord-kv/concord/test/harness/fakereplica"
 )
 
 // change changes the configuration through n. It repeats the change while another one
@@ -39,20 +41,20 @@ func TestMembershipChanges(t *testing.T) {
 			c.propose(first, fmt.Sprint(i))
 		}
 		for id := uint64(2); id <= 3; id++ {
-			c.change(first, fmt.Sprint("add ", id), MemberChange{AddLearner, id})
+			c.change(first, fmt.Sprint("add ", id), MemberChange{Kind: AddLearner, ID: id})
 			n := c.add(id)
 			n.start(t)
 			if err := n.ReadIndex(context.Background()); err != nil && !errors.Is(err, ErrNoLeader) {
 				t.Fatalf("read on a new learner: %v", err)
 			}
-			c.change(first, fmt.Sprint("promote ", id), MemberChange{AddVoter, id})
+			c.change(first, fmt.Sprint("promote ", id), MemberChange{Kind: AddVoter, ID: id})
 		}
 		c.waitFor("three voters", func() bool { return len(c.nodes[3].Status().Voters) == 3 })
 
 		// A follower requests a joint change.
-		c.change(c.nodes[3], "add 4", MemberChange{AddLearner, 4})
+		c.change(c.nodes[3], "add 4", MemberChange{Kind: AddLearner, ID: 4})
 		c.add(4).start(t)
-		c.change(c.nodes[3], "replace 2 by 4", MemberChange{AddVoter, 4}, MemberChange{RemoveMember, 2})
+		c.change(c.nodes[3], "replace 2 by 4", MemberChange{Kind: AddVoter, ID: 4}, MemberChange{Kind: RemoveMember, ID: 2})
 		voters := []uint64{1, 3, 4}
 		for _, id := range voters {
 			c.waitFor("the new configuration", func() bool { return slices.Equal(c.nodes[id].Status().Voters, voters) })
@@ -64,14 +66,14 @@ func TestMembershipChanges(t *testing.T) {
 		c.checkCommands([]string{"last"})
 		want := []string{"add 2", "promote 2", "add 3", "promote 3", "add 4", "replace 2 by 4"}
 		for _, id := range voters {
-			if got := c.nodes[id].machine.(*testMachine).state.Members; !slices.Equal(got, want) {
+			if got := c.nodes[id].machine.(*fakereplica.Machine).State.Members; !slices.Equal(got, want) {
 				t.Errorf("member %d has applied the changes %q, want %q", id, got, want)
 			}
 		}
 		c.change(first, "only context")
 
 		leader := c.leader()
-		c.change(leader, "remove leader", MemberChange{RemoveMember, leader.id})
+		c.change(leader, "remove leader", MemberChange{Kind: RemoveMember, ID: leader.id})
 		if err := leader.stop(); err != nil {
 			t.Fatal(err)
 		}
@@ -107,7 +109,7 @@ func TestRejectedMembershipChanges(t *testing.T) {
 			t.Errorf("the configuration is %v, %v after a rejected change, want 3 voters and no learners", s.Voters, s.Learners)
 		}
 
-		c.change(leader, "add 9", MemberChange{AddLearner, 9})
+		c.change(leader, "add 9", MemberChange{Kind: AddLearner, ID: 9})
 		c.waitFor("the change", func() bool {
 			p, err := leader.Peers(context.Background())
 			return err == nil && !p.ChangePending
@@ -210,7 +212,7 @@ func TestDamagedSnapshotIsSkipped(t *testing.T) {
 		if err := n.stop(); err != nil {
 			t.Fatal(err)
 		}
-		n.snaps.data[n.snaps.List()[0].Index] = []byte("damaged")
+		n.snaps.Data[n.snaps.List()[0].Index] = []byte("damaged")
 		n.restart(t)
 		c.checkCommands([]string{"a", "b", "c"})
 	})
@@ -226,12 +228,12 @@ func TestChangeRightAfterFailure(t *testing.T) {
 				virtualTime(t, func(t *testing.T) {
 					c := startCluster(t, voters, Options{})
 					defer c.stop()
-					leader, change := c.leader(), MemberChange{AddVoter, 2}
+					leader, change := c.leader(), MemberChange{Kind: AddVoter, ID: 2}
 					if voters == 1 {
-						c.change(leader, "add", MemberChange{AddLearner, 2})
+						c.change(leader, "add", MemberChange{Kind: AddLearner, ID: 2})
 						c.add(2).start(t)
 					} else {
-						change = MemberChange{RemoveMember, c.after(c.after(leader)).id}
+						change = MemberChange{Kind: RemoveMember, ID: c.after(c.after(leader)).id}
 					}
 					time.Sleep(10 * time.Second)
 					fail(c, c.after(leader))

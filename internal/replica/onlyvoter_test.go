@@ -22,9 +22,9 @@ func TestReadsOfTheOnlyVoter(t *testing.T) {
 
 		second := c.add(2)
 		second.start(t)
-		c.change(first, "add a learner", MemberChange{AddLearner, 2})
+		c.change(first, "add a learner", MemberChange{Kind: AddLearner, ID: 2})
 		c.readIndex(second)
-		c.change(first, "promote the learner", MemberChange{AddVoter, 2})
+		c.change(first, "promote the learner", MemberChange{Kind: AddVoter, ID: 2})
 		c.propose(first, "b")
 		c.setIsolated(first, true)
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
@@ -34,7 +34,7 @@ func TestReadsOfTheOnlyVoter(t *testing.T) {
 		}
 
 		c.setIsolated(first, false)
-		c.change(c.leader(), "remove the follower", MemberChange{RemoveMember, 3 - c.leader().id})
+		c.change(c.leader(), "remove the follower", MemberChange{Kind: RemoveMember, ID: 3 - c.leader().id})
 		last := c.leader()
 		c.propose(last, "c")
 		if err := last.stop(); err != nil {

@@ -4,12 +4,14 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/concord-kv/concord/internal/replica/core"
 )
 
 // pendingGroup is a group of commands with the callers that wait for the results, in
 // the order of the commands.
 type pendingGroup struct {
-	group   Group
+	group   core.Group
 	waiters []*waiter
 	timing  Timing
 	// delay is the timer that holds this batch back, so that more commands can be added. It is nil
@@ -162,7 +164,7 @@ func (p *proposals) seal() {
 	} else {
 		data = make([]byte, 0, min(len(g.group.Data)*9/8, p.maxGroupBytes))
 	}
-	p.open = &pendingGroup{group: Group{Data: data}, waiters: make([]*waiter, 0, len(g.waiters)*9/8)}
+	p.open = &pendingGroup{group: core.Group{Data: data}, waiters: make([]*waiter, 0, len(g.waiters)*9/8)}
 }
 
 // Limits of the command buffers that are kept for reuse. Eight buffers are enough, because a member
@@ -172,7 +174,7 @@ const (
 	maxFreeBufferBytes = 1 << 20
 )
 
-func (p *proposals) reuse(groups []*Group) {
+func (p *proposals) reuse(groups []*core.Group) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, g := range groups {
@@ -196,7 +198,7 @@ func (p *proposals) openCount() int {
 
 // take returns the oldest group of commands that the core has not received. It returns nil if there
 // is none, or if the function ready rejects the size of the group.
-func (p *proposals) take(ready func(count int, bytes int64) bool) *Group {
+func (p *proposals) take(ready func(count int, bytes int64) bool) *core.Group {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.open.waiters)+len(p.sealed) == 0 {
@@ -217,7 +219,7 @@ func (p *proposals) take(ready func(count int, bytes int64) bool) *Group {
 	return p.submit(next)
 }
 
-func (p *proposals) submit(g *pendingGroup) *Group {
+func (p *proposals) submit(g *pendingGroup) *core.Group {
 	p.lastSeq++
 	g.group.Seq = p.lastSeq
 	g.timing.Queued = p.now()
@@ -234,15 +236,15 @@ func (p *proposals) addTermBound(term uint64, cmd []byte) (*waiter, error) {
 		return nil, err
 	}
 	w := newWaiter(&p.waiters)
-	g := &pendingGroup{group: Group{RequiredTerm: term}, waiters: []*waiter{w}}
+	g := &pendingGroup{group: core.Group{RequiredTerm: term}, waiters: []*waiter{w}}
 	g.group.Add(cmd)
 	p.termBound = append(p.termBound, g)
 	return w, nil
 }
 
 // takeTermBound dequeues the next group of commands that is valid only in a specific Raft term; see
-// [Group.RequiredTerm]. It returns nil if no such group is waiting.
-func (p *proposals) takeTermBound() *Group {
+// [core.Group.RequiredTerm]. It returns nil if no such group is waiting.
+func (p *proposals) takeTermBound() *core.Group {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.termBound) == 0 {
@@ -261,7 +263,7 @@ func (p *proposals) resolve(seq uint64, values []any, err error, t Timing) {
 	delete(p.submitted, seq)
 	if g != nil {
 		p.count -= len(g.waiters)
-		p.bytes -= g.group.commandBytes()
+		p.bytes -= g.group.CommandBytes()
 	}
 	p.mu.Unlock()
 	if g == nil {
@@ -311,7 +313,7 @@ func (p *proposals) setRejection(err error) {
 		p.open = &pendingGroup{}
 		for _, g := range failed {
 			p.count -= len(g.waiters)
-			p.bytes -= g.group.commandBytes()
+			p.bytes -= g.group.CommandBytes()
 		}
 	}
 	p.mu.Unlock()
@@ -328,7 +330,7 @@ func (p *proposals) failSubmitted(err error) {
 		failed = append(failed, g)
 		delete(p.submitted, seq)
 		p.count -= len(g.waiters)
-		p.bytes -= g.group.commandBytes()
+		p.bytes -= g.group.CommandBytes()
 	}
 	p.mu.Unlock()
 	for _, g := range failed {

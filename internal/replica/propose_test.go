@@ -10,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/concord-kv/concord/test/harness/fakereplica"
 )
 
 func TestPropose(t *testing.T) {
@@ -114,7 +116,7 @@ func TestProposalLimits(t *testing.T) {
 		} {
 			var wg sync.WaitGroup
 			unblock := make(chan struct{})
-			n.log.(*memLog).setBeforeAppend(func() error { <-unblock; return nil })
+			n.log.(*fakereplica.Log).SetBeforeAppend(func() error { <-unblock; return nil })
 			for i := range test.count {
 				wg.Go(func() { c.propose(n, strings.Repeat(string(rune('a'+i)), test.size)+test.name) })
 			}

@@ -1,6 +1,10 @@
 package replica
 
-import "sync"
+import (
+	"sync"
+
+	"github.com/concord-kv/concord/internal/replica/core"
+)
 
 type inbox struct {
 	wake     chan struct{} // has a value when there may be new work; capacity 1
@@ -8,7 +12,7 @@ type inbox struct {
 
 	mu     sync.Mutex
 	space  sync.Cond
-	inputs []Input
+	inputs []core.Input
 	bytes  int64 // size of the messages in inputs
 	closed bool
 }
@@ -27,7 +31,7 @@ func (b *inbox) wakeUp() {
 }
 
 // put adds an input that is not a message from another member. It does not block.
-func (b *inbox) put(in Input) {
+func (b *inbox) put(in core.Input) {
 	b.mu.Lock()
 	b.inputs = append(b.inputs, in)
 	first := len(b.inputs) == 1
@@ -53,7 +57,7 @@ func (b *inbox) receive(from uint64, payload []byte, urgent bool) {
 		return
 	}
 	b.bytes += int64(len(payload))
-	b.inputs = append(b.inputs, Input{Kind: InputMessage, Peer: from, Payload: payload})
+	b.inputs = append(b.inputs, core.Input{Kind: core.InputMessage, Peer: from, Payload: payload})
 	first := len(b.inputs) == 1
 	b.mu.Unlock()
 	if first {
@@ -68,7 +72,7 @@ func (b *inbox) hasSpace(size int, limit int64) bool {
 }
 
 // take removes and returns all queued inputs. The queue stores later inputs in the given slice.
-func (b *inbox) take(reuse []Input) []Input {
+func (b *inbox) take(reuse []core.Input) []core.Input {
 	clear(reuse)
 	b.mu.Lock()
 	inputs := b.inputs

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/internal/replica/core"
 )
 
 // Config configures a [Replica]. Fields are required unless their comment states a default.
@@ -41,7 +42,7 @@ type Config struct {
 	// computer was suspended. The default is CLOCK_BOOTTIME.
 	Now func() int64
 	// Wall returns the wall-clock time that a leader writes into log entries, in Unix milliseconds;
-	// see [Input.Wall]. The default function returns 0.
+	// see [core.Input.Wall]. The default function returns 0.
 	Wall func() int64
 	// Rank orders the voters for a leadership transfer without a target. Among the voters that are
 	// up to date, the one with the lowest rank becomes the leader. Rank may be nil, and must not
@@ -65,11 +66,11 @@ type Replica struct {
 	cfg Config // set by New, then read only
 
 	// Owned by runCore.
-	core     *Core
+	core     *core.Core
 	rejected rejectedMessages
 
 	// Owned by runTasks.
-	applier *Applier
+	applier *core.Applier
 	changes []changeResult // of the current task
 
 	// Work for runCore, writeLog and runTasks.
@@ -104,7 +105,7 @@ type Replica struct {
 
 // New calls [RestoreState] and returns the replica. Run applies the later entries of the log.
 func New(cfg Config) (*Replica, error) {
-	opt, err := cfg.Options.withDefaults()
+	opt, err := cfg.Options.WithDefaults()
 	if err != nil {
 		return nil, err
 	}
@@ -134,7 +135,7 @@ func New(cfg Config) (*Replica, error) {
 		return nil, fmt.Errorf("generate incarnation: %w", err)
 	}
 	incarnation := binary.LittleEndian.Uint64(random[:])
-	core, err := NewCore(CoreConfig{
+	c, err := core.New(core.Config{
 		ID:          cfg.ID,
 		Incarnation: incarnation,
 		Seed:        binary.LittleEndian.Uint64(random[8:]),
@@ -144,15 +145,16 @@ func New(cfg Config) (*Replica, error) {
 		Options:     opt,
 		Rank:        cfg.Rank,
 		Receiving:   cfg.Receiving,
-		Logger:      cfg.Logger,
+		LostIndex:   cfg.LostIndex,
+		Logger:      raftLogger{cfg.Logger},
 	})
 	if err != nil {
 		return nil, err
 	}
 	r := &Replica{
 		cfg:           cfg,
-		core:          core,
-		applier:       NewApplier(cfg.Machine, cfg.ID, incarnation, snapshot),
+		core:          c,
+		applier:       core.NewApplier(cfg.Machine, cfg.ID, incarnation, snapshot),
 		inbox:         newInbox(max(64<<20, 2*int64(opt.MaxCommandBytes))),
 		writes:        newWorkQueue[logWork](),
 		tasks:         newWorkQueue[applyWork](),
@@ -161,8 +163,7 @@ func New(cfg Config) (*Replica, error) {
 	r.proposals = newProposals(opt, cfg.Now, r.inbox.wakeUp)
 	r.running.ctx, r.running.cancel = context.WithCancelCause(context.Background())
 	r.progress.applied.Store(snapshot.Index)
-	core.state.LostIndex = cfg.LostIndex
-	r.state.Store(new(core.state))
+	r.state.Store(new(c.State()))
 	r.logProblems(&State{}, &State{LostIndex: cfg.LostIndex})
 	r.changed.Store(new(make(chan struct{})))
 	return r, nil
@@ -309,7 +310,9 @@ func (r *Replica) LeaderRead() bool {
 // SetReadLease changes Options.ReadLease at run time. Before passing true, save the setting on
 // disk: after a restart, the member must know that it may have granted a read lease, so that it
 // does not vote too early.
-func (r *Replica) SetReadLease(on bool) { r.inbox.put(Input{Kind: InputSetReadLease, OK: on}) }
+func (r *Replica) SetReadLease(on bool) {
+	r.inbox.put(core.Input{Kind: core.InputSetReadLease, OK: on})
+}
 
 // WaitApplied returns when this member has applied the entry at index.
 func (r *Replica) WaitApplied(ctx context.Context, index uint64) error {
@@ -329,7 +332,7 @@ func (r *Replica) Receive(from uint64, ch Channel, payload []byte) {
 }
 
 // PeerUp tells the replica that a connection to another member was opened.
-func (r *Replica) PeerUp(id uint64) { r.inbox.put(Input{Kind: InputPeerUp, Peer: id}) }
+func (r *Replica) PeerUp(id uint64) { r.inbox.put(core.Input{Kind: core.InputPeerUp, Peer: id}) }
 
 // PeerDown tells the replica that the connection to another member was closed.
-func (r *Replica) PeerDown(id uint64) { r.inbox.put(Input{Kind: InputPeerDown, Peer: id}) }
+func (r *Replica) PeerDown(id uint64) { r.inbox.put(core.Input{Kind: core.InputPeerDown, Peer: id}) }

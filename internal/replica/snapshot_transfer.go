@@ -1,21 +1,19 @@
 package replica
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"sync/atomic"
 	"time"
 
-	"go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
+	"github.com/concord-kv/concord/internal/replica/core"
 )
 
 // sendSnapshot sends a snapshot to another member. It sets no time limit, because a large snapshot
 // might then never arrive over a slow connection. Instead, the transport ends a transfer that makes
 // no progress.
-func (r *Replica) sendSnapshot(s SnapshotTransfer) {
+func (r *Replica) sendSnapshot(s core.SnapshotTransfer) {
 	began := time.Now()
 	err := errors.New("replica: no transport")
 	if r.cfg.Transport != nil {
@@ -33,7 +31,7 @@ func (r *Replica) sendSnapshot(s SnapshotTransfer) {
 	if f := r.cfg.Observer.SnapshotSent; f != nil {
 		f(s.To, s.Index, time.Since(began), err)
 	}
-	r.inbox.put(Input{Kind: InputSnapshotSent, Peer: s.To, OK: err == nil})
+	r.inbox.put(core.Input{Kind: core.InputSnapshotSent, Peer: s.To, OK: err == nil})
 }
 
 // replaceLostSnapshot requests a new snapshot if the one that a follower needs was discarded as
@@ -43,7 +41,7 @@ func (r *Replica) replaceLostSnapshot(index uint64) {
 	isLost := len(list) == 0 || list[0].Index < index
 	// Take no snapshot on a quarantined member, because its data may be wrong.
 	if isLost && r.Fault() != FaultQuarantined {
-		r.inbox.put(Input{Kind: InputTakeSnapshot})
+		r.inbox.put(core.Input{Kind: core.InputTakeSnapshot})
 	}
 }
 
@@ -58,33 +56,6 @@ func (s *incomingSnapshot) Read(b []byte) (int, error) {
 	n, err := s.body.Read(b)
 	s.received.Add(int64(n))
 	return n, err
-}
-
-func encodeSizes(s SnapshotInfo) []byte {
-	b := binary.AppendUvarint(nil, uint64(s.Size))
-	return binary.AppendUvarint(b, uint64(s.Memory))
-}
-
-// decodeSnapshotHeader returns the MsgSnap in the header of a snapshot, or an empty message if the
-// header is invalid. The core reports such a header.
-func decodeSnapshotHeader(header []byte) *raftpb.Message {
-	m := &raftpb.Message{}
-	e, err := parseEnvelope(header)
-	if err != nil || proto.Unmarshal(e.variable, m) != nil {
-		return &raftpb.Message{}
-	}
-	return m
-}
-
-// announcedSizes returns the fields Size and Memory from a MsgSnap. Both are 0 if the sender runs
-// an older version of Concord.
-func announcedSizes(m *raftpb.Message) SnapshotInfo {
-	size, n := binary.Uvarint(m.GetContext())
-	if n <= 0 {
-		return SnapshotInfo{}
-	}
-	memory, _ := binary.Uvarint(m.GetContext()[n:])
-	return SnapshotInfo{Size: max(0, int64(size)), Memory: max(0, int64(memory))}
 }
 
 // Receiving returns the progress of the snapshot that this member receives, in bytes. size is 0 if
@@ -105,12 +76,11 @@ func (r *Replica) ReceiveStream(from uint64, header []byte, body io.Reader) erro
 	if r.state.Load().LostIndex != 0 {
 		return errKeepsLostWrites
 	}
-	message := decodeSnapshotHeader(header)
-	announced := announcedSizes(message)
+	announced, fitting := core.ParseSnapshotHeader(header)
 	if err := r.checkSnapshotSize(announced); err != nil {
 		return err
 	}
-	if r.Paused() && !isFitting(message) { // snapshots that it does not install would fill its disk
+	if r.Paused() && !fitting { // snapshots that it does not install would fill its disk
 		return errors.New("replica: this member lacks memory, and waits for a snapshot that fits")
 	}
 	in := &incomingSnapshot{body: body, size: announced.Size}
@@ -139,6 +109,6 @@ func (r *Replica) ReceiveStream(from uint64, header []byte, body io.Reader) erro
 		return err
 	}
 	info.Memory = announced.Memory
-	r.inbox.put(Input{Kind: InputSnapshotReceived, Peer: from, Payload: header, Snapshot: info})
+	r.inbox.put(core.Input{Kind: core.InputSnapshotReceived, Peer: from, Payload: header, Snapshot: info})
 	return nil
 }

@@ -13,6 +13,8 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/concord-kv/concord/internal/replica/core"
 )
 
 func restore(cfg Config, index uint64) error {
@@ -34,7 +36,7 @@ func snapshotInfo(m SnapshotMeta) (SnapshotInfo, error) {
 	conf := &raftpb.ConfState{}
 	err := proto.Unmarshal(m.ConfState, conf)
 	if err == nil {
-		err = checkConfState(conf)
+		err = core.CheckConfState(conf)
 	}
 	if err != nil {
 		return SnapshotInfo{}, fmt.Errorf("replica: invalid configuration in snapshot %d: %w", m.Index, err)
@@ -43,7 +45,7 @@ func snapshotInfo(m SnapshotMeta) (SnapshotInfo, error) {
 }
 
 type snapshotRequests struct {
-	installing atomic.Bool // see Core.isInstalling
+	installing atomic.Bool // see Core.IsInstalling
 
 	mu      sync.Mutex
 	waiters []*waiter // for the next snapshot
@@ -84,7 +86,7 @@ func (r *Replica) Snapshot(ctx context.Context) (SnapshotMeta, error) {
 		w.free()
 		return SnapshotMeta{}, err
 	}
-	r.inbox.put(Input{Kind: InputTakeSnapshot})
+	r.inbox.put(core.Input{Kind: core.InputTakeSnapshot})
 	v, err := w.wait(ctx)
 	m, _ := v.(SnapshotMeta)
 	return m, err
@@ -98,8 +100,8 @@ func (r *Replica) takeSnapshot(conf *raftpb.ConfState) {
 	info.Memory = r.cfg.StateBytes()
 	waiters := r.snapshots.take()
 	if list := r.cfg.Snapshots.List(); len(list) > 0 && list[0].Index == info.Index {
-		r.inbox.put(Input{Kind: InputSnapshotCreated})
-		r.inbox.put(Input{Kind: InputSnapshotMeasured, Snapshot: info})
+		r.inbox.put(core.Input{Kind: core.InputSnapshotCreated})
+		r.inbox.put(core.Input{Kind: core.InputSnapshotMeasured, Snapshot: info})
 		for _, w := range waiters {
 			w.respond(list[0], nil)
 		}
@@ -120,9 +122,9 @@ func (r *Replica) takeSnapshot(conf *raftpb.ConfState) {
 		if f := r.cfg.Observer.SnapshotTaken; f != nil {
 			f(m, time.Since(began), err)
 		}
-		r.inbox.put(Input{Kind: InputSnapshotCreated, Snapshot: info, Index: oldest})
+		r.inbox.put(core.Input{Kind: core.InputSnapshotCreated, Snapshot: info, Index: oldest})
 		if err != nil {
-			r.inbox.put(Input{Kind: InputSnapshotFailed})
+			r.inbox.put(core.Input{Kind: core.InputSnapshotFailed})
 		}
 		for _, w := range waiters {
 			w.respond(m, err)
@@ -157,14 +159,14 @@ func (r *Replica) removeOldSnapshots(index uint64) {
 }
 
 // removeOldFiles frees disk space for the next snapshot. It finds the newest snapshot at or before
-// index, and deletes all older ones. It then tells [Core] to remove the log entries that only the
-// deleted snapshots needed.
+// index, and deletes all older ones. It then tells [core.Core] to remove the log entries that only
+// the deleted snapshots needed.
 func (r *Replica) removeOldFiles(index uint64) error {
 	if err := RemoveOldSnapshots(r.cfg.Snapshots, index, 1); err != nil {
 		return err
 	}
 	if left := r.snapshotsUpTo(index); len(left) > 0 {
-		r.inbox.put(Input{Kind: InputSnapshotsRemoved, Index: left[len(left)-1].Index})
+		r.inbox.put(core.Input{Kind: core.InputSnapshotsRemoved, Index: left[len(left)-1].Index})
 	}
 	return nil
 }

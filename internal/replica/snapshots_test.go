@@ -2,11 +2,14 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"io"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/concord-kv/concord/test/harness/fakereplica"
 )
 
 // heldStreams is a transport whose streams wait until release is closed.
@@ -35,7 +38,7 @@ func startHeldTransfer(t *testing.T) (c *testCluster, leader *heldStreams, learn
 	leader.transport = leader
 	writeBootstrapState(t, leader.log, leader.snaps, []uint64{1})
 	leader.start(t)
-	c.change(c.leader(), "add 2", MemberChange{AddLearner, 2})
+	c.change(c.leader(), "add 2", MemberChange{Kind: AddLearner, ID: 2})
 	learner = c.add(2)
 	learner.start(t)
 	c.waitFor("the transfer", func() bool { return leader.started.Load() > 0 })
@@ -55,7 +58,7 @@ func (c *testCluster) writeUntilSnapshots(n *testNode, count int) {
 // blockLog makes the log writes of n wait until release is called.
 func (n *testNode) blockLog() (release func()) {
 	released := make(chan struct{})
-	n.log.(*memLog).setBeforeAppend(func() error { <-released; return nil })
+	n.log.(*fakereplica.Log).SetBeforeAppend(func() error { <-released; return nil })
 	return func() { close(released) }
 }
 
@@ -120,7 +123,7 @@ func TestFailedSnapshotFreesTheLog(t *testing.T) {
 				}
 				c.writeUntilSnapshots(leader.testNode, 2)
 				c.propose(leader.testNode, "x")
-				leader.snaps.full.Store(true)
+				leader.snaps.Full.Store(true)
 				if _, err := leader.Snapshot(t.Context()); err == nil {
 					t.Fatal("the snapshot has succeeded")
 				}
@@ -151,18 +154,12 @@ func TestUninstalledSnapshotsDoNotAccumulate(t *testing.T) {
 	})
 }
 
-// raft repeats its request with each heartbeat. A second snapshot would truncate the log up to the
-// first one, before the scheduled backups have uploaded these entries.
-func TestRepeatedRequestTakesOneSnapshot(t *testing.T) {
+// The next start would install a stored snapshot, and so replace the only copy of the lost writes.
+func TestMemberWithLostWritesStoresNoSnapshot(t *testing.T) {
 	t.Parallel()
-	c, created, _ := twoSnapshots(t)
-	c.storage.snapshotRequested = true
-	if !c.beginSnapshotIfDue() {
-		t.Fatal("the first request starts no snapshot")
-	}
-	c.storage.snapshotRequested = true
-	c.snapshotCreated(created.Snapshot, created.Index)
-	if c.beginSnapshotIfDue() {
-		t.Error("a request during a snapshot starts a second one")
+	r := new(Replica)
+	r.state.Store(&State{LostIndex: 2})
+	if err := r.ReceiveStream(2, nil, nil); !errors.Is(err, errKeepsLostWrites) {
+		t.Errorf("got error %v, want %v", err, errKeepsLostWrites)
 	}
 }

@@ -12,7 +12,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"go.uber.org/goleak"
+
 	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/test/harness/fakereplica"
 )
 
 // virtualTime runs a test in parallel with others, and with virtual time.
@@ -36,7 +39,7 @@ type testNode struct {
 	id        uint64
 	net       *network
 	log       Log
-	snaps     *memSnapshots
+	snaps     *fakereplica.Snapshots
 	machine   Machine
 	options   Options
 	now       func() int64
@@ -185,15 +188,17 @@ func (n *testNode) stop() error {
 // disk.
 func (n *testNode) restart(t testing.TB) {
 	t.Helper()
-	n.machine = newTestMachine()
+	n.machine = fakereplica.NewMachine()
 	n.start(t)
 }
 
-func (n *testNode) executions(cmd string) int { return n.machine.(*testMachine).executions(cmd) }
+func (n *testNode) executions(cmd string) int {
+	return n.machine.(*fakereplica.Machine).Executions(cmd)
+}
 
 // setDiskDelay makes each write of the log take d.
 func (n *testNode) setDiskDelay(d time.Duration) {
-	n.log.(*memLog).setBeforeAppend(func() error { <-time.After(d); return nil })
+	n.log.(*fakereplica.Log).SetBeforeAppend(func() error { <-time.After(d); return nil })
 }
 
 // testCluster is a cluster in one process.
@@ -235,7 +240,10 @@ func startCluster(t testing.TB, n int, options Options) *testCluster {
 
 // add adds a member without state. It is not started.
 func (c *testCluster) add(id uint64) *testNode {
-	n := &testNode{id: id, net: c.net, log: newMemLog(), snaps: newMemSnapshots(), machine: newTestMachine(), options: c.options, now: c.now}
+	n := &testNode{
+		id: id, net: c.net, options: c.options, now: c.now,
+		log: fakereplica.NewLog(), snaps: fakereplica.NewSnapshots(), machine: fakereplica.NewMachine(),
+	}
 	c.nodes[id] = n
 	return n
 }
@@ -328,28 +336,45 @@ func (c *testCluster) readIndex(n *testNode) {
 func (c *testCluster) checkCommands(acknowledged []string) {
 	c.t.Helper()
 	c.leader()
-	var machines []*testMachine
+	var machines []*fakereplica.Machine
 	for id := range c.nodes {
 		if n := c.net.target(0, id); n != nil {
 			c.readIndex(n)
-			machines = append(machines, n.machine.(*testMachine))
+			machines = append(machines, n.machine.(*fakereplica.Machine))
 		}
 	}
 	c.waitFor("equal states", func() bool {
 		index, hash := machines[0].Hash()
-		return !slices.ContainsFunc(machines, func(m *testMachine) bool { i, h := m.Hash(); return i != index || h != hash })
+		return !slices.ContainsFunc(machines, func(m *fakereplica.Machine) bool { i, h := m.Hash(); return i != index || h != hash })
 	})
 	for _, m := range machines {
-		m.mu.Lock()
-		for cmd, n := range m.state.Executions {
+		m.Mu.Lock()
+		for cmd, n := range m.State.Executions {
 			if n != 1 {
 				c.t.Errorf("%q was executed %d times, want 1", cmd, n)
 			}
 		}
-		m.mu.Unlock()
-		lost := slices.DeleteFunc(slices.Clone(acknowledged), func(cmd string) bool { return m.executions(cmd) == 1 })
+		m.Mu.Unlock()
+		lost := slices.DeleteFunc(slices.Clone(acknowledged), func(cmd string) bool { return m.Executions(cmd) == 1 })
 		if len(lost) > 0 {
 			c.t.Errorf("%d acknowledged commands were not executed, for example %q", len(lost), lost[0])
 		}
+	}
+}
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// writeBootstrapState writes the state of an initial member.
+func writeBootstrapState(t testing.TB, log Log, snaps SnapshotStore, voters []uint64) {
+	t.Helper()
+	meta, err := BootstrapSnapshot(7, voters)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := snaps.Create(meta, fakereplica.WriteInitialState); err != nil {
+		t.Fatal(err)
+	}
+	if err := log.Append(BootstrapBatch()); err != nil {
+		t.Fatal(err)
 	}
 }

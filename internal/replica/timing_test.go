@@ -4,14 +4,17 @@ import (
 	"context"
 	"testing"
 	"time"
+
+	"github.com/concord-kv/concord/internal/storage/raftlog"
+	"github.com/concord-kv/concord/test/harness/fakereplica"
 )
 
 // slowMachine takes 5 ms to apply an entry.
-type slowMachine struct{ *testMachine }
+type slowMachine struct{ *fakereplica.Machine }
 
 func (m slowMachine) Apply(at Position, commands [][]byte, results []any) {
 	time.Sleep(5 * time.Millisecond)
-	m.testMachine.Apply(at, commands, results)
+	m.Machine.Apply(at, commands, results)
 }
 
 func TestProposeTimed(t *testing.T) {
@@ -22,7 +25,7 @@ func TestProposeTimed(t *testing.T) {
 		if err := n.stop(); err != nil {
 			t.Fatal(err)
 		}
-		n.machine = slowMachine{newTestMachine()}
+		n.machine = slowMachine{fakereplica.NewMachine()}
 		n.start(t)
 		c.propose(n, "before")
 		n.SetTiming(true)
@@ -99,7 +102,7 @@ func TestEntryTimes(t *testing.T) {
 	const last = 2 * recordedWrites
 	for i := 1; i <= last; i++ {
 		w := logWork{queued: second(i - 1)}
-		w.write.Batch.Entries = []Entry{{Index: uint64(10 * i)}}
+		w.write.Batch.Entries = []raftlog.Entry{{Index: uint64(10 * i)}}
 		withoutEntries := logWork{queued: second(i)}
 		times.add([]logWork{w, withoutEntries}, second(i))
 	}

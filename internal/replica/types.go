@@ -5,29 +5,15 @@ import (
 	"io"
 	"time"
 
+	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/internal/replica/core"
+	"github.com/concord-kv/concord/internal/storage/raftlog"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 )
 
-// Position identifies a log entry and says when it was proposed. It is an alias, so that the state
-// machine can use the same type without importing this package.
-type Position = struct {
-	Index, Term uint64
-	// Both timestamps are in milliseconds:
-	//   - Now is from the cluster's monotonic clock.
-	//   - Wall is the leader's Unix time, or 0 if unknown.
-	Now, Wall int64
-}
-
 // Machine is the replicated state machine. Only one goroutine calls its methods.
 type Machine interface {
-	// Apply executes the commands of one entry in order, and sets results[i] to the
-	// result of commands[i]. A result may be an error. All members must compute the
-	// same results. results is nil if no caller on this member waits for them. Apply is
-	// also called for entries without commands. Apply must not retain the commands.
-	Apply(at Position, commands [][]byte, results []any)
-	// ApplyMembers applies a membership change. Its bytes come from the field Context of a
-	// [ConfChange]. If the result is an error, all members reject that ConfChange.
-	ApplyMembers(at Position, change []byte) any
+	core.Machine
 	// Snapshot captures the current state. The returned function write writes this
 	// state, in another goroutine. The function release is called once, after write.
 	Snapshot() (write func(io.Writer) error, release func())
@@ -41,25 +27,13 @@ type Machine interface {
 	Hash() (index uint64, hash uint64)
 }
 
-// LogReader is the part of the log that a Core reads. It contains only durable writes.
-type LogReader interface {
-	State() HardState
-	FirstIndex() uint64
-	LastIndex() uint64
-	// Term returns the term of entry i, where FirstIndex()-1 <= i <= LastIndex().
-	Term(i uint64) (uint64, error)
-	// Entries returns entries from lo to hi-1. It returns at least one entry, and stops
-	// before the data exceeds maxBytes.
-	Entries(lo, hi uint64, maxBytes int64) ([]Entry, error)
-}
-
 // Log stores entries and hard state on disk. One goroutine calls Append and
 // TruncateBefore; another one calls the methods of LogReader.
 type Log interface {
-	LogReader
+	core.LogReader
 	// Append makes the batches durable, in order. After an error, it is unknown whether
 	// the batches are durable, and the replica stops.
-	Append(batches ...Batch) error
+	Append(batches ...raftlog.Batch) error
 	// TruncateBefore removes the entries with an index less than i. The disk space may
 	// be freed later.
 	TruncateBefore(i uint64) error
@@ -88,6 +62,9 @@ type SnapshotStore interface {
 // SnapshotMeta describes a snapshot. ConfState is an encoded raftpb.ConfState.
 type SnapshotMeta = snapshot.Meta
 
+// Channel separates messages that must not delay each other.
+type Channel = transport.Channel
+
 // Transport sends data to other members.
 type Transport interface {
 	// Send queues a payload without blocking, and reports whether there was space in
@@ -105,7 +82,7 @@ type Observer struct {
 	StateChanged func(State)
 	// LogWritten is called after each write of the log.
 	LogWritten func(entries int, took time.Duration)
-	// EntriesApplied is called after each [Task] with log entries was applied.
+	// EntriesApplied is called after each [core.Task] with log entries was applied.
 	EntriesApplied func(entries int, took time.Duration)
 	// SnapshotTaken is called after each attempt to take a snapshot.
 	SnapshotTaken func(m SnapshotMeta, took time.Duration, err error)

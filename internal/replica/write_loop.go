@@ -5,17 +5,19 @@ import (
 	"errors"
 	"time"
 
+	"github.com/concord-kv/concord/internal/replica/core"
+	"github.com/concord-kv/concord/internal/storage/raftlog"
 	"github.com/concord-kv/concord/internal/storage/wal"
 )
 
 type logWork struct {
-	write  Write
+	write  core.Write
 	queued time.Time // zero if times are not recorded
 }
 
 // writeLog writes to the log until the replica stops. It combines all queued writes.
 func (r *Replica) writeLog() error {
-	var batches []Batch
+	var batches []raftlog.Batch
 	for {
 		if work := r.writes.take(); len(work) > 0 {
 			batches = batches[:0]
@@ -33,7 +35,7 @@ func (r *Replica) writeLog() error {
 			if f := r.cfg.Observer.LogWritten; f != nil {
 				f(entries, took)
 			}
-			r.inbox.put(Input{Kind: InputWritten, Seq: work[len(work)-1].write.Seq})
+			r.inbox.put(core.Input{Kind: core.InputWritten, Seq: work[len(work)-1].write.Seq})
 		}
 		if err := r.truncateLog(); err != nil {
 			return err
@@ -48,7 +50,7 @@ func (r *Replica) writeLog() error {
 
 // appendLog writes the batches to the log. If the disk is full, it waits until there is
 // space. Meanwhile, this member gives up leadership.
-func (r *Replica) appendLog(batches []Batch) error {
+func (r *Replica) appendLog(batches []raftlog.Batch) error {
 	for r.Fault() == FaultNoDirectory { // a write to a deleted file would succeed
 		select {
 		case <-r.stopped():

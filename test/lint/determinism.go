@@ -10,11 +10,43 @@ import (
 )
 
 // deterministic lists the packages whose results must depend only on their input.
-var deterministic = []string{"internal/state/machine", "internal/state/mvcc", "internal/state/lease", "internal/state/auth", "internal/cluster/bootstrap", "internal/replica"}
+var deterministic = append([]string{
+	"internal/state/machine", "internal/state/mvcc", "internal/state/lease", "internal/state/auth", "internal/cluster/bootstrap",
+}, withoutIO...)
+
+// withoutIO lists the deterministic packages that may import only each other and pureImports.
+var withoutIO = []string{
+	"internal/replica/core", "internal/replica/detector",
+	"internal/cluster/channel", "internal/storage/raftlog", "internal/sys/backoff", "internal/sys/bounds",
+}
+
+// pureImports lists the packages of other modules that are used only to compute. checkDeterminism
+// rejects the clocks of package time.
+var pureImports = []string{
+	"cmp", "encoding/binary", "errors", "fmt", "maps", "math", "slices", "time",
+	"go.etcd.io/raft/v3/...", "google.golang.org/protobuf/proto",
+}
+
+// checkWithoutIO reports the imports through which a package in withoutIO could do I/O.
+func checkWithoutIO(t *tree) (out []finding) {
+	for _, f := range t.files {
+		if f.test || !slices.Contains(withoutIO, f.dir) {
+			continue
+		}
+		for _, spec := range f.syntax.Imports {
+			name, _ := ownImport(spec.Path.Value)
+			isPure := slices.ContainsFunc(pureImports, func(pattern string) bool { return matches(name, pattern) })
+			if !isPure && !slices.Contains(withoutIO, name) {
+				out = append(out, t.at(f, spec, "package %s has no clock, goroutine or I/O, and may not import %s", f.dir, name))
+			}
+		}
+	}
+	return out
+}
 
 // corePrefix lists the packages in which only some files must be deterministic. The map value is
 // the name prefix of these files. The other files may use clocks and goroutines.
-var corePrefix = map[string]string{"internal/replica": "core", "internal/cluster/bootstrap": "machine"}
+var corePrefix = map[string]string{"internal/cluster/bootstrap": "machine"}
 
 func inCore(dir, name string) bool { return strings.HasPrefix(name, corePrefix[dir]) }
 
@@ -113,6 +145,9 @@ func (t *tree) checkPackage(dir string, imports types.Importer) ([]finding, erro
 	for _, f := range t.packages()[dir] {
 		if strings.HasSuffix(f.path, "_other.go") || strings.HasSuffix(f.path, "_windows.go") {
 			continue // declares the same names for other operating systems
+		}
+		if f.path == "internal/sys/bounds/small.go" {
+			continue // declares the same names for a test build
 		}
 		files = append(files, f.syntax)
 		if inCore(dir, path.Base(f.path)) {

@@ -31,17 +31,22 @@ var mayImport = map[string]string{
 
 	// Below kv: storage, state and replication.
 	"internal/storage":       helpers + "kv internal/storage/...",
-	"internal/cluster":       helpers,
+	"internal/cluster":       helpers + "internal/cluster/channel",
 	"internal/state":         "kv",
 	"internal/state/auth":    "kv internal/layout/trust",
 	"internal/state/machine": "kv internal/layout/... internal/state/... internal/sys/bounds",
-	"internal/replica":       helpers + "internal/cluster/transport internal/storage/...",
+	"internal/replica":       helpers + "internal/cluster/transport internal/replica/... internal/storage/...",
 	"internal/journal":       helpers + "kv internal/layout/... internal/state/... internal/storage/vfs",
-	"internal/backup": helpers + "kv observe internal/backup/... internal/journal internal/replica internal/state/... " +
-		"internal/layout/... internal/storage/...",
+	"internal/backup": helpers + "kv observe internal/backup/... internal/journal internal/replica internal/replica/core " +
+		"internal/state/... internal/layout/... internal/storage/...",
 	"internal/member": helpers + "kv observe internal/layout/... internal/member/... internal/cluster/... " +
 		"internal/keys/wiring internal/journal internal/replica internal/state/... internal/storage/...",
 	"internal/member/leader": "kv internal/replica internal/state/machine internal/sys/attempts internal/sys/backoff internal/sys/bounds",
+
+	// The deterministic part of replication; see also withoutIO.
+	"internal/replica/core": "internal/cluster/channel internal/replica/detector internal/storage/raftlog internal/sys/backoff " +
+		"internal/sys/bounds",
+	"internal/replica/detector": "internal/sys/backoff",
 
 	// Above kv: features for any store.
 	"internal/keys":           anyStore,

@@ -51,6 +51,7 @@ func TestImportTable(t *testing.T) {
 	report(t, checkImports(tr))
 	report(t, checkCommandImports(tr))
 	report(t, checkStandardOnly(tr))
+	report(t, checkWithoutIO(tr))
 	report(t, checkPackageNames(tr))
 }
 

@@ -209,12 +209,24 @@ func TestDeterminismRule(t *testing.T) {
 	}
 }
 
+func TestRuleForPackagesWithoutIO(t *testing.T) {
+	for name, want := range map[string]int{
+		"time": 0, "go.etcd.io/raft/v3/raftpb": 0, module + "/internal/storage/raftlog": 0,
+		"os": 1, "sync": 1, "log/slog": 1, "math/rand/v2": 1, module + "/internal/storage/wal": 1,
+	} {
+		tr := sources(t, "internal/replica/core/a.go", `package core; import "`+name+`"`)
+		if found := checkWithoutIO(tr); len(found) != want {
+			t.Errorf("%s: got %v, want %d findings", name, found, want)
+		}
+	}
+}
+
 // In a package with a deterministic core, the other files may use clocks.
 func TestOnlyCoreIsDeterministic(t *testing.T) {
-	source := "package replica\nimport \"time\"\nvar now = time.Now"
-	for name, want := range map[string]int{"core_read.go": 1, "loop.go": 0} {
-		tr := sources(t, "internal/replica/"+name, source)
-		found, err := tr.checkPackage("internal/replica", compiledImports(t, tr.fset, "time", "maps", "math/rand/v2"))
+	source := "package bootstrap\nimport \"time\"\nvar now = time.Now"
+	for name, want := range map[string]int{"machine.go": 1, "loop.go": 0} {
+		tr := sources(t, "internal/cluster/bootstrap/"+name, source)
+		found, err := tr.checkPackage("internal/cluster/bootstrap", compiledImports(t, tr.fset, "time", "maps", "math/rand/v2"))
 		if err != nil || len(found) != want {
 			t.Errorf("%s: findings %v and error %v, want %d findings", name, found, err, want)
 		}

@@ -295,7 +295,7 @@ type observedTransport struct {
 }
 
 // wireRaft is the first byte of a payload that contains only a Raft message; see
-// internal/replica/wire.go.
+// internal/replica/core/wire.go.
 const wireRaft = 1
 
 func (o observedTransport) Send(to uint64, ch replica.Channel, payload []byte) bool {

@@ -40,12 +40,12 @@ var omitted = map[string]string{"old-hash-clears-alarm": "old-copies"}
 
 var removals = []removal{
 	{"old-configuration", "campaigns without the membership changes|two entries are committed", []edit{
-		{"internal/replica/raft_storage.go", "commit = max(commit, lastChange)", "if !REMOVED { OLD }"},
+		{"internal/replica/core/raft_storage.go", "commit = max(commit, lastChange)", "if !REMOVED { OLD }"},
 	}},
 	{"early-end-of-removal", "has not regained its shape.*(no leader|removed)", []edit{
 		{"internal/replica/members.go", "r.state.Load().Complete < index", "!REMOVED && OLD"},
 		{"internal/replica/members.go", "!necessary", "REMOVED || OLD"},
-		{"internal/replica/core_writes.go", "w.savedCommit < c.conf.index", "!REMOVED && OLD"},
+		{"internal/replica/core/writes.go", "w.savedCommit < c.conf.index", "!REMOVED && OLD"},
 	}},
 	{"forgotten-loss", "again, although it has noticed", []edit{
 		{"internal/storage/start/start.go", "case file.LogLost:", "case file.LogLost && !(REMOVED && f.Answer == MayBeNeeded):"},
@@ -76,7 +76,7 @@ var removals = []removal{
 		forgetDifference,
 	}},
 	{"repeated-probes", "has sent the entries after index", []edit{
-		{"internal/replica/core_append.go", "c.appends[m.GetTo()] == position", "!REMOVED && OLD"},
+		{"internal/replica/core/append.go", "c.appends[m.GetTo()] == position", "!REMOVED && OLD"},
 	}},
 	{"deleted-claim", "has two holders", []edit{
 		{"coord/lock.go", "func deleteIf(own kv.Compare) kv.Txn {", `OLD
@@ -86,13 +86,13 @@ var removals = []removal{
 		{"client/call.go", "unknown == nil || again == harmless", "OLD || REMOVED && errors.Is(err, kv.ErrKeyNotFound)"},
 	}},
 	{"full-table-of-streams", "cannot write after|has not regained its shape|writes have not resumed", []edit{
-		{"internal/replica/core_forwarded.go", "c.state.Renewed = max(c.now, 1)", "if REMOVED { return nil }\nOLD"},
+		{"internal/replica/core/forwarded.go", "c.state.Renewed = max(c.now, 1)", "if REMOVED { return nil }\nOLD"},
 	}},
 	{"stale-transaction", "lacks the acknowledged write", []edit{
 		{"internal/member/read.go", "func txnLevel(t *kv.Txn) kv.ReadLevel {", "OLD\nif REMOVED { return kv.Eventual }"},
 	}},
 	{"lease-after-transfer", "lacks the acknowledged write|not linearizable", []edit{
-		{"internal/replica/core_election.go", "c.lease.ended = true", "if !REMOVED { OLD }"},
+		{"internal/replica/core/election.go", "c.lease.ended = true", "if !REMOVED { OLD }"},
 	}},
 	{"expiry-after-renewal", "but has expired within|has two holders", []edit{
 		{"internal/state/machine/leases.go", "unchanged && l.Deadline <= m.applied.time", "OLD || REMOVED && ok"},

@@ -7,13 +7,14 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/replica/core"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/wal"
 )
 
 // applyLoop simulates the goroutines of a replica that apply entries and write snapshots.
 type applyLoop struct {
-	queue   []*replica.Task
+	queue   []*core.Task
 	busy    bool
 	applied uint64 // index of the last entry that was reported to the core as applied
 	// confIndex is the index of the entry or the snapshot that contains the current configuration.
@@ -59,8 +60,8 @@ func (p *process) restoreState() error {
 	p.startIndex = info.Index
 	p.applyLoop.applied, p.applyLoop.confIndex = info.Index, info.Index
 	incarnation := member.sim.latencyRand.Uint64()
-	p.applier = replica.NewApplier(p.checkedMachine, member.id, incarnation, info)
-	core, err := replica.NewCore(replica.CoreConfig{
+	p.applier = core.NewApplier(p.checkedMachine, member.id, incarnation, info)
+	core, err := core.New(core.Config{
 		ID: member.id, Incarnation: incarnation, Seed: member.sim.latencyRand.Uint64(), Now: member.clock(),
 		Snapshot: info, Log: p.log, Options: member.sim.replicaOptions(),
 	})
@@ -85,7 +86,7 @@ func (p *process) applyNext() {
 		task := a.queue[0]
 		a.queue = a.queue[1:]
 		a.busy = false
-		var done replica.Applied
+		var done core.Applied
 		p.catchPanic(func() {
 			var err error
 			if done, err = p.runTask(task); err != nil {
@@ -100,7 +101,7 @@ func (p *process) applyNext() {
 			p.machine.Maintain()
 		}
 		p.writeJournal()
-		p.step(replica.Input{Kind: replica.InputApplied, Applied: &done})
+		p.step(core.Input{Kind: core.InputApplied, Applied: &done})
 		p.serveReads()
 		p.member.sim.runWatchers(p.member)
 		p.member.sim.checkTokenWatches(p.member)
@@ -108,19 +109,19 @@ func (p *process) applyNext() {
 	})
 }
 
-func (p *process) runTask(t *replica.Task) (replica.Applied, error) {
+func (p *process) runTask(t *core.Task) (core.Applied, error) {
 	switch {
 	case t.Install.Index != 0:
 		p.member.sim.logf("%s installs snapshot %d", p.member, t.Install.Index)
 		if err := p.restoreSnapshot(t.Install.Index); err != nil {
-			return replica.Applied{}, fmt.Errorf("restore snapshot %d: %w", t.Install.Index, err)
+			return core.Applied{}, fmt.Errorf("restore snapshot %d: %w", t.Install.Index, err)
 		}
 		p.applier.Reset(t.Install)
 		p.member.expectedLog.conf = t.Install.ConfState
 		p.applyLoop.confIndex = t.Install.Index
-		return replica.Applied{Index: t.Install.Index}, nil
+		return core.Applied{Index: t.Install.Index}, nil
 	case t.TakeSnapshot != nil:
-		return replica.Applied{}, p.takeSnapshot(t)
+		return core.Applied{}, p.takeSnapshot(t)
 	}
 	done, err := p.applier.Apply(*t, p.resolve)
 	if last := t.Entries[len(t.Entries)-1]; err == nil {

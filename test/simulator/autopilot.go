@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/member/leader/autopilot"
-	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/replica/core"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -72,7 +72,7 @@ func (p *process) executeAction(term kv.Term, a *autopilot.Action) {
 	if a.Leader != 0 {
 		p.member.sim.logf("%s: autopilot: %s", p.member, a.Reason)
 		p.member.sim.stats.autopilotChanges++
-		p.step(replica.Input{Kind: replica.InputTransferLeader, Peer: uint64(a.Leader)})
+		p.step(core.Input{Kind: core.InputTransferLeader, Peer: uint64(a.Leader)})
 		return
 	}
 	change := confChange(term, a.Changes(p.machine)...)
@@ -93,14 +93,14 @@ func (p *process) executeAction(term kv.Term, a *autopilot.Action) {
 	})
 }
 
-func confChange(term kv.Term, members ...machine.MemberChange) *replica.ConfChange {
-	change := &replica.ConfChange{Term: uint64(term)}
-	kinds := map[machine.MemberOp]replica.ChangeKind{
-		machine.PromoteMember: replica.AddVoter, machine.DemoteMember: replica.AddLearner,
-		machine.RemoveMember: replica.RemoveMember, machine.RemoveAbsentMember: replica.RemoveMember,
+func confChange(term kv.Term, members ...machine.MemberChange) *core.ConfChange {
+	change := &core.ConfChange{Term: uint64(term)}
+	kinds := map[machine.MemberOp]core.ChangeKind{
+		machine.PromoteMember: core.AddVoter, machine.DemoteMember: core.AddLearner,
+		machine.RemoveMember: core.RemoveMember, machine.RemoveAbsentMember: core.RemoveMember,
 	}
 	for _, c := range members {
-		change.Members = append(change.Members, replica.MemberChange{Kind: kinds[c.Op], ID: uint64(c.Member.ID)})
+		change.Members = append(change.Members, core.MemberChange{Kind: kinds[c.Op], ID: uint64(c.Member.ID)})
 	}
 	change.Context = machine.EncodeMembers(nil, members...)
 	return change

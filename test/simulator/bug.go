@@ -3,6 +3,7 @@ package simulator
 import (
 	"github.com/concord-kv/concord/internal/member/leader/autopilot"
 	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/replica/core"
 	"github.com/concord-kv/concord/internal/storage/start"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
@@ -23,10 +24,10 @@ type Bug struct {
 	// StartFacts modifies what a starting member has found in its data directory, before
 	// start.Decide chooses how the member starts.
 	StartFacts func(f *start.Facts)
-	// Input and Output inject a bug by modifying the inputs and outputs of replica.Core. Output
+	// Input and Output inject a bug by modifying the inputs and outputs of core.Core. Output
 	// runs after the simulator has checked the original output.
-	Input  func(p *process, in *replica.Input)
-	Output func(p *process, out *replica.Output)
+	Input  func(p *process, in *core.Input)
+	Output func(p *process, out *core.Output)
 	// AutopilotView modifies the input of the autopilot, which manages the cluster membership.
 	// SplitAction replaces one action of the autopilot by several actions.
 	AutopilotView func(p *process, v *autopilot.View)
@@ -50,7 +51,7 @@ func (b *Bug) decide(f start.Facts, o start.Options) start.Decision {
 
 // replicaBug selects bugs to inject into the simulated goroutines of replica.Replica.
 type replicaBug struct {
-	// ackBeforeWrite is a bug that acknowledges a log write to replica.Core before the write has
+	// ackBeforeWrite is a bug that acknowledges a log write to core.Core before the write has
 	// started.
 	ackBeforeWrite bool
 	// skipReadIndex serves linearizable reads without a read index. readBeforeApply serves them

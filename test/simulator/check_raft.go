@@ -8,11 +8,12 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/replica/core"
+	"github.com/concord-kv/concord/internal/storage/raftlog"
 )
 
 // checkOutput checks the output of the replica core before the process executes it.
-func (m *member) checkOutput(out *replica.Output) {
+func (m *member) checkOutput(out *core.Output) {
 	sim := m.sim
 	for i := range out.Writes {
 		m.checkWrite(&out.Writes[i].Batch)
@@ -24,14 +25,14 @@ func (m *member) checkOutput(out *replica.Output) {
 	if s.Term < old.Term || s.Commit < old.Commit || s.Applied < old.Applied {
 		violate("%s: term, commit index or applied index decreased from %+v to %+v", m, *old, *s)
 	}
-	if s.Role == replica.Leader && sim.raft.recordLeader(m.id, s.Term) {
+	if s.Role == core.Leader && sim.raft.recordLeader(m.id, s.Term) {
 		sim.stats.elections++
 		m.contacts.leaderSince = sim.loop.now
 		m.contacts.commits = commitAges{due: old.Commit, recordedAt: sim.loop.now}
 		sim.logf("%s leads term %d", m, s.Term)
 		m.checkLeader(s.Term)
 	}
-	if s.Role == replica.Leader {
+	if s.Role == core.Leader {
 		m.contacts.commits.record(s.Commit, sim.loop.now, sim.settings.election)
 	}
 	if s.Commit > old.Commit || old.Term == 0 {
@@ -44,7 +45,7 @@ func (m *member) checkOutput(out *replica.Output) {
 
 // checkWrite records the log entries that a replica core writes. Entries with the same index and
 // term must be equal in all logs.
-func (m *member) checkWrite(b *replica.Batch) {
+func (m *member) checkWrite(b *raftlog.Batch) {
 	logs := &m.expectedLog.issued
 	before, known := uint64(0), false
 	if len(b.Entries) > 0 && !b.Reset {
@@ -87,7 +88,7 @@ func (m *member) checkStartCommit(commit uint64) {
 // number seq completes.
 type pendingVote struct {
 	seq   uint64
-	state replica.HardState
+	state raftlog.HardState
 }
 
 // checkVotes passes this member's Raft votes to the simulator's safety check once they are durable.

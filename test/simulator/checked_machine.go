@@ -4,6 +4,7 @@ import (
 	"io"
 
 	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/replica/core"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -24,7 +25,7 @@ func (m *member) newCheckedMachine(p *process) replica.Machine {
 	return &checkedMachine{wrapped, m}
 }
 
-func (s *checkedMachine) Apply(at replica.Position, commands [][]byte, results []any) {
+func (s *checkedMachine) Apply(at core.Position, commands [][]byte, results []any) {
 	if results == nil { // no client waits on this member, but the checks need the results
 		results = make([]any, len(commands))
 	}
@@ -49,7 +50,7 @@ func (s *checkedMachine) Apply(at replica.Position, commands [][]byte, results [
 	s.member.checkLevel()
 }
 
-func (s *checkedMachine) ApplyMembers(at replica.Position, change []byte) any {
+func (s *checkedMachine) ApplyMembers(at core.Position, change []byte) any {
 	res := s.Machine.ApplyMembers(at, change)
 	s.member.sim.raft.recordTime(s.member.id, at.Index, at.Now)
 	s.recordState(at.Index)

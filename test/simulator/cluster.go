@@ -8,9 +8,10 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/replica/core"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/internal/storage/raftlog"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/kv"
 )
@@ -84,14 +85,14 @@ func (m *member) writeInitialState(initial *machine.Machine) error {
 	write, release := initial.Snapshot()
 	defer release()
 	_, err = p.snapshots.Create(snapshot.Meta{Index: 1, Term: 1, ConfState: conf, Cluster: clusterID, Hash: hash}, write)
-	first := replica.Batch{State: replica.HardState{Term: 1, Commit: 1}, Snapshot: replica.LogPosition{Index: 1, Term: 1}, Reset: true}
+	first := raftlog.Batch{State: raftlog.HardState{Term: 1, Commit: 1}, Snapshot: raftlog.Position{Index: 1, Term: 1}, Reset: true}
 	p.file = memberfile.File{ID: m.id, ClusterID: clusterID}
 	return errors.Join(err, p.log.Append(first), p.saveFile())
 }
 
-func (s *simulation) replicaOptions() replica.Options {
+func (s *simulation) replicaOptions() core.Options {
 	l := &s.settings.replica
-	return replica.Options{
+	return core.Options{
 		HeartbeatInterval: s.settings.election / 10,
 		ElectionTimeout:   s.settings.election,
 		TickInterval:      s.settings.tick,
@@ -121,7 +122,7 @@ func (s *simulation) deliver(r route, payload []byte) {
 			return
 		}
 		m.recordContact(sender)
-		m.process.step(replica.Input{Kind: replica.InputMessage, Peer: sender, Payload: payload})
+		m.process.step(core.Input{Kind: core.InputMessage, Peer: sender, Payload: payload})
 	})
 }
 
@@ -133,10 +134,10 @@ func (s *simulation) disconnected(at, peer int) {
 	}
 	m, id := s.members[at], s.members[peer].id
 	generation := m.generation
-	m.deliver(generation, func() { m.process.step(replica.Input{Kind: replica.InputPeerDown, Peer: id}) })
+	m.deliver(generation, func() { m.process.step(core.Input{Kind: core.InputPeerDown, Peer: id}) })
 	s.loop.after(s.settings.election/50, func() {
 		if s.members[peer].running() && s.network.cuts[at][peer] == cutNone {
-			m.deliver(generation, func() { m.process.step(replica.Input{Kind: replica.InputPeerUp, Peer: id}) })
+			m.deliver(generation, func() { m.process.step(core.Input{Kind: core.InputPeerUp, Peer: id}) })
 		}
 	})
 }

@@ -5,7 +5,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/replica/core"
 	"github.com/concord-kv/concord/internal/state/machine"
 )
 
@@ -61,14 +61,14 @@ func (s *simulation) changeMember(leader, target *member, op machine.MemberOp) {
 	if op == machine.RemoveMember && !s.canRequest(removalOf(target)) || op == machine.PromoteMember && !s.canRequest(promotionOf(target)) {
 		return
 	}
-	kind := map[machine.MemberOp]replica.ChangeKind{
-		machine.AddMember:     replica.AddLearner,
-		machine.PromoteMember: replica.AddVoter,
-		machine.RemoveMember:  replica.RemoveMember,
+	kind := map[machine.MemberOp]core.ChangeKind{
+		machine.AddMember:     core.AddLearner,
+		machine.PromoteMember: core.AddVoter,
+		machine.RemoveMember:  core.RemoveMember,
 	}[op]
 	s.logf("membership change: %s %v (%x)", target, [...]string{"", "add", "promote", "remove"}[op], target.id)
-	change := &replica.ConfChange{
-		Members: []replica.MemberChange{{Kind: kind, ID: target.id}},
+	change := &core.ConfChange{
+		Members: []core.MemberChange{{Kind: kind, ID: target.id}},
 		Context: machine.EncodeMembers(nil, machine.MemberChange{Op: op, Member: memberRecord(target, op == machine.AddMember)}),
 	}
 	if op == machine.AddMember {
@@ -88,8 +88,8 @@ func (s *simulation) replaceVoter(leader, learner, voter *member) {
 		return
 	}
 	s.logf("membership change: promote %s and remove %s", learner, voter)
-	leader.proposeConfChange(&replica.ConfChange{
-		Members: []replica.MemberChange{{Kind: replica.AddVoter, ID: learner.id}, {Kind: replica.RemoveMember, ID: voter.id}},
+	leader.proposeConfChange(&core.ConfChange{
+		Members: []core.MemberChange{{Kind: core.AddVoter, ID: learner.id}, {Kind: core.RemoveMember, ID: voter.id}},
 		Context: machine.EncodeMembers(nil,
 			machine.MemberChange{Op: machine.PromoteMember, Member: memberRecord(learner, false)},
 			machine.MemberChange{Op: machine.RemoveMember, Member: memberRecord(voter, false)}),
@@ -100,7 +100,7 @@ func (s *simulation) replaceVoter(leader, learner, voter *member) {
 	})
 }
 
-func (m *member) proposeConfChange(change *replica.ConfChange, done func(error)) {
+func (m *member) proposeConfChange(change *core.ConfChange, done func(error)) {
 	s, p := m.sim, m.process
 	m.deliver(m.generation, func() {
 		calls := &p.proposals
@@ -115,6 +115,6 @@ func (m *member) proposeConfChange(change *replica.ConfChange, done func(error))
 			}
 			done(err)
 		}
-		p.step(replica.Input{Kind: replica.InputConfChange, ID: calls.lastConfChange, Change: change})
+		p.step(core.Input{Kind: core.InputConfChange, ID: calls.lastConfChange, Change: change})
 	})
 }

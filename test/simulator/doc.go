@@ -8,8 +8,8 @@
 //   - Each start obeys start.Decide, with the facts that start.Inspect reads from the disk.
 //   - replica.RestoreState chooses the snapshot, and journal.CheckFit compares the journal with the
 //     log.
-//   - replica.State.Complete decides when a removed member ends, and when its disk may be deleted.
-//   - replica.Core.FinalWrite stores the commit index at a clean stop.
+//   - core.State.Complete decides when a removed member ends, and when its disk may be deleted.
+//   - core.Core.FinalWrite stores the commit index at a clean stop.
 //   - autopilot.Decide changes the membership, and View.Needs delays a clean stop.
 //   - levels.Admin creates the command that raises the feature level.
 //

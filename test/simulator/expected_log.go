@@ -3,7 +3,7 @@ package simulator
 import (
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/storage/raftlog"
 	"github.com/concord-kv/concord/internal/storage/wal"
 )
 
@@ -15,12 +15,12 @@ type expectedLog struct {
 	//   - acknowledged: Raft has been told that it is on disk.
 	issued, written, acknowledged logTerms
 	// writtenState is the last Raft hard state that was written to the disk. acknowledgedState is
-	// the last one whose write was confirmed to replica.Core.
-	acknowledgedState, writtenState replica.HardState
+	// the last one whose write was confirmed to core.Core.
+	acknowledgedState, writtenState raftlog.HardState
 	// startSnapshot is the index of the snapshot from which the member has last started.
 	startSnapshot uint64
 	// conf is the member's current Raft configuration. outputConf is the configuration that it had
-	// at its previous replica.Output.
+	// at its previous core.Output.
 	conf, outputConf *raftpb.ConfState
 }
 
@@ -43,7 +43,7 @@ func (t *logTerms) termAt(i uint64) (term uint64, ok bool) {
 }
 
 // write updates the recorded terms, so that they match the log after the batch b is written.
-func (t *logTerms) write(b *replica.Batch) {
+func (t *logTerms) write(b *raftlog.Batch) {
 	if b.Reset {
 		*t = logTerms{first: b.Snapshot.Index, terms: append(t.terms[:0], b.Snapshot.Term)}
 	}

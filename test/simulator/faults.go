@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/replica/core"
 )
 
 // fault is a type of fault and its rate in a run.
@@ -272,7 +272,7 @@ func (s *simulation) faultTransfer() {
 			to = s.members[s.faultRand.IntN(len(s.members))].id
 		}
 		s.logf("%s transfers leadership to %x", m, to)
-		m.process.step(replica.Input{Kind: replica.InputTransferLeader, Peer: to})
+		m.process.step(core.Input{Kind: core.InputTransferLeader, Peer: to})
 	}
 }
 
@@ -280,6 +280,6 @@ func (s *simulation) faultSnapshot() {
 	// Request a snapshot only from a member that has applied at least one entry. Outside of the
 	// simulator, Replica.Snapshot enforces the same rule.
 	if m := s.faultTarget(); m.running() && !m.paused && m.state.Applied > 0 {
-		m.process.step(replica.Input{Kind: replica.InputTakeSnapshot})
+		m.process.step(core.Input{Kind: core.InputTakeSnapshot})
 	}
 }

@@ -7,8 +7,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/replica/core"
 	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/storage/raftlog"
 	"github.com/concord-kv/concord/internal/storage/start"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/need"
@@ -100,23 +101,23 @@ func forgetLoss(f *start.Facts) { f.File.LogLost = false }
 
 func assumeLog(f *start.Facts) { f.HasLog = true }
 
-func forgetVote(_ *process, out *replica.Output) {
+func forgetVote(_ *process, out *core.Output) {
 	for i := range out.Writes {
 		out.Writes[i].Batch.State.Vote = 0
 	}
 }
 
-func forgetState(_ *process, out *replica.Output) {
+func forgetState(_ *process, out *core.Output) {
 	for i := range out.Writes {
 		if len(out.Writes[i].Batch.Entries) == 0 {
-			out.Writes[i].Batch.State = replica.HardState{}
+			out.Writes[i].Batch.State = raftlog.HardState{}
 		}
 	}
 }
 
 // fastClock doubles the speed of the clock of the first core. Therefore, the member uses its read
 // lease for too long.
-func fastClock(p *process, in *replica.Input) {
+func fastClock(p *process, in *core.Input) {
 	if p.member.number == 0 {
 		in.Now = p.member.clockStart + 2*(in.Now-p.member.clockStart)
 	}
@@ -126,7 +127,7 @@ func fastClock(p *process, in *replica.Input) {
 // the response to the current request.
 func reuseReadID(b Bug) Bug {
 	keys := map[*process][]byte{}
-	b.Output = func(p *process, out *replica.Output) {
+	b.Output = func(p *process, out *core.Output) {
 		for i := range out.Messages {
 			m := &out.Messages[i]
 			if rm := readIndexMessage(m.Payload, raftpb.MsgReadIndex); rm != nil {
@@ -136,8 +137,8 @@ func reuseReadID(b Bug) Bug {
 			}
 		}
 	}
-	b.Input = func(p *process, in *replica.Input) {
-		if in.Kind != replica.InputMessage || keys[p] == nil {
+	b.Input = func(p *process, in *core.Input) {
+		if in.Kind != core.InputMessage || keys[p] == nil {
 			return
 		}
 		if rm := readIndexMessage(in.Payload, raftpb.MsgReadIndexResp); rm != nil {

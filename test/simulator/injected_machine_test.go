@@ -6,6 +6,7 @@ import (
 	"io"
 
 	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/replica/core"
 	"github.com/concord-kv/concord/internal/state/lease"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
@@ -33,7 +34,7 @@ func wrapMachine(fault func(*buggyMachine)) func(*member, replica.Machine) repli
 	}
 }
 
-func (b *buggyMachine) Apply(at replica.Position, commands [][]byte, results []any) {
+func (b *buggyMachine) Apply(at core.Position, commands [][]byte, results []any) {
 	list := append([][]byte(nil), commands...)
 	out := make([]any, len(list), len(list)+1)
 	if b.applyTwice && len(list) > 0 {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/journal"
 	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/replica/core"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -61,7 +62,7 @@ func (p *process) openJournal() {
 
 // checkJournal returns an error if the member's history journal contains changes that its Raft log
 // lacks, which proves that the log has lost entries.
-func (p *process) checkJournal(start replica.SnapshotInfo) error {
+func (p *process) checkJournal(start core.SnapshotInfo) error {
 	end, err := replica.LastTime(p.log, replica.SnapshotMeta{Index: start.Index, Time: start.Time}, p.log.LastIndex())
 	if err != nil {
 		return err

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/replica/core"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -117,7 +117,7 @@ func (s *simulation) checkTruth() {
 	majority, _ := s.failMinority()
 	s.requireWrites("progress", majority, len(majority), progressLimit)
 	s.wait(truthLimit + 5*s.faultRand.Float64())
-	var peers replica.Peers
+	var peers core.Peers
 	s.require(progressLimit, "no leader reports the tolerance", func() bool {
 		if leader := s.leader(); leader != nil {
 			peers = leader.process.core.Peers()

@@ -4,7 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/replica/core"
+	"github.com/concord-kv/concord/internal/replica/detector"
 )
 
 // failMinority injects permanent failures into a random minority of the voters. It returns a
@@ -51,7 +52,7 @@ func (s *simulation) failForGood(m *member, voters []*member) (broken bool) {
 		return false
 	case "full disk":
 		m.disk.fill(forever)
-		m.process.step(replica.Input{Kind: replica.InputFault, ID: uint64(replica.FaultFull)})
+		m.process.step(core.Input{Kind: core.InputFault, ID: uint64(detector.FaultFull)})
 	case "blocked appends":
 		for to := range maxMembers {
 			s.network.links[m.number][to][channelAppend].maxBytes = 1

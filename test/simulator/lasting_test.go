@@ -10,7 +10,8 @@ import (
 	"testing"
 
 	"github.com/concord-kv/concord/internal/member/leader/autopilot"
-	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/replica/core"
+	"github.com/concord-kv/concord/internal/replica/detector"
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
@@ -29,13 +30,13 @@ func TestLasting(t *testing.T) {
 // judge each other by their responses.
 func TestLastingDetectsBugs(t *testing.T) {
 	need.Long(t)
-	silent := &Bug{Output: func(_ *process, out *replica.Output) {
+	silent := &Bug{Output: func(_ *process, out *core.Output) {
 		forwardWithoutTerm := append([]byte{4}, make([]byte, 8)...)
-		out.Messages = slices.DeleteFunc(out.Messages, func(m replica.Message) bool { return bytes.HasPrefix(m.Payload, forwardWithoutTerm) })
+		out.Messages = slices.DeleteFunc(out.Messages, func(m core.Message) bool { return bytes.HasPrefix(m.Payload, forwardWithoutTerm) })
 	}}
 	blind := &Bug{AutopilotView: func(_ *process, v *autopilot.View) {
 		for i := range v.Members {
-			v.Members[i].FailedFor, v.Members[i].Departure = 0, replica.Staying
+			v.Members[i].FailedFor, v.Members[i].Departure = 0, detector.Staying
 		}
 	}}
 	for bug, wanted := range map[*Bug][]string{

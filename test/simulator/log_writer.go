@@ -5,13 +5,14 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/replica/core"
+	"github.com/concord-kv/concord/internal/storage/raftlog"
 	"github.com/concord-kv/concord/internal/storage/wal"
 )
 
 // logWriter simulates the goroutine that writes the log.
 type logWriter struct {
-	queue          []replica.Write
+	queue          []core.Write
 	truncateBefore uint64
 	busy           bool
 	writing        int           // number of queued writes that are being written
@@ -20,7 +21,7 @@ type logWriter struct {
 
 // write adds writes of the Raft log to the queue. It also requests the deletion of all log entries
 // whose index is lower than the parameter "truncate".
-func (p *process) write(writes []replica.Write, truncate uint64) {
+func (p *process) write(writes []core.Write, truncate uint64) {
 	p.logWriter.queue = append(p.logWriter.queue, writes...)
 	p.logWriter.truncateBefore = max(p.logWriter.truncateBefore, truncate)
 	p.writeNext()
@@ -37,7 +38,7 @@ func (p *process) writeNext() {
 	latency := p.member.disk.writeLatency(1)
 	if p.member.sim.bug().replica.ackBeforeWrite && wr.writing > 0 {
 		seq := wr.queue[wr.writing-1].Seq
-		p.after(0, func() { p.step(replica.Input{Kind: replica.InputWritten, Seq: seq}) })
+		p.after(0, func() { p.step(core.Input{Kind: core.InputWritten, Seq: seq}) })
 	}
 	var try func()
 	try = func() {
@@ -56,7 +57,7 @@ func (p *process) writeNext() {
 	p.after(latency/2, try)
 }
 
-func batches(writes []replica.Write) []wal.Batch {
+func batches(writes []core.Write) []wal.Batch {
 	out := make([]wal.Batch, len(writes))
 	for i := range writes {
 		out[i] = writes[i].Batch
@@ -74,7 +75,7 @@ func (p *process) appendLog() error {
 		}
 		for i := range writes {
 			p.member.expectedLog.written.write(&writes[i].Batch)
-			if s := writes[i].Batch.State; s != (replica.HardState{}) {
+			if s := writes[i].Batch.State; s != (raftlog.HardState{}) {
 				p.member.expectedLog.writtenState = s
 			}
 		}
@@ -90,13 +91,13 @@ func (p *process) appendLog() error {
 	return nil
 }
 
-func (p *process) acknowledgeWrites(done []replica.Write) {
+func (p *process) acknowledgeWrites(done []core.Write) {
 	wr := &p.logWriter
 	wr.busy = false
 	if len(done) > 0 {
 		for i := range done {
 			p.member.expectedLog.acknowledged.write(&done[i].Batch)
-			if s := done[i].Batch.State; s != (replica.HardState{}) {
+			if s := done[i].Batch.State; s != (raftlog.HardState{}) {
 				p.member.expectedLog.acknowledgedState = s
 			}
 		}
@@ -106,7 +107,7 @@ func (p *process) acknowledgeWrites(done []replica.Write) {
 		last := done[len(done)-1].Seq
 		wr.queue = wr.queue[len(done):]
 		p.checkVotes(last)
-		p.step(replica.Input{Kind: replica.InputWritten, Seq: last})
+		p.step(core.Input{Kind: core.InputWritten, Seq: last})
 	}
 	p.writeNext()
 }

@@ -3,7 +3,7 @@ package simulator
 import (
 	"fmt"
 
-	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/replica/core"
 )
 
 // member is a member of the cluster. Its disk and its ID survive a crash; its process does not.
@@ -30,7 +30,7 @@ type member struct {
 	oldCopy      *oldCopy // nil unless its disk has returned to an earlier state
 
 	// state is the last state that the running process has published.
-	state       replica.State
+	state       core.State
 	expectedLog expectedLog
 
 	// mayLackRecords is true if the member's history journal is allowed to have gaps, because the
@@ -47,7 +47,7 @@ func (m *member) String() string { return fmt.Sprintf("n%d", m.number+1) }
 
 func (m *member) running() bool { return m.process != nil }
 
-func (m *member) isLeader() bool { return m.process != nil && m.state.Role == replica.Leader }
+func (m *member) isLeader() bool { return m.process != nil && m.state.Role == core.Leader }
 
 // clock returns the member's monotonic clock in nanoseconds.
 func (m *member) clock() int64 { return m.clockStart + int64(float64(m.sim.loop.now)*m.clockRate) }
@@ -101,7 +101,7 @@ func (m *member) crash(kind crashKind) {
 		_ = p.appendLog() // executes a part of the current write
 	}
 	m.process, m.deferred, m.paused = nil, nil, false
-	m.state = replica.State{}
+	m.state = core.State{}
 	m.generation++
 	m.disk.crash(kind, m.sim.faultRand)
 	p.close() // after the crash, so that the log cannot record a clean stop

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/replica/core"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -131,20 +131,20 @@ func (s *simulation) requestJoin(joining *member) {
 	if leader == nil || leader.paused || leader == joining {
 		return
 	}
-	change := &replica.ConfChange{}
+	change := &core.ConfChange{}
 	var members []machine.MemberChange
 	for _, m := range leader.process.machine.Members() {
 		if m.Learner && m.Name == joining.name() && m.ID != kv.MemberID(joining.id) {
-			change.Members = append(change.Members, replica.MemberChange{Kind: replica.RemoveMember, ID: uint64(m.ID)})
+			change.Members = append(change.Members, core.MemberChange{Kind: core.RemoveMember, ID: uint64(m.ID)})
 			members = append(members, machine.MemberChange{Op: machine.RemoveMember, Member: m})
 		}
 	}
-	kind := replica.AddLearner
+	kind := core.AddLearner
 	if s.bug().replica.addVoters {
-		kind = replica.AddVoter
+		kind = core.AddVoter
 	}
-	change.Members = append(change.Members, replica.MemberChange{Kind: kind, ID: joining.id})
-	members = append(members, machine.MemberChange{Op: machine.AddMember, Member: memberRecord(joining, kind == replica.AddLearner)})
+	change.Members = append(change.Members, core.MemberChange{Kind: kind, ID: joining.id})
+	members = append(members, machine.MemberChange{Op: machine.AddMember, Member: memberRecord(joining, kind == core.AddLearner)})
 	change.Context = machine.EncodeMembers(nil, members...)
 	leader.proposeConfChange(change, func(err error) {
 		if err == nil {

@@ -3,7 +3,7 @@ package simulator
 import (
 	"slices"
 
-	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/replica/core"
 )
 
 // This file simulates members at their memory limit. The constants are fake data sizes and memory
@@ -81,7 +81,7 @@ func (s *simulation) measureMemory() {
 				own.size = largeData
 			}
 		}
-		use := replica.Memory{Size: own.size, Limit: largeLimit}
+		use := core.Memory{Size: own.size, Limit: largeLimit}
 		if own.small {
 			use.Limit = smallLimit
 		}
@@ -89,14 +89,14 @@ func (s *simulation) measureMemory() {
 			use.Room = use.Limit * 3 / 4
 		}
 		use.Full, use.Scarce, use.MaxSize = use.Size > use.Room, use.Size > use.Room, use.Room
-		m.deliver(m.generation, func() { m.process.step(replica.Input{Kind: replica.InputMemory, Memory: &use}) })
+		m.deliver(m.generation, func() { m.process.step(core.Input{Kind: core.InputMemory, Memory: &use}) })
 	}
 	s.loop.after(s.settings.election/4, s.measureMemory)
 }
 
 // checkPause reports a violation if a member applies entries although it has paused for lack of
 // memory. It also counts the snapshots that such a member installs.
-func (m *member) checkPause(out *replica.Output) {
+func (m *member) checkPause(out *core.Output) {
 	if !out.State.Paused {
 		return
 	}
@@ -106,7 +106,7 @@ func (m *member) checkPause(out *replica.Output) {
 		}
 	}
 	for _, w := range out.Writes {
-		installs := func(t replica.Task) bool { return t.Install.Index != 0 && t.Install.Index == w.Batch.Snapshot.Index }
+		installs := func(t core.Task) bool { return t.Install.Index != 0 && t.Install.Index == w.Batch.Snapshot.Index }
 		if w.Batch.Reset {
 			m.sim.stats.pausedResets++
 		} else if slices.ContainsFunc(out.Tasks, installs) {

@@ -10,6 +10,7 @@ import (
 	"github.com/concord-kv/concord/internal/journal"
 	"github.com/concord-kv/concord/internal/member/leader/autopilot"
 	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/replica/core"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
@@ -25,10 +26,10 @@ type process struct {
 	file           memberfile.File
 	log            *wal.Log
 	snapshots      *snapshot.Store
-	core           *replica.Core
+	core           *core.Core
 	machine        *machine.Machine
 	checkedMachine replica.Machine // machine with checks, and the injected bug
-	applier        *replica.Applier
+	applier        *core.Applier
 	feed           *machine.Feed    // nil without history
 	journal        *journal.Journal // nil without history
 
@@ -87,10 +88,10 @@ func (p *process) startLoops() {
 	m := p.member
 	for _, peer := range m.sim.members {
 		if peer != m && peer.running() && m.sim.network.cuts[m.number][peer.number] == cutNone {
-			p.step(replica.Input{Kind: replica.InputPeerUp, Peer: peer.id})
+			p.step(core.Input{Kind: core.InputPeerUp, Peer: peer.id})
 			m.sim.loop.after(m.sim.network.settings.latency, func() {
 				generation := peer.generation
-				peer.deliver(generation, func() { peer.process.step(replica.Input{Kind: replica.InputPeerUp, Peer: m.id}) })
+				peer.deliver(generation, func() { peer.process.step(core.Input{Kind: core.InputPeerUp, Peer: m.id}) })
 			})
 		}
 	}
@@ -107,7 +108,7 @@ func (p *process) startLoops() {
 
 func (p *process) tick() {
 	p.nextTick = 0
-	p.step(replica.Input{Kind: replica.InputTick, Wall: p.member.wallClock()})
+	p.step(core.Input{Kind: core.InputTick, Wall: p.member.wallClock()})
 }
 
 // planTick schedules the next tick for the time at which the replica core needs it. It simulates
@@ -131,7 +132,7 @@ func (p *process) after(d time.Duration, fn func()) {
 
 // step sends an input to the replica core and schedules processOutput. As in replica.Replica, one
 // call of processOutput handles all inputs that arrive shortly after each other.
-func (p *process) step(in replica.Input) {
+func (p *process) step(in core.Input) {
 	if p.failure != nil {
 		return
 	}
@@ -166,13 +167,13 @@ func (p *process) catchPanic(fn func()) {
 	fn()
 }
 
-// processOutput passes the waiting proposals to the member's Raft logic ([replica.Core]). It then
+// processOutput passes the waiting proposals to the member's Raft logic ([core.Core]). It then
 // checks and performs the actions that the Core requests, such as sending messages and writing the
 // log.
 func (p *process) processOutput() {
 	p.outputScheduled = false
 	p.proposeWaiting()
-	var out replica.Output
+	var out core.Output
 	p.catchPanic(func() { out = p.core.Take() })
 	if p.failure != nil {
 		return
@@ -198,7 +199,7 @@ func (p *process) processOutput() {
 		p.sendSnapshot(s)
 	}
 	for _, r := range out.Rejected {
-		if errors.Is(r.Err, replica.ErrLostEntries) {
+		if errors.Is(r.Err, core.ErrLostEntries) {
 			p.endAfterLostEntries(r.Err)
 			return
 		}
@@ -206,14 +207,14 @@ func (p *process) processOutput() {
 	}
 }
 
-func (p *process) send(m *replica.Message) {
+func (p *process) send(m *core.Message) {
 	s := p.member.sim
 	to := s.memberByID(m.To)
 	s.trace.add(m.To, uint64(m.Channel))
 	s.trace.addBytes(m.Payload)
 	sent := to != nil && !p.rejects(m.To) && s.network.send(route{p.member.number, to.number, int(m.Channel)}, m.Payload)
 	if !sent && m.Channel == transport.Append {
-		p.after(0, func() { p.step(replica.Input{Kind: replica.InputUnreachable, Peer: m.To}) })
+		p.after(0, func() { p.step(core.Input{Kind: core.InputUnreachable, Peer: m.To}) })
 	}
 }
 

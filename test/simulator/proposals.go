@@ -3,7 +3,7 @@ package simulator
 import (
 	"errors"
 
-	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/replica/core"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -13,11 +13,11 @@ type callback func(res any, err error)
 // proposals contains the proposals of one member that have no result yet.
 type proposals struct {
 	seq       uint64
-	group     *replica.Group // commands that wait until the core accepts a group
-	callbacks []callback     // of the commands in group
+	group     *core.Group // commands that wait until the core accepts a group
+	callbacks []callback  // of the commands in group
 	pending   map[uint64][]callback
 	failed    map[uint64]error // groups that the core has rejected
-	proposed  map[uint64]replica.Group
+	proposed  map[uint64]core.Group
 	local     []localProposal
 
 	// Membership changes in progress.
@@ -28,7 +28,7 @@ type proposals struct {
 
 // localProposal is a leader's own proposal, which is valid only in the current term.
 type localProposal struct {
-	group *replica.Group
+	group *core.Group
 	done  callback
 }
 
@@ -51,11 +51,11 @@ func (m *member) propose(cmd *command, answer callback) {
 		m.deliver(generation, func() {
 			calls := &m.process.proposals
 			if m.state.Leaderless {
-				done(nil, clientError(replica.ErrNoLeader))
+				done(nil, clientError(core.ErrNoLeader))
 				return
 			}
 			if calls.group == nil {
-				calls.group = &replica.Group{}
+				calls.group = &core.Group{}
 			}
 			calls.group.Add(cmd.encoded)
 			calls.callbacks = append(calls.callbacks, done)
@@ -67,7 +67,7 @@ func (m *member) propose(cmd *command, answer callback) {
 // proposeLocal proposes a command that is valid only if this member is the leader in the given
 // term.
 func (p *process) proposeLocal(term uint64, cmd *command) {
-	g := &replica.Group{RequiredTerm: term}
+	g := &core.Group{RequiredTerm: term}
 	g.Add(cmd.encoded)
 	cmd.proposed++
 	p.proposals.local = append(p.proposals.local, localProposal{g, func(any, error) {}})
@@ -93,7 +93,7 @@ func (p *process) scheduleOutput() {
 	}
 }
 
-// proposeWaiting passes the waiting proposals to the member's replica.Core, unless that is
+// proposeWaiting passes the waiting proposals to the member's core.Core, unless that is
 // overloaded.
 func (p *process) proposeWaiting() {
 	calls := &p.proposals
@@ -105,7 +105,7 @@ func (p *process) proposeWaiting() {
 		callbacks := calls.callbacks
 		calls.group, calls.callbacks = nil, nil
 		for _, done := range callbacks {
-			done(nil, clientError(replica.ErrNoLeader))
+			done(nil, clientError(core.ErrNoLeader))
 		}
 	}
 	if calls.group != nil && calls.group.Count > 0 && p.core.ReadyForGroup(calls.group.Count, int64(len(calls.group.Data))) {
@@ -114,22 +114,22 @@ func (p *process) proposeWaiting() {
 	}
 }
 
-func (p *process) proposeGroup(g *replica.Group, callbacks []callback) {
+func (p *process) proposeGroup(g *core.Group, callbacks []callback) {
 	calls := &p.proposals
 	calls.seq++
 	g.Seq = calls.seq
 	if calls.pending == nil {
-		calls.pending, calls.failed, calls.proposed = map[uint64][]callback{}, map[uint64]error{}, map[uint64]replica.Group{}
+		calls.pending, calls.failed, calls.proposed = map[uint64][]callback{}, map[uint64]error{}, map[uint64]core.Group{}
 	}
 	calls.pending[g.Seq] = callbacks
 	if p.member.sim.bug().replica.retryUnknown {
 		calls.proposed[g.Seq] = *g
 	}
-	p.step(replica.Input{Kind: replica.InputPropose, Group: g})
+	p.step(core.Input{Kind: core.InputPropose, Group: g})
 }
 
 // resolve passes the results of an applied log entry to the callbacks of its proposals.
-func (p *process) resolve(r replica.Result) {
+func (p *process) resolve(r core.Result) {
 	calls := &p.proposals
 	if r.Change {
 		if done := calls.confChanges[r.Seq]; done != nil {
@@ -139,7 +139,7 @@ func (p *process) resolve(r replica.Result) {
 		return
 	}
 	callbacks := calls.pending[r.Seq]
-	if err := calls.failed[r.Seq]; errors.Is(err, replica.ErrOutcomeUnknown) {
+	if err := calls.failed[r.Seq]; errors.Is(err, core.ErrOutcomeUnknown) {
 		return // the core reported an unknown outcome because of an installed snapshot
 	} else if err != nil {
 		violate("%s: group %d was applied after an error was returned to its clients: %v", p.member, r.Seq, err)
@@ -165,22 +165,22 @@ func splitError(v any) (any, error) {
 }
 
 // handleResponse handles responses of the replica core: rejected proposals and read indexes.
-func (p *process) handleResponse(a replica.Response) {
+func (p *process) handleResponse(a core.Response) {
 	switch a.Kind {
-	case replica.ResponseGroup:
+	case core.ResponseGroup:
 		callbacks := p.proposals.pending[a.ID]
 		delete(p.proposals.pending, a.ID)
 		p.proposals.failed[a.ID] = a.Err
-		if p.member.sim.bug().replica.retryUnknown && errors.Is(a.Err, replica.ErrOutcomeUnknown) {
-			p.proposeGroup(&replica.Group{Count: p.proposals.proposed[a.ID].Count, Data: p.proposals.proposed[a.ID].Data}, callbacks)
+		if p.member.sim.bug().replica.retryUnknown && errors.Is(a.Err, core.ErrOutcomeUnknown) {
+			p.proposeGroup(&core.Group{Count: p.proposals.proposed[a.ID].Count, Data: p.proposals.proposed[a.ID].Data}, callbacks)
 			return
 		}
 		for _, done := range callbacks {
 			done(nil, clientError(a.Err))
 		}
-	case replica.ResponseRead:
+	case core.ResponseRead:
 		p.handleReadIndex(a)
-	case replica.ResponseConfChange:
+	case core.ResponseConfChange:
 		if done := p.proposals.confChanges[a.ID]; done != nil {
 			delete(p.proposals.confChanges, a.ID)
 			done(nil, clientError(a.Err))
@@ -191,7 +191,7 @@ func (p *process) handleResponse(a replica.Response) {
 // clientError converts an error of the replica to the error that a client receives:
 // kv.ErrLeaderChanged if the outcome is unknown, otherwise an error of the type notExecuted.
 func clientError(err error) error {
-	if errors.Is(err, replica.ErrOutcomeUnknown) {
+	if errors.Is(err, core.ErrOutcomeUnknown) {
 		return kv.ErrLeaderChanged
 	}
 	return notExecuted{err}

@@ -1,7 +1,7 @@
 package simulator
 
 import (
-	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/replica/core"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -64,10 +64,10 @@ func (p *process) requestReadIndex() {
 	reads.requested = append(reads.requested, reads.waiting)
 	reads.waiting = nil
 	reads.lastID++
-	p.step(replica.Input{Kind: replica.InputRead, ID: reads.lastID, Count: count})
+	p.step(core.Input{Kind: core.InputRead, ID: reads.lastID, Count: count})
 }
 
-func (p *process) handleReadIndex(a replica.Response) {
+func (p *process) handleReadIndex(a core.Response) {
 	reads := &p.reads
 	oldest := reads.lastID + 1 - uint64(len(reads.requested))
 	if a.ID != oldest {
@@ -102,7 +102,7 @@ func (p *process) serveReads() {
 func (p *process) holdsReadLease() bool {
 	s := &p.member.state
 	if p.member.sim.bug().replica.ignoreLeaseTime {
-		return s.Role == replica.Leader && s.TermCommitted
+		return s.Role == core.Leader && s.TermCommitted
 	}
 	return s.LeaseUntil != 0 && p.applyLoop.applied >= s.Commit && p.member.clock() < s.LeaseUntil
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/replica/core"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -133,7 +133,7 @@ func (p *process) publishAddr() {
 	p.after(2*s.settings.election, p.publishAddr)
 	if slices.ContainsFunc(p.machine.Members(), func(e kv.Member) bool { return uint64(e.ID) == m.id && e.PeerAddrs[0] != m.addr() }) {
 		update := machine.MemberChange{Op: machine.UpdateMember, Member: kv.Member{ID: kv.MemberID(m.id), PeerAddrs: []string{m.addr()}}}
-		m.proposeConfChange(&replica.ConfChange{Context: machine.EncodeMembers(nil, update)}, func(error) {})
+		m.proposeConfChange(&core.ConfChange{Context: machine.EncodeMembers(nil, update)}, func(error) {})
 	}
 }
 

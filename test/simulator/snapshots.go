@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/replica/core"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 )
 
@@ -25,11 +26,11 @@ func (p *process) restoreSnapshot(index uint64) error {
 
 // takeSnapshot captures the current state and writes it to the disk later. The process applies
 // entries in the meantime.
-func (p *process) takeSnapshot(t *replica.Task) error {
+func (p *process) takeSnapshot(t *core.Task) error {
 	info := p.applier.Snapshot()
 	info.ConfState = t.TakeSnapshot
 	if list := p.snapshots.List(); len(list) > 0 && list[0].Index == info.Index {
-		p.after(0, func() { p.step(replica.Input{Kind: replica.InputSnapshotCreated}) })
+		p.after(0, func() { p.step(core.Input{Kind: core.InputSnapshotCreated}) })
 		return nil
 	}
 	conf, err := proto.Marshal(t.TakeSnapshot)
@@ -50,13 +51,13 @@ func (p *process) takeSnapshot(t *replica.Task) error {
 		if err != nil {
 			p.member.sim.logf("%s: creating snapshot %d failed: %v", p.member, info.Index, err)
 			p.failOnDiskError(err)
-			p.step(replica.Input{Kind: replica.InputSnapshotCreated})
+			p.step(core.Input{Kind: core.InputSnapshotCreated})
 			return
 		}
 		p.member.sim.logf("%s created snapshot %d", p.member, meta.Index)
 		p.member.sim.stats.snapshots++
 		info.Size = meta.Size
-		p.step(replica.Input{Kind: replica.InputSnapshotCreated, Snapshot: info, Index: p.oldestSnapshot()})
+		p.step(core.Input{Kind: core.InputSnapshotCreated, Snapshot: info, Index: p.oldestSnapshot()})
 	})
 	return nil
 }
@@ -77,7 +78,7 @@ func (p *process) freeDiskSpace() {
 	}
 	for _, m := range slices.Backward(p.snapshots.List()) {
 		if m.Index <= p.applyLoop.applied {
-			p.step(replica.Input{Kind: replica.InputSnapshotsRemoved, Index: m.Index})
+			p.step(core.Input{Kind: core.InputSnapshotsRemoved, Index: m.Index})
 			return
 		}
 	}
@@ -89,14 +90,14 @@ func (p *process) oldestSnapshot() uint64 {
 }
 
 // sendSnapshot sends a snapshot to a peer. The simulated connection can fail at any byte.
-func (p *process) sendSnapshot(s replica.SnapshotTransfer) {
+func (p *process) sendSnapshot(s core.SnapshotTransfer) {
 	m, sim := p.member, p.member.sim
 	to := sim.memberByID(s.To)
 	ended := false
 	done := func(ok bool) {
 		if !ended {
 			ended = true
-			p.step(replica.Input{Kind: replica.InputSnapshotSent, Peer: s.To, OK: ok})
+			p.step(core.Input{Kind: core.InputSnapshotSent, Peer: s.To, OK: ok})
 		}
 	}
 	p.after(10*sim.settings.election, func() { done(false) }) // the transport's timeout, if the receiver is paused
@@ -138,7 +139,7 @@ func (p *process) receiveSnapshot(from uint64, header, stream []byte) bool {
 	}
 	p.member.sim.stats.receivedSnapshots++
 	p.mayCrashSoon(p.member.sim.settings.crashes.receivedSnapshot)
-	p.step(replica.Input{Kind: replica.InputSnapshotReceived, Peer: from, Payload: header, Snapshot: p.snapshotInfo(m)})
+	p.step(core.Input{Kind: core.InputSnapshotReceived, Peer: from, Payload: header, Snapshot: p.snapshotInfo(m)})
 	return true
 }
 
@@ -149,10 +150,10 @@ func (p *process) failOnDiskError(err error) {
 	}
 }
 
-func (p *process) snapshotInfo(m snapshot.Meta) replica.SnapshotInfo {
+func (p *process) snapshotInfo(m snapshot.Meta) core.SnapshotInfo {
 	conf := &raftpb.ConfState{}
 	if err := proto.Unmarshal(m.ConfState, conf); err != nil {
 		violate("%s: snapshot %d has no valid cluster configuration: %v", p.member, m.Index, err)
 	}
-	return replica.SnapshotInfo{Index: m.Index, Term: m.Term, ConfState: conf, Time: m.Time, Size: m.Size}
+	return core.SnapshotInfo{Index: m.Index, Term: m.Term, ConfState: conf, Time: m.Time, Size: m.Size}
 }

@@ -1,7 +1,8 @@
 package simulator
 
 import (
-	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/replica/core"
+	"github.com/concord-kv/concord/internal/replica/detector"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -27,7 +28,7 @@ func (p *process) stop(stopped func()) {
 	}
 	yield := func() {
 		if m.isLeader() {
-			p.step(replica.Input{Kind: replica.InputTransferLeader})
+			p.step(core.Input{Kind: core.InputTransferLeader})
 		}
 		p.await(0.5, func() bool { return !m.isLeader() }, end)
 	}
@@ -36,7 +37,7 @@ func (p *process) stop(stopped func()) {
 		return
 	}
 	m.announcedStop = true
-	p.step(replica.Input{Kind: replica.InputDeparture, ID: uint64(replica.Stopping)})
+	p.step(core.Input{Kind: core.InputDeparture, ID: uint64(detector.Stopping)})
 	p.await(stopLimit, func() bool { return !m.isNeeded() }, yield)
 }
 

@@ -6,7 +6,8 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/replica/core"
+	"github.com/concord-kv/concord/internal/storage/raftlog"
 )
 
 // timedCrashes contains the probabilities of a crash directly after certain events. After each of
@@ -58,10 +59,10 @@ func (s *simulation) compactAfterElection(term uint64, deadline int64) {
 		return
 	}
 	p, applied := leader.process, leader.state.Applied
-	p.step(replica.Input{Kind: replica.InputTakeSnapshot})
+	p.step(core.Input{Kind: core.InputTakeSnapshot})
 	p.await(3, func() bool { return p.snapshots.List()[0].Index >= applied }, p.freeDiskSpace)
 }
 
-func containsConfChange(w replica.Write) bool {
-	return slices.ContainsFunc(w.Batch.Entries, func(e replica.Entry) bool { return raftpb.EntryType(e.Type) != raftpb.EntryNormal })
+func containsConfChange(w core.Write) bool {
+	return slices.ContainsFunc(w.Batch.Entries, func(e raftlog.Entry) bool { return raftpb.EntryType(e.Type) != raftpb.EntryNormal })
 }

@@ -39,8 +39,9 @@ search-removals: ## remove the corrections of known faults one at a time, and pr
 MUTANTS ?= 300
 mutation: ## give MUTANTS (300) conditions of the core a fixed value, with seed SEED (1), and print how many the tests notice; continues bin/mutants.txt
 	go -C tools build -o "$(CURDIR)/bin/mutate" ./mutate
-	bin/mutate -n $(MUTANTS) -seed $(SEED) -wider 'test/simulator internal/member internal/backup server' \
-		internal/replica internal/storage/wal internal/storage/start internal/state/machine
+	bin/mutate -n $(MUTANTS) -seed $(SEED) \
+		-wider 'internal/replica/core internal/replica test/simulator internal/member internal/backup server' \
+		internal/replica internal/replica/core internal/replica/detector internal/storage/wal internal/storage/start internal/state/machine
 
 SCENARIOS ?= defaults hourly etcd
 AGING_HOURS ?= 24

@@ -16,7 +16,8 @@ security: ## run govulncheck and gosec (downloads both); .ci/gosec.txt lists the
 UNAUTHENTICATED = ./server:FuzzMethods ./server:FuzzHTTP ./server:FuzzConnection ./internal/api/gate:FuzzJWT ./internal/api/etcdapi:FuzzExtensions \
 	./internal/setup/invitation:FuzzParse ./kv:FuzzParseSecretToken ./internal/api/httpapi/adminapi:FuzzRead ./internal/api/httpapi/adminapi:FuzzToken ./internal/member:FuzzPeerRequest ./internal/cluster/transport:FuzzFrames ./internal/cluster/transport:FuzzHandshake ./internal/cluster/transport:FuzzEndpoint \
 	./internal/api/httpapi/keysapi:FuzzMergeJSON ./internal/api/httpapi/keysapi:FuzzETags ./internal/api/dnsapi:FuzzRespond ./internal/api/etcdapi/kvstream:FuzzPlainPut \
-	./internal/cluster/bootstrap:FuzzMessage ./internal/replica:FuzzReceive ./internal/replica:FuzzPayload ./internal/storage/snapshot:FuzzVerify \
+	./internal/cluster/bootstrap:FuzzMessage ./internal/replica/core:FuzzReceive ./internal/replica/core:FuzzPayload \
+	./internal/storage/snapshot:FuzzVerify \
 	./internal/cluster/discovery:FuzzGossip ./internal/cluster/discovery:FuzzState ./internal/cluster/discovery:FuzzAnnouncement ./internal/cluster/discovery:FuzzBeacon ./internal/cluster/discovery:FuzzSeeds
 LONG ?= 10m
 fuzz-long: ## fuzz all decoders of unauthenticated input, for LONG (10m) each

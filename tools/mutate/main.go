@@ -118,7 +118,9 @@ func (c campaign) try(ctx context.Context, m mutant) (outcome, dir string, _ err
 	}
 	suites := []suite{{dir: filepath.Dir(m.file), limit: c.ownLimit}}
 	for dir := range strings.FieldsSeq(c.wider) {
-		suites = append(suites, suite{dir: dir, limit: c.widerLimit})
+		if dir != suites[0].dir {
+			suites = append(suites, suite{dir: dir, limit: c.widerLimit})
+		}
 	}
 	for _, s := range suites {
 		if err := c.checkUnchanged(ctx, s, scratch); err != nil {

@@ -3,7 +3,6 @@ package transport
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
 	"maps"
@@ -14,32 +13,21 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/concord-kv/concord/internal/cluster/channel"
 )
 
-// Channel selects one of the three connections to a peer. Messages to one peer on one
-// channel arrive in order or are lost. There is no order between channels.
-type Channel uint8
+// Channel selects one of the three connections to a peer.
+type Channel = channel.Kind
 
-// The channels.
+// The channels; see package channel.
 const (
-	// Control is the channel for small and urgent messages: votes, heartbeats, read index requests.
-	Control Channel = iota
-	// Append is the channel for log entries and their acknowledgements.
-	Append
-	// Bulk is for large messages that are not urgent.
-	Bulk
+	Control = channel.Control
+	Append  = channel.Append
+	Bulk    = channel.Bulk
 
 	channels = 3
 )
-
-// String returns the name of the channel.
-func (c Channel) String() string {
-	names := [...]string{"control", "append", "bulk", "stream", "call"}
-	if int(c) < len(names) {
-		return names[c]
-	}
-	return fmt.Sprintf("Channel(%d)", uint8(c))
-}
 
 // Handler receives messages, streams, calls and connection events. The methods are called
 // concurrently from the goroutines of the connections, with the exceptions stated below.

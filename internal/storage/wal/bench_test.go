@@ -30,7 +30,7 @@ func benchmarkAppend(b *testing.B, n int) {
 	must(b, err)
 	defer l.Close()
 	l.preparer.Load().nextSize = segment
-	must(b, l.Append(Batch{State: State{1, 1, 1}}))
+	must(b, l.Append(Batch{State: State{Term: 1, Vote: 1, Commit: 1}}))
 	useZeroedSegment(b, l) // skip the small first segment and the next one, which was prepared with it
 	useZeroedSegment(b, l)
 	size := max(4096, n*(256+recordHeaderSize+1)*sectorSize/payloadSize/sectorSize*sectorSize)
@@ -81,7 +81,7 @@ func useZeroedSegment(b *testing.B, l *Log) {
 	l.mu.Lock()
 	l.current.size = l.current.used.Load() * sectorSize // no free sectors
 	l.mu.Unlock()
-	must(b, l.Append(Batch{State: State{1, 1, 1}}))
+	must(b, l.Append(Batch{State: State{Term: 1, Vote: 1, Commit: 1}}))
 	seg := l.current
 	zeros := make([]byte, 1<<20)
 	for off := seg.used.Load() * sectorSize; off < seg.size; off += int64(len(zeros)) {

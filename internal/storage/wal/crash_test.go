@@ -59,11 +59,11 @@ func (s *randomCalls) randomBatch(m *model) Batch {
 	b := Batch{}
 	if rng.IntN(3) == 0 {
 		term += rng.Uint64N(2) + 1
-		b.State = State{term, rng.Uint64N(5), m.snapshot.Index}
+		b.State = State{Term: term, Vote: rng.Uint64N(5), Commit: m.snapshot.Index}
 	}
 	if rng.IntN(20) == 0 {
 		b.Reset = true
-		b.Snapshot = Position{m.last() + rng.Uint64N(10), term}
+		b.Snapshot = Position{Index: m.last() + rng.Uint64N(10), Term: term}
 		if b.Snapshot.Index == 0 {
 			b.Snapshot.Index = 1
 		}
@@ -80,7 +80,7 @@ func (s *randomCalls) randomBatch(m *model) Batch {
 	if n := uint64(len(m.entries)); rng.IntN(4) == 0 && n > 0 && len(b.Entries) == 0 {
 		e := m.entries[rng.Uint64N(n)]
 		if e.Index > m.snapshot.Index {
-			b.Snapshot = Position{e.Index, e.Term}
+			b.Snapshot = Position{Index: e.Index, Term: e.Term}
 		}
 	}
 	return b
@@ -227,7 +227,7 @@ func checkFailedLog(t *testing.T, l *Log, err, cause error) {
 		t.Fatalf("got the error %v, want ErrFailed", err)
 	}
 	for range 3 {
-		if err := l.Append(Batch{State: State{1 << 40, 1, 1}}); !errors.Is(err, ErrFailed) || !errors.Is(err, cause) {
+		if err := l.Append(Batch{State: State{Term: 1 << 40, Vote: 1, Commit: 1}}); !errors.Is(err, ErrFailed) || !errors.Is(err, cause) {
 			t.Fatalf("Append after a failure returned %v, want ErrFailed and the cause", err)
 		}
 	}
@@ -267,7 +267,7 @@ func TestFullDisk(t *testing.T) {
 			t.Errorf("Prepare on a full disk returned %v, want ErrNoSpace", err)
 		}
 		// A snapshot must still be recordable, because it allows to free space.
-		mark := Batch{Snapshot: Position{m.last() - 3, 1}}
+		mark := Batch{Snapshot: Position{Index: m.last() - 3, Term: 1}}
 		must(t, l.Append(mark))
 		m = m.after(mark)
 		must(t, l.TruncateBefore(m.last()-5))
@@ -372,7 +372,9 @@ func TestNoFileDescriptors(t *testing.T) {
 func TestLogOpensAfterTruncationThatFollowsAnIncompleteWrite(t *testing.T) {
 	fs, o := &vfs.Mem{}, Options{SegmentSize: 8 << 10, Synchronous: true}
 	l := mustOpen(t, fs, o)
-	must(t, l.Append(Batch{Entries: entries(1, 6, 1, 900), State: State{1, 1, 5}, Snapshot: Position{5, 1}}))
+	must(t, l.Append(Batch{
+		Entries: entries(1, 6, 1, 900), State: State{Term: 1, Vote: 1, Commit: 5}, Snapshot: Position{Index: 5, Term: 1},
+	}))
 	must(t, l.Append(Batch{Entries: entries(6, 8, 1, 1500)})) // starts segment 2
 	must(t, l.Close())
 	b, err := fs.ReadFile(segmentPath("wal", 2))

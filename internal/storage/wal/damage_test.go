@@ -26,12 +26,12 @@ func buildLog(t testing.TB, o Options, lastSize int) (files map[string][]byte, b
 	for l.Size() < 24<<10 {
 		last := m.last()
 		n := uint64(rng.IntN(8))
-		b := Batch{State: State{1 + last/50, 3, last}, Entries: entries(last+1, last+1+n, 1+last/50, rng.IntN(900))}
+		b := Batch{State: State{Term: 1 + last/50, Vote: 3, Commit: last}, Entries: entries(last+1, last+1+n, 1+last/50, rng.IntN(900))}
 		if last > 20 && rng.IntN(4) == 0 {
 			b.Entries = entries(last-2, last+3, 2+last/50, 300)
 		}
 		if rng.IntN(5) == 0 {
-			b.Snapshot = Position{last / 2, 0}
+			b.Snapshot = Position{Index: last / 2, Term: 0}
 			if term, err := l.Term(last / 2); err == nil {
 				b.Snapshot.Term = term
 			}

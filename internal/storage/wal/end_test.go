@@ -21,7 +21,7 @@ func appendEach(t *testing.T, l *Log, count, size int) {
 	t.Helper()
 	for range count {
 		i := l.LastIndex() + 1
-		must(t, l.Append(Batch{Entries: entries(i, i+1, 1, size), State: State{1, 1, i}}))
+		must(t, l.Append(Batch{Entries: entries(i, i+1, 1, size), State: State{Term: 1, Vote: 1, Commit: i}}))
 	}
 }
 
@@ -321,7 +321,7 @@ func TestOpenLogNoticesShortenedSegment(t *testing.T) {
 	if !l.Overwritten("wal") {
 		t.Fatal("the log has not noticed that the file is shorter")
 	}
-	must(t, l.Append(Batch{Snapshot: Position{3, 1}}))
+	must(t, l.Append(Batch{Snapshot: Position{Index: 3, Term: 1}}))
 	must(t, l.TruncateBefore(4))
 	must(t, l.Close())
 	wantIntact(t, fs, 3)

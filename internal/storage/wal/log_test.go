@@ -31,7 +31,7 @@ func TestOSFileSystem(t *testing.T) {
 		must(t, s.model.compare(s.log, false))
 		must(t, s.log.Close())
 		must(t, s.log.Close())
-		if err := s.log.Append(Batch{State: State{1, 1, 1}}); !errors.Is(err, ErrClosed) {
+		if err := s.log.Append(Batch{State: State{Term: 1, Vote: 1, Commit: 1}}); !errors.Is(err, ErrClosed) {
 			t.Fatalf("got error %v, want %v", err, ErrClosed)
 		}
 	}
@@ -94,7 +94,7 @@ func TestConcurrentReaders(t *testing.T) {
 		if rng.IntN(30) == 0 {
 			term, err := l.Term(last)
 			must(t, err)
-			must(t, l.Append(Batch{Snapshot: Position{last, term}}))
+			must(t, l.Append(Batch{Snapshot: Position{Index: last, Term: term}}))
 			must(t, l.TruncateBefore(last-min(last-1, 50)))
 		}
 	}
@@ -187,12 +187,12 @@ func FuzzRecover(f *testing.F) {
 	first := records(func() {
 		e.base(Position{}, 1, 0)
 		e.entries(entries(1, 5, 1, 40), 0)
-		e.state(State{1, 2, 3})
+		e.state(State{Term: 1, Vote: 2, Commit: 3})
 	})
 	for _, second := range [][]byte{
-		records(func() { e.entries(entries(3, 6, 2, 30), 4); e.snapshot(kindSnapshot, Position{3, 2}) }),
-		records(func() { e.snapshot(kindReset, Position{9, 2}); e.entries(entries(10, 12, 2, 30), 9) }),
-		records(func() { e.base(Position{2, 1}, 1, 4) }),
+		records(func() { e.entries(entries(3, 6, 2, 30), 4); e.snapshot(kindSnapshot, Position{Index: 3, Term: 2}) }),
+		records(func() { e.snapshot(kindReset, Position{Index: 9, Term: 2}); e.entries(entries(10, 12, 2, 30), 9) }),
+		records(func() { e.base(Position{Index: 2, Term: 1}, 1, 4) }),
 		nil,
 	} {
 		f.Add(first, second, []byte(nil))

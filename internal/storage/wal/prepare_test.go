@@ -21,7 +21,7 @@ func TestIdleLogRemovesSegments(t *testing.T) {
 			synctest.Wait()
 		}
 		last := l.LastIndex()
-		must(t, l.Append(Batch{State: State{Term: 1, Commit: last}, Snapshot: Position{last, 1}}))
+		must(t, l.Append(Batch{State: State{Term: 1, Commit: last}, Snapshot: Position{Index: last, Term: 1}}))
 		must(t, l.TruncateBefore(last+1))
 		synctest.Wait()
 		// The current segment, the next segment if it is complete, one file for reuse, and the

@@ -16,7 +16,7 @@ func TestTruncateDamaged(t *testing.T) {
 	states := []model{{}}
 	for last := uint64(0); last < 60; last = l.LastIndex() {
 		m := states[len(states)-1]
-		b := Batch{State: State{1 + last/20, 3, last}, Entries: entries(last+1, last+4, 1+last/20, int(last)*11)}
+		b := Batch{State: State{Term: 1 + last/20, Vote: 3, Commit: last}, Entries: entries(last+1, last+4, 1+last/20, int(last)*11)}
 		must(t, l.Append(b))
 		states = append(states, m.after(b))
 	}

@@ -94,7 +94,7 @@ func (m model) truncated(i uint64) model {
 	if i > m.base.Index+1 {
 		e := m.entries[i-m.base.Index-2]
 		m.entries = m.entries[i-m.base.Index-1:]
-		m.base = Position{e.Index, e.Term}
+		m.base = Position{Index: e.Index, Term: e.Term}
 	}
 	return m
 }
@@ -150,11 +150,11 @@ func TestAppendReopen(t *testing.T) {
 			m = m.after(bs...)
 			must(t, m.compare(l, false))
 		}
-		step(Batch{State: State{1, 2, 0}})
-		step(Batch{Entries: entries(1, 20, 1, 100), State: State{1, 2, 3}})
-		step(Batch{Entries: entries(20, 22, 1, 0)}, Batch{Entries: entries(22, 30, 2, 700), State: State{2, 7, 20}})
+		step(Batch{State: State{Term: 1, Vote: 2, Commit: 0}})
+		step(Batch{Entries: entries(1, 20, 1, 100), State: State{Term: 1, Vote: 2, Commit: 3}})
+		step(Batch{Entries: entries(20, 22, 1, 0)}, Batch{Entries: entries(22, 30, 2, 700), State: State{Term: 2, Vote: 7, Commit: 20}})
 		step(Batch{Entries: entries(25, 60, 3, 256)})
-		step(Batch{Snapshot: Position{20, 1}})
+		step(Batch{Snapshot: Position{Index: 20, Term: 1}})
 		step(Batch{Entries: entries(60, 62, 3, 30_000)})
 		must(t, l.TruncateBefore(15))
 		m = m.truncated(15)
@@ -163,7 +163,7 @@ func TestAppendReopen(t *testing.T) {
 		must(t, l.Close())
 		l = mustOpen(t, fs, o)
 		must(t, m.compare(l, false))
-		step(Batch{Snapshot: Position{100, 5}, Reset: true, State: State{5, 0, 100}})
+		step(Batch{Snapshot: Position{Index: 100, Term: 5}, Reset: true, State: State{Term: 5, Vote: 0, Commit: 100}})
 		step(Batch{Entries: entries(101, 103, 5, 10)})
 		must(t, l.TruncateBefore(101))
 		must(t, m.compare(l, false))
@@ -189,7 +189,7 @@ func TestInvalidBatches(t *testing.T) {
 		{Entries: entries(0, 2, 1, 1)},
 		{Entries: append(entries(5, 6, 1, 1), entries(7, 8, 1, 1)...)},
 		{Reset: true},
-		{Snapshot: Position{10, 1}},
+		{Snapshot: Position{Index: 10, Term: 1}},
 	} {
 		if err := l.Append(b); err == nil || errors.Is(err, ErrFailed) {
 			t.Errorf("batch %d: Append returned %v, want an error other than ErrFailed", i, err)
@@ -198,7 +198,7 @@ func TestInvalidBatches(t *testing.T) {
 	if err := l.TruncateBefore(3); err != nil || l.FirstIndex() != 1 {
 		t.Errorf("TruncateBefore without a snapshot: error %v, first entry %d, want 1", err, l.FirstIndex())
 	}
-	must(t, l.Append(Batch{Entries: entries(10, 11, 1, 10), Snapshot: Position{10, 1}}))
+	must(t, l.Append(Batch{Entries: entries(10, 11, 1, 10), Snapshot: Position{Index: 10, Term: 1}}))
 	for _, c := range []struct {
 		lo, hi uint64
 		want   error

@@ -1,0 +1,35 @@
+package core
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+)
+
+// A follower that has committed more than its leader learns of the loss only from entries. The
+// leader must repeat them, although it rejects the acknowledgement.
+func TestEntriesAreRepeatedForFollowerThatIsAhead(t *testing.T) {
+	s := newSimulation(t, 1, 3, Options{})
+	s.run(5 * time.Second)
+	c, follower := s.find(Leader).core, s.find(Follower).core.id
+	hasEntries := func() bool {
+		m := appendMessage(lastEntry(t, c), c.state.Term, []byte("x"))
+		m.To = new(follower)
+		c.omitRepeatedEntries(m)
+		return len(m.GetEntries()) > 0
+	}
+	if first, second := hasEntries(), hasEntries(); !first || second {
+		t.Fatalf("the first probe has entries: %v, the second: %v; want only the first", first, second)
+	}
+	ack := &raftpb.Message{
+		Type: raftpb.MsgAppResp.Enum(), From: new(follower), To: new(c.id), Term: new(c.state.Term), Index: new(c.writes.lastIndex + 9),
+	}
+	if err := c.receive(follower, encodeRaft(raftHeader{kind: wireRaft}, ack)); !errors.Is(err, errInvalidMessage) {
+		t.Fatalf("got error %v, want %v", err, errInvalidMessage)
+	}
+	if !hasEntries() {
+		t.Error("the probe after the acknowledgement has no entries")
+	}
+}

@@ -1,0 +1,44 @@
+package core
+
+import (
+	"fmt"
+	"testing"
+	"time"
+)
+
+// write proposes a command and runs the simulation until the member has applied it.
+func (m *simMember) write() {
+	m.propose(fmt.Sprint("write ", m.id, " ", m.groups))
+	for len(m.waiting) > 0 {
+		m.sim.run(50 * time.Microsecond)
+	}
+}
+
+func TestCommitMessagesOfSequentialWrites(t *testing.T) {
+	t.Parallel()
+	s := newSimulation(t, 1, 3, Options{})
+	s.lossless = true // the repetition of a message would separate two writes
+	s.run(5 * time.Second)
+	leader, follower := s.find(Leader), s.find(Follower)
+	wantDelayed := func(when string, want bool) {
+		t.Helper()
+		if got := len(leader.core.commits.delayed) > 0; got != want {
+			t.Fatalf("%s: the leader delays commit messages: %t, want %t", when, got, want)
+		}
+	}
+	leader.write()
+	wantDelayed("after a single write", false)
+	leader.write()
+	wantDelayed("after the second write", true)
+	s.run(commitDelay)
+	wantDelayed("after the maximum delay", false)
+
+	s.run(time.Second)
+	leader.write()
+	leader.write()
+	wantDelayed("before a follower forwards a write", true)
+	follower.write()
+	leader.write()
+	leader.write()
+	wantDelayed("after a follower has forwarded a write", false)
+}

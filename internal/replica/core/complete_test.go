@@ -1,0 +1,164 @@
+package core
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+)
+
+// newIdleCluster returns a simulation without lost messages, its leader, and its followers.
+func newIdleCluster(t *testing.T, voters int) (s *simulation, leader *simMember, followers []*simMember) {
+	t.Helper()
+	s = newSimulation(t, 1, voters, Options{})
+	s.lossless = true
+	s.run(3 * time.Second)
+	leader = s.find(Leader)
+	return s, leader, slices.DeleteFunc(slices.Clone(s.members), func(m *simMember) bool { return m == leader })
+}
+
+// runUntil runs the simulation event by event until done returns true.
+func (s *simulation) runUntil(what string, done func() bool) {
+	s.t.Helper()
+	for end := s.now + int64(10*time.Second); !done(); s.run(time.Duration(s.events[0].at - s.now)) {
+		if len(s.events) == 0 || s.now > end {
+			s.t.Fatalf("timeout: %s", what)
+		}
+	}
+}
+
+// appendChange requests a change on the leader m, and returns its index when it is in the log.
+func (m *simMember) appendChange(changes ...MemberChange) uint64 {
+	m.sim.t.Helper()
+	before := m.core.conf.lastChange
+	const id = 1 << 32 // differs from those of the groups
+	m.step(Input{Kind: InputConfChange, ID: id, Change: &ConfChange{Members: changes}})
+	m.sim.runUntil("the change is in the log", func() bool { return m.core.conf.lastChange > before })
+	return m.core.conf.lastChange
+}
+
+func TestChangeIsCompleteWhenMajorityHasStoredIt(t *testing.T) {
+	t.Parallel()
+	s, leader, followers := newIdleCluster(t, 3)
+	slow := followers[0]
+	index := leader.appendChange(MemberChange{RemoveMember, followers[1].id})
+	s.runUntil("the follower has the entry", func() bool { return slow.log.LastIndex() >= index })
+	slow.diskBusy = s.now + int64(700*time.Millisecond)
+	s.run(600 * time.Millisecond)
+	for _, m := range []*simMember{leader, slow} {
+		if state := m.core.state; state.Applied < index || state.Complete >= index {
+			t.Errorf("member %d has applied %d and completed %d, want entry %d applied only", m.id, state.Applied, state.Complete, index)
+		}
+	}
+	if leader.core.Peers().Settled {
+		t.Error("the change is settled before the follower has stored its commit index")
+	}
+	s.runUntil("the change is complete", func() bool { return slow.core.state.Complete >= index && leader.core.Peers().Settled })
+}
+
+// A new leader completes the change, and a joint change ends with its second entry.
+func TestCompleteChangeSurvivesPowerLoss(t *testing.T) {
+	t.Parallel()
+	for name, joint := range map[string]bool{"simple": false, "joint": true} {
+		t.Run(name, func(t *testing.T) {
+			s, leader, followers := newIdleCluster(t, 3)
+			changes, voters := []MemberChange{{RemoveMember, leader.id}}, followers
+			if joint {
+				changes, voters = append(changes, MemberChange{AddLearner, followers[1].id}), followers[:1]
+			}
+			index := leader.appendChange(changes...)
+			s.runUntil("the change is complete", func() bool { return voters[0].core.state.Complete >= index })
+			for _, m := range s.members {
+				m.crash()
+			}
+			for _, m := range voters {
+				m.start()
+			}
+			s.run(5 * time.Second)
+			if got := s.find(Leader).core.conf; got.isVoter(leader.id) {
+				t.Errorf("the configuration after the restart is %v", got.state)
+			}
+		})
+	}
+}
+
+func TestChangeCompletesWithOlderFollower(t *testing.T) {
+	t.Parallel()
+	s, leader, followers := newIdleCluster(t, 3)
+	older, c := followers[0], leader.core
+	index := leader.appendChange(MemberChange{RemoveMember, followers[1].id})
+	s.runUntil("the follower has acknowledged the entry", func() bool {
+		return c.state.Applied >= index && c.node.Status().Progress[older.id].Match >= index
+	})
+	older.crash()
+	for heartbeats := range olderStoreTime + 1 {
+		if c.state.Complete >= index {
+			t.Fatalf("the change is complete after %d heartbeats", heartbeats)
+		}
+		response := &raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: &older.id, To: &leader.id, Term: new(c.state.Term)}
+		header := raftHeader{kind: wireHeartbeatResp, sentAt: uint64(s.now)}
+		leader.step(Input{Kind: InputMessage, Peer: older.id, Payload: encodeRaft(header, response)})
+		s.run(c.options.HeartbeatInterval)
+	}
+	if c.state.Complete < index {
+		t.Error("the change is not complete")
+	}
+}
+
+func TestChangeCompletesWithOlderLeader(t *testing.T) {
+	t.Parallel()
+	s, leader, followers := newIdleCluster(t, 3)
+	f := followers[0]
+	index := leader.appendChange(MemberChange{RemoveMember, followers[1].id})
+	s.runUntil("the follower has stored the commit index", func() bool { return f.core.writes.durableCommit >= index })
+	heartbeat := &raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: &leader.id, To: &f.id, Term: new(f.core.state.Term)}
+	f.step(Input{Kind: InputMessage, Peer: leader.id, Payload: encodeRaft(raftHeader{kind: wireHeartbeat}, heartbeat)})
+	if got := f.core.state.Complete; got < index {
+		t.Errorf("the changes are complete up to %d, want %d", got, index)
+	}
+}
+
+// The other voter crashes before it learns of the commit. The old leader can only vote, so its log
+// must not be longer.
+func TestLeaderAppendsNothingAfterLosingItsVote(t *testing.T) {
+	t.Parallel()
+	for name, kind := range map[string]ChangeKind{"removal": RemoveMember, "demotion": AddLearner} {
+		t.Run(name, func(t *testing.T) {
+			s, leader, followers := newIdleCluster(t, 2)
+			heir := followers[0]
+			index := leader.appendChange(MemberChange{kind, leader.id})
+			s.runUntil("the heir has acknowledged the change", func() bool { return heir.log.LastIndex() >= index })
+			heir.crash()
+			leader.propose("late")
+			s.runUntil("the leader has applied the change", func() bool { return leader.core.state.Applied >= index })
+			heir.start()
+			s.runUntil("the heir leads", func() bool { return heir.core.state.OnlyVoter })
+		})
+	}
+}
+
+func TestJointConfigurationEndsAfterFailedTransfer(t *testing.T) {
+	t.Parallel()
+	s, leader, followers := newIdleCluster(t, 5)
+	index := leader.appendChange(MemberChange{AddLearner, followers[0].id}, MemberChange{AddLearner, followers[1].id})
+	followers[2].crash()
+	leader.step(Input{Kind: InputTransferLeader, Peer: followers[2].id})
+	s.runUntil("the leader has applied the change", func() bool { return leader.core.state.Applied >= index })
+	s.runUntil("the joint configuration has ended", func() bool { return !leader.core.conf.isJoint() })
+}
+
+func TestFinalWrite(t *testing.T) {
+	t.Parallel()
+	s, leader, _ := newIdleCluster(t, 3)
+	if b, necessary := leader.core.FinalWrite(); necessary {
+		t.Errorf("an idle member needs the write %+v", b)
+	}
+	leader.propose("a")
+	s.runUntil("the command is applied", func() bool { return len(s.acknowledged) == 1 })
+	want := leader.log.State()
+	want.Commit = leader.core.state.Commit
+	if b, necessary := leader.core.FinalWrite(); !necessary || b.State != want {
+		t.Errorf("the write has the state %+v and is necessary: %t; want %+v", b.State, necessary, want)
+	}
+}

@@ -1,0 +1,157 @@
+package core
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+)
+
+func newLeaseCluster(t *testing.T) (s *simulation, leader *simMember, followers []*simMember) {
+	s = newSimulation(t, 1, 3, Options{ReadLease: true})
+	s.lossless = true
+	s.run(5 * time.Second)
+	leader = s.find(Leader)
+	return s, leader, slices.DeleteFunc(slices.Clone(s.members), func(m *simMember) bool { return m == leader })
+}
+
+// restartDuringLease lets leader renew its lease through promiser alone, cuts it off, restarts
+// promiser, and writes.
+func restartDuringLease(t *testing.T, s *simulation, leader, promiser, third *simMember, afterStart func(leader *Core)) {
+	saved := third.cutOff()
+	s.run(2 * time.Second)
+	old := leader.cutOff()
+	s.run(5 * time.Millisecond)
+	third.core = saved
+	third.tick()
+	third.step(Input{Kind: InputPeerDown, Peer: leader.id})
+	promiser.crash()
+	s.run(100 * time.Millisecond)
+	promiser.start()
+	afterStart(old)
+	checkLeaseEndsFirst(t, old, promiser)
+}
+
+// checkLeaseEndsFirst writes through a follower of the leader old, which is cut off.
+func checkLeaseEndsFirst(t *testing.T, old *Core, follower *simMember) {
+	t.Helper()
+	s := follower.sim
+	if old.state.LeaseUntil <= s.now {
+		t.Fatal("the old leader has no lease")
+	}
+	follower.propose("new")
+	s.runUntil("the write is acknowledged", func() bool { return slices.Contains(s.acknowledged, "new") })
+	if left := time.Duration(old.state.LeaseUntil - s.now); left > 0 {
+		t.Errorf("a new leader has acknowledged a write, while the read lease of the old leader lasts another %v", left)
+	}
+}
+
+// cutOff ends the member without notice to the others, and returns its core.
+func (m *simMember) cutOff() *Core {
+	c := m.core
+	m.core = nil
+	return c
+}
+
+// The newest snapshot of a member that has founded the cluster alone names it as the only voter.
+func TestFounderRespectsReadLease(t *testing.T) {
+	for _, founded := range []bool{true, false} {
+		s, founder, f := newLeaseCluster(t)
+		if founded {
+			founder.appendChange(MemberChange{AddLearner, f[0].id}, MemberChange{AddLearner, f[1].id})
+			s.run(3 * time.Second)
+			founder.step(Input{Kind: InputTakeSnapshot}) // as for a learner that joins
+			s.run(3 * time.Second)
+			founder.appendChange(MemberChange{AddVoter, f[0].id}, MemberChange{AddVoter, f[1].id})
+			s.run(3 * time.Second)
+		}
+		founder.step(Input{Kind: InputTransferLeader, Peer: f[0].id})
+		s.run(3 * time.Second)
+		t.Logf("founded alone: %v", founded)
+		restartDuringLease(t, s, f[0], founder, f[1], func(*Core) {})
+	}
+}
+
+// A restarted member receives an append, and then loses the connection.
+func TestClosedConnectionRespectsOldPromise(t *testing.T) {
+	s, leader, f := newLeaseCluster(t)
+	restartDuringLease(t, s, leader, f[0], f[1], func(old *Core) {
+		s.run(time.Millisecond)
+		m := appendMessage(lastEntry(t, old), old.state.Term)
+		m.From, m.To = new(old.id), new(f[0].id)
+		f[0].step(Input{Kind: InputMessage, Peer: old.id, Payload: encodeRaft(raftHeader{kind: wireRaft}, m)})
+		f[0].step(Input{Kind: InputPeerDown, Peer: old.id})
+	})
+}
+
+// The connections of the leader are reset. One follower reconnects and renews its promise.
+func TestReconnectedFollowerKeepsItsPromise(t *testing.T) {
+	s, leader, f := newLeaseCluster(t)
+	for _, m := range f {
+		m.step(Input{Kind: InputPeerDown, Peer: leader.id})
+	}
+	f[0].step(Input{Kind: InputPeerUp, Peer: leader.id})
+	saved := f[1].cutOff()
+	s.run(700 * time.Millisecond)
+	old := leader.cutOff()
+	s.run(5 * time.Millisecond)
+	f[1].core = saved
+	f[1].tick()
+	checkLeaseEndsFirst(t, old, f[0])
+}
+
+// An operator raises the election timeout with a rolling restart.
+func TestLeaseDuringChangeOfElectionTimeout(t *testing.T) {
+	s, leader, f := newLeaseCluster(t)
+	f[0].crash()
+	s.options.HeartbeatInterval = 500 * time.Millisecond
+	f[0].start()
+	s.run(time.Second)
+	leader.step(Input{Kind: InputTransferLeader, Peer: f[0].id})
+	s.run(3 * time.Second)
+	checkLeaseEndsFirst(t, f[0].cutOff(), f[1])
+}
+
+// The order to campaign can arrive at any later time, and overrides all promises.
+func TestTransferEndsTheLease(t *testing.T) {
+	s, leader, f := newLeaseCluster(t)
+	if leader.core.state.LeaseUntil <= s.now {
+		t.Fatal("the leader has no lease")
+	}
+	f[0].cutOff()
+	leader.step(Input{Kind: InputTransferLeader, Peer: f[0].id})
+	for _, wait := range []time.Duration{0, 3 * time.Second} {
+		s.run(wait)
+		if state := leader.core.state; state.Role != Leader || state.LeaseUntil != 0 {
+			t.Errorf("after %v: %v with a lease until %d, want a leader without a lease", wait, state.Role, state.LeaseUntil)
+		}
+	}
+}
+
+func TestPromiseOutlastsItsTerm(t *testing.T) {
+	_, _, f := newLeaseCluster(t)
+	c := f[0].core
+	last, term := lastEntry(t, c), c.state.Term+1
+	deliver(t, c, f[1].id, &raftpb.Message{Type: raftpb.MsgAppResp.Enum(), Term: &term})
+	deliver(t, c, f[1].id, &raftpb.Message{Type: raftpb.MsgVote.Enum(), Term: &term, Index: &last.Index, LogTerm: &last.Term})
+	if got := c.writes.hardState; got.Term != term || got.Vote != 0 {
+		t.Errorf("the hard state is %+v, want term %d without a vote", got, term)
+	}
+}
+
+// The promise covers the lease that a leader computes from the response, also with a slow clock.
+func TestResponseStatesTheGrant(t *testing.T) {
+	const sentAt = time.Hour
+	for _, requested := range []time.Duration{0, 350 * time.Millisecond, 5 * time.Second} {
+		c := newFollower(t, Options{ReadLease: true})
+		c.promise = leasePromise{}
+		c.heartbeatReceived(&raftpb.Message{}, raftHeader{sentAt: uint64(sentAt), lease: uint64(requested)})
+		response := c.heartbeatRespHeader(&raftpb.Message{})
+		lease := time.Duration(response.sentAt) + requested - sentAt
+		promise := time.Duration(max(0, c.promise.until-c.now))
+		if response.promised != (requested > 0) || promise != lease*8/7 || promise > c.options.ElectionTimeout {
+			t.Errorf("request for %v: promised is %t, for a lease of %v and a promise of %v", requested, response.promised, lease, promise)
+		}
+	}
+}

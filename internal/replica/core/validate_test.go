@@ -1,0 +1,70 @@
+package core
+
+import (
+	"testing"
+
+	"github.com/concord-kv/concord/internal/storage/raftlog"
+)
+
+// The other voters have returned to old copies of their disks, and this member has removed the
+// entries that differ.
+func TestLostWritesInRemovedEntries(t *testing.T) {
+	t.Parallel()
+	c, _, received := twoSnapshots(t)
+	c.Step(received)
+	finishWrites(t, c)
+	snapshot := received.Snapshot
+	c.Step(Input{Kind: InputApplied, Applied: &Applied{Index: snapshot.Index}})
+	removed := raftlog.Position{Index: snapshot.Index - 2, Term: snapshot.Term}
+
+	deliver(t, c, 2, appendMessage(removed, snapshot.Term+1))
+	if c.state.LostIndex != 0 {
+		t.Fatalf("LostIndex is %d after a late message of a correct leader, want 0", c.state.LostIndex)
+	}
+	deliver(t, c, 2, appendMessage(removed, snapshot.Term+1, []byte{0}))
+	if want := removed.Index + 1; c.state.LostIndex != want {
+		t.Errorf("LostIndex is %d, want %d", c.state.LostIndex, want)
+	}
+}
+
+// The leader would answer each rejection with the same message, and would count an acknowledgement
+// as a copy of its own entries.
+func TestNoResponseToEntriesThatContradictCommittedOnes(t *testing.T) {
+	t.Parallel()
+	c, _, received := twoSnapshots(t)
+	c.Step(received)
+	finishWrites(t, c)
+	snapshot := received.Snapshot
+	c.Step(Input{Kind: InputApplied, Applied: &Applied{Index: snapshot.Index}})
+	term := snapshot.Term + 1
+	responds := func(previous raftlog.Position) bool {
+		m := appendMessage(previous, term)
+		m.From, m.To = new(uint64(2)), new(c.id)
+		if err := c.stepMessage(m, raftHeader{}); err != nil {
+			t.Fatal(err)
+		}
+		defer finishWrites(t, c)
+		return c.node.HasReady()
+	}
+	common := raftlog.Position{Index: snapshot.Index, Term: snapshot.Term}
+	if !responds(common) {
+		t.Error("the member ignores a leader with the same log")
+	}
+	if responds(raftlog.Position{Index: snapshot.Index, Term: term}) {
+		t.Error("the member responds to a leader with another committed entry")
+	}
+	if responds(common) {
+		t.Error("the member acknowledges the next probe of that leader, which has no entries")
+	}
+}
+
+// The log and the state of this member may be the only copy of the writes that the leader lacks.
+func TestSnapshotDoesNotReplaceLostWrites(t *testing.T) {
+	t.Parallel()
+	c, _, received := twoSnapshots(t)
+	c.state.LostIndex = 2
+	c.Step(received)
+	if writes := c.Take().Writes; len(writes) != 0 {
+		t.Errorf("the member installs the snapshot: %+v", writes)
+	}
+}
