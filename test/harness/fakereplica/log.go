@@ -131,7 +131,7 @@ func (l *RecentLog) Append(batches ...raftlog.Batch) error {
 	defer l.mu.Unlock()
 	for _, b := range batches {
 		if b.Reset {
-			l.first, l.state = b.Snapshot.Index+1, b.State
+			l.first, l.baseTerm, l.state = b.Snapshot.Index+1, b.Snapshot.Term, b.State
 		}
 		l.entries = append(l.entries, b.Entries...)
 	}
