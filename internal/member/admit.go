@@ -35,7 +35,7 @@ func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse,
 			n.RecordEmptyStart(other)
 		}
 	}
-	if err := cmp.Or(n.conflictError(), n.barrier(ctx, kv.Strong)); err != nil {
+	if err := cmp.Or(n.path.CheckConflict(), n.path.Barrier(ctx, kv.Strong)); err != nil {
 		return membersResponse{}, err
 	}
 	if n.machine.Removed(m.ID) {
@@ -50,7 +50,7 @@ func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse,
 			return membersResponse{}, err
 		}
 	}
-	if err := n.barrier(ctx, kv.Strong); err != nil {
+	if err := n.path.Barrier(ctx, kv.Strong); err != nil {
 		return membersResponse{}, err
 	}
 	return membersResponse{Cluster: n.machine.Cluster(), Members: n.machine.Members()}, nil

@@ -273,7 +273,7 @@ func TestRollingUpgrade(t *testing.T) {
 		}
 		c.waitLevel(2)
 		unknown := func(dst []byte) []byte { return append(dst, 250, 0) }
-		if _, err := c.nodes[1].proposeHeader(t.Context(), nil, unknown); !errors.Is(err, kv.ErrUnsupported) {
+		if _, err := c.nodes[1].path.Write(t.Context(), unknown); !errors.Is(err, kv.ErrUnsupported) {
 			t.Errorf("proposal of an unknown command: %v, want %v", err, kv.ErrUnsupported)
 		}
 		c.close(2)

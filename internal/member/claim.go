@@ -49,9 +49,9 @@ func isUnclaimed(m kv.Member) bool { return m.Name == "" }
 func (n *Node) confirmClaim(ctx context.Context, r claimRequest) (membersResponse, error) {
 	m := r.Member
 	short, cancel := context.WithTimeout(ctx, 2*n.cfg.ElectionTimeout)
-	majorityErr := n.barrier(short, kv.Strong)
+	majorityErr := n.path.Barrier(short, kv.Strong)
 	cancel()
-	if err := n.checkHasData(); err != nil {
+	if err := n.path.CheckHasData(); err != nil {
 		return membersResponse{}, err
 	}
 	members := n.machine.Members()
@@ -104,7 +104,7 @@ func (n *Node) hasWitnesses(ctx context.Context, members []kv.Member, id kv.Memb
 	// A stopped voter is a witness only if this member is one, has caught up since its start, and
 	// has not given the ID to another directory in that voter's absence.
 	givenToOther := claimant.ID != id && n.claims.isUnrecorded(id)
-	countsStopped := n.timeline.caughtUp.Load() && !givenToOther && n.listsAsFree(ctx, kv.Member{ID: n.id}, id, claimant)
+	countsStopped := n.path.CaughtUp() && !givenToOther && n.listsAsFree(ctx, kv.Member{ID: n.id}, id, claimant)
 	isWitness := func(voter kv.Member) bool {
 		switch {
 		case voter.ID == id:
@@ -129,7 +129,7 @@ func (n *Node) hasWitnesses(ctx context.Context, members []kv.Member, id kv.Memb
 
 // serveMembers returns the local member list, and its updates in the rest of the log.
 func (n *Node) serveMembers(context.Context, membersRequest) (membersResponse, error) {
-	if err := n.checkHasData(); err != nil {
+	if err := n.path.CheckHasData(); err != nil {
 		return membersResponse{}, err
 	}
 	// Read the log first. An entry that is applied meanwhile is then in the list.

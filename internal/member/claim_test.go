@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/internal/storage/wal"
@@ -76,9 +77,10 @@ func TestReplayingVoterIsNoWitness(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		c, _ := newLateFounder(t)
 		n := c.nodes[1]
-		replaying := &Node{replica: n.replica, machine: n.machine, replayTo: n.replica.Applied() + 1000}
+		replaying := &Node{machine: n.machine, path: n.newPath()}
+		replaying.path.Attach(n.replica, n.replica.Applied()+1000)
 		_, err := replaying.serveMembers(t.Context(), membersRequest{Members: true})
-		checkErr(t, "list the members during the replay", err, errReplaying)
+		checkErr(t, "list the members during the replay", err, writepath.ErrReplaying)
 	})
 }
 

@@ -45,7 +45,7 @@ func (c comparedCluster) LastCommitted(ctx context.Context) (kv.Index, error) {
 
 func (c comparedCluster) Quarantine(ctx context.Context, m kv.Member, at kv.Index) {
 	if m.ID == c.id {
-		c.differsAt(at)
+		c.path.DiffersAt(at)
 		return
 	}
 	_, _ = c.request(ctx, m, hashesRequest{Indexes: []kv.Index{at}, Differing: m.ID}) // the next round repeats a failed call
@@ -86,9 +86,16 @@ func (n *Node) newComparison() *consistency.Checker {
 	return consistency.New(consistency.Config{Cluster: comparedCluster{Node: n}, Interval: 2 * n.cfg.ElectionTimeout, Logger: n.log})
 }
 
+func (n *Node) watchQuarantine(ctx context.Context) error {
+	awaitMatch := func(ctx context.Context, from func() kv.Index) bool {
+		return consistency.AwaitMatch(ctx, comparedCluster{Node: n}, n.id, from, n.cfg.ElectionTimeout)
+	}
+	return n.path.WatchQuarantine(ctx, awaitMatch, n.saveMismatch)
+}
+
 func (n *Node) serveHashes(_ context.Context, r hashesRequest) (hashesResponse, error) {
 	if r.Differing == n.id && len(r.Indexes) > 0 {
-		n.differsAt(r.Indexes[0])
+		n.path.DiffersAt(r.Indexes[0])
 	}
 	return hashesResponse{Hashes: n.stateHashes(r.Indexes)}, nil
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/secret"
+	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
@@ -52,7 +53,7 @@ func TestHealthyDistantMemberServesAfterRestart(t *testing.T) {
 		forgetReason(t, c.dirs[2])
 		c.start(2)
 		_, err := c.nodes[2].Get(t.Context(), "kept", kv.Eventual)
-		checkErr(t, "read before the match", err, errNotCompared)
+		checkErr(t, "read before the match", err, writepath.ErrNotCompared)
 		c.waitReady(2)
 		checkValue(t, c.nodes[2], "kept", "value")
 	})

@@ -232,10 +232,6 @@ func (n *Node) duplicates() (reason string, reject, onlyCopy bool) {
 	return reason, reject, onlyCopy
 }
 
-// isReplaying reports whether the member still applies the log from before its start. Its member
-// list may then not show yet that it is the only voter.
-func (n *Node) isReplaying() bool { return n.replica.Applied() < n.replayTo }
-
 func (n *Node) isOnlyVoter() bool {
 	voters := slices.DeleteFunc(n.machine.Members(), func(m kv.Member) bool { return m.Learner })
 	return len(voters) == 1 && voters[0].ID == n.id
@@ -320,7 +316,7 @@ func (n *Node) watchConflicts(ctx context.Context) error {
 		case <-n.conflicts.changed:
 		case <-n.conflicts.nextExpiryCheck():
 			// An old conflict must not stop this member if it later becomes the only voter.
-			if !n.isReplaying() && !n.isOnlyVoter() {
+			if !n.path.IsReplaying() && !n.isOnlyVoter() {
 				n.conflicts.change(func() { n.conflicts.recorded = false })
 			}
 		}
@@ -342,7 +338,7 @@ func (n *Node) saveMismatch() error {
 	n.conflicts.saving.Lock()
 	defer n.conflicts.saving.Unlock()
 	saved := n.savedMemberFile()
-	awaitsReplay := saved.MayHave(memberfile.Conflict) && n.isReplaying()
+	awaitsReplay := saved.MayHave(memberfile.Conflict) && n.path.IsReplaying()
 	reason, reject, _ := n.duplicates()
 	found := reason != "" || awaitsReplay
 	undecided := found && !n.cfg.KeepData
@@ -351,7 +347,7 @@ func (n *Node) saveMismatch() error {
 	// a recorded conflict discards its data, and an ordinary restart must not cause that.
 	recordsConflict := hasConflict && !n.cfg.Rejoin
 	lostIndex := n.replica.Status().LostIndex
-	differs := n.differs()
+	differs := n.path.Differs()
 	sameReasons := saved.MayHave(memberfile.WrongData) == differs && saved.MayHave(memberfile.Conflict) == recordsConflict
 	if sameReasons && saved.LostIndex == lostIndex {
 		return nil
@@ -385,7 +381,7 @@ func (n *Node) searchConflict(ctx context.Context) error {
 // loadConflicts restores two conditions that must survive a restart: a quarantine of this member,
 // and a conflict with another cluster.
 func (n *Node) loadConflicts(id memberfile.File) {
-	n.loadDifference(id)
+	n.path.LoadDifference(id)
 	if id.MayHave(memberfile.Conflict) && n.transport != nil {
 		n.conflicts.change(func() { n.conflicts.recorded = true })
 	}

@@ -39,7 +39,7 @@ func startScheduler(t *testing.T, n *Node) {
 	t.Helper()
 	n.Backups.SetScheduler(bucketScheduler{})
 	poll.Until(t, "the member list is updated", func() bool {
-		return n.barrier(t.Context(), kv.Strong) == nil && n.isPublished(n.memberEntry())
+		return n.path.Barrier(t.Context(), kv.Strong) == nil && n.isPublished(n.memberEntry())
 	})
 }
 

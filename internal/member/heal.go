@@ -251,7 +251,7 @@ func (n *Node) checkReplaceable(ctx context.Context, committed wal.Position, may
 	// The damaged member may discard its data only if the others have a quorum without it. A
 	// linearizable read proves this, because damaged members do not run Raft. If most voters are
 	// damaged, the read fails, and they all keep their data.
-	if err := cmp.Or(n.conflictError(), n.barrier(ctx, kv.Strong), n.machine.RequireLevel(machine.Level4, "healing")); err != nil {
+	if err := cmp.Or(n.path.CheckConflict(), n.path.Barrier(ctx, kv.Strong), n.machine.RequireLevel(machine.Level4, "healing")); err != nil {
 		return err
 	}
 	term, err := n.wal.Term(committed.Index)

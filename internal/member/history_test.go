@@ -401,7 +401,7 @@ func TestRemovalKeepsLastCopyOfHistory(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.open(1)
-		c.waitFor(func() error { return c.nodes[1].barrier(ctx, kv.Strong) })
+		c.waitFor(func() error { return c.nodes[1].path.Barrier(ctx, kv.Strong) })
 		for _, n := range c.nodes {
 			var err error
 			poll.Until(t, "a result before the deadline", func() bool {

@@ -2,26 +2,13 @@ package member
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/concord-kv/concord/internal/member/leader/expiry"
+	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
-
-// clusterAuthor marks a change in the history as made by the cluster itself, rather than by a
-// client.
-var clusterAuthor = kv.Author{Interface: kv.InterfaceCluster}
-
-func asCluster(ctx context.Context) context.Context { return kv.WithAuthor(ctx, clusterAuthor) }
-
-// isCluster reports whether ctx belongs to a write that the cluster itself has initiated, rather
-// than a client.
-func isCluster(ctx context.Context) bool {
-	author := kv.AuthorOf(ctx)
-	return author != nil && author.Interface == kv.InterfaceCluster
-}
 
 // leader gives background loops, such as compaction, access to the replica. These loops act only
 // while this member is the leader.
@@ -40,17 +27,7 @@ func (l leader) ClusterTime() kv.Time { return kv.Time(l.replica.Leadership().Ti
 // ProposeAsLeader proposes a command if this member is the leader in the given Raft term, and
 // returns the result of the command.
 func (l leader) ProposeAsLeader(ctx context.Context, term kv.Term, command []byte) (any, error) {
-	if err := l.machine.CheckProposable(command); err != nil {
-		return nil, err
-	}
-	result, err := l.replica.ProposeAsLeader(ctx, uint64(term), l.machine.AppendAuthor(slices.Clone(command), &clusterAuthor))
-	if err != nil {
-		return nil, mapError(err)
-	}
-	if err, ok := result.(error); ok {
-		return nil, err
-	}
-	return result, nil
+	return l.path.ProposeAsLeader(ctx, term, command, writepath.DuringConflict|writepath.DuringQuarantine|writepath.WithoutResources)
 }
 
 // leaderTasks returns the background loops that act only while this member is the leader. They

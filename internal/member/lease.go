@@ -7,6 +7,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/member/events"
 	"github.com/concord-kv/concord/internal/member/membership"
+	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
@@ -27,7 +28,7 @@ func (n *Node) grant(ctx context.Context, g kv.Grant, acceptsWhenFull func(size 
 	if err := n.cfg.Limits.CheckGrant(&g); err != nil {
 		return kv.LeaseResult{}, err
 	}
-	if err := n.conflictError(); err != nil {
+	if err := n.path.CheckConflict(); err != nil {
 		return kv.LeaseResult{}, err
 	}
 	random := g.ID == 0
@@ -45,7 +46,9 @@ func (n *Node) grant(ctx context.Context, g kv.Grant, acceptsWhenFull func(size 
 		if random {
 			g.ID = kv.LeaseID(max(1, membership.RandomID()>>1))
 		}
-		res, err := n.leaseCall(ctx, observe.OpLeaseGrant, 0, func(dst []byte) []byte { return machine.EncodeGrant(dst, g.ID, g.TTL) })
+		res, err := n.leaseCall(ctx, observe.OpLeaseGrant, writepath.Options{Except: writepath.ConflictChecked}, func(dst []byte) []byte {
+			return machine.EncodeGrant(dst, g.ID, g.TTL)
+		})
 		if random && errors.Is(err, kv.ErrLeaseExists) {
 			continue
 		}
@@ -62,11 +65,11 @@ const (
 )
 
 func (n *Node) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, error) {
-	var delay time.Duration
+	o := writepath.Options{Except: writepath.DuringConflict}
 	if kv.DelayAllowed(ctx) && n.machine.LeaseLeft(id) >= minLeftForDelay {
-		delay = renewalDelay
+		o.Delay = renewalDelay
 	}
-	return n.leaseCall(ctx, observe.OpLeaseKeepAlive, delay, func(dst []byte) []byte { return machine.EncodeKeepAlive(dst, id) })
+	return n.leaseCall(ctx, observe.OpLeaseKeepAlive, o, func(dst []byte) []byte { return machine.EncodeKeepAlive(dst, id) })
 }
 
 // keepAliveMany implements [kv.Capabilities.KeepAliveMany]. Each renewed lease is reported to
@@ -79,10 +82,12 @@ func (n *Node) keepAliveMany(ctx context.Context, ids []kv.LeaseID) ([]kv.LeaseR
 		return results[:min(len(results), 1)], err
 	}
 	c := n.events.Begin(ctx, new(events.Call), observe.OpLeaseKeepAlive)
-	result, err := n.propose(ctx, c, func(dst []byte) []byte { return machine.EncodeKeepAlive(dst, ids...) })
+	result, err := n.path.Propose(ctx, writepath.Options{Call: c, Except: writepath.DuringConflict}, func(dst []byte) []byte {
+		return machine.EncodeKeepAlive(dst, ids...)
+	})
 	results, ok := result.([]kv.LeaseResult)
 	if !ok && err == nil {
-		err = unexpectedResult(result)
+		err = writepath.UnexpectedResult(result)
 	}
 	if c != nil && err != nil {
 		n.events.End(ctx, c, err)
@@ -101,14 +106,15 @@ func (n *Node) keepAliveMany(ctx context.Context, ids []kv.LeaseID) ([]kv.LeaseR
 }
 
 func (n *Node) leaseCall(
-	ctx context.Context, op observe.Op, delay time.Duration, encode func([]byte) []byte,
+	ctx context.Context, op observe.Op, o writepath.Options, encode func([]byte) []byte,
 ) (res kv.LeaseResult, err error) {
 	c := n.events.Begin(ctx, new(events.Call), op)
-	result, err := n.proposeDelayed(ctx, c, delay, encode)
+	o.Call = c
+	result, err := n.path.Propose(ctx, o, encode)
 	if r, ok := result.(*kv.LeaseResult); ok {
 		res = *r
 	} else if err == nil {
-		err = unexpectedResult(result)
+		err = writepath.UnexpectedResult(result)
 	}
 	if c != nil {
 		c.Revision = int64(res.Revision)
@@ -119,7 +125,7 @@ func (n *Node) leaseCall(
 }
 
 func (n *Node) Revoke(ctx context.Context, id kv.LeaseID) (kv.Header, error) {
-	return n.headerCall(ctx, observe.OpLeaseRevoke, func(dst []byte) []byte { return machine.EncodeRevoke(dst, id) })
+	return n.path.WriteObserved(ctx, observe.OpLeaseRevoke, func(dst []byte) []byte { return machine.EncodeRevoke(dst, id) })
 }
 
 func (n *Node) TimeToLive(ctx context.Context, id kv.LeaseID, keys bool) (res kv.LeaseResult, err error) {

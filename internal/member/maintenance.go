@@ -12,7 +12,7 @@ import (
 // disabled, the same transaction marks it as down. This cannot be left to the client: etcd clients
 // and older programs do not know that the instance is disabled.
 func (n *Node) registerTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64) (kv.TxnResult, error) {
-	if err := n.barrier(ctx, kv.Strong); err != nil {
+	if err := n.path.Barrier(ctx, kv.Strong); err != nil {
 		return kv.TxnResult{}, err
 	}
 	view := n.machine.View()

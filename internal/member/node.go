@@ -26,6 +26,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/rules"
 	"github.com/concord-kv/concord/internal/member/stats"
 	"github.com/concord-kv/concord/internal/member/watch"
+	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
@@ -48,7 +49,6 @@ type Node struct {
 	cfg       Config
 	log       *slog.Logger
 	id        kv.MemberID
-	replayTo  uint64       // the commit index that was stored at the start
 	keys      *secret.Ring // nil without a cluster secret
 	peerTLS   *peertls.TLS // nil without TLS between members
 	wal       *wal.Log
@@ -57,6 +57,7 @@ type Node struct {
 	timeline  *timeline
 	journal   *journaling.Service
 	replica   *replica.Replica
+	path      *writepath.Path
 	transport *transport.Transport // nil for a member without peers
 	discovery *peerDiscovery       // nil unless the cluster was configured by name
 	resolver  *transport.Resolver
@@ -88,7 +89,6 @@ type Node struct {
 	conflicts  conflicts
 	secretFile atomic.Pointer[string]       // replaces Config.Cluster.SecretFile after a replacement of the keys
 	healed     atomic.Pointer[kv.Condition] // see reportHealing
-	service    service
 	claims     claims
 
 	// snapshotAddrs are this member's own peer addresses, as its newest snapshot records them. Once
@@ -165,7 +165,7 @@ func (n *Node) background(name string, f func(context.Context)) {
 // runLoops runs each background loop of the member on its own goroutine. If one loop fails, all
 // loops end and the member fails.
 func (n *Node) runLoops(loops ...func(context.Context) error) {
-	ctx, cancel := context.WithCancel(attempts.NewContext(asCluster(context.Background()), n.attempts))
+	ctx, cancel := context.WithCancel(attempts.NewContext(writepath.AsCluster(context.Background()), n.attempts))
 	n.stopLoops = cancel
 	var group sync.WaitGroup
 	var once sync.Once
@@ -194,7 +194,7 @@ func (n *Node) runLoops(loops ...func(context.Context) error) {
 			n.stopTransport() // so that the other members notice the end immediately
 		}
 		close(n.done)
-		n.stopServing(false)
+		n.path.Stop()
 	}()
 }
 
@@ -225,10 +225,10 @@ func (n *Node) Err() error {
 // member is quarantined.
 func (n *Node) Ready(ctx context.Context) error {
 	for {
-		err := n.barrier(ctx, kv.Strong)
+		err := n.path.Barrier(ctx, kv.Strong)
 		switch {
 		case err == nil:
-			return n.conflictError()
+			return n.path.CheckConflict()
 		case ctx.Err() != nil:
 			return ctx.Err()
 		}

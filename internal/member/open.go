@@ -68,7 +68,6 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 // closed.
 func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	n := newNode(cfg)
-	n.service.resume()
 	n.onClose("logger", func() error {
 		logqueue.Flush(cfg.Logger)
 		return nil
@@ -218,8 +217,8 @@ func (n *Node) startServing(ctx context.Context, id memberfile.File, members []k
 // that [kv.Eventual] reads see the old keys. It needs no other member.
 func (n *Node) awaitReplay(ctx context.Context) {
 	// Wait until the committed entries of the local log are applied. It is safe to go on if the
-	// wait fails, because checkHasData rejects reads until they are.
-	if n.replica.WaitApplied(ctx, n.replayTo) != nil || !n.isOnlyVoter() {
+	// wait fails, because the barrier rejects reads until they are.
+	if n.path.AwaitReplay(ctx) != nil || !n.isOnlyVoter() {
 		return
 	}
 	// Limit the wait for this sole voter to elect itself, because a full disk prevents the
@@ -236,7 +235,7 @@ func (n *Node) awaitReplay(ctx context.Context) {
 func (n *Node) commonLoops() []func(context.Context) error {
 	loops := append(n.leaderTasks(), n.runReplica, n.SampleStats, n.watchDiskSpace, n.limitDiskUse, n.watchMemory,
 		n.publishMember, n.PublishPlacement, n.followSettings, n.journal.Write, n.journal.Maintain,
-		n.watchAlarms, n.ReportStatus, n.watches.Run, n.contactLoop(), n.endWhenSecretIsRetired)
+		n.watchQuarantine, n.ReportStatus, n.watches.Run, n.contactLoop(), n.endWhenSecretIsRetired)
 	if n.transport == nil {
 		loops = append(loops, n.warnWithoutPeers)
 	}

@@ -33,6 +33,21 @@ func (s snapshotStore) SendTo(index uint64, w io.Writer) error {
 	return s.Store.SendTo(index, undisputedWriter{to: w, node: s.node})
 }
 
+// undisputedWriter aborts the sending of a snapshot as soon as this member's data may be wrong.
+// Otherwise the wrong data could spread to a majority of the members. The members with the correct
+// data would then be quarantined.
+type undisputedWriter struct {
+	to   io.Writer
+	node *Node
+}
+
+func (w undisputedWriter) Write(p []byte) (int, error) {
+	if err := w.node.path.CheckCopyable(w.node.comparison.FoundNoMajority()); err != nil {
+		return 0, err
+	}
+	return w.to.Write(p)
+}
+
 // observedLog reports the writes of the log to observers.
 type observedLog struct {
 	*wal.Log
@@ -59,13 +74,14 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	n.openMachine()
 	n.memory = memlimit.New(n.cfg.MemoryLimit, n.machine.MemoryBytes, n.heapBytes)
 	n.watches = watch.NewSet(watchHost{node: n}, n.machine, &n.events.Hub)
+	n.path = n.newPath()
 	n.Access = n.newAccess()
 	var m replica.Machine = n.machine
 	if n.cfg.Hooks.WrapMachine != nil {
 		m = n.cfg.Hooks.WrapMachine(m)
 	}
 	n.journal = journaling.New(n.journalHost(), n.machine)
-	n.timeline = newTimeline(n.journal.Wrap(m), n.machine, func() uint64 { return n.replica.Term() })
+	n.timeline = newTimeline(n.journal.Wrap(m), n.machine, func() uint64 { return n.replica.Term() }, n.path.CaughtUp)
 	cfg := replica.Config{
 		ID: id.ID, Cluster: id.ClusterID, Log: observedLog{Log: n.wal, node: n}, Snapshots: snapshotStore{Store: n.snapshots, node: n},
 		Machine: n.events.WrapMachine(n.id, n.timeline, n.machine, n.wal.LastIndex()), StateBytes: n.machine.MemoryBytes,
@@ -94,7 +110,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	if n.replica, err = replica.New(cfg); err != nil {
 		return n.restoreError(id, err)
 	}
-	n.replayTo = n.replica.Status().Commit
+	n.path.Attach(n.replica, n.replica.Status().Commit)
 	n.machine.LimitRestore() // all further snapshots come from a leader
 	// Check for lost log entries before registering journal.Close. Closing the journal could change
 	// the files that prove the loss.

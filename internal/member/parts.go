@@ -14,15 +14,26 @@ import (
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/member/reports"
 	"github.com/concord-kv/concord/internal/member/rules"
+	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 )
 
+func (n *Node) newPath() *writepath.Path {
+	return writepath.New(writepath.Host{
+		ID: n.id, Done: n.done, Machine: n.machine, WAL: n.wal, Events: n.events, Log: n.log,
+		Conflict: n.conflictError, OnStop: n.watches.Wake,
+		// Access and Reporter need the path, so they do not exist yet.
+		Caller: func(ctx context.Context) *kv.Caller { return n.Caller(ctx) },
+		Status: func() kv.Status { return n.Status() },
+	})
+}
+
 func (n *Node) newAccess() *access.Access {
 	return access.New(access.Host{
 		Machine: n.machine, Events: n.events, Log: n.log, Passwords: n.passwords, ElectionTimeout: n.cfg.ElectionTimeout,
-		Barrier: n.barrier, Propose: n.proposeHeader, ProposeInConflict: n.propose, ProposeObserved: n.headerCall, Put: n.Put,
+		Path: n.path, Put: n.Put,
 		Records: func(ctx context.Context, q kv.HistoryQuery) (kv.HistoryPage, error) {
 			return n.journal.Records(ctx, q) // the journal is created later
 		},
@@ -35,7 +46,7 @@ func (n *Node) newReporter(cluster kv.ClusterID) *reports.Reporter {
 		OperatorManaged: n.cfg.OperatorManaged, ElectionTimeout: n.cfg.ElectionTimeout, Done: n.done,
 		Machine: n.machine, Replica: n.replica, Transport: n.transport, WAL: n.wal, Memory: n.memory,
 		Events: n.events, Counters: n.counters, Watches: n.watches, Peers: n.peerClient(),
-		Authorize: n.Authorize, Barrier: n.barrier, Conflict: n.conflictCondition, AddStats: n.addStats, AddReport: n.addReport,
+		Authorize: n.Authorize, Path: n.path, Conflict: n.conflictCondition, AddStats: n.addStats, AddReport: n.addReport,
 	})
 }
 
@@ -82,8 +93,8 @@ func (n *Node) newMembership() *membership.Membership {
 		Heartbeat: n.cfg.Heartbeat, ElectionTimeout: n.cfg.ElectionTimeout, Done: n.done, Files: n.cfg.Hooks.Files, Dir: n.cfg.Dir,
 		Machine: n.machine, Replica: n.replica, Transport: n.transport, Events: n.events, Log: n.log,
 		Access: n.Access, Reports: n.Reporter, Peers: n.peerClient(),
-		Barrier: n.barrier, Propose: n.proposeHeader, ChangeSettings: n.changeSettings, MapError: mapError, PeerAddr: n.peerAddr,
-		AwaitHandover: n.journal.AwaitHandover, AwaitRemoval: n.awaitRemoval, Conflict: n.conflictError,
+		Path: n.path, ChangeSettings: n.changeSettings, PeerAddr: n.peerAddr,
+		AwaitHandover: n.journal.AwaitHandover, AwaitRemoval: n.awaitRemoval,
 	})
 }
 
@@ -98,7 +109,7 @@ func (n *Node) integrityLoops() (loops []func(context.Context) error, beforeStop
 	dir := n.absoluteDir()
 	return integrity.Loops(integrity.Host{
 		Files: n.cfg.Hooks.Files, Dir: dir, ElectionTimeout: n.cfg.ElectionTimeout, WAL: n.wal, Snapshots: n.snapshots, Replica: n.replica,
-		Log: n.log, Quarantined: n.service.quarantined.Load,
+		Log: n.log, Quarantined: n.path.Quarantined,
 		SaveIdentity: func() error { return n.updateMemberFile(func(*memberfile.File) {}) },
 		OthersServe: func(ctx context.Context) bool {
 			o, err := n.Overview(ctx)
@@ -111,53 +122,35 @@ func (n *Node) integrityLoops() (loops []func(context.Context) error, beforeStop
 
 func (n *Node) levelAdmin() *levels.Admin {
 	return &levels.Admin{
-		Machine: n.machine, Barrier: n.barrier, Authorize: n.Authorize, RemoveIfAbsent: n.RemoveIfAbsent, ElectionTimeout: n.cfg.ElectionTimeout,
-		Propose: func(ctx context.Context, encode func([]byte) []byte) (kv.Header, error) {
-			return n.proposeHeader(ctx, nil, encode)
-		},
+		Machine: n.machine, Path: n.path, Authorize: n.Authorize, RemoveIfAbsent: n.RemoveIfAbsent, ElectionTimeout: n.cfg.ElectionTimeout,
 	}
 }
 
 func (n *Node) newRulesHost() *rules.Host {
 	return &rules.Host{
-		Machine: n.machine, Log: n.log, Compile: n.cfg.CompileSchema, Barrier: n.barrier, Caller: n.Caller, Authorize: n.Authorize, Txn: n.Txn,
-		Propose: func(ctx context.Context, encode func([]byte) []byte) (any, error) {
-			if err := n.conflictError(); err != nil {
-				return nil, err
-			}
-			return n.propose(ctx, nil, encode)
-		},
+		Machine: n.machine, Log: n.log, Compile: n.cfg.CompileSchema, Path: n.path, Caller: n.Caller, Authorize: n.Authorize, Txn: n.Txn,
 	}
 }
 
 func (n *Node) newBackupHost() *backups.Host {
 	return &backups.Host{
 		ID: n.id, Dir: n.cfg.Dir, Machine: n.machine, Replica: n.replica, Log: n.wal, Snapshots: n.snapshots, Events: n.events,
-		Authorize: n.CheckRight, Barrier: n.barrier, DataBarrier: n.dataBarrier, MapError: mapError, Overview: n.Overview,
-		Propose: func(ctx context.Context, encode func([]byte) []byte) error {
-			_, err := n.proposeHeader(ctx, nil, encode)
-			return err
-		},
+		Authorize: n.CheckRight, Path: n.path, Overview: n.Overview,
 		IsNewCopy:   n.isNewCopy,
 		DiskReserve: func() int64 { return max(0, n.maxDiskUse()-n.diskUse()) },
 	}
 }
 
 // journalHost returns the values and callbacks that the journal needs from n. It can be called
-// before n.replica and n.timeline are set.
+// before n.replica is set.
 func (n *Node) journalHost() journaling.Host {
 	return journaling.Host{
 		ID: n.id, Dir: n.cfg.Dir, Files: n.cfg.Hooks.Files, Limits: n.cfg.Limits, Log: n.log, WAL: n.wal, Done: n.done,
-		Barrier: n.dataBarrier, Caller: n.Caller, Authorize: n.Authorize, PeerAddrs: n.peerAddrs, CallAddr: n.callPeer,
+		Path: n.path, Caller: n.Caller, Authorize: n.Authorize, PeerAddrs: n.peerAddrs, CallAddr: n.callPeer,
 		CallLimit: n.callLimit, ElectionTimeout: n.cfg.ElectionTimeout,
-		RaiseLevel:  func(ctx context.Context, level uint32) error { return n.levelAdmin().RaiseLevel(ctx, level) },
-		Quarantined: n.service.quarantined.Load,
-		CaughtUp:    func() bool { return n.timeline.caughtUp.Load() },
-		Leader:      func() kv.MemberID { return kv.MemberID(n.replica.Status().Leader) },
-		Failed:      func(ctx context.Context, err error) { n.events.Failed(ctx, 0, err) },
-		Propose: func(ctx context.Context, encode func([]byte) []byte) (kv.Header, error) {
-			return n.proposeHeader(ctx, nil, encode)
-		},
+		RaiseLevel: func(ctx context.Context, level uint32) error { return n.levelAdmin().RaiseLevel(ctx, level) },
+		Leader:     func() kv.MemberID { return kv.MemberID(n.replica.Status().Leader) },
+		Failed:     func(ctx context.Context, err error) { n.events.Failed(ctx, 0, err) },
 		CallMember: func(ctx context.Context, m kv.Member, r journaling.Request) (*journaling.Response, error) {
 			return peercall.Member(ctx, n.peerClient(), m, r, func(r *journaling.Response) kv.MemberID { return r.Member })
 		},

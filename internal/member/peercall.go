@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/keyhost"
 	"github.com/concord-kv/concord/internal/member/leader/consistency"
 	"github.com/concord-kv/concord/internal/member/peercall"
+	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/kv"
@@ -158,7 +159,7 @@ func (n *Node) servePeerCall(data []byte) ([]byte, error) {
 	if n.isFromOtherHistory(fields) {
 		return encodeError(errOtherHistory)
 	}
-	ctx, cancel := context.WithTimeout(asCluster(context.Background()), peercall.Timeout(n.cfg.ElectionTimeout))
+	ctx, cancel := context.WithTimeout(writepath.AsCluster(context.Background()), peercall.Timeout(n.cfg.ElectionTimeout))
 	defer cancel()
 	for _, m := range peerMethods {
 		if value := fields[m.name]; value == nil || string(value) == "null" {

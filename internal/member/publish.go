@@ -92,7 +92,7 @@ func (n *Node) updateEntry(ctx context.Context, entry kv.Member) error {
 		}
 	}
 	if len(entries) > 1 {
-		_, err = n.proposeHeader(ctx, nil, func(dst []byte) []byte { return machine.EncodeUpdateMember(dst, entries...) })
+		_, err = n.path.Write(ctx, func(dst []byte) []byte { return machine.EncodeUpdateMember(dst, entries...) })
 	}
 	return err
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/cluster/bootstrap"
 	"github.com/concord-kv/concord/internal/member/leader/consistency"
+	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/need"
@@ -69,7 +70,7 @@ func TestDisputedDataIsNotCopiedWithoutAlarm(t *testing.T) {
 		poll.Until(t, "a snapshot is refused without the alarm", func() bool {
 			_, _ = n.SetAlarm(t.Context(), consistency.NoMajorityAlarm(), false) // the condition covers a failure
 			_, err := undisputedWriter{io.Discard, n}.Write(nil)
-			return errors.Is(err, errDisputedData) && !n.isDisputed()
+			return errors.Is(err, writepath.ErrDisputedData) && !n.isDisputed()
 		})
 	})
 }
@@ -203,3 +204,9 @@ func (c *testCluster) truncateLog(i, writer int) {
 		return err
 	})
 }
+
+func (n *Node) hasMismatchAlarm() bool {
+	return slices.Contains(n.Alarms(), consistency.MismatchAlarm(n.id))
+}
+
+func (n *Node) isDisputed() bool { return n.path.CheckUndisputed() != nil }

@@ -6,6 +6,7 @@ import (
 	"net"
 
 	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/sys/attempts"
 	"github.com/concord-kv/concord/kv"
 )
@@ -22,12 +23,12 @@ func (h RegistryHost) Logger() *slog.Logger { return h.log }
 func (h RegistryHost) Attempts() *attempts.Tracker { return h.attempts }
 
 // Serves reports whether the member accepts requests.
-func (h RegistryHost) Serves() bool { return h.checkServing() == nil }
+func (h RegistryHost) Serves() bool { return h.path.CheckServing() == nil }
 
 // HasLeader reports whether the member knows a leader, and is able to append the leader's entries
 // to its Raft log.
 func (h RegistryHost) HasLeader() bool {
-	return h.replica.Status().Leader != 0 && h.checkBlocked() == nil
+	return h.replica.Status().Leader != 0 && h.path.CheckBlocked() == nil
 }
 
 // Limits returns the limits for requests.
@@ -82,7 +83,7 @@ func (h RegistryHost) MemberLevel() uint32 { return h.machine.LowestMemberLevel(
 // Txn runs a transaction for the service registry. The change history attributes it to the cluster
 // itself, not to a client.
 func (h RegistryHost) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
-	return h.Node.Txn(asCluster(ctx), t)
+	return h.Node.Txn(writepath.AsCluster(ctx), t)
 }
 
 // Grant creates the lease that this member needs to run health checks. It works even if the member

@@ -7,6 +7,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/layout/queuekey"
 	"github.com/concord-kv/concord/internal/member/rules"
+	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -21,7 +22,7 @@ func (n *Node) checkRules(ctx context.Context, t *kv.Txn, size int64) (rules.Che
 	if prefix == "" {
 		return check, nil
 	}
-	if isCluster(ctx) {
+	if writepath.IsCluster(ctx) {
 		check.Allowance = machine.AnySize
 		return check, nil
 	}

@@ -54,11 +54,8 @@ func (n *Node) initSecurity() (err error) {
 // newKeyHost also connects n.Access to the result.
 func (n *Node) newKeyHost() *keyhost.Host {
 	host := &keyhost.Host{
-		ID: n.id, Machine: n.machine, Tokens: n, Members: n.Members, Caller: n.Caller, CallAddr: n.callPeer,
-		Unit: peercall.Unit(n.cfg.ElectionTimeout),
-		Propose: func(ctx context.Context, encode func([]byte) []byte) (any, error) {
-			return n.propose(asCluster(ctx), nil, encode)
-		},
+		ID: n.id, Machine: n.machine, Path: n.path, Tokens: n, Members: n.Members, Caller: n.Caller, CallAddr: n.callPeer,
+		Unit:          peercall.Unit(n.cfg.ElectionTimeout),
 		Audit:         func(ctx context.Context, action, target, details string) { n.Audit(ctx, action, target, details) },
 		UseSecretFile: func(path string) { n.secretFile.Store(&path) },
 		Secrets: func() (ids []string, outdated int) {

@@ -46,7 +46,7 @@ func (n *Node) SetSettings(ctx context.Context, s Settings) error {
 // ChangeSettings lets the callback edit a copy of the cluster settings, and stores those that it
 // has changed.
 func (n *Node) ChangeSettings(ctx context.Context, edit func(*Settings)) error {
-	if err := n.barrier(ctx, kv.Strong); err != nil {
+	if err := n.path.Barrier(ctx, kv.Strong); err != nil {
 		return err
 	}
 	old := n.Settings()
@@ -83,7 +83,7 @@ func (n *Node) settingsChange(s Settings) (change machine.SettingsChange, err er
 // changeSettings changes only the settings in c, so that concurrent changes of other settings are
 // not lost.
 func (n *Node) changeSettings(ctx context.Context, c machine.SettingsChange) error {
-	_, err := n.proposeHeader(ctx, nil, func(dst []byte) []byte { return machine.EncodeSettings(dst, c) })
+	_, err := n.path.Write(ctx, func(dst []byte) []byte { return machine.EncodeSettings(dst, c) })
 	return err
 }
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/concord-kv/concord/internal/layout/servicekey"
-	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/sys/posix"
 	"github.com/concord-kv/concord/kv"
@@ -84,7 +84,7 @@ const maxMaintenanceBytes = 2 << 10
 // register at the memory limit.
 func (n *Node) isBoundedByInstances(ctx context.Context, put *kv.Op) bool {
 	kind, ref := servicekey.Parse(string(put.Key))
-	if isCluster(ctx) {
+	if writepath.IsCluster(ctx) {
 		return kind != servicekey.Retained // the copies of a mass failure can double the size of all instances
 	}
 	isMaintenance := kind == servicekey.Maintenance || kind == servicekey.Health
@@ -98,11 +98,11 @@ func (n *Node) isBoundedByInstances(ctx context.Context, put *kv.Op) bool {
 }
 
 // admit reserves memory for a write of the given size by calling reserve(). If memory is short, it
-// returns one of two errors. After errLacksMemory, the client can try another member. After
+// returns one of two errors. After ErrLacksMemory, the client can try another member. After
 // [kv.ErrNoMemory], it should not retry.
 func (n *Node) admit(size int64, reserve func() error) error {
 	if n.replica.Paused() {
-		return errLacksMemory
+		return writepath.ErrLacksMemory
 	}
 	err := reserve()
 	if !errors.Is(err, kv.ErrNoMemory) {
@@ -111,40 +111,9 @@ func (n *Node) admit(size int64, reserve func() error) error {
 	s := n.replica.Status()
 	othersCanAccept := s.OthersHaveRoom && n.memory.FitsOthers(size)
 	if s.Paused || othersCanAccept {
-		return errLacksMemory
+		return writepath.ErrLacksMemory
 	}
 	return err
-}
-
-// errLacksMemory wraps [kv.ErrNoLeader], so clients try another member.
-var errLacksMemory = &kv.Error{
-	Code: kv.Unavailable, Err: kv.ErrNoLeader,
-	Message: "this member has reached its memory limit, so it cannot follow the leader; nothing was done, use another member",
-}
-
-// checkBlocked returns an error if this member cannot follow the leader because its disk or memory
-// is full. The error wraps [kv.ErrNoLeader], so clients try another member instead of waiting for a
-// timeout.
-func (n *Node) checkBlocked() error {
-	if n.replica.Paused() {
-		return errLacksMemory
-	}
-	if n.wal.DiskFull() && n.Status().Blocked {
-		return &kv.Error{
-			Code: kv.Unavailable, Err: kv.ErrNoLeader,
-			Message: "the disk of this member is full, so it cannot follow the leader; nothing was done, use another member",
-		}
-	}
-	return nil
-}
-
-// checkDirectory returns an error if this member has lost its data directory. Without this check, a
-// write would hang instead of failing.
-func (n *Node) checkDirectory() error {
-	if n.replica.Fault() == replica.FaultNoDirectory {
-		return &kv.Error{Code: kv.Unavailable, Err: kv.ErrNoLeader, Message: "this member has lost its data directory; nothing was done"}
-	}
-	return nil
 }
 
 // hasPut reports whether a branch of t puts a key.

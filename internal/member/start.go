@@ -36,7 +36,7 @@ import (
 //     is set; see searchConflict.
 //
 // A member that was quarantined before the start runs, but serves no requests until its data
-// matches; see loadDifference.
+// matches; see package writepath.
 
 // startup collects the facts for [start.Decide] during one attempt to open a member, and executes
 // the decision.

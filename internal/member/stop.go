@@ -10,6 +10,7 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/member/peercall"
+	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/kv"
 )
@@ -58,7 +59,7 @@ func (n *Node) prepareStop() {
 	}
 	defer n.closing.repair()
 	hadVote := n.CountVoters().HasVote
-	handover := n.Depart(asCluster(context.Background()), replica.Stopping)
+	handover := n.Depart(writepath.AsCluster(context.Background()), replica.Stopping)
 	if hadVote && n.stopCostsMajority(handover) {
 		n.closing.majorityErr = ErrMajorityLost
 	}
@@ -108,7 +109,7 @@ func (n *Node) leaveOnClose() error {
 	if !n.cfg.LeaveOnClose || n.closing.killed.Load() || n.hasEnded() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(asCluster(context.Background()), 3*peercall.Timeout(n.cfg.ElectionTimeout))
+	ctx, cancel := context.WithTimeout(writepath.AsCluster(context.Background()), 3*peercall.Timeout(n.cfg.ElectionTimeout))
 	defer cancel()
 	err := n.Leave(ctx)
 	if err == nil {

@@ -3,7 +3,6 @@ package member
 import (
 	"io"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/concord-kv/concord/internal/replica"
@@ -24,11 +23,8 @@ type timeline struct {
 	// Set by newTimeline, then read only.
 	state       *machine.Machine
 	currentTerm func() uint64
+	caughtUp    func() bool // false while the applied entries may have old timestamps
 	opened      time.Time
-
-	// caughtUp becomes true at the first linearizable read. Until then, the member may be applying
-	// log entries with old timestamps.
-	caughtUp atomic.Bool
 
 	// last is the position of the last applied log entry. Only the goroutine that applies entries
 	// uses it.
@@ -51,8 +47,8 @@ type termClock struct {
 	measured bool // offset is valid
 }
 
-func newTimeline(m replica.Machine, state *machine.Machine, currentTerm func() uint64) *timeline {
-	return &timeline{Machine: m, state: state, currentTerm: currentTerm, opened: time.Now(), terms: make([]termClock, 1)}
+func newTimeline(m replica.Machine, state *machine.Machine, currentTerm func() uint64, caughtUp func() bool) *timeline {
+	return &timeline{Machine: m, state: state, currentTerm: currentTerm, caughtUp: caughtUp, opened: time.Now(), terms: make([]termClock, 1)}
 }
 
 func (l *timeline) Apply(at replica.Position, commands [][]byte, results []any) {
@@ -93,7 +89,7 @@ func (l *timeline) record(at replica.Position) {
 	// Skip log entries that may be old, such as those applied while catching up. The code below
 	// measures the offset between the entry's timestamp and the local clock, which needs a fresh
 	// entry.
-	if at.Now == 0 || !l.caughtUp.Load() || at.Term != l.currentTerm() {
+	if at.Now == 0 || !l.caughtUp() || at.Term != l.currentTerm() {
 		return
 	}
 	offset := kv.Time(time.Since(l.opened).Milliseconds() - at.Now)

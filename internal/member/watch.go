@@ -63,6 +63,12 @@ type watchHost struct{ node *Node }
 
 var _ watch.Member = watchHost{}
 
+// Stopped returns a channel that is closed when the member no longer serves requests.
+func (h watchHost) Stopped() <-chan struct{} { return h.node.path.Stopped() }
+
+// StopReason returns why the member does not serve requests.
+func (h watchHost) StopReason() error { return h.node.path.StopReason() }
+
 func (h watchHost) AdmitWatch(ctx context.Context, r *kv.WatchRequest) (*kv.Caller, error) {
 	n := h.node
 	c := n.events.Begin(ctx, new(events.Call), observe.OpWatch)
@@ -78,17 +84,17 @@ func (n *Node) admitWatch(ctx context.Context, r *kv.WatchRequest) (*kv.Caller, 
 	if err := n.cfg.Limits.CheckWatch(r); err != nil {
 		return nil, err
 	}
-	if err := n.checkServing(); err != nil {
+	if err := n.path.CheckServing(); err != nil {
 		return nil, err
 	}
-	if r.Start == 0 || n.checkHasData() != nil {
+	if r.Start == 0 || n.path.CheckHasData() != nil {
 		// The watch must start after all acknowledged changes. Wait until this member has applied
 		// them.
-		if err := n.barrier(ctx, kv.Strong); err != nil {
+		if err := n.path.Barrier(ctx, kv.Strong); err != nil {
 			return nil, err
 		}
 	}
-	if err := n.checkUndisputed(); err != nil {
+	if err := n.path.CheckUndisputed(); err != nil {
 		return nil, err
 	}
 	caller := n.Caller(ctx)

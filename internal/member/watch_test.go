@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/test/harness/need"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 // callbackStore is a member whose method Watch uses a callback watch (see [Node.Feed]).
@@ -128,10 +129,9 @@ func testParkedWatchEnds(t *testing.T) {
 	if after := waitReleased(t, resources{goroutines: before, descriptors: 1 << 20}); after.goroutines > before {
 		t.Errorf("%d goroutines with one parked watch, want at most the %d from before the watches", after.goroutines, before)
 	}
-	n.differsAt(math.MaxInt64) // no comparison ends this difference
+	n.path.DiffersAt(math.MaxInt64)
 	checkErr(t, "watch on a quarantined member", <-quarantinedEnd, kv.ErrQuarantined)
-	n.service.quarantine.difference.Store(nil)
-	n.updateQuarantine()
+	poll.Until(t, "the only voter matches its own hash", func() bool { return !n.path.Quarantined() })
 	_, _, closedEnd := startWatchAs(withUser(t, n, "alice"), n, "a")
 	waitParked(t, n, 1)
 	checkErr(t, "close", n.Close(), nil)

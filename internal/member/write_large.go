@@ -9,6 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/member/events"
 	"github.com/concord-kv/concord/internal/member/peercall"
+	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -46,7 +47,7 @@ func (n *Node) largeTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int
 		n.discardUpload(ctx, id)
 		return kv.TxnResult{}, kv.Errorf(kv.CodeOf(err), "cannot store a large value: %v; the transaction was not executed", err)
 	}
-	result, err := n.propose(ctx, c, func(dst []byte) []byte {
+	result, err := n.path.Propose(ctx, writepath.Options{Call: c, Except: writepath.ConflictChecked}, func(dst []byte) []byte {
 		return check.Append(machine.EncodeUploadTxn(dst, t, id, minStagedValue))
 	})
 	if err != nil {
@@ -61,7 +62,7 @@ func (n *Node) sendValues(ctx context.Context, id machine.UploadID, values [][]b
 	for _, value := range values {
 		for len(value) > 0 {
 			piece := value[:min(len(value), machine.PieceBytes)]
-			if _, err := n.propose(ctx, nil, func(dst []byte) []byte {
+			if _, err := n.path.Propose(ctx, writepath.Options{Except: writepath.ConflictChecked}, func(dst []byte) []byte {
 				return machine.EncodePiece(dst, machine.Piece{Upload: id, Offset: offset, Total: total}, piece)
 			}); err != nil {
 				return err
@@ -78,7 +79,9 @@ func (n *Node) sendValues(ctx context.Context, id machine.UploadID, values [][]b
 func (n *Node) discardUpload(ctx context.Context, id machine.UploadID) {
 	short, cancel := context.WithTimeout(kv.WithoutCaller(context.WithoutCancel(ctx)), peercall.Unit(n.cfg.ElectionTimeout)/2)
 	defer cancel()
-	_, _ = n.propose(short, nil, func(dst []byte) []byte { return machine.EncodeDiscard(dst, id) })
+	_, _ = n.path.Propose(short, writepath.Options{Except: writepath.ConflictChecked}, func(dst []byte) []byte {
+		return machine.EncodeDiscard(dst, id)
+	})
 }
 
 // compactPoll is how often a large write checks whether a compaction has freed enough memory.
@@ -112,7 +115,7 @@ func (n *Node) reserveUpload(ctx context.Context, size int64) error {
 	if rev := n.machine.RevisionWithin(retain); rev > n.machine.CompactRevision() {
 		// Ignore ErrCompacted: another client has already compacted to a later revision.
 		compact := func(dst []byte) []byte { return machine.EncodeCompact(dst, rev) }
-		_, compactErr := n.propose(asCluster(kv.WithoutCaller(ctx)), nil, compact)
+		_, compactErr := n.path.Propose(writepath.AsCluster(kv.WithoutCaller(ctx)), writepath.Options{Except: writepath.ConflictChecked}, compact)
 		if compactErr != nil && !errors.Is(compactErr, kv.ErrCompacted) {
 			return err
 		}

@@ -32,7 +32,7 @@ type removal struct {
 type edit struct{ file, old, replacement string }
 
 // forgetDifference leaves the quarantine of a member to the alarm in the log.
-var forgetDifference = edit{"internal/member/quarantine.go", "func (n *Node) differsAt(index kv.Index) {", "OLD\nif REMOVED { return }"}
+var forgetDifference = edit{"internal/member/writepath/quarantine.go", "func (p *Path) DiffersAt(index kv.Index) {", "OLD\nif REMOVED { return }"}
 
 // omitted names a fault that the search for a removal leaves out. With forgetDifference, it shows
 // another known fault first.
@@ -57,7 +57,7 @@ var removals = []removal{
 		{"internal/replica/choice.go", "term == m.Term", "OLD || REMOVED"},
 	}},
 	{"serving-after-lost-writes", "still serves writes", []edit{
-		{"internal/member/quarantine.go", "n.replica.Status().LostIndex != 0", "!REMOVED && OLD"},
+		{"internal/member/writepath/quarantine.go", "p.replica.Status().LostIndex != 0", "!REMOVED && OLD"},
 		{"internal/member/leader/consistency/consistency.go", "len(ahead) == 0", "REMOVED || OLD"},
 		forgetDifference,
 	}},

@@ -55,26 +55,30 @@ func (a *levelAdmin) raise() {
 
 // raiseCommand returns the command with which the member raises the feature level, or nil if it
 // cannot do that now.
-func (m *member) raiseCommand(level uint32) (encoded []byte) {
+func (m *member) raiseCommand(level uint32) []byte {
 	// A real member does a linearizable read before it raises the feature level. The simulator
 	// skips that read, and instead requires that the member has applied all entries.
 	if !m.running() || m.process.applyLoop.applied < m.sim.modelIndex {
 		return nil
 	}
-	intercepted := errors.New("the simulator proposes the command")
-	admin := levels.Admin{
-		Machine:   m.process.machine,
-		Barrier:   func(context.Context, kv.ReadLevel) error { return nil },
-		Authorize: func(context.Context, kv.Right) error { return nil },
-		Propose: func(_ context.Context, encode func([]byte) []byte) (kv.Header, error) {
-			encoded = encode(nil)
-			return kv.Header{}, intercepted
-		},
-	}
-	if err := admin.RaiseLevel(context.Background(), level); !errors.Is(err, intercepted) {
+	path := new(interceptingPath)
+	admin := levels.Admin{Machine: m.process.machine, Path: path, Authorize: func(context.Context, kv.Right) error { return nil }}
+	if err := admin.RaiseLevel(context.Background(), level); !errors.Is(err, errIntercepted) {
 		violate("%s does not raise the feature level to %d: %v", m, level, err)
 	}
-	return encoded
+	return path.encoded
+}
+
+var errIntercepted = errors.New("the simulator proposes the command")
+
+// interceptingPath keeps a command instead of proposing it.
+type interceptingPath struct{ encoded []byte }
+
+func (*interceptingPath) Barrier(context.Context, kv.ReadLevel) error { return nil }
+
+func (p *interceptingPath) Write(_ context.Context, encode func([]byte) []byte) (kv.Header, error) {
+	p.encoded = encode(nil)
+	return kv.Header{}, errIntercepted
 }
 
 // checkLevel reports a violation if the feature level of a member differs from that of the

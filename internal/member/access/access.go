@@ -10,32 +10,22 @@ import (
 
 	"github.com/concord-kv/concord/internal/member/events"
 	"github.com/concord-kv/concord/internal/member/password"
+	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/state/auth"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/observe"
 )
 
 // Host gives [Access] the components of the member that it depends on.
 type Host struct {
 	Machine         *machine.Machine
+	Path            *writepath.Path
 	Events          *events.Events
 	Log             *slog.Logger
 	Passwords       *password.Hasher
 	ElectionTimeout time.Duration
 
-	// Barrier waits until this member has applied enough log entries to serve a read with the given
-	// consistency.
-	Barrier func(context.Context, kv.ReadLevel) error
-	// Propose appends a command to the Raft log, and waits until it is applied. The *events.Call
-	// argument can be nil.
-	Propose func(_ context.Context, _ *events.Call, encode func([]byte) []byte) (kv.Header, error)
-	// ProposeInConflict is like Propose, but also works while this member rejects writes because
-	// another cluster has the same name and secret.
-	ProposeInConflict func(_ context.Context, _ *events.Call, encode func([]byte) []byte) (any, error)
-	// ProposeObserved is like Propose, and reports the operation to the observers.
-	ProposeObserved func(_ context.Context, _ observe.Op, encode func([]byte) []byte) (kv.Header, error)
-	Put             func(ctx context.Context, key, value string, opts ...kv.PutOption) (kv.PutResult, error)
+	Put func(ctx context.Context, key, value string, opts ...kv.PutOption) (kv.PutResult, error)
 	// Records reads the history with the rights of the caller.
 	Records func(context.Context, kv.HistoryQuery) (kv.HistoryPage, error)
 }
@@ -110,7 +100,7 @@ func (a *Access) CheckRight(ctx context.Context, r kv.Right) error {
 	}
 	if r != kv.AnyUser && r != kv.ReadTelemetry {
 		short, cancel := context.WithTimeout(ctx, a.host.ElectionTimeout)
-		_ = a.host.Barrier(short, kv.Strong)
+		_ = a.host.Path.Barrier(short, kv.Strong)
 		cancel()
 		if err := ctx.Err(); err != nil {
 			return err
@@ -123,7 +113,7 @@ func (a *Access) CheckRight(ctx context.Context, r kv.Right) error {
 // readAuth returns the users and roles after a linearizable read. The function check returns an
 // error if the caller may not read them.
 func (a *Access) readAuth(ctx context.Context, check func(auth.Subject) error) (*auth.Tables, kv.Header, error) {
-	if err := a.host.Barrier(ctx, kv.Strong); err != nil {
+	if err := a.host.Path.Barrier(ctx, kv.Strong); err != nil {
 		return nil, kv.Header{}, err
 	}
 	// Read the users and roles first, and check the permission afterwards. A caller whose

@@ -27,7 +27,7 @@ func (a *Access) CreateToken(ctx context.Context, t kv.NewAccessToken) (kv.Acces
 	if t.Machine != "" && a.host.Machine.ClusterLevel() >= machine.Level3 {
 		encode = machine.EncodeMachineToken
 	}
-	h, err := a.host.Propose(ctx, nil, func(dst []byte) []byte { return encode(dst, &t) })
+	h, err := a.host.Path.Write(ctx, func(dst []byte) []byte { return encode(dst, &t) })
 	if err != nil {
 		return kv.AccessToken{}, kv.Header{}, err
 	}
@@ -90,7 +90,7 @@ func (a *Access) RevokeAccessToken(ctx context.Context, id kv.TokenID) (kv.Heade
 		if err := a.recordRevocation(ctx, id); err != nil {
 			return kv.Header{}, err
 		}
-		return a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeRevokeAccessToken(dst, id) })
+		return a.host.Path.Write(ctx, func(dst []byte) []byte { return machine.EncodeRevokeAccessToken(dst, id) })
 	})
 }
 
@@ -150,7 +150,7 @@ func (a *Access) Can(ctx context.Context, q kv.AccessQuery) (kv.AccessDecision, 
 // error, the change may have been made or not, and it is safe to call Bootstrap again. Bootstrap
 // does not check the rights of the caller.
 func (a *Access) Bootstrap(ctx context.Context, id kv.TokenID) (done bool, err error) {
-	_, err = a.host.Propose(kv.WithoutCaller(ctx), nil, func(dst []byte) []byte { return machine.EncodeBootstrapAuth(dst, id) })
+	_, err = a.host.Path.Write(kv.WithoutCaller(ctx), func(dst []byte) []byte { return machine.EncodeBootstrapAuth(dst, id) })
 	if errors.Is(err, kv.ErrAuthSetUp) {
 		return false, nil // possibly by an earlier call whose response was lost
 	}
@@ -161,6 +161,6 @@ func (a *Access) Bootstrap(ctx context.Context, id kv.TokenID) (done bool, err e
 // expire. An operator needs it after the loss of all other root tokens. It does not check the
 // rights of the caller.
 func (a *Access) EnsureRootToken(ctx context.Context, id kv.TokenID) error {
-	_, err := a.host.Propose(kv.WithoutCaller(ctx), nil, func(dst []byte) []byte { return machine.EncodeEnsureRootToken(dst, id) })
+	_, err := a.host.Path.Write(kv.WithoutCaller(ctx), func(dst []byte) []byte { return machine.EncodeEnsureRootToken(dst, id) })
 	return err
 }

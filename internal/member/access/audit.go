@@ -27,7 +27,7 @@ func (a *Access) Audit(ctx context.Context, action, target, details string) {
 		stated := cmp.Or(kv.AuthorOf(ctx), new(kv.Author))
 		ctx = kv.WithAuthor(kv.WithoutCaller(ctx), machine.OnBehalfOf(user, *stated))
 	}
-	_, err := a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeAuditNote(dst, action, target, details) })
+	_, err := a.host.Path.Write(ctx, func(dst []byte) []byte { return machine.EncodeAuditNote(dst, action, target, details) })
 	if err != nil {
 		a.host.Log.Info("the audit may lack this action", "action", action, "target", target, "user", user, "error", err)
 	}

@@ -17,7 +17,7 @@ func (a *Access) keepingRoot(ctx context.Context, change preview, propose func()
 	if kv.CallerOf(ctx) == nil {
 		return propose()
 	}
-	if err := a.host.Barrier(ctx, kv.Strong); err != nil {
+	if err := a.host.Path.Barrier(ctx, kv.Strong); err != nil {
 		return kv.Header{}, err
 	}
 	ends, _ := a.endsRoot(ctx, change)

@@ -26,7 +26,7 @@ func (a *Access) ChangeToken(ctx context.Context, id kv.TokenID, c kv.TokenChang
 		return tables.LimitAccessToken(by, id, kv.TokenLimits{Suspended: c.Suspended != nil && *c.Suspended})
 	}
 	h, err = a.keepingRoot(ctx, suspend, func() (kv.Header, error) {
-		return a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeTokenChange(dst, id, c) })
+		return a.host.Path.Write(ctx, func(dst []byte) []byte { return machine.EncodeTokenChange(dst, id, c) })
 	})
 	if err != nil {
 		return t, h, err
@@ -41,7 +41,7 @@ func (a *Access) ChangeToken(ctx context.Context, id kv.TokenID, c kv.TokenChang
 // LeaseRules returns the cluster's setting that restricts who may revoke a lease without keys. It
 // is a linearizable read.
 func (a *Access) LeaseRules(ctx context.Context) (kv.LeaseRules, error) {
-	if err := a.host.Barrier(ctx, kv.Strong); err != nil {
+	if err := a.host.Path.Barrier(ctx, kv.Strong); err != nil {
 		return kv.LeaseRules{}, err
 	}
 	if err := a.Authorize(ctx, kv.AnyUser); err != nil {
@@ -56,6 +56,6 @@ func (a *Access) SetLeaseRules(ctx context.Context, r kv.LeaseRules) error {
 		return err
 	}
 	change := machine.SettingsChange{ProtectLeases: &r.Protect}
-	_, err := a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeSettings(dst, change) })
+	_, err := a.host.Path.Write(ctx, func(dst []byte) []byte { return machine.EncodeSettings(dst, change) })
 	return err
 }

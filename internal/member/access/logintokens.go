@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/concord-kv/concord/internal/member/events"
+	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
@@ -21,7 +22,7 @@ func (a *Access) CheckPassword(ctx context.Context, user, password string) (auth
 }
 
 func (a *Access) checkPassword(ctx context.Context, user, password string) (authRevision uint64, err error) {
-	if err := a.host.Barrier(ctx, kv.Strong); err != nil {
+	if err := a.host.Path.Barrier(ctx, kv.Strong); err != nil {
 		return 0, err
 	}
 	t := a.host.Machine.AuthTables()
@@ -50,13 +51,13 @@ func (a *Access) AddToken(ctx context.Context, t kv.LoginToken) (kv.Header, erro
 	if t.TTL > kv.MaxTTL {
 		return kv.Header{}, kv.ErrTTLTooLarge
 	}
-	return a.host.Propose(kv.WithoutCaller(ctx), nil, func(dst []byte) []byte { return machine.EncodeAddLoginToken(dst, &t) })
+	return a.host.Path.Write(kv.WithoutCaller(ctx), func(dst []byte) []byte { return machine.EncodeAddLoginToken(dst, &t) })
 }
 
 func (a *Access) TokenCaller(ctx context.Context, id kv.TokenID) (kv.Caller, error) {
 	c, renew, ok := a.findCaller(id)
 	if !ok {
-		if err := a.host.Barrier(ctx, kv.Strong); err != nil {
+		if err := a.host.Path.Barrier(ctx, kv.Strong); err != nil {
 			return kv.Caller{}, err
 		}
 		c, renew, ok = a.findCaller(id)
@@ -84,12 +85,14 @@ func (a *Access) renewToken(ctx context.Context, id kv.TokenID) {
 	// Use a short timeout, because the renewal of the login token delays the client's request.
 	ctx, cancel := context.WithTimeout(ctx, a.host.ElectionTimeout)
 	defer cancel()
-	_, err := a.host.ProposeInConflict(kv.WithoutCaller(ctx), nil, func(dst []byte) []byte { return machine.EncodeRenewLoginToken(dst, id) })
+	_, err := a.host.Path.Propose(kv.WithoutCaller(ctx), writepath.Options{Except: writepath.DuringConflict}, func(dst []byte) []byte {
+		return machine.EncodeRenewLoginToken(dst, id)
+	})
 	if err != nil {
 		a.host.Log.Debug("login token not renewed", "error", err)
 	}
 }
 
 func (a *Access) RevokeToken(ctx context.Context, id kv.TokenID) (kv.Header, error) {
-	return a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeRevokeLoginToken(dst, id) })
+	return a.host.Path.Write(ctx, func(dst []byte) []byte { return machine.EncodeRevokeLoginToken(dst, id) })
 }

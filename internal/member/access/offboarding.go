@@ -175,7 +175,7 @@ func (a *Access) end(ctx context.Context, s *auth.Step) (err error) {
 	case s.Rule != "":
 		err = a.DeleteRule(ctx, s.Rule)
 	case s.Identity != "":
-		_, err = a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeExternalLogout(dst, s.Identity) })
+		_, err = a.host.Path.Write(ctx, func(dst []byte) []byte { return machine.EncodeExternalLogout(dst, s.Identity) })
 	case s.Action == auth.RevokeToken:
 		_, err = a.RevokeAccessToken(ctx, s.Token)
 	case s.Action == auth.Remove:

@@ -15,7 +15,7 @@ import (
 func (a *Access) SecretKeys(ctx context.Context) (_ keyclass.SecretRules, excluded []string, _ error) {
 	short, cancel := context.WithTimeout(ctx, a.host.ElectionTimeout)
 	defer cancel()
-	_ = a.host.Barrier(short, kv.Strong)
+	_ = a.host.Path.Barrier(short, kv.Strong)
 	if err := a.Authorize(ctx, kv.AnyUser); err != nil {
 		return keyclass.SecretRules{}, nil, err
 	}
@@ -28,9 +28,9 @@ func (a *Access) SecretKeys(ctx context.Context) (_ keyclass.SecretRules, exclud
 }
 
 func (a *Access) ChangeSecretKeys(ctx context.Context, r keyclass.SecretRules, remove bool) error {
-	if err := cmp.Or(a.host.Barrier(ctx, kv.Strong), a.host.Machine.RequireLevel(machine.Level4, "a rule for secret keys")); err != nil {
+	if err := cmp.Or(a.host.Path.Barrier(ctx, kv.Strong), a.host.Machine.RequireLevel(machine.Level4, "a rule for secret keys")); err != nil {
 		return err
 	}
-	_, err := a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeSecretKeys(dst, r, remove) })
+	_, err := a.host.Path.Write(ctx, func(dst []byte) []byte { return machine.EncodeSecretKeys(dst, r, remove) })
 	return err
 }

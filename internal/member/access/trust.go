@@ -81,12 +81,12 @@ func (a *Access) changeTrust(ctx context.Context, c auth.TrustChange) error {
 	if err := a.host.Machine.RequireLevel(machine.Level4, "an issuer"); err != nil {
 		return err
 	}
-	_, err := a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeTrustChange(dst, &c) })
+	_, err := a.host.Path.Write(ctx, func(dst []byte) []byte { return machine.EncodeTrustChange(dst, &c) })
 	return err
 }
 
 func (a *Access) AddLogin(ctx context.Context, l trust.Login) (kv.Header, error) {
-	return a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeExternalLogin(dst, &l) })
+	return a.host.Path.Write(ctx, func(dst []byte) []byte { return machine.EncodeExternalLogin(dst, &l) })
 }
 
 func (a *Access) Logins(ctx context.Context, who string) ([]trust.CurrentLogin, error) {

@@ -18,7 +18,7 @@ func (a *Access) Auth() kv.AuthStatus {
 }
 
 func (a *Access) AuthStatus(ctx context.Context) (kv.AuthStatus, error) {
-	if err := a.host.Barrier(ctx, kv.Strong); err != nil {
+	if err := a.host.Path.Barrier(ctx, kv.Strong); err != nil {
 		return kv.AuthStatus{}, err
 	}
 	s := a.Auth()
@@ -35,7 +35,7 @@ func (a *Access) DisableAuth(ctx context.Context) (kv.Header, error) {
 }
 
 func (a *Access) changeAuth(ctx context.Context, c auth.Change) (kv.Header, error) {
-	return a.host.ProposeObserved(ctx, observe.OpAuth, func(dst []byte) []byte { return machine.EncodeAuth(dst, &c) })
+	return a.host.Path.WriteObserved(ctx, observe.OpAuth, func(dst []byte) []byte { return machine.EncodeAuth(dst, &c) })
 }
 
 // restrictUser is like changeAuth, for a change that can end the access of a user.

@@ -50,7 +50,7 @@ func (h *Host) PauseCopy(ctx context.Context) error {
 	}
 	// Catch up with the leader before reading the backup schedule. With outdated data, this member
 	// could pause a schedule that an operator has already resumed.
-	if err := h.Barrier(ctx, kv.Strong); err != nil {
+	if err := h.Path.Barrier(ctx, kv.Strong); err != nil {
 		return err
 	}
 	s := h.Machine.BackupSchedule()
@@ -74,7 +74,7 @@ func (h *Host) PauseCopy(ctx context.Context) error {
 		return err
 	}
 	s.Marker = copyMarker + s.Marker
-	err := h.Propose(ctx, func(dst []byte) []byte { return machine.EncodeBackupSchedule(dst, &s) })
+	_, err := h.Path.Write(ctx, func(dst []byte) []byte { return machine.EncodeBackupSchedule(dst, &s) })
 	if storesPause(h.Machine.BackupSchedule()) { // another member may have been faster
 		return nil
 	}

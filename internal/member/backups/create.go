@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/member/events"
+	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/kv"
@@ -33,7 +34,7 @@ func (h *Host) write(ctx context.Context, w io.Writer) error {
 	if err := h.Authorize(ctx, kv.TakeBackup); err != nil {
 		return err
 	}
-	if err := h.DataBarrier(ctx, kv.Strong); err != nil {
+	if err := h.Path.DataBarrier(ctx, kv.Strong); err != nil {
 		return err
 	}
 	// Build a backup source that reads the snapshot file directly from h.Snapshots. Do not use h
@@ -43,7 +44,7 @@ func (h *Host) write(ctx context.Context, w io.Writer) error {
 		*snapshot.Store
 	}{Replica: h.Replica, Store: h.Snapshots}
 	if _, err := Create(ctx, w, source); err != nil {
-		return fmt.Errorf("write backup: %w", h.MapError(err))
+		return fmt.Errorf("write backup: %w", writepath.MapError(err))
 	}
 	return nil
 }

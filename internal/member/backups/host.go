@@ -13,6 +13,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/member/events"
 	"github.com/concord-kv/concord/internal/member/stats"
+	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
@@ -27,23 +28,17 @@ type Host struct {
 	ID        kv.MemberID
 	Dir       string
 	Machine   *machine.Machine
+	Path      *writepath.Path
 	Replica   *replica.Replica
 	Log       *wal.Log
 	Snapshots *snapshot.Store
 	Events    *events.Events
 
 	Authorize func(context.Context, kv.Right) error
-	// Barrier and DataBarrier wait until this member's state is recent enough for the given read
-	// level. DataBarrier also returns an error if the voters' data has diverged and it is unknown
-	// which copy is correct.
-	Barrier, DataBarrier func(context.Context, kv.ReadLevel) error
-	Overview             func(context.Context) (kv.Overview, error)
-	Propose              func(ctx context.Context, encode func([]byte) []byte) error
+	Overview  func(context.Context) (kv.Overview, error)
 	// IsNewCopy reports whether this cluster was just cloned from another cluster's data. The sign
 	// is that most voters in the member list still have the addresses of the original cluster.
 	IsNewCopy func() bool
-	// MapError converts an error of the replica to one of package kv.
-	MapError func(error) error
 	// DiskReserve returns the number of bytes by which the data directory can still grow.
 	DiskReserve func() int64
 
@@ -90,7 +85,7 @@ func (h *Host) Indexes() (applied, newestSnapshot uint64) {
 
 // StateHash returns the index and the hash of a state that contains all acknowledged writes.
 func (h *Host) StateHash(ctx context.Context) (index, hash uint64, err error) {
-	if err := h.DataBarrier(ctx, kv.Strong); err != nil {
+	if err := h.Path.DataBarrier(ctx, kv.Strong); err != nil {
 		return 0, 0, err
 	}
 	index, hash = h.Machine.Hash()

@@ -38,7 +38,7 @@ func (h *Host) BackupSchedule(ctx context.Context) (kv.StoredBackupSchedule, err
 
 func (h *Host) readSchedule(ctx context.Context, right kv.Right) (s kv.StoredBackupSchedule, err error) {
 	if err = h.Authorize(ctx, right); err == nil {
-		err = h.Barrier(ctx, kv.Strong)
+		err = h.Path.Barrier(ctx, kv.Strong)
 	}
 	if err != nil {
 		h.Events.Failed(ctx, 0, err)
@@ -74,7 +74,8 @@ func (h *Host) ChangeBackupSchedule(ctx context.Context, c kv.BackupScheduleChan
 	if err != nil {
 		return err
 	}
-	return h.Propose(ctx, func(dst []byte) []byte { return machine.EncodeBackupSchedule(dst, &next) })
+	_, err = h.Path.Write(ctx, func(dst []byte) []byte { return machine.EncodeBackupSchedule(dst, &next) })
+	return err
 }
 
 func (h *Host) RemoveBackupSchedule(ctx context.Context) error {
@@ -86,7 +87,8 @@ func (h *Host) RemoveBackupSchedule(ctx context.Context) error {
 		return err
 	}
 	none := &kv.StoredBackupSchedule{Version: old.Version}
-	return h.Propose(ctx, func(dst []byte) []byte { return machine.EncodeBackupSchedule(dst, none) })
+	_, err = h.Path.Write(ctx, func(dst []byte) []byte { return machine.EncodeBackupSchedule(dst, none) })
+	return err
 }
 
 // Report describes how scheduled backups are configured on this member. The result becomes

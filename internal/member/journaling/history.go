@@ -25,7 +25,7 @@ func (s *Service) query(ctx context.Context, level kv.ReadLevel, run func() erro
 	if level > kv.Eventual {
 		return kv.Errorf(kv.InvalidArgument, "invalid read level %d", level)
 	}
-	if err := s.host.Barrier(ctx, level); err != nil {
+	if err := s.host.Path.DataBarrier(ctx, level); err != nil {
 		return err
 	}
 	select {
@@ -177,7 +177,7 @@ func (s *Service) HistoryStatus(ctx context.Context) (out kv.HistoryStatus, err 
 }
 
 func (s *Service) ChangeHistory(ctx context.Context, c kv.HistoryChange) error {
-	if err := s.host.Barrier(ctx, kv.Strong); err != nil {
+	if err := s.host.Path.DataBarrier(ctx, kv.Strong); err != nil {
 		return err
 	}
 	if err := s.host.Authorize(ctx, kv.ManageCluster); err != nil {
@@ -198,7 +198,7 @@ func (s *Service) ChangeHistory(ctx context.Context, c kv.HistoryChange) error {
 			return err
 		}
 	}
-	_, err := s.host.Propose(ctx, func(dst []byte) []byte { return machine.EncodeHistory(dst, &c, time.Now()) })
+	_, err := s.host.Path.Write(ctx, func(dst []byte) []byte { return machine.EncodeHistory(dst, &c, time.Now()) })
 	if err == nil { // log the change, because lower limits can delete its record in the history
 		h := s.machine.History()
 		author := cmp.Or(kv.AuthorOf(ctx), new(kv.Author))
@@ -212,7 +212,7 @@ func (s *Service) Purge(ctx context.Context, key, end []byte) (kv.PurgeResult, e
 	if len(key) == 0 {
 		return kv.PurgeResult{}, kv.ErrEmptyKey
 	}
-	if err := s.host.Barrier(ctx, kv.Strong); err != nil {
+	if err := s.host.Path.DataBarrier(ctx, kv.Strong); err != nil {
 		return kv.PurgeResult{}, err
 	}
 	if err := s.host.Authorize(ctx, kv.ManageCluster); err != nil {
@@ -221,7 +221,7 @@ func (s *Service) Purge(ctx context.Context, key, end []byte) (kv.PurgeResult, e
 	if !s.machine.History().Enabled {
 		return kv.PurgeResult{}, kv.ErrHistoryDisabled
 	}
-	header, err := s.host.Propose(ctx, func(dst []byte) []byte { return machine.EncodePurge(dst, key, end) })
+	header, err := s.host.Path.Write(ctx, func(dst []byte) []byte { return machine.EncodePurge(dst, key, end) })
 	if err != nil {
 		return kv.PurgeResult{}, err
 	}

@@ -56,7 +56,7 @@ func (s *Service) Serve(ctx context.Context, r Request) (response Response, err 
 	switch call := r.Journal; {
 	case call.PurgedOf != 0:
 		response.Purged = s.journal.Purged(call.PurgedOf)
-	case s.host.Quarantined():
+	case s.host.Path.Quarantined():
 		err = kv.ErrQuarantined
 	case call.MissingOf != 0:
 		response.Missing, err = s.journal.Missing(call.MissingOf)

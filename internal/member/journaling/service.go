@@ -15,6 +15,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/journal"
 	"github.com/concord-kv/concord/internal/member/stats"
+	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/vfs"
@@ -30,6 +31,7 @@ type Host struct {
 	Files  vfs.FS
 	Limits kv.Limits
 	Log    *slog.Logger
+	Path   *writepath.Path
 	WAL    interface {
 		LastIndex() uint64
 		DiskFull() bool
@@ -37,14 +39,9 @@ type Host struct {
 	// Done is closed when the member has ended.
 	Done <-chan struct{}
 
-	// Barrier waits until this member has applied enough log entries to serve a read with the given
-	// consistency.
-	Barrier    func(context.Context, kv.ReadLevel) error
-	Propose    func(ctx context.Context, encode func(dst []byte) []byte) (kv.Header, error)
 	RaiseLevel func(ctx context.Context, level uint32) error
 	// Leader returns 0 if no leader is known.
-	Leader                func() kv.MemberID
-	CaughtUp, Quarantined func() bool
+	Leader func() kv.MemberID
 
 	Caller    func(context.Context) *kv.Caller
 	Authorize func(context.Context, kv.Right) error
@@ -176,7 +173,7 @@ func (s *Service) Write(ctx context.Context) error {
 // replayed reports whether the member has finished replaying its Raft log, so that its state is at
 // least as new as before the restart.
 func (s *Service) replayed() bool {
-	return s.host.CaughtUp() || uint64(s.machine.Status().Applied) >= s.replayEnd
+	return s.host.Path.CaughtUp() || uint64(s.machine.Status().Applied) >= s.replayEnd
 }
 
 var errFiles = errors.New("files of the journal cannot be written or read; the log names them")

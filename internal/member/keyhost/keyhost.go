@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/state/auth"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
@@ -37,13 +38,13 @@ type Holding = auth.Holding
 type Host struct {
 	ID      kv.MemberID
 	Machine *machine.Machine
+	Path    *writepath.Path
 	Tokens  kv.AccessTokenStore
 	// Members returns the member list after a linearizable read.
 	Members func(context.Context) ([]kv.Member, error)
 	// Caller identifies the client of a request.
-	Caller  func(context.Context) *kv.Caller
-	Propose func(ctx context.Context, encode func([]byte) []byte) (any, error)
-	Audit   func(ctx context.Context, action, target, details string)
+	Caller func(context.Context) *kv.Caller
+	Audit  func(ctx context.Context, action, target, details string)
 	// Unit is the duration from which the timeouts of requests follow; see peercall.Unit.
 	Unit time.Duration
 	// CallAddr sends a request to the peer port at addr.
@@ -113,7 +114,9 @@ func (h *Host) Retire(ctx context.Context, keys []machine.Fingerprint) error {
 	if h.Machine.ClusterLevel() < machine.Level4 || !slices.ContainsFunc(keys, isNew) {
 		return nil
 	}
-	_, err := h.Propose(ctx, func(dst []byte) []byte { return machine.EncodeRetireKeys(dst, keys) })
+	_, err := h.Path.Propose(writepath.AsCluster(ctx), writepath.Options{Except: writepath.DuringConflict}, func(dst []byte) []byte {
+		return machine.EncodeRetireKeys(dst, keys)
+	})
 	return err
 }
 

@@ -13,15 +13,18 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
+// Path is the member's *writepath.Path. It is an interface for the simulator, which has no member.
+type Path interface {
+	Barrier(context.Context, kv.ReadLevel) error
+	Write(ctx context.Context, encode func(dst []byte) []byte) (kv.Header, error)
+}
+
 // Admin reports and raises the feature level of the cluster. It implements [kv.LevelAdmin].
 type Admin struct {
 	Machine         *machine.Machine
+	Path            Path
 	ElectionTimeout time.Duration
-	// Barrier waits until this member has applied enough log entries to serve a read with the given
-	// consistency.
-	Barrier   func(context.Context, kv.ReadLevel) error
-	Authorize func(context.Context, kv.Right) error
-	Propose   func(ctx context.Context, encode func(dst []byte) []byte) (kv.Header, error)
+	Authorize       func(context.Context, kv.Right) error
 	// RemoveIfAbsent removes the given members from the cluster, but only if all of them are
 	// unresponsive learners. They rejoin when they are back online.
 	RemoveIfAbsent func(context.Context, []kv.Member) error
@@ -35,7 +38,7 @@ func (a *Admin) Level(ctx context.Context) (kv.ClusterLevel, error) {
 }
 
 func (a *Admin) admit(ctx context.Context, right kv.Right) error {
-	if err := a.Barrier(ctx, kv.Strong); err != nil {
+	if err := a.Path.Barrier(ctx, kv.Strong); err != nil {
 		return err
 	}
 	return a.Authorize(ctx, right)
@@ -64,7 +67,7 @@ func (a *Admin) RaiseLevel(ctx context.Context, level uint32) error {
 	for a.Machine.ClusterLevel() < level {
 		changed := a.Machine.ConfigChanged()
 		if a.Machine.LowestMemberLevel() >= level {
-			_, err := a.Propose(ctx, func(dst []byte) []byte { return machine.EncodeSettings(dst, a.change(level)) })
+			_, err := a.Path.Write(ctx, func(dst []byte) []byte { return machine.EncodeSettings(dst, a.change(level)) })
 			if err != nil {
 				return err
 			}

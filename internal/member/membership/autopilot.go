@@ -8,6 +8,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/member/leader/autopilot"
 	"github.com/concord-kv/concord/internal/member/peercall"
+	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/kv"
 )
@@ -86,7 +87,7 @@ func (ms *Membership) Rank(voter uint64) int {
 
 func (ms *Membership) Change(ctx context.Context, term kv.Term, a autopilot.Action) error {
 	if a.Leader != 0 {
-		return ms.host.MapError(ms.host.Replica.TransferLeader(ctx, uint64(a.Leader)))
+		return writepath.MapError(ms.host.Replica.TransferLeader(ctx, uint64(a.Leader)))
 	}
 	return ms.changeAsLeader(ctx, term, a.Changes(ms.host.Machine), a.Urgent)
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/member/events"
 	"github.com/concord-kv/concord/internal/member/peercall"
+	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
@@ -21,7 +22,7 @@ import (
 func (ms *Membership) Members(ctx context.Context) ([]kv.Member, error) {
 	// Apply all committed entries before the permission check, because one of them may enable
 	// authentication.
-	if err := ms.host.Barrier(ctx, kv.Strong); err != nil {
+	if err := ms.host.Path.Barrier(ctx, kv.Strong); err != nil {
 		return nil, err
 	}
 	if err := ms.host.Access.Authorize(ctx, kv.AnyUser); err != nil {
@@ -89,7 +90,7 @@ func (ms *Membership) UpdateMember(ctx context.Context, m kv.Member) error {
 	m.Zone = ""
 	m.NeverVote = false
 	m.Demoted = false
-	_, err := ms.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeUpdateMember(dst, m) })
+	_, err := ms.host.Path.Write(ctx, func(dst []byte) []byte { return machine.EncodeUpdateMember(dst, m) })
 	return err
 }
 
@@ -99,7 +100,7 @@ func (ms *Membership) MoveLeader(ctx context.Context, to kv.MemberID) error {
 		return err
 	}
 	if err := ms.host.Replica.TransferLeader(ctx, uint64(to)); err != nil {
-		return ms.host.MapError(err)
+		return writepath.MapError(err)
 	}
 	ms.host.Access.Audit(ctx, "leader move", kv.MemberID(ms.host.Replica.Status().Leader).String(), "")
 	return nil
@@ -229,33 +230,26 @@ func (ms *Membership) changeAsLeader(ctx context.Context, term kv.Term, changes 
 	if err := ms.checkPromotions(ctx, changes, urgent); err != nil {
 		return err
 	}
-	result, err := ms.proposeConfChange(ctx, conf)
-	if err != nil {
-		return ms.host.MapError(err)
-	}
-	if err, ok := result.(error); ok {
-		return err
-	}
-	return nil
+	return writepath.MapError(ms.proposeConfChange(ctx, conf))
 }
 
 // proposeConfChange proposes a Raft configuration change. It retries while another change or an
 // election is in progress, which usually takes milliseconds.
-func (ms *Membership) proposeConfChange(ctx context.Context, conf replica.ConfChange) (any, error) {
+func (ms *Membership) proposeConfChange(ctx context.Context, conf replica.ConfChange) error {
 	timeout := time.After(peercall.Timeout(ms.host.ElectionTimeout))
 	for {
-		result, err := ms.host.Replica.ProposeConfChange(ctx, conf)
+		err := ms.host.Path.ProposeConfChange(ctx, conf, writepath.DuringConflict|writepath.DuringQuarantine|writepath.WithoutResources)
 		temporary := errors.Is(err, replica.ErrChangePending) || errors.Is(err, replica.ErrNoLeader)
 		// Do not retry if conf.Term is set. Such a change comes from the autopilot, which does its
 		// own retries.
 		if !temporary || conf.Term != 0 {
-			return result, err
+			return err
 		}
 		select {
 		case <-ctx.Done():
-			return nil, err
+			return err
 		case <-timeout:
-			return nil, err
+			return err
 		case <-time.After(ms.host.Heartbeat):
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/leader/autopilot"
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/member/reports"
+	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/vfs"
@@ -31,6 +32,7 @@ type Host struct {
 	Dir   string // the data directory
 
 	Machine   *machine.Machine
+	Path      *writepath.Path
 	Replica   *replica.Replica
 	Transport *transport.Transport // nil without peers
 	Events    *events.Events
@@ -39,11 +41,7 @@ type Host struct {
 	Reports   *reports.Reporter
 	Peers     peercall.Client
 
-	Barrier        func(context.Context, kv.ReadLevel) error
-	Propose        func(_ context.Context, _ *events.Call, encode func([]byte) []byte) (kv.Header, error)
 	ChangeSettings func(context.Context, machine.SettingsChange) error
-	// MapError converts an error of the replica to one of package kv.
-	MapError func(error) error
 	// PeerAddr returns the address at which this member is connected to the given member. Without a
 	// connection, it returns that member's first address.
 	PeerAddr func(kv.Member) string
@@ -52,9 +50,6 @@ type Host struct {
 	AwaitHandover func(context.Context, kv.MemberID) error
 	// AwaitRemoval waits until another member confirms that the removal of this member is complete.
 	AwaitRemoval func(context.Context) error
-	// Conflict returns an error while this member rejects writes because it has found a conflicting
-	// cluster with the same name.
-	Conflict func() error
 }
 
 // Membership changes the member list. It is safe for concurrent use.

@@ -55,7 +55,7 @@ func (ms *Membership) isLevelTooLow(err error) bool {
 	}
 	// Rule out a conflict with another cluster, which has the same error code as a level that is
 	// too low. Mistaking one for the other could make the caller stop the member.
-	return ms.host.Machine.ClusterLevel() < machine.Level3 && ms.host.Conflict() == nil
+	return ms.host.Machine.ClusterLevel() < machine.Level3 && ms.host.Path.CheckConflict() == nil
 }
 
 // publishOnce writes this member's settings Zone and NeverVote to the replicated member list,
@@ -73,13 +73,13 @@ func (ms *Membership) publishOnce(ctx context.Context) error {
 	// Wait until all committed entries are applied, and check the member list again. The local
 	// state can be stale after a restart: the member may still be replaying its log, or may have
 	// missed an upgrade of the cluster.
-	if err := ms.host.Barrier(ctx, kv.Strong); err != nil || !slices.ContainsFunc(ms.host.Machine.Members(), outdated) {
+	if err := ms.host.Path.Barrier(ctx, kv.Strong); err != nil || !slices.ContainsFunc(ms.host.Machine.Members(), outdated) {
 		return err
 	}
 	if err := ms.host.Machine.RequireLevel(machine.Level3, NeverVoteFeature); err != nil {
 		return err
 	}
-	_, err := ms.host.Propose(ctx, nil, func(dst []byte) []byte {
+	_, err := ms.host.Path.Write(ctx, func(dst []byte) []byte {
 		return machine.EncodePlaceMember(dst, ms.host.ID, ms.host.Zone, ms.host.NeverVote)
 	})
 	return err

@@ -29,7 +29,7 @@ func (ms *Membership) ChangeAutopilot(ctx context.Context, edit func(*kv.Autopil
 	if ms.host.OperatorManaged {
 		return kv.Errorf(kv.FailedPrecondition, "this cluster has no autopilot: its members are added and removed manually, as in etcd")
 	}
-	if err := ms.host.Barrier(ctx, kv.Strong); err != nil {
+	if err := ms.host.Path.Barrier(ctx, kv.Strong); err != nil {
 		return err
 	}
 	old := ms.settings()

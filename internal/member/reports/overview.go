@@ -159,7 +159,7 @@ func (rep *Reporter) Overview(ctx context.Context) (kv.Overview, error) {
 		wait = peercall.Unit(rep.host.ElectionTimeout) / 2
 	}
 	short, cancel := context.WithTimeout(ctx, wait)
-	read := rep.host.Barrier(short, kv.Strong) == nil
+	read := rep.host.Path.Barrier(short, kv.Strong) == nil
 	cancel()
 	if err := ctx.Err(); err != nil {
 		return kv.Overview{}, err

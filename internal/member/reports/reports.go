@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/member/stats"
 	"github.com/concord-kv/concord/internal/member/watch"
+	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/wal"
@@ -31,6 +32,7 @@ type Host struct {
 	Done                     <-chan struct{} // closed when the member has ended
 
 	Machine   *machine.Machine
+	Path      *writepath.Path
 	Replica   *replica.Replica
 	Transport *transport.Transport // nil without peers
 	WAL       *wal.Log
@@ -41,7 +43,6 @@ type Host struct {
 	Peers     peercall.Client
 
 	Authorize func(context.Context, kv.Right) error
-	Barrier   func(context.Context, kv.ReadLevel) error
 	// Conflict returns the result of the health check "cluster_conflict". This check detects a
 	// second cluster with the same name and secret, but different data.
 	Conflict func() kv.Condition

@@ -225,7 +225,7 @@ func (h *Host) CheckWrites(ctx context.Context, ops []kv.Op) (all []kv.Violation
 			return nil, kv.ErrEmptyKey
 		}
 	}
-	if err := h.Barrier(ctx, kv.Strong); err != nil {
+	if err := h.Path.Barrier(ctx, kv.Strong); err != nil {
 		return nil, err
 	}
 	effect, whole, err := h.judge(ctx, &kv.Txn{Success: ops}, false)

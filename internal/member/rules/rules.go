@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 
 	"github.com/concord-kv/concord/internal/layout/schemakey"
+	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -21,16 +22,13 @@ import (
 // and [kv.SchemaAdmin].
 type Host struct {
 	Machine *machine.Machine
+	Path    *writepath.Path
 	Log     *slog.Logger
 	// Compile is nil in a program without a validator.
-	Compile kv.SchemaCompiler
-	// Barrier waits until this member has applied enough log entries to serve a read with the given
-	// consistency.
-	Barrier   func(context.Context, kv.ReadLevel) error
+	Compile   kv.SchemaCompiler
 	Caller    func(context.Context) *kv.Caller
 	Authorize func(context.Context, kv.Right) error
 	Txn       func(context.Context, kv.Txn) (kv.TxnResult, error)
-	Propose   func(ctx context.Context, encode func(dst []byte) []byte) (any, error)
 
 	// Rejections and Warnings count the transactions that have violated a schema.
 	Rejections, Warnings atomic.Uint64
@@ -40,7 +38,7 @@ type Host struct {
 // hidden returns a function that reports whether the quota or schema of a prefix must be hidden
 // from the caller.
 func (h *Host) hidden(ctx context.Context) (func(prefix string) bool, error) {
-	if err := h.Barrier(ctx, kv.Strong); err != nil {
+	if err := h.Path.Barrier(ctx, kv.Strong); err != nil {
 		return nil, err
 	}
 	subject := h.Machine.Subject(h.Caller(ctx))
@@ -53,7 +51,7 @@ func (h *Host) admit(ctx context.Context, rule, prefix string) error {
 	if len(prefix) > kv.MaxRulePrefix {
 		return kv.Errorf(kv.InvalidArgument, "the prefix of %s can have at most %d bytes", rule, kv.MaxRulePrefix)
 	}
-	if err := h.Barrier(ctx, kv.Strong); err != nil {
+	if err := h.Path.Barrier(ctx, kv.Strong); err != nil {
 		return err
 	}
 	return cmp.Or(h.Authorize(ctx, kv.ManageCluster), h.Machine.RequireLevel(machine.Level3, rule))
@@ -86,7 +84,7 @@ func (h *Host) changeQuota(ctx context.Context, c *kv.QuotaChange) (kv.Quota, er
 	if err := h.authorizeCount(ctx, c); err != nil {
 		return kv.Quota{}, err
 	}
-	result, err := h.Propose(ctx, func(dst []byte) []byte { return machine.EncodeQuota(dst, c) })
+	result, err := h.Path.Propose(ctx, writepath.Options{}, func(dst []byte) []byte { return machine.EncodeQuota(dst, c) })
 	if err != nil {
 		return kv.Quota{}, err
 	}
@@ -176,7 +174,7 @@ func (h *Host) admitSchema(ctx context.Context, prefix string) error {
 func (h *Host) changeSchema(ctx context.Context, s *kv.Schema) error {
 	if err := h.Machine.RequireLevel(machine.Level4, "a strict schema"); err != nil {
 		if !s.Strict {
-			_, err = h.Propose(ctx, func(dst []byte) []byte { return machine.EncodeSchema(dst, s) })
+			_, err = h.Path.Propose(ctx, writepath.Options{}, func(dst []byte) []byte { return machine.EncodeSchema(dst, s) })
 		}
 		return err
 	}

@@ -1,4 +1,4 @@
-package member
+package writepath
 
 import (
 	"sync"
@@ -14,8 +14,6 @@ type service struct {
 	// resumes.
 	stopped atomic.Pointer[chan struct{}]
 	mu      sync.Mutex
-
-	quarantine quarantine
 }
 
 func (s *service) resume() {
@@ -38,35 +36,38 @@ func (s *service) stop(quarantine bool) {
 
 // stopServing ends all reads and watches. If quarantine is true, the member stops because its data
 // may be wrong, and can resume later. Otherwise the stop is permanent.
-func (n *Node) stopServing(quarantine bool) {
-	n.service.stop(quarantine)
-	if n.watches != nil {
-		n.watches.Wake()
-	}
+func (p *Path) stopServing(quarantine bool) {
+	p.service.stop(quarantine)
+	p.host.OnStop()
 }
 
+// Stop ends all reads and watches for good. Call it after Host.Done was closed.
+func (p *Path) Stop() { p.stopServing(false) }
+
 // Stopped returns a channel that is closed when the member no longer serves requests.
-func (h watchHost) Stopped() <-chan struct{} { return *h.node.service.stopped.Load() }
+func (p *Path) Stopped() <-chan struct{} { return *p.service.stopped.Load() }
+
+// Quarantined reports whether the member rejects requests because its data may be wrong.
+func (p *Path) Quarantined() bool { return p.service.quarantined.Load() }
 
 // StopReason returns why the member does not serve requests.
-func (h watchHost) StopReason() error { return h.node.stopReason() }
-
-func (n *Node) stopReason() error {
+func (p *Path) StopReason() error {
 	select {
-	case <-n.done:
+	case <-p.host.Done:
 		return kv.ErrClosed
 	default:
 	}
-	if !n.isKnownToDiffer() {
-		return errNotCompared
+	if !p.isKnownToDiffer() {
+		return ErrNotCompared
 	}
 	return kv.ErrQuarantined
 }
 
-func (n *Node) checkServing() error {
+// CheckServing returns an error if the member has ended or is quarantined.
+func (p *Path) CheckServing() error {
 	select {
-	case <-*n.service.stopped.Load():
-		return n.stopReason()
+	case <-p.Stopped():
+		return p.StopReason()
 	default:
 		return nil
 	}

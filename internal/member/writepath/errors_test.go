@@ -1,4 +1,4 @@
-package member
+package writepath
 
 import (
 	"errors"
@@ -12,7 +12,7 @@ import (
 // The cause of a context can be an error that promises that nothing was done.
 func TestInterruptedWriteHasUnknownOutcome(t *testing.T) {
 	for _, cause := range []error{kv.ErrClosed, kv.ErrNoLeader} {
-		err := mapError(fmt.Errorf("%w: %w", replica.ErrTimeout, cause))
+		err := MapError(fmt.Errorf("%w: %w", replica.ErrTimeout, cause))
 		if !errors.Is(err, kv.ErrTimeout) || errors.Is(err, cause) {
 			t.Errorf("got %v, want only %v", err, kv.ErrTimeout)
 		}

@@ -1,4 +1,4 @@
-package member
+package writepath
 
 import (
 	"context"
@@ -35,19 +35,19 @@ func isOwnError(err error) bool {
 	return found
 }
 
-// mapReadError is like mapError, but for reads.
+// mapReadError is like MapError, but for reads.
 func mapReadError(err error) error {
 	// Return an error of package kv unchanged, even after a timeout. Unlike a write, a read has no
 	// unknown outcome to report.
 	if isOwnError(err) {
 		return err
 	}
-	return mapError(err)
+	return MapError(err)
 }
 
-// mapError converts err, an error of package replica, to an error of package kv. [errors.Is] still
+// MapError converts err, an error of package replica, to an error of package kv. [errors.Is] still
 // finds context errors.
-func mapError(err error) error {
+func MapError(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -70,4 +70,9 @@ func mapError(err error) error {
 		return e.to
 	}
 	return err
+}
+
+// UnexpectedResult returns the error for the result of a command that has the wrong type.
+func UnexpectedResult(result any) error {
+	return kv.Errorf(kv.Internal, "command returned an unexpected result type %T", result)
 }
