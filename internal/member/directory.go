@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"syscall"
 
+	"github.com/concord-kv/concord/internal/member/lifecycle"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/storage/vfs"
@@ -71,15 +72,15 @@ func (n *Node) corruptionError(err error) error {
 
 // dataLossError gives err the code [kv.DataLoss], and adds advice for the operator.
 func (n *Node) dataLossError(err error) error {
-	// If this member has peers, wrap err in a damageError. That type tells the caller that a fresh
+	// If this member has peers, wrap err in a DamageError. That type tells the caller that a fresh
 	// copy of the data from the peers may repair this member.
 	if n.cfg.OperatorManaged && len(n.cfg.Peers) > 1 {
 		return kv.Errorf(kv.DataLoss, "%w; remove this member from its cluster, add it again, and start it with an empty data directory",
-			&damageError{error: err})
+			&lifecycle.DamageError{Err: err})
 	}
 	if n.cfg.hasPeers() {
 		return kv.Errorf(kv.DataLoss, "%w; start this member with --rejoin (option Rejoin): "+
-			"it renames its data directory and copies the data from the other members", &damageError{error: err})
+			"it renames its data directory and copies the data from the other members", &lifecycle.DamageError{Err: err})
 	}
 	return withCause(ErrNoPeers, kv.Errorf(kv.DataLoss, "%w; restore a backup; "+
 		"if the cluster has other members, start this member with --peers and --rejoin, so that it copies the data from them", err))

@@ -1,7 +1,6 @@
 package member
 
 import (
-	"context"
 	"time"
 
 	"github.com/concord-kv/concord/internal/member/membership"
@@ -71,29 +70,6 @@ func (c *Config) discardData(e *discardError) error {
 	}
 	if err := datadir.MarkAutomatic(c.Hooks.Files, aside, e.cluster, e.next.ID); err != nil {
 		c.Logger.Warn("the old data will not be deleted automatically", "old-data", aside, "error", err)
-	}
-	return nil
-}
-
-// removeOlderCopies deletes the old data directories that earlier automatic rejoins have left
-// behind. It first waits until this member has caught up with the leader.
-func (n *Node) removeOlderCopies(ctx context.Context) error {
-	files := n.cfg.Hooks.Files
-	older := func() []string {
-		return datadir.OlderCopies(files, n.absoluteDir(), n.savedMemberFile().ClusterID, uint64(n.id))
-	}
-	if len(older()) == 0 {
-		return nil
-	}
-	if n.Ready(ctx) != nil { // the member has not caught up
-		return nil
-	}
-	for _, aside := range older() { // list them again, because an operator may have used a copy during the wait
-		if err := datadir.RemoveCopy(files, aside); err != nil {
-			n.log.Warn("cannot delete the data of an earlier automatic rejoin", "old-data", aside, "error", err)
-			continue
-		}
-		n.log.Info("deleted the data of an earlier automatic rejoin", "old-data", aside)
 	}
 	return nil
 }

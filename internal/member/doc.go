@@ -7,12 +7,15 @@
 //
 //   - open.go lists the steps of a start. start.go executes the decision about the data directory.
 //   - bootstrap.go forms a cluster, join.go joins one, and admit.go admits a member that joins.
-//   - heal.go and discard.go replace damaged data. copy.go stops a process on a copy of a data
-//     directory.
-//   - stop.go ends a member. removal.go and absence.go end a member that has left or was removed.
-//   - quarantine.go stops the service of a member whose data differs. conflict.go handles two
-//     clusters with one name.
-//   - read.go, write.go and space.go admit the requests of clients.
+//   - heal.go and discard.go replace damaged data at a start. copy.go stops a process on a copy of
+//     a data directory.
+//   - stop.go ends a member. conflict.go finds another cluster with the same name.
+//   - read.go, write.go and space.go check the limits and the free space for requests of clients.
 //
-// The package leader/autopilot decides when the voters change.
+// The parts of a member are subpackages, which parts.go connects. These also protect guarantees:
+//
+//   - writepath checks every proposal, lets reads wait for earlier writes, and quarantines a member
+//     whose data differs.
+//   - lifecycle ends a member that has left or was removed, and decides whether one may heal.
+//   - leader/autopilot decides when the voters change.
 package member

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/internal/member/lifecycle"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/internal/storage/wal"
 	"github.com/concord-kv/concord/kv"
@@ -107,19 +108,19 @@ func TestHealingIsRefusedForOtherData(t *testing.T) {
 		c.put(0, "k")
 		n, cluster, id := c.nodes[0], c.nodes[0].machine.Cluster(), c.nodes[2].id
 		poll.Until(t, "the ID of a running member counts as a copy", func() bool {
-			r, _ := n.serveFailure(t.Context(), failureRequest{Cluster: cluster, Member: id})
+			r, _ := n.healing.ServeFailure(t.Context(), lifecycle.FailureRequest{Cluster: cluster, Member: id})
 			return r.Copy
 		})
 		c.close(2)
 		c.put(0, "k")
-		for name, r := range map[string]failureRequest{
+		for name, r := range map[string]lifecycle.FailureRequest{
 			"newer entry":   {Cluster: cluster, Member: id, Committed: &wal.Position{Index: 1000}},
 			"other entry":   {Cluster: cluster, Member: id, Committed: &wal.Position{Index: 2, Term: 1000}},
 			"other cluster": {Cluster: cluster + 1, Member: id, Committed: new(wal.Position)},
 			"recovered":     {Cluster: cluster, Member: id, Committed: new(wal.Position), Recovery: 1},
 			"no member":     {Cluster: cluster, Member: id + 1, Committed: new(wal.Position)},
 		} {
-			if _, err := n.serveFailure(t.Context(), r); kv.CodeOf(err) != kv.FailedPrecondition {
+			if _, err := n.healing.ServeFailure(t.Context(), r); kv.CodeOf(err) != kv.FailedPrecondition {
 				t.Errorf("%s: %v, want a refusal", name, err)
 			}
 		}

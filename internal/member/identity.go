@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"github.com/concord-kv/concord/internal/member/lifecycle"
 	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/start"
@@ -96,7 +97,7 @@ func memberFileError(err error) error {
 	case errors.As(err, &format):
 		return kv.Errorf(kv.FailedPrecondition, "%w", err)
 	case errors.As(err, &corrupt):
-		return kv.Errorf(kv.DataLoss, "%w", &damageError{error: err})
+		return kv.Errorf(kv.DataLoss, "%w", &lifecycle.DamageError{Err: err})
 	}
 	return err
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/journaling"
 	"github.com/concord-kv/concord/internal/member/keyhost"
 	"github.com/concord-kv/concord/internal/member/leader/consistency"
+	"github.com/concord-kv/concord/internal/member/lifecycle"
 	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/member/password"
@@ -70,6 +71,8 @@ type Node struct {
 	record    *doctor.Record
 	attempts  *attempts.Tracker
 	doctor    *doctor.Doctor
+	removal   *lifecycle.Removal
+	healing   *lifecycle.Healing
 
 	comparison *consistency.Checker
 	Backups    *backups.Host
@@ -87,8 +90,7 @@ type Node struct {
 		file memberfile.File
 	}
 	conflicts  conflicts
-	secretFile atomic.Pointer[string]       // replaces Config.Cluster.SecretFile after a replacement of the keys
-	healed     atomic.Pointer[kv.Condition] // see reportHealing
+	secretFile atomic.Pointer[string] // replaces Config.Cluster.SecretFile after a replacement of the keys
 	claims     claims
 
 	// snapshotAddrs are this member's own peer addresses, as its newest snapshot records them. Once
@@ -106,10 +108,7 @@ type Node struct {
 		err    error       // the result of Close
 		failed error       // the first error of a loop
 		repair func()      // replaces damaged files from memory before a clean stop
-		left   atomic.Bool // the member leaves its cluster, or has left it
 		killed atomic.Bool // a test ends the member without handing over leadership
-		// removal is the confirmation that the removal of this member is complete, or nil.
-		removal atomic.Pointer[removalResponse]
 		// Close sets these errors, and Stop returns them.
 		leaveErr, majorityErr error
 	}
@@ -188,7 +187,7 @@ func (n *Node) runLoops(loops ...func(context.Context) error) {
 		// The others believe a failure only after Raft has stopped. runReplica reports lost
 		// entries.
 		if err := n.closing.failed; kv.CodeOf(err) == kv.DataLoss && !errors.Is(err, ErrLostEntries) {
-			n.announceFailure(context.WithoutCancel(ctx), err)
+			n.healing.AnnounceFailure(context.WithoutCancel(ctx), err)
 		}
 		if n.stopTransport != nil {
 			n.stopTransport() // so that the other members notice the end immediately
@@ -204,7 +203,7 @@ func (n *Node) isFailure(err error) bool {
 	if err == nil || errors.Is(err, context.Canceled) {
 		return false
 	}
-	hasLeftOnRequest := n.closing.left.Load() && errors.Is(err, ErrRemoved)
+	hasLeftOnRequest := n.removal.Requested() && errors.Is(err, ErrRemoved)
 	return !hasLeftOnRequest
 }
 

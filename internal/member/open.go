@@ -206,8 +206,8 @@ func (n *Node) startServing(ctx context.Context, id memberfile.File, members []k
 		}
 		n.addPeers(members)
 		peers.serve(n)
-		loops = append(loops, watchDuplicates, n.watchConflicts, n.updatePeers, n.findPeers(id), n.endWhenRemoved, n.journal.Fill,
-			n.removeOlderCopies, n.reportHealing, n.watchStoppedVoters)
+		loops = append(loops, watchDuplicates, n.watchConflicts, n.updatePeers, n.findPeers(id), n.removal.Watch, n.journal.Fill,
+			n.healing.RemoveOlderCopies, n.healing.Report, n.watchStoppedVoters)
 	}
 	n.runLoops(loops...)
 	return nil
@@ -304,14 +304,14 @@ func (n *Node) runReplica(ctx context.Context) error {
 		// that lacks an acknowledged write.
 		saveErr := n.updateMemberFile(func(f *memberfile.File) { f.LogLost = true })
 		err = n.dataLossError(fmt.Errorf("%w: the disk has lost data that it had reported as synced, or the data directory is an old copy", err))
-		isCopy := n.announceFailure(ctx, err)
+		isCopy := n.healing.AnnounceFailure(ctx, err)
 		if isCopy {
 			err = n.recordCopy(n.savedMemberFile())
 		}
 		return errors.Join(err, saveErr)
 	}
 	if err != nil {
-		n.announceFailure(ctx, err)
+		n.healing.AnnounceFailure(ctx, err)
 	}
 	return err
 }

@@ -120,6 +120,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	n.onClose("journal", n.journal.Close)
 	n.events.OnTiming(n.replica.SetTiming)
 	n.Reporter = n.newReporter(kv.ClusterID(id.ClusterID))
+	n.removal = n.newRemoval()
 	n.Membership = n.newMembership()
 	n.Backups = n.newBackupHost()
 	n.rules = n.newRulesHost()
@@ -129,7 +130,11 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	if err := n.checkSecret(); err != nil {
 		return err
 	}
-	return n.openContacts(id)
+	if err := n.openContacts(id); err != nil {
+		return err
+	}
+	n.healing = n.newHealing()
+	return nil
 }
 
 // openMachine creates the empty state machine. The log and the snapshots must be open.
@@ -200,7 +205,7 @@ func (n *Node) restoreError(id memberfile.File, err error) error {
 		return n.dataLossError(err)
 	}
 	if errors.Is(err, replica.ErrOtherCluster) {
-		// The files belong to another cluster. Do not return a damageError, because the member
+		// The files belong to another cluster. Do not return a DamageError, because the member
 		// could then discard these files automatically to get a new copy of the data.
 		return kv.Errorf(kv.DataLoss, "%w, but member.json belongs to cluster %x: one of them was copied from another directory",
 			err, id.ClusterID)

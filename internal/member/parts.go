@@ -10,6 +10,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/integrity"
 	"github.com/concord-kv/concord/internal/member/journaling"
 	"github.com/concord-kv/concord/internal/member/levels"
+	"github.com/concord-kv/concord/internal/member/lifecycle"
 	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/member/reports"
@@ -76,7 +77,7 @@ func (n *Node) addReport(r *kv.MemberReport) {
 	if c := n.addressCondition(); c != nil {
 		r.Wrong = append(r.Wrong, *c)
 	}
-	if c := n.healed.Load(); c != nil {
+	if c := n.healing.Condition(); c != nil {
 		r.Wrong = append(r.Wrong, *c)
 	}
 	if n.wal.Damaged() || len(n.snapshots.Damaged()) > 0 {
@@ -94,7 +95,23 @@ func (n *Node) newMembership() *membership.Membership {
 		Machine: n.machine, Replica: n.replica, Transport: n.transport, Events: n.events, Log: n.log,
 		Access: n.Access, Reports: n.Reporter, Peers: n.peerClient(),
 		Path: n.path, ChangeSettings: n.changeSettings, PeerAddr: n.peerAddr,
-		AwaitHandover: n.journal.AwaitHandover, AwaitRemoval: n.awaitRemoval,
+		AwaitHandover: n.journal.AwaitHandover, AwaitRemoval: n.removal.Await,
+	})
+}
+
+func (n *Node) newRemoval() *lifecycle.Removal {
+	return lifecycle.NewRemoval(lifecycle.RemovalHost{
+		ID: n.id, OperatorManaged: n.cfg.OperatorManaged, Discovers: n.cfg.Cluster.Name != "",
+		Heartbeat: n.cfg.Heartbeat, ElectionTimeout: n.cfg.ElectionTimeout, Done: n.done,
+		Machine: n.machine, Replica: n.replica, Transport: n.transport, Peers: n.peerClient(), UpdateFile: n.updateMemberFile,
+	})
+}
+
+func (n *Node) newHealing() *lifecycle.Healing {
+	return lifecycle.NewHealing(lifecycle.HealingHost{
+		ID: n.id, ElectionTimeout: n.cfg.ElectionTimeout, Files: n.cfg.Hooks.Files, Dir: n.absoluteDir(),
+		Machine: n.machine, Replica: n.replica, WAL: n.wal, Path: n.path, Transport: n.transport, Peers: n.peerClient(),
+		Histories: n.histories, Reports: n.Reporter, Log: n.log, SavedFile: n.savedMemberFile, Ready: n.Ready,
 	})
 }
 

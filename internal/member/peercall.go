@@ -12,9 +12,9 @@ import (
 	"github.com/concord-kv/concord/internal/member/journaling"
 	"github.com/concord-kv/concord/internal/member/keyhost"
 	"github.com/concord-kv/concord/internal/member/leader/consistency"
+	"github.com/concord-kv/concord/internal/member/lifecycle"
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/member/writepath"
-	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -66,15 +66,6 @@ type (
 		Recoveries []memberfile.Recovery `json:"recoveries,omitempty"`
 	}
 
-	// removalRequest asks whether the removal of a member is complete, and why it was removed.
-	removalRequest struct {
-		Member kv.MemberID `json:"removal,string"`
-	}
-	removalResponse struct {
-		Cause     machine.Removal `json:"cause"`
-		DeadAfter time.Duration   `json:"dead_after"`
-	}
-
 	// memoryRequest announces that a voter has reached its memory limit, or has free memory again.
 	// It is sent only if the quorum depends on this voter.
 	memoryRequest struct {
@@ -120,9 +111,13 @@ var peerMethods = []struct {
 		return n.serveJoin(ctx, joinRequest(r))
 	})},
 	{name: "depart", handle: handler((*Node).ServeDeparture)},
-	{name: "failure", handle: handler((*Node).serveFailure)},
+	{name: "failure", handle: handler(func(n *Node, ctx context.Context, r lifecycle.FailureRequest) (lifecycle.FailureResponse, error) {
+		return n.healing.ServeFailure(ctx, r)
+	})},
 	{name: "lead", handle: handler((*Node).ServeLead)},
-	{name: "removal", handle: handler((*Node).serveRemoval)},
+	{name: "removal", handle: handler(func(n *Node, ctx context.Context, r lifecycle.RemovalRequest) (lifecycle.RemovalResponse, error) {
+		return n.removal.Serve(ctx, r)
+	})},
 	{name: "contact", handle: handler((*Node).serveContact)},
 	{name: "claim", handle: handler((*Node).confirmClaim)},
 	{name: "meet", handle: handler((*Node).serveMembers)},

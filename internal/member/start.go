@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/concord-kv/concord/internal/member/lifecycle"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/start"
 	"github.com/concord-kv/concord/kv"
@@ -64,7 +65,7 @@ func (n *Node) inspect(peers *peerHandler) (*startup, error) {
 	}
 	s := &startup{node: n, peers: peers, facts: facts, identityErr: identityErr, ownerErr: n.checkOwner(facts.File)}
 	s.facts.OtherOwner = s.ownerErr != nil
-	s.facts.HealedRecently = healedRecently(facts.File.HealedAt)
+	s.facts.HealedRecently = lifecycle.HealedRecently(facts.File.HealedAt)
 	return s, nil
 }
 
@@ -119,7 +120,7 @@ func (s *startup) decideAfterDamage(ctx context.Context, id memberfile.File, err
 	// Despite its name, start.MixedFiles covers any unusable data that cannot be replaced with a
 	// copy from the peers.
 	s.facts.Damage = start.MixedFiles
-	if _, damaged := errors.AsType[*damageError](err); damaged {
+	if _, damaged := errors.AsType[*lifecycle.DamageError](err); damaged {
 		s.facts.Damage = start.DamagedFiles
 	}
 	if decided := s.decideAndAct(ctx); decided != nil {
@@ -137,7 +138,7 @@ func (s *startup) cause(state start.State) error {
 		return kv.Errorf(kv.FailedPrecondition, "this member has discarded its data to join its cluster again: "+
 			"set the cluster name or the list of peers; for a new cluster, use an empty data directory")
 	case start.Removed:
-		return n.removedError()
+		return lifecycle.RemovedError(n.cfg.Cluster.Name != "")
 	case start.RemovedWhileAbsent:
 		// Wrap ErrRemoved, not ErrRemovedWhileAbsent. The latter makes the caller start the member
 		// again, which cannot succeed here.
@@ -150,7 +151,7 @@ func (s *startup) cause(state start.State) error {
 		if s.facts.Identity == start.Unreadable {
 			return memberFileError(s.identityErr)
 		}
-		return &damageError{error: kv.Errorf(kv.DataLoss, "%s contains files of a member, but no %s: restore that file or a backup, "+
+		return &lifecycle.DamageError{Err: kv.Errorf(kv.DataLoss, "%s contains files of a member, but no %s: restore that file or a backup, "+
 			"or use an empty data directory", n.cfg.Dir, memberfile.Name)}
 	case start.LostLog:
 		return n.dataLossError(errors.New("the data directory belongs to a cluster, but its wal directory with the log is missing or empty"))
@@ -170,11 +171,11 @@ func (s *startup) refusal(state start.State) error {
 	switch s.facts.Answer {
 	case start.OriginalRuns:
 		return s.node.recordCopy(s.facts.File)
-	case start.Replaceable: // the member has already healed within healPause
+	case start.Replaceable: // the member has already healed within a day
 		return fmt.Errorf("%w; it does not do this by itself twice in a day: check the disk", cause)
 	case start.MayBeNeeded:
 		refusal := kv.Errorf(kv.DataLoss, "%w; it does not do this by itself: %v", cause, s.answerErr)
-		anotherAttemptCanSucceed := state == start.LostEntries && errors.Is(s.answerErr, errNoAnswer)
+		anotherAttemptCanSucceed := state == start.LostEntries && errors.Is(s.answerErr, lifecycle.ErrNoAnswer)
 		if anotherAttemptCanSucceed {
 			return withCause(ErrLostEntries, refusal)
 		}

@@ -8,12 +8,20 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/internal/member/lifecycle"
 	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/kv"
 )
+
+// ErrRemoved is the error of a member that has left the cluster or was removed from it.
+var ErrRemoved = lifecycle.ErrRemoved
+
+// ErrRemovedWhileAbsent wraps [ErrRemoved]. The next call of Open joins with a new member ID.
+var ErrRemovedWhileAbsent = lifecycle.ErrRemovedWhileAbsent
 
 // ErrMajorityLost means that this member has stopped, although the running members need its vote.
 var ErrMajorityLost = kv.Errorf(kv.FailedPrecondition,
@@ -101,6 +109,24 @@ func (n *Node) hasEnded() bool {
 	default:
 		return false
 	}
+}
+
+// Leave implements [kv.ClusterAdmin]. After the member has left the cluster, [Node.Err] returns
+// nil. The caller must still call Close.
+func (n *Node) Leave(ctx context.Context) error {
+	if err := n.Authorize(ctx, kv.ManageCluster); err != nil {
+		return err
+	}
+	if err := n.removal.Leave(ctx, n); err != nil {
+		return err
+	}
+	n.log.Info("left the cluster", "id", n.id, "cluster", n.machine.Cluster())
+	n.stopLoops()
+	<-n.done
+	if err := n.updateMemberFile(func(f *memberfile.File) { f.Left = true }); err != nil {
+		return fmt.Errorf("the member has left the cluster, but this could not be saved in its data directory: %w", err)
+	}
+	return nil
 }
 
 // leaveOnClose removes this member from the cluster, if it has the option LeaveOnClose. The last

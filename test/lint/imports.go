@@ -42,6 +42,11 @@ var mayImport = map[string]string{
 	"internal/member": helpers + "kv observe internal/layout/... internal/member/... internal/cluster/... " +
 		"internal/keys/wiring internal/journal internal/replica internal/state/... internal/storage/...",
 	"internal/member/leader": "kv internal/replica internal/state/machine internal/sys/attempts internal/sys/backoff internal/sys/bounds",
+	"internal/member/writepath": "kv observe internal/member/events internal/member/leader/consistency internal/replica " +
+		"internal/state/machine internal/storage/memberfile internal/storage/wal",
+	"internal/member/lifecycle": helpers + "kv internal/cluster/transport internal/member/contacts internal/member/membership " +
+		"internal/member/peercall internal/member/reports internal/member/writepath internal/replica internal/state/machine " +
+		"internal/storage/...",
 
 	// Above kv: features for any store.
 	"internal/keys":           anyStore,
