@@ -39,7 +39,7 @@ func (c comparedCluster) LastApplied() kv.Index {
 func (c comparedCluster) LastCommitted(ctx context.Context) (kv.Index, error) {
 	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout(c.cfg.ElectionTimeout))
 	defer cancel()
-	err := c.replica.ReadIndex(ctx)
+	err := c.replica.ReadIndex(ctx) // unlike a barrier, this also works on a quarantined member
 	return c.LastApplied(), err
 }
 
