@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/journaling"
 	"github.com/concord-kv/concord/internal/member/keyhost"
 	"github.com/concord-kv/concord/internal/member/leader/consistency"
+	"github.com/concord-kv/concord/internal/member/lifecycle"
 	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/member/password"
@@ -26,6 +27,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/rules"
 	"github.com/concord-kv/concord/internal/member/stats"
 	"github.com/concord-kv/concord/internal/member/watch"
+	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
@@ -48,7 +50,6 @@ type Node struct {
 	cfg       Config
 	log       *slog.Logger
 	id        kv.MemberID
-	replayTo  uint64       // the commit index that was stored at the start
 	keys      *secret.Ring // nil without a cluster secret
 	peerTLS   *peertls.TLS // nil without TLS between members
 	wal       *wal.Log
@@ -57,6 +58,7 @@ type Node struct {
 	timeline  *timeline
 	journal   *journaling.Service
 	replica   *replica.Replica
+	path      *writepath.Path
 	transport *transport.Transport // nil for a member without peers
 	discovery *peerDiscovery       // nil unless the cluster was configured by name
 	resolver  *transport.Resolver
@@ -69,6 +71,8 @@ type Node struct {
 	record    *doctor.Record
 	attempts  *attempts.Tracker
 	doctor    *doctor.Doctor
+	removal   *lifecycle.Removal
+	healing   *lifecycle.Healing
 
 	comparison *consistency.Checker
 	Backups    *backups.Host
@@ -86,9 +90,7 @@ type Node struct {
 		file memberfile.File
 	}
 	conflicts  conflicts
-	secretFile atomic.Pointer[string]       // replaces Config.Cluster.SecretFile after a replacement of the keys
-	healed     atomic.Pointer[kv.Condition] // see reportHealing
-	service    service
+	secretFile atomic.Pointer[string] // replaces Config.Cluster.SecretFile after a replacement of the keys
 	claims     claims
 
 	// snapshotAddrs are this member's own peer addresses, as its newest snapshot records them. Once
@@ -106,10 +108,7 @@ type Node struct {
 		err    error       // the result of Close
 		failed error       // the first error of a loop
 		repair func()      // replaces damaged files from memory before a clean stop
-		left   atomic.Bool // the member leaves its cluster, or has left it
 		killed atomic.Bool // a test ends the member without handing over leadership
-		// removal is the confirmation that the removal of this member is complete, or nil.
-		removal atomic.Pointer[removalResponse]
 		// Close sets these errors, and Stop returns them.
 		leaveErr, majorityErr error
 	}
@@ -165,7 +164,7 @@ func (n *Node) background(name string, f func(context.Context)) {
 // runLoops runs each background loop of the member on its own goroutine. If one loop fails, all
 // loops end and the member fails.
 func (n *Node) runLoops(loops ...func(context.Context) error) {
-	ctx, cancel := context.WithCancel(attempts.NewContext(asCluster(context.Background()), n.attempts))
+	ctx, cancel := context.WithCancel(attempts.NewContext(writepath.AsCluster(context.Background()), n.attempts))
 	n.stopLoops = cancel
 	var group sync.WaitGroup
 	var once sync.Once
@@ -188,13 +187,13 @@ func (n *Node) runLoops(loops ...func(context.Context) error) {
 		// The others believe a failure only after Raft has stopped. runReplica reports lost
 		// entries.
 		if err := n.closing.failed; kv.CodeOf(err) == kv.DataLoss && !errors.Is(err, ErrLostEntries) {
-			n.announceFailure(context.WithoutCancel(ctx), err)
+			n.healing.AnnounceFailure(context.WithoutCancel(ctx), err)
 		}
 		if n.stopTransport != nil {
 			n.stopTransport() // so that the other members notice the end immediately
 		}
 		close(n.done)
-		n.stopServing(false)
+		n.path.Stop()
 	}()
 }
 
@@ -204,7 +203,7 @@ func (n *Node) isFailure(err error) bool {
 	if err == nil || errors.Is(err, context.Canceled) {
 		return false
 	}
-	hasLeftOnRequest := n.closing.left.Load() && errors.Is(err, ErrRemoved)
+	hasLeftOnRequest := n.removal.Requested() && errors.Is(err, ErrRemoved)
 	return !hasLeftOnRequest
 }
 
@@ -225,10 +224,10 @@ func (n *Node) Err() error {
 // member is quarantined.
 func (n *Node) Ready(ctx context.Context) error {
 	for {
-		err := n.barrier(ctx, kv.Strong)
+		err := n.path.Barrier(ctx, kv.Strong)
 		switch {
 		case err == nil:
-			return n.conflictError()
+			return n.path.CheckConflict()
 		case ctx.Err() != nil:
 			return ctx.Err()
 		}
