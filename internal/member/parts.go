@@ -26,6 +26,7 @@ func (n *Node) newAccess() *access.Access {
 		Records: func(ctx context.Context, q kv.HistoryQuery) (kv.HistoryPage, error) {
 			return n.journal.Records(ctx, q) // the journal is created later
 		},
+		Leader: leader{Node: n},
 	})
 }
 

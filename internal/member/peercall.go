@@ -133,6 +133,7 @@ var peerMethods = []struct {
 	{name: "memory", handle: handler((*Node).setPeerMemory)},
 	{name: "hashes", handle: handler((*Node).serveHashes)},
 	{name: "change", handle: handler((*Node).ServeChange)},
+	{name: "end-root", handle: handler((*Node).ServeEndRoot)},
 }
 
 func handler[Request, Response any](

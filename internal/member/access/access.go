@@ -18,6 +18,7 @@ import (
 
 // Host gives [Access] the components of the member that it depends on.
 type Host struct {
+	Leader          Leader
 	Machine         *machine.Machine
 	Events          *events.Events
 	Log             *slog.Logger

@@ -85,13 +85,7 @@ func (a *Access) AccessTokens(ctx context.Context) ([]kv.AccessToken, kv.Header,
 }
 
 func (a *Access) RevokeAccessToken(ctx context.Context, id kv.TokenID) (kv.Header, error) {
-	revoke := func(t *auth.Tables, _ *auth.Subject) (*auth.Tables, error) { return t.RevokeAccessToken(id) }
-	return a.keepingRoot(ctx, revoke, func() (kv.Header, error) {
-		if err := a.recordRevocation(ctx, id); err != nil {
-			return kv.Header{}, err
-		}
-		return a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeRevokeAccessToken(dst, id) })
-	})
+	return a.restrict(ctx, nil, restriction{Token: id})
 }
 
 // recordRevocation writes a key that marks a root token as revoked; see [revokedkey.Of].

@@ -2,51 +2,161 @@ package access
 
 import (
 	"context"
+	"errors"
+	"time"
 
-	"github.com/concord-kv/concord/internal/state/auth"
+	"github.com/concord-kv/concord/internal/member/events"
 	"github.com/concord-kv/concord/kv"
 )
 
-// preview returns the tables that a change by the given caller would produce.
-type preview func(t *auth.Tables, by *auth.Subject) (*auth.Tables, error)
+// Of two concurrent changes, each could rely on the root credential that the other ends. The log
+// entries of these changes have no condition, so the leader checks and proposes them one at a time.
 
-// keepingRoot calls propose, unless the change would end the last of the
-// [auth.Tables.UsableRoots]; then it returns [kv.ErrLastRoot]. The program that embeds the member
-// needs no credential, and is not restricted.
-func (a *Access) keepingRoot(ctx context.Context, change preview, propose func() (kv.Header, error)) (kv.Header, error) {
-	if kv.CallerOf(ctx) == nil {
-		return propose()
+// Leader connects [Access] with the leader of the cluster. Each method returns [kv.ErrNotLeader] if
+// it has done nothing because the leader has changed.
+type Leader interface {
+	// Settle returns the term in which this member leads. Every earlier call of ProposeInTerm, on
+	// any member, has then been applied here, or will never be.
+	Settle(context.Context) (kv.Term, error)
+	// ProposeInTerm proposes a command of the caller that only the leader of the term may append.
+	ProposeInTerm(_ context.Context, _ kv.Term, encode func([]byte) []byte) (kv.Header, error)
+	// EndRoot calls [Access.ServeEndRoot] on the leader.
+	EndRoot(context.Context, EndRootRequest) (EndRootResponse, error)
+}
+
+// EndRootRequest asks the leader to end a root credential, unless it is the last one.
+type EndRootRequest struct {
+	Change restriction `json:"end-root"`
+	Caller kv.Caller   `json:"caller"`
+	Author *kv.Author  `json:"author,omitempty"`
+}
+
+// EndRootResponse has no header if nothing was done, because the leader or the credentials have
+// changed. The sender must then check its change again.
+type EndRootResponse struct {
+	Header *kv.Header `json:"header,omitempty"`
+}
+
+// restrict makes a change, unless that would end the last usable root credential; then it returns
+// [kv.ErrLastRoot]. The program that embeds the member needs no credential, and is not restricted.
+// call can be nil.
+func (a *Access) restrict(ctx context.Context, call *events.Call, r restriction) (kv.Header, error) {
+	for kv.CallerOf(ctx) != nil {
+		if err := a.host.Barrier(ctx, kv.Strong); err != nil {
+			return kv.Header{}, err
+		}
+		ends, remaining := a.endsRoot(ctx, r)
+		if !ends {
+			break
+		}
+		if remaining == 0 {
+			return kv.Header{}, kv.ErrLastRoot
+		}
+		response, err := a.host.Leader.EndRoot(ctx, EndRootRequest{Change: r, Caller: *a.Caller(ctx), Author: kv.AuthorOf(ctx)})
+		switch {
+		case kv.CodeOf(err) == kv.Unsupported:
+			return a.endRootUnderOldLeader(ctx, call, r)
+		case err != nil && !errors.Is(err, kv.ErrNotLeader):
+			return kv.Header{}, err
+		case response.Header != nil:
+			_ = a.host.Barrier(ctx, kv.Strong) // the change is made, even if this member cannot apply it in time
+			return *response.Header, nil
+		}
+		select {
+		case <-ctx.Done():
+			return kv.Header{}, ctx.Err()
+		case <-time.After(a.host.ElectionTimeout / 10):
+		}
 	}
-	if err := a.host.Barrier(ctx, kv.Strong); err != nil {
+	return a.proposeRestriction(ctx, call, r)
+}
+
+func (a *Access) proposeRestriction(ctx context.Context, call *events.Call, r restriction) (kv.Header, error) {
+	if err := a.recordIfRevocation(ctx, r); err != nil {
 		return kv.Header{}, err
 	}
-	ends, _ := a.endsRoot(ctx, change)
-	if !ends {
-		return propose()
+	return a.host.Propose(ctx, call, r.encode)
+}
+
+func (a *Access) recordIfRevocation(ctx context.Context, r restriction) error {
+	if !r.revokesToken() {
+		return nil
 	}
-	// Of two concurrent changes, each could otherwise rely on the credential that the other ends.
-	select {
-	case a.endingRoot <- struct{}{}:
-		defer func() { <-a.endingRoot }()
-	case <-ctx.Done():
-		return kv.Header{}, ctx.Err()
+	return a.recordRevocation(ctx, r.Token)
+}
+
+// ServeEndRoot runs on the leader.
+func (a *Access) ServeEndRoot(ctx context.Context, r EndRootRequest) (EndRootResponse, error) {
+	ctx = kv.WithCaller(ctx, r.Caller)
+	if r.Author != nil {
+		ctx = kv.WithAuthor(ctx, *r.Author)
+	} else {
+		ctx = kv.WithAuthor(ctx, kv.Author{Interface: kv.InterfaceEmbedded})
 	}
-	ends, remaining := a.endsRoot(ctx, change)
-	if ends && remaining == 0 {
+	h, err := a.endRootAsLeader(ctx, r.Change)
+	if errors.Is(err, kv.ErrNotLeader) {
+		return EndRootResponse{}, nil
+	}
+	return EndRootResponse{Header: h}, err
+}
+
+// endRootAsLeader returns no header if r does not end one of several root credentials.
+func (a *Access) endRootAsLeader(ctx context.Context, r restriction) (*kv.Header, error) {
+	unlock, err := a.lockRoots(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	// A read is not enough: the previous change can still be uncommitted if its caller has left.
+	term, err := a.host.Leader.Settle(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if ends, remaining := a.endsRoot(ctx, r); !ends || remaining == 0 {
+		return nil, nil
+	}
+	if err := a.recordIfRevocation(ctx, r); err != nil {
+		return nil, err
+	}
+	h, err := a.host.Leader.ProposeInTerm(ctx, term, r.encode)
+	if err != nil {
+		return nil, err
+	}
+	return &h, nil
+}
+
+// endRootUnderOldLeader orders only the changes of this member, because releases up to 0.5.0 do not
+// know [EndRootRequest].
+func (a *Access) endRootUnderOldLeader(ctx context.Context, call *events.Call, r restriction) (kv.Header, error) {
+	unlock, err := a.lockRoots(ctx)
+	if err != nil {
+		return kv.Header{}, err
+	}
+	defer unlock()
+	if ends, remaining := a.endsRoot(ctx, r); ends && remaining == 0 {
 		return kv.Header{}, kv.ErrLastRoot
 	}
-	return propose()
+	return a.proposeRestriction(ctx, call, r)
+}
+
+func (a *Access) lockRoots(ctx context.Context) (unlock func(), _ error) {
+	select {
+	case a.endingRoot <- struct{}{}:
+		return func() { <-a.endingRoot }, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
 }
 
 // endsRoot reports whether a change ends a usable root credential, and how many then remain. A
 // change that the state machine will reject ends none.
-func (a *Access) endsRoot(ctx context.Context, change preview) (ends bool, remaining int) {
+func (a *Access) endsRoot(ctx context.Context, r restriction) (ends bool, remaining int) {
 	tables := a.host.Machine.AuthTables()
 	caller := a.host.Machine.Subject(a.Caller(ctx))
 	if !tables.Enabled() || !caller.IsRoot() {
 		return false, 0
 	}
-	next, err := change(tables, &caller)
+	next, err := r.preview(tables, &caller)
 	if err != nil {
 		return false, 0
 	}

@@ -3,7 +3,6 @@ package access
 import (
 	"context"
 
-	"github.com/concord-kv/concord/internal/state/auth"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -22,12 +21,7 @@ func (a *Access) ChangeToken(ctx context.Context, id kv.TokenID, c kv.TokenChang
 	if err := a.admitChange(ctx, kv.ManageAuth, "a limit or suspension of a token"); err != nil {
 		return t, h, err
 	}
-	suspend := func(tables *auth.Tables, by *auth.Subject) (*auth.Tables, error) {
-		return tables.LimitAccessToken(by, id, kv.TokenLimits{Suspended: c.Suspended != nil && *c.Suspended})
-	}
-	h, err = a.keepingRoot(ctx, suspend, func() (kv.Header, error) {
-		return a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeTokenChange(dst, id, c) })
-	})
+	h, err = a.restrict(ctx, nil, restriction{Token: id, Limits: &c})
 	if err != nil {
 		return t, h, err
 	}

@@ -3,6 +3,7 @@ package access
 import (
 	"context"
 
+	"github.com/concord-kv/concord/internal/member/events"
 	"github.com/concord-kv/concord/internal/member/password"
 	"github.com/concord-kv/concord/internal/state/auth"
 	"github.com/concord-kv/concord/internal/state/machine"
@@ -40,8 +41,13 @@ func (a *Access) changeAuth(ctx context.Context, c auth.Change) (kv.Header, erro
 
 // restrictUser is like changeAuth, for a change that can end the access of a user.
 func (a *Access) restrictUser(ctx context.Context, c auth.Change) (kv.Header, error) {
-	change := func(t *auth.Tables, _ *auth.Subject) (*auth.Tables, error) { return t.With(&c) }
-	return a.keepingRoot(ctx, change, func() (kv.Header, error) { return a.changeAuth(ctx, c) })
+	call := a.host.Events.Begin(ctx, new(events.Call), observe.OpAuth)
+	h, err := a.restrict(ctx, call, restriction{User: &c})
+	if call != nil {
+		call.Revision = int64(h.Revision)
+		a.host.Events.End(ctx, call, err)
+	}
+	return h, err
 }
 
 func (a *Access) AddUser(ctx context.Context, u kv.NewUser) (kv.Header, error) {
