@@ -197,6 +197,7 @@ func (n *Node) sendFailure(ctx context.Context, request failureRequest, peers *p
 			code := kv.CodeOf(err)
 			refused := code == kv.FailedPrecondition || code == kv.Unsupported
 			if err == nil || refused {
+				peers.sentFailure = true
 				return response, err
 			}
 		}

@@ -56,7 +56,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 			// added this member later, so try to join the cluster.
 			cfg.JoinExisting = true
 		default:
-			return nil, err
+			return nil, reportOpenError(ctx, cfg, err)
 		}
 		if err := cfg.reopenListener(); err != nil {
 			return nil, err
@@ -90,6 +90,11 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 		return nil, err
 	}
 	peers := newPeerHandler(cfg.ElectionTimeout)
+	defer func() {
+		if err != nil && peers.sentFailure {
+			err = &reportedError{err}
+		}
+	}()
 
 	// 1. Lock the data directory and inspect it. This step reads neither the Raft log nor the
 	//    snapshots.

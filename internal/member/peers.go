@@ -29,6 +29,7 @@ type peerHandler struct {
 	// callerAddrs contains the addresses of the last peer that called while this member was still
 	// starting. If the start fails, sendFailure reports the failure to that peer first.
 	callerAddrs atomic.Pointer[[]string]
+	sentFailure bool // a peer has responded to sendFailure; owned by the goroutine of Open
 }
 
 var _ transport.Handler = (*peerHandler)(nil)

@@ -126,6 +126,7 @@ func (d *Doctor) Run(ctx context.Context) error {
 	}
 	for sleep(ctx, interval/2) {
 		d.setMembers(d.host.Machine.Members())
+		d.setPeerAddrs(d.host.ID, d.host.Machine.Members())
 		d.noteRemovals()
 		d.save(dir)
 	}
@@ -187,7 +188,8 @@ type streaks map[problem]int
 var minStreak = map[string]int{
 	"leader": 3, "no_majority": 2, "member_fault": 2, "link": 2, "learner": 3, "behind": 2, "copy": 3, "slow_link": 3, "cpu": 3,
 	"no_report": 2, "watch_lag": 2, "peer_port": 2, "unresponsive": 2, "client_port": 3, "gossip_port": 3, "address": 3, "voters": 5,
-	"address_taken": 5, // a recreated container has a new hardware address before its member responds
+	"memory_low":    10, // a compaction or a garbage collection may free the memory
+	"address_taken": 5,  // a recreated container has a new hardware address before its member responds
 }
 
 // confirmed filters out short-lived problems. Pass it the problems that the latest measurement has

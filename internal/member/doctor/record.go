@@ -28,6 +28,7 @@ type history struct {
 	Events   []kv.ClusterEvent `json:"events"`
 	Findings []episode         `json:"findings"`
 	Slow     []kv.SlowRequest  `json:"slow_requests"`
+	Addrs    PeerAddrs         `json:"peer_addrs,omitzero"`
 }
 
 // episode is one period during which a problem existed. The embedded Finding is the latest
@@ -260,13 +261,18 @@ func (r *Record) Counts() map[string]int {
 //     which works even on a full disk.
 const fileName, runningName = "events.json", "running"
 
-// open loads the events and findings that earlier runs of the member have saved in dir, and reports
-// whether the previous run has crashed. A damaged file counts as empty.
-func (r *Record) open(dir string) (crashed bool) {
-	var old history
-	if data, err := os.ReadFile(filepath.Join(dir, fileName)); err != nil || json.Unmarshal(data, &old) != nil {
-		old = history{}
+// readHistory reads the record in dir. A damaged file counts as empty.
+func readHistory(dir string) (h history) {
+	if data, err := os.ReadFile(filepath.Join(dir, fileName)); err != nil || json.Unmarshal(data, &h) != nil {
+		return history{}
 	}
+	return h
+}
+
+// open loads the events and findings that earlier runs of the member have saved in dir, and reports
+// whether the previous run has crashed.
+func (r *Record) open(dir string) (crashed bool) {
+	old := readHistory(dir)
 	for i := range old.Findings {
 		f := &old.Findings[i]
 		f.Ended = max(f.Began, cmp.Or(f.Ended, f.Quiet, old.Saved))

@@ -1,0 +1,39 @@
+package doctor
+
+import (
+	"path/filepath"
+	"slices"
+
+	"github.com/concord-kv/concord/internal/storage/datadir"
+	"github.com/concord-kv/concord/kv"
+)
+
+// PeerAddrs contains the peer addresses of a member, and those of the voters of its cluster. The
+// record keeps them for a start that fails before it has read the member list.
+type PeerAddrs struct {
+	Own    []string `json:"own"`
+	Voters []string `json:"voters"`
+}
+
+// LastPeerAddrs returns the addresses from the last run of the member with this data directory.
+// They are empty if the record is missing or unreadable.
+func LastPeerAddrs(dataDir string) PeerAddrs {
+	return readHistory(filepath.Join(dataDir, datadir.DiagnosisDir)).Addrs
+}
+
+func (r *Record) setPeerAddrs(self kv.MemberID, members []kv.Member) {
+	var addrs PeerAddrs
+	for _, m := range members {
+		if m.ID == self {
+			addrs.Own = m.PeerAddrs
+		} else if !m.Learner {
+			addrs.Voters = append(addrs.Voters, m.PeerAddrs...)
+		}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if old := r.history.Addrs; !slices.Equal(addrs.Own, old.Own) || !slices.Equal(addrs.Voters, old.Voters) {
+		r.history.Addrs = addrs
+		r.changed = true
+	}
+}
