@@ -38,7 +38,14 @@ func NewServeCommand(std cmdutil.Streams) *cobra.Command {
 	cmd.Flags().StringVar(&config, "config", os.Getenv(envvar.Config), "settings file (CONCORD_CONFIG)")
 	flags := cmd.Flags()
 	settings.SetValueRules(flags)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
+		hasServed := false
+		s.OnServing = func() { hasServed = true }
+		defer func() {
+			if err != nil && !hasServed {
+				s.ReportFailedStart(cmd.Context(), err)
+			}
+		}()
 		if err := s.Load(cmd.Flags(), config); err != nil {
 			return err
 		}

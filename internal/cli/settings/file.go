@@ -1,6 +1,7 @@
 package settings
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -11,7 +12,7 @@ import (
 
 // readSettings reads a settings file, and returns a map from setting names to values. Each value is
 // the original text from the file. For example, 0123 is returned as "0123", although YAML defines
-// it as a number.
+// it as a number. After an unknown setting, it returns the known ones with the error.
 func readSettings(path string, names map[string]bool) (map[string]string, error) {
 	values := map[string]string{}
 	if path == "" {
@@ -22,14 +23,19 @@ func readSettings(path string, names map[string]bool) (map[string]string, error)
 		return nil, clierr.Usage(fmt.Errorf("read settings file: %w", err),
 			"Check the path in --config or CONCORD_CONFIG, and the permissions of the file.")
 	}
+	var unknown error
 	for _, s := range settings {
 		if !names[s.Name] {
-			return nil, unknownSetting(fmt.Sprintf("unknown setting %q in %s", s.Name, path), s.Name, names)
+			unknown = cmp.Or(unknown, unknownSetting(fmt.Sprintf("unknown setting %q in %s", s.Name, path), s.Name, names))
+			continue
 		}
 		if values[s.Name], err = s.Text(); err != nil {
 			err = fmt.Errorf("line %d: setting %s: %w", s.Line(), s.Name, err)
 			break
 		}
+	}
+	if unknown != nil {
+		return values, unknown
 	}
 	if err != nil {
 		return nil, clierr.Usage(fmt.Errorf("read settings file %s: %w", path, err),

@@ -65,6 +65,9 @@ type peerSettings struct {
 	Keep   bool     `set:"keep-data" usage:"keep the data of this member if another cluster has the same name and secret, but other data; start the other members with --rejoin"`
 }
 
+// dataBases has the parent of the default data directories for each value of --env.
+var dataBases = map[string]string{"dev": filepath.Join("data", "dev"), "prod": "/var/lib/concord"}
+
 // requestSettings limits the size of requests.
 type requestSettings struct {
 	MaxBytes    flagvalue.ByteSize `set:"max-request-bytes" usage:"maximum size of the keys and values in one request, for example 67108864 or 64MiB"`
@@ -154,12 +157,8 @@ func (s *Member) Check() error {
 			return err
 		}
 	}
-	base := filepath.Join("data", "dev")
-	switch s.Env {
-	case "dev":
-	case "prod":
-		base = "/var/lib/concord"
-	default:
+	base, isKnown := dataBases[s.Env]
+	if !isKnown {
 		return clierr.Usagef("invalid value %q for --env: must be dev or prod", s.Env)
 	}
 	if err := s.Cluster.check(s); err != nil {

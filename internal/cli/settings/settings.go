@@ -1,6 +1,7 @@
 package settings
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -63,38 +64,38 @@ func eachSetting(settings any, visit func(name, usage string, field reflect.Valu
 
 // loadSettings fills in the settings that the command line omits, from environment variables or
 // else from the settings file at path. An empty path means no file. It returns the values found in
-// the file.
+// the file. It continues after the first error, because a report of that error to the other members
+// needs the valid settings.
 func loadSettings(flags *pflag.FlagSet, settings any, path string) (map[string]string, error) {
 	names := settingKeys(settings)
-	if err := checkEnv(os.Environ(), names); err != nil {
-		return nil, err
-	}
 	values, err := readSettings(path, names)
-	if err != nil {
-		return nil, err
-	}
+	err = cmp.Or(checkEnv(os.Environ(), names), err)
 	eachSetting(settings, func(name, _ string, _ reflect.Value) {
 		value, source := findSetting(name, values, path)
 		if _, inFile := values[name]; inFile && value == "" && !flags.Changed(name) {
 			flagvalue.MarkEmpty(flags, name)
 		}
-		if err != nil || value == "" || flags.Changed(name) {
-			return
-		}
-		if name != "secret" {
-			if err = CheckLiteral(value, source); err != nil {
-				return
-			}
-		}
-		if err = flags.Set(name, value); err != nil {
-			var invalid *pflag.InvalidValueError
-			if errors.As(err, &invalid) {
-				err = invalid.Unwrap()
-			}
-			err = clierr.Usagef("%w", cmdutil.InvalidValue(source, flags.Lookup(name), value, err))
+		if value != "" && !flags.Changed(name) {
+			err = cmp.Or(err, setFlag(flags, name, value, source))
 		}
 	})
 	return values, err
+}
+
+func setFlag(flags *pflag.FlagSet, name, value, source string) error {
+	if name != "secret" {
+		if err := CheckLiteral(value, source); err != nil {
+			return err
+		}
+	}
+	err := flags.Set(name, value)
+	if err == nil {
+		return nil
+	}
+	if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
+		err = invalid.Unwrap()
+	}
+	return clierr.Usagef("%w", cmdutil.InvalidValue(source, flags.Lookup(name), value, err))
 }
 
 // settingKeys returns the names of all settings, including former names.
@@ -167,7 +168,7 @@ func unknownSetting(text, unknown string, names map[string]bool) error {
 			hint = "The name of the setting is " + name + ", or " + envvar.OfSetting(name) + " in the environment."
 		}
 	}
-	return clierr.Usage(errors.New(text), hint)
+	return clierr.Usage(&unknownNameError{error: errors.New(text), name: unknown}, hint)
 }
 
 // otherVariables matches the CONCORD_ environment variables that are allowed although they are not

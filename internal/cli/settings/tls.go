@@ -6,6 +6,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/setup/rotation"
 )
@@ -91,12 +92,20 @@ func (s *tlsSettings) peers(log *slog.Logger) ([]concord.Option, error) {
 	if s.PeerCert == "" {
 		return nil, nil
 	}
+	cfg, err := s.peerConfig(log)
+	return []concord.Option{concord.PeerTLS(cfg.Server, cfg.Client)}, err
+}
+
+func (s *tlsSettings) peerConfig(log *slog.Logger) (member.TLSConfig, error) {
+	if s.PeerCert == "" {
+		return member.TLSConfig{}, nil
+	}
 	source, err := certs.Open(certs.Files{
 		Cert: s.PeerCert, Key: s.PeerKey, CA: s.PeerCA, RequireClient: true, MinVersion: tls.VersionTLS13,
 	}, log)
 	if err != nil {
-		return nil, err
+		return member.TLSConfig{}, err
 	}
 	cfg, err := source.Server()
-	return []concord.Option{concord.PeerTLS(cfg, source.Client)}, err
+	return member.TLSConfig{Server: cfg, Client: source.Client}, err
 }

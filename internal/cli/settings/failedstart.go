@@ -1,0 +1,89 @@
+package settings
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/concord-kv/concord/internal/cli/daemon"
+	"github.com/concord-kv/concord/internal/member"
+	"github.com/concord-kv/concord/internal/sys/envvar"
+)
+
+// ReportFailedStart tells the other members that err has prevented the start, so that 'concord
+// doctor' can name the cause. The settings may be invalid or incomplete.
+func (s Member) ReportFailedStart(ctx context.Context, err error) {
+	hasOthers := s.Cluster.Name != "" || len(s.Peers.All) > 0
+	if !hasOthers || member.WasReported(err) {
+		return
+	}
+	peerTLS, tlsErr := s.TLS.peerConfig(slog.New(slog.DiscardHandler))
+	if tlsErr != nil {
+		return
+	}
+	_ = s.openKeys() // the secret can be usable although other key files are not
+	cfg := member.Config{
+		Dir: s.usualDataDir(), PeerTLS: peerTLS,
+		Cluster: member.ClusterConfig{Name: s.Cluster.Name, Secret: s.Cluster.Secret, SecretFile: s.secretFile()},
+	}
+	member.ReportFailedStart(member.WithRelease(ctx, os.Getenv(daemon.ReleaseVariable)), cfg, s.publicCause(err))
+}
+
+// usualDataDir returns the data directory for settings that have not passed their check.
+func (s *Member) usualDataDir() string {
+	defaultName := "n1"
+	if s.Cluster.Name != "" {
+		defaultName, _ = HostName() // without it, the directory has no record
+	}
+	return cmp.Or(s.DataDir, filepath.Join(dataBases[s.Env], s.Cluster.Name, cmp.Or(s.Name, defaultName)))
+}
+
+// unknownNameError is the error for an unknown setting or environment variable.
+type unknownNameError struct {
+	error
+	name string
+}
+
+// likeSettingName does not match a secret that was pasted in place of a name.
+var likeSettingName = regexp.MustCompile(`^([-_a-z]{1,30}|[_A-Z]{1,30})$`)
+
+// publicCause describes err by the names of settings and the error of the operating system. The
+// message itself can quote a secret.
+func (s *Member) publicCause(err error) string {
+	if unknown, ok := errors.AsType[*unknownNameError](err); ok && likeSettingName.MatchString(unknown.name) {
+		return "its settings have the unknown name " + unknown.name
+	}
+	cause := "it cannot use its settings"
+	if names := s.mentionedIn(err.Error()); len(names) > 0 {
+		cause = "it cannot use its setting " + strings.Join(names, " or ")
+	}
+	if errno, ok := errors.AsType[syscall.Errno](err); ok {
+		cause += ": " + errno.Error()
+	}
+	return cause
+}
+
+// mentionedIn returns the settings whose name, file or address a message contains.
+func (s *Member) mentionedIn(message string) (names []string) {
+	words := strings.Fields(strings.ReplaceAll(message, "setting ", "--"))
+	for i := range words {
+		words[i] = strings.TrimRight(strings.TrimLeft(words[i], `("`), `"):;,`)
+	}
+	eachSetting(s, func(name, _ string, field reflect.Value) {
+		hasName := slices.Contains(words, "--"+name) || slices.Contains(words, envvar.OfSetting(name))
+		value, _ := field.Interface().(string)
+		hasPlace := strings.ContainsAny(value, `/\.:`) && slices.Contains(words, value)
+		if hasName || hasPlace {
+			names = append(names, name)
+		}
+	})
+	return names
+}
