@@ -29,14 +29,15 @@ func (s *Server) attach() {
 	}
 }
 
-func (s *Server) findings(member string) []kv.Finding {
+func (s *Server) findings(self kv.Member) []kv.Finding {
 	found, now := s.limits.Findings(), time.Now()
 	presented, _ := conn.Certificates(s.cfg.TLS, s.listeners)
 	for _, e := range certs.Expiring(now, presented...) {
-		found = append(found, e.Finding(member, now))
+		found = append(found, e.Finding(self.Name, now))
 	}
+	found = append(found, s.fitness.Findings(self, conn.Leaves(s.cfg.TLS, s.listeners), now)...)
 	if s.oidc != nil {
-		found = append(found, s.oidc.Findings(member)...)
+		found = append(found, s.oidc.Findings(self.Name)...)
 	}
 	return found
 }

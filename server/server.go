@@ -49,6 +49,7 @@ import (
 	"github.com/concord-kv/concord/internal/server/limits"
 	"github.com/concord-kv/concord/internal/server/pages"
 	"github.com/concord-kv/concord/internal/server/router"
+	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/sys/logqueue"
 	"github.com/concord-kv/concord/internal/telemetry/metrics"
 	"github.com/concord-kv/concord/kv"
@@ -75,6 +76,9 @@ type Server struct {
 	gateway     *gateway.Gateway // nil if disabled
 	router      *router.Router
 	http        *http.Server
+
+	// Owned by the examination of the member's doctor.
+	fitness certs.Fitness
 }
 
 // New returns a Server that listens on all addresses in cfg. To close a Server without serving,

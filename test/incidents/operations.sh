@@ -186,3 +186,25 @@ incident_full_backups() {
 	cp /dev/zero n4/other || keep c put k v
 	expect 'storage of the backups is full' 'enlarge it' mount -o remount,size=400m n4
 }
+
+# fails_to_start PATTERN FLAG... starts n3 with further flags.
+fails_to_start() {
+	sleep 2 && stop 3 && start 3 "${@:2}"
+	wait "${pids[3]}" || true
+	finds "n3 has failed .cannot start: .*$1" 'remove the cause'
+	start 3 && recovers
+}
+incident_misspelled_setting() { echo 'log-levl: info' >n3.yaml && fails_to_start 'unknown name log-levl' --config n3.yaml; }
+incident_missing_certificate() { fails_to_start 'tls-cert.*no such file' --tls-cert gone.pem --tls-key gone.key; }
+incident_taken_port() { fails_to_start 'address already in use' --client-addr :2380; }
+incident_foreign_address() { fails_to_start 'client-addr: cannot assign' --client-addr 10.0.0.33:2379; }
+incident_installed_misspelled_setting() {
+	c login --refresh # the profile needs the addresses of the other members
+	sleep 2 && stop 1 && sed -i '1i log-levl: info' n1/member/concord.yaml
+	prints 'unknown setting' on 1 env -C n1/member "$CONCORD" serve --config concord.yaml
+	finds 'n1 has failed .*unknown name log-levl' 'remove the cause'
+}
+incident_unmounted_volume() {
+	stop 3 && start_empty 3 && sleep 40
+	finds 'n3 has started with an empty data directory' 'volume is mounted'
+}

@@ -31,7 +31,7 @@ type Examinations struct {
 	// These functions look for problems. Own() runs on every member. Cluster() and Data() run only
 	// on the leader. Data() reads the stored keys and can be slow; these reads do not appear in the
 	// metrics.
-	Own     func(member string) []kv.Finding
+	Own     func(self kv.Member) []kv.Finding
 	Cluster func(*kv.Overview) []kv.Finding
 	Data    func(context.Context, kv.KV) ([]kv.Finding, error)
 	Metrics func(io.Writer) error
@@ -62,6 +62,9 @@ const (
 	FailedRequests = "failed_requests" // the cause is on the member's side
 	StrayRequests  = "stray_requests"  // resolvers, health checks and scanners send them without harm
 )
+
+// AbandonedRequests is the kind of the finding about a client that does not wait for its responses.
+const AbandonedRequests = "abandoned_requests"
 
 func (r *Refusal) Error() string { return r.Cause }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/member/reports"
 	"github.com/concord-kv/concord/internal/member/stats"
 	"github.com/concord-kv/concord/internal/sys/posix"
 	"github.com/concord-kv/concord/internal/sys/wakeup"
@@ -46,9 +47,10 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 		e.add("descriptors", h.Name, descriptorAdvice, "%s has too many open files", h.Name)
 	}
 	e.checkDisk()
-	for _, name := range h.Reports.EmptyStarts(wiring.Linger) {
-		e.add("empty_start", name, "if nobody has deleted or discarded its data, check that its volume is persistent",
-			"%s has started with an empty data directory, and asks to join as a new member", name)
+	e.checkMemory(r, h.Machine.Status().HistoryBytes)
+	for _, name := range h.Reports.EmptyStarts(reports.EmptyStartMemory) {
+		e.add("empty_start", name, "if nobody has deleted or discarded its data, check that its volume is mounted and persistent",
+			"%s has started with an empty data directory, and has asked to join as a new member", name)
 	}
 	e.checkElections(r.Figures.LeaderChanges)
 	e.checkLinks(r.Peers)
@@ -60,9 +62,30 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 	}
 	e.checkWarnings(r.KeyIDs)
 	if s := e.server.Load(); s != nil {
-		e.all = append(e.all, s.Own(h.Name)...)
+		e.all = append(e.all, s.Own(e.listedSelf())...)
 	}
 	return e.seen.confirmed(e.all)
+}
+
+// listedSelf returns the name of this member, and its client addresses from the member list.
+func (e *ownExamination) listedSelf() kv.Member {
+	self := kv.Member{ID: e.host.ID, Name: e.host.Name}
+	for _, m := range e.host.Machine.Members() {
+		if m.ID == self.ID {
+			self.ClientAddrs = m.ClientAddrs
+		}
+	}
+	return self
+}
+
+// checkMemory warns before writes are rejected. Old revisions do not count, because the member
+// compacts them when it needs their memory.
+func (e *ownExamination) checkMemory(r *kv.MemberReport, oldRevisionBytes int64) {
+	needed := r.MemoryUsed - oldRevisionBytes
+	if r.MemoryLimit > 0 && !r.MemoryFull && needed > r.MemoryLimit/5*4 {
+		e.add("memory_low", e.host.Name, "give it more memory and raise its limit, or delete keys; 'concord du' shows the largest",
+			"%s needs %d MiB, and has almost reached its memory limit of %d MiB", e.host.Name, needed>>20, r.MemoryLimit>>20)
+	}
 }
 
 func (e *ownExamination) checkElections(leaderChanges uint64) {

@@ -21,12 +21,12 @@ type period struct{ from, to int64 }
 // occurrences lists the kinds of problems that are single events, such as a crash. 'concord doctor'
 // must not show a duration for them.
 var occurrences = strings.Fields(`crash panic stranger pause empty_start elections slow_requests refusals throttled token_expired
-	large_reads client_errors failed_requests stray_requests`)
+	large_reads client_errors failed_requests abandoned_requests stray_requests`)
 
 const (
 	absence     = "unresponsive member_fault member_down no_report behind learner link slow_link client_port gossip_port"
 	slowStorage = "member_fault behind learner disk_latency disk_low history"
-	instability = "leader elections slow_requests failed_requests"
+	instability = "leader elections slow_requests failed_requests abandoned_requests"
 )
 
 // effects maps each kind of problem to the other kinds that it can cause, either on the same member
@@ -50,8 +50,10 @@ var effects = map[string]struct{ member, cluster string }{
 	"slow_link":           {member: "member_fault behind no_report", cluster: instability},
 	"disk_space":          {member: slowStorage},
 	"disk_writes":         {member: slowStorage + " no_report", cluster: instability},
-	"disk_latency":        {member: "behind", cluster: "slow_requests"},
+	"disk_latency":        {member: "behind", cluster: "slow_requests abandoned_requests"},
 	"memory":              {member: "member_fault behind learner copy"},
+	"healed":              {member: "empty_start"},
+	"slow_requests":       {cluster: "abandoned_requests"},
 	"disk_low":            {member: "history"},
 }
 

@@ -23,7 +23,7 @@ func sightingOf(f kv.Finding) sighting {
 	return sighting{problem: problemOf(f), next: f.Next, hasEnded: f.Ended != 0}
 }
 
-var clientKinds = []string{wiring.Refusals, wiring.ClientErrors, wiring.FailedRequests, wiring.StrayRequests}
+var clientKinds = []string{wiring.Refusals, wiring.ClientErrors, wiring.FailedRequests, wiring.StrayRequests, wiring.AbandonedRequests}
 
 func (w witnesses) add(member string, recorded []kv.Finding) {
 	for _, f := range recorded {

@@ -120,13 +120,17 @@ func (rep *Reporter) RecordEmptyStart(m kv.Member) {
 	rep.emptyStarts.Store(m.ID, emptyStart{name: m.Name, at: time.Now()})
 }
 
+// EmptyStartMemory is how far [Reporter.EmptyStarts] can look back. The cluster is healthy again
+// within seconds, so nothing else reveals a volume that was not mounted.
+const EmptyStartMemory = time.Hour
+
 // EmptyStarts returns the names of the members that have recently asked to join again with an empty
 // data directory. It looks back for the duration d; see [Reporter.RecordEmptyStart].
 func (rep *Reporter) EmptyStarts(d time.Duration) (names []string) {
 	for id, stored := range rep.emptyStarts.Range {
 		if start := stored.(emptyStart); time.Since(start.at) < d {
 			names = append(names, start.name)
-		} else if rep.host.Machine.Removed(id.(kv.MemberID)) {
+		} else if time.Since(start.at) >= EmptyStartMemory && rep.host.Machine.Removed(id.(kv.MemberID)) {
 			rep.emptyStarts.Delete(id)
 		}
 	}

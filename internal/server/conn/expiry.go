@@ -27,6 +27,17 @@ func Certificates(cfg *tls.Config, listeners []net.Listener) (all []*x509.Certif
 	return all, expiry
 }
 
+// Leaves returns the first certificate of each chain that the listeners present by default.
+func Leaves(fallback *tls.Config, listeners []net.Listener) (leaves []*x509.Certificate) {
+	for _, l := range listeners {
+		_, cfg := Unwrap(l, fallback)
+		if chain := certs.ChainOf(defaultCertificate(cfg)); len(chain) > 0 {
+			leaves = append(leaves, chain[0])
+		}
+	}
+	return leaves
+}
+
 func defaultCertificate(cfg *tls.Config) (certificate *tls.Certificate) {
 	if cfg == nil {
 		return nil

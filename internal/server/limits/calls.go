@@ -75,6 +75,9 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 		response, err := handle(srv, ctx, decode, by)
 		if metered && client.Interface != gate.Gateway { // MeterHTTP includes the conversion to JSON
 			l.charge(s, method, l.clock()-began, dataBytes(response))
+			if err != nil && ctx.Err() != nil {
+				l.countAbandoned(s, l.clock()-began)
+			}
 		}
 		if err != nil && !isProbe {
 			l.failedCall(ctx, method, client, err)

@@ -179,13 +179,22 @@ func (l *Limits) MeterHTTP(next http.Handler, w http.ResponseWriter, r *http.Req
 	s := l.recognize(c)
 	s.bytes.Add(min(max(0, r.ContentLength), math.MaxInt32))
 	l.charge(s, fmt.Sprintf("%.7s %s", r.Method, meteredPaths[i]), cmp.Or(m.took, time.Since(m.began)), m.bytes)
+	if m.hasFailed && r.Context().Err() != nil {
+		l.countAbandoned(s, time.Since(m.began))
+	}
 }
 
 type meteredWriter struct {
 	http.ResponseWriter
-	began time.Time
-	took  time.Duration
-	bytes int64
+	began     time.Time
+	took      time.Duration
+	bytes     int64
+	hasFailed bool
+}
+
+func (w *meteredWriter) WriteHeader(status int) {
+	w.hasFailed = status >= http.StatusInternalServerError // a lower status, such as 404, is an answer
+	w.ResponseWriter.WriteHeader(status)
 }
 
 func (w *meteredWriter) Write(p []byte) (int, error) {

@@ -26,6 +26,9 @@ type episode struct {
 	gap         time.Duration // the pause before the latest of these seconds
 	matters     bool
 	isOverflow  bool // it counts all subjects that have found no room
+	// For abandoned requests: all requests of the caller so far, and by how much the abandoned ones
+	// exceed [abandonedShare].
+	requests, excess int64
 	// format, if set, returns the Problem. It saves formatting a text for each occurrence.
 	format func(count int64) string
 }

@@ -101,5 +101,5 @@ func (l *Limits) countRefusal(s sender, subject string, r *wiring.Refusal) {
 
 // isOccasional reports whether a kind of finding counts errors that a healthy cluster has too.
 func isOccasional(kind string) bool {
-	return kind == wiring.ClientErrors || kind == wiring.FailedRequests || kind == wiring.StrayRequests
+	return kind == wiring.ClientErrors || kind == wiring.FailedRequests || kind == wiring.StrayRequests || kind == wiring.AbandonedRequests
 }
