@@ -8,8 +8,8 @@ import (
 	"log/slog"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/cli/clierr"
-	"github.com/concord-kv/concord/internal/cli/settings"
+	"github.com/concord-kv/concord/internal/daemon"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
 )
@@ -31,7 +31,7 @@ import (
 // [context.DeadlineExceeded].
 func Run(ctx context.Context, work func(ctx context.Context, db *concord.Node) error, opts ...Option) error {
 	c := newConfig(opts)
-	s, err := settings.ForProgram(c.values)
+	s, err := daemon.ForProgram(c.values)
 	if err != nil {
 		return explain(err)
 	}
@@ -43,7 +43,7 @@ func Run(ctx context.Context, work func(ctx context.Context, db *concord.Node) e
 		pending = false
 		return work(ctx, db)
 	}
-	err = settings.ServeProgram(ctx, s, c.program)
+	err = daemon.ServeProgram(ctx, s, c.program)
 	if pending && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		err = errors.Join(err, fmt.Errorf("the member was not ready in time, so the work has not started: %w", ctx.Err()))
 	}
@@ -59,10 +59,10 @@ func waitForStop(ctx context.Context, _ *concord.Node) error {
 // its command-line flags. It adds the code InvalidArgument and a hint on how to fix the setting. It
 // returns other errors unchanged.
 func explain(err error) error {
-	if !clierr.IsUsage(err) {
+	if !usererr.IsUsage(err) {
 		return err
 	}
-	hint := cmp.Or(clierr.UsageHint(err), "A flag --x-y is the environment variable CONCORD_X_Y.")
+	hint := cmp.Or(usererr.UsageHint(err), "A flag --x-y is the environment variable CONCORD_X_Y.")
 	return &kv.Error{Code: kv.InvalidArgument, Message: fmt.Sprintf("%v. %s", err, hint), Err: err}
 }
 
@@ -71,7 +71,7 @@ type Option func(*config)
 
 type config struct {
 	values  map[string]string // by the name of the setting
-	program settings.Program
+	program daemon.Program
 }
 
 func newConfig(opts []Option) config {

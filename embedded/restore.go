@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+	"golang.org/x/term"
 
-	"github.com/concord-kv/concord/internal/cli/backupsource"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/settings"
+	"github.com/concord-kv/concord/internal/daemon"
+	"github.com/concord-kv/concord/internal/daemon/backupsource"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -66,7 +66,7 @@ type Restored struct {
 // First stop all members of the old cluster. Restore only one member and start it. Then start the
 // others with empty directories.
 func Restore(ctx context.Context, from Backup, opts ...Option) (Restored, error) {
-	s, err := settings.ForProgram(newConfig(opts).values)
+	s, err := daemon.ForProgram(newConfig(opts).values)
 	if err != nil {
 		return Restored{}, explain(err)
 	}
@@ -81,7 +81,7 @@ func Restore(ctx context.Context, from Backup, opts ...Option) (Restored, error)
 		return Restored{}, err
 	}
 	var report strings.Builder
-	std := cmdutil.Streams{In: os.Stdin, Out: &report, Err: &report}
-	restored, err := source.RestoreContext(ctx, std, from.Location, dir, kv.Member{Name: name})
+	std := backupsource.Streams{In: os.Stdin, Interactive: term.IsTerminal(int(os.Stdin.Fd())), Err: &report}
+	restored, err := source.Restore(ctx, std, from.Location, dir, kv.Member{Name: name})
 	return Restored{Dir: dir, Status: restored.Status, Report: report.String()}, explain(err)
 }

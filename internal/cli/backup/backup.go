@@ -8,10 +8,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/cli/backupsource"
-	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/backupinput"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/daemon/backupsource"
+	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -67,12 +68,12 @@ func newBackupRestoreCommand(std cmdutil.Streams) *cobra.Command {
 
 func runBackupRestore(std cmdutil.Streams, opts restoreOptions, file string) error {
 	if opts.dataDir == "" {
-		return clierr.Usagef("missing flag --data-dir")
+		return usererr.Usagef("missing flag --data-dir")
 	}
-	if err := cmdutil.CheckMemberName(opts.name); err != nil {
+	if err := flagvalue.CheckMemberName(opts.name); err != nil {
 		return err
 	}
-	peers, err := cmdutil.ParsePeers(opts.peers)
+	peers, err := flagvalue.ParsePeers(opts.peers)
 	if err != nil {
 		return err
 	}
@@ -80,13 +81,13 @@ func runBackupRestore(std cmdutil.Streams, opts restoreOptions, file string) err
 	if addr := peers[opts.name]; addr != "" {
 		self.PeerAddrs = []string{addr}
 	} else if len(peers) > 0 {
-		return clierr.Usagef("--peers does not contain this member, %s: add %s=HOST:PORT", opts.name, opts.name)
+		return usererr.Usagef("--peers does not contain this member, %s: add %s=HOST:PORT", opts.name, opts.name)
 	}
 	dir, err := filepath.Abs(opts.dataDir)
 	if err != nil {
 		return fmt.Errorf("restore: %w", err)
 	}
-	restored, err := opts.source.Restore(std, file, dir, self)
+	restored, err := backupinput.Restore(std, &opts.source, file, dir, self)
 	if err != nil {
 		return err
 	}

@@ -4,7 +4,7 @@ import (
 	"io"
 	"os"
 
-	"github.com/concord-kv/concord/internal/sys/childprocess"
+	"github.com/concord-kv/concord/internal/cli/output"
 )
 
 // Streams contains the standard input, output and error of a command.
@@ -16,13 +16,6 @@ type Streams struct {
 	Out, Err io.Writer
 }
 
-// OpenInput opens a file that the user has named, and returns a function that closes it. Opening or
-// reading a named pipe can block. A signal ends the process during such a wait.
-func OpenInput(path string) (in io.Reader, closeFile func() error, err error) {
-	defer childprocess.ExitOnSignal(nil)()
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, nil, err
-	}
-	return childprocess.Input(f), f.Close, nil
-}
+// ReloadOnHangup reports whether a member in this process treats SIGHUP as a request to reload its
+// files. In a terminal it does not, so that closing the terminal ends the process.
+func ReloadOnHangup() bool { return !output.IsTerminal(os.Stdin) }

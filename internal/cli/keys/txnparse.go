@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -181,7 +181,7 @@ func parseOp(line string) (kv.Op, error) {
 	if err := flags.Parse(words[1:]); err != nil {
 		var invalid *pflag.InvalidValueError
 		if errors.As(err, &invalid) {
-			err = cmdutil.InvalidValue("--"+invalid.GetFlag().Name, invalid.GetFlag(), invalid.GetValue(), invalid.Unwrap())
+			err = flagvalue.InvalidValue("--"+invalid.GetFlag().Name, invalid.GetFlag(), invalid.GetValue(), invalid.Unwrap())
 		}
 		return kv.Op{}, fmt.Errorf("%s: %w", words[0], err)
 	}

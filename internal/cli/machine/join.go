@@ -11,11 +11,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
-	"github.com/concord-kv/concord/internal/cli/settings"
+	"github.com/concord-kv/concord/internal/daemon"
+	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/internal/setup/profile"
@@ -43,7 +43,7 @@ func NewJoinCommand(std cmdutil.Streams) *cobra.Command {
 	f.String("name", "", "name of this member (default: the host name)")
 	f.StringSlice("host", nil, "additional host name or IP address for the certificate of this member; can be repeated")
 	f.String("client-addr", defaultClientAddr, "address on which the member listens for clients")
-	f.String("peer-addr", settings.DefaultPeerAddr, "address on which the member listens for other members")
+	f.String("peer-addr", daemon.DefaultPeerAddr, "address on which the member listens for other members")
 	f.String("data-dir", "", "data directory (default: below /var/lib/concord, or in --dir)")
 	f.String("zone", "", zoneUsage)
 	f.Bool("never-vote", false, "remain a learner, for example in a distant region")
@@ -107,12 +107,12 @@ func (m *machine) receiveKeys(ctx context.Context, token *invitation.Token) (*se
 	defer p.close()
 	r, pending, err := m.redeem(ctx, p, token)
 	if kv.CodeOf(err) == kv.Unauthenticated { // the usual hint for this code is about credentials
-		return nil, clierr.WithHint(err, "Run 'concord cluster invite' on a member for a new token.")
+		return nil, usererr.WithHint(err, "Run 'concord cluster invite' on a member for a new token.")
 	}
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range settings.Shared {
+	for _, name := range daemon.SharedSettings {
 		if value := r.Settings[name]; value != "" {
 			pending.Settings = pending.Settings.Set(name, value)
 		}
@@ -124,7 +124,7 @@ func (m *machine) receiveKeys(ctx context.Context, token *invitation.Token) (*se
 // renewKeys uses a new join token to fetch the cluster's current cryptographic keys and a root
 // token. It is for a machine that has already joined.
 func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invitation.Token) error {
-	p, saved := &plan{Member: m.settings}, m.settings.File
+	p, saved := &plan{Settings: m.settings}, m.settings.File
 	p.DataDir = saved["data-dir"]
 	defer p.close()
 	if l, err := listen("--peer-addr", p.Peers.Addr); err == nil { // fails if the running service already listens on the port
@@ -137,7 +137,7 @@ func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invi
 	if kv.CodeOf(err) == kv.Exists && m.Service {
 		err = fmt.Errorf("%w; if that is the member of this machine, run 'systemctl stop concord' first", err)
 		if m.rejectsProfile(ctx, state) { // waiting for the running member would not help
-			return clierr.WithHint(err, "This machine needs a new root token. Stop its member, and repeat the command.")
+			return usererr.WithHint(err, "This machine needs a new root token. Stop its member, and repeat the command.")
 		}
 	}
 	// If no new cluster secret and certificate authority were received, keep the old ones. This
@@ -199,7 +199,7 @@ func (m *machine) saveKeys(state *setup.State, pending *setup.Pending, token *in
 		err = m.SaveState(state)
 	}
 	if err != nil {
-		return clierr.WithHint(fmt.Errorf("save the keys of the cluster: %w", err),
+		return usererr.WithHint(fmt.Errorf("save the keys of the cluster: %w", err),
 			"One use of the token is consumed. Remove the cause, and run 'concord cluster invite' on a member for a new token.")
 	}
 	return nil

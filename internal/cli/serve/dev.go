@@ -18,11 +18,11 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/daemon"
-	"github.com/concord-kv/concord/internal/cli/flagvalue"
-	"github.com/concord-kv/concord/internal/cli/settings"
+	"github.com/concord-kv/concord/internal/daemon"
+	"github.com/concord-kv/concord/internal/daemon/process"
+	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/schema"
 	"github.com/concord-kv/concord/server"
@@ -55,7 +55,7 @@ func NewDevCommand(std cmdutil.Streams) *cobra.Command {
 	cmd.Flags().IntVar(&opts.port, "port", 2379,
 		"client port of the first member; each further member uses the next port plus 100; 0 means any free ports")
 	cmd.Flags().StringVar(&opts.dnsAddr, "dns-addr", "",
-		"address of the DNS server of the first member, or off (default "+settings.DefaultDNSAddr+", or with --port 0 a free port)")
+		"address of the DNS server of the first member, or off (default "+daemon.DefaultDNSAddr+", or with --port 0 a free port)")
 	cmd.Flags().StringVar(&opts.logLevel, "log-level", "warn", "debug, info, warn or error")
 	cmd.Flags().BoolVar(&opts.noConsole, "no-console", false, "do not serve the web console at /ui/")
 	untilEOF := cmd.Flags().Bool("until-stdin-ends", false, "stop at the end of standard input, so that the cluster ends with a test")
@@ -75,19 +75,19 @@ func NewDevCommand(std cmdutil.Streams) *cobra.Command {
 
 func runDev(ctx context.Context, std cmdutil.Streams, opts devOptions) (err error) {
 	if opts.nodes < 1 || opts.nodes > 9 {
-		return clierr.Usagef("invalid value %d for --nodes: must be 1 to 9", opts.nodes)
+		return usererr.Usagef("invalid value %d for --nodes: must be 1 to 9", opts.nodes)
 	}
 	if opts.port < 0 || opts.port+100*(opts.nodes-1) > 65535 {
-		return clierr.Usagef("invalid value %d for --port: the ports of all members must be at most 65535; 0 means any free ports", opts.port)
+		return usererr.Usagef("invalid value %d for --port: the ports of all members must be at most 65535; 0 means any free ports", opts.port)
 	}
-	services := settings.Services{DNSAddr: cmp.Or(opts.dnsAddr, settings.DefaultDNSAddr)}
+	services := daemon.Services{DNSAddr: cmp.Or(opts.dnsAddr, daemon.DefaultDNSAddr)}
 	if opts.dnsAddr == "" && opts.port == 0 {
 		services.DNSAddr = "127.0.0.1:0"
 	}
 	if err := services.Check(); err != nil {
 		return err
 	}
-	log, level, err := daemon.NewLogger(std, opts.logLevel, "text")
+	log, level, err := process.NewLogger(std.Err, opts.logLevel, "text")
 	if err != nil {
 		return err
 	}
@@ -102,7 +102,7 @@ func runDev(ctx context.Context, std cmdutil.Streams, opts devOptions) (err erro
 	}
 	c := &devCluster{dir: dir, keepData: opts.dataDir != "", log: log, level: level, services: services, console: !opts.noConsole}
 	if err := c.listen(opts); err != nil {
-		return clierr.WithHint(errors.Join(err, c.closeListeners()),
+		return usererr.WithHint(errors.Join(err, c.closeListeners()),
 			"Another cluster may be running. Specify --port 0 to use free ports.")
 	}
 	started := time.Now()
@@ -116,7 +116,7 @@ type devCluster struct {
 	level    *slog.LevelVar
 	keepData bool
 	console  bool
-	services settings.Services // of the first member
+	services daemon.Services // of the first member
 	clients  []net.Listener
 	peers    []net.Listener
 	names    map[string]string // peer addresses by member name
@@ -194,8 +194,8 @@ func (c *devCluster) runMember(ctx context.Context, i int, ready func(*concord.N
 		})
 	}
 	group.Go(func() error {
-		daemon.WaitUntilReady(ctx, node)
-		return daemon.ServeClients(ctx, node, node, server.Config{
+		process.WaitUntilReady(ctx, node)
+		return process.ServeClients(ctx, node, node, server.Config{
 			Listeners: []net.Listener{c.clients[i]}, Logger: c.log, LogLevel: c.level,
 			HTTP: server.HTTPConfig{Profiles: true, Console: c.console, ConsoleName: "dev"},
 		})
@@ -225,7 +225,7 @@ func (c *devCluster) printReady(out io.Writer, started time.Time, dns string) {
 		endpointFlag = " --endpoints " + endpoints[0]
 		fmt.Fprintf(out, "Warning: commands without --endpoints use a profile (%s), not this cluster.\n\n",
 			cmp.Or(name, strings.Join(profile.Names(), ", ")))
-	} else if endpoints[0] != cmdutil.DefaultEndpoint {
+	} else if endpoints[0] != flagvalue.DefaultEndpoint {
 		endpointFlag = " --endpoints " + endpoints[0]
 	}
 	console := "off"

@@ -1,0 +1,45 @@
+package daemon
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+
+	"github.com/concord-kv/concord/internal/config/configfile"
+	"github.com/concord-kv/concord/internal/input/usererr"
+)
+
+// readSettings reads a settings file, and returns a map from setting names to values. Each value is
+// the original text from the file. For example, 0123 is returned as "0123", although YAML defines
+// it as a number. After an unknown setting, it returns the known ones with the error.
+func readSettings(path string, names map[string]bool) (map[string]string, error) {
+	values := map[string]string{}
+	if path == "" {
+		return values, nil
+	}
+	settings, err := configfile.ReadSettings(path)
+	if errors.As(err, new(*fs.PathError)) {
+		return nil, usererr.Usage(fmt.Errorf("read settings file: %w", err),
+			"Check the path in --config or CONCORD_CONFIG, and the permissions of the file.")
+	}
+	var unknown error
+	for _, s := range settings {
+		if !names[s.Name] {
+			unknown = cmp.Or(unknown, unknownSetting(fmt.Sprintf("unknown setting %q in %s", s.Name, path), s.Name, names))
+			continue
+		}
+		if values[s.Name], err = s.Text(); err != nil {
+			err = fmt.Errorf("line %d: setting %s: %w", s.Line(), s.Name, err)
+			break
+		}
+	}
+	if unknown != nil {
+		return values, unknown
+	}
+	if err != nil {
+		return nil, usererr.Usage(fmt.Errorf("read settings file %s: %w", path, err),
+			"The file must be YAML with one setting per line, for example 'client-addr: 127.0.0.1:2379'.")
+	}
+	return values, nil
+}
