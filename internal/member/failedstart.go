@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/concord-kv/concord/internal/member/doctor"
+	"github.com/concord-kv/concord/internal/member/lifecycle"
 	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
@@ -52,11 +53,11 @@ func ReportFailedStart(ctx context.Context, cfg Config, cause string) {
 	n.transport = n.newTransport(memberfile.File{ID: membership.RandomID()}, nil, nil) // for calls only
 	ctx, cancel := context.WithTimeout(ctx, 2*peercall.MinUnit)
 	defer cancel()
-	request := failureRequest{Cause: "cannot start: " + cause, Addrs: addrs.Own}
+	request := lifecycle.FailureRequest{Cause: "cannot start: " + cause, Addrs: addrs.Own}
 	// Tell all voters, so that none keeps the cause of an earlier attempt.
 	var group sync.WaitGroup
 	for _, addr := range addrs.Voters {
-		group.Go(func() { _ = n.callPeer(ctx, addr, request, new(failureResponse)) }) // the start fails with its own error
+		group.Go(func() { _ = n.callPeer(ctx, addr, request, new(lifecycle.FailureResponse)) }) // the start fails with its own error
 	}
 	group.Wait()
 }

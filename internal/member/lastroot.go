@@ -1,8 +1,8 @@
 package member
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/concord-kv/concord/internal/member/access"
@@ -19,29 +19,8 @@ func (l leader) Settle(ctx context.Context) (kv.Term, error) {
 	return term, err
 }
 
-func (l leader) ProposeInTerm(ctx context.Context, term kv.Term, encode func([]byte) []byte) (kv.Header, error) {
-	command := l.appendTrailers(ctx, nil, encode(nil))
-	if err := cmp.Or(l.checkServing(), l.conflictError(), l.checkDirectory(), l.machine.CheckProposable(command)); err != nil {
-		return kv.Header{}, err
-	}
-	result, err := l.replica.ProposeAsLeader(ctx, uint64(term), command)
-	if err != nil {
-		return kv.Header{}, mapError(err)
-	}
-	if l.hasDifference() { // the result may be wrong
-		return kv.Header{}, kv.ErrUnavailable
-	}
-	switch result := result.(type) {
-	case *kv.Header:
-		return *result, nil
-	case error:
-		return kv.Header{}, result
-	}
-	return kv.Header{}, unexpectedResult(result)
-}
-
 func (l leader) EndRoot(ctx context.Context, r access.EndRootRequest) (response access.EndRootResponse, err error) {
-	if err := l.conflictError(); err != nil {
+	if err := l.path.CheckConflict(); err != nil {
 		return response, err
 	}
 	id := kv.MemberID(l.replica.Status().Leader)
@@ -54,7 +33,7 @@ func (l leader) EndRoot(ctx context.Context, r access.EndRootRequest) (response 
 		return response, kv.ErrNotLeader
 	}
 	err = l.callPeer(ctx, l.peerAddr(members[i]), r, &response)
-	if err != nil && !isOwnError(err) { // the leader may have received the request
+	if _, responded := errors.AsType[*kv.Error](err); err != nil && !responded { // the leader may have received the request
 		return response, kv.Errorf(kv.Unavailable, "%v: %w", err, kv.ErrUnavailable)
 	}
 	return response, err

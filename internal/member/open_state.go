@@ -33,6 +33,21 @@ func (s snapshotStore) SendTo(index uint64, w io.Writer) error {
 	return s.Store.SendTo(index, undisputedWriter{to: w, node: s.node})
 }
 
+// undisputedWriter aborts the sending of a snapshot as soon as this member's data may be wrong.
+// Otherwise the wrong data could spread to a majority of the members. The members with the correct
+// data would then be quarantined.
+type undisputedWriter struct {
+	to   io.Writer
+	node *Node
+}
+
+func (w undisputedWriter) Write(p []byte) (int, error) {
+	if err := w.node.path.CheckCopyable(w.node.comparison.FoundNoMajority()); err != nil {
+		return 0, err
+	}
+	return w.to.Write(p)
+}
+
 // observedLog reports the writes of the log to observers.
 type observedLog struct {
 	*wal.Log
@@ -59,13 +74,14 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	n.openMachine()
 	n.memory = memlimit.New(n.cfg.MemoryLimit, n.machine.MemoryBytes, n.heapBytes)
 	n.watches = watch.NewSet(watchHost{node: n}, n.machine, &n.events.Hub)
+	n.path = n.newPath()
 	n.Access = n.newAccess()
 	var m replica.Machine = n.machine
 	if n.cfg.Hooks.WrapMachine != nil {
 		m = n.cfg.Hooks.WrapMachine(m)
 	}
 	n.journal = journaling.New(n.journalHost(), n.machine)
-	n.timeline = newTimeline(n.journal.Wrap(m), n.machine, func() uint64 { return n.replica.Term() })
+	n.timeline = newTimeline(n.journal.Wrap(m), n.machine, func() uint64 { return n.replica.Term() }, n.path.CaughtUp)
 	cfg := replica.Config{
 		ID: id.ID, Cluster: id.ClusterID, Log: observedLog{Log: n.wal, node: n}, Snapshots: snapshotStore{Store: n.snapshots, node: n},
 		Machine: n.events.WrapMachine(n.id, n.timeline, n.machine, n.wal.LastIndex()), StateBytes: n.machine.MemoryBytes,
@@ -94,7 +110,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	if n.replica, err = replica.New(cfg); err != nil {
 		return n.restoreError(id, err)
 	}
-	n.replayTo = n.replica.Status().Commit
+	n.path.Attach(n.replica, n.replica.Status().Commit)
 	n.machine.LimitRestore() // all further snapshots come from a leader
 	// Check for lost log entries before registering journal.Close. Closing the journal could change
 	// the files that prove the loss.
@@ -104,6 +120,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	n.onClose("journal", n.journal.Close)
 	n.events.OnTiming(n.replica.SetTiming)
 	n.Reporter = n.newReporter(kv.ClusterID(id.ClusterID))
+	n.removal = n.newRemoval()
 	n.Membership = n.newMembership()
 	n.Backups = n.newBackupHost()
 	n.rules = n.newRulesHost()
@@ -113,7 +130,11 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	if err := n.checkSecret(); err != nil {
 		return err
 	}
-	return n.openContacts(id)
+	if err := n.openContacts(id); err != nil {
+		return err
+	}
+	n.healing = n.newHealing()
+	return nil
 }
 
 // openMachine creates the empty state machine. The log and the snapshots must be open.
@@ -184,7 +205,7 @@ func (n *Node) restoreError(id memberfile.File, err error) error {
 		return n.dataLossError(err)
 	}
 	if errors.Is(err, replica.ErrOtherCluster) {
-		// The files belong to another cluster. Do not return a damageError, because the member
+		// The files belong to another cluster. Do not return a DamageError, because the member
 		// could then discard these files automatically to get a new copy of the data.
 		return kv.Errorf(kv.DataLoss, "%w, but member.json belongs to cluster %x: one of them was copied from another directory",
 			err, id.ClusterID)

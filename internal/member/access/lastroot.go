@@ -15,11 +15,9 @@ import (
 // Leader connects [Access] with the leader of the cluster. Each method returns [kv.ErrNotLeader] if
 // it has done nothing because the leader has changed.
 type Leader interface {
-	// Settle returns the term in which this member leads. Every earlier call of ProposeInTerm, on
+	// Settle returns the term in which this member leads. Every earlier call of WriteInTerm, on
 	// any member, has then been applied here, or will never be.
 	Settle(context.Context) (kv.Term, error)
-	// ProposeInTerm proposes a command of the caller that only the leader of the term may append.
-	ProposeInTerm(_ context.Context, _ kv.Term, encode func([]byte) []byte) (kv.Header, error)
 	// EndRoot calls [Access.ServeEndRoot] on the leader.
 	EndRoot(context.Context, EndRootRequest) (EndRootResponse, error)
 }
@@ -42,7 +40,7 @@ type EndRootResponse struct {
 // call can be nil.
 func (a *Access) restrict(ctx context.Context, call *events.Call, r restriction) (kv.Header, error) {
 	for kv.CallerOf(ctx) != nil {
-		if err := a.host.Barrier(ctx, kv.Strong); err != nil {
+		if err := a.host.Path.Barrier(ctx, kv.Strong); err != nil {
 			return kv.Header{}, err
 		}
 		ends, remaining := a.endsRoot(ctx, r)
@@ -59,7 +57,7 @@ func (a *Access) restrict(ctx context.Context, call *events.Call, r restriction)
 		case err != nil && !errors.Is(err, kv.ErrNotLeader):
 			return kv.Header{}, err
 		case response.Header != nil:
-			_ = a.host.Barrier(ctx, kv.Strong) // the change is made, even if this member cannot apply it in time
+			_ = a.host.Path.Barrier(ctx, kv.Strong) // the change is made, even if this member cannot apply it in time
 			return *response.Header, nil
 		}
 		select {
@@ -75,7 +73,7 @@ func (a *Access) proposeRestriction(ctx context.Context, call *events.Call, r re
 	if err := a.recordIfRevocation(ctx, r); err != nil {
 		return kv.Header{}, err
 	}
-	return a.host.Propose(ctx, call, r.encode)
+	return a.host.Path.WriteInCall(ctx, call, r.encode)
 }
 
 func (a *Access) recordIfRevocation(ctx context.Context, r restriction) error {
@@ -118,7 +116,7 @@ func (a *Access) endRootAsLeader(ctx context.Context, r restriction) (*kv.Header
 	if err := a.recordIfRevocation(ctx, r); err != nil {
 		return nil, err
 	}
-	h, err := a.host.Leader.ProposeInTerm(ctx, term, r.encode)
+	h, err := a.host.Path.WriteInTerm(ctx, term, r.encode)
 	if err != nil {
 		return nil, err
 	}
