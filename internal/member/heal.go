@@ -85,5 +85,7 @@ func (n *Node) sendFailure(ctx context.Context, request lifecycle.FailureRequest
 		callerAddrs := *cmp.Or(peers.callerAddrs.Load(), new([]string))
 		return slices.Concat(callerAddrs, n.configuredAddrs())
 	}
-	return lifecycle.SendFailure(ctx, request, n.peerClient(), addrs, n.cfg.ElectionTimeout)
+	response, err := lifecycle.SendFailure(ctx, request, n.peerClient(), addrs, n.cfg.ElectionTimeout)
+	peers.sentFailure = !errors.Is(err, lifecycle.ErrNoAnswer)
+	return response, err
 }

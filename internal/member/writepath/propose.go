@@ -64,10 +64,20 @@ func (p *Path) Write(ctx context.Context, encode func([]byte) []byte) (kv.Header
 	return headerResult(p.Propose(ctx, Options{}, encode))
 }
 
+// WriteInCall is like [Path.Write], and records the timing in c, which can be nil.
+func (p *Path) WriteInCall(ctx context.Context, c *events.Call, encode func([]byte) []byte) (kv.Header, error) {
+	return headerResult(p.Propose(ctx, Options{Call: c}, encode))
+}
+
+// WriteInTerm is like [Path.Write], but fails unless this member is the leader in the given term.
+func (p *Path) WriteInTerm(ctx context.Context, term kv.Term, encode func([]byte) []byte) (kv.Header, error) {
+	return headerResult(p.submitInTerm(ctx, term, p.appendTrailers(ctx, nil, encode(nil)), 0))
+}
+
 // WriteObserved is like [Path.Write], and reports the operation to the observers.
 func (p *Path) WriteObserved(ctx context.Context, op observe.Op, encode func([]byte) []byte) (kv.Header, error) {
 	c := p.host.Events.Begin(ctx, new(events.Call), op)
-	h, err := headerResult(p.Propose(ctx, Options{Call: c}, encode))
+	h, err := p.WriteInCall(ctx, c, encode)
 	if c != nil {
 		c.Revision = int64(h.Revision)
 		p.host.Events.End(ctx, c, err)
@@ -88,10 +98,14 @@ func headerResult(result any, err error) (kv.Header, error) {
 // ProposeAsLeader is like [Path.Propose], but fails unless this member is the leader in the given
 // term. The history attributes the command to the cluster itself.
 func (p *Path) ProposeAsLeader(ctx context.Context, term kv.Term, cmd []byte, except Exception) (any, error) {
+	return p.submitInTerm(ctx, term, p.host.Machine.AppendAuthor(slices.Clone(cmd), &clusterAuthor), except)
+}
+
+func (p *Path) submitInTerm(ctx context.Context, term kv.Term, cmd []byte, except Exception) (any, error) {
 	if err := cmp.Or(p.checkConflict(except), p.checkCommand(cmd, except)); err != nil {
 		return nil, err
 	}
-	result, err := p.replica.ProposeAsLeader(ctx, uint64(term), p.host.Machine.AppendAuthor(slices.Clone(cmd), &clusterAuthor))
+	result, err := p.replica.ProposeAsLeader(ctx, uint64(term), cmd)
 	if err != nil {
 		return nil, MapError(err)
 	}
