@@ -43,7 +43,6 @@ func TestUpgradeCanReplace(t *testing.T) {
 		"not connected":         {func(s *status) { s.Members[1].Connected = false }, "n2 is not connected to the leader"},
 		"old term":              {func(s *status) { s.Members[1].Term = 6 }, "n2 is not connected to the leader"},
 		"many entries behind":   {func(s *status) { s.Members[1].LagEntries = 1001 }, ""},
-		"distant, but in time":  {func(s *status) { s.Members[1].LagMillis = 1100 }, ""},
 		"does not keep up":      {func(s *status) { s.Members[1].Fault = "applies too late" }, "n2 applies too late"},
 		"full disk":             {func(s *status) { s.Members[1].Disk.Full = true }, "n2 has a full disk"},
 		"different data":        {func(s *status) { s.Alarms = []client.ClusterAlarm{{Member: "2", Type: "CORRUPT"}} }, "n2 has the alarm CORRUPT"},
@@ -89,5 +88,15 @@ func TestHasOtherVersion(t *testing.T) {
 	s := &client.ClusterStatus{Members: []client.MemberStatus{{Report: &client.MemberReport{Version: "0.2.0"}, FeatureLevel: 1}, {}}}
 	if hasOtherVersion(s, "0.2.0") || !hasOtherVersion(s, "0.3.0") {
 		t.Error("only a member that reports another version must count as an upgrade")
+	}
+}
+
+func TestUpgradeJudgesLagOnlyForAnOldLeader(t *testing.T) {
+	for leaderLevel, want := range map[uint32]string{1: "n2 is 2 entries behind the leader", 3: "n2 is 2 entries behind the leader", 4: ""} {
+		s := healthyStatus(leaderLevel, 4, 4)
+		s.Members[1].LagEntries, s.Members[1].LagMillis = 2, 1100
+		if got := reasonNotToReplace(s); got != want {
+			t.Errorf("leader with level %d: got the reason %q, want %q", leaderLevel, got, want)
+		}
 	}
 }
