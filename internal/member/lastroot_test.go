@@ -77,3 +77,16 @@ func TestLastRootSurvivesAnAbandonedChange(t *testing.T) {
 		})
 	}
 }
+
+func TestRootWithBinaryNameEndsThroughAFollower(t *testing.T) {
+	withTwoRoots(t, func(t *testing.T, ctx context.Context, c *testCluster, _ kv.TokenID) {
+		const name = "ann\xff"
+		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+		defer cancel()
+		must := succeeds[kv.Header](t)
+		must(c.nodes[0].AddUser(ctx, kv.NewUser{Name: name, Password: "sesame"}))
+		must(c.nodes[0].GrantRole(ctx, name, kv.RootName))
+		must(c.nodes[1].DeleteUser(ctx, name))
+		must(c.nodes[1].DeleteUser(ctx, "ann"))
+	})
+}

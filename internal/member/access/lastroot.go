@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"time"
+	"unicode/utf8"
 
 	"github.com/concord-kv/concord/internal/member/events"
 	"github.com/concord-kv/concord/kv"
@@ -29,6 +30,15 @@ type EndRootRequest struct {
 	Author *kv.Author  `json:"author,omitempty"`
 }
 
+// survivesJSON reports whether the leader would receive the names unchanged. JSON replaces invalid
+// UTF-8, so the request could name another user.
+func (r *EndRootRequest) survivesJSON() bool {
+	if u := r.Change.User; u != nil && !utf8.ValidString(u.Name) {
+		return false
+	}
+	return utf8.ValidString(r.Caller.User)
+}
+
 // EndRootResponse has no header if nothing was done, because the leader or the credentials have
 // changed. The sender must then check its change again.
 type EndRootResponse struct {
@@ -50,10 +60,14 @@ func (a *Access) restrict(ctx context.Context, call *events.Call, r restriction)
 		if remaining == 0 {
 			return kv.Header{}, kv.ErrLastRoot
 		}
-		response, err := a.host.Leader.EndRoot(ctx, EndRootRequest{Change: r, Caller: *a.Caller(ctx), Author: kv.AuthorOf(ctx)})
+		request := EndRootRequest{Change: r, Caller: *a.Caller(ctx), Author: kv.AuthorOf(ctx)}
+		if !request.survivesJSON() {
+			return a.endRootLocally(ctx, call, r)
+		}
+		response, err := a.host.Leader.EndRoot(ctx, request)
 		switch {
-		case kv.CodeOf(err) == kv.Unsupported:
-			return a.endRootUnderOldLeader(ctx, call, r)
+		case kv.CodeOf(err) == kv.Unsupported: // the leader runs release 0.5.0 or older
+			return a.endRootLocally(ctx, call, r)
 		case err != nil && !errors.Is(err, kv.ErrNotLeader):
 			return kv.Header{}, err
 		case response.Header != nil:
@@ -123,9 +137,8 @@ func (a *Access) endRootAsLeader(ctx context.Context, r restriction) (*kv.Header
 	return &h, nil
 }
 
-// endRootUnderOldLeader orders only the changes of this member, because releases up to 0.5.0 do not
-// know [EndRootRequest].
-func (a *Access) endRootUnderOldLeader(ctx context.Context, call *events.Call, r restriction) (kv.Header, error) {
+// endRootLocally orders only the changes of this member.
+func (a *Access) endRootLocally(ctx context.Context, call *events.Call, r restriction) (kv.Header, error) {
 	unlock, err := a.lockRoots(ctx)
 	if err != nil {
 		return kv.Header{}, err
