@@ -13,6 +13,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/daemon/process"
 	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/sys/envvar"
@@ -24,6 +25,9 @@ func (s Settings) ReportFailedStart(ctx context.Context, err error) {
 	hasOthers := s.Cluster.Name != "" || len(s.Peers.All) > 0
 	if !hasOthers || member.WasReported(err) {
 		return
+	}
+	if backup.InUse(s.usualDataDir()) {
+		return // the member runs in another process, which also owns the key files
 	}
 	peerTLS, tlsErr := s.TLS.peerConfig(slog.New(slog.DiscardHandler))
 	if tlsErr != nil {
