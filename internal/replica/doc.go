@@ -11,5 +11,7 @@
 // three goroutines: one owns the core (loop.go), one writes the log (write_loop.go), and one
 // applies entries (apply_loop.go). Further goroutines store and send snapshots.
 //
+// Commands are opaque here. Package member/writepath checks them before they are proposed.
+//
 // [ChooseSnapshot] decides from which stored data a member starts.
 package replica
