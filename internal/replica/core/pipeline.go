@@ -34,7 +34,7 @@ type sentBatch struct {
 
 const (
 	fewCallers      = 8
-	batchInterval   = 3 * time.Millisecond
+	batchInterval   = time.Millisecond
 	roundTripMemory = 10 * time.Second // after this time, a longer round trip replaces the shortest
 )
 

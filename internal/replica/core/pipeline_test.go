@@ -13,10 +13,10 @@ func TestPipelineFollowsTheRoundTrip(t *testing.T) {
 		idle, took time.Duration
 		want       int
 	}{
-		{0, 10 * batchInterval, 10},
-		{0, 50 * batchInterval, 10},
-		{roundTripMemory, 50 * batchInterval, 2},
-		{0, 4 * batchInterval, 25},
+		{0, 10 * time.Millisecond, 10},
+		{0, 50 * time.Millisecond, 10},
+		{roundTripMemory, 50 * time.Millisecond, 2},
+		{0, 4 * time.Millisecond, 25},
 	} {
 		now += int64(step.idle)
 		p.add(sentBatch{count: 100, sentAt: now})
