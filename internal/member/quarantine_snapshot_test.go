@@ -121,7 +121,9 @@ func TestCorrectDataIsCopiedDuringQuarantine(t *testing.T) {
 // secret.
 func seeStrayCluster(t *testing.T, n *Node) {
 	t.Helper()
-	n.addConflict(&bootstrap.DuplicateCluster{Cluster: uint64(n.machine.Cluster()), Other: 7, Name: "stray", OtherAddrs: []string{"127.0.0.1:1"}})
+	n.addConflict(&bootstrap.DuplicateCluster{
+		Cluster: uint64(n.machine.Cluster()), Other: 7, Name: "stray", OtherAddrs: []string{"127.0.0.1:1"},
+	})
 	poll.Until(t, "the conflict is saved", func() bool { return n.savedMemberFile().DataMismatch })
 }
 

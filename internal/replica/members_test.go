@@ -94,13 +94,17 @@ func TestRejectedMembershipChanges(t *testing.T) {
 			}
 		}
 		for _, n := range []*testNode{leader, c.after(leader)} {
-			expect("remove all members", n, ErrInvalidChange, ConfChange{Members: []MemberChange{{RemoveMember, 1}, {RemoveMember, 2}, {RemoveMember, 3}}})
-			expect("add member 0", n, ErrInvalidChange, ConfChange{Members: []MemberChange{{AddVoter, 0}}})
+			expect("remove all members", n, ErrInvalidChange, ConfChange{Members: []MemberChange{
+				{Kind: RemoveMember, ID: 1}, {Kind: RemoveMember, ID: 2}, {Kind: RemoveMember, ID: 3},
+			}})
+			expect("add member 0", n, ErrInvalidChange, ConfChange{Members: []MemberChange{{Kind: AddVoter, ID: 0}}})
 		}
 
 		// The machine rejects this change: the result is an error, and the
 		// configuration does not change.
-		result, err := leader.ProposeConfChange(context.Background(), ConfChange{Members: []MemberChange{{AddLearner, 9}}, Context: []byte("reject")})
+		result, err := leader.ProposeConfChange(context.Background(), ConfChange{Members: []MemberChange{
+			{Kind: AddLearner, ID: 9},
+		}, Context: []byte("reject")})
 		if _, rejected := result.(error); err != nil || !rejected {
 			t.Errorf("change that the machine rejects: %v, %v, want an error as the result", result, err)
 		}
@@ -114,7 +118,9 @@ func TestRejectedMembershipChanges(t *testing.T) {
 			p, err := leader.Peers(context.Background())
 			return err == nil && !p.ChangePending
 		})
-		expect("promote a learner that is not running", leader, ErrLearnerNotReady, ConfChange{Members: []MemberChange{{AddVoter, 9}}})
+		expect("promote a learner that is not running", leader, ErrLearnerNotReady, ConfChange{Members: []MemberChange{
+			{Kind: AddVoter, ID: 9},
+		}})
 		c.checkCommands([]string{"before", "after"})
 	})
 }
@@ -136,7 +142,7 @@ func TestChangeWithTerm(t *testing.T) {
 			{c.after(leader), term, ErrNotLeader},
 			{leader, term, nil},
 		} {
-			change := ConfChange{Term: test.term, Members: []MemberChange{{RemoveMember, c.after(leader).id}}}
+			change := ConfChange{Term: test.term, Members: []MemberChange{{Kind: RemoveMember, ID: c.after(leader).id}}}
 			if _, err := test.node.ProposeConfChange(context.Background(), change); !errors.Is(err, test.want) {
 				t.Errorf("change on member %d in term %d: error is %v, want %v", test.node.id, test.term, err, test.want)
 			}
@@ -256,7 +262,7 @@ func TestRemovalWaitsForALink(t *testing.T) {
 		a := c.after(leader)
 		b := c.after(a)
 		remove := func() error {
-			_, err := a.ProposeConfChange(t.Context(), ConfChange{Members: []MemberChange{{RemoveMember, leader.id}}})
+			_, err := a.ProposeConfChange(t.Context(), ConfChange{Members: []MemberChange{{Kind: RemoveMember, ID: leader.id}}})
 			return err
 		}
 		c.net.setConnected(a.id, b.id, false)

@@ -32,7 +32,8 @@ type removal struct {
 type edit struct{ file, old, replacement string }
 
 // forgetDifference leaves the quarantine of a member to the alarm in the log.
-var forgetDifference = edit{"internal/member/writepath/quarantine.go", "func (p *Path) DiffersAt(index kv.Index) {", "OLD\nif REMOVED { return }"}
+var forgetDifference = edit{"internal/member/writepath/quarantine.go",
+	"func (p *Path) DiffersAt(index kv.Index) {", "OLD\nif REMOVED { return }"}
 
 // omitted names a fault that the search for a removal leaves out. With forgetDifference, it shows
 // another known fault first.

@@ -28,7 +28,8 @@ var injectedFormationBugs = []struct {
 	{FormationBug{Name: "majority with different lists of peers", Input: acceptAnyPeers}, "mistaken", 30, 1000},
 	{FormationBug{Name: "majority with different cluster sizes", Input: acceptAnyExpect}, "mistaken", 2, 1000},
 	{FormationBug{Name: "no search before a single member bootstraps", Settings: func(set *formationSettings) { set.timeouts.Search = -1 }}, "alone", 1, 100},
-	{FormationBug{Name: "promise dropped before all members have dropped it", Settings: loseProposers, Input: dropPromise}, "wiped", 189, 5000},
+	{FormationBug{Name: "promise dropped before all members have dropped it", Settings: loseProposers, Input: dropPromise},
+		"wiped", 189, 5000},
 	{FormationBug{Name: "new cluster not durable", LoseRecord: func(_, rec *bootstrap.Record) bool { return rec.Phase == bootstrap.Formed }}, "three", 32, 5000},
 }
 

@@ -98,7 +98,8 @@ func (m *flaggedMember) must(_ any, err error) {
 
 func (m *flaggedMember) expectPut(ctx context.Context, bytes int, want error) {
 	m.t.Helper()
-	if _, err := pb.NewKVClient(m.conn).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: make([]byte, bytes)}); fmt.Sprint(err) != fmt.Sprint(want) {
+	request := &pb.PutRequest{Key: []byte("k"), Value: make([]byte, bytes)}
+	if _, err := pb.NewKVClient(m.conn).Put(ctx, request); fmt.Sprint(err) != fmt.Sprint(want) {
 		m.t.Errorf("put of %d bytes: got the error %v, want %v", bytes, err, want)
 	}
 }
@@ -224,7 +225,8 @@ func (m *flaggedMember) openWatchStream() (_ *http2.Framer, streams uint32) {
 	m.must(nil, f.WriteSettings())
 	var block bytes.Buffer
 	encoder := hpack.NewEncoder(&block)
-	for field := range strings.FieldsSeq(":method=POST :scheme=http :authority=localhost :path=/etcdserverpb.Watch/Watch content-type=application/grpc") {
+	const watchFields = ":method=POST :scheme=http :authority=localhost :path=/etcdserverpb.Watch/Watch content-type=application/grpc"
+	for field := range strings.FieldsSeq(watchFields) {
 		name, value, _ := strings.Cut(field, "=")
 		m.must(nil, encoder.WriteField(hpack.HeaderField{Name: name, Value: value}))
 	}

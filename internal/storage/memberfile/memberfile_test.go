@@ -258,7 +258,8 @@ func TestReasonOfMismatch(t *testing.T) {
 // The reason of a conflict that has ended must not hide a later quarantine.
 func TestInterruptedSaveKeepsNoOldReason(t *testing.T) {
 	crashpoint.EachOnce(t, 10, func(t *testing.T, disk *crashpoint.Disk) {
-		err := errors.Join(disk.MkdirAll("/d"), Save(disk, "/d", File{ID: 1, DataMismatch: true, Reason: Conflict}), Save(disk, "/d", File{ID: 1}))
+		err := errors.Join(disk.MkdirAll("/d"), Save(disk, "/d", File{ID: 1, DataMismatch: true, Reason: Conflict}),
+			Save(disk, "/d", File{ID: 1}))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -360,10 +360,11 @@ func TestSkippedMemberIsReported(t *testing.T) {
 		cluster *fakeCluster
 		want    string
 	}{
-		"down":       {&fakeCluster{hashes: two}, "<nil>"},
-		"silent":     {&fakeCluster{hashes: two, connected: []kv.MemberID{3}}, "3 is not compared: it is connected"},
-		"behind":     {&fakeCluster{hashes: three, behind: indexes{3: 300}}, "<nil>"},
-		"far behind": {&fakeCluster{hashes: three, behind: indexes{3: 300}, firstKnown: indexes{1: 600, 2: 600}}, "3 is not compared: it is so far"},
+		"down":   {&fakeCluster{hashes: two}, "<nil>"},
+		"silent": {&fakeCluster{hashes: two, connected: []kv.MemberID{3}}, "3 is not compared: it is connected"},
+		"behind": {&fakeCluster{hashes: three, behind: indexes{3: 300}}, "<nil>"},
+		"far behind": {&fakeCluster{hashes: three, behind: indexes{3: 300}, firstKnown: indexes{1: 600, 2: 600}},
+			"3 is not compared: it is so far"},
 	} {
 		test.cluster.members = []kv.Member{voter(1), voter(2), voter(3)}
 		c := New(Config{Cluster: test.cluster})
