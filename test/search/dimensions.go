@@ -38,7 +38,7 @@ var dimensions = []dimension{
 		s.lookupTime = pick(rng, 200*time.Millisecond, 1500*time.Millisecond, 5*time.Second)
 	}},
 	{"clock-rates", 0.15, func(s *settings, _ *rand.Rand) { s.clocksDiffer = true }},
-	{"steady-writes", 0.1, func(s *settings, _ *rand.Rand) { s.steadyWrites = true }},
+	{"steady-writes", 0.1, useSteadyWrites},
 	{"slow-start", 0.15, func(s *settings, rng *rand.Rand) { s.loadTime = 2*time.Second + upTo(rng, 3*time.Second) }},
 	{withDiscovery, 0.2, func(s *settings, _ *rand.Rand) { s.discovers = true }},
 	{withEtcdRules, 0.15, useEtcdRules},
@@ -72,6 +72,16 @@ func drawBounds(s *settings, rng *rand.Rand) {
 		if pick(rng, false, true, true) {
 			s.bounds[b] = pick(rng, smallValues[b]...)
 		}
+	}
+}
+
+// useSteadyWrites must follow the bounds and the distance. A leader commits two full entries per
+// round trip. At 400 ms, those of 256 bytes carry fewer writes than arrive, and the backlog of such
+// an overloaded cluster never ends.
+func useSteadyWrites(s *settings, _ *rand.Rand) {
+	s.steadyWrites = true
+	if s.maxRoundTrip >= 200*time.Millisecond && s.bounds[bounds.EntryBytes] != 0 {
+		s.bounds[bounds.EntryBytes] = slices.Max(smallValues[bounds.EntryBytes])
 	}
 }
 
