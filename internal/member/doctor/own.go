@@ -83,7 +83,7 @@ func (e *ownExamination) listedSelf() kv.Member {
 func (e *ownExamination) checkMemory(r *kv.MemberReport, oldRevisionBytes int64) {
 	needed := r.MemoryUsed - oldRevisionBytes
 	if r.MemoryLimit > 0 && !r.MemoryFull && needed > r.MemoryLimit/5*4 {
-		e.add("memory_low", e.host.Name, "give it more memory and raise its limit, or delete keys; 'concord du' shows the largest",
+		e.add("memory_low", e.host.Name, "give it more memory and raise its limit, or delete keys",
 			"%s needs %d MiB, and has almost reached its memory limit of %d MiB", e.host.Name, needed>>20, r.MemoryLimit>>20)
 	}
 }
