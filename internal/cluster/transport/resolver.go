@@ -3,6 +3,7 @@ package transport
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net"
 	"net/netip"
 	"sync"
@@ -118,9 +119,22 @@ func (r *Resolver) start(host string) (*lookup, error) {
 	r.latest[host] = next
 	r.running.Go(func() {
 		defer close(next.done)
-		next.ips, next.err = r.lookupHost(r.ctx, host)
+		next.setResult(r.lookupHost(r.ctx, host))
 	})
 	return next, nil
+}
+
+// setResult keeps the previous addresses if the lookup has brought no answer, so that members can
+// reconnect during an outage of the name servers. "No such host" is an answer.
+func (l *lookup) setResult(ips []string, err error) {
+	dnsErr, isDNS := errors.AsType[*net.DNSError](err)
+	isDeleted := isDNS && dnsErr.IsNotFound
+	if err != nil && !isDeleted && len(l.previous) > 0 {
+		l.ips = l.previous
+		return
+	}
+	l.ips = ips
+	l.err = err
 }
 
 // dialAny returns the first connection that one of the IP addresses accepts, or else the first

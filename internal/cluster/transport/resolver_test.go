@@ -52,3 +52,35 @@ func TestResolver(t *testing.T) {
 		check("no address works", "", context.DeadlineExceeded)
 	})
 }
+
+func TestResolverKeepsItsAnswerWhileLookupsFail(t *testing.T) {
+	for _, delay := range []time.Duration{0, 10 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			errs := make(chan error, 1)
+			r := NewResolver(func(context.Context, string) ([]string, error) {
+				if err := <-errs; err != nil {
+					time.Sleep(delay)
+					return nil, err
+				}
+				return []string{"10.0.0.1"}, nil
+			})
+			defer r.Close()
+			dial := func(lookupErr error) error {
+				defer time.Sleep(time.Minute) // the lookup ends
+				errs <- lookupErr
+				_, err := r.Dial(t.Context(), "n1:1", dialOnly("10.0.0.1:1"))
+				return err
+			}
+			timeout := &net.DNSError{Err: "timeout", IsTimeout: true}
+			for i, lookupErr := range []error{nil, timeout, timeout, timeout} {
+				if err := dial(lookupErr); err != nil {
+					t.Errorf("delay %v, dial %d: %v", delay, i, err)
+				}
+			}
+			_ = dial(&net.DNSError{IsNotFound: true}) // succeeds if the answer is late
+			if err := dial(timeout); !errors.Is(err, timeout) {
+				t.Errorf("delay %v: got %v after the deletion of the name, want %v", delay, err, timeout)
+			}
+		})
+	}
+}
