@@ -158,6 +158,8 @@ func (r *keyRotation) confirm(ctx context.Context, c *client.Client) error {
 // step sends the rotation request until the cluster has completed one more step of the key
 // rotation, or the time limit has passed.
 func (r *keyRotation) step(ctx context.Context) (result kv.KeyRotationResult, err error) {
+	// One request waits for all members. If they are far apart, each attempt would time out.
+	r.cfg.Timeout = max(r.cfg.Timeout, r.wait)
 	started, announced := time.Now(), false
 	for {
 		err = r.withClient(ctx, func(ctx context.Context, c *client.Client) (err error) {
