@@ -36,11 +36,12 @@ type Resolver struct {
 }
 
 type lookup struct {
-	began    time.Time
-	previous []string      // the result of the lookup before this one
-	done     chan struct{} // closed when ips and err are set
-	ips      []string
-	err      error
+	began       time.Time
+	previous    []string // the result of the lookup before this one
+	previousErr error
+	done        chan struct{} // closed when ips and err are set
+	ips         []string
+	err         error
 }
 
 // NewResolver returns a Resolver, which the caller must close. lookupHost must have a time limit of
@@ -71,13 +72,16 @@ func (r *Resolver) Dial(ctx context.Context, addr string, dial DialFunc) (net.Co
 	if !isName {
 		return dial(ctx, addr)
 	}
-	ips, err := r.resolve(ctx, host)
-	if err != nil {
-		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: err}
+	ips, lookupErr := r.resolve(ctx, host)
+	conn, err := dialAny(ctx, ips, port, dial)
+	if err != nil && lookupErr != nil {
+		// The host may have moved, so a refusal at an old address does not prove a stop.
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: lookupErr}
 	}
-	return dialAny(ctx, ips, port, dial)
+	return conn, err
 }
 
+// resolve returns the addresses of host. With an error, it can return those of an earlier lookup.
 func (r *Resolver) resolve(ctx context.Context, host string) ([]string, error) {
 	l, err := r.start(host)
 	if err != nil {
@@ -91,7 +95,7 @@ func (r *Resolver) resolve(ctx context.Context, host string) ([]string, error) {
 	case <-l.done:
 		return l.ips, l.err
 	case <-isSlow:
-		return l.previous, nil
+		return l.previous, l.previousErr
 	case <-ctx.Done():
 		return nil, &net.DNSError{Name: host, Err: "no answer yet", UnwrapErr: ctx.Err(), IsTimeout: true}
 	}
@@ -109,6 +113,7 @@ func (r *Resolver) start(host string) (*lookup, error) {
 		select {
 		case <-last.done:
 			next.previous = last.ips
+			next.previousErr = last.err
 		default:
 			return last, nil
 		}
@@ -129,9 +134,8 @@ func (r *Resolver) start(host string) (*lookup, error) {
 func (l *lookup) setResult(ips []string, err error) {
 	dnsErr, isDNS := errors.AsType[*net.DNSError](err)
 	isDeleted := isDNS && dnsErr.IsNotFound
-	if err != nil && !isDeleted && len(l.previous) > 0 {
-		l.ips = l.previous
-		return
+	if err != nil && !isDeleted {
+		ips = l.previous
 	}
 	l.ips = ips
 	l.err = err

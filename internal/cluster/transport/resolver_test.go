@@ -77,6 +77,12 @@ func TestResolverKeepsItsAnswerWhileLookupsFail(t *testing.T) {
 					t.Errorf("delay %v, dial %d: %v", delay, i, err)
 				}
 			}
+			errs <- timeout
+			refuse := func(context.Context, string) (net.Conn, error) { return nil, errors.New("refused") }
+			if _, err := r.Dial(t.Context(), "n1:1", refuse); !errors.Is(err, timeout) {
+				t.Errorf("delay %v: got %v from an old address, want %v", delay, err, timeout)
+			}
+			time.Sleep(time.Minute)
 			_ = dial(&net.DNSError{IsNotFound: true}) // succeeds if the answer is late
 			if err := dial(timeout); !errors.Is(err, timeout) {
 				t.Errorf("delay %v: got %v after the deletion of the name, want %v", delay, err, timeout)
