@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/member"
+	"github.com/concord-kv/concord/internal/sys/bounds"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -187,6 +188,9 @@ const (
 func (c *cluster) checkBounds() error {
 	const seconds = 2
 	time.Sleep(time.Second) // for the last requests
+	if c.bounds[bounds.JournalBlockBytes] != 0 {
+		time.Sleep(10 * time.Second) // a new member copies a history of tiny blocks for longer
+	}
 	machines, before := c.planned(), c.net.Sent()
 	time.Sleep(seconds * time.Second)
 	rate := (c.net.Sent() - before) / seconds
