@@ -9,20 +9,22 @@
 package main
 
 import (
-	"bytes"
+	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
 	"flag"
 	"fmt"
 	"io"
 	"log"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"runtime"
+	"slices"
 	"strings"
+	"sync"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 )
 
 // The outcomes of a mutant.
@@ -30,35 +32,38 @@ const (
 	failed   = "failed"
 	timedOut = "timeout"
 	survived = "survived"
-	invalid  = "invalid" // it does not compile
+)
+
+// With a mutant, a test may take slowdown times as long as without, and at least minTimeout.
+const (
+	slowdown   = 10
+	minTimeout = 15 * time.Second
 )
 
 type campaign struct {
-	results              string
-	wider                string
-	ownLimit, widerLimit time.Duration
-	passes               map[suite]bool // without a mutant
-}
-
-// suite is the tests of one package, with their time limit.
-type suite struct {
-	dir   string
-	limit time.Duration
+	results, workDir string
+	wider            []string
+	limit            time.Duration
+	jobs             int
+	// surveys returns the tests of each directory. Only the first call does the work.
+	surveys map[string]func() ([]*test, error)
 }
 
 func main() {
 	log.SetFlags(0)
-	c := campaign{passes: map[suite]bool{}}
+	var c campaign
 	seed := flag.Uint64("seed", 1, "seed of the sample")
 	n := flag.Int("n", 300, "size of the sample")
+	wider := flag.String("wider", "", "directories whose tests run for survivors, with spaces")
 	flag.StringVar(&c.results, "results", "bin/mutants.txt", "file for the results")
-	flag.StringVar(&c.wider, "wider", "", "directories whose tests run for survivors, with spaces")
-	flag.DurationVar(&c.ownLimit, "limit", time.Minute, "time limit for the tests of the mutant's package")
-	flag.DurationVar(&c.widerLimit, "wider-limit", 5*time.Minute, "time limit for each wider package")
+	flag.StringVar(&c.workDir, "dir", "bin/mutants", "directory for the overlay and the test programs")
+	flag.DurationVar(&c.limit, "limit", time.Minute, "time for the tests of a mutant's package, and again for the wider tests")
+	flag.IntVar(&c.jobs, "jobs", runtime.NumCPU(), "number of mutants that run at the same time")
 	flag.Parse()
-	if flag.NArg() == 0 || *n < 1 {
+	if flag.NArg() == 0 || *n < 1 || c.jobs < 1 {
 		log.Fatal("usage: mutate [flags] DIRECTORY...")
 	}
+	c.wider = strings.Fields(*wider)
 	mutants, err := sample(flag.Args(), *seed, *n)
 	if err == nil {
 		err = c.run(mutants)
@@ -68,103 +73,123 @@ func main() {
 	}
 }
 
-func (c campaign) run(mutants []mutant) error {
+func (c *campaign) run(mutants []mutant) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	file, err := os.OpenFile(c.results, os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600)
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(c.jobs)
+	if err := c.prepare(ctx, mutants); err != nil {
+		return err
+	}
+	file, err := os.OpenFile(c.results, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
-	earlier, err := io.ReadAll(file)
+	earlier, err := c.outcomes()
 	if err != nil {
 		return err
 	}
+	for _, m := range mutants {
+		if earlier[m.id] != "" {
+			continue
+		}
+		group.Go(func() error {
+			outcome, witness, err := c.try(ctx, m)
+			if err == nil {
+				_, err = fmt.Fprintln(io.MultiWriter(file, os.Stdout), m.id, outcome, witness, m)
+			}
+			return err
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return err
+	}
+	return c.printSummary(mutants)
+}
+
+func (c *campaign) prepare(ctx context.Context, mutants []mutant) (err error) {
+	dirs := slices.Clone(c.wider)
+	for _, m := range mutants {
+		dirs = append(dirs, filepath.Dir(m.file))
+	}
+	c.surveys = map[string]func() ([]*test, error){}
+	for _, dir := range dirs {
+		c.surveys[dir] = sync.OnceValues(func() ([]*test, error) { return c.survey(ctx, dir) })
+	}
+	if c.workDir, err = filepath.Abs(c.workDir); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(c.workDir, 0o700); err != nil {
+		return err
+	}
+	return writeOverlay(c.workDir, mutants)
+}
+
+// outcomes returns the recorded outcome of each ID.
+func (c *campaign) outcomes() (map[string]string, error) {
+	lines, err := os.ReadFile(c.results)
 	outcomes := map[string]string{}
-	for line := range strings.Lines(string(earlier)) {
+	for line := range strings.Lines(string(lines)) {
 		if fields := strings.Fields(line); len(fields) > 2 {
 			outcomes[fields[0]] = fields[1]
 		}
 	}
+	return outcomes, err
+}
+
+func (c *campaign) printSummary(mutants []mutant) error {
+	outcomes, err := c.outcomes()
+	if err != nil {
+		return err
+	}
 	counts := map[string]int{}
 	for _, m := range mutants {
-		if outcomes[m.id] == "" {
-			outcome, dir, err := c.try(ctx, m)
-			if err != nil {
-				return fmt.Errorf("%v: %w", m, err)
-			}
-			if _, err := fmt.Fprintln(io.MultiWriter(file, os.Stdout), m.id, outcome, dir, m); err != nil {
-				return err
-			}
-			outcomes[m.id] = outcome
-		}
 		counts[outcomes[m.id]]++
 	}
 	fmt.Printf("the tests notice %d of %d mutants, %d of them by a timeout; see %s\n",
-		counts[failed]+counts[timedOut], len(mutants)-counts[invalid], counts[timedOut], c.results)
+		counts[failed]+counts[timedOut], len(mutants), counts[timedOut], c.results)
 	return nil
 }
 
-// try returns the outcome of m, and the package whose tests have noticed it.
-func (c campaign) try(ctx context.Context, m mutant) (outcome, dir string, _ error) {
-	scratch, err := os.MkdirTemp("", "concord-mutant-")
-	if err != nil {
-		return "", "", err
-	}
-	defer os.RemoveAll(scratch)
-	overlay, err := writeOverlay(scratch, m)
-	if err != nil {
-		return "", "", err
-	}
-	suites := []suite{{dir: filepath.Dir(m.file), limit: c.ownLimit}}
-	for dir := range strings.FieldsSeq(c.wider) {
-		if dir != suites[0].dir {
-			suites = append(suites, suite{dir: dir, limit: c.widerLimit})
-		}
-	}
-	for _, s := range suites {
-		if err := c.checkUnchanged(ctx, s, scratch); err != nil {
+// try returns the outcome of m, and the test that has noticed it, or else the number of tests.
+func (c *campaign) try(ctx context.Context, m mutant) (outcome, witness string, _ error) {
+	own := filepath.Dir(m.file)
+	others := slices.DeleteFunc(slices.Clone(c.wider), func(dir string) bool { return dir == own })
+	passed := 0
+	for _, dirs := range [][]string{{own}, others} {
+		tests, err := c.selectTests(m, dirs)
+		if err != nil {
 			return "", "", err
 		}
-		output, err := s.test(ctx, scratch, "-overlay="+overlay)
-		switch {
-		case ctx.Err() != nil:
-			return "", "", ctx.Err()
-		case err == nil:
-		case bytes.Contains(output, []byte("[build failed]")):
-			return invalid, s.dir, nil
-		case bytes.Contains(output, []byte("panic: test timed out")):
-			return timedOut, s.dir, nil
-		case bytes.Contains(output, []byte("FAIL")):
-			return failed, s.dir, nil
-		default:
-			return "", "", fmt.Errorf("run go test: %w\n%s", err, output)
+		for _, t := range tests {
+			outcome, _, err := t.run(ctx, max(slowdown*t.duration, minTimeout), "MUTANT="+m.id)
+			if err != nil || outcome != survived {
+				return outcome, t.String(), err
+			}
+		}
+		passed += len(tests)
+	}
+	return survived, fmt.Sprintf("tests=%d", passed), ctx.Err()
+}
+
+// selectTests returns the shortest tests in dirs that reach m, as many as fit into the limit.
+func (c *campaign) selectTests(m mutant, dirs []string) (selected []*test, _ error) {
+	for _, dir := range dirs {
+		tests, err := c.surveys[dir]()
+		if err != nil {
+			return nil, err
+		}
+		selected = append(selected, tests...)
+	}
+	selected = slices.DeleteFunc(selected, func(t *test) bool { return !slices.Contains(t.reached, m.id) })
+	slices.SortFunc(selected, func(a, b *test) int { return cmp.Compare(a.duration, b.duration) })
+	var total time.Duration
+	for i, t := range selected {
+		total += t.duration
+		if total > c.limit {
+			return selected[:i], nil
 		}
 	}
-	return survived, "-", nil
-}
-
-// checkUnchanged runs s once without a mutant. A broken or slow suite would notice every mutant.
-func (c campaign) checkUnchanged(ctx context.Context, s suite, scratch string) error {
-	if c.passes[s] {
-		return nil
-	}
-	if output, err := s.test(ctx, scratch); err != nil {
-		return fmt.Errorf("the tests of %s fail without a mutant: %w\n%s", s.dir, err, output)
-	}
-	c.passes[s] = true
-	return nil
-}
-
-func (s suite) test(ctx context.Context, scratch string, flags ...string) ([]byte, error) {
-	args := append([]string{"test", "./" + s.dir, "-vet=off", "-count=1", "-failfast", "-timeout=" + s.limit.String()}, flags...)
-	cmd := exec.CommandContext(ctx, "go", args...)
-	cmd.Env = append(os.Environ(), "TMPDIR="+scratch) // a test that panics leaves its files
-	return cmd.CombinedOutput()
-}
-
-func writeOverlay(dir string, m mutant) (path string, _ error) {
-	source, path := filepath.Join(dir, "mutant.go"), filepath.Join(dir, "overlay.json")
-	overlay, err := json.Marshal(map[string]map[string]string{"Replace": {m.file: source}})
-	return path, errors.Join(err, os.WriteFile(source, []byte(m.text()), 0o600), os.WriteFile(path, overlay, 0o600))
+	return selected, nil
 }

@@ -18,7 +18,7 @@ import (
 type mutant struct {
 	// id depends on no line number, so most mutants keep it when the code changes.
 	id         string
-	file       string
+	file, pkg  string
 	line       int
 	source     string // of the unchanged file
 	start, end int    // of the condition
@@ -29,16 +29,6 @@ func (m mutant) condition() string { return strings.Join(strings.Fields(m.source
 
 func (m mutant) String() string {
 	return fmt.Sprintf("%s:%d: always %v: %s", m.file, m.line, m.value, m.condition())
-}
-
-// text returns the changed file. It still evaluates the condition, so its side effects remain, and
-// no variable becomes unused.
-func (m mutant) text() string {
-	format := "%s((%s) && false)%s"
-	if m.value {
-		format = "%s((%s) || true)%s"
-	}
-	return fmt.Sprintf(format, m.source[:m.start], m.source[m.start:m.end], m.source[m.end:])
 }
 
 // sample returns n random mutants of the packages in dirs. A larger n only appends mutants.
@@ -78,7 +68,7 @@ func mutantsOf(file, source string, seed uint64) (mutants []mutant, _ error) {
 	add := func(condition ast.Expr, values ...bool) {
 		start, end := positions.Position(condition.Pos()), positions.Position(condition.End())
 		for _, value := range values {
-			m := mutant{file: file, line: start.Line, source: source, start: start.Offset, end: end.Offset, value: value}
+			m := mutant{file: file, pkg: syntax.Name.Name, line: start.Line, source: source, start: start.Offset, end: end.Offset, value: value}
 			if m.condition() == "err != nil" {
 				return
 			}

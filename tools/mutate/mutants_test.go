@@ -7,17 +7,16 @@ import (
 )
 
 func TestMutants(t *testing.T) {
-	const head = "package p; func f() { if err != nil {}; switch n { case 1: }; "
-	const source = head + "if a && b {} }"
+	const source = "package p; func f() { if err != nil {}; switch n { case 1: }; if a && b {} }"
 	mutants, err := mutantsOf("p.go", source, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var got []string
 	for _, m := range mutants {
-		got = append(got, strings.TrimSuffix(strings.TrimPrefix(m.text(), head+"if "), " {} }"))
+		got = append(got, strings.TrimPrefix(m.String(), "p.go:1: always "))
 	}
-	want := []string{"((a && b) && false)", "((a && b) || true)", "((a) || true) && b", "a && ((b) || true)"}
+	want := []string{"false: a && b", "true: a && b", "true: a", "true: b"}
 	if !slices.Equal(got, want) {
 		t.Errorf("mutants %q, want %q", got, want)
 	}
