@@ -67,9 +67,20 @@ func (c *cluster) measure() sample {
 		s[quantity{name: "reads of snapshots", isWork: true, slack: math.MaxInt32}] += m.snapshotReads.Load()
 	}
 	for pkg, bytes := range heapByPackage() {
-		s[quantity{name: heapPrefix + pkg, slack: 1 << 10}] = bytes >> 10
+		s[quantity{name: heapPrefix + pkg, slack: c.heapSlack(pkg) >> 10}] = bytes >> 10
 	}
 	return s
+}
+
+// heapSlack returns the bytes by which the heap of a package may grow. Each voter remembers 100,000
+// clients, so with one visitor per minute, that table is full only after 69 days.
+func (c *cluster) heapSlack(pkg string) int64 {
+	const noise, clientBytes = 1 << 20, 200
+	if pkg != "machine" {
+		return noise
+	}
+	visitorsPerThird := *hours * 60 / 3
+	return noise + int64(visitorsPerThird*len(c.voters)*clientBytes)
 }
 
 // heapByPackage estimates the live heap of each package of the product. It omits the simulated

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -13,6 +14,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/coord"
+	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )
@@ -191,6 +193,10 @@ func (l *load) runPeriodicCopy(ctx context.Context, _ int) error {
 // has no abandoned copy to remove.
 func (l *load) deployCopy(ctx context.Context, round int) error {
 	m := newMachine(fmt.Sprint("copy", round))
+	// A new member copies the whole history. If each did, the cost of a run would be quadratic.
+	if l.age()%day > 3*time.Hour {
+		m.disk.Hook = refuseOldHistory
+	}
 	if err := l.open(ctx, m); err != nil {
 		return err
 	}
@@ -204,6 +210,13 @@ func (l *load) deployCopy(ctx context.Context, round int) error {
 		l.abandonedAt.Store(int64(l.age()))
 	}
 	return errors.Join(err, m.Close())
+}
+
+func refuseOldHistory(op vfs.Op) error {
+	if op.Kind == vfs.OpOpen && filepath.Base(op.Name) == "copy.tmp" {
+		return errors.New("this disk takes no old history")
+	}
+	return nil
 }
 
 func (l *load) isDeployedCopy(m kv.Member) bool { return m.Learner && m.Name != l.periodicCopy.name }
