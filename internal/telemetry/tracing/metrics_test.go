@@ -5,7 +5,9 @@ import (
 	"errors"
 	"net"
 	"slices"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -15,6 +17,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/server"
+	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 // TestSendMetrics sends the metrics of a member with each protocol, and compares them with
@@ -70,6 +73,27 @@ func TestSendMetrics(t *testing.T) {
 				}
 			}
 			checkMetrics(t, s.Metrics(), metrics)
+		})
+	}
+}
+
+func TestMetricsFollowTheirInterval(t *testing.T) {
+	for interval, perHour := range map[time.Duration]int64{0: 60, 15 * time.Second: 240} {
+		synctest.Test(t, func(t *testing.T) {
+			var collections atomic.Int64
+			source := prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
+				collections.Add(1)
+				return nil, errors.New("nothing to send")
+			})
+			exporter, err := SendMetrics(t.Context(), Config{Endpoint: "http://" + loopback.For(t), Protocol: "http"}, interval, source)
+			if err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Hour + time.Second)
+			if got := collections.Load(); got != perHour {
+				t.Errorf("interval %v: got %d collections in an hour, want %d", interval, got, perHour)
+			}
+			_ = exporter.Shutdown(t.Context()) // the source fails
 		})
 	}
 }
