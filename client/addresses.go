@@ -212,7 +212,11 @@ func (e *endpoint) dialTarget(ctx context.Context, timeout time.Duration) (net.C
 	if e.obsolete.Load() { // another cluster can have taken the address
 		return nil, &net.OpError{Op: "dial", Err: errOtherMember}
 	}
-	return dialhook.DialTCP(ctx, target, timeout)
+	dial := func(ctx context.Context, addr string) (net.Conn, error) { return dialhook.DialTCP(ctx, addr, timeout) }
+	if e.hosts != nil {
+		return e.hosts.Dial(ctx, target, dial)
+	}
+	return dial(ctx, target)
 }
 
 // label names e in errors.

@@ -23,6 +23,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/internal/sys/posix"
+	"github.com/concord-kv/concord/internal/sys/resolver"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -242,7 +243,7 @@ func New(cfg Config) (_ *Client, err error) {
 	}
 	c.current.Store(c.endpoints()[0])
 	if cfg.LearnMembers {
-		c.members = &memberFinder{client: c, changed: make(chan struct{}, 1)}
+		c.members = &memberFinder{client: c, hosts: resolver.New(nil), changed: make(chan struct{}, 1)}
 		c.running.Go(func() { c.members.run(c.ctx) })
 	}
 	if cfg.JWTSource != "" {

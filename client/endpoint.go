@@ -23,6 +23,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 
+	"github.com/concord-kv/concord/internal/sys/resolver"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -40,6 +41,7 @@ type endpoint struct {
 	// has found. It is set before the first connection. It is zero for a configured endpoint.
 	learned identity
 	verify  func(context.Context) error
+	hosts   *resolver.Resolver // resolves an address from the member list
 
 	// These fields hold the endpoint's host name and the IP address from its first successful DNS
 	// lookup. Both are nil if the endpoint has no host name.

@@ -13,10 +13,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
+	"github.com/concord-kv/concord/test/harness/slowdns"
 	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	slowdns.Install()
+	goleak.VerifyTestMain(m)
+}
 
 // singleMember is a cluster of one member that is always the leader.
 type singleMember struct {

@@ -34,7 +34,11 @@ func (c *Client) learnAuthorities(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.DialTimeout)
 	defer cancel()
-	if conn, err := (&tls.Dialer{Config: cfg}).DialContext(ctx, "tcp", c.current.Load().target); err == nil {
-		_ = conn.Close() // nothing was sent
+	raw, err := c.current.Load().dialTarget(ctx, c.cfg.DialTimeout)
+	if err != nil {
+		return
 	}
+	conn := tls.Client(raw, cfg)
+	defer conn.Close()
+	_ = conn.HandshakeContext(ctx) // the next interval brings another attempt
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/sys/backoff"
+	"github.com/concord-kv/concord/internal/sys/resolver"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -51,9 +52,10 @@ type identity struct{ cluster, member uint64 }
 // memberFinder implements [Config.LearnMembers].
 type memberFinder struct {
 	client  *Client
-	cluster atomic.Uint64 // ID in the last response
-	changed chan struct{} // cluster has changed
-	started atomic.Bool   // the first call of refresh has ended
+	hosts   *resolver.Resolver // for the learned endpoints; run closes it
+	cluster atomic.Uint64      // ID in the last response
+	changed chan struct{}      // cluster has changed
+	started atomic.Bool        // the first call of refresh has ended
 
 	// The origin is a configured endpoint that reaches a member without a proxy, or nil if there is
 	// none. Only [memberFinder.run] uses this group of fields.
@@ -94,6 +96,7 @@ func (f *memberFinder) wake() {
 // after the client has received its first response. Otherwise, the client would connect and log in
 // before the application's first call.
 func (f *memberFinder) run(ctx context.Context) {
+	defer f.hosts.Close()
 	var next <-chan time.Time
 	pause := membersRetry
 	authoritiesLearned := time.Now()
@@ -271,7 +274,7 @@ func (f *memberFinder) connect(ctx context.Context, id identity, address string,
 		if id.cluster != f.cluster.Load() {
 			return errOtherMember
 		}
-		return checkIdentity(ctx, id, address, cfg)
+		return f.checkIdentity(ctx, id, address, cfg)
 	}
 	if verify(ctx) != nil {
 		return nil
@@ -281,6 +284,7 @@ func (f *memberFinder) connect(ctx context.Context, id identity, address string,
 		return nil
 	}
 	e.learned = id
+	e.hosts = f.hosts
 	// Check the member's identity again before each new connection, because another cluster can
 	// take over the address.
 	e.verify = verify
@@ -294,12 +298,13 @@ var errOtherMember = kv.Errorf(kv.Unavailable, "the address no longer belongs to
 
 // checkIdentity returns an error unless the member with the given ID responds at the given address.
 // It sends no token and no password.
-func checkIdentity(ctx context.Context, id identity, address string, cfg *Config) (err error) {
+func (f *memberFinder) checkIdentity(ctx context.Context, id identity, address string, cfg *Config) (err error) {
 	e, err := newEndpoint(address, cfg, nil)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, e.close()) }()
+	e.hosts = f.hosts
 	ctx, cancel := context.WithTimeout(ctx, cfg.DialTimeout)
 	defer cancel()
 	r, _, err := callOnce(ctx, e, unary(pb.NewAuthClient, pb.AuthClient.AuthStatus, new(pb.AuthStatusRequest)))

@@ -19,6 +19,7 @@ import (
 	"github.com/concord-kv/concord/test/harness/loopback"
 	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
+	"github.com/concord-kv/concord/test/harness/slowdns"
 	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
@@ -123,6 +124,23 @@ func TestLearnMembers(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestMemberIsLearnedAlthoughEachLookupOutlastsADial(t *testing.T) {
+	t.Parallel()
+	listeners := []net.Listener{listenAt(t, loopback.For(t)), listenAt(t, loopback.For(t))}
+	_, port, _ := net.SplitHostPort(listeners[1].Addr().String())
+	addrs := []string{listeners[0].Addr().String(), net.JoinHostPort(slowdns.Host, port)}
+	for i, l := range listeners {
+		s := storeWith(t)
+		member := listedMember{singleMember{store: s, id: kv.MemberID(i + 1)}, 1, addrs, new(atomic.Int64)}
+		serveCluster(t, s, member, server.Config{Listeners: []net.Listener{l}})
+	}
+	cl := open(t, client.Config{Endpoints: addrs[:1], LearnMembers: true, DialTimeout: 2 * time.Second})
+	poll.Until(t, "the client knows the second member", func() bool {
+		_, err := cl.Range(t.Context(), kv.Range{Key: []byte("k")})
+		return err == nil && len(cl.LearnedEndpoints(t.Context())) == 1
+	})
 }
 
 // The new cluster has the same ID, and higher revisions than the watch. Only the values show that

@@ -34,6 +34,7 @@ import (
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/wal"
 	"github.com/concord-kv/concord/internal/sys/attempts"
+	"github.com/concord-kv/concord/internal/sys/resolver"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -61,7 +62,7 @@ type Node struct {
 	path      *writepath.Path
 	transport *transport.Transport // nil for a member without peers
 	discovery *peerDiscovery       // nil unless the cluster was configured by name
-	resolver  *transport.Resolver
+	resolver  *resolver.Resolver
 	wildcards *wildcards
 	addresses *contacts.Addresses
 	histories *contacts.Histories
@@ -124,9 +125,9 @@ var (
 func newNode(cfg Config) *Node {
 	record := new(doctor.Record)
 	log := record.Logger(cfg.Logger)
-	resolver := transport.NewResolver(cfg.Hooks.LookupHost)
+	hosts := resolver.New(cfg.Hooks.LookupHost)
 	return &Node{
-		resolver: resolver, closers: []closer{{name: "resolver", close: resolver.Close}},
+		resolver: hosts, closers: []closer{{name: "resolver", close: hosts.Close}},
 		cfg: cfg, log: log, record: record, attempts: attempts.New(log), done: make(chan struct{}),
 		events:       events.New(cfg.Logger, cfg.Observers, cfg.SlowRequests),
 		wildcards:    newWildcards(cfg.Hooks),

@@ -56,6 +56,7 @@ func (n *Node) newKeyHost() *keyhost.Host {
 	host := &keyhost.Host{
 		ID: n.id, Machine: n.machine, Path: n.path, Tokens: n, Members: n.Members, Caller: n.Caller, CallAddr: n.callPeer,
 		Unit:          peercall.Unit(n.cfg.ElectionTimeout),
+		Dial:          n.dialHost,
 		Audit:         func(ctx context.Context, action, target, details string) { n.Audit(ctx, action, target, details) },
 		UseSecretFile: func(path string) { n.secretFile.Store(&path) },
 		Secrets: func() (ids []string, outdated int) {

@@ -18,9 +18,9 @@ import (
 
 const (
 	dialTimeout = 3 * time.Second
-	// requestTimeout is the time limit of a join request. It exceeds the member's own time limit
-	// for the request, so that this machine still receives the member's error.
-	requestTimeout = 15 * time.Second
+	// requestTimeout is the time limit of a join request. It exceeds a slow lookup plus the member's
+	// own time limit for the request, so that this machine still receives the member's error.
+	requestTimeout = 30 * time.Second
 )
 
 // Joiner is a machine that wants to become a member.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/setup/invitation"
+	"github.com/concord-kv/concord/internal/sys/resolver"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -79,11 +80,9 @@ func failures(probes []probe) string {
 
 // probeAll connects to all addresses at the same time.
 func (j *Joiner) probeAll(ctx context.Context, addrs []string) []probe {
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	grace := time.AfterFunc(dialTimeout, cancel)
-	defer grace.Stop()
-	startGrace := sync.OnceFunc(func() { grace.Reset(probeGrace) })
+	startGrace := sync.OnceFunc(func() { time.AfterFunc(probeGrace, cancel) })
 	var attempts sync.WaitGroup
 	probes := make([]probe, len(addrs))
 	for i, addr := range addrs {
@@ -99,7 +98,7 @@ func (j *Joiner) probeAll(ctx context.Context, addrs []string) []probe {
 }
 
 func (j *Joiner) probe(ctx context.Context, addr string) probe {
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+	conn, err := resolver.DialOnce(ctx, addr, dialTimeout)
 	if err != nil {
 		return probe{addr: addr, failure: strings.Replace(err.Error(), "operation was canceled", "i/o timeout", 1)}
 	}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"net"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -49,6 +50,8 @@ type Host struct {
 	Unit time.Duration
 	// CallAddr sends a request to the peer port at addr.
 	CallAddr func(ctx context.Context, addr string, request, response any) error
+	// Dial connects to the peer port at addr, without TLS.
+	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	// Secrets returns the IDs of the cluster secrets that this member accepts, and the number of
 	// open connections that use any other secret.
 	Secrets func() (ids []string, outdated int)

@@ -11,12 +11,14 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"net"
 	"os"
 	"path/filepath"
 	"sync"
 	"time"
 	"weak"
 
+	"github.com/concord-kv/concord/internal/sys/resolver"
 	"github.com/concord-kv/concord/internal/text/textfile"
 )
 
@@ -80,6 +82,8 @@ type Source struct {
 	// Set by Open, then read only.
 	files Files
 	log   *slog.Logger
+	// addrsOfName and namesOfAddr serve [Files.MatchAddress].
+	addrsOfName, namesOfAddr *resolver.Resolver
 
 	mu        sync.Mutex
 	versions  map[string]fileVersion // file versions at the last load
@@ -103,7 +107,10 @@ func Open(files Files, log *slog.Logger) (*Source, error) {
 	if (files.Cert == "") != (files.Key == "") || (files.ClientCert == "") != (files.ClientKey == "") {
 		return nil, errors.New("certificate and key must be set together; specify both files, or neither")
 	}
-	s := &Source{files: files, log: log, versions: files.versions()}
+	s := &Source{
+		files: files, log: log, versions: files.versions(),
+		addrsOfName: resolver.New(nil), namesOfAddr: resolver.New(net.DefaultResolver.LookupAddr),
+	}
 	good, err := files.load(log)
 	if err != nil {
 		return nil, err
@@ -307,7 +314,7 @@ func (s *Source) handshakeConfig(hello *tls.ClientHelloInfo, protocols []string)
 	remote := hello.Conn.RemoteAddr()
 	ctx := hello.Context()
 	cfg.VerifyConnection = func(state tls.ConnectionState) error {
-		return s.files.verifyClient(ctx, current, state, remote)
+		return s.verifyClient(ctx, current, state, remote)
 	}
 	return cfg, nil
 }

@@ -20,10 +20,14 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/test/harness/crashpoint"
+	"github.com/concord-kv/concord/test/harness/slowdns"
 	"go.uber.org/goleak"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	slowdns.Install()
+	goleak.VerifyTestMain(m)
+}
 
 // authority signs certificates and writes them to its directory.
 type authority struct {

@@ -61,7 +61,7 @@ func (l *credentials) checkRevoked(chain []*x509.Certificate) error {
 var errNotAllowed = errors.New("client certificate authentication failed: the certificate has none of the allowed names")
 
 // verifyClient checks a client certificate after the signature was verified.
-func (f *Files) verifyClient(ctx context.Context, l *credentials, state tls.ConnectionState, remote net.Addr) error {
+func (s *Source) verifyClient(ctx context.Context, l *credentials, state tls.ConnectionState, remote net.Addr) error {
 	var err error
 	for _, chain := range state.VerifiedChains {
 		if err = l.checkRevoked(chain); err == nil {
@@ -71,6 +71,7 @@ func (f *Files) verifyClient(ctx context.Context, l *credentials, state tls.Conn
 	if err != nil {
 		return err
 	}
+	f := &s.files
 	leaf := state.PeerCertificates[0]
 	if len(f.AllowedCNs) > 0 && !slices.Contains(f.AllowedCNs, leaf.Subject.CommonName) {
 		return errNotAllowed
@@ -80,7 +81,7 @@ func (f *Files) verifyClient(ctx context.Context, l *credentials, state tls.Conn
 		return errNotAllowed
 	}
 	if f.MatchAddress {
-		return matchAddress(ctx, leaf, remote)
+		return s.matchAddress(ctx, leaf, remote)
 	}
 	return nil
 }
@@ -92,7 +93,7 @@ func (f *Files) verifyClient(ctx context.Context, l *credentials, state tls.Conn
 //   - The address resolves to a name that the certificate covers, also with a wildcard.
 //
 // A certificate without subject alternative names is accepted.
-func matchAddress(ctx context.Context, leaf *x509.Certificate, remote net.Addr) error {
+func (s *Source) matchAddress(ctx context.Context, leaf *x509.Certificate, remote net.Addr) error {
 	if len(leaf.IPAddresses) == 0 && len(leaf.DNSNames) == 0 {
 		return nil
 	}
@@ -101,19 +102,26 @@ func matchAddress(ctx context.Context, leaf *x509.Certificate, remote net.Addr) 
 		return nil // a Unix socket of this machine
 	}
 	ip := tcp.IP.String()
-	if leaf.VerifyHostname(ip) == nil {
+	if leaf.VerifyHostname(ip) == nil || s.matchesInDNS(ctx, leaf, ip) {
 		return nil
 	}
-	for _, name := range leaf.DNSNames {
-		if addrs, err := net.DefaultResolver.LookupHost(ctx, name); err == nil && slices.Contains(addrs, ip) {
-			return nil
-		}
-	}
-	names, _ := net.DefaultResolver.LookupAddr(ctx, ip) // an error has the same effect as no names
-	for _, name := range names {
-		if leaf.VerifyHostname(name) == nil {
-			return nil
-		}
-	}
 	return fmt.Errorf("the certificate for %q and %v does not cover the address %s", leaf.DNSNames, leaf.IPAddresses, ip)
+}
+
+// matchesInDNS runs all lookups at once, so that a slow one without a match delays no handshake.
+func (s *Source) matchesInDNS(ctx context.Context, leaf *x509.Certificate, ip string) bool {
+	isCovered := func(name string) bool { return leaf.VerifyHostname(name) == nil }
+	isClient := func(addr string) bool { return addr == ip }
+	lookups := 1 + len(leaf.DNSNames)
+	matches := make(chan bool, lookups)
+	go func() { matches <- s.namesOfAddr.Finds(ctx, ip, isCovered) }()
+	for _, name := range leaf.DNSNames {
+		go func() { matches <- s.addrsOfName.Finds(ctx, name, isClient) }()
+	}
+	for range lookups {
+		if <-matches {
+			return true
+		}
+	}
+	return false
 }

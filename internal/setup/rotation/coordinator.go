@@ -299,11 +299,15 @@ func (s *service) check(ctx context.Context, p *participant, v version) error {
 func (s *service) expectRejection(ctx context.Context, addr string, cfg *tls.Config) error {
 	ctx, cancel := context.WithTimeout(ctx, s.askTimeout())
 	defer cancel()
-	conn, err := (&tls.Dialer{Config: cfg}).DialContext(ctx, "tcp", addr)
+	raw, err := s.host.Dial(ctx, addr)
 	if err != nil {
 		return err
 	}
+	conn := tls.Client(raw, cfg)
 	defer conn.Close()
+	if err := conn.HandshakeContext(ctx); err != nil {
+		return err
+	}
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	_, err = conn.Read(make([]byte, 1)) // in TLS 1.3, the alert arrives only after the client has completed its handshake
 	if alert, ok := errors.AsType[*net.OpError](err); ok && alert.Op == "remote error" {

@@ -2,6 +2,9 @@ package rotation
 
 import (
 	"context"
+	"crypto/tls"
+	"net"
+	"net/http/httptest"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -33,4 +36,20 @@ func TestDistantMemberHasTimeToRespond(t *testing.T) {
 			t.Errorf("the holdings are %v, want the token of n2", got)
 		}
 	})
+}
+
+// Only the member's dialer remembers the addresses of a name while lookups fail.
+func TestOldSecretIsTriedThroughTheMembersDialer(t *testing.T) {
+	server := httptest.NewUnstartedServer(nil)
+	server.TLS = &tls.Config{ClientAuth: tls.RequireAnyClientCert}
+	server.StartTLS()
+	defer server.Close()
+	s := &service{host: &keyhost.Host{Unit: time.Minute}}
+	s.host.Dial = func(context.Context, string) (net.Conn, error) {
+		return net.Dial("tcp", server.Listener.Addr().String())
+	}
+	const unresolvable = "n2.onion.:2380" // Go sends no query for this domain
+	if err := s.expectRejection(t.Context(), unresolvable, &tls.Config{InsecureSkipVerify: true}); err != nil {
+		t.Error(err)
+	}
 }

@@ -4,12 +4,12 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
-	"net"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/sys/resolver"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -53,12 +53,12 @@ func checkPeerAddrs(ctx context.Context, r *wire.JoinRequest, members []wire.Mem
 
 // connectAny returns nil if one of the addresses accepts a connection.
 func connectAny(ctx context.Context, addrs []string) error {
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	results := make(chan error, len(addrs))
 	for _, addr := range addrs {
 		go func() {
-			conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+			conn, err := resolver.DialOnce(ctx, addr, dialTimeout)
 			if err == nil {
 				_ = conn.Close() // nothing was sent
 				cancel()

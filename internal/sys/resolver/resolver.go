@@ -1,4 +1,6 @@
-package transport
+// Package resolver keeps slow and failed name servers from breaking connections. If the first name
+// server is down, each lookup takes seconds, which is more than an attempt to connect may take.
+package resolver
 
 import (
 	"cmp"
@@ -6,6 +8,7 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 )
@@ -19,12 +22,13 @@ const (
 	maxHosts = 4096
 )
 
+var errNoAddress = errors.New("the host has no address")
+
 // DialFunc opens a connection to addr. It must return when ctx ends.
 type DialFunc = func(ctx context.Context, addr string) (net.Conn, error)
 
-// Resolver connects to host names, also if a lookup takes longer than an attempt to connect may
-// take, as it does if the first name server is down. A lookup continues after its caller has given
-// up, and the next attempt uses its result. It is safe for concurrent use.
+// Resolver remembers its lookups. A lookup continues after its caller has given up, and the next
+// attempt uses its result. It is safe for concurrent use.
 type Resolver struct {
 	lookupHost func(ctx context.Context, host string) ([]string, error)
 	ctx        context.Context // ends with Close
@@ -44,15 +48,25 @@ type lookup struct {
 	err         error
 }
 
-// NewResolver returns a Resolver, which the caller must close. lookupHost must have a time limit of
-// its own; nil means the resolver of the system.
-func NewResolver(lookupHost func(ctx context.Context, host string) ([]string, error)) *Resolver {
+// New returns a Resolver. lookupHost must have a time limit of its own; nil means the resolver of
+// the system.
+func New(lookupHost func(ctx context.Context, host string) ([]string, error)) *Resolver {
 	if lookupHost == nil {
-		lookupHost = net.DefaultResolver.LookupHost
+		lookupHost = systemLookup
 	}
 	r := &Resolver{lookupHost: lookupHost, latest: map[string]*lookup{}}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	return r
+}
+
+// systemLookup returns as soon as ctx is canceled. [net.Resolver.LookupHost] would wait for the
+// timeout of the name server.
+func systemLookup(ctx context.Context, host string) (ips []string, _ error) {
+	addrs, err := net.DefaultResolver.LookupIPAddr(ctx, host)
+	for _, addr := range addrs {
+		ips = append(ips, addr.String())
+	}
+	return ips, err
 }
 
 // Close ends the running lookups. It returns nil.
@@ -72,7 +86,7 @@ func (r *Resolver) Dial(ctx context.Context, addr string, dial DialFunc) (net.Co
 	if !isName {
 		return dial(ctx, addr)
 	}
-	ips, lookupErr := r.resolve(ctx, host)
+	ips, lookupErr := r.resolve(ctx, host, func(string) bool { return true })
 	conn, err := dialAny(ctx, ips, port, dial)
 	if err != nil && lookupErr != nil {
 		// The host may have moved, so a refusal at an old address does not prove a stop.
@@ -81,14 +95,32 @@ func (r *Resolver) Dial(ctx context.Context, addr string, dial DialFunc) (net.Co
 	return conn, err
 }
 
+// DialOnce connects to addr for a caller that makes no second attempt. The timeout begins after the
+// lookup.
+func DialOnce(ctx context.Context, addr string, timeout time.Duration) (net.Conn, error) {
+	r := New(nil)
+	defer r.Close()
+	return r.Dial(ctx, addr, func(ctx context.Context, addr string) (net.Conn, error) {
+		dialer := net.Dialer{Timeout: timeout}
+		return dialer.DialContext(ctx, "tcp", addr)
+	})
+}
+
+// Finds reports whether the lookup of host has a wanted result.
+func (r *Resolver) Finds(ctx context.Context, host string, isWanted func(result string) bool) bool {
+	results, _ := r.resolve(ctx, host, isWanted) // a failed lookup leaves the previous results, or none
+	return slices.ContainsFunc(results, isWanted)
+}
+
 // resolve returns the addresses of host. With an error, it can return those of an earlier lookup.
-func (r *Resolver) resolve(ctx context.Context, host string) ([]string, error) {
+// It waits for a slow lookup only if no earlier address is wanted.
+func (r *Resolver) resolve(ctx context.Context, host string, isWanted func(string) bool) ([]string, error) {
 	l, err := r.start(host)
 	if err != nil {
 		return nil, err
 	}
 	var isSlow <-chan time.Time
-	if len(l.previous) > 0 {
+	if slices.ContainsFunc(l.previous, isWanted) {
 		isSlow = time.After(lookupPatience - time.Since(l.began))
 	}
 	select {
@@ -106,7 +138,7 @@ func (r *Resolver) start(host string) (*lookup, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.ctx.Err() != nil {
-		return nil, ErrClosed
+		return nil, net.ErrClosed
 	}
 	next := &lookup{began: time.Now(), done: make(chan struct{})}
 	if last := r.latest[host]; last != nil {
@@ -176,7 +208,7 @@ func dialAny(ctx context.Context, ips []string, port string, dial DialFunc) (net
 		}
 	}
 	if first == nil {
-		return nil, cmp.Or(firstCause(errs), errNoAddress)
+		return nil, cmp.Or(cmp.Or(errs...), errNoAddress)
 	}
 	return first, nil
 }

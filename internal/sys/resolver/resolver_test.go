@@ -1,4 +1,4 @@
-package transport
+package resolver
 
 import (
 	"context"
@@ -24,7 +24,7 @@ func dialOnly(open string) DialFunc {
 func TestResolver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		answers := make(chan []string, 1)
-		r := NewResolver(func(ctx context.Context, _ string) ([]string, error) {
+		r := New(func(ctx context.Context, _ string) ([]string, error) {
 			select {
 			case ips := <-answers:
 				return ips, nil
@@ -57,7 +57,7 @@ func TestResolverKeepsItsAnswerWhileLookupsFail(t *testing.T) {
 	for _, delay := range []time.Duration{0, 10 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			errs := make(chan error, 1)
-			r := NewResolver(func(context.Context, string) ([]string, error) {
+			r := New(func(context.Context, string) ([]string, error) {
 				if err := <-errs; err != nil {
 					time.Sleep(delay)
 					return nil, err
@@ -89,4 +89,28 @@ func TestResolverKeepsItsAnswerWhileLookupsFail(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestFindsFollowsTheNewestAnswer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		answers := make(chan string, 1)
+		r := New(func(context.Context, string) ([]string, error) {
+			time.Sleep(time.Second)
+			return []string{<-answers}, nil
+		})
+		defer r.Close()
+		for _, step := range []struct {
+			answer, asked string
+			want          bool
+		}{
+			{"10.0.0.1", "10.0.0.1", true},
+			{"10.0.0.2", "10.0.0.2", true},
+			{"10.0.0.2", "10.0.0.1", false},
+		} {
+			answers <- step.answer
+			if got := r.Finds(t.Context(), "n1", func(ip string) bool { return ip == step.asked }); got != step.want {
+				t.Fatalf("%+v: got %t", step, got)
+			}
+		}
+	})
 }
