@@ -162,6 +162,21 @@ func TestWeakerLeaderKeepsEncryptionAndRetention(t *testing.T) {
 	})
 }
 
+func TestBlockedDeletionIsReported(t *testing.T) {
+	withFixture(t, 3, func(t *testing.T, f *fixture) {
+		f.moveLeader(0)
+		absent := f.Node(2).Name()
+		f.Kill(2)
+		f.startRunner(0, f.settings(), f.store.Store)
+		f.startRunner(1, f.settings(), f.store.Store)
+		f.work()
+		f.awaitNotes("expired backups are not deleted, because the retention of " + absent)
+		f.Restart(2)
+		f.startRunner(2, f.settings(), f.store.Store)
+		f.awaitNotes()
+	})
+}
+
 func TestSettingsWithSeparateDisks(t *testing.T) {
 	withFixture(t, 3, func(t *testing.T, f *fixture) {
 		f.moveLeader(0)
