@@ -1,13 +1,19 @@
 package daemon
 
 import (
+	"fmt"
 	"io/fs"
+	"net"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
 	"github.com/spf13/pflag"
+
+	"github.com/concord-kv/concord/internal/storage/datadir"
+	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
 func TestCauseOfAFailedStartHasNoValues(t *testing.T) {
@@ -34,5 +40,42 @@ func TestCauseOfAFailedStartHasNoValues(t *testing.T) {
 		if got := s.usualDataDir(); got != filepath.Join("data", "dev", "c", "n3") {
 			t.Errorf("%s: the data directory is %s", line, got)
 		}
+	}
+}
+
+func TestSecondProcessReportsNoFailedStart(t *testing.T) {
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	voter, err := net.Listen("tcp", "127.0.0.1:0")
+	check(err)
+	defer voter.Close()
+	var called atomic.Bool
+	go func() {
+		if conn, err := voter.Accept(); err == nil {
+			called.Store(true)
+			conn.Close()
+		}
+	}()
+	s := DefaultSettings()
+	s.DataDir = t.TempDir()
+	s.Peers.All = []string{"n2=" + voter.Addr().String()}
+	dir := filepath.Join(s.DataDir, datadir.DiagnosisDir)
+	check(os.Mkdir(dir, 0o700))
+	check(os.WriteFile(filepath.Join(dir, "events.json"), fmt.Appendf(nil, `{"peer_addrs":{"voters":[%q]}}`, voter.Addr()), 0o600))
+
+	lock, err := vfs.OS().Lock(filepath.Join(s.DataDir, "LOCK"))
+	check(err)
+	s.ReportFailedStart(t.Context(), syscall.EADDRINUSE)
+	check(lock.Close())
+	if called.Load() {
+		t.Fatal("a running member was reported as failed")
+	}
+	s.ReportFailedStart(t.Context(), syscall.EADDRINUSE)
+	if !called.Load() {
+		t.Error("a stopped member was not reported")
 	}
 }
