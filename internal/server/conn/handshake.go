@@ -4,14 +4,19 @@ import (
 	"crypto/tls"
 	"errors"
 	"strings"
+
+	"github.com/concord-kv/concord/internal/keys/wiring"
 )
 
 // explainHandshake says which side of a failed TLS handshake needs which change. Package tls has
 // types for only a few of its errors.
 func explainHandshake(err error) (cause, next string) {
 	says := func(words string) bool { return strings.Contains(err.Error(), words) }
+	header, isPlain := errors.AsType[tls.RecordHeaderError](err)
 	switch {
-	case errors.As(err, new(tls.RecordHeaderError)):
+	case isPlain && foreignProtocol(header.RecordHeader[:4]) == proxyClient:
+		return proxyClient.Cause, proxyClient.Next
+	case isPlain:
 		return "it does not use TLS", "let this client connect with https://, and give it the CA certificate of the cluster"
 	case errors.As(err, new(*tls.CertificateVerificationError)), says("didn't provide a certificate"):
 		return "it has no valid client certificate", "give this client a current certificate from a CA that the members trust"
@@ -24,4 +29,39 @@ func explainHandshake(err error) (cause, next string) {
 				"or give the member a certificate of that CA for the name or address that the client uses"
 	}
 	return "the TLS handshake fails", "check the TLS settings and the certificates of this client"
+}
+
+// These refusals describe connections that never get as far as a request.
+var (
+	tlsClient = &wiring.Refusal{
+		Reason: "CONNECTION", What: "connections", Kind: wiring.Refusals,
+		Cause: "it uses TLS, but this port does not", Next: "let this client connect with http://, or give the member a certificate",
+	}
+	proxyClient = &wiring.Refusal{
+		Reason: "CONNECTION", What: "connections", Kind: wiring.Refusals,
+		Cause: "it sends the header of the PROXY protocol", Next: "turn the PROXY protocol off in this load balancer",
+	}
+	foreignClient = &wiring.Refusal{
+		Reason: "PROTOCOL", What: "connections", Kind: wiring.StrayRequests,
+		Cause: "it uses neither HTTP nor gRPC", Next: "check the address and the protocol of this client",
+	}
+	silentClient = &wiring.Refusal{
+		Reason: "SILENT", What: "connections", Kind: wiring.StrayRequests,
+		Cause: "it connects, but no handshake or request arrives in time",
+		Next:  "check whether this client leaks connections, and check its link for lost packets and the MTU",
+	}
+)
+
+// foreignProtocol examines the first four bytes of a connection. It returns nil if they can begin
+// an HTTP method.
+func foreignProtocol(first []byte) *wiring.Refusal {
+	switch {
+	case first[0] == tlsHandshake:
+		return tlsClient
+	case string(first) == "PROX", string(first) == "\r\n\r\n": // versions 1 and 2
+		return proxyClient
+	case first[0] < 'A' || first[0] > 'Z':
+		return foreignClient
+	}
+	return nil
 }

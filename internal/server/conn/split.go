@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -138,6 +139,9 @@ func waitForAlert(ctx context.Context, raw net.Conn) {
 func (s *Splitter) logRejection(remote net.Addr, err error) {
 	// Use the debug level by default. Most rejected connections are harmless, such as port scans.
 	level := slog.LevelDebug
+	if errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, context.DeadlineExceeded) {
+		s.cfg.Limits.Refused(remote, silentClient)
+	}
 	if isTLSError(err) {
 		if invalid, ok := errors.AsType[*tls.CertificateVerificationError](err); ok && len(invalid.UnverifiedCertificates) > 0 {
 			err = fmt.Errorf("the certificate %.64q: %w", invalid.UnverifiedCertificates[0].Subject.CommonName, err)
@@ -195,8 +199,8 @@ func (s *Splitter) detectProtocol(ctx context.Context, c *conn, from *listener) 
 		c.account.Refused(err.Error(), "give this client another address of the member")
 		return err
 	}
-	if first[0] == tlsHandshake { // net/http sends the error
-		c.account.Refused("it uses TLS, but this port does not", "let this client connect with http://, or give the member a certificate")
+	if r := foreignProtocol(first); r != nil { // net/http sends the error
+		s.cfg.Limits.Refused(raw.RemoteAddr(), r)
 	}
 	// Stop the handshake timeout, so that it cannot interrupt the established connection.
 	if !unbind() {
