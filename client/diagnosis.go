@@ -2,10 +2,12 @@ package client
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -25,14 +27,69 @@ func (c *Client) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (kv.Diagno
 		c.current.Store(best)
 	}
 	d, err := sendTo(ctx, c, &wire.GetDiagnosis, "", query, wire.None{})
+	if err == nil && d.Serving && len(d.Missing) == 0 { // otherwise a finding explains the silent endpoints
+		i := slices.IndexFunc(d.Findings, func(f kv.Finding) bool {
+			isMinor := f.Ended != 0 || f.Severity == kv.SeverityInfo
+			return isMinor && !f.Symptom
+		})
+		if i < 0 {
+			i = len(d.Findings)
+		}
+		d.Findings = slices.Insert(d.Findings, i, c.endpointFindings(ctx)...)
+	}
 	return d, sinceVersion(err, "0.4.0")
+}
+
+// endpointFindings reports the endpoints that do not lead this client to one cluster. Failover
+// hides them, and the members cannot see the path from the client.
+func (c *Client) endpointFindings(ctx context.Context) (found []kv.Finding) {
+	all := c.endpoints()
+	if len(all) < 2 {
+		return nil
+	}
+	probe, cancel := context.WithTimeout(ctx, statusPatience)
+	defer cancel()
+	statuses, errs := make([]wire.Status, len(all)), make([]error, len(all))
+	var group sync.WaitGroup
+	for i, e := range all {
+		group.Go(func() { statuses[i], errs[i] = c.statusAt(probe, e) })
+	}
+	group.Wait()
+	working := slices.Index(errs, nil)
+	if working < 0 || ctx.Err() != nil { // the time was too short
+		return nil
+	}
+	for i, e := range all {
+		f := kv.Finding{Kind: "endpoint", Subject: e.address}
+		switch {
+		case errs[i] != nil:
+			f.Severity = kv.SeverityInfo // other clients may not be affected
+			reason := strings.TrimPrefix(errs[i].Error(), noneReached+e.label()+": ")
+			f.Problem = fmt.Sprintf("all members run, but this client cannot use the endpoint %s: %s", e.address, reason)
+			f.Next = "check the firewall, proxy and certificate at this address; if no member has it, remove it from the endpoints"
+		case statuses[i].Cluster != statuses[working].Cluster:
+			f.Severity = kv.SeverityWarning
+			f.Problem = fmt.Sprintf("the endpoints %s and %s belong to different clusters", all[working].address, e.address)
+			f.Next = "give the clients the endpoints of only one cluster; keep the data of both, because each may have received writes"
+		default:
+			continue
+		}
+		found = append(found, f)
+	}
+	return found
+}
+
+const statusPatience = 3 * time.Second
+
+func (c *Client) statusAt(ctx context.Context, e *endpoint) (wire.Status, error) {
+	return send(context.WithValue(ctx, onlyEndpoint{client: c}, e), c, &wire.GetStatus, wire.None{})
 }
 
 // bestInformed returns the endpoint whose member is best placed to diagnose the cluster. If the
 // cluster serves requests, this is the leader. Otherwise it is the member that reaches the most
 // other members. The result is nil if the client has only one endpoint, or if no endpoint responds.
 func (c *Client) bestInformed(ctx context.Context) (best *endpoint) {
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, statusPatience)
 	defer cancel()
 	all := c.endpoints()
 	if len(all) < 2 {
@@ -42,8 +99,7 @@ func (c *Client) bestInformed(ctx context.Context) (best *endpoint) {
 	var group sync.WaitGroup
 	for i, e := range all {
 		group.Go(func() {
-			atEndpoint := context.WithValue(ctx, onlyEndpoint{client: c}, e)
-			s, _ := send(atEndpoint, c, &wire.GetStatus, wire.None{}) // after an error, the score is 0
+			s, _ := c.statusAt(ctx, e) // after an error, the score is 0
 			scores[i] = len(slices.DeleteFunc(s.Members, func(m wire.MemberStatus) bool { return !m.Answered }))
 			isWorkingLeader := s.Health.Serving && s.Asked == s.Leader
 			if isWorkingLeader {

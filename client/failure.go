@@ -127,10 +127,13 @@ func unreachable(missed []error, cause error) error {
 			causes = append(causes, ErrUnreachable)
 		}
 	}
-	return unavailable("no endpoint can be reached; "+nothingDone+strings.Join(why, "; "), causes...)
+	return unavailable(noneReached+strings.Join(why, "; "), causes...)
 }
 
-const nothingDone = "nothing was done: "
+const (
+	nothingDone = "nothing was done: "
+	noneReached = "no endpoint can be reached; " + nothingDone
+)
 
 // recordingTransport stores the result of each handshake, because gRPC passes on only the text of
 // an error.

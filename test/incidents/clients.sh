@@ -74,3 +74,8 @@ incident_unserved_domain() {
 	for i in 1 2 3; do restart $i --dns-addr :8600 --dns-domain concord,consul; done
 	sleep 8 && recovers
 }
+incident_blocked_endpoint() {
+	drop 2 ip saddr 10.0.0.100
+	await first 'cannot use the endpoint 10.0.0.2' >found
+	unblock 2 && recovers
+}
