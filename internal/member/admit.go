@@ -14,6 +14,7 @@ import (
 // disaster recoveries that this cluster has gone through.
 func (n *Node) serveJoin(ctx context.Context, r joinRequest) (joinResponse, error) {
 	members, err := n.admitMember(ctx, r)
+	n.record.NoteJoin(r.Member, err)
 	return joinResponse{membersResponse: members, Recoveries: n.histories.Recoveries()}, err
 }
 

@@ -105,7 +105,11 @@ func (n *Node) dialHost(ctx context.Context, addr string) (net.Conn, error) {
 	if hookTakesNames || strings.HasPrefix(addr, unixPrefix) {
 		return dial(ctx, addr)
 	}
-	return n.resolver.Dial(ctx, addr, dial)
+	conn, err := n.resolver.Dial(ctx, addr, dial)
+	if err == nil {
+		n.record.Dialed(addr, conn)
+	}
+	return conn, err
 }
 
 func dialAddr(ctx context.Context, addr string) (net.Conn, error) {

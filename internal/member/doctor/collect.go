@@ -138,9 +138,32 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 		all.Findings[i].Problem = seenAt.describe(all.Findings[i])
 		all.Findings[i].Next = cmp.Or(all.Findings[i].Next, defaultAdvice(all.Findings[i].Kind))
 	}
+	if len(all.Findings) > 0 && mayComeFromLoad(all.Findings[0]) {
+		load, _ := d.host.Reports.Callers(ctx) // after an error, the finding names no caller
+		all.Findings[0].Problem += describeLoad(load.Callers)
+	}
 	slices.SortStableFunc(all.Events, func(a, b kv.ClusterEvent) int { return cmp.Compare(a.Time, b.Time) })
 	slices.SortStableFunc(all.Slow, func(a, b kv.SlowRequest) int { return cmp.Compare(a.Time, b.Time) })
 	return all, ctx.Err()
+}
+
+func mayComeFromLoad(f kv.Finding) bool {
+	return f.Ended == 0 && slices.Contains(strings.Fields("slow_requests cpu disk_latency memory memory_low behind"), f.Kind)
+}
+
+// describeLoad returns an addition to a finding about the first caller, or "" if its load is small.
+func describeLoad(callers []kv.CallerUsage) string {
+	const manyRequests, manyBytes, manyHeld = 200, 1 << 20, 1000
+	if len(callers) == 0 {
+		return ""
+	}
+	c := callers[0]
+	byteRate := cmp.Or(c.Cost, new(kv.CallerCost)).BytesRate
+	if c.RequestRate < manyRequests && byteRate < manyBytes && c.Watches+c.Leases < manyHeld {
+		return ""
+	}
+	return fmt.Sprintf("; the busiest caller is %s, with %.0f requests and %.0f KiB per second, %d watches and %d leases",
+		c.Name, c.RequestRate, byteRate/1024, c.Watches, c.Leases)
 }
 
 // defaultAdvice returns the advice for a finding whose source gives none.

@@ -20,6 +20,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/events"
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/member/reports"
+	"github.com/concord-kv/concord/internal/member/stats"
 	"github.com/concord-kv/concord/internal/member/watch"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/datadir"
@@ -165,6 +166,20 @@ func (d *Doctor) AddReport(r *kv.MemberReport) {
 		}
 	}
 	d.explainSlowWrites(r, d.host.Reports.MedianLogWrite())
+	d.explainDisk(r.Wrong, func() bool { return stats.LacksInodes(d.host.Dir) })
+}
+
+// explainDisk adds the measured cause to the conditions of a disk that cannot be written.
+func (d *Doctor) explainDisk(wrong []kv.Condition, lacksInodes func() bool) {
+	for i := range wrong {
+		if c := &wrong[i]; c.Name == "disk_space" && lacksInodes() {
+			c.Reason += ": it has no free inode"
+			c.Next = inodeAdvice
+		} else if last := d.warnings.last(unwritableRule); c.Name == "disk_writes" && c.Minor && last.text != "" {
+			c.Reason += " (at " + last.at.UTC().Format(time.DateTime) + " UTC: " + last.text + ")"
+			c.Next = "check the mount and the permissions of the data directory; otherwise " + c.Next
+		}
+	}
 }
 
 // explainSlowWrites warns about the CPU instead of the disk if a lack of CPU time makes the disk
@@ -188,6 +203,7 @@ type streaks map[problem]int
 var minStreak = map[string]int{
 	"leader": 3, "no_majority": 2, "member_fault": 2, "link": 2, "learner": 3, "behind": 2, "copy": 3, "slow_link": 3, "cpu": 3,
 	"no_report": 2, "watch_lag": 2, "peer_port": 2, "unresponsive": 2, "client_port": 3, "gossip_port": 3, "address": 3, "voters": 5,
+	"resolver": 2, "join": 3,
 	"memory_low":    10, // a compaction or a garbage collection may free the memory
 	"address_taken": 5,  // a recreated container has a new hardware address before its member responds
 }

@@ -46,16 +46,24 @@ var panicRule = &warningRule{
 	kind: "panic", shown: "method task", lasts: untilNoticed, next: "report it as a bug, with the stack trace in the log of this member",
 }
 
+// unwritableRule causes no finding. It keeps the error for the condition disk_writes.
+var unwritableRule = &warningRule{messages: []string{"cannot write to the data directory"}, shown: "error"}
+
 // The first matching rule applies.
 var warningRules = []*warningRule{
+	unwritableRule,
+	{
+		messages: []string{"cannot send snapshot", "cannot remove old snapshots", "dropped invalid messages"},
+		kind:     "task", shown: "error", lasts: wiring.Linger, next: "remove the cause in the error; the member tries again",
+	},
 	{
 		messages: []string{callerShed}, cause: "too few file descriptors",
 		kind: "descriptors", shown: "cause caller connections", lasts: untilRepeated,
 		next: "restart this caller if it leaks connections or watches; otherwise raise the member's limit of open files (LimitNOFILE)",
 	},
 	{
-		messages: []string{"cannot accept a connection"},
-		kind:     "descriptors", shown: "err", lasts: wiring.Linger, next: descriptorAdvice,
+		messages: []string{"cannot accept a connection", "cannot accept a peer connection"},
+		kind:     "descriptors", shown: "err error", lasts: wiring.Linger, next: descriptorAdvice,
 	},
 	{
 		messages: []string{callerShed},
@@ -78,8 +86,9 @@ var warningRules = []*warningRule{
 		next: "correct the file that its log names, and send SIGHUP again, before the member restarts",
 	},
 	{
-		messages: []string{"cannot add the token in --root-token-file", "cannot record the revocation of a root token"},
-		kind:     "settings", lasts: untilNoticed, next: "put a new token into the file, or remove the setting root-token-file",
+		messages: []string{"cannot add the token in --root-token-file", "cannot record the revocation of a root token",
+			"the token in --root-token-file was revoked", "the token in --root-token-file has expired"},
+		kind: "settings", lasts: untilNoticed, next: "put a new token into the file, or remove the setting root-token-file",
 	},
 	{
 		messages: []string{"a log file was deleted", "a file was deleted or overwritten", "damaged data found on the disk",
@@ -196,6 +205,12 @@ func (w *warnings) observe(line slog.Record) {
 		w.latest = map[warningID]warning{}
 	}
 	w.latest[warningID{rule: rule, cert: cert}] = warning{text: text, at: time.Now()}
+}
+
+func (w *warnings) last(rule *warningRule) warning {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.latest[warningID{rule: rule}]
 }
 
 func (w *warnings) end(message, cert string) {

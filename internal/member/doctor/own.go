@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/wiring"
@@ -22,6 +23,8 @@ type ownExamination struct {
 	seen    streaks
 	changes []uint64               // the count of leader changes at each recent run
 	unread  map[string]kv.Revision // the next revision of the slowest watch of each caller, at the previous run
+	links   map[uint64]link        // by peer
+	quotas  []cpuQuota             // at each recent run
 	all     []kv.Finding
 }
 
@@ -47,13 +50,20 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 		e.add("descriptors", h.Name, descriptorAdvice, "%s has too many open files", h.Name)
 	}
 	e.checkDisk()
+	e.checkQuota(readQuota(os.DirFS("/")))
 	e.checkMemory(r, h.Machine.Status().HistoryBytes)
 	for _, name := range h.Reports.EmptyStarts(reports.EmptyStartMemory) {
 		e.add("empty_start", name, "if nobody has deleted or discarded its data, check that its volume is mounted and persistent",
 			"%s has started with an empty data directory, and has asked to join as a new member", name)
 	}
 	e.checkElections(r.Figures.LeaderChanges)
-	e.checkLinks(r.Peers)
+	if h.Transport != nil {
+		peers := h.Transport.Peers()
+		e.checkLinks(peers, e.dialed.measure())
+		e.checkDirections(peers)
+	}
+	e.checkRestarts(r.UpTime)
+	e.checkJoin(h.Machine.Members())
 	e.checkWatches()
 	e.checkTasks()
 	if r.Role == kv.LeaderRole {
@@ -64,6 +74,7 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 	if s := e.server.Load(); s != nil {
 		e.all = append(e.all, s.Own(e.listedSelf())...)
 	}
+	e.explainDelays()
 	return e.seen.confirmed(e.all)
 }
 
@@ -88,6 +99,24 @@ func (e *ownExamination) checkMemory(r *kv.MemberReport, oldRevisionBytes int64)
 	}
 }
 
+// checkRestarts finds a loop of clean stops, which leave no other trace.
+func (e *ownExamination) checkRestarts(upTime time.Duration) {
+	const period, minStarts = 3 * time.Minute, 4
+	if e.crashed || upTime >= wiring.Linger {
+		return
+	}
+	starts := 0
+	for _, event := range e.since(period).Events {
+		if strings.HasPrefix(event.Text, "member starts") {
+			starts++
+		}
+	}
+	if starts >= minStarts {
+		e.add("restarts", e.host.Name, "find what stops it, such as a liveness probe or a watchdog; its log shows whether it has failed",
+			"%s has started %d times in %s", e.host.Name, starts, kv.FormatDuration(period))
+	}
+}
+
 func (e *ownExamination) checkElections(leaderChanges uint64) {
 	latest := max(leaderChanges, 1)
 	isNew := !slices.Contains(e.changes, latest)
@@ -96,7 +125,8 @@ func (e *ownExamination) checkElections(leaderChanges uint64) {
 	if n < 4 {
 		return
 	}
-	e.add("elections", "", "the events (--events) show the reasons", "the leader has changed %d times in %v", n, wiring.Linger)
+	e.add("elections", "", "the events (--events) show the reasons; if no member has a fault, raise election-timeout",
+		"the leader has changed %d times in %v, with an election timeout of %v", n, wiring.Linger, e.host.ElectionTimeout)
 	if !isNew {
 		e.all[len(e.all)-1].Ended = now() // the finding lingers, as its cause may
 	}
@@ -111,35 +141,17 @@ func (e *ownExamination) checkWarnings(keys *kv.KeyReport) {
 	}
 }
 
+const inodeAdvice = "delete files on this disk ('df -i')"
+
 func (e *ownExamination) checkDisk() {
 	h := &e.host
 	if stats.LacksInodes(h.Dir) {
-		e.add("disk_low", h.Name, "delete files on this disk ('df -i')", "the disk of %s has no free inode", h.Name)
+		e.add("disk_low", h.Name, inodeAdvice, "the disk of %s has no free inode", h.Name)
 		return
 	}
 	size, free := stats.DiskSpace(h.Dir)
 	if size > 0 && free < min(size/10, 1<<30) {
 		e.add("disk_low", h.Name, "free disk space", "the disk of %s has only %d of %d MiB free", h.Name, free>>20, size>>20)
-	}
-}
-
-// checkLinks reports the peers with a long round-trip time.
-func (e *ownExamination) checkLinks(peers []kv.PeerReport) {
-	h := &e.host
-	cpu, lacksCPU := e.lackOfCPU()
-	for _, p := range peers {
-		isSlow := p.Connected && p.RoundTrip > max(h.ElectionTimeout/10, 100*time.Millisecond)
-		if !isSlow {
-			continue
-		}
-		// Do not blame the network if the measured time includes waiting for the CPU.
-		if lacksCPU {
-			e.add(cpu.Name, h.Name, cpu.Next, "%s: %s", h.Name, cpu.Reason)
-		} else {
-			name := e.nameOf(p.Member.String())
-			e.add("slow_link", name, "check the network between them; for distant members, raise election-timeout",
-				"a round trip from %s to %s takes %v", h.Name, name, p.RoundTrip.Round(time.Millisecond))
-		}
 	}
 }
 
@@ -186,6 +198,19 @@ func (d *Doctor) lackOfCPU() (_ kv.Condition, lacks bool) {
 	delay := time.Duration(d.timerDelay.Load())
 	reason := fmt.Sprintf("the process lacks CPU time: its timers are up to %v late", delay.Round(time.Millisecond))
 	return kv.Condition{Name: "cpu", Minor: true, Reason: reason, Next: cpuAdvice}, delay > 0
+}
+
+// explainDelays adds a lack of CPU time to the findings that name no cause. Late timers alone are
+// no finding, because a busy machine can still serve in time.
+func (e *ownExamination) explainDelays() {
+	cpu, lacks := e.lackOfCPU()
+	for i, f := range e.all {
+		isDelay := f.Kind == "slow_requests" || f.Kind == "elections"
+		if isDelay && lacks {
+			e.all[i].Problem += "; on " + e.host.Name + ", " + cpu.Reason
+			e.all[i].Next = cpu.Next + "; " + f.Next
+		}
+	}
 }
 
 // starvation returns the longest timer delay if the delays show that the process lacks CPU time,

@@ -1,7 +1,12 @@
 package doctor
 
 import (
+	"fmt"
+	"log/slog"
+	"strings"
 	"testing"
+	"testing/fstest"
+	"time"
 
 	"github.com/concord-kv/concord/kv"
 )
@@ -22,6 +27,65 @@ func TestLowMemoryIsAFindingUnlessItCanBeFreed(t *testing.T) {
 		e.checkMemory(&c.report, c.old)
 		if len(e.all) != c.want {
 			t.Errorf("%s: got %v, want %d findings", name, e.all, c.want)
+		}
+	}
+}
+
+func TestCPULimit(t *testing.T) {
+	for groups, dir := range map[string]string{"0::/a/b": "a", "3:cpuset:/\n2:cpu,cpuacct:/docker/c": "cpu,cpuacct"} {
+		for throttled, want := range map[int]string{4: "", 16: "throttles it in 80 %"} {
+			e := newExamination()
+			for i := range 2 {
+				e.checkQuota(readQuota(fstest.MapFS{
+					"proc/self/cgroup":                   {Data: []byte(groups)},
+					"sys/fs/cgroup/" + dir + "/cpu.stat": {Data: fmt.Appendf(nil, "nr_periods %d\nnr_throttled %d\n", 900+20*i, 900+throttled*i)},
+				}))
+			}
+			checkFound(t, e.all, want)
+		}
+	}
+}
+
+func TestLoopOfCleanRestarts(t *testing.T) {
+	e := newExamination()
+	for _, want := range []string{"", "", "", "started 4 times"} {
+		e.addEvent("member starts", "", false)
+		e.checkRestarts(time.Minute)
+		e.checkRestarts(time.Second)
+		checkFound(t, e.all, want)
+	}
+}
+
+func TestRefusedJoin(t *testing.T) {
+	for err, want := range map[error]string{nil: "", kv.ErrNoLeader: "", kv.ErrMemberExists: "refused the new member n4"} {
+		e, m := newExamination(), kv.Member{ID: 4, Name: "n4"}
+		e.NoteJoin(m, err)
+		e.checkJoin([]kv.Member{m})
+		e.checkJoin(nil)
+		checkFound(t, e.all, want)
+	}
+}
+
+func TestDiskFaultsKeepTheirCause(t *testing.T) {
+	e := newExamination()
+	e.Logger(slog.New(slog.DiscardHandler)).Error("cannot write to the data directory", "error", "read-only")
+	wrong := []kv.Condition{{Name: "disk_space"}, {Name: "disk_writes", Minor: true}, {Name: "disk_writes"}}
+	e.explainDisk(wrong, func() bool { return true })
+	if !strings.Contains(wrong[0].Reason, "inode") || !strings.Contains(wrong[1].Reason, "read-only") || wrong[2].Reason != "" {
+		t.Errorf("got %+v", wrong)
+	}
+	checkFound(t, e.warnings.findings("n1"), "")
+}
+
+func TestSlowRequestsNameTheCPUAndTheLoad(t *testing.T) {
+	e := newExamination()
+	e.timerDelay.Store(int64(time.Second))
+	e.add("slow_requests", "", "", "slow")
+	e.explainDelays()
+	checkFound(t, e.all, "on n1, the process lacks CPU time")
+	for rate, want := range map[float64]bool{10: false, 5000: true} {
+		if got := describeLoad([]kv.CallerUsage{{Name: "web", RequestRate: rate}}); strings.Contains(got, "web") != want {
+			t.Errorf("at the rate %v: got %q", rate, got)
 		}
 	}
 }

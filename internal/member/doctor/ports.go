@@ -52,6 +52,9 @@ func (d *Doctor) portExamination() func(context.Context) []kv.Finding {
 			case due:
 				group.Go(func() {
 					found[i] = append(p.ofClientPort(ctx, m, members), p.ofPresent(ctx, m, "gossip", d.host.GossipAddr(m.ID))...)
+					if addr := peers[k].Addr; slices.Contains(m.PeerAddrs, addr) { // a former name need not resolve
+						found[i] = append(found[i], p.ofName(ctx, addr, net.DefaultResolver.LookupHost)...)
+					}
 				})
 			}
 		}
@@ -84,9 +87,9 @@ func (d *Doctor) connect(ctx context.Context, addrs []string) error {
 	return failure
 }
 
-func (p *ports) closed(m kv.Member, port string, err error) []kv.Finding {
+func (d *Doctor) closed(m kv.Member, port string, err error) []kv.Finding {
 	return []kv.Finding{kv.NewFinding(port+"_port", m.Name,
-		fmt.Sprintf("%s runs, but %s cannot connect to its %s port (%v)", m.Name, p.host.Name, port, err), portAdvice(m.Name, port, err))}
+		fmt.Sprintf("%s runs, but %s cannot connect to its %s port (%v)", m.Name, d.host.Name, port, err), portAdvice(m.Name, port, err))}
 }
 
 // portAdvice returns the advice for a failed connection to a port of a running member.
@@ -100,10 +103,35 @@ func portAdvice(member, port string, err error) string {
 	switch {
 	case errors.As(err, new(*net.DNSError)):
 		return "the name does not resolve: correct its DNS record, or " + setting
-	case isNetwork && failure.Timeout():
+	case !isNetwork:
+		return "the handshake fails: check the peer certificates and the clocks of both members, and what listens at " + setting
+	case failure.Timeout():
 		return firewall + "; if the address is wrong, correct " + setting
 	}
 	return "nothing listens at this address: correct " + setting + ", or its listen address; if both are right, " + firewall
+}
+
+// ofName looks up the peer address of a connected member. The transport remembers its last answer,
+// so an outage of the name servers would stay hidden until a restart.
+func (p *ports) ofName(ctx context.Context, addr string, lookup func(context.Context, string) ([]string, error)) []kv.Finding {
+	host, _, _ := net.SplitHostPort(withoutScheme(addr)) // isRemote checks the error
+	if !isRemote(addr) || net.ParseIP(host) != nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, interval)
+	defer cancel()
+	_, err := lookup(ctx, host)
+	if err == nil {
+		return nil
+	}
+	self := p.host.Name
+	return []kv.Finding{kv.NewFinding("resolver", self,
+		fmt.Sprintf("the DNS lookups of %s for other members fail or are slow (%v)", self, err),
+		resolverAdvice(self)+"; do it before a member restarts")}
+}
+
+func resolverAdvice(member string) string {
+	return "check the name servers of " + member + ", and the DNS records of the members"
 }
 
 // ofPresent tests one port of a connected member.

@@ -47,6 +47,8 @@ type episode struct {
 // save and close wait for the disk.
 type Record struct {
 	warnings warnings
+	dialed   dialed
+	join     atomic.Pointer[refusedJoin]         // the latest, or nil
 	server   atomic.Pointer[wiring.Examinations] // nil until [Doctor.Attach]
 
 	mu      sync.Mutex

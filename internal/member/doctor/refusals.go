@@ -3,8 +3,11 @@ package doctor
 import (
 	"fmt"
 	"net"
+	"slices"
+	"time"
 
 	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/kv"
 )
 
 // Refused passes a refusal to the member's server, which counts those of all listeners.
@@ -21,4 +24,31 @@ func (r *Record) RefusedPeer(from net.Addr, err error) {
 		Cause: fmt.Sprintf("it connects to the peer port, and is not accepted as a member (%.220v)", err),
 		Next:  "give a client the client port; give a new member the cluster name, and the secret or certificates, of this cluster",
 	})
+}
+
+type refusedJoin struct {
+	member kv.Member
+	err    error
+	at     time.Time
+}
+
+// NoteJoin records the result of a request to join. A refused process is in no member list, so no
+// examination would find it.
+func (r *Record) NoteJoin(m kv.Member, err error) {
+	// After the other codes, the process tries again, if necessary with a new ID.
+	lasting := []kv.Code{kv.Exists, kv.Unsupported, kv.InvalidArgument, kv.FailedPrecondition, kv.ResourceExhausted}
+	if err != nil && slices.Contains(lasting, kv.CodeOf(err)) {
+		r.join.Store(&refusedJoin{member: m, err: err, at: time.Now()})
+	}
+}
+
+func (e *ownExamination) checkJoin(members []kv.Member) {
+	j := e.join.Load()
+	if j == nil || time.Since(j.at) > untilRepeated {
+		return
+	}
+	if !slices.ContainsFunc(members, func(m kv.Member) bool { return m.ID == j.member.ID }) {
+		e.add("join", j.member.Name, "remove the cause in the error, and start the new member again",
+			"the cluster has refused the new member %s at %v: %v", j.member.Name, j.member.PeerAddrs, j.err)
+	}
 }

@@ -36,25 +36,29 @@ var effects = map[string]struct{ member, cluster string }{
 	"other_secret":        {member: absence, cluster: instability},
 	"address_taken":       {member: absence + " peer_port other_secret", cluster: instability + " link no_majority"},
 	"address":             {cluster: instability + " no_majority"},
-	"no_majority":         {cluster: instability + " member_down link no_report learner behind"},
+	"no_majority":         {cluster: instability + " member_down peer_port link no_report learner behind"},
 	"certificate_expired": {member: absence, cluster: instability},
 	"member_failed":       {member: absence, cluster: instability},
-	"descriptors":         {member: absence, cluster: instability},
+	"descriptors":         {member: absence + " peer_port disk_space disk_writes", cluster: instability},
 	"peer_port":           {member: absence, cluster: instability + " link"},
 	"unresponsive":        {member: absence, cluster: instability},
 	"member_fault":        {member: absence, cluster: instability},
 	"member_down":         {member: absence, cluster: instability},
 	"crash":               {member: absence, cluster: instability},
 	"pause":               {member: absence + " cpu disk_latency", cluster: instability},
-	"cpu":                 {member: "slow_link disk_latency behind no_report", cluster: instability},
+	"cpu":                 {member: "member_fault slow_link disk_latency behind no_report", cluster: instability},
 	"slow_link":           {member: "member_fault behind no_report", cluster: instability},
 	"disk_space":          {member: slowStorage},
 	"disk_writes":         {member: slowStorage + " no_report", cluster: instability},
-	"disk_latency":        {member: "behind", cluster: "slow_requests abandoned_requests"},
+	"disk_latency":        {member: "member_fault behind", cluster: instability},
 	"memory":              {member: "member_fault behind learner copy"},
 	"healed":              {member: "empty_start"},
 	"slow_requests":       {cluster: "abandoned_requests"},
 	"disk_low":            {member: "history"},
+	"clock":               {member: "certificate", cluster: "certificate_expired"},
+	"large_reads":         {cluster: "slow_requests abandoned_requests"},
+	"resolver":            {cluster: "client_port"},
+	"join":                {cluster: "voters"},
 }
 
 // summarize merges all findings about the same problem into one. The most urgent problem comes
@@ -85,20 +89,78 @@ func summarize(all []kv.Finding, measured map[problem]bool) []kv.Finding {
 		}
 	}
 	rank := func(f kv.Finding) urgency { return urgencyOf(f, measured[problemOf(f)] || foundNow[problemOf(f)]) }
-	// Only an earlier finding can become a cause, so what is over never explains what goes on.
 	slices.SortStableFunc(merged, func(a, b kv.Finding) int { return cmp.Compare(rank(a), rank(b)) })
-	var groups [][]kv.Finding // each begins with its cause
-	for _, f := range merged {
-		explainsIt := func(cause kv.Finding) bool { return mayCause(cause, f) && coincide(cause, f, periods) }
-		i := slices.IndexFunc(groups, func(group []kv.Finding) bool { return slices.ContainsFunc(group, explainsIt) })
-		if i < 0 {
-			groups = append(groups, []kv.Finding{f})
-			continue
-		}
-		f.Symptom = true
-		groups[i] = append(groups[i], f)
+	g := grouping{waiting: merged, periods: periods, urgency: rank}
+	for len(g.waiting) > 0 {
+		g.place(0)
 	}
-	return append([]kv.Finding{}, slices.Concat(groups...)...) // never null in JSON
+	for _, group := range g.groups {
+		explainLostMajority(group)
+	}
+	return append([]kv.Finding{}, slices.Concat(g.groups...)...) // never null in JSON
+}
+
+// grouping puts findings below their causes.
+type grouping struct {
+	waiting []kv.Finding   // the most urgent first
+	groups  [][]kv.Finding // each begins with its cause
+	periods map[problem][]period
+	urgency func(kv.Finding) urgency
+}
+
+// place moves a waiting finding into a group. If its cause is less severe and therefore still
+// waits, the cause goes first.
+func (g *grouping) place(index int) {
+	f := g.waiting[index]
+	g.waiting = slices.Delete(g.waiting, index, index+1)
+	cause := slices.IndexFunc(g.waiting, func(other kv.Finding) bool { return g.overtakes(other, f) })
+	if cause >= 0 && g.groupOf(f) < 0 {
+		g.place(cause)
+	}
+	i := g.groupOf(f)
+	if i < 0 {
+		g.groups = append(g.groups, []kv.Finding{f})
+		return
+	}
+	f.Symptom = true
+	g.groups[i] = append(g.groups[i], f)
+}
+
+// overtakes reports whether cause must precede an effect that was sorted before it. It must be as
+// urgent, so that what is over never explains what goes on.
+func (g *grouping) overtakes(cause, effect kv.Finding) bool {
+	if effect.Kind == "slow_link" && effect.Ended != 0 { // the member is back, so its link says more
+		return false
+	}
+	return g.urgency(cause) == g.urgency(effect) && g.explains(cause, effect) && !mayCause(effect, cause)
+}
+
+func (g *grouping) explains(cause, effect kv.Finding) bool {
+	return mayCause(cause, effect) && coincide(cause, effect, g.periods)
+}
+
+// groupOf returns the index of the first group that explains f, or -1.
+func (g *grouping) groupOf(f kv.Finding) int {
+	return slices.IndexFunc(g.groups, func(group []kv.Finding) bool {
+		// A symptom shows no advice, so a mere warning must not hide a lost member.
+		if f.Kind == "member_down" && group[0].Severity == kv.SeverityWarning {
+			return false
+		}
+		return slices.ContainsFunc(group, func(cause kv.Finding) bool { return g.explains(cause, f) })
+	})
+}
+
+// explainLostMajority adds the evidence that a missing member runs. The lost majority stays first,
+// because the repair of one link may not restore it.
+func explainLostMajority(group []kv.Finding) {
+	i := slices.IndexFunc(group, func(f kv.Finding) bool {
+		isBlocked := f.Kind == "peer_port" || f.Kind == "link"
+		return isBlocked && f.Subject != "" && f.Ended == 0
+	})
+	if head := &group[0]; head.Kind == "no_majority" && i > 0 {
+		head.Problem += "; " + group[i].Problem
+		head.Next = group[i].Next + "; if the majority is still missing: " + head.Next
+	}
 }
 
 // urgency orders findings before their severity does, so that the first one is the one to act on.
@@ -140,6 +202,10 @@ func join(periods []period) (joined []period) {
 }
 
 func mayCause(cause, effect kv.Finding) bool {
+	// A setting that differs between the members explains each problem whose advice names it.
+	if cause.Kind == "settings" && strings.HasPrefix(cause.Problem, "the setting ") {
+		return strings.Contains(cause.Subject, "-") && strings.Contains(effect.Next, cause.Subject)
+	}
 	kinds := effects[cause.Kind].cluster
 	if cause.Subject == effect.Subject {
 		kinds += " " + effects[cause.Kind].member

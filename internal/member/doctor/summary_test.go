@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -30,7 +31,7 @@ func TestSymptomsFollowTheirCause(t *testing.T) {
 		began := now() - minutesAgo*60_000
 		return kv.Finding{Kind: kind, Subject: subject, Began: began, Ended: began + 20_000, Millis: 20_000}
 	}
-	current := func(kind, subject string) kv.Finding { return kv.Finding{Kind: kind, Subject: subject} }
+	current := func(kind, subject string) kv.Finding { return kv.NewFinding(kind, subject, "", "") }
 	for want, all := range map[string][]kv.Finding{
 		"[cpu >slow_link >slow_requests quota]": {
 			current("slow_requests", ""), current("slow_link", "n1"), current("quota", "n1"), current("cpu", "n1"),
@@ -39,6 +40,16 @@ func TestSymptomsFollowTheirCause(t *testing.T) {
 		"[peer_port >no_report]": {current("no_report", "n2"), current("peer_port", "n2")},
 		"[crash >member_down >leader]": {
 			ended("leader", "n1", 60), ended("member_down", "n2", 60), ended("crash", "n2", 60),
+		},
+		"[member_down >slow_link >member_fault]": {current("slow_link", "n3"), current("member_fault", "n3"), current("member_down", "n3")},
+		"[slow_link >member_fault member_down]":  {current("slow_link", "n3"), current("member_fault", "n3"), ended("member_down", "n3", 0)},
+		"[disk_latency >member_fault]":           {current("member_fault", "n3"), current("disk_latency", "n3")},
+		"[member_fault disk_latency]":            {current("member_fault", "n3"), ended("disk_latency", "n3", 0)},
+		"[descriptors >disk_writes]":             {current("disk_writes", "n3"), current("descriptors", "n3")},
+		"[clock >certificate_expired]":           {current("certificate_expired", "n3:a.pem"), current("clock", "n3")},
+		"[settings >refusals quota]": {
+			kv.NewFinding("refusals", "web", "", "raise max-request-bytes"), current("quota", "a"),
+			kv.NewFinding("settings", "max-request-bytes", "the setting max-request-bytes differs", ""),
 		},
 		"[crash member_down]": {ended("member_down", "n2", 300), ended("member_down", "n2", 60), ended("crash", "n2", 60)},
 		"[member_down pause]": {ended("pause", "n2", 1), current("member_down", "n2")},
@@ -134,7 +145,7 @@ func TestLackOfCPUBlamesNoDiskOrLink(t *testing.T) {
 		e.timerDelay.Store(int64(starvation(slices.Repeat([]time.Duration{0, 0, delay}, 10))))
 		report := kv.MemberReport{Wrong: []kv.Condition{{Name: "disk_latency"}}}
 		e.explainSlowWrites(&report, 110*time.Millisecond)
-		e.checkLinks([]kv.PeerReport{{Connected: true, RoundTrip: 300 * time.Millisecond}})
+		e.checkLinks([]transport.PeerStatus{{Connected: true, RoundTrip: 300 * time.Millisecond}}, nil)
 		if got := []string{report.Wrong[0].Name, e.all[0].Kind}; !slices.Equal(got, want) {
 			t.Errorf("timers that are %v late: got %v, want %v", delay, got, want)
 		}
@@ -214,5 +225,12 @@ func TestEachMemberKeepsItsFinding(t *testing.T) {
 	r.setCurrent(append(all, kv.NewFinding("issuer", "sso at n2", "n2 cannot read from port 40", "check it")))
 	if got := diagnose(0, &r); len(got) != 7 || got[1].Problem != "n2 cannot read from port 41" {
 		t.Errorf("got %+v, want four issuers and three learners", got)
+	}
+}
+
+func TestLostMajorityNamesABlockedPort(t *testing.T) {
+	got := summarize([]kv.Finding{kv.NewFinding("no_majority", "", "lost", "start"), kv.NewFinding("link", "n1", "n2 runs", "open")}, nil)[0]
+	if got.Problem != "lost; n2 runs" || got.Next != "open; if the majority is still missing: start" {
+		t.Errorf("got %+v", got)
 	}
 }

@@ -1,0 +1,99 @@
+package doctor
+
+import (
+	"errors"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/kv"
+)
+
+// link contains the recent measurements of the connection to a peer, one per [interval].
+type link struct {
+	roundTrips []time.Duration
+	packets    []packets
+}
+
+// checkLinks reports the links that lose packets or are slow. sent contains the packets since the
+// previous call, by peer address.
+func (e *ownExamination) checkLinks(peers []transport.PeerStatus, sent map[string]packets) {
+	const lossPeriod = 20 * time.Second
+	before := e.links
+	e.links = map[uint64]link{}
+	for _, p := range peers {
+		l := before[p.ID]
+		// The figures of a silent peer describe its absence, and not its link.
+		if p.Connected && p.Silent < interval && p.RoundTrip > 0 {
+			l.roundTrips = appendBounded(l.roundTrips, int(untilNoticed/interval), p.RoundTrip)
+			l.packets = appendBounded(l.packets, int(lossPeriod/interval), sent[p.Addr])
+			e.checkLink(e.nameOf(kv.MemberID(p.ID).String()), l)
+		}
+		if p.Silent < lossPeriod {
+			e.links[p.ID] = l
+		}
+	}
+}
+
+func (e *ownExamination) checkLink(peer string, l link) {
+	h := &e.host
+	latest, best := l.roundTrips[len(l.roundTrips)-1], slices.Min(l.roundTrips)
+	cpu, lacksCPU := e.lackOfCPU()
+	switch percent := lostPercent(l.packets); {
+	case percent > 0:
+		e.add("slow_link", peer, "check the network between them for faulty interfaces, congestion, rate limits and the MTU",
+			"the link from %s to %s loses packets: %d %% are sent again", h.Name, peer, percent)
+	case latest <= max(h.ElectionTimeout/10, 100*time.Millisecond):
+	case latest <= h.ElectionTimeout/5 && latest <= 10*best: // a distance that the manual allows
+	case lacksCPU && latest < best+4*time.Duration(e.timerDelay.Load()): // each step of a ping can wait for the CPU
+		e.add(cpu.Name, h.Name, cpu.Next, "%s: %s", h.Name, cpu.Reason)
+	default:
+		e.add("slow_link", peer, "check the latency and the bandwidth of the network between them; for distant members, raise election-timeout",
+			"a round trip from %s to %s takes %v (recently at best %v)",
+			h.Name, peer, latest.Round(time.Millisecond), best.Round(10*time.Microsecond))
+	}
+}
+
+// lostPercent returns the share of retransmitted packets. It returns 0 for the occasional
+// retransmissions of a healthy network, and for a single interruption.
+func lostPercent(recent []packets) uint32 {
+	const minPercent, minMeasurements = 3, 5
+	var sum packets
+	lossy := 0
+	for _, p := range recent {
+		sum.sent += p.sent
+		sum.resent += p.resent
+		if p.resent > 0 {
+			lossy++
+		}
+	}
+	percent := 100 * sum.resent / max(1, sum.sent)
+	if lossy < minMeasurements || percent < minPercent {
+		return 0
+	}
+	return percent
+}
+
+// checkDirections reports why this member cannot connect to a peer that connects to it. Only this
+// member knows the error.
+func (e *ownExamination) checkDirections(peers []transport.PeerStatus) {
+	self := e.host.Name
+	reachesNone := len(peers) > 1 && !slices.ContainsFunc(peers, func(p transport.PeerStatus) bool { return p.Connected })
+	for _, p := range peers {
+		isOneWay := p.Inbound && !p.Connected && p.Err != nil
+		name := e.nameOf(kv.MemberID(p.ID).String())
+		if !isOneWay || name == "" {
+			continue
+		}
+		if !reachesNone {
+			e.all = append(e.all, e.closed(kv.Member{Name: name}, "peer", p.Err)...)
+			continue
+		}
+		next := "check the firewall for outgoing connections, the routes and the peer certificate of " + self
+		if errors.As(p.Err, new(*net.DNSError)) {
+			next = resolverAdvice(self)
+		}
+		e.add("peer_port", self, next, "%s can connect to no other member, although %s connects to it (%v)", self, name, p.Err)
+	}
+}
