@@ -43,7 +43,7 @@ func (c *Client) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (kv.Diagno
 // endpointFindings reports the endpoints that do not lead this client to one cluster. Failover
 // hides them, and the members cannot see the path from the client.
 func (c *Client) endpointFindings(ctx context.Context) (found []kv.Finding) {
-	all := c.endpoints()
+	all := slices.DeleteFunc(slices.Clone(c.endpoints()), func(e *endpoint) bool { return e.obsolete.Load() })
 	if len(all) < 2 {
 		return nil
 	}
@@ -65,11 +65,11 @@ func (c *Client) endpointFindings(ctx context.Context) (found []kv.Finding) {
 		case errs[i] != nil:
 			f.Severity = kv.SeverityInfo // other clients may not be affected
 			reason := strings.TrimPrefix(errs[i].Error(), noneReached+e.label()+": ")
-			f.Problem = fmt.Sprintf("all members run, but this client cannot use the endpoint %s: %s", e.address, reason)
+			f.Problem = fmt.Sprintf("all members run, but this client cannot use the endpoint %s: %s", e.label(), reason)
 			f.Next = "check the firewall, proxy and certificate at this address; if no member has it, remove it from the endpoints"
 		case statuses[i].Cluster != statuses[working].Cluster:
 			f.Severity = kv.SeverityWarning
-			f.Problem = fmt.Sprintf("the endpoints %s and %s belong to different clusters", all[working].address, e.address)
+			f.Problem = fmt.Sprintf("the endpoints %s and %s belong to different clusters", all[working].label(), e.label())
 			f.Next = "give the clients the endpoints of only one cluster; keep the data of both, because each may have received writes"
 		default:
 			continue

@@ -3,6 +3,8 @@ package client
 import (
 	"context"
 	"crypto/tls"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/wire"
@@ -34,7 +36,12 @@ func (c *Client) learnAuthorities(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.DialTimeout)
 	defer cancel()
-	raw, err := c.current.Load().dialTarget(ctx, c.cfg.DialTimeout)
+	candidates := append([]*endpoint{c.current.Load()}, c.endpoints()...)
+	usable := slices.IndexFunc(candidates, func(e *endpoint) bool { return !e.obsolete.Load() && !strings.HasPrefix(e.target, "unix:") })
+	if usable < 0 {
+		return
+	}
+	raw, err := candidates[usable].dialTarget(ctx, c.cfg.DialTimeout)
 	if err != nil {
 		return
 	}

@@ -22,12 +22,13 @@ func TestAuthoritiesAreLearnedWhileLookupsFail(t *testing.T) {
 		return nil
 	}
 	const unresolvable = "n1.invalid"
-	c, err := New(Config{Endpoints: []string{strings.Replace(server.URL, "127.0.0.1", unresolvable, 1)}, TLS: secure})
+	c, err := New(Config{Endpoints: []string{"former.invalid:1", strings.Replace(server.URL, "127.0.0.1", unresolvable, 1)}, TLS: secure})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	c.current.Load().ip.Store(new("127.0.0.1")) // the result of an earlier lookup
+	c.current.Load().obsolete.Store(true)
+	c.endpoints()[1].ip.Store(new("127.0.0.1")) // the result of an earlier lookup
 	c.learnAuthorities(t.Context())
 	if !sawCertificate.Load() {
 		t.Error("the client has made no handshake")

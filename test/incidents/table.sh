@@ -47,7 +47,7 @@ incident_gossip_port() { drop 3 th dport 7946 && expect 'n3 runs.*gossip port' '
 incident_cut_machine() { drop 3 && expect 'n3 has not responded' 'the link of n3' unblock 3; }
 incident_cut_followers() { drop 3 ip saddr 10.0.0.2 && expect 'n2 cannot reach n3' firewall unblock 3; }
 incident_lost_packets() { drop 1 ip saddr != 10.0.0.100 numgen random mod 10 lt 6 && expect n1 'link|firewall|network' unblock 1; }
-incident_few_lost_packets() { drop 3 numgen random mod 10 lt 1 && expect 'n3 loses packets' network unblock 3; }
+incident_few_lost_packets() { drop 3 numgen random mod 10 lt 1 && expect 'n3.* loses packets' network unblock 3; }
 incident_outgoing_connections() { drop 3 tcp sport 2380 && expect 'n3 can connect to no other' outgoing unblock 3; }
 incident_open_files() {
 	prlimit --pid "${pids[3]}" --nofile=8:

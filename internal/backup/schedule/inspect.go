@@ -64,8 +64,8 @@ func (t *term) startInspection(ctx context.Context) {
 		retention, known := t.retention(ctx)
 		if compared && retention != nil {
 			err = t.deleteExpired(ctx, branch, *retention)
-		} else if compared && !known {
-			err = t.checkBlockedDeletion(ctx, branch)
+		} else if !known {
+			t.reportBlockedDeletion()
 		}
 		t.results <- func() {
 			t.inspection.running = false
@@ -125,18 +125,12 @@ func (t *term) deleteExpired(ctx context.Context, branch int, retention series.R
 	return nil
 }
 
-// checkBlockedDeletion returns an error if backups that have expired by this member's retention
-// must stay, because the retention of another member is unknown.
-func (t *term) checkBlockedDeletion(ctx context.Context, branch int) error {
+// reportBlockedDeletion names the members whose retention is unknown. That is no failure of the
+// backups.
+func (t *term) reportBlockedDeletion() {
 	unknown := t.peers.unknown()
 	othersMayBeStarting := time.Since(t.peers.started) < t.maxPause()
-	if len(unknown) == 0 || othersMayBeStarting {
-		return nil
+	if len(unknown) > 0 && !othersMayBeStarting {
+		t.Logger.Warn("no backup is deleted while the retention of a member is unknown", "members", strings.Join(unknown, ", "))
 	}
-	branches, err := series.List(ctx, t.Store, t.cluster)
-	if err != nil || len(branches.Get(branch).Expired(*t.Retention, t.Interval, t.number)) == 0 {
-		return err
-	}
-	return fmt.Errorf("expired backups are not deleted, because the retention of %s is unknown; "+
-		"start all members with the current version, or remove those that are gone for good", strings.Join(unknown, ", "))
 }

@@ -3,6 +3,7 @@ package schedule
 import (
 	"context"
 	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -20,6 +21,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup/series"
 	"github.com/concord-kv/concord/internal/member/backups"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/logtest"
 )
 
 // mounted is storage under another name.
@@ -165,15 +167,15 @@ func TestWeakerLeaderKeepsEncryptionAndRetention(t *testing.T) {
 func TestBlockedDeletionIsReported(t *testing.T) {
 	withFixture(t, 3, func(t *testing.T, f *fixture) {
 		f.moveLeader(0)
+		var log logtest.Buffer
+		f.cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		absent := f.Node(2).Name()
 		f.Kill(2)
 		f.startRunner(0, f.settings(), f.store.Store)
 		f.startRunner(1, f.settings(), f.store.Store)
 		f.work()
-		f.awaitNotes("expired backups are not deleted, because the retention of " + absent)
-		f.Restart(2)
-		f.startRunner(2, f.settings(), f.store.Store)
-		f.awaitNotes()
+		f.until("the warning", func() bool { return strings.Contains(log.String(), `is unknown" members=`+absent) })
+		f.awaitNotes() // the backups do not fail
 	})
 }
 

@@ -138,7 +138,7 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 		all.Findings[i].Problem = seenAt.describe(all.Findings[i])
 		all.Findings[i].Next = cmp.Or(all.Findings[i].Next, defaultAdvice(all.Findings[i].Kind))
 	}
-	if len(all.Findings) > 0 && mayComeFromLoad(all.Findings[0]) {
+	if len(all.Findings) > 0 && len(all.Missing) == 0 && mayComeFromLoad(all.Findings[0]) {
 		load, _ := d.host.Reports.Callers(ctx) // after an error, the finding names no caller
 		all.Findings[0].Problem += describeLoad(load.Callers)
 	}

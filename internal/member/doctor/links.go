@@ -25,7 +25,7 @@ func (e *ownExamination) checkLinks(peers []transport.PeerStatus, sent map[strin
 	for _, p := range peers {
 		l := before[p.ID]
 		// The figures of a silent peer describe its absence, and not its link.
-		if p.Connected && p.Silent < interval && p.RoundTrip > 0 {
+		if p.Connected && p.Silent < max(interval, e.host.ElectionTimeout) && p.RoundTrip > 0 {
 			l.roundTrips = appendBounded(l.roundTrips, int(untilNoticed/interval), p.RoundTrip)
 			l.packets = appendBounded(l.packets, int(lossPeriod/interval), sent[p.Addr])
 			e.checkLink(e.nameOf(kv.MemberID(p.ID).String()), l)
@@ -76,14 +76,20 @@ func lostPercent(recent []packets) uint32 {
 }
 
 // checkDirections reports why this member cannot connect to a peer that connects to it. Only this
-// member knows the error.
-func (e *ownExamination) checkDirections(peers []transport.PeerStatus) {
+// member knows the error. The links of learners are not critical, and have the finding "learner".
+func (e *ownExamination) checkDirections(peers []transport.PeerStatus, members []kv.Member) {
+	isLearner := func(id kv.MemberID) bool {
+		return slices.ContainsFunc(members, func(m kv.Member) bool { return m.ID == id && m.Learner })
+	}
+	if isLearner(e.host.ID) {
+		return
+	}
 	self := e.host.Name
 	reachesNone := len(peers) > 1 && !slices.ContainsFunc(peers, func(p transport.PeerStatus) bool { return p.Connected })
 	for _, p := range peers {
 		isOneWay := p.Inbound && !p.Connected && p.Err != nil
 		name := e.nameOf(kv.MemberID(p.ID).String())
-		if !isOneWay || name == "" {
+		if !isOneWay || name == "" || isLearner(kv.MemberID(p.ID)) {
 			continue
 		}
 		if !reachesNone {

@@ -14,7 +14,8 @@ import (
 )
 
 func newExamination() *ownExamination {
-	return &ownExamination{Doctor: New(Host{Name: "n1", ElectionTimeout: time.Second}, &Record{names: map[string]string{kv.MemberID(2).String(): "n2"}})}
+	record := &Record{names: map[string]string{kv.MemberID(2).String(): "n2"}}
+	return &ownExamination{Doctor: New(Host{Name: "n1", ElectionTimeout: time.Second}, record)}
 }
 
 // checkFound expects one finding that contains want, or none if want is empty.
@@ -66,7 +67,10 @@ func TestOneWayLinkNamesItsError(t *testing.T) {
 		"the name servers of n1":     {{ID: 2, Inbound: true, Err: new(net.DNSError)}, {}},
 	} {
 		e := newExamination()
-		e.checkDirections(peers)
+		e.checkDirections(peers, []kv.Member{{ID: e.host.ID, Learner: true}})
+		e.checkDirections(peers, []kv.Member{{ID: 2, Learner: true}})
+		checkFound(t, e.all, "")
+		e.checkDirections(peers, nil)
 		checkFound(t, e.all, want)
 	}
 }

@@ -53,7 +53,12 @@ var unwritableRule = &warningRule{messages: []string{"cannot write to the data d
 var warningRules = []*warningRule{
 	unwritableRule,
 	{
-		messages: []string{"cannot send snapshot", "cannot remove old snapshots", "dropped invalid messages"},
+		messages: []string{"no backup is deleted while"},
+		kind:     "backups", shown: "members", lasts: untilRepeated,
+		next: "start these members with the current version, or remove those that are gone for good",
+	},
+	{
+		messages: []string{"cannot remove old snapshots", "dropped invalid messages"},
 		kind:     "task", shown: "error", lasts: wiring.Linger, next: "remove the cause in the error; the member tries again",
 	},
 	{

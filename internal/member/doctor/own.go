@@ -60,7 +60,7 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 	if h.Transport != nil {
 		peers := h.Transport.Peers()
 		e.checkLinks(peers, e.dialed.measure())
-		e.checkDirections(peers)
+		e.checkDirections(peers, h.Machine.Members())
 	}
 	e.checkRestarts(r.UpTime)
 	e.checkJoin(h.Machine.Members())
@@ -141,7 +141,7 @@ func (e *ownExamination) checkWarnings(keys *kv.KeyReport) {
 	}
 }
 
-const inodeAdvice = "delete files on this disk ('df -i')"
+const inodeAdvice = "delete files on this disk ('df -i'), but none in the data directory"
 
 func (e *ownExamination) checkDisk() {
 	h := &e.host

@@ -40,6 +40,9 @@ func (r *Record) NoteJoin(m kv.Member, err error) {
 	if err != nil && slices.Contains(lasting, kv.CodeOf(err)) {
 		r.join.Store(&refusedJoin{member: m, err: err, at: time.Now()})
 	}
+	if last := r.join.Load(); err == nil && last != nil && last.member.Name == m.Name {
+		r.join.CompareAndSwap(last, nil)
+	}
 }
 
 func (e *ownExamination) checkJoin(members []kv.Member) {

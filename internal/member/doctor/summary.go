@@ -55,9 +55,8 @@ var effects = map[string]struct{ member, cluster string }{
 	"healed":              {member: "empty_start"},
 	"slow_requests":       {cluster: "abandoned_requests"},
 	"disk_low":            {member: "history"},
-	"clock":               {member: "certificate", cluster: "certificate_expired"},
+	"restarts":            {cluster: instability},
 	"large_reads":         {cluster: "slow_requests abandoned_requests"},
-	"resolver":            {cluster: "client_port"},
 	"join":                {cluster: "voters"},
 }
 
@@ -130,6 +129,10 @@ func (g *grouping) place(index int) {
 // urgent, so that what is over never explains what goes on.
 func (g *grouping) overtakes(cause, effect kv.Finding) bool {
 	if effect.Kind == "slow_link" && effect.Ended != 0 { // the member is back, so its link says more
+		return false
+	}
+	// A symptom shows no advice, so a warning about something else must not hide a critical one.
+	if effect.Severity == kv.SeverityCritical && cause.Severity != kv.SeverityCritical && cause.Subject != effect.Subject {
 		return false
 	}
 	return g.urgency(cause) == g.urgency(effect) && g.explains(cause, effect) && !mayCause(effect, cause)

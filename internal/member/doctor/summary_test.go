@@ -46,7 +46,9 @@ func TestSymptomsFollowTheirCause(t *testing.T) {
 		"[disk_latency >member_fault]":           {current("member_fault", "n3"), current("disk_latency", "n3")},
 		"[member_fault disk_latency]":            {current("member_fault", "n3"), ended("disk_latency", "n3", 0)},
 		"[descriptors >disk_writes]":             {current("disk_writes", "n3"), current("descriptors", "n3")},
-		"[clock >certificate_expired]":           {current("certificate_expired", "n3:a.pem"), current("clock", "n3")},
+		"[leader cpu]":                           {current("cpu", "n3"), current("leader", "")},
+		"[restarts >elections]":                  {current("elections", ""), current("restarts", "n3")},
+		"[certificate_expired clock]":            {current("certificate_expired", "n3:a.pem"), current("clock", "n3")},
 		"[settings >refusals quota]": {
 			kv.NewFinding("refusals", "web", "", "raise max-request-bytes"), current("quota", "a"),
 			kv.NewFinding("settings", "max-request-bytes", "the setting max-request-bytes differs", ""),
