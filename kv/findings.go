@@ -163,7 +163,7 @@ func (m *MemberOverview) Findings() []Finding {
 		next = fmt.Sprintf("the keys use only %d of %d MiB, so check the rest of the process, or raise the limit",
 			r.MemoryBytes>>20, r.MemoryUsed>>20)
 	}
-	paused := r.MemoryFull && r.Blocked
+	paused := m.isPaused()
 	if paused {
 		next = "give it more memory and raise its limit, or delete keys; it returns by itself when the data fits"
 	}

@@ -306,6 +306,9 @@ func silence(m *MemberOverview) string {
 	if m.startedEmpty() {
 		return "has lost its data (it runs with an empty directory)"
 	}
+	if m.isPaused() {
+		return cmp.Or(m.Fault, "has reached its memory limit")
+	}
 	if m.Up() {
 		return cmp.Or(m.Fault, "does not acknowledge the log of the leader")
 	}

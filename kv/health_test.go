@@ -136,6 +136,15 @@ func TestHealth(t *testing.T) {
 	}
 }
 
+func TestPausedVoterCountsAsFailedWithoutALeader(t *testing.T) {
+	o := overviewOf("n1", "n2!", "n3")
+	o.Leader = 0
+	o.Members[2].Report.MemoryFull = true
+	o.Members[2].Report.Blocked = true
+	wantPrefix(t, "summary", o.Health().Summary,
+		"no majority: 1 of 3 voters responds and 2 are needed: n2 has not responded for 2m5s and n3 has reached its memory limit")
+}
+
 func TestAdviceRestartsNoRunningMember(t *testing.T) {
 	o := overviewOf("n1", "n2!", "n3", "n4", "n5")
 	o.Leader = 1

@@ -82,7 +82,15 @@ func (m *MemberOverview) Up() bool { return m.Report != nil || m.Connected }
 // votes reports whether the member is healthy enough to count towards a majority. It checks only
 // the health, so it can also be true for a learner.
 func (m *MemberOverview) votes() bool {
-	return m.Up() && !m.Unacknowledged && (m.Report == nil || !m.Report.DiskStalled)
+	if !m.Up() || m.Unacknowledged || m.isPaused() {
+		return false
+	}
+	return m.Report == nil || !m.Report.DiskStalled
+}
+
+// isPaused reports whether the member has stopped working for lack of memory.
+func (m *MemberOverview) isPaused() bool {
+	return m.Report != nil && m.Report.MemoryFull && m.Report.Blocked
 }
 
 // startedEmpty reports whether the member was replaced by a process with an empty data directory:
