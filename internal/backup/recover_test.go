@@ -391,7 +391,8 @@ func TestRecoverClearsMismatchAlarms(t *testing.T) {
 	dir := newDirOfRemovedMember(t)
 	n := startMember(t, dir)
 	noSpace := kv.Alarm{Member: 7, Type: kv.AlarmNoSpace}
-	for _, alarm := range []kv.Alarm{{Member: 7, Type: kv.AlarmDataMismatch}, {Type: kv.AlarmCorrupt}, noSpace} {
+	byOperator := kv.Alarm{Member: 7, Type: kv.AlarmCorrupt}
+	for _, alarm := range []kv.Alarm{{Member: 7, Type: kv.AlarmDataMismatch}, {Type: kv.AlarmCorrupt}, byOperator, noSpace} {
 		n.propose(t, machine.EncodeAlarm(nil, alarm, true))
 	}
 	n.stop()

@@ -139,7 +139,7 @@ func (m *Machine) expirySuspended() bool { return m.config.Load().isRaised(kv.Al
 func (m *Machine) ClearMismatchAlarms() {
 	c := *m.config.Load()
 	c.alarms = slices.DeleteFunc(slices.Clone(c.alarms), func(a kv.Alarm) bool {
-		return a.Type == kv.AlarmDataMismatch || a == kv.Alarm{Type: kv.AlarmCorrupt}
+		return a.Type == kv.AlarmDataMismatch || a.Type == kv.AlarmCorrupt
 	})
 	m.setConfig(&c)
 }
