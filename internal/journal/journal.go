@@ -46,6 +46,8 @@ type Journal struct {
 	// unusedRemoved is true if removeUnused has deleted the leftover files since the journal last
 	// loaded its segments from the disk.
 	unusedRemoved bool
+	// limitsAreCurrent is set by the first [Journal.Expire], which follows the replay of the log.
+	limitsAreCurrent bool
 	// disables records when and by whom the history was disabled. It is the content of the file
 	// disabled.json. Its elements are immutable.
 	disables []machine.Disable

@@ -35,10 +35,25 @@ func (j *Journal) Expire(now kv.Time) (again bool) {
 		}
 		j.rewriting.Unlock()
 	}
-	before := j.progress
+	j.limitsAreCurrent = true
 	if !j.position.History.Enabled {
 		return !j.unusedRemoved
 	}
+	j.expireAll(now)
+	return true
+}
+
+// expireExcess enforces the size limits if a series is far above its share. While a backlog is
+// written, [Journal.Expire] waits for the mutex.
+func (j *Journal) expireExcess(series machine.Series) {
+	const maxExcess = 8 << 20
+	if j.limitsAreCurrent && j.series[series].bytes() > j.share(series)+maxExcess {
+		j.expireAll(0) // at the time 0, no record is too old
+	}
+}
+
+func (j *Journal) expireAll(now kv.Time) {
+	before := j.progress
 	for series := range machine.SeriesCount {
 		j.expireSeries(series, now)
 	}
@@ -47,7 +62,6 @@ func (j *Journal) Expire(now kv.Time) (again bool) {
 			j.report("cannot save the state of the journal", err)
 		}
 	}
-	return true
 }
 
 // expireSeries enforces the age and size limits for one class of journal records. It removes the

@@ -108,6 +108,7 @@ func (j *Journal) appendRecord(batch *machine.Batch, e *machine.Event, skipCompr
 		}
 	}
 	if s.active == nil {
+		j.expireExcess(e.Series)
 		var err error
 		s.active, err = j.newBuilder(h.ID, e.Series, e.Prev)
 		if err != nil {
