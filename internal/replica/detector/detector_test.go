@@ -185,6 +185,34 @@ func TestDetectorGradesVoters(t *testing.T) {
 	}
 }
 
+// The clients of a faulty voter gain nothing from a leader that has a link to it.
+func TestLinkToFaultyVoterDoesNotAffectGrade(t *testing.T) {
+	t.Parallel()
+	n := newDetectorNetwork(3)
+	n.cut(1, 3)
+	n.member(3).SetExternalFault(FaultFull)
+	n.run(5 * time.Second)
+	if got := n.member(1).GradeOf(1); got != GradeReachesAll {
+		t.Errorf("the grade of the leader is %v, want %v", got, GradeReachesAll)
+	}
+}
+
+func TestLeaderThatAppliesNothingIsStuck(t *testing.T) {
+	t.Parallel()
+	n := newDetectorNetwork(3)
+	leader := n.member(1)
+	leader.appliesNothing = true
+	n.run(stuckLimit*time.Second - detectorStep)
+	if leader.IsStuck() {
+		t.Error("the leader is stuck before the limit")
+	}
+	n.run(detectorStep)
+	stuck := leader.IsStuck()
+	if tolerance := leader.Tolerance(stuck); !stuck || tolerance != -1 {
+		t.Errorf("stuck is %t and the tolerance is %d, want true and -1", stuck, tolerance)
+	}
+}
+
 func TestDetectorRecognizesSlowCluster(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -234,5 +262,20 @@ func TestManyStrangersDoNotSilenceMembers(t *testing.T) {
 	n.run(5 * time.Second)
 	if fault := leader.FaultOf(2); fault != NoFault {
 		t.Errorf("member 2 %v, want no fault", fault)
+	}
+}
+
+// Member 4 is a new learner that has sent no report yet.
+func TestProbesRelayOnlyReceivedReports(t *testing.T) {
+	t.Parallel()
+	leader := newDetectorNetwork(3).member(1)
+	leader.SetRoster(Roster{Members: []uint64{1, 2, 3, 4}, Voters: []uint64{1, 2, 3}})
+	probe, _ := leader.NextProbes()
+	var authors []uint64
+	for _, r := range probe.Reports {
+		authors = append(authors, r.Member)
+	}
+	if want := []uint64{1, 2, 3}; !slices.Equal(authors, want) {
+		t.Errorf("the probe has reports of the members %v, want %v", authors, want)
 	}
 }
