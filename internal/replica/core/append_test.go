@@ -23,6 +23,10 @@ func TestEntriesAreRepeatedForFollowerThatIsAhead(t *testing.T) {
 	if first, second := hasEntries(), hasEntries(); !first || second {
 		t.Fatalf("the first probe has entries: %v, the second: %v; want only the first", first, second)
 	}
+	deliver(t, c, follower, &raftpb.Message{Type: raftpb.MsgAppResp.Enum(), Term: new(c.state.Term - 1), Index: new(c.writes.lastIndex)})
+	if hasEntries() {
+		t.Error("the probe after an acknowledgement of an earlier term has entries")
+	}
 	ack := &raftpb.Message{
 		Type: raftpb.MsgAppResp.Enum(), From: new(follower), To: new(c.id), Term: new(c.state.Term), Index: new(c.writes.lastIndex + 9),
 	}

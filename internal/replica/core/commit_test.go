@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
 )
 
 // write proposes a command and runs the simulation until the member has applied it.
@@ -41,4 +43,24 @@ func TestCommitMessagesOfSequentialWrites(t *testing.T) {
 	leader.write()
 	leader.write()
 	wantDelayed("after a follower has forwarded a write", false)
+}
+
+func TestDelayedCommitSurvivesAppendToOtherFollower(t *testing.T) {
+	t.Parallel()
+	_, leader, followers := newIdleCluster(t, 3)
+	c, waiting := leader.core, followers[0].id
+	c.commits.sequential = true
+	commit := appendMessage(lastEntry(t, c), c.state.Term)
+	commit.To = &waiting
+	c.send(commit)
+	entries := appendMessage(lastEntry(t, c), c.state.Term, []byte{0})
+	entries.To = &followers[1].id
+	c.send(entries)
+	if sends(t, c.Take(), raftpb.MsgApp, waiting) {
+		t.Fatal("the commit message was not delayed")
+	}
+	c.Step(Input{Kind: InputTick, Now: c.now + int64(commitDelay)})
+	if !sends(t, c.Take(), raftpb.MsgApp, waiting) {
+		t.Error("the commit message was not sent after the maximum delay")
+	}
 }

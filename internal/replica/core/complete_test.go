@@ -106,14 +106,43 @@ func TestChangeCompletesWithOlderFollower(t *testing.T) {
 	}
 }
 
+// A follower reports its commit index to a new leader, and returns to an older program before it
+// has acknowledged an entry.
+func TestStoredCommitCountsAfterDowngrade(t *testing.T) {
+	t.Parallel()
+	s := newSimulation(t, 1, 5, Options{})
+	s.lossless = true
+	c := s.members[0].core
+	s.runUntil("the first member leads", c.isLeader)
+	c.Step(Input{Kind: InputTick, Now: s.now + olderStoreTime*int64(c.options.HeartbeatInterval)})
+	respond := func(from, stored uint64) (complete bool) {
+		m := &raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: &from, To: &c.id, Term: new(c.state.Term), Commit: &stored}
+		c.Step(Input{Kind: InputMessage, Peer: from, Payload: encodeRaft(raftHeader{kind: wireHeartbeatResp, sentAt: uint64(c.now)}, m)})
+		return c.Take().State.Complete >= c.conf.index
+	}
+	respond(2, c.conf.index)
+	if respond(2, 0) {
+		t.Error("the configuration is complete with two of five voters")
+	}
+	if !respond(3, c.conf.index) {
+		t.Error("the configuration is not complete with three of five voters")
+	}
+}
+
 func TestChangeCompletesWithOlderLeader(t *testing.T) {
 	t.Parallel()
 	s, leader, followers := newIdleCluster(t, 3)
 	f := followers[0]
 	index := leader.appendChange(MemberChange{RemoveMember, followers[1].id})
-	s.runUntil("the follower has stored the commit index", func() bool { return f.core.writes.durableCommit >= index })
 	heartbeat := &raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: &leader.id, To: &f.id, Term: new(f.core.state.Term)}
-	f.step(Input{Kind: InputMessage, Peer: leader.id, Payload: encodeRaft(raftHeader{kind: wireHeartbeat}, heartbeat)})
+	olderHeartbeat := Input{Kind: InputMessage, Peer: leader.id, Payload: encodeRaft(raftHeader{kind: wireHeartbeat}, heartbeat)}
+	s.runUntil("the follower has applied the change", func() bool { return f.core.state.Applied >= index })
+	f.step(olderHeartbeat)
+	if f.core.state.Complete >= index {
+		t.Error("the change is complete before the follower has stored its commit index")
+	}
+	s.runUntil("the follower has stored the commit index", func() bool { return f.core.writes.durableCommit >= index })
+	f.step(olderHeartbeat)
 	if got := f.core.state.Complete; got < index {
 		t.Errorf("the changes are complete up to %d, want %d", got, index)
 	}

@@ -36,6 +36,28 @@ func finishWrites(t *testing.T, c *Core) (tasks []Task) {
 	}
 }
 
+// sends reports whether o contains a message of raft with the given type and receiver.
+func sends(t *testing.T, o Output, kind raftpb.MessageType, to uint64) bool {
+	t.Helper()
+	for _, message := range o.Messages {
+		e, err := parseEnvelope(message.Payload)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if message.To != to || e.kind != wireKindOf(kind) {
+			continue
+		}
+		m := &raftpb.Message{}
+		if err := proto.Unmarshal(e.variable, m); err != nil {
+			t.Fatal(err)
+		}
+		if m.GetType() == kind {
+			return true
+		}
+	}
+	return false
+}
+
 // appendMessage returns a MsgApp with entries after the entry prev.
 func appendMessage(prev raftlog.Position, term uint64, data ...[]byte) *raftpb.Message {
 	m := &raftpb.Message{Type: raftpb.MsgApp.Enum(), Term: new(term), Index: new(prev.Index), LogTerm: new(prev.Term), Commit: new(prev.Index)}

@@ -4,6 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/raft/v3/raftpb"
+
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
@@ -78,5 +80,82 @@ func TestCandidateWritesItsTermFirst(t *testing.T) {
 		}
 		s.run(5 * time.Second)
 		s.find(Leader)
+	}
+}
+
+func TestLostLeaderIsIgnoredUntilItReconnects(t *testing.T) {
+	t.Parallel()
+	_, leader, followers := newIdleCluster(t, 3)
+	c := followers[0].core
+	leaderAfter := func(kind InputKind) uint64 {
+		c.Step(Input{Kind: kind, Peer: leader.id})
+		deliver(t, c, leader.id, appendMessage(lastEntry(t, c), c.state.Term))
+		return c.state.Leader
+	}
+	if got := leaderAfter(InputPeerDown); got != 0 {
+		t.Errorf("the leader is %d after a late message, want none", got)
+	}
+	if got := leaderAfter(InputPeerUp); got != leader.id {
+		t.Errorf("the leader is %d after a message on a new connection, want %d", got, leader.id)
+	}
+}
+
+// A voter that gets no responses campaigns early at first. Later, it leaves the others a whole
+// election timeout to respond.
+func TestCampaignsSlowDownToTheElectionTimeout(t *testing.T) {
+	t.Parallel()
+	c := newFollower(t, Options{})
+	timeout := c.options.ElectionTimeout
+	var early int
+	var last time.Duration
+	for now := time.Duration(0); now < 10*timeout; now += c.options.TickInterval {
+		c.Step(Input{Kind: InputTick, Now: int64(now)})
+		if !sends(t, c.Take(), raftpb.MsgPreVote, 2) {
+			continue
+		}
+		if now < timeout {
+			early++
+		}
+		if last > 3*timeout && now-last < timeout {
+			t.Errorf("campaigns at %v and %v, want at least %v between them", last, now, timeout)
+		}
+		last = now
+	}
+	if early != 3 || last < 8*timeout {
+		t.Errorf("%d campaigns in the first timeout and the last one at %v, want 3 and no end", early, last)
+	}
+}
+
+func TestLearnerForgetsSilentLeaderWithoutCampaign(t *testing.T) {
+	t.Parallel()
+	s, leader, followers := newIdleCluster(t, 2)
+	leader.appendChange(MemberChange{AddLearner, followers[0].id})
+	s.run(time.Second)
+	leader.cutOff()
+	s.run(3 * time.Second)
+	if state := followers[0].core.state; state.Leader != 0 || state.Campaign != "" {
+		t.Errorf("the learner has the leader %d and the campaign %q, want neither", state.Leader, state.Campaign)
+	}
+}
+
+func TestVoterCampaignsOnlyAfterItsReplay(t *testing.T) {
+	t.Parallel()
+	s, leader, followers := newIdleCluster(t, 3)
+	followers[0].crash()
+	followers[0].start()
+	c := followers[0].core
+	campaignsWithin := func(d time.Duration) bool {
+		for range d / c.options.TickInterval {
+			s.now += int64(c.options.TickInterval)
+			c.Step(Input{Kind: InputTick, Now: s.now})
+		}
+		return sends(t, c.Take(), raftpb.MsgPreVote, leader.id)
+	}
+	if campaignsWithin(3 * c.options.ElectionTimeout) {
+		t.Error("the voter campaigns before it has applied its log")
+	}
+	c.Step(Input{Kind: InputApplied, Applied: &Applied{Index: c.state.Commit}})
+	if !campaignsWithin(c.options.ElectionTimeout / 2) {
+		t.Error("the voter does not campaign after it has applied its log")
 	}
 }

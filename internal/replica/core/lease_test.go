@@ -155,3 +155,31 @@ func TestResponseStatesTheGrant(t *testing.T) {
 		}
 	}
 }
+
+func TestDisabledLeaseEndsAtOnce(t *testing.T) {
+	s, leader, _ := newLeaseCluster(t)
+	for _, enabled := range []bool{true, false} {
+		leader.step(Input{Kind: InputSetReadLease, OK: enabled})
+		if got := leader.core.state.LeaseUntil > s.now; got != enabled {
+			t.Errorf("the leader has a lease: %t, want %t", got, enabled)
+		}
+	}
+}
+
+// The time in a response of an earlier term can be from the clock of an earlier process.
+func TestOnlyPromiseOfCurrentTermExtendsTheLease(t *testing.T) {
+	s, leader, f := newLeaseCluster(t)
+	f[0].cutOff()
+	f[1].cutOff()
+	s.run(300 * time.Millisecond)
+	c := leader.core
+	before := c.state
+	header := raftHeader{kind: wireHeartbeatResp, sentAt: uint64(c.lease.lastSent), promised: true}
+	for _, term := range []uint64{before.Term - 1, before.Term} {
+		m := &raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: &f[0].id, To: &leader.id, Term: &term}
+		leader.step(Input{Kind: InputMessage, Peer: f[0].id, Payload: encodeRaft(header, m)})
+		if extended := c.state.LeaseUntil > before.LeaseUntil; extended != (term == before.Term) {
+			t.Errorf("a promise of term %d extends the lease of term %d: %t", term, before.Term, extended)
+		}
+	}
+}

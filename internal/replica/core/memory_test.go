@@ -5,6 +5,8 @@ import (
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/concord-kv/concord/internal/replica/detector"
 )
 
 // pause pauses c for good: without a limit, checkPause changes nothing.
@@ -120,11 +122,68 @@ func TestOlderSnapshotWhilePaused(t *testing.T) {
 // An older program announces no size, and sends no snapshot that would end a pause.
 func TestNoPauseUnderOlderLeader(t *testing.T) {
 	t.Parallel()
-	c := newFollower(t, Options{})
-	c.Step(Input{Kind: InputMemory, Memory: &Memory{Size: 10, Limit: 100, Room: 80, MaxSize: 90}})
-	deliver(t, c, 2, appendMessage(lastEntry(t, c), c.state.Term+1, []byte{0}))
+	c := newLimitedFollower(t)
 	c.Step(Input{Kind: InputSnapshotRefused, Snapshot: SnapshotInfo{Size: 120}})
 	if c.Take().State.Paused {
 		t.Error("the member has paused")
 	}
+}
+
+// newLimitedFollower returns a follower of member 2 with two new entries and a limit of 100 bytes.
+func newLimitedFollower(t *testing.T) *Core {
+	t.Helper()
+	c := newFollower(t, Options{CacheBytes: 1 << 20})
+	c.Step(Input{Kind: InputMemory, Memory: &Memory{Size: 10, Limit: 100, Room: 80, MaxSize: 90}})
+	deliver(t, c, 2, appendMessage(lastEntry(t, c), c.state.Term+1, []byte{0}, []byte{0}))
+	return c
+}
+
+func TestOnlyPausedFollowerFreesItsCache(t *testing.T) {
+	t.Parallel()
+	for leaderSize, want := range map[uint64]bool{50: false, 120: true} {
+		c := newLimitedFollower(t)
+		before := c.storage.bytes
+		paused := deliverNotice(c, 2, noticeMessage{memory: leaderSize}).State.Paused
+		if freed := c.storage.bytes < before; paused != want || freed != want {
+			t.Errorf("leader of %d bytes: paused is %t and freed is %t, want %t", leaderSize, paused, freed, want)
+		}
+	}
+}
+
+// The state of the leader has shrunk, but the missed entries would build the large one again.
+func TestPauseLastsWhileLogLeadsThroughLargeState(t *testing.T) {
+	t.Parallel()
+	for missed, want := range map[uint64]bool{0: false, 9: true} {
+		c := newLimitedFollower(t)
+		applied := c.state.Applied + missed
+		if !deliverNotice(c, 2, noticeMessage{applied: applied, memory: 120}).State.Paused {
+			t.Fatal("the member has not paused")
+		}
+		if got := deliverNotice(c, 2, noticeMessage{applied: applied, memory: 50}).State.Paused; got != want {
+			t.Errorf("%d missed entries: paused is %t, want %t", missed, got, want)
+		}
+	}
+}
+
+// An older snapshot may be small, but the entries after it can build a state that is too large.
+func TestPausedFollowerGetsOnlyNewSnapshotThatFits(t *testing.T) {
+	t.Parallel()
+	const room = 1 << 20
+	_, leader, followers := newIdleCluster(t, 3)
+	c := leader.core
+	wantTransfers := func(when string, want int) {
+		t.Helper()
+		o := deliverNotice(c, followers[0].id, noticeMessage{condition: detector.Condition{Paused: true}, memory: room})
+		if got := len(o.Snapshots); got != want {
+			t.Fatalf("%s: the leader sends %d snapshots, want %d", when, got, want)
+		}
+	}
+	wantTransfers("at the start of the pause", 0)
+	wantTransfers("while the leader takes a snapshot", 0)
+	s := SnapshotInfo{Index: c.state.Applied, Term: c.state.Term, ConfState: c.conf.state, Memory: room + 1}
+	c.Step(Input{Kind: InputSnapshotCreated, Snapshot: s, Index: s.Index})
+	wantTransfers("with a snapshot that is too large", 0)
+	s.Memory = room
+	c.Step(Input{Kind: InputSnapshotMeasured, Snapshot: s})
+	wantTransfers("with a snapshot that fits", 1)
 }

@@ -3,6 +3,8 @@ package core
 import (
 	"testing"
 	"time"
+
+	"github.com/concord-kv/concord/internal/replica/detector"
 )
 
 // A learner is 200 ms away, and one client writes 200 times per second.
@@ -34,4 +36,15 @@ func TestDistantMemberGetsItsVoteBackUnderLoad(t *testing.T) {
 		}
 	}
 	leader.appendChange(MemberChange{AddVoter, far.id})
+}
+
+func TestRecordsOfStrangersAreLimited(t *testing.T) {
+	t.Parallel()
+	c := newFollower(t, Options{})
+	for stranger := range uint64(detector.MaxPeers + 1) {
+		c.Step(Input{Kind: InputMessage, Peer: 100 + stranger, Payload: noticeMessage{}.encode()})
+	}
+	if got := len(c.peers); got > detector.MaxPeers {
+		t.Errorf("the member has %d records, want at most %d", got, detector.MaxPeers)
+	}
 }

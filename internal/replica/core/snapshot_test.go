@@ -72,3 +72,17 @@ func TestRepeatedRequestTakesOneSnapshot(t *testing.T) {
 		t.Error("a request during a snapshot starts a second one")
 	}
 }
+
+// Two snapshots can have the same index if voters have returned to old copies of their disks.
+func TestLogContinuesWithTermOfInstalledSnapshot(t *testing.T) {
+	t.Parallel()
+	c, _, first := twoSnapshots(t)
+	second := first.Snapshot
+	second.Term++
+	c.Step(first)
+	c.Step(receivedSnapshot(c, second.Term, second))
+	finishWrites(t, c)
+	if got := lastEntry(t, c); got.Index != second.Index || got.Term != second.Term {
+		t.Errorf("the log ends at %+v, want entry %d of term %d", got, second.Index, second.Term)
+	}
+}

@@ -1,7 +1,10 @@
 package core
 
 import (
+	"errors"
 	"testing"
+
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/concord-kv/concord/internal/storage/raftlog"
 )
@@ -66,5 +69,37 @@ func TestSnapshotDoesNotReplaceLostWrites(t *testing.T) {
 	c.Step(received)
 	if writes := c.Take().Writes; len(writes) != 0 {
 		t.Errorf("the member installs the snapshot: %+v", writes)
+	}
+}
+
+func TestImpossibleTermsAndIndexesAreRejected(t *testing.T) {
+	t.Parallel()
+	c := newFollower(t, Options{})
+	const term = 5
+	message := func(m *raftpb.Message) Input {
+		m.From, m.To = new(uint64(2)), new(c.id)
+		return Input{Kind: InputMessage, Peer: 2, Payload: encodeRaft(raftHeader{kind: wireRaft}, m)}
+	}
+	entry := func(previous raftlog.Position, entryTerm uint64) Input {
+		m := appendMessage(previous, term, nil)
+		m.Entries[0].Term = &entryTerm
+		return message(m)
+	}
+	snapshot := func(index, snapshotTerm uint64) Input {
+		return receivedSnapshot(c, term, SnapshotInfo{Index: index, Term: snapshotTerm, ConfState: c.conf.state})
+	}
+	for name, in := range map[string]Input{
+		"message without a term":     message(&raftpb.Message{Type: raftpb.MsgVoteResp.Enum()}),
+		"entry without a term":       entry(raftlog.Position{}, 0),
+		"entry with a falling term":  entry(raftlog.Position{Index: 2, Term: term}, term-1),
+		"entry of a future term":     entry(raftlog.Position{Index: 2, Term: term}, term+1),
+		"snapshot of a future term":  snapshot(9, term+1),
+		"snapshot with a huge index": snapshot(maxNumber+1, term),
+	} {
+		c.Step(in)
+		o := c.Take()
+		if len(o.Rejected) != 1 || !errors.Is(o.Rejected[0].Err, errInvalidMessage) || len(o.Writes) != 0 {
+			t.Errorf("%s: got the rejections %v and %d writes, want only %v", name, o.Rejected, len(o.Writes), errInvalidMessage)
+		}
 	}
 }
