@@ -148,3 +148,38 @@ func TestChecksFindHeaderOfAnotherLog(t *testing.T) {
 		})
 	}
 }
+
+func TestCheckReportsOnlyLostDataAsDamage(t *testing.T) {
+	for cause, want := range map[error]bool{os.ErrNotExist: true, syscall.EIO: true, syscall.EMFILE: false} {
+		fs := &vfs.Mem{}
+		l := mustOpen(t, fs, smallSegments)
+		appendEach(t, l, 3, 100)
+		fs.Hook = func(vfs.Op) error { return cause }
+		err := l.Check("wal", io.Discard)
+		if err == nil || isDamage(err) != want || l.Damaged() != want {
+			t.Errorf("%v: Check returned %v and Damaged is %v, want an error and %v", cause, err, l.Damaged(), want)
+		}
+		fs.Hook = nil
+		must(t, l.Close())
+	}
+}
+
+func TestTruncationDoesNotDetachTheLog(t *testing.T) {
+	fs := &vfs.Mem{}
+	l := mustOpen(t, fs, smallSegments)
+	defer l.Close()
+	fs.Hook = func(vfs.Op) error { // Detached is about to open the first segment
+		fs.Hook = nil
+		appendEach(t, l, 20, 100)
+		must(t, l.Append(Batch{Snapshot: Position{Index: 20, Term: 1}}))
+		must(t, l.TruncateBefore(21))
+		return nil
+	}
+	if l.Detached("wal") {
+		t.Error("Detached is true after the log has removed its own segment")
+	}
+	must(t, fs.Remove(l.current.path))
+	if !l.Detached("wal") {
+		t.Error("Detached is false after another program has removed the current segment")
+	}
+}

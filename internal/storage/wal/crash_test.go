@@ -392,3 +392,27 @@ func TestLogOpensAfterTruncationThatFollowsAnIncompleteWrite(t *testing.T) {
 	must(t, err)
 	must(t, l.Close())
 }
+
+// On a copy-on-write file system, a write to allocated blocks can fail because the disk is full.
+func TestAppendCanBeRepeatedAfterWriteWithoutSpace(t *testing.T) {
+	for _, failing := range []vfs.OpKind{vfs.OpWrite, vfs.OpSync} {
+		fs := &vfs.Mem{}
+		l := mustOpen(t, fs, smallSegments)
+		appendEach(t, l, 3, 100)
+		fs.Hook = func(op vfs.Op) error {
+			if op.Kind == failing {
+				return syscall.ENOSPC
+			}
+			return nil
+		}
+		b := Batch{Entries: entries(4, 6, 1, 100)}
+		if err := l.Append(b); !errors.Is(err, ErrNoSpace) {
+			t.Fatalf("%v without space: Append returned %v, want ErrNoSpace", failing, err)
+		}
+		fs.Hook = nil
+		must(t, l.Append(b))
+		must(t, l.Close())
+		fs.LoseUnsynced()
+		wantIntact(t, fs, 5)
+	}
+}

@@ -373,3 +373,30 @@ func TestSectorsOfTwoWritesMixed(t *testing.T) {
 		}
 	}
 }
+
+// The checksum of the sector is valid, so only the commit record shows the damage.
+func TestCommitRecordMustMatchItsWrite(t *testing.T) {
+	for name, c := range map[string]struct {
+		sectors, chainError uint64
+		damaged             bool
+	}{
+		"correct":      {sectors: 1},
+		"wrong length": {sectors: 2, damaged: true},
+		"wrong chain":  {sectors: 1, chainError: 1, damaged: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			fs := &vfs.Mem{}
+			l := mustOpen(t, fs, smallSegments)
+			appendEach(t, l, 3, 100)
+			must(t, l.beginWrite(0, 0))
+			l.encoder.record(kindCommit, c.sectors, l.encoder.chain^c.chainError) // a reader stops here
+			must(t, l.commitWrite())
+			must(t, l.Close())
+			if c.damaged {
+				wantDamage(t, fs, l.current.path)
+			} else {
+				wantIntact(t, fs, 3)
+			}
+		})
+	}
+}

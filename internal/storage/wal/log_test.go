@@ -130,6 +130,59 @@ func readRandomRange(l *Log, rng *rand.Rand) error {
 	return nil
 }
 
+// Otherwise, a read across segments would never end while the log is busy.
+func TestNewEntriesDoNotRestartARead(t *testing.T) {
+	fs := &vfs.Mem{}
+	l := mustOpen(t, fs, smallSegments)
+	defer l.Close()
+	appendEach(t, l, 20, 100) // two segments
+	const limit = 50
+	reads := 0
+	fs.Hook = func(op vfs.Op) error {
+		if op.Kind == vfs.OpRead && reads < limit {
+			reads++
+			appendEach(t, l, 1, 100)
+		}
+		return nil
+	}
+	got, err := l.Entries(1, 21, 1<<20)
+	must(t, err)
+	if len(got) != 20 || reads == limit {
+		t.Errorf("got %d entries after %d reads, want 20 entries after a few reads", len(got), reads)
+	}
+}
+
+func TestIndexDoesNotGrowWithEachWrite(t *testing.T) {
+	l := mustOpen(t, &vfs.Mem{}, Options{SegmentSize: 64 << 10, Synchronous: true})
+	defer l.Close()
+	appendEach(t, l, 100, 10)
+	if n := len(l.index.termRuns) + len(l.index.locations); n > 10 {
+		t.Errorf("the index has %d elements after 100 small writes in one term, want at most 10", n)
+	}
+}
+
+// A removed segment occupies disk space until its file is closed.
+func TestUnusedSegmentsAreClosed(t *testing.T) {
+	l := mustOpen(t, &vfs.Mem{}, smallSegments)
+	isOpen := func(seg *segment) bool {
+		_, err := seg.file.ReadAt(make([]byte, 1), 0)
+		return err == nil
+	}
+	first := l.current
+	appendEach(t, l, 20, 100)
+	_, err := l.Entries(1, 21, 1<<20)
+	must(t, err)
+	must(t, l.Append(Batch{Snapshot: Position{Index: 20, Term: 1}}))
+	must(t, l.TruncateBefore(21))
+	if isOpen(first) {
+		t.Error("a removed segment is still open")
+	}
+	must(t, l.Close())
+	if isOpen(l.current) {
+		t.Error("the last segment is still open after Close")
+	}
+}
+
 // TestAppendAllocations checks that the number of allocations does not depend on the
 // number of entries.
 func TestAppendAllocations(t *testing.T) {
@@ -169,6 +222,31 @@ func TestLargeBatch(t *testing.T) {
 	l = mustOpen(t, fs, Options{SegmentSize: 64 << 10})
 	must(t, m.compare(l, false))
 	must(t, l.Close())
+}
+
+func TestBatchThatFitsStaysInTheSegment(t *testing.T) {
+	l := mustOpen(t, &vfs.Mem{}, smallSegments)
+	defer l.Close()
+	before := l.DiskSize()
+	must(t, l.Append(Batch{Entries: entries(1, 501, 1, 1)})) // half of a segment
+	if after := l.DiskSize(); after != before {
+		t.Errorf("the files have grown from %d to %d bytes", before, after)
+	}
+}
+
+func TestLaterWritesOfASegmentDoNotRepeatTheState(t *testing.T) {
+	l := mustOpen(t, &vfs.Mem{}, smallSegments)
+	defer l.Close()
+	must(t, l.Append(Batch{Entries: entries(1, 2, 1, 10), State: State{Term: 1}, Snapshot: Position{Index: 1, Term: 1}}))
+	overhead := 0
+	for _, kind := range []byte{kindBegin, kindPosition, kindEntry, kindCommit} {
+		overhead += recordHeaderSize + int(bodySize[kind])
+	}
+	before := l.Size()
+	must(t, l.Append(Batch{Entries: entries(2, 3, 1, payloadSize-overhead)}))
+	if used := l.Size() - before; used != sectorSize {
+		t.Errorf("an entry that fills one sector uses %d bytes", used)
+	}
 }
 
 // FuzzRecover opens a segment with two writes of arbitrary records, whose checksums and

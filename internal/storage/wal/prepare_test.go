@@ -96,3 +96,15 @@ func TestZerosWaitForFirstWrite(t *testing.T) {
 		}
 	})
 }
+
+// After Close, the directory can belong to another log.
+func TestClosedLogPreparesNoSegment(t *testing.T) {
+	fs := new(vfs.Mem)
+	l := mustOpen(t, fs, smallSegments)
+	must(t, l.Close())
+	fs.Hook = func(op vfs.Op) error {
+		t.Errorf("%v of %s after Close", op.Kind, op.Name)
+		return nil
+	}
+	l.RetryAllocation()
+}

@@ -38,6 +38,7 @@ func TestEntriesAfter(t *testing.T) {
 		"commit in the same write": {[]Batch{write(1, 3, 1), {Snapshot: start, Reset: true}, withCommit(write(5, 7, 2), 4)}, []int{1}, []uint64{2, 2}},
 		"damaged other history":    {[]Batch{write(1, 4, 1), write(4, 5, 2), commit(4), commit(4), write(5, 7, 2)}, []int{3}, nil},
 		"reset that fits":          {[]Batch{write(1, 6, 1), {Snapshot: Position{Index: 5, Term: 1}, Reset: true}, write(6, 7, 2)}, nil, []uint64{1, 2}},
+		"reset after the end":      {[]Batch{write(1, 6, 1), {Snapshot: Position{Index: 6, Term: 1}, Reset: true}}, nil, []uint64{1}},
 		"log of another history":   {[]Batch{write(1, 4, 1), write(4, 5, 2), commit(4), write(5, 7, 2)}, nil, nil},
 	} {
 		fs := &vfs.Mem{}
@@ -64,5 +65,14 @@ func TestEntriesAfter(t *testing.T) {
 		if !slices.Equal(terms, c.terms) {
 			t.Errorf("%s: got entries with the terms %v, want %v", name, terms, c.terms)
 		}
+	}
+}
+
+func TestEntriesAfterReadsPastDamagedHeader(t *testing.T) {
+	fs, _ := stoppedLog(t, smallSegments, true, 20, 100) // two segments
+	must(t, fs.Flip(segmentPath("wal", 1), 40, 1))
+	got, err := EntriesAfter(fs, "wal", Position{Index: 17, Term: 1})
+	if err != nil || len(got) != 3 {
+		t.Errorf("got %d entries and the error %v, want the last 3 entries", len(got), err)
 	}
 }

@@ -215,6 +215,32 @@ func TestInvalidBatches(t *testing.T) {
 	}
 }
 
+func TestVerifyReportsTheEntriesOfASegment(t *testing.T) {
+	fs := &vfs.Mem{}
+	l := mustOpen(t, fs, smallSegments)
+	must(t, l.Append(Batch{Snapshot: Position{Index: 4, Term: 1}, Reset: true, Entries: entries(5, 10, 1, 10)}))
+	must(t, l.Append(Batch{Entries: entries(7, 8, 2, 10)}))
+	must(t, l.Close())
+	r, err := Verify(fs, "wal")
+	must(t, err)
+	if s := r.Segments[0]; s.First != 5 || s.Last != 9 {
+		t.Errorf("the segment has entries %d to %d, want 5 to 9, which includes the replaced ones", s.First, s.Last)
+	}
+}
+
+func TestOpenIgnoresFilesThatAreNoSegments(t *testing.T) {
+	for _, name := range []string{"0000000000000000.wal", "000000000000000x.wal", "1.wal", "0000000000000001.wal.copy"} {
+		t.Run(name, func(t *testing.T) {
+			fs, _ := stoppedLog(t, smallSegments, true, 3, 100)
+			path := filepath.Join("wal", name)
+			must(t, fs.WriteFile(path, []byte("other data")))
+			wantIntact(t, fs, 3)
+			_, err := fs.ReadFile(path)
+			must(t, err)
+		})
+	}
+}
+
 func walFiles(t testing.TB, fs vfs.FS) []string {
 	t.Helper()
 	names, err := fs.ReadDir("wal")
