@@ -216,6 +216,32 @@ func TestLearnerSavesCommitIndex(t *testing.T) {
 	})
 }
 
+func TestStoppedMemberSavesCommitIndexIfItHasADirectory(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		c := startCluster(t, 3, Options{})
+		n := c.leader()
+		c.propose(n, "last")
+		synctest.Wait()
+		c.stop()
+		expect := func(name string, want int) {
+			t.Helper()
+			writes := 0
+			n.log.(*fakereplica.Log).SetBeforeAppend(func() error { writes++; return nil })
+			if err := n.StoreCommitIndex(); err != nil || writes != want {
+				t.Errorf("%s: %d writes and the error %v, want %d writes", name, writes, err, want)
+			}
+		}
+		n.SetFault(FaultNoDirectory)
+		expect("without a directory", 0)
+		n.SetFault(NoFault)
+		expect("with a directory", 1)
+		expect("already saved", 0)
+		if saved := n.log.State().Commit; saved != n.Applied() {
+			t.Errorf("commit index on the disk is %d, want %d", saved, n.Applied())
+		}
+	})
+}
+
 // On a slow disk, the commit index must not cause a second write after each command.
 func TestSlowDiskSavesCommitIndexOnlyWhenIdle(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {

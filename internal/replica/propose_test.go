@@ -131,6 +131,14 @@ func TestProposalLimits(t *testing.T) {
 	})
 }
 
+func TestSingleCommandMayExceedPendingBytes(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		c := startCluster(t, 1, Options{MaxPendingBytes: 100})
+		defer c.stop()
+		c.propose(c.leader(), strings.Repeat("x", 101))
+	})
+}
+
 // Callers return at random times, because their contexts end. No caller may receive the
 // result of another one. A command whose outcome is known must not be executed.
 func TestContextEnds(t *testing.T) {
