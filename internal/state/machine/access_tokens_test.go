@@ -273,3 +273,13 @@ func TestInvalidAccessTokenCommandPanics(t *testing.T) {
 	tooLong := kv.NewAccessToken{ID: accessTokenID(3), TTL: kv.MaxTTL + time.Millisecond}
 	wantError(t, "TTL above the limit", m.apply(EncodeCreateAccessToken(nil, &tooLong)), kv.ErrTTLTooLarge)
 }
+
+// Snapshots below level 3 omit the creator, so a restarted member would differ from the others.
+func TestTokenHasCreatorFromLevel3(t *testing.T) {
+	for _, level := range []uint32{HistoryLevel, Level3} {
+		m := newAuthMachine(t).atLevel(level)
+		m.mustApply(m.asUser("root", EncodeCreateAccessToken(nil, &kv.NewAccessToken{ID: accessTokenID(1), Roles: []string{"r"}})))
+		token, _ := m.AuthTables().AccessToken(accessTokenID(1))
+		wantEqual(t, fmt.Sprint("the token has a creator at level ", level), token.Creator != "", level == Level3)
+	}
+}

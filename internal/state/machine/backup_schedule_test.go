@@ -20,12 +20,6 @@ func encodeSchedule(change func(*kv.StoredBackupSchedule)) []byte {
 	return EncodeBackupSchedule(nil, &s)
 }
 
-func (m *testMachine) atLevel3() *testMachine {
-	m.reportLevel(1, Level3)
-	m.raiseLevel(Level3)
-	return m
-}
-
 func TestBackupScheduleLifeCycle(t *testing.T) {
 	want := testSchedule()
 	m := newTestMachine(t)

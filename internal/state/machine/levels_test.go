@@ -26,6 +26,14 @@ func (m *testMachine) raiseLevel(level uint32) {
 	m.apply(EncodeSettings(nil, SettingsChange{Level: &level}))
 }
 
+func (m *testMachine) atLevel(level uint32) *testMachine {
+	m.reportLevel(1, level)
+	m.raiseLevel(level)
+	return m
+}
+
+func (m *testMachine) atLevel3() *testMachine { return m.atLevel(Level3) }
+
 func TestCheckProposableWaitsForAllMembers(t *testing.T) {
 	m := newLevel2Machine(t)
 	m.mustChange(MemberChange{AddMember, kv.Member{ID: 2, Name: "old", PeerAddrs: []string{"h2:1"}, Level: 1, Version: "1.1.0"}})

@@ -66,6 +66,21 @@ func TestLoginTokenLifetime(t *testing.T) {
 	wantEqual(t, "auth revision in the new cluster", m.AuthTables().Revision(), token.Caller.AuthRevision)
 }
 
+func TestLoginHasWallDeadlineFromLevel4(t *testing.T) {
+	for name, c := range map[string]struct {
+		level      uint32
+		wall, want int64
+	}{
+		"level 3":      {Level3, testWall, 0},
+		"level 4":      {Level4, testWall, testWall + loginTTL},
+		"unknown time": {Level4, 0, 0},
+	} {
+		m := newAuthMachine(t).atLevel(c.level)
+		m.applyAt(c.wall)
+		wantEqual(t, name, m.LoginToken(m.mustLogIn("u").Token).WallDeadline, c.want)
+	}
+}
+
 func TestTimeCommand(t *testing.T) {
 	m := newAuthMachine(t)
 	check := func(when string, want bool) {

@@ -2,7 +2,9 @@ package machine
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
+	"net/netip"
 	"reflect"
 	"testing"
 	"time"
@@ -11,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"go.uber.org/goleak"
 
+	"github.com/concord-kv/concord/internal/state/auth"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -25,8 +28,10 @@ type testMachine struct {
 }
 
 // newTestMachine returns the state of a cluster with member 1.
-func newTestMachine(t testing.TB) *testMachine {
-	m := &testMachine{TB: t, Machine: New(Options{}), index: 1, time: 1}
+func newTestMachine(t testing.TB) *testMachine { return newTestMachineWith(t, Options{}) }
+
+func newTestMachineWith(t testing.TB, o Options) *testMachine {
+	m := &testMachine{TB: t, Machine: New(o), index: 1, time: 1}
 	m.Bootstrap(1, []kv.Member{{ID: 1, Name: "one", PeerAddrs: []string{"h1:1"}}})
 	t.Cleanup(func() { m.Machine.Close() })
 	return m
@@ -115,7 +120,7 @@ func wantEqual[T any](t testing.TB, what string, got, want T) {
 	if reflect.DeepEqual(got, want) {
 		return // faster than cmp.Diff
 	}
-	if diff := cmp.Diff(want, got, cmpopts.EquateEmpty()); diff != "" {
+	if diff := cmp.Diff(want, got, cmpopts.EquateEmpty(), cmpopts.EquateComparable(netip.Addr{})); diff != "" {
 		t.Errorf("%s (-want +got):\n%s", what, diff)
 	}
 }
@@ -167,7 +172,7 @@ func TestInvalidCommandPanics(t *testing.T) {
 		"trailing byte":              append(bytes.Clone(put), 0),
 		"put of an uploaded value":   {byte(kindPut), 0, bitUploaded, 1, 'k', 0, 1},
 		"grant without TTL":          {byte(kindGrant), 0, 2},
-		"unknown setting":            {byte(kindSettings), 0, 16},
+		"setting without value":      {byte(kindSettings), 0, settingAutopilot},
 		"unknown member op":          append([]byte{byte(kindMembers), 0}, EncodeMembers(nil, MemberChange{Op: 9})...),
 		"impossible number of IDs":   {byte(kindKeepAlive), 0, 200},
 	} {
@@ -177,6 +182,19 @@ func TestInvalidCommandPanics(t *testing.T) {
 		if len(command) > 0 {
 			wantEqual(t, name+": kind of the error", err.Kind, command[0])
 		}
+	}
+}
+
+// A command of another version must not be reported as damaged data.
+func TestUnknownCommandPanicsWithItsReason(t *testing.T) {
+	for name, command := range map[string][]byte{
+		"removed setting": {byte(kindSettings), 0, settingRemoved | settingLeaderReads, 1},
+		"newer setting":   binary.AppendUvarint([]byte{byte(kindSettings), 0}, settingNewer),
+		"newer auth op":   EncodeAuth(nil, &auth.Change{Op: auth.LastOp + 1}),
+	} {
+		m := newTestMachine(t)
+		err := wantCommandError(t, name, func() { m.apply(command) })
+		wantEqual(t, name+": reason", err.Reason, errUnknown.Error())
 	}
 }
 
@@ -200,6 +218,7 @@ func TestExceededLimitIsAnError(t *testing.T) {
 		"empty key":               {put(kv.Op{}), kv.InvalidArgument},
 		"long key":                {put(kv.Op{Key: make([]byte, maxKeyBytes+1)}), kv.InvalidArgument},
 		"long TTL of a key":       {put(kv.Op{Key: []byte("a"), TTL: longTime}), kv.OutOfRange},
+		"long TTL of a later key": {encodeOps(putOf("a"), kv.Op{Kind: kv.OpPut, Key: []byte("b"), TTL: longTime}), kv.OutOfRange},
 		"negative TTL of a lease": {EncodeGrant(nil, 1, -time.Second), kv.OutOfRange},
 		"TTL 0 of a lease":        {EncodeGrant(nil, 1, 0), kv.InvalidArgument},
 		"negative revision":       {EncodeCompact(nil, -1), kv.InvalidArgument},

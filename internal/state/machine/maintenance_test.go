@@ -115,3 +115,9 @@ func TestOldSnapshots(t *testing.T) {
 		wantEqual(t, "restored settings", old.Settings(), DefaultSettings())
 	}
 }
+
+func TestMismatchAlarmAllowsWrites(t *testing.T) {
+	m := newTestMachine(t)
+	m.mustApply(EncodeAlarm(nil, kv.Alarm{Member: 1, Type: kv.AlarmDataMismatch}, true))
+	wantError(t, "put", m.apply(encodeOps(putOf("a"))), nil)
+}

@@ -36,8 +36,9 @@ func TestMembers(t *testing.T) {
 
 func TestUpdateMember(t *testing.T) {
 	m := newTestMachine(t)
+	m.mustApply(EncodeUpdateMember(nil, kv.Member{ID: 1, Level: 2, Version: "1.2.3"}))
 	m.mustApply(EncodeUpdateMember(nil, kv.Member{ID: 1, Name: "new", ClientAddrs: []string{"h1:2"}}))
-	want := []kv.Member{{ID: 1, Name: "new", PeerAddrs: []string{"h1:1"}, ClientAddrs: []string{"h1:2"}}}
+	want := []kv.Member{{ID: 1, Name: "new", PeerAddrs: []string{"h1:1"}, ClientAddrs: []string{"h1:2"}, Level: 2, Version: "1.2.3"}}
 	wantEqual(t, "members", m.Members(), want)
 	wantError(t, "update an unknown member", m.apply(EncodeUpdateMember(nil, kv.Member{ID: 9})), kv.ErrMemberNotFound)
 	wantCode(t, "long name", m.apply(EncodeUpdateMember(nil, kv.Member{ID: 1, Name: string(make([]byte, maxMemberBytes))})), kv.InvalidArgument)

@@ -21,6 +21,15 @@ func TestRevisionBeforeIdlePeriod(t *testing.T) {
 	}
 }
 
+// A burst must not displace older samples.
+func TestBurstOfSmallWritesTakesTwoSamples(t *testing.T) {
+	var s revisionSamples
+	for i := range 1000 {
+		s.add(kv.Time(i), kv.Revision(i+1), int64(i))
+	}
+	wantEqual(t, "number of samples", len(s.list), 2)
+}
+
 func TestRetention(t *testing.T) {
 	const valueBytes, interval = 1 << 10, 10_000 // one put every ten seconds
 	m := newTestMachine(t)

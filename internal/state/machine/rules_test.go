@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/internal/layout/schemakey"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -112,4 +113,81 @@ func TestVerdictNeedsCurrentSchema(t *testing.T) {
 	wantError(t, "absent key", m.apply(invalid.Append(encodeOps(deleteOf("a/2", "")))), nil)
 	m.mustApply(EncodeSchema(nil, &kv.Schema{Prefix: "a/"}))
 	wantError(t, "removed schema", m.apply(invalid.Append(encodeOps(putOf("a/1")))), nil)
+}
+
+func TestIdleWorkersHaveTheirOwnQuota(t *testing.T) {
+	m := newTestMachine(t).atLevel3()
+	m.mustApply(quotaOf("a/", 100, 0))
+	m.addLeases()
+	put := func(key string, size int, id kv.LeaseID) any {
+		return m.apply(encodeOps(withLease(sized(key, size), id)))
+	}
+	wantError(t, "other key with a lease", put("a/q/7", 101, 7), kv.ErrQuotaExceeded)
+	wantError(t, "key of another worker", put("a/q/waiting/8", 101, 7), kv.ErrQuotaExceeded)
+	wantError(t, "worker that fills the space", put("a/q/waiting/7", maxIdleBytes, 7), nil)
+	wantError(t, "next worker", put("a/q/waiting/8", 20, 8), kv.ErrQuotaExceeded)
+	wantError(t, "job", put("a/q/job", 100, 0), nil)
+}
+
+func TestSchemaOverrideIsRestrictedAndAudited(t *testing.T) {
+	m := newAuthMachine(t).atLevel3()
+	m.mustApply(schemaOf("c/"))
+	m.withHistory()
+	put := func(user string, v Verdict) any { return m.apply(m.asUser(user, v.Append(encodeOps(putOf("c/1"))))) }
+	override := Verdict{Schemas: 1, Invalid: []uint64{0}, Override: true}
+	wantError(t, "valid write", put("u", Verdict{Schemas: 1}), nil)
+	wantError(t, "override by a user", put("u", override), kv.ErrPermissionDenied)
+	m.wantAudit("the writes of the user")
+	wantError(t, "override by root", put("root", override), nil)
+	m.wantAudit("the override", auditRecord{"schema override", "c/", `key "c/1"`})
+}
+
+// applyChecked checks op in a view, as the proposing member does, and then applies it.
+func (m *testMachine) applyChecked(c *kv.Caller, op kv.Op) any {
+	txn := &kv.Txn{Success: []kv.Op{op}}
+	v := m.ViewAs(c)
+	defer v.Close()
+	if err := v.AuthorizeTxn(txn); err != nil {
+		return err
+	}
+	effect, err := v.Effect(txn)
+	if err != nil {
+		return err
+	}
+	verdict := Verdict{Schemas: effect.Schemas.Revision, Basis: effect.Basis}
+	return m.apply(AppendCaller(verdict.Append(EncodeTxn(nil, txn)), 0, c))
+}
+
+func TestSchemaFollowsItsKey(t *testing.T) {
+	m := newTestMachine(t).atLevel(Level4)
+	for _, c := range []struct {
+		name, document string
+		changes        uint64
+	}{
+		{"new schema", "{}", 1},
+		{"same document", "{}", 1},
+		{"other document", "true", 2},
+		{"removal", "", 3},
+		{"second removal", "", 3},
+	} {
+		wantError(t, c.name, m.applyChecked(nil, schemakey.Op(&kv.Schema{Prefix: "a/", Document: c.document})), nil)
+		document := ""
+		if s := m.Schemas().Get("a/"); s != nil {
+			document = s.Document
+		}
+		wantEqual(t, c.name+": document", document, c.document)
+		wantEqual(t, c.name+": number of changes", m.Schemas().Revision, c.changes)
+	}
+}
+
+func TestClusterRoleWritesOnlySchemaKeys(t *testing.T) {
+	m := newAuthMachine(t).atLevel(Level4)
+	admin := m.tokenWithRole(1, "admin", kv.ClusterRole)
+	for name, document := range map[string]string{"set": "{}", "remove": ""} {
+		m.mustApply(EncodeSchema(nil, &kv.Schema{Prefix: "a/", Document: "true"}))
+		op := schemakey.Op(&kv.Schema{Prefix: "a/", Document: document})
+		wantError(t, name+" a schema without the role", m.applyChecked(m.callerOf("u"), op), kv.ErrPermissionDenied)
+		wantError(t, name+" a schema", m.applyChecked(admin, op), nil)
+	}
+	wantError(t, "delete another key", m.apply(AppendCaller(encodeOps(deleteOf("k", "")), 0, admin)), kv.ErrPermissionDenied)
 }

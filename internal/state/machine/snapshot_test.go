@@ -231,3 +231,20 @@ func TestInvalidSnapshots(t *testing.T) {
 		release()
 	}
 }
+
+func TestDamagedSectionsAreCorrupt(t *testing.T) {
+	m := newTestMachine(t).atLevel3()
+	m.mustApply(quotaOf("app1/", 100, 0))
+	m.mustApply(quotaOf("app2/x/", 100, 0))
+	m.mustApply(encodeRequest(1, 1, 1))
+	valid := snapshotOf(t, m.Machine)
+	m.requests.windows[1].slots = nil // a retry would run again
+	for name, snapshot := range map[string][]byte{
+		"no format version":      valid[:len(snapshotMagic)],
+		"nested quotas":          bytes.Replace(valid, []byte("app2/"), []byte("app1/"), 1),
+		"unsorted quotas":        bytes.Replace(valid, []byte("app2/"), []byte("app0/"), 1),
+		"request without result": snapshotOf(t, m.Machine),
+	} {
+		wantError(t, name, m.Restore(bytes.NewReader(snapshot)), kv.ErrCorrupt)
+	}
+}
