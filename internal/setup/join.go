@@ -18,8 +18,8 @@ import (
 
 const (
 	dialTimeout = 3 * time.Second
-	// requestTimeout is the time limit of a join request. It exceeds a slow lookup plus the member's
-	// own time limit for the request, so that this machine still receives the member's error.
+	// requestTimeout is the time limit of a join request. It exceeds a slow lookup plus the
+	// member's own time limit, so that this machine still receives the member's error.
 	requestTimeout = 30 * time.Second
 )
 
