@@ -138,12 +138,15 @@ func (o *Overview) brokenLinks(learners bool) (links []string) {
 func majorityAdvice(silent []*MemberOverview, voters int) string {
 	const recovery = "run 'concord cluster recover' for a member that has its data, or restore a backup"
 	mayReturn := slices.DeleteFunc(slices.Clone(silent), func(m *MemberOverview) bool { return m.LostData })
+	stopped := slices.DeleteFunc(slices.Clone(mayReturn), (*MemberOverview).Up)
 	lost := len(silent) - len(mayReturn)
 	majorityIsLost := voters-lost <= voters/2
 	running := slices.IndexFunc(silent, func(m *MemberOverview) bool { return m.Report != nil })
 	switch {
 	case running >= 0 && majorityIsLost:
 		return repairAdvice(silent[running:]) + "; if the data of a majority is lost, " + recovery
+	case running >= 0 && silent[running].isPaused() && len(stopped) > 0: // no delete could commit
+		return "start " + join(names(stopped), "or") + " again, or give " + silent[running].Label() + " more memory and raise its limit"
 	case running >= 0:
 		return repairAdvice(silent[running:])
 	case majorityIsLost:

@@ -143,6 +143,7 @@ func TestPausedVoterCountsAsFailedWithoutALeader(t *testing.T) {
 	o.Members[2].Report.Blocked = true
 	wantPrefix(t, "summary", o.Health().Summary,
 		"no majority: 1 of 3 voters responds and 2 are needed: n2 has not responded for 2m5s and n3 has reached its memory limit")
+	wantPrefix(t, "next step", o.Health().Next, "start n2 again, or give n3 more memory")
 }
 
 func TestAdviceRestartsNoRunningMember(t *testing.T) {
