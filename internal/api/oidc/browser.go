@@ -202,5 +202,5 @@ func issuerError(code, description string) error {
 	if code == "server_error" || code == "temporarily_unavailable" {
 		return kv.Errorf(kv.Unavailable, "%s", text)
 	}
-	return refuse("%s", text)
+	return &refusedError{reason: text, cause: fmt.Sprintf("the issuer reports %.50q", code), next: "check the log of the issuer"}
 }

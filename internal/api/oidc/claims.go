@@ -153,7 +153,7 @@ func (id *identity) noRule(rules []*trust.Rule) error {
 	if id.issuer.Browser && lacksClaim {
 		parts = append(parts, "the issuer must put each claim into the ID token, because Concord does not read the UserInfo endpoint")
 	}
-	return refuse("%s", strings.Join(parts, "; "))
+	return &refusedError{reason: strings.Join(parts, "; "), cause: "no rule of the issuer " + id.issuer.Name + " matches the JWT"}
 }
 
 func (id *identity) explain(rules []*trust.Rule) (lines []string) {

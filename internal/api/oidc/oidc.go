@@ -54,10 +54,6 @@ type Login struct {
 	Header      kv.Header
 }
 
-func refuse(format string, args ...any) error {
-	return fmt.Errorf("%w: %s", kv.ErrLoginRefused, fmt.Sprintf(format, args...))
-}
-
 // Exchange returns a login for the JWT of a workload. If token is a valid login of the same
 // identity, Exchange extends this login instead of creating a new one.
 func (s *Service) Exchange(ctx context.Context, jwt, token string) (Login, error) {

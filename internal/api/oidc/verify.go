@@ -23,7 +23,7 @@ var algorithms = []jose.SignatureAlgorithm{
 }
 
 // ErrExpired refuses a JWT that is otherwise valid.
-var ErrExpired = refuse("the JWT expired")
+var ErrExpired = refuseWithAdvice("let the program renew its JWT; if it does, "+clockAdvice, "the JWT expired")
 
 // identity is the content of a verified JWT.
 type identity struct {
@@ -49,7 +49,8 @@ func (s *Service) verify(ctx context.Context, issuers []trust.Issuer, text strin
 		return i.URL != standard.Issuer || !standard.Audience.Contains(i.Audience)
 	})
 	if len(candidates) == 0 {
-		return nil, refuse("no issuer for this kind of login has the URL %.200q and the audience %.200q",
+		const next = "give the program a JWT with a URL and an audience that 'concord issuer ls' shows"
+		return nil, refuseWithAdvice(next, "no issuer for this kind of login has the URL %.200q and the audience %.200q",
 			standard.Issuer, strings.Join(standard.Audience, " or "))
 	}
 	issuer, err := s.findSigner(ctx, candidates, token)
@@ -71,7 +72,7 @@ func (s *Service) verify(ctx context.Context, issuers []trust.Issuer, text strin
 	case errors.Is(err, jwt.ErrExpired):
 		return nil, fmt.Errorf("%w at %s, and the clock of the member shows %s", ErrExpired, utc(standard.Expiry.Time()), utc(now))
 	case err != nil:
-		return nil, refuse("the JWT is not valid yet; the clock of the member shows %s", utc(now))
+		return nil, refuseWithAdvice(clockAdvice, "the JWT is not valid yet; the clock of the member shows %s", utc(now))
 	}
 	return id, nil
 }

@@ -63,7 +63,7 @@ var warningRules = []*warningRule{
 	},
 	{
 		messages: []string{callerShed}, cause: "too few file descriptors",
-		kind: "descriptors", shown: "cause caller connections", lasts: untilRepeated,
+		kind: "descriptors", shown: "cause caller remote connections", lasts: untilRepeated,
 		next: "restart this caller if it leaks connections or watches; otherwise raise the member's limit of open files (LimitNOFILE)",
 	},
 	{
@@ -72,8 +72,8 @@ var warningRules = []*warningRule{
 	},
 	{
 		messages: []string{callerShed},
-		kind:     "refusals", shown: "cause caller connections", lasts: untilRepeated,
-		next: "restart this caller if it leaks connections or watches; otherwise raise the member's limit",
+		kind:     "refusals", shown: "cause caller remote connections setting", lasts: untilRepeated,
+		next: "restart this caller if it leaks connections or watches; otherwise raise the member's limit with this setting",
 	},
 	{
 		messages: []string{"closed client connections", "closed a connection"},

@@ -26,7 +26,8 @@ func explainHandshake(err error) (cause, next string) {
 		return "it does not trust the member's certificate",
 			"give this client the CA certificate of the cluster; " +
 				"if it has it, let it use a name or address that the member's certificate contains, " +
-				"or give the member a certificate of that CA for the name or address that the client uses"
+				"or give the member a certificate of that CA for the name or address that the client uses; " +
+				"if an intermediate CA has issued it, append the intermediate certificate to the member's certificate file"
 	}
 	return "the TLS handshake fails", "check the TLS settings and the certificates of this client"
 }

@@ -74,6 +74,14 @@ const (
 	causeMemory      = "clients use too much memory"
 )
 
+// limitOfCause names what an operator can raise.
+var limitOfCause = map[string]string{
+	causeConnections: "--max-connections",
+	causeAddress:     "--max-connections-per-address",
+	causeDescriptors: "LimitNOFILE",
+	causeMemory:      "--memory-limit",
+}
+
 // acquireConnection checks the new connection c against the server's limits. If c must be refused,
 // it returns the name and the value of the exceeded limit. It increments l.connections in either
 // case.

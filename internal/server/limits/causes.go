@@ -13,6 +13,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -77,6 +78,7 @@ var refusalTexts = []struct {
 	{kv.ErrUserEmpty, "they have no credentials", "give the program a token"},
 	{kv.ErrAuthFailed, "the user name or the password is wrong", "correct the password of the program"},
 	{kv.ErrLoginRefused, "no issuer or rule accepts its JWT", "'concord can - read KEY < JWT-FILE' shows the cause"},
+	{trust.ErrOffboarded, "the identity in the JWT was offboarded", "stop the program; 'concord audit --admin' shows the offboarding"},
 	{kv.ErrPermissionDenied, "a permission is missing", "'concord doctor --keys' shows the keys, and 'concord can' the permission"},
 	{kv.ErrTokenSuspended, "the token is suspended", "stop the program, or run 'concord token resume'"},
 	{kv.ErrSchemaViolation, "the values violate a schema", "'concord doctor --keys' shows the keys"},
@@ -95,6 +97,13 @@ var adviceByReason = map[string]string{
 	"SLOW_READER":     "check whether this program still reads its responses",
 }
 
+// publicError has a more exact cause than its entry in refusalTexts. The cause is short, and
+// everyone who may run 'concord doctor' may read it.
+type publicError interface {
+	error
+	PublicCause() (cause, next string)
+}
+
 // explain describes any error without its own message, which can reveal the names of keys.
 func explain(operation string, err error) *wiring.Refusal {
 	reason, summary := wire.Classify(err)
@@ -103,6 +112,10 @@ func explain(operation string, err error) *wiring.Refusal {
 	for _, t := range slices.Backward(refusalTexts) {
 		if errors.Is(err, t.err) {
 			r.Cause, r.Next = t.cause, t.next
+			if public, ok := errors.AsType[publicError](err); ok {
+				cause, next := public.PublicCause()
+				r.Cause, r.Next = cause, cmp.Or(next, t.next)
+			}
 			return r
 		}
 	}

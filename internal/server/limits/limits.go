@@ -160,7 +160,7 @@ func (l *Limits) limitReached(name string, most int64) {
 // for the 1st, 2nd, 4th, 8th, … such connection.
 func (l *Limits) connectionRejected(c Conn, cause string, limit int64) {
 	l.limitReached("connections", limit)
-	l.RefusedConnection(c.RemoteAddr(), cause, "let the clients reuse their connections, or raise the limit")
+	l.RefusedConnection(c.RemoteAddr(), cause, "let the clients reuse their connections, or raise the limit "+limitOfCause[cause])
 	if n := l.rejectedConnections.Add(1); n&(n-1) == 0 {
 		l.log.Warn("rejected a connection", "cause", cause, "limit", limit, "remote", c.RemoteAddr(), "rejected", n)
 	}
@@ -171,7 +171,7 @@ func (l *Limits) connectionRejected(c Conn, cause string, limit int64) {
 func (l *Limits) callerShed(s *callerShare, cause string, closed int) {
 	if who := s.largest.owner.Load(); who == nil || who.lastShed.due() {
 		l.log.Warn("closed connections of the caller that uses the most", "cause", cause, "caller", s.largest.callerName(),
-			"closed", closed, "connections", len(s.conns), "bytes", s.bytes)
+			"closed", closed, "connections", len(s.conns), "bytes", s.bytes, "remote", s.conns[0].conn.RemoteAddr(), "setting", limitOfCause[cause])
 	}
 }
 

@@ -75,8 +75,13 @@ func TestLimitOfAnAddressHitsItsHeaviestCaller(t *testing.T) {
 	if second, _ := connect(l, "light"); second == nil || first.aborted.Load() {
 		t.Error("the limit has hit the light caller")
 	}
-	if want := fmt.Sprintf("cause=%q caller=heavy", causeAddress); !strings.Contains(log.String(), want) {
-		t.Errorf("the log lacks %s:\n%s", want, &log)
+	for _, want := range []string{
+		fmt.Sprintf("cause=%q caller=heavy", causeAddress),
+		fmt.Sprintf("remote=%v setting=--max-connections-per-address", first.conn.RemoteAddr()),
+	} {
+		if !strings.Contains(log.String(), want) {
+			t.Errorf("the log lacks %s:\n%s", want, &log)
+		}
 	}
 }
 
