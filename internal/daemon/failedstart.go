@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -16,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/daemon/process"
 	"github.com/concord-kv/concord/internal/member"
+	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 )
 
@@ -59,8 +61,14 @@ type unknownNameError struct {
 // likeSettingName does not match a secret that was pasted in place of a name.
 var likeSettingName = regexp.MustCompile(`^([-_a-z]{1,30}|[_A-Z]{1,30})$`)
 
-// publicCause describes err by the names of settings and the error of the operating system. The
-// message itself can quote a secret.
+// certificateFaults contains parts of errors that have no type, most of them from package tls.
+var certificateFaults = []string{
+	"private key does not match public key", "private key type does not match public key type",
+	"failed to find any PEM data", "failed to parse private key", "contains no certificate",
+}
+
+// publicCause describes err by the names of settings, a file mode and constant texts. The message
+// itself can quote a secret.
 func (s *Settings) publicCause(err error) string {
 	if unknown, ok := errors.AsType[*unknownNameError](err); ok && likeSettingName.MatchString(unknown.name) {
 		return "its settings have the unknown name " + unknown.name
@@ -71,6 +79,14 @@ func (s *Settings) publicCause(err error) string {
 	}
 	if errno, ok := errors.AsType[syscall.Errno](err); ok {
 		cause += ": " + errno.Error()
+	}
+	if exposed, ok := errors.AsType[*certs.ExposedError](err); ok {
+		cause += fmt.Sprintf(": other users can access the file, which has mode %04o instead of 0600", exposed.Mode.Perm())
+	}
+	for _, fault := range certificateFaults {
+		if strings.Contains(err.Error(), fault) {
+			cause += ": " + fault
+		}
 	}
 	return cause
 }

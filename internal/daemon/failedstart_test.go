@@ -1,17 +1,20 @@
 package daemon
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
 
 	"github.com/spf13/pflag"
 
+	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
@@ -39,6 +42,18 @@ func TestCauseOfAFailedStartHasNoValues(t *testing.T) {
 		}
 		if got := s.usualDataDir(); got != filepath.Join("data", "dev", "c", "n3") {
 			t.Errorf("%s: the data directory is %s", line, got)
+		}
+	}
+}
+
+func TestFailedStartKeepsItsCause(t *testing.T) {
+	s := DefaultSettings()
+	for want, err := range map[string]error{
+		"mode 0644":      fmt.Errorf("--secret-file: %w", &certs.ExposedError{Path: "CANARY", Mode: 0o644}),
+		"does not match": errors.New("load certificate CANARY: tls: private key does not match public key"),
+	} {
+		if got := s.publicCause(err); !strings.Contains(got, want) || strings.Contains(got, "CANARY") {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }
