@@ -37,15 +37,55 @@ func (c *Client) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (kv.Diagno
 		}
 		d.Findings = slices.Insert(d.Findings, i, c.endpointFindings(ctx)...)
 	}
+	if err == nil && slices.ContainsFunc(d.Findings, isUnexplainedAbsence) {
+		_, statuses, _ := c.askEndpoints(ctx) // after an error, the status has no members
+		for _, s := range statuses {
+			explainAbsence(d.Findings, s, statuses)
+		}
+	}
 	return d, sinceVersion(err, "0.4.0")
 }
 
-// endpointFindings reports the endpoints that do not lead this client to one cluster. Failover
-// hides them, and the members cannot see the path from the client.
-func (c *Client) endpointFindings(ctx context.Context) (found []kv.Finding) {
+func isUnexplainedAbsence(f kv.Finding) bool {
+	return f.Kind == "member_down" && f.Ended == 0 && !f.Symptom
+}
+
+// explainAbsence adds the view of a member that answers this client, but not the other members.
+// own is the status from this member, and all contains those from all endpoints.
+func explainAbsence(findings []kv.Finding, own wire.Status, all []wire.Status) {
+	name := ""
+	for _, s := range all {
+		for _, m := range s.Members {
+			if s.Cluster == own.Cluster && m.ID == own.Asked && !m.Answered {
+				name = m.Name
+			}
+		}
+	}
+	i := slices.IndexFunc(findings, func(f kv.Finding) bool { return isUnexplainedAbsence(f) && f.Subject == name })
+	var unreached []string
+	for _, m := range own.Members {
+		if m.Error != "" && !m.Learner {
+			unreached = append(unreached, fmt.Sprintf("%s (%.200s)", m.Name, strings.ReplaceAll(m.Error, "\n", "; ")))
+		}
+	}
+	if i < 0 || len(unreached) == 0 {
+		return
+	}
+	f := &findings[i]
+	evidence := "; it runs and answers this client, but cannot reach " + strings.Join(unreached, " or ")
+	if !strings.Contains(f.Problem, "answers this client") { // several endpoints can lead to one member
+		f.Problem += evidence
+	}
+	if strings.HasPrefix(f.Next, "check the machine") { // other advice follows from a known cause
+		f.Next = "check the routes ('ip route get'), the firewall and the link of " + name + " to the other members"
+	}
+}
+
+// askEndpoints returns the status from each endpoint, or nothing if there is only one.
+func (c *Client) askEndpoints(ctx context.Context) ([]*endpoint, []wire.Status, []error) {
 	all := slices.DeleteFunc(slices.Clone(c.endpoints()), func(e *endpoint) bool { return e.obsolete.Load() })
 	if len(all) < 2 {
-		return nil
+		return nil, nil, nil
 	}
 	probe, cancel := context.WithTimeout(ctx, statusPatience)
 	defer cancel()
@@ -55,6 +95,13 @@ func (c *Client) endpointFindings(ctx context.Context) (found []kv.Finding) {
 		group.Go(func() { statuses[i], errs[i] = c.statusAt(probe, e) })
 	}
 	group.Wait()
+	return all, statuses, errs
+}
+
+// endpointFindings reports the endpoints that do not lead this client to one cluster. Failover
+// hides them, and the members cannot see the path from the client.
+func (c *Client) endpointFindings(ctx context.Context) (found []kv.Finding) {
+	all, statuses, errs := c.askEndpoints(ctx)
 	working := slices.Index(errs, nil)
 	if working < 0 || ctx.Err() != nil { // the time was too short
 		return nil

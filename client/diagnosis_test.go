@@ -38,3 +38,21 @@ func TestDiagnosisNamesUnusableEndpoints(t *testing.T) {
 		_ = c.Close()
 	}
 }
+
+func TestIsolatedMemberKeepsItsCause(t *testing.T) {
+	leader := wire.Status{Asked: "1", Members: []wire.MemberStatus{{Member: wire.Member{ID: "3", Name: "n3"}}}}
+	for asked, want := range map[string]string{
+		"3": "silent; it runs and answers this client, but cannot reach n1 (no route to host); check the routes",
+		"4": "silent; check the machine",
+	} {
+		own := wire.Status{Asked: asked, Members: []wire.MemberStatus{{Member: wire.Member{ID: "1", Name: "n1"}, Error: "no route to host"}}}
+		found := []kv.Finding{kv.NewFinding("member_down", "n3", "silent", "check the machine")}
+		all := []wire.Status{leader, own, own, {}}
+		for _, s := range all {
+			explainAbsence(found, s, all)
+		}
+		if !strings.HasPrefix(found[0].String(), want) {
+			t.Errorf("got %q, want %q", found[0], want)
+		}
+	}
+}

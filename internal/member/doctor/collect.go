@@ -126,11 +126,14 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 			seenAt.add(m.Label(), all.Findings[known:])
 			continue
 		}
-		all.Missing = append(all.Missing, fmt.Sprintf("%s: %v", m.Label(), errs[i]))
+		all.Missing = append(all.Missing, describeMissing(m.Label(), errs[i]))
 		if m.Report != nil && kv.CodeOf(errs[i]) != kv.Unsupported {
 			silent := kv.MemberOverview{Member: m.Member, Connected: true, Err: errs[i].Error()}
 			all.Findings = append(all.Findings, silent.Findings()...)
 		}
+	}
+	for i := range o.Members {
+		all.Findings = explainRejection(all.Findings, o.Members[i].Member)
 	}
 	all.Findings = summarize(withoutRemoved(all.Findings, &o, r.Since), measured)
 	all.Keys = mostUsed(all.Keys)
@@ -145,6 +148,11 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 	slices.SortStableFunc(all.Events, func(a, b kv.ClusterEvent) int { return cmp.Compare(a.Time, b.Time) })
 	slices.SortStableFunc(all.Slow, func(a, b kv.SlowRequest) int { return cmp.Compare(a.Time, b.Time) })
 	return all, ctx.Err()
+}
+
+// describeMissing returns one line, although err has a line for each address of the member.
+func describeMissing(member string, err error) string {
+	return member + ": " + strings.ReplaceAll(err.Error(), "\n", "; ")
 }
 
 func mayComeFromLoad(f kv.Finding) bool {

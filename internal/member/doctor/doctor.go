@@ -296,6 +296,9 @@ func (d *Doctor) findingsOf(ctx context.Context, o *kv.Overview) []kv.Finding {
 			found[i].Problem += ", and reports no fault of its disk"
 			found[i].Next = "check the link of " + f.Subject + " for lost packets and congestion"
 		}
+		if f.Kind == "no_report" && strings.Contains(f.Problem, "dial tcp") {
+			found[i].Next = "if this address is wrong, correct --peer-advertise of " + f.Subject + "; otherwise " + f.Next
+		}
 	}
 	if s := d.server.Load(); s != nil {
 		found = append(found, s.Cluster(o)...)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/wiring"
@@ -17,12 +18,53 @@ func (r *Record) Refused(client net.Addr, refusal *wiring.Refusal) {
 	}
 }
 
+const peerRefused = "it connects to the peer port, and is not accepted as a member"
+
 // RefusedPeer counts a failed handshake at the peer port.
 func (r *Record) RefusedPeer(from net.Addr, err error) {
 	r.Refused(from, &wiring.Refusal{
 		Reason: "PEER_PORT", What: "connections", Kind: wiring.StrayRequests,
-		Cause: fmt.Sprintf("it connects to the peer port, and is not accepted as a member (%.220v)", err),
+		Cause: fmt.Sprintf("%s (%.220v)", peerRefused, err),
 		Next:  "give a client the client port; give a new member the cluster name, and the secret or certificates, of this cluster",
+	})
+}
+
+// explainRejection merges the two views of a rejected peer certificate. The member m knows only that
+// it is rejected. The others know the reason, but only the IP address of m.
+func explainRejection(all []kv.Finding, m kv.Member) []kv.Finding {
+	isRefusal := func(f kv.Finding) bool { return refusesCertificateOf(f, m) }
+	refusal := slices.IndexFunc(all, isRefusal)
+	if refusal < 0 {
+		return all
+	}
+	_, reason, _ := strings.Cut(all[refusal].Problem, peerRefused)
+	merged := false
+	for i, f := range all {
+		isCaller := strings.HasPrefix(f.Problem, m.Name+" can connect to no") || strings.Contains(f.Problem, "but "+m.Name+" cannot connect")
+		if f.Kind == "peer_port" && f.Ended == 0 && isCaller && strings.Contains(f.Problem, "rejected the certificate") {
+			summary, _, _ := strings.Cut(f.Problem, " (")
+			all[i].Problem = summary + ": the peer certificate of " + m.Name + " is rejected" + reason
+			all[i].Next = "give " + m.Name + " a current peer certificate with the key usages serverAuth and clientAuth, " +
+				"and with a name and a CA that the other members accept; if it has one, check their peer TLS settings and clocks"
+			merged = true
+		}
+	}
+	if merged {
+		return slices.DeleteFunc(all, isRefusal)
+	}
+	return all
+}
+
+// refusesCertificateOf reports whether f is a current finding of [Record.RefusedPeer] about a
+// certificate from an address of m.
+func refusesCertificateOf(f kv.Finding, m kv.Member) bool {
+	caller, reason, _ := strings.Cut(f.Problem, peerRefused)
+	if f.Kind != wiring.StrayRequests || f.Ended != 0 || !strings.Contains(reason, "certificate") {
+		return false
+	}
+	return slices.ContainsFunc(m.PeerAddrs, func(addr string) bool {
+		host, _, err := net.SplitHostPort(withoutScheme(addr))
+		return err == nil && strings.Contains(caller, " at "+host+" ")
 	})
 }
 
