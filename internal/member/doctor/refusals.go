@@ -29,8 +29,8 @@ func (r *Record) RefusedPeer(from net.Addr, err error) {
 	})
 }
 
-// explainRejection merges the two views of a rejected peer certificate. The member m knows only that
-// it is rejected. The others know the reason, but only the IP address of m.
+// explainRejection merges the two views of a rejected peer certificate. The member m knows only
+// that it is rejected. The others know the reason, but only the IP address of m.
 func explainRejection(all []kv.Finding, m kv.Member) []kv.Finding {
 	isRefusal := func(f kv.Finding) bool { return refusesCertificateOf(f, m) }
 	refusal := slices.IndexFunc(all, isRefusal)
@@ -40,8 +40,8 @@ func explainRejection(all []kv.Finding, m kv.Member) []kv.Finding {
 	_, reason, _ := strings.Cut(all[refusal].Problem, peerRefused)
 	merged := false
 	for i, f := range all {
-		isCaller := strings.HasPrefix(f.Problem, m.Name+" can connect to no") || strings.Contains(f.Problem, "but "+m.Name+" cannot connect")
-		if f.Kind == "peer_port" && f.Ended == 0 && isCaller && strings.Contains(f.Problem, "rejected the certificate") {
+		isOwn := strings.HasPrefix(f.Problem, m.Name+" can connect to no") || strings.Contains(f.Problem, "but "+m.Name+" cannot connect")
+		if f.Kind == "peer_port" && f.Ended == 0 && isOwn && strings.Contains(f.Problem, "rejected the certificate") {
 			summary, _, _ := strings.Cut(f.Problem, " (")
 			all[i].Problem = summary + ": the peer certificate of " + m.Name + " is rejected" + reason
 			all[i].Next = "give " + m.Name + " a current peer certificate with the key usages serverAuth and clientAuth, " +

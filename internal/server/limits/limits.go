@@ -171,7 +171,8 @@ func (l *Limits) connectionRejected(c Conn, cause string, limit int64) {
 func (l *Limits) callerShed(s *callerShare, cause string, closed int) {
 	if who := s.largest.owner.Load(); who == nil || who.lastShed.due() {
 		l.log.Warn("closed connections of the caller that uses the most", "cause", cause, "caller", s.largest.callerName(),
-			"closed", closed, "connections", len(s.conns), "bytes", s.bytes, "remote", s.conns[0].conn.RemoteAddr(), "setting", limitOfCause[cause])
+			"closed", closed, "connections", len(s.conns), "bytes", s.bytes,
+			"remote", s.conns[0].conn.RemoteAddr(), "setting", limitOfCause[cause])
 	}
 }
 
