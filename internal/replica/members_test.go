@@ -87,6 +87,7 @@ func TestRejectedMembershipChanges(t *testing.T) {
 		defer c.stop()
 		leader := c.leader()
 		c.propose(leader, "before")
+		c.waitFor("the follower's leader", func() bool { return c.after(leader).Status().Leader == leader.id })
 		expect := func(name string, n *testNode, want error, change ConfChange) {
 			t.Helper()
 			if _, err := n.ProposeConfChange(context.Background(), change); !errors.Is(err, want) {
