@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/concord-kv/concord/internal/sys/bounds"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -68,7 +69,12 @@ func (a *action) checkWhileFailed() {
 	if err := checkStatusOfWriter(overview.Health()); err != nil {
 		a.report.fail("%s %v", asked.machine.name, err)
 	}
-	a.checkTolerance(&overview)
+	// With tiny segments, the log keeps working in the space that the member has freed, until that
+	// is used up at a random moment. No earlier status can include this further failure.
+	logMayRunOut := a.target.state().fillers > 0 && a.bounds[bounds.LogSegmentBytes] != 0
+	if !logMayRunOut {
+		a.checkTolerance(&overview)
+	}
 }
 
 // checkStatusOfWriter returns an error if a member that has just completed a write reports that the
