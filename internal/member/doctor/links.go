@@ -1,8 +1,10 @@
 package doctor
 
 import (
+	"context"
 	"errors"
 	"net"
+	"os"
 	"slices"
 	"time"
 
@@ -87,7 +89,7 @@ func (e *ownExamination) checkDirections(peers []transport.PeerStatus, members [
 	self := e.host.Name
 	reachesNone := len(peers) > 1 && !slices.ContainsFunc(peers, func(p transport.PeerStatus) bool { return p.Connected })
 	for _, p := range peers {
-		isOneWay := p.Inbound && !p.Connected && p.Err != nil
+		isOneWay := p.Inbound && !p.Connected && p.Err != nil && !isHandshakeTimeout(p.Err)
 		name := e.nameOf(kv.MemberID(p.ID).String())
 		if !isOneWay || name == "" || isLearner(kv.MemberID(p.ID)) {
 			continue
@@ -102,4 +104,13 @@ func (e *ownExamination) checkDirections(peers []transport.PeerStatus, members [
 		}
 		e.add("peer_port", self, next, "%s can connect to no other member, although %s connects to it (%v)", self, name, p.Err)
 	}
+}
+
+// isHandshakeTimeout reports whether an open port has stayed silent, as it does with a wrong MTU.
+// The finding "unresponsive" has the advice for that.
+func isHandshakeTimeout(err error) bool {
+	if failure, ok := errors.AsType[*net.OpError](err); ok && failure.Op == "dial" {
+		return false
+	}
+	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
 }

@@ -60,10 +60,11 @@ func TestLinks(t *testing.T) {
 }
 
 func TestOneWayLinkNamesItsError(t *testing.T) {
+	blocked := &net.OpError{Op: "dial", Err: os.ErrDeadlineExceeded}
 	for want, peers := range map[string][]transport.PeerStatus{
-		"":                           {{ID: 2, Err: os.ErrDeadlineExceeded}, {}},
-		"n2: n2 runs, but n1 cannot": {{ID: 2, Inbound: true, Err: os.ErrDeadlineExceeded}, {Connected: true}},
-		"n1: n1 can connect to no":   {{ID: 2, Inbound: true, Err: os.ErrDeadlineExceeded}, {}},
+		"":                           {{ID: 2, Err: blocked}, {ID: 2, Inbound: true, Err: context.DeadlineExceeded}},
+		"n2: n2 runs, but n1 cannot": {{ID: 2, Inbound: true, Err: blocked}, {Connected: true}},
+		"n1: n1 can connect to no":   {{ID: 2, Inbound: true, Err: blocked}, {}},
 		"the name servers of n1":     {{ID: 2, Inbound: true, Err: new(net.DNSError)}, {}},
 	} {
 		e := newExamination()
