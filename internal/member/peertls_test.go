@@ -8,13 +8,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/internal/member/doctor"
 	"github.com/concord-kv/concord/internal/member/peertls"
 	"github.com/concord-kv/concord/test/harness/certstest"
 )
 
 // dialWith returns the function that members use to connect to each other.
 func dialWith(c TLSConfig) func(context.Context, string) (net.Conn, error) {
-	n := &Node{}
+	n := &Node{record: new(doctor.Record)}
 	if c.Client != nil {
 		n.peerTLS = peertls.New(new(tls.Config), c.Client, false)
 	}

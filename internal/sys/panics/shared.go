@@ -67,6 +67,7 @@ var shared = []string{
 	"internal/server/pages.(*LoadRecorder)",
 	"internal/setup/certs.(*Source)",
 	"internal/setup/certs.(*issuer)",
+	"internal/sys/resolver",
 	"internal/sys/logqueue",
 	"internal/telemetry/metrics",
 	"observe.(*Hub)",
