@@ -61,10 +61,10 @@ type unknownNameError struct {
 // likeSettingName does not match a secret that was pasted in place of a name.
 var likeSettingName = regexp.MustCompile(`^([-_a-z]{1,30}|[_A-Z]{1,30})$`)
 
-// certificateFaults contains parts of errors that have no type, most of them from package tls.
+// certificateFaults contains parts of the errors of package tls, which have no type.
 var certificateFaults = []string{
 	"private key does not match public key", "private key type does not match public key type",
-	"failed to find any PEM data", "failed to parse private key", "contains no certificate",
+	"failed to find any PEM data", "failed to parse private key",
 }
 
 // publicCause describes err by the names of settings, a file mode and constant texts. The message

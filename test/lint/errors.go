@@ -13,6 +13,7 @@ import (
 var libraryErrors = []string{
 	"client/errors.go", "client/failure.go", // gRPC, net/http and crypto/tls
 	"internal/config/configfile/yamlsyntax.go", // the YAML parser
+	"internal/daemon/failedstart.go",           // crypto/tls
 	"internal/registry/probe.go",               // net/http
 	"internal/server/conn/handshake.go",        // crypto/tls
 	"internal/server/conn/split.go",            // crypto/tls
