@@ -38,10 +38,11 @@ const (
 var findingKinds = strings.Fields(`
 	lost_writes data_mismatch cluster_conflict address_taken other_secret certificate_expired address no_majority member_failed damaged
 	disk_space disk_writes memory descriptors alarm peer_port unresponsive member_fault member_down crash pause link leader critical
-	panic restarts clock reload certificate cpu resolver client_port disk_latency slow_link
+	panic restarts clock reload certificate system_limit cpu resolver client_port disk_latency slow_link
 	large_reads token_expired issuer join refusals throttled watch_lag
 	dns service queue backups quota memory_low disk_low history gossip_port keys duplicate_name healed learner behind no_report task
-	exporter elections slow_requests settings voters client_errors failed_requests abandoned_requests warning
+	exporter discovery elections slow_requests settings voters client_errors failed_requests abandoned_requests warning
+	deletion expired_leases conflicts waiting cut_streams load
 	uncertified_address empty_start stranger copy versions token_expiring service_gone dns_port stray_requests info`)
 
 // rankOf returns the sort position of a [Finding.Kind]; the most severe kinds come first. A newer
