@@ -53,6 +53,14 @@ func storageFault(text string) (cause, next string) {
 		return "the directory of the backups denies access", "let the user of the members read and write it" + resume
 	case says("AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "ExpiredToken"):
 		return "the storage of the backups rejects the credentials", "correct the S3 credentials of every member, or the policy of the bucket"
+	case says("NoSuchBucket"):
+		return "the bucket of the backups does not exist", "create it, or correct the destination of the backups"
+	case says("RequestTimeTooSkewed"):
+		return "the clock of the storage of the backups differs from that of the members", "synchronize the clocks with NTP" + resume
+	case says("PermanentRedirect", "AuthorizationHeaderMalformed"):
+		return "the bucket of the backups is in another region", "correct backup-s3-region and backup-s3-endpoint of every member"
+	case says("x509: "):
+		return "the members reject the certificate of the storage of the backups", "renew it, or give every member its CA with backup-s3-ca"
 	}
 	return "", ""
 }
