@@ -66,6 +66,8 @@ robustness: ## run the traffic, the faults and the validator of etcd's robustnes
 		-cert-dir "$$(go -C test/compat list -m -f '{{.Dir}}' go.etcd.io/etcd/tests/v3)/fixtures"
 
 incidents: build ## cause incidents, check the first finding of concord doctor, and follow its advice; needs root
+	go build -o bin/fakeissuer ./test/harness/fakeissuer/serve
+	go build -o bin/fakes3 ./test/harness/fakes3/serve
 	CONCORD=bin/concord test/incidents/run
 
 # The last release. Further commits can follow after commas.

@@ -1,0 +1,95 @@
+# shellcheck shell=bash
+# The incidents of the script run that concern certificates, secrets, issuers and roles.
+
+new_key() { [ -e "$1.key" ] || openssl genpkey -algorithm ec -pkeyopt ec_paramgen_curve:P-256 -out "$1.key"; }
+authority() { new_key "$1" && openssl req -x509 -key "$1.key" -out "$1.pem" -subj "/CN=$1" -days 3650; }
+
+# certify NAME CA EXTENSION... creates or renews NAME.pem.
+certify() {
+	new_key "$1"
+	openssl req -new -key "$1.key" -subj "/CN=$1" |
+		openssl x509 -req -CA "$2.pem" -CAkey "$2.key" -days 900 -extfile <(printf '%s\n' "${@:3}") -out new.pem
+	mv new.pem "$1.pem"
+}
+
+# certify_machine MACHINE CA [USAGES]
+certify_machine() { certify "n$1" "$2" "subjectAltName=IP:10.0.0.$1,DNS:n$1" "extendedKeyUsage=${3:-serverAuth,clientAuth}"; }
+certify_machines() { authority ca && for i in 1 2 3 100; do certify_machine $i ca; done; }
+use_client_tls() {
+	certify_machines
+	flags+=(--tls-cert n%.pem --tls-key n%.key)
+	export CONCORD_CLIENT_TLS_CA=ca.pem
+}
+use_peer_tls() { certify_machines && flags+=(--peer-tls-ca ca.pem --peer-tls-cert n%.pem --peer-tls-key n%.key); }
+
+# https MACHINE FLAG... calls a member from machine 4.
+https() { on 4 curl -fsS -m 5 --cacert ca.pem "https://10.0.0.$1:2379/livez" "${@:2}"; }
+
+prepare_peer_key_usage() { use_peer_tls; }
+incident_peer_key_usage() {
+	certify_machine 3 ca serverAuth && stop 3 && start 3
+	finds 'n3.*key usage' 'serverAuth and clientAuth'
+	certify_machine 3 ca && recovers
+}
+prepare_missing_chain() { use_client_tls; }
+incident_missing_chain() {
+	certify middle ca basicConstraints=critical,CA:TRUE keyUsage=keyCertSign
+	certify_machine 3 middle && keep https 3
+	finds 'does not trust.*n3|n3.*intermediate' 'intermediate'
+	cat middle.pem >>n3.pem && await https 3 && recovers
+}
+prepare_foreign_client_certificate() {
+	use_client_tls && certify admin ca extendedKeyUsage=clientAuth
+	flags+=(--tls-client-ca ca.pem)
+	export CONCORD_CLIENT_TLS_CERT=admin.pem CONCORD_CLIENT_TLS_KEY=admin.key
+}
+incident_foreign_client_certificate() {
+	authority other && certify web other extendedKeyUsage=clientAuth
+	keep https 1 --cert web.pem --key web.key
+	expect '10.0.0.4.*unknown authority' 'a CA that the members trust' certify web ca extendedKeyUsage=clientAuth
+	https 1 --cert web.pem --key web.key
+}
+incident_installed_replaced_authority() {
+	cp n1/member/keys/ca.pem . && https 1
+	c cluster rotate-keys --yes && c get kept && c cluster rotate-keys --finish --yes
+	keep https 1
+	expect '10.0.0.4.*does not trust' 'the CA certificate' cp n1/member/rotated-keys/ca.pem .
+	https 1
+}
+incident_exposed_secret() {
+	install -m 644 secret exposed
+	sleep 2 && stop 3 && start 3 --secret-file exposed
+	finds 'n3 has failed.*mode 0644 instead of 0600' 'remove the cause'
+	chmod 600 exposed && start 3 --secret-file exposed && recovers
+}
+
+add_role() { c role add deploy && c role grant deploy readwrite --prefix app/; }
+restore_role() { add_role && c token create --name renewed --role deploy >web; }
+incident_deleted_role() {
+	add_role && c token create --name web --role deploy >web
+	c role rm deploy && keep http web /v1/keys/app/a -X PUT -d 1
+	expect 'token:web.*(permission|role)' 'permission|role' restore_role
+	as web put app/a 1
+}
+
+# sign CLAIMS replaces the JWT of the function workload.
+sign() { curl -fsS -m 5 --cacert ca.pem https://10.0.0.100:8443/sign -d "$1" >new.jwt && mv new.jwt jwt; }
+workload() { on 4 env -u CONCORD_TOKEN_FILE "$CONCORD" put app/a 1 --jwt-source file:jwt; }
+trust_issuer() {
+	certify_machines
+	"$FAKES/fakeissuer" 10.0.0.100:8443 n100.pem n100.key &
+	await sign '{}'
+	c issuer set ci https://10.0.0.100:8443 --audience concord --issuer-ca ca.pem
+	add_role && c issuer rule set web --issuer ci --claim sub=web --role deploy
+	workload
+}
+incident_wrong_audience() {
+	trust_issuer && sign '{"aud":"kubernetes"}' && keep workload
+	expect '10.0.0.4.*audience "kubernetes"' 'an audience that' sign '{}'
+	prints concord follow 'issuer ls' && workload
+}
+incident_issuer_clock() {
+	trust_issuer && sign "{\"nbf\":$((EPOCHSECONDS + 1800))}" && keep workload
+	expect '10.0.0.4.*not valid yet' 'clocks of the issuer' sign '{}'
+	workload
+}

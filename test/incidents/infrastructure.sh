@@ -1,0 +1,92 @@
+# shellcheck shell=bash
+# The incidents of the script run that concern names, addresses, load balancers and S3.
+
+# publish MACHINE... replaces the DNS records.
+publish() {
+	for i in "$@"; do echo "10.0.0.$i n$i.corp.test"; done >records
+	if [ -e dnsmasq.pid ]; then
+		kill -HUP "$(cat dnsmasq.pid)"
+	else
+		dnsmasq -C /dev/null --user=root --no-resolv --no-hosts --local=/test/ --addn-hosts="$PWD/records" --pid-file="$PWD/dnsmasq.pid"
+	fi
+}
+use_host_names() { publish 1 2 3 && export peers=n1=n1.corp.test:2380,n2=n2.corp.test:2380,n3=n3.corp.test:2380; }
+
+# balance LINE... runs HAProxy on machine 4, and replaces an earlier one.
+balance() {
+	if [ -n "${pids[4]:-}" ]; then stop 4; fi
+	printf '%s\n' global 'maxconn 200' 'listen front' 'bind :2379' 'timeout connect 2s' "$@" >haproxy.cfg
+	CONCORD=haproxy launch 4 -db -f haproxy.cfg
+	await prints :2379 on 4 ss -ltn
+}
+balanced() { http root "$@" --connect-to ::10.0.0.4:; }
+add_bridge() { on 3 ip link add docker0 up multicast off type bridge && on 3 ip addr add "$1" dev docker0; }
+
+prepare_deleted_record() { use_host_names; }
+incident_deleted_record() {
+	publish 1 2 && stop 3 && start 3
+	finds 'n3.corp.test.*no such host' 'DNS record'
+	publish 1 2 3 && recovers
+}
+incident_advertised_bridge() {
+	add_bridge 172.17.0.1/16 && stop 3 && start 3 --peer-advertise 172.17.0.1:2380
+	finds 'n3.*172.17.0.1' '--peer-advertise of n3'
+	restart 3 && recovers
+}
+incident_loopback_peer_port() {
+	stop 3 && start 3 --peer-addr 127.0.1.1:2380 --peer-advertise 10.0.0.3:2380
+	finds 'n3 runs.*peer port.*refused' 'listen address'
+	restart 3 && recovers
+}
+incident_overlapping_route() {
+	CONCORD_ENDPOINTS+=,10.0.0.3:2379
+	add_bridge 10.0.0.14/28
+	finds 'n3.*answers this client' routes
+	on 3 ip link del docker0 && recovers
+}
+incident_same_name() {
+	start 4 --name n3
+	expect 'two running members have the name n3' 'another name' restart 4
+}
+incident_read_only_disk() {
+	sleep 2 && stop 3 && mount -o remount,ro n3 && start 3
+	finds 'n3 has failed.*read-only file system' 'the file system of n3'
+	mount -o remount,rw n3 && start 3 && recovers
+}
+incident_proxy_header() {
+	balance 'server n1 10.0.0.1:2379 send-proxy' && keep balanced /v1/keys/kept
+	expect '10.0.0.4.*PROXY protocol' 'turn the PROXY protocol off' balance 'server n1 10.0.0.1:2379'
+	balanced /v1/keys/kept
+}
+open_watches() { for _ in {1..25}; do balanced '/v1/watch?prefix=app/' & done; }
+prepare_shared_address() { flags+=(--max-connections-per-address 20); }
+incident_shared_address() {
+	balance 'server n1 10.0.0.1:2379' && open_watches
+	finds '10.0.0.4.*max-connections-per-address' 'raise.* limit'
+	for i in 1 2 3; do restart $i --max-connections-per-address 100; done
+	open_watches && balanced /v1/keys/kept && recovers
+}
+
+# use_s3 puts an S3 server behind HAProxy, which can refuse requests in its place.
+use_s3() {
+	certify_machines && access_key OLDKEY
+	"$FAKES/fakes3" 10.0.0.100:9000 n100.pem n100.key &
+	serve_s3
+	flags+=(--backup-s3-endpoint http://10.0.0.4:2379 --backup-s3-region us-east-1 --backup-s3-credentials credentials)
+	flags+=(--backup-to s3://backups/prod)
+}
+access_key() { printf '[default]\naws_access_key_id = %s\naws_secret_access_key = unchecked\n' "$1" >credentials; }
+serve_s3() { balance 'mode http' 'server s3 10.0.0.100:9000 ssl verify none' "$@"; }
+
+# refuse_s3 STATUS CODE [CONDITION]
+refuse_s3() {
+	serve_s3 "http-request return status $1 content-type text/xml string <Error><Code>$2</Code><Message>No.</Message></Error> ${3:-}"
+	keep c put k v
+}
+prepare_replaced_access_key() { use_s3; }
+incident_replaced_access_key() {
+	refuse_s3 403 InvalidAccessKeyId 'unless { hdr_sub(authorization) NEWKEY }'
+	expect 'backups rejects the credentials' 'correct the S3 credentials' access_key NEWKEY
+}
+prepare_deleted_bucket() { use_s3; }
+incident_deleted_bucket() { refuse_s3 404 NoSuchBucket && expect 'bucket of the backups does not exist' 'create it' serve_s3; }
