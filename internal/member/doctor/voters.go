@@ -31,7 +31,28 @@ func (d *Doctor) missingVoters(leader *kv.MemberReport) []kv.Finding {
 		problem += ": " + r.String()
 		next = "a removed member can return only as a new one: " + next
 	}
+	if reason, remedy := promotionObstacle(members, state.Settings().Autopilot); reason != "" {
+		problem += "; " + reason
+		next = remedy + "; otherwise " + next
+	}
 	return []kv.Finding{kv.NewFinding("voters", "", problem, next)}
+}
+
+// promotionObstacle returns a choice of the operator that keeps a learner from voting, or "".
+func promotionObstacle(members []kv.Member, hasAutopilot bool) (reason, remedy string) {
+	for _, m := range members {
+		switch {
+		case !m.Learner || m.Name == "":
+		case m.NeverVote:
+			reason = m.Name + " has the setting never-vote"
+			remedy = "if " + m.Name + " should vote, restart it without this setting"
+		case m.Demoted:
+			return "an operator has demoted " + m.Name, "promote " + m.Name
+		case !hasAutopilot:
+			return "the autopilot is off, so it does not promote " + m.Name, "turn the autopilot on"
+		}
+	}
+	return reason, remedy
 }
 
 func voterAdvice(hasEnoughMembers bool, keys *kv.KeyReport) string {
