@@ -4,6 +4,10 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
 	"sync"
 
 	"github.com/concord-kv/concord/internal/member/doctor"
@@ -11,7 +15,6 @@ import (
 	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
-	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
 // reportedError is the error of a start about which the other members need no further report.
@@ -19,27 +22,58 @@ type reportedError struct{ error }
 
 func (e *reportedError) Unwrap() error { return e.error }
 
-// WasReported reports whether [Open] has already dealt with the report of err.
+// MarkReported returns err in a form for which [WasReported] is true.
+func MarkReported(err error) error { return &reportedError{err} }
+
+// WasReported reports whether [Open] or its caller has already dealt with the report of err.
 func WasReported(err error) bool { return errors.As(err, new(*reportedError)) }
 
-// reportOpenError reports the final error of [Open], unless it concerns a second process of a
-// member that runs.
+// reportOpenError reports the final error of [Open].
 func reportOpenError(ctx context.Context, cfg Config, err error) error {
-	isSecondProcess := errors.Is(err, vfs.ErrLocked) || errors.Is(err, errCopy)
-	if cfg.hasPeers() && !isSecondProcess && !WasReported(err) {
+	if cfg.hasPeers() && !errors.Is(err, errCopy) && !WasReported(err) {
 		ReportFailedStart(ctx, cfg, err.Error())
 	}
-	return &reportedError{err}
+	return MarkReported(err)
 }
 
-// ReportFailedStart tells the voters from the member's last run why it cannot start. Everyone who
-// may read the status of the cluster can read cause.
+// ReportFailedStart tells the voters from the member's last run why it cannot start. If the data
+// directory does not name them, it tells the members in cfg. Everyone who may read the status of
+// the cluster can read cause.
 //
 // cfg needs only the data directory and the credentials for other members. The function opens no
 // port and changes no file, because the other settings may be wrong.
 func ReportFailedStart(ctx context.Context, cfg Config, cause string) {
 	addrs := doctor.LastPeerAddrs(cfg.Dir)
-	if len(addrs.Voters) == 0 || ctx.Err() != nil {
+	request := lifecycle.FailureRequest{Cause: "cannot start: " + cause}
+	if len(addrs.Voters) == 0 && cfg.Hooks.Dial == nil { // no doctor runs in a simulated network
+		addrs = cfg.namedAddrs()
+		request.Name = cfg.Name
+	}
+	request.Addrs = addrs.Own
+	tellBeforeStart(ctx, cfg, addrs.Voters, request)
+}
+
+// namedAddrs returns the peer addresses that c names.
+func (c *Config) namedAddrs() (addrs doctor.PeerAddrs) {
+	for name, addr := range c.Peers { // the order has no effect
+		if name == c.Name {
+			addrs.Own = []string{addr}
+		} else {
+			addrs.Voters = append(addrs.Voters, addr)
+		}
+	}
+	for _, addr := range slices.Concat(c.Cluster.SeedAddrs, c.Cluster.SeedDNS) {
+		if _, _, err := net.SplitHostPort(addr); err != nil {
+			addr = net.JoinHostPort(strings.Trim(addr, "[]"), strconv.Itoa(defaultPeerPort))
+		}
+		addrs.Voters = append(addrs.Voters, addr)
+	}
+	return addrs
+}
+
+// tellBeforeStart sends a request for a member that has no transport.
+func tellBeforeStart(ctx context.Context, cfg Config, addrs []string, request any) {
+	if len(addrs) == 0 || ctx.Err() != nil {
 		return
 	}
 	cfg.Logger = slog.New(slog.DiscardHandler)
@@ -53,11 +87,14 @@ func ReportFailedStart(ctx context.Context, cfg Config, cause string) {
 	n.transport = n.newTransport(memberfile.File{ID: membership.RandomID()}, nil, nil) // for calls only
 	ctx, cancel := context.WithTimeout(ctx, 2*peercall.MinUnit)
 	defer cancel()
-	request := lifecycle.FailureRequest{Cause: "cannot start: " + cause, Addrs: addrs.Own}
-	// Tell all voters, so that none keeps the cause of an earlier attempt.
+	n.tellAll(ctx, addrs, request)
+}
+
+// tellAll sends a report to every address, so that no member keeps an earlier one.
+func (n *Node) tellAll(ctx context.Context, addrs []string, request any) {
 	var group sync.WaitGroup
-	for _, addr := range addrs.Voters {
-		group.Go(func() { _ = n.callPeer(ctx, addr, request, new(lifecycle.FailureResponse)) }) // the start fails with its own error
+	for _, addr := range addrs {
+		group.Go(func() { _ = n.callPeer(ctx, addr, request, new(emptyResponse)) }) // only the diagnosis misses a lost report
 	}
 	group.Wait()
 }

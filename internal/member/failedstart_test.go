@@ -1,6 +1,7 @@
 package member
 
 import (
+	"context"
 	"net"
 	"testing"
 
@@ -13,11 +14,38 @@ func TestOthersLearnWhyAMemberCannotStart(t *testing.T) {
 	c := newTestClusterOn(t, realNetwork{t}, 3, slowElections()) // the doctor does not run on a virtual network
 	c.openAll()
 	poll.Until(t, "the record has the addresses", func() bool { return len(doctor.LastPeerAddrs(c.dirs[2]).Voters) == 2 })
+	ReportFailedStart(t.Context(), Config{Dir: c.dirs[2]}, "a second process")
 	c.close(2)
+	if o, err := c.nodes[0].Overview(t.Context()); err != nil || o.Members[2].Failure != "" {
+		t.Fatalf("a running member was recorded as failed: %v, %v", o.Health(), err)
+	}
 	taken := succeeds[net.Listener](t)(net.Listen("tcp", c.peers["n3"]))
 	c.refusesStart(2, "cannot listen")
 	checkErr(t, "free the port", taken.Close(), nil)
 	c.waitStatus(0, "cannot listen for connections from other members")
 	ReportFailedStart(t.Context(), Config{Dir: c.dirs[2]}, "a typo")
 	c.waitStatus(0, "n3 has failed (cannot start: a typo)")
+
+	withoutRecord := Config{Name: "n3", Dir: t.TempDir(), Cluster: ClusterConfig{SeedAddrs: []string{c.peers["n1"], c.peers["n2"]}}}
+	ReportFailedStart(t.Context(), withoutRecord, "a wrong directory")
+	c.waitStatus(0, "n3 has failed (cannot start: a wrong directory)")
+	withoutRecord.Name = "n4"
+	ReportFailedStart(t.Context(), withoutRecord, "a typo")
+	if j := c.nodes[0].LastFailedJoin(); j == nil || j.Name != "n4" {
+		t.Errorf("the failed join is %+v", j)
+	}
+}
+
+func TestOthersLearnWhyAMemberHasStopped(t *testing.T) {
+	t.Parallel()
+	c := newTestClusterOn(t, realNetwork{t}, 3, slowElections())
+	c.openAll()
+	c.close(2)
+	ctx, stop := context.WithCancel(WithProcess(t.Context(), Process{Shared: true, NextStartFault: func() string { return "no secret" }}))
+	defer stop()
+	c.nodes[2] = succeeds[*Node](t)(openWith(ctx, c.dirs[2], c.options(2)...))
+	c.waitReady(2)
+	stop()
+	c.close(2)
+	c.waitStatus(0, "n3 has failed (it has stopped with files that prevent its start: no secret)")
 }

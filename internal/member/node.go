@@ -110,6 +110,8 @@ type Node struct {
 		failed error       // the first error of a loop
 		repair func()      // replaces damaged files from memory before a clean stop
 		killed atomic.Bool // a test ends the member without handing over leadership
+		// announce tells the other members about a clean stop. It can be nil.
+		announce func()
 		// Close sets these errors, and Stop returns them.
 		leaveErr, majorityErr error
 	}

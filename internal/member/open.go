@@ -97,7 +97,9 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 
 	// 1. Lock the data directory and inspect it. This step reads neither the Raft log nor the
 	//    snapshots.
+	responded := reportIfDiskHangs(ctx, cfg)
 	s, err := n.inspect(peers)
+	responded()
 	if errors.Is(err, fs.ErrPermission) {
 		n.announceFailedStart(ctx, err, peers)
 	}
@@ -116,11 +118,14 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	}
 
 	// 3. Save the identity. A new directory gets a random member ID.
+	responded = reportIfDiskHangs(ctx, cfg)
 	id, err := n.saveStart(s.facts)
+	responded()
 	if err != nil {
 		return nil, err
 	}
 	n.logStart(id)
+	n.watchProcess(ctx, id.ID)
 
 	// 4. Form or join a cluster if the member has none. Then read the snapshot and the log.
 	id, members, err := n.enterCluster(ctx, id, peers)

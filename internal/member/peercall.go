@@ -114,6 +114,7 @@ var peerMethods = []struct {
 	{name: "failure", handle: handler(func(n *Node, ctx context.Context, r lifecycle.FailureRequest) (lifecycle.FailureResponse, error) {
 		return n.healing.ServeFailure(ctx, r)
 	})},
+	{name: "notice", handle: handler((*Node).ServeNotice)},
 	{name: "lead", handle: handler((*Node).ServeLead)},
 	{name: "removal", handle: handler(func(n *Node, ctx context.Context, r lifecycle.RemovalRequest) (lifecycle.RemovalResponse, error) {
 		return n.removal.Serve(ctx, r)

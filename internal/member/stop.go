@@ -42,6 +42,9 @@ func (n *Node) Close() error {
 		if n.stopLoops != nil {
 			n.closing.leaveErr = n.leaveOnClose()
 			n.prepareStop()
+			if n.closing.announce != nil {
+				n.closing.announce()
+			}
 			n.stopLoops()
 			<-n.done
 			n.storeCommitIndex()

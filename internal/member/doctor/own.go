@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -19,13 +20,14 @@ import (
 // ownExamination finds the problems that a member can detect without asking other members.
 type ownExamination struct {
 	*Doctor
-	crashed bool
-	seen    streaks
-	changes []uint64               // the count of leader changes at each recent run
-	unread  map[string]kv.Revision // the next revision of the slowest watch of each caller, at the previous run
-	links   map[uint64]link        // by peer
-	quotas  []cpuQuota             // at each recent run
-	all     []kv.Finding
+	crashed  bool
+	seen     streaks
+	changes  []uint64               // the count of leader changes at each recent run
+	unread   map[string]kv.Revision // the next revision of the slowest watch of each caller, at the previous run
+	links    map[uint64]link        // by peer
+	quotas   []cpuQuota             // at each recent run
+	gcCycles []uint64               // at each recent run
+	all      []kv.Finding
 }
 
 func (e *ownExamination) add(kind, subject, next, format string, args ...any) {
@@ -40,9 +42,10 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 	self.Report = r
 	self.Learner = r.Role == kv.LearnerRole
 	e.all = self.Findings()
-	if e.crashed && r.UpTime < wiring.Linger {
-		e.add("crash", h.Name, "read the end of its previous log, and search the kernel's log for a lack of memory or a reboot",
-			"%s has started after a crash: its previous process ended without a clean stop", h.Name)
+	crash := cmp.Or(e.crash.Load(), &unknownCrash)
+	endedBadly := e.crashed || crash.Recurs
+	if endedBadly && r.UpTime < wiring.Linger {
+		e.add("crash", h.Name, crash.Next, "%s has started after a crash: %s", h.Name, crash.Cause)
 	}
 	if f, err := os.Open(os.DevNull); err == nil {
 		_ = f.Close() // nothing was written
@@ -51,6 +54,7 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 	}
 	e.checkDisk()
 	e.checkQuota(readQuota(os.DirFS("/")))
+	e.checkGC(readGC())
 	e.checkMemory(r, h.Machine.Status().HistoryBytes)
 	for _, name := range h.Reports.EmptyStarts(reports.EmptyStartMemory) {
 		e.add("empty_start", name, "if nobody has deleted or discarded its data, check that its volume is mounted and persistent",
@@ -64,6 +68,7 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 	}
 	e.checkRestarts(r.UpTime)
 	e.checkJoin(h.Machine.Members())
+	e.checkFailedJoin(h.Reports.LastFailedJoin(), h.Machine.Members())
 	e.checkWatches()
 	e.checkTasks()
 	if r.Role == kv.LeaderRole {
@@ -114,6 +119,15 @@ func (e *ownExamination) checkRestarts(upTime time.Duration) {
 	if starts >= minStarts {
 		e.add("restarts", e.host.Name, "find what stops it, such as a liveness probe or a watchdog; its log shows whether it has failed",
 			"%s has started %d times in %s", e.host.Name, starts, kv.FormatDuration(period))
+	}
+}
+
+func (e *ownExamination) checkFailedJoin(j *reports.FailedJoin, members []kv.Member) {
+	if j == nil || time.Since(j.At) > untilRepeated {
+		return
+	}
+	if !slices.ContainsFunc(members, func(m kv.Member) bool { return m.Name == j.Name }) {
+		e.add("join", j.Name, "remove the cause, and start the new member again", "the new member %s %s", j.Name, j.Cause)
 	}
 }
 

@@ -49,6 +49,7 @@ type Record struct {
 	warnings warnings
 	dialed   dialed
 	join     atomic.Pointer[refusedJoin]         // the latest, or nil
+	crash    atomic.Pointer[Crash]               // of the previous process, or nil
 	server   atomic.Pointer[wiring.Examinations] // nil until [Doctor.Attach]
 
 	mu      sync.Mutex

@@ -83,12 +83,8 @@ func (h *Healing) AnnounceFailure(ctx context.Context, cause error) (isCopy bool
 // discard its damaged data and get a new copy. ServeFailure permits this only if the cluster loses
 // no data.
 func (h *Healing) ServeFailure(ctx context.Context, r FailureRequest) (response FailureResponse, err error) {
-	if r.Cluster == 0 { // the sender cannot read its identity, so only its address identifies it
-		for _, m := range h.host.Machine.Members() {
-			if membership.SharesAddr(m, kv.Member{PeerAddrs: r.Addrs}) {
-				h.host.Reports.RecordFailure(m.ID, r.Cause)
-			}
-		}
+	if r.Cluster == 0 { // the sender has not read its identity
+		h.recordFailedStart(ctx, r)
 		return response, nil
 	}
 	wantsToHeal := r.Committed != nil
@@ -114,6 +110,25 @@ func (h *Healing) ServeFailure(ctx context.Context, r FailureRequest) (response 
 		return response, nil
 	}
 	return response, h.checkReplaceable(ctx, *r.Committed, mayJoinAgain)
+}
+
+// recordFailedStart ignores the report of a second process of a member that runs.
+func (h *Healing) recordFailedStart(ctx context.Context, r FailureRequest) {
+	hasOnlyName := len(r.Addrs) == 0 && r.Name != ""
+	isListed := false
+	for _, m := range h.host.Machine.Members() {
+		hasName := hasOnlyName && m.Name == r.Name
+		if !hasName && !membership.SharesAddr(m, kv.Member{PeerAddrs: r.Addrs}) {
+			continue
+		}
+		isListed = true
+		if h.host.Reports.ReportOf(ctx, m) == nil {
+			h.host.Reports.RecordFailure(m.ID, r.Cause)
+		}
+	}
+	if !isListed && r.Name != "" {
+		h.host.Reports.RecordFailedJoin(r.Name, r.Cause)
+	}
 }
 
 // checkReplaceable returns nil if a damaged member may discard its data and get a new copy from the

@@ -62,6 +62,7 @@ type memberStatus struct {
 	// WithoutData lists the members that have lost their data: they have asked to join again with
 	// an empty data directory.
 	WithoutData []kv.MemberID `json:"without_data,omitempty"`
+	Notices     []Notice      `json:"notices,omitempty"`
 }
 
 // leads reports whether the status s comes from a working leader. s can be nil.
@@ -121,7 +122,7 @@ func (rep *Reporter) memberStatus() *memberStatus {
 	s := &memberStatus{
 		Now:    now.UnixMilli(),
 		Report: r, Commits: rep.history.Commits(now), Members: rep.host.Machine.Members(), Verdict: rep.verdict(), Failures: rep.knownFailures(),
-		WithoutData: rep.withoutData(),
+		WithoutData: rep.withoutData(), Notices: rep.currentNotices(),
 	}
 	if fault := rep.host.Replica.Fault(); fault == replica.FaultNoDirectory || fault == replica.FaultStalled {
 		s.Fault = fault.String()
@@ -307,6 +308,7 @@ func newOverview(members []kv.Member, results []statusResult) (o kv.Overview) {
 				view.Failure = max(view.Failure, s.Failures[m.ID])
 				view.LostData = view.LostData || slices.Contains(s.WithoutData, m.ID)
 			}
+			addNotice(&view, results[i].err, byID)
 		}
 		o.Members = append(o.Members, view)
 	}

@@ -58,7 +58,9 @@ type Reporter struct {
 	host        Host
 	history     stats.History
 	failures    sync.Map // maps a member ID to a failure
+	notices     sync.Map // maps a member ID to its latest Notice
 	emptyStarts sync.Map // maps the ID of a member whose data is lost to an emptyStart
+	failedJoin  atomic.Pointer[FailedJoin]
 
 	// These fields supply data for the reports from outside the member. The API server or the
 	// embedding program sets them.

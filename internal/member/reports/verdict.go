@@ -90,8 +90,29 @@ func (rep *Reporter) RecordFailure(id kv.MemberID, cause string) {
 			rep.failures.Delete(earlier)
 		}
 	}
-	rep.failures.Store(id, failure{cause: fmt.Sprintf("%.500s", strings.Join(strings.Fields(cause), " ")), at: time.Now()})
+	rep.failures.Store(id, failure{cause: shortLine(cause), at: time.Now()})
 }
+
+func shortLine(text string) string {
+	return fmt.Sprintf("%.500s", strings.Join(strings.Fields(text), " "))
+}
+
+// FailedJoin is the failed start of a process that is not in the member list.
+type FailedJoin struct {
+	Name, Cause string
+	At          time.Time
+}
+
+// RecordFailedJoin replaces the result of [Reporter.LastFailedJoin].
+func (rep *Reporter) RecordFailedJoin(name, cause string) {
+	rep.failedJoin.Store(&FailedJoin{Name: shortLine(name), Cause: shortLine(cause), At: time.Now()})
+}
+
+// LastFailedJoin returns nil if no such process has reported a failure.
+func (rep *Reporter) LastFailedJoin() *FailedJoin { return rep.failedJoin.Load() }
+
+// HasFailed reports whether another member has reported a failure, and has been silent since then.
+func (rep *Reporter) HasFailed(id kv.MemberID) bool { return rep.knownFailures()[id] != "" }
 
 // knownFailures returns the fatal error of each other member that has stopped with one. Members
 // that have restarted since the error are omitted.

@@ -1,0 +1,43 @@
+package doctor
+
+import (
+	"errors"
+	"strings"
+	"testing"
+)
+
+func TestCrashIsExplainedWithoutItsMessage(t *testing.T) {
+	const throw = "3 boot\n\nruntime stack:\nruntime.throw({0x1, 0x2})\n\tpanic.go:1\n"
+	for text, want := range map[string]string{
+		"":                         unknownCrash.Cause,
+		"3 boot\n":                 "probably killed",
+		"failure: file too large":  "failed: file too large",
+		"2 boot\n":                 "out of memory",
+		"0 other\n":                "rebooted",
+		"2 boot\npanic: CANARY\n":  "a panic",
+		"3 boot\nSIGABRT: abort\n": "SIGABRT",
+		"3 boot\npanic: cannot allocate memory\n": "ran out of memory",
+		throw + "runtime.sysMapOS(0x1)\n":         "ran out of memory",
+		throw + "runtime.newosproc(0x1)\n":        "a thread",
+	} {
+		got := explainCrash(text, machineState{oomKills: 3, bootID: "boot"}, false).Cause
+		if !strings.Contains(got, want) || strings.Contains(got, "CANARY") {
+			t.Errorf("%q: got %q, want %q", text, got, want)
+		}
+	}
+}
+
+func TestOnlyACleanStopLeavesNoEvidence(t *testing.T) {
+	dir := t.TempDir()
+	first, _ := new(Record).WatchProcess(dir, true)
+	afterCrash, end := new(Record).WatchProcess(dir, true)
+	end(nil)
+	afterStop, end := new(Record).WatchProcess(dir, true)
+	if first != nil || afterCrash == nil || afterStop != nil {
+		t.Errorf("first start: %v, after a crash: %v, after a stop: %v", first, afterCrash, afterStop)
+	}
+	end(errors.New("a fault"))
+	if got, _ := new(Record).WatchProcess(dir, true); got == nil || !strings.Contains(got.Cause, "a fault") {
+		t.Errorf("after a failure: %v", got)
+	}
+}
