@@ -33,6 +33,7 @@ func Run(ctx context.Context, work func(ctx context.Context, db *concord.Node) e
 	c := newConfig(opts)
 	s, err := daemon.ForProgram(c.values)
 	if err != nil {
+		s.ReportFailedStart(ctx, err)
 		return explain(err)
 	}
 	pending := work != nil

@@ -21,6 +21,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/etcd"
 	"github.com/concord-kv/concord/internal/cli/keys"
+	"github.com/concord-kv/concord/internal/cli/serve"
 	"github.com/concord-kv/concord/internal/daemon/process"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/internal/sys/cmdline"
@@ -99,5 +100,8 @@ func execute(ctx context.Context, root *cobra.Command, args []string) int {
 	}
 	root.SetArgs(args)
 	cmd, err := root.ExecuteContextC(ctx)
+	if cmd.CommandPath() == "concord serve" {
+		serve.ReportInvalidArgs(ctx, args, err)
+	}
 	return clierr.Report(root.ErrOrStderr(), cmdutil.NameProfile(cmd, err))
 }

@@ -28,6 +28,11 @@ func ServeProgram(ctx context.Context, s Settings, program Program) (err error) 
 	defer stop()
 	app := &application{Program: program, stop: stop}
 	p := &memberProcess{log: program.Logger, systemd: new(process.Systemd), app: app}
+	defer func() {
+		if err != nil && app.node == nil {
+			s.ReportFailedStart(ctx, err)
+		}
+	}()
 	if p.log == nil {
 		stderr := process.NewLogWriter(os.Stderr)
 		defer stderr.Wait(time.Second)

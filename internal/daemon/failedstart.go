@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -16,8 +17,11 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/daemon/process"
+	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/setup/certs"
+	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 )
 
@@ -28,38 +32,103 @@ func (s Settings) ReportFailedStart(ctx context.Context, err error) {
 	if !hasOthers || member.WasReported(err) {
 		return
 	}
-	if backup.InUse(s.usualDataDir()) {
-		return // the member runs in another process, which also owns the key files
-	}
 	peerTLS, tlsErr := s.TLS.peerConfig(slog.New(slog.DiscardHandler))
 	if tlsErr != nil {
 		return
 	}
-	_ = s.openKeys() // the secret can be usable although other key files are not
 	cfg := member.Config{
-		Dir: s.usualDataDir(), PeerTLS: peerTLS,
-		Cluster: member.ClusterConfig{Name: s.Cluster.Name, Secret: s.Cluster.Secret, SecretFile: s.secretFile()},
+		Name: s.usualName(), Dir: s.usualDataDir(), PeerTLS: peerTLS,
+		Cluster: member.ClusterConfig{Name: s.Cluster.Name, Secret: s.Cluster.Secret, SecretFile: s.latestSecretFile()},
 	}
-	member.ReportFailedStart(member.WithRelease(ctx, os.Getenv(process.ReleaseVariable)), cfg, s.publicCause(err))
+	// Unchecked settings can name strangers, and only credentials tell them from members.
+	if s.Cluster.Secret != "" || s.Cluster.SecretFile != "" || s.TLS.PeerCert != "" {
+		cfg.Peers, _ = flagvalue.ParsePeers(s.Peers.All) // an invalid list names nobody
+		cfg.Cluster.SeedAddrs = s.Cluster.Join
+		cfg.Cluster.SeedDNS = s.Cluster.JoinDNS
+	}
+	cause := s.publicCause(err)
+	if backup.InUse(cfg.Dir) {
+		cause = "another process has locked its data directory, and " + cause
+	}
+	member.ReportFailedStart(member.WithRelease(ctx, os.Getenv(process.ReleaseVariable)), cfg, cause)
+}
+
+// latestSecretFile returns the secret file of the last key rotation, or else the configured one.
+// Unlike openKeys, it writes nothing, because a running process may own the files.
+func (s *Settings) latestSecretFile() string {
+	if dir := s.installedKeysDir(); dir != "" {
+		rotated := filepath.Join(profile.RotatedKeysDir(filepath.Dir(dir)), "secret")
+		if _, err := os.Stat(rotated); err == nil {
+			return rotated
+		}
+	}
+	return s.Cluster.SecretFile
+}
+
+// nextStartFault checks the settings file, the certificates and the secret of a running member.
+func (s *Settings) nextStartFault() string {
+	if s.Log.configured == nil || s.embedded { // an application can change its working directory
+		return ""
+	}
+	if err := s.reload(new(slog.LevelVar)); err != nil {
+		return s.publicCause(err)
+	}
+	return ""
 }
 
 // usualDataDir returns the data directory for settings that have not passed their check.
 func (s *Settings) usualDataDir() string {
+	return cmp.Or(s.DataDir, filepath.Join(dataBases[s.Env], s.Cluster.Name, s.usualName()))
+}
+
+func (s *Settings) usualName() string {
 	defaultName := "n1"
 	if s.Cluster.Name != "" {
 		defaultName, _ = HostName() // without it, the directory has no record
 	}
-	return cmp.Or(s.DataDir, filepath.Join(dataBases[s.Env], s.Cluster.Name, cmp.Or(s.Name, defaultName)))
+	return cmp.Or(s.Name, defaultName)
 }
 
-// unknownNameError is the error for an unknown setting or environment variable.
-type unknownNameError struct {
+// publicError is an error with a description that contains no secret.
+type publicError struct {
 	error
-	name string
+	cause string
 }
+
+func (e *publicError) Unwrap() error { return e.error }
+
+// WithPublicCause sets the result of [PublicCause] for err.
+func WithPublicCause(err error, cause string) error { return &publicError{error: err, cause: cause} }
+
+// WithUnknownName marks err as caused by an unknown flag, setting or environment variable.
+func WithUnknownName(err error, name string) error {
+	if !likeSettingName.MatchString(name) {
+		return WithPublicCause(err, "its settings have an unknown name")
+	}
+	return WithPublicCause(err, "its settings have the unknown name "+name)
+}
+
+// WithInvalidSetting marks err as caused by the value of a setting.
+func WithInvalidSetting(err error, name string) error {
+	return WithPublicCause(err, "its setting "+name+" has an invalid value")
+}
+
+// withInvalidFile marks an error of the YAML parser.
+func withInvalidFile(err error) error {
+	cause := "it cannot parse its settings file"
+	if line := lineNumber.FindString(err.Error()); line != "" {
+		cause += " at " + line
+	}
+	return WithPublicCause(err, cause)
+}
+
+var (
+	lineNumber = regexp.MustCompile(`\bline \d{1,5}\b`)
+	formatVerb = regexp.MustCompile(`%[a-z%]`)
+)
 
 // likeSettingName does not match a secret that was pasted in place of a name.
-var likeSettingName = regexp.MustCompile(`^([-_a-z]{1,30}|[_A-Z]{1,30})$`)
+var likeSettingName = regexp.MustCompile(`^([-_a-z]{1,30}|[_A-Z]{1,30}|experimental-[-a-z]{1,50})$`)
 
 // certificateFaults contains parts of the errors of package tls, which have no type.
 var certificateFaults = []string{
@@ -67,15 +136,23 @@ var certificateFaults = []string{
 	"failed to find any PEM data", "failed to parse private key",
 }
 
-// publicCause describes err by the names of settings, a file mode and constant texts. The message
-// itself can quote a secret.
 func (s *Settings) publicCause(err error) string {
-	if unknown, ok := errors.AsType[*unknownNameError](err); ok && likeSettingName.MatchString(unknown.name) {
-		return "its settings have the unknown name " + unknown.name
-	}
+	values := map[string]string{}
+	eachSetting(s, func(name, _ string, field reflect.Value) { values[name], _ = field.Interface().(string) })
+	return PublicCause(err, values)
+}
+
+// PublicCause describes err by the names of settings, a file mode and constant texts. The message
+// itself can quote a secret. settings contains the value of each setting.
+func PublicCause(err error, settings map[string]string) string {
 	cause := "it cannot use its settings"
-	if names := s.mentionedIn(err.Error()); len(names) > 0 {
+	if names := mentionedIn(err.Error(), settings); len(names) > 0 {
 		cause = "it cannot use its setting " + strings.Join(names, " or ")
+	}
+	if public, ok := errors.AsType[*publicError](err); ok {
+		cause = public.cause
+	} else if rule := violatedRule(err); rule != "" {
+		cause += ": " + rule
 	}
 	if errno, ok := errors.AsType[syscall.Errno](err); ok {
 		cause += ": " + errno.Error()
@@ -91,19 +168,34 @@ func (s *Settings) publicCause(err error) string {
 	return cause
 }
 
+// violatedRule returns the message of a usage error without its arguments, or "" if only they have
+// the reason.
+func violatedRule(err error) string {
+	format := usererr.Format(err)
+	if format == "%s" || strings.Contains(format, "%w") {
+		return ""
+	}
+	return formatVerb.ReplaceAllStringFunc(format, func(verb string) string {
+		if verb == "%%" {
+			return "%"
+		}
+		return "…"
+	})
+}
+
 // mentionedIn returns the settings whose name, file or address a message contains.
-func (s *Settings) mentionedIn(message string) (names []string) {
-	words := strings.Fields(strings.ReplaceAll(message, "setting ", "--"))
+func mentionedIn(message string, settings map[string]string) (names []string) {
+	words := strings.Fields(strings.NewReplacer("setting ", "--", "[", " [").Replace(message))
 	for i := range words {
 		words[i] = strings.TrimRight(strings.TrimLeft(words[i], `("`), `"):;,`)
 	}
-	eachSetting(s, func(name, _ string, field reflect.Value) {
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		hasName := slices.Contains(words, "--"+name) || slices.Contains(words, envvar.OfSetting(name))
-		value, _ := field.Interface().(string)
+		value := settings[name]
 		hasPlace := strings.ContainsAny(value, `/\.:`) && slices.Contains(words, value)
 		if hasName || hasPlace {
 			names = append(names, name)
 		}
-	})
+	}
 	return names
 }

@@ -16,16 +16,16 @@ import (
 
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/storage/datadir"
-	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
 func TestCauseOfAFailedStartHasNoValues(t *testing.T) {
 	for line, want := range map[string]string{
-		"log-levl: CANARY":         "its settings have the unknown name log-levl",
-		"Canary7: a":               "it cannot use its settings",
-		"election-timeout: CANARY": "it cannot use its setting election-timeout",
-		"auth-token: ~/CANARY":     "it cannot use its setting auth-token",
-		"tls-key: /CANARY":         "it cannot use its setting tls-key: " + syscall.EACCES.Error(),
+		"log-levl: CANARY":           "its settings have the unknown name log-levl",
+		"Canary7: a":                 "its settings have an unknown name",
+		"election-timeout: CANARY":   "its setting election-timeout has an invalid value",
+		"zone: a\nsecret: CANARY: b": "it cannot parse its settings file at line 2",
+		"auth-token: ~/CANARY":       "it cannot use its setting auth-token: invalid value … for …: …",
+		"tls-key: /CANARY":           "it cannot use its setting tls-key: " + syscall.EACCES.Error(),
 	} {
 		path := filepath.Join(t.TempDir(), "settings.yaml")
 		if err := os.WriteFile(path, []byte(line+"\ncluster: c\nname: n3\n"), 0o600); err != nil {
@@ -58,7 +58,7 @@ func TestFailedStartKeepsItsCause(t *testing.T) {
 	}
 }
 
-func TestSecondProcessReportsNoFailedStart(t *testing.T) {
+func TestFailedStartTellsNoStrangers(t *testing.T) {
 	check := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -78,19 +78,35 @@ func TestSecondProcessReportsNoFailedStart(t *testing.T) {
 	s := DefaultSettings()
 	s.DataDir = t.TempDir()
 	s.Peers.All = []string{"n2=" + voter.Addr().String()}
+	s.ReportFailedStart(t.Context(), syscall.EADDRINUSE)
+	if called.Load() {
+		t.Fatal("a process without credentials or an earlier run has sent a report")
+	}
 	dir := filepath.Join(s.DataDir, datadir.DiagnosisDir)
 	check(os.Mkdir(dir, 0o700))
 	check(os.WriteFile(filepath.Join(dir, "events.json"), fmt.Appendf(nil, `{"peer_addrs":{"voters":[%q]}}`, voter.Addr()), 0o600))
-
-	lock, err := vfs.OS().Lock(filepath.Join(s.DataDir, "LOCK"))
-	check(err)
-	s.ReportFailedStart(t.Context(), syscall.EADDRINUSE)
-	check(lock.Close())
-	if called.Load() {
-		t.Fatal("a running member was reported as failed")
-	}
 	s.ReportFailedStart(t.Context(), syscall.EADDRINUSE)
 	if !called.Load() {
 		t.Error("a stopped member was not reported")
+	}
+}
+
+func TestFailedStartNamesTheViolatedRule(t *testing.T) {
+	s := DefaultSettings()
+	s.Env = "CANARY"
+	if got := s.publicCause(s.Check()); !strings.HasSuffix(got, "invalid value … for --env: must be dev or prod") {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestStopFindsAMissingSecret(t *testing.T) {
+	s := DefaultSettings()
+	s.Log.configured = func() (string, error) { return "info", nil }
+	if got := s.nextStartFault(); got != "" {
+		t.Errorf("valid settings: %q", got)
+	}
+	s.Cluster.SecretFile = filepath.Join(t.TempDir(), "CANARY")
+	if got := s.nextStartFault(); !strings.Contains(got, "secret-file") || strings.Contains(got, "CANARY") {
+		t.Errorf("got %q", got)
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
+	"strings"
 
 	"github.com/concord-kv/concord/internal/config/configfile"
 	"github.com/concord-kv/concord/internal/input/usererr"
@@ -12,7 +14,7 @@ import (
 
 // readSettings reads a settings file, and returns a map from setting names to values. Each value is
 // the original text from the file. For example, 0123 is returned as "0123", although YAML defines
-// it as a number. After an unknown setting, it returns the known ones with the error.
+// it as a number. With an error, it returns the settings that are still readable.
 func readSettings(path string, names map[string]bool) (map[string]string, error) {
 	values := map[string]string{}
 	if path == "" {
@@ -20,7 +22,7 @@ func readSettings(path string, names map[string]bool) (map[string]string, error)
 	}
 	settings, err := configfile.ReadSettings(path)
 	if errors.As(err, new(*fs.PathError)) {
-		return nil, usererr.Usage(fmt.Errorf("read settings file: %w", err),
+		return nil, usererr.Usage(WithPublicCause(fmt.Errorf("read settings file: %w", err), "it cannot read its settings file"),
 			"Check the path in --config or CONCORD_CONFIG, and the permissions of the file.")
 	}
 	var unknown error
@@ -38,8 +40,27 @@ func readSettings(path string, names map[string]bool) (map[string]string, error)
 		return values, unknown
 	}
 	if err != nil {
-		return nil, usererr.Usage(fmt.Errorf("read settings file %s: %w", path, err),
+		return readableSettings(path), usererr.Usage(fmt.Errorf("read settings file %s: %w", path, withInvalidFile(err)),
 			"The file must be YAML with one setting per line, for example 'client-addr: 127.0.0.1:2379'.")
 	}
 	return values, nil
+}
+
+// readableSettings returns the lines of the form "name: value" in a file that is not valid YAML.
+// The result is a guess, and serves only to report the failed start.
+func readableSettings(path string) map[string]string {
+	const maxBytes = 1 << 20
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > maxBytes {
+		return nil
+	}
+	data, _ := os.ReadFile(path) // the caller has an error already
+	values := map[string]string{}
+	punctuation := strings.NewReplacer(`"`, "", "'", "", ", ", ",")
+	for line := range strings.Lines(string(data)) {
+		line, _, _ = strings.Cut(line, " #")
+		if name, value, ok := strings.Cut(strings.TrimSpace(line), ": "); ok {
+			values[name] = cmp.Or(values[name], strings.Trim(punctuation.Replace(value), "[] "))
+		}
+	}
+	return values
 }

@@ -81,8 +81,8 @@ func (s *Settings) checkStrayData() error {
 		if m.Name != s.Name && peers[m.Name] != "" {
 			continue // another member of this cluster
 		}
-		return usererr.Usage(
-			fmt.Errorf("%s contains the data of the member %s, but this member would start without data in %s", m.Dir, m.Name, s.DataDir),
+		err := fmt.Errorf("%s contains the data of the member %s, but this member would start without data in %s", m.Dir, m.Name, s.DataDir)
+		return usererr.Usage(WithPublicCause(err, "its default data directory is empty, but its machine has the data of "+m.Name),
 			fmt.Sprintf("To use the data, set --name %s --data-dir %s (name and data-dir in a settings file). "+
 				"To start without them, set --data-dir to a new directory.", quote.Shell(m.Name), quote.Shell(m.Dir)))
 	}

@@ -54,7 +54,8 @@ func (s *Settings) checkKeyFiles(dir string, names ...string) error {
 	for _, name := range names {
 		path := filepath.Join(dir, name)
 		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-			return usererr.Usage(fmt.Errorf("this member of the cluster %s has lost its key file %s", s.Cluster.Name, path),
+			lost := fmt.Errorf("this member of the cluster %s has lost its key file %s", s.Cluster.Name, path)
+			return usererr.Usage(WithPublicCause(lost, "it has lost its key file "+name),
 				"Run 'concord cluster invite' on another member, and 'concord join' with the new token on this machine; the data remains. "+
 					"Without another member, restore the directory from your archive of the keys.")
 		}

@@ -135,7 +135,7 @@ func (p *memberProcess) run(ctx context.Context, s Settings) (again bool, err er
 	}
 	m := process.Member{
 		Dir: s.DataDir, Options: append(opts, concord.ClientAddrs(s.Advertise...)), Server: cfg, Limits: s.Limits, Traces: &traces,
-		SharesProcess: s.embedded,
+		SharesProcess: s.embedded, NextStartFault: s.nextStartFault,
 	}
 	if p.app != nil {
 		p.app.forgetStart()

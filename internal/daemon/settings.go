@@ -94,7 +94,7 @@ func setFlag(flags *pflag.FlagSet, name, value, source string) error {
 	if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
 		err = invalid.Unwrap()
 	}
-	return usererr.Usagef("%w", flagvalue.InvalidValue(source, flags.Lookup(name), value, err))
+	return usererr.Usagef("%w", WithInvalidSetting(flagvalue.InvalidValue(source, flags.Lookup(name), value, err), name))
 }
 
 // settingKeys returns the names of all settings, including former names.
@@ -167,7 +167,7 @@ func unknownSetting(text, unknown string, names map[string]bool) error {
 			hint = "The name of the setting is " + name + ", or " + envvar.OfSetting(name) + " in the environment."
 		}
 	}
-	return usererr.Usage(&unknownNameError{error: errors.New(text), name: unknown}, hint)
+	return usererr.Usage(WithUnknownName(errors.New(text), unknown), hint)
 }
 
 // otherVariables matches the CONCORD_ environment variables that are allowed although they are not

@@ -20,6 +20,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/daemon/process"
 	"github.com/concord-kv/concord/internal/input/usererr"
+	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/telemetry/tracing"
 	"github.com/concord-kv/concord/internal/text/duration"
@@ -246,8 +247,8 @@ func (v etcdValues) createCertificate(f *certs.Files, use string, flags ...strin
 	return err
 }
 
-// peerTLS returns the option for TLS between members, or nil if the URLs do not use https.
-func (v etcdValues) peerTLS(log *slog.Logger) (concord.Option, error) {
+// peerTLS returns the settings for TLS between members, or nil if the URLs do not use https.
+func (v etcdValues) peerTLS(log *slog.Logger) (*member.TLSConfig, error) {
 	listen := v.urls("listen-peer-urls")
 	encrypted := slices.ContainsFunc(listen, func(u url.URL) bool { return usesTLS(&u) })
 	for _, u := range append(listen, v.urls("initial-advertise-peer-urls")...) {
@@ -287,7 +288,7 @@ func (v etcdValues) peerTLS(log *slog.Logger) (concord.Option, error) {
 		return nil, err
 	}
 	cfg, err := source.Server()
-	return concord.PeerTLS(cfg, source.Client), err
+	return &member.TLSConfig{Server: cfg, Client: source.Client}, err
 }
 
 // logLevels contains the log levels of etcd.

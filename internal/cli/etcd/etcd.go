@@ -49,6 +49,10 @@ func NewEtcdCommand(std cmdutil.Streams) *cobra.Command {
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		values, notes, err := parseEtcd(std, args, os.Environ())
+		if err != nil {
+			usable, cause := usableValues(args, err)
+			usable.reportFailedStart(cmd.Context(), nil, cause)
+		}
 		if values == nil {
 			return err
 		}

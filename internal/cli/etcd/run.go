@@ -20,6 +20,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/daemon"
 	"github.com/concord-kv/concord/internal/daemon/process"
 	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/sys/envvar"
@@ -32,6 +33,13 @@ import (
 func runEtcd(
 	ctx context.Context, std cmdutil.Streams, v etcdValues, warnings []startupWarning, read func() (etcdValues, error),
 ) (err error) {
+	hasServed := false
+	defer func() {
+		if err != nil && !hasServed {
+			members, _ := v.members() // an invalid list names nobody
+			v.reportFailedStart(ctx, members, err)
+		}
+	}()
 	level := new(slog.LevelVar)
 	log, closeLog, err := v.logger(std, level)
 	if err != nil {
@@ -60,7 +68,11 @@ func runEtcd(
 	m := process.Member{
 		Dir: v.text("data-dir"), Server: v.serverConfig(log), Limits: limits,
 		Cluster: func(node *concord.Node) kv.Cluster { return etcdCluster{node, v} },
-		Serving: func(node *concord.Node) []process.Task { return []process.Task{v.logReady(node, log)} },
+		Serving: func(node *concord.Node) []process.Task {
+			hasServed = true
+			return []process.Task{v.logReady(node, log)}
+		},
+		NextStartFault: func() string { return v.nextStartFault(read) },
 	}
 	if v.enabled("enable-distributed-tracing") {
 		m.Traces = new(v.tracing())
@@ -102,7 +114,7 @@ func (v etcdValues) memberOptions(log *slog.Logger, started bool) ([]concord.Opt
 	if err != nil || peers == nil {
 		return opts, err
 	}
-	return append(opts, peers), nil
+	return append(opts, concord.PeerTLS(peers.Server, peers.Client)), nil
 }
 
 // etcdLimits returns Concord's defaults for the limits that have no flag in etcd.
@@ -130,7 +142,8 @@ func (s etcdCluster) MemberRules() (strict bool, maxLearners int) {
 func (v etcdValues) prepareDataDir(log *slog.Logger) (started bool, err error) {
 	dir := v.text("data-dir")
 	if _, err := os.Stat(filepath.Join(dir, "member", "snap", "db")); err == nil {
-		return false, usererr.WithHint(fmt.Errorf("%s contains data of etcd", dir),
+		err := daemon.WithPublicCause(fmt.Errorf("%s contains data of etcd", dir), "its data directory contains data of etcd")
+		return false, usererr.WithHint(err,
 			"Save a snapshot with etcdctl, start this member with another --data-dir, and copy the data with 'concord import etcd --file'.")
 	}
 	if started, err = backup.Started(dir); err != nil || !started {

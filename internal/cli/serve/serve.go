@@ -9,6 +9,8 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/daemon"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
+	"github.com/concord-kv/concord/internal/input/usererr"
+	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 )
 
@@ -42,9 +44,13 @@ func NewServeCommand(std cmdutil.Streams) *cobra.Command {
 		hasServed := false
 		s.OnServing = func() { hasServed = true }
 		defer func() {
-			if err != nil && !hasServed {
+			if err == nil {
+				return
+			}
+			if !hasServed || usererr.IsUsage(err) {
 				s.ReportFailedStart(cmd.Context(), err)
 			}
+			err = member.MarkReported(err)
 		}()
 		if err := s.Load(cmd.Flags(), config); err != nil {
 			return err

@@ -36,6 +36,8 @@ type Member struct {
 	// SharesProcess is true if the member runs inside an application. Run then changes no setting
 	// of the Go runtime or of OpenTelemetry.
 	SharesProcess bool
+	// NextStartFault is the same as in [member.Process].
+	NextStartFault func() string
 }
 
 // Run opens the member, and serves clients until ctx ends or the member stops. It reports the state
@@ -117,6 +119,7 @@ func (m *Member) open(ctx context.Context, sd *Systemd) (*concord.Node, error) {
 	for _, l := range m.Server.Listeners {
 		opts = append(opts, concord.ExcludeFromHealthChecks(l.Addr().String()))
 	}
+	ctx = member.WithProcess(ctx, member.Process{Shared: m.SharesProcess, NextStartFault: m.NextStartFault})
 	node, err := concord.Open(member.WithRelease(ctx, os.Getenv(ReleaseVariable)), m.Dir, opts...)
 	if err != nil {
 		return nil, err
