@@ -1,0 +1,102 @@
+# shellcheck shell=bash
+# The incidents of the script run in which a process stops, crashes or cannot start.
+# shellcheck disable=SC2154 # the script run sets pids
+
+incident_unknown_flag() { fails_to_start 'unknown name snapshot-count' --snapshot-count 5; }
+incident_invalid_combination() { fails_to_start 'join-only and --bootstrap-expect cannot be combined' --join-only; }
+incident_wrong_directory() { fails_to_start 'not a directory' --data-dir secret/data; }
+incident_installed_unparsable_settings() {
+	sleep 2 && stop 3 && cd n3/member && sed -i '1i log-level: a: b' concord.yaml || return
+	prints 'settings file' on 3 "$CONCORD" serve --config concord.yaml
+	finds 'n3 has failed .*cannot parse its settings file' 'remove the cause'
+	sed -i 1d concord.yaml && launch 3 serve --config concord.yaml && recovers
+}
+incident_locked_directory() {
+	sleep 2
+	prints 'in use' on 3 "$CONCORD" serve --cluster test --no-multicast --secret-file secret --data-dir n3/data --client-addr 127.0.0.1:1
+	is_healthy
+	stop 3 KILL
+	first 'n3 .*connection refused' # the second process has left no cause
+	flock -F n3/data/LOCK sleep 300 &
+	local holder=$!
+	sleep 1 && start 3
+	finds 'n3 has failed .*data directory is in use' 'remove the cause'
+	kill $holder && start 3 && recovers
+}
+incident_stop_signal() { stop 3 && expect 'n3 .*stopped cleanly after a signal' 'start n3 again' start 3; }
+incident_deleted_secret() {
+	cp secret own && restart 3 --secret-file own
+	rm own && stop 3 && start 3 --secret-file own
+	finds 'n3 has failed .*secret-file: no such file' 'remove the cause'
+	cp secret own && start 3 --secret-file own && recovers
+}
+incident_hung_start() {
+	sleep 2 && stop 3 && mount_disk n4 && mv n3/data n4 && fsfreeze -f n4
+	start 3 --data-dir n4/data
+	finds 'n3 has failed .*file system .* has not responded' 'remove the cause'
+	fsfreeze -u n4 && recovers
+}
+incident_new_member_fails() {
+	start 4 --tls-cert gone.pem --tls-key gone.key
+	finds 'new member n4 cannot start.*no such file' 'start the new member again'
+	start 4 && recovers
+}
+
+# exhaust_memory ends n3 by forbidding further allocations.
+exhaust_memory() {
+	prlimit --pid "${pids[3]}" --core=0 --data=$(($(awk '/VmData/ { print $2 }' "/proc/${pids[3]}/status") * 1024 + 2000000))
+	for _ in {1..8}; do if kill -0 "${pids[3]}"; then fill 10; fi; done
+	if kill -0 "${pids[3]}"; then return 1; fi
+}
+incident_out_of_memory() {
+	exhaust_memory
+	start 3
+	finds 'n3 has started after a crash.*(out of|allocate) memory' 'more memory'
+	exhaust_memory
+	finds 'n3 has failed .*(out of|allocate) memory' 'remove the cause'
+	start 3 && recovers
+}
+incident_file_size_limit() {
+	prlimit --pid "${pids[3]}" --fsize=500000 && fill 1
+	finds 'n3 has failed .*file too large' 'remove the cause'
+	wait "${pids[3]}" || true
+	start 3
+	finds 'n3 has started .*file too large' 'remove this cause'
+	recovers
+}
+incident_watchdog() {
+	stop 3 ABRT && start 3
+	finds 'n3 has started after a crash.*SIGABRT' watchdog
+	recovers
+}
+incident_small_heap() {
+	GOMEMLIMIT=4MiB restart 3 && keep fill 1
+	finds 'n3 has collected garbage.*GOMEMLIMIT is 4 MiB' 'remove GOMEMLIMIT'
+	touch repaired && restart 3 && recovers
+}
+incident_autopilot_off() {
+	c cluster autopilot --enabled=false && stop 3 && c cluster remove n3 && start 4
+	finds 'autopilot is off, so it does not promote n4' 'turn the autopilot on'
+	c cluster autopilot --enabled && recovers
+}
+
+start_etcd() {
+	launch "$1" etcd "${@:2}" --name "n$1" --data-dir "n$1/etcd" \
+		--listen-client-urls "http://10.0.0.$1:2379" --advertise-client-urls "http://10.0.0.$1:2379" \
+		--listen-peer-urls "http://10.0.0.$1:2380" --initial-advertise-peer-urls "http://10.0.0.$1:2380" \
+		--initial-cluster n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380,n3=http://10.0.0.3:2380
+}
+incident_etcd_starts() {
+	unset CONCORD_TOKEN_FILE
+	stop 1 KILL && stop 2 KILL && stop 3 KILL
+	start_etcd 1 && start_etcd 2 && start_etcd 3
+	await c put kept yes
+	sleep 3 && stop 3 && start_etcd 3 --snapshot-cuont 5
+	finds 'n3 has failed .*unknown name snapshot-cuont' 'remove the cause'
+	start_etcd 3 --cert-file gone.pem --key-file gone.key
+	finds 'n3 has failed .*cert-file: no such file' 'remove the cause'
+	mv n3/etcd n3/away && start_etcd 3 --initial-cluster-state existing
+	finds 'n3 has failed .*another data directory' 'remove the cause'
+	wait "${pids[3]}" || true
+	rm -r n3/etcd && mv n3/away n3/etcd && start_etcd 3 && recovers
+}
