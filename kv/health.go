@@ -173,6 +173,12 @@ func repairAdvice(failed []*MemberOverview) string {
 		return "repair the disk or the file system of " + m.Label() + " (see the kernel's log), and start it again; " + removalAdvice(m)
 	case m.Failure != "":
 		return "remove the cause of the failure of " + m.Label() + "; its log names the next step"
+	case strings.Contains(m.Fault, "quarantined"):
+		return "stop " + m.Label() + ", keep a copy of its data directory, and start it with the setting rejoin"
+	case strings.Contains(m.Fault, "memory limit"):
+		return "give " + m.Label() + " more memory and raise its limit, or delete keys"
+	case strings.Contains(m.Fault, "does not respond") && m.Up():
+		return "check whether the process of " + m.Label() + " is paused, and its link to the leader"
 	case strings.Contains(m.Fault, "link"):
 		return "check the network interfaces, the bandwidth, the firewall and the MTU between the leader and " + m.Label()
 	case m.Up():

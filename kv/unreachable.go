@@ -29,6 +29,10 @@ var connectionFaults = []connectionFault{
 		next:  "start NAME with its own data directory, and with an address that no other process uses",
 	},
 	{words: []string{"another secret"}, cause: "another secret or cluster name", next: "compare the settings cluster and secret-file of NAME"},
+	{
+		words: []string{"rejected the certificate of this member"}, cause: "it rejects the certificate of the member that asks",
+		next: "check the peer CA file and the clock of NAME, and the peer certificates of the others",
+	},
 	{words: []string{"x509: ", "certificate"}, cause: "a certificate is rejected", next: "check the peer certificate and the clock of NAME"},
 	{words: []string{"of the peer protocol"}, cause: "an incompatible version", next: "run the same version on NAME as on the others"},
 	{
@@ -47,6 +51,10 @@ var connectionFaults = []connectionFault{
 
 // connectionFault returns why m has sent no report. The cause is never empty if m.Err is set.
 func (m *MemberOverview) connectionFault() connectionFault {
+	if m.hasStrayLoopback() {
+		next := "restart " + m.Label() + " with a peer address of its network"
+		return connectionFault{cause: "it advertises a loopback address", next: next}
+	}
 	for _, fault := range connectionFaults {
 		if slices.ContainsFunc(fault.words, func(words string) bool { return strings.Contains(m.Err, words) }) {
 			fault.next = strings.ReplaceAll(fault.next, "NAME", m.Label())
@@ -54,6 +62,15 @@ func (m *MemberOverview) connectionFault() connectionFault {
 		}
 	}
 	return connectionFault{cause: strings.ReplaceAll(m.Err, "\n", "; ")}
+}
+
+// hasStrayLoopback reports whether a member on another machine has an additional loopback address,
+// at which the asking member has reached itself. m.Err has a line for each address.
+func (m *MemberOverview) hasStrayLoopback() bool {
+	isLoopback := func(line string) bool { return strings.Contains(line, " 127.") || strings.Contains(line, " [::1]:") }
+	isMisdirected := func(line string) bool { return isLoopback(line) && strings.Contains(line, "belongs to member") }
+	lines := strings.Split(m.Err, "\n")
+	return slices.ContainsFunc(lines, isMisdirected) && len(slices.DeleteFunc(lines, isLoopback)) > 0
 }
 
 // evidence returns the error of the request to m in parentheses, or "".
