@@ -22,6 +22,12 @@ func (n *Node) newDoctor() *doctor.Doctor {
 			}
 			return gossip.of(kv.Member{ID: id, PeerAddrs: n.listedAddrs(id)}, n.discovery.Processes())
 		},
+		BrokenSources: func() []discovery.Problem {
+			if n.discovery == nil {
+				return nil
+			}
+			return n.discovery.BrokenSources()
+		},
 	}, n.record)
 }
 

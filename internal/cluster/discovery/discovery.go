@@ -23,6 +23,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -328,3 +329,22 @@ func (d *Discovery) Problems() []Problem { return d.problems.list() }
 
 // GossipAddr returns the gossip address of this process, as IP:PORT; empty if it does not gossip.
 func (d *Discovery) GossipAddr() string { return d.registry.gossipAddr() }
+
+var errInvalidSeed = errors.New("a line of the file is neither HOST nor HOST:PORT")
+
+// BrokenSources returns the failures of the seed file, and of the names in [Seeds.DNS]. It omits
+// single seeds, which also fail if their member has stopped or was replaced.
+func (d *Discovery) BrokenSources() (broken []Problem) {
+	for _, p := range d.Problems() {
+		if p.Source != SourceSeeds || p.Target == "" {
+			continue
+		}
+		if p.Target == d.cfg.Seeds.File || slices.Contains(d.cfg.Seeds.DNS, p.Target) {
+			broken = append(broken, p)
+		} else if _, _, err := parseSeed(p.Target); err != nil {
+			p.Target, p.Err = d.cfg.Seeds.File, errInvalidSeed // a wrong file can contain a secret
+			broken = append(broken, p)
+		}
+	}
+	return broken
+}

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -33,6 +34,39 @@ func (t *Transport) Call(ctx context.Context, addr string, payload []byte) ([]by
 		return nil, contextError(ctx, err)
 	}
 	return response, err
+}
+
+// Probe returns nil if a peer accepts a new connection at one of its addresses, and otherwise the
+// error of the first address. It does not affect the established connections.
+func (t *Transport) Probe(ctx context.Context, id uint64) (failure error) {
+	p := (*t.peers.Load())[id]
+	if p == nil {
+		return errNoAddress
+	}
+	for _, addr := range *p.addrs.Load() {
+		err := t.probeAddr(ctx, addr, id)
+		if err == nil {
+			return nil
+		}
+		failure = cmp.Or(failure, err)
+	}
+	return cmp.Or(failure, errNoAddress)
+}
+
+func (t *Transport) probeAddr(ctx context.Context, addr string, id uint64) error {
+	ctx, cancel := context.WithTimeout(ctx, t.cfg.HandshakeTimeout)
+	defer cancel()
+	h := t.hello(0)
+	h.purpose = purposeCall
+	conn, w, err := t.dial(ctx, addr, h)
+	if err != nil {
+		return err
+	}
+	conn.Close()
+	if w.id != id {
+		return &RejectedError{Reason: WrongMember, Addr: addr, ID: w.id, WantID: id}
+	}
+	return nil
 }
 
 func (t *Transport) serveCall(conn net.Conn) error {

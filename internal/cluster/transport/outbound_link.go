@@ -3,6 +3,7 @@ package transport
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"net"
 	"sync"
@@ -23,6 +24,7 @@ type outboundLink struct {
 
 	once   sync.Once
 	closed chan struct{} // closed by fail
+	cutErr error         // set by fail if the link broke while the peer was responding
 }
 
 // newOutboundLink returns a link that has send queues but no connections yet.
@@ -83,6 +85,10 @@ func (l *outboundLink) start(wg *sync.WaitGroup) {
 func (l *outboundLink) fail(err error) {
 	l.once.Do(func() {
 		p := l.p
+		wasResponding := p.t.now()-time.Duration(p.lastPong.Load()) < p.t.cfg.PeerTimeout/2
+		if wasResponding && !l.replaced.Load() && !errors.Is(err, net.ErrClosed) {
+			l.cutErr = err
+		}
 		p.link.CompareAndSwap(l, nil)
 		if !l.replaced.Load() {
 			p.reportDown(l.incarnation, l.opened)

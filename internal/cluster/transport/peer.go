@@ -60,11 +60,13 @@ type peer struct {
 	// Bytes, including frame headers.
 	sent, received atomic.Uint64
 
-	mu           sync.Mutex      // also serializes PeerUp and PeerDown
-	lastLoss     uint64          // sequence number of the newest link at the time of the last PeerDown
-	lastLossAt   time.Duration   // time of the last PeerDown
-	reportedUp   bool            // the last notification was PeerUp
-	err          error           // of the last attempt to connect
+	mu           sync.Mutex    // also serializes PeerUp and PeerDown
+	lastLoss     uint64        // sequence number of the newest link at the time of the last PeerDown
+	lastLossAt   time.Duration // time of the last PeerDown
+	reportedUp   bool          // the last notification was PeerUp
+	err          error         // of the last attempt to connect
+	cuts         uint64        // see PeerStatus.Cuts
+	cutErr       error
 	loggedErrors map[string]bool // errors that were logged since the last link
 }
 
@@ -100,6 +102,7 @@ func (p *peer) status() PeerStatus {
 	}
 	p.mu.Lock()
 	s.Err = p.err
+	s.Cuts, s.CutErr = p.cuts, p.cutErr
 	p.mu.Unlock()
 	return s
 }
@@ -108,14 +111,17 @@ func (p *peer) status() PeerStatus {
 // Transport.Run ends.
 func (p *peer) run() {
 	var wait time.Duration
+	var previous *outboundLink
 	for attempt := 0; p.ctx.Err() == nil; attempt++ {
 		l, err := p.connect(attempt)
 		p.recordResult(err)
 		p.dormant.Store(err != nil && p.isLongGone())
 		if err == nil {
 			began := p.t.now()
+			p.countCut(previous, l)
 			p.link.Store(l)
 			for l != nil {
+				previous = l
 				l = l.serve()
 			}
 			if p.t.now()-began >= lastRetry {
@@ -128,6 +134,18 @@ func (p *peer) run() {
 			attempt = -1 // the addresses may be new: start with the first one
 		}
 	}
+}
+
+// countCut examines a lost link, which can be nil. Only the next link shows whether the peer has
+// restarted.
+func (p *peer) countCut(lost, next *outboundLink) {
+	if lost == nil || lost.cutErr == nil || lost.incarnation != next.incarnation {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.cuts++
+	p.cutErr = lost.cutErr
 }
 
 // isLongGone reports whether the peer is optional, and has given no sign of life for a long time.

@@ -405,6 +405,10 @@ type PeerStatus struct {
 	// Sent and Received count the bytes of the messages exchanged with this peer. They exclude TLS
 	// overhead, data streams such as snapshots, and request-response calls.
 	Sent, Received uint64
+	// Cuts counts the connections that broke while the peer was responding, and that were not
+	// ended by its restart. CutErr is the error of the last one.
+	Cuts   uint64
+	CutErr error
 	// Err is the error of the last attempt to connect, or nil.
 	Err error
 }

@@ -1,28 +1,35 @@
 package doctor
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
 	"testing"
 
-	"github.com/concord-kv/concord/internal/cluster/transport"
-	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/kv"
 )
 
 func TestRejectedCertificateKeepsItsCause(t *testing.T) {
-	for _, reachesOther := range []bool{false, true} {
-		e := newExamination()
-		rejected := errors.New("the other process rejected the certificate of this member")
-		e.checkDirections([]transport.PeerStatus{{ID: 2, Inbound: true, Err: rejected}, {Connected: reachesOther}}, nil)
-		e.add(wiring.StrayRequests, "", "", "connections of a client at 10.0.0.11 are refused: %s (certificate usage)", peerRefused)
-		if got := explainRejection(e.all, kv.Member{Name: "n1", PeerAddrs: []string{"10.0.0.1:2380"}}); len(got) != 2 {
-			t.Errorf("the refusal of another address was merged: %v", got)
+	e := newExamination()
+	e.RefusedPeer(nil, &tls.CertificateVerificationError{
+		UnverifiedCertificates: []*x509.Certificate{{DNSNames: []string{"n2.test"}}}, Err: errors.New("key usage"),
+	})
+	all := e.rejections([]kv.Member{
+		{ID: 2, Name: "n2", PeerAddrs: []string{"n2.test:2380"}}, {ID: 3, Name: "n3", PeerAddrs: []string{"n3.test:2380"}},
+	})
+	for f, want := range map[kv.Finding]bool{
+		{Kind: "peer_port", Subject: "n1"}:           true,
+		{Kind: "peer_port", Subject: "n2"}:           true,
+		{Kind: "peer_port", Subject: "n3"}:           false,
+		{Kind: "peer_port", Subject: "n2", Ended: 1}: false,
+		{Kind: "member_down", Subject: "n2"}:         false,
+	} {
+		if got := describeRejection(f, all); strings.Contains(got, "key usage") != want {
+			t.Errorf("%s of %s: got %q", f.Kind, f.Subject, got)
 		}
-		got := explainRejection(e.all, kv.Member{Name: "n1", PeerAddrs: []string{"10.0.0.11:2380"}})
-		checkFound(t, got, "of n1 is rejected (certificate usage)")
 	}
 }
 
@@ -37,7 +44,7 @@ func TestAdviceNamesTheAdvertisedAddress(t *testing.T) {
 		{Member: kv.Member{ID: 1, Name: "n1"}, Connected: true, Report: new(kv.MemberReport)},
 		{Member: kv.Member{ID: 2, Name: "n2"}, Connected: true, Err: "dial tcp 172.17.0.1:2380: network is unreachable"},
 	}}
-	if got := fmt.Sprint(newExamination().findingsOf(t.Context(), &o)); !strings.Contains(got, "--peer-advertise of n2") {
+	if got := fmt.Sprint(newExamination().findingsOf(&o)); !strings.Contains(got, "--peer-advertise of n2") {
 		t.Errorf("got %s", got)
 	}
 }

@@ -31,11 +31,14 @@ type Response struct {
 	History history         `json:"history"`
 	Keys    []kv.KeyUse     `json:"keys"`
 	Files   []kv.MemberFile `json:"files"`
+	// Members of 0.5.0 send neither of the following fields.
+	DialErrors map[kv.MemberID]string `json:"dial_errors,omitempty"`
+	Rejections []rejection            `json:"rejections,omitempty"`
 }
 
 // Serve responds to a member.
 func (d *Doctor) Serve(ctx context.Context, r Request) (*Response, error) {
-	response := &Response{Member: d.host.ID}
+	response := &Response{Member: d.host.ID, DialErrors: d.dialErrors(), Rejections: d.rejections(d.host.Machine.Members())}
 	var group sync.WaitGroup
 	if r.Diagnosis.Keys {
 		group.Go(func() { response.Keys = d.sample() })
@@ -103,7 +106,7 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 		return all, err
 	}
 	health := o.Health()
-	all = kv.Diagnosis{Summary: health.Summary, Serving: health.Serving(), Findings: d.findingsOf(ctx, &o), Missing: []string{}}
+	all = kv.Diagnosis{Summary: health.Summary, Serving: health.Serving(), Findings: d.findingsOf(&o), Missing: []string{}}
 	responses := make([]*Response, len(o.Members))
 	errs := make([]error, len(o.Members))
 	var group sync.WaitGroup
@@ -113,6 +116,7 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 	group.Wait()
 	measured := map[problem]bool{}
 	seenAt := witnesses{}
+	var rejections []rejection
 	for i, response := range responses {
 		m := &o.Members[i]
 		if m.ID == o.Leader && m.Report != nil {
@@ -121,6 +125,7 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 		if errs[i] == nil {
 			d.hideKeys(ctx, response)
 			response.History.markMeasured(measured)
+			rejections = append(rejections, response.Rejections...)
 			known := len(all.Findings)
 			merge(&all, m, response, r.Since)
 			seenAt.add(m.Label(), all.Findings[known:])
@@ -132,8 +137,8 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 			all.Findings = append(all.Findings, silent.Findings()...)
 		}
 	}
-	for i := range o.Members {
-		all.Findings = explainRejection(all.Findings, o.Members[i].Member)
+	for i, f := range all.Findings {
+		all.Findings[i].Problem += describeRejection(f, rejections) + describeBrokenLinks(f, o.Members, responses)
 	}
 	all.Findings = summarize(withoutRemoved(all.Findings, &o, r.Since), measured)
 	all.Keys = mostUsed(all.Keys)

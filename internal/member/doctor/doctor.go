@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/concord-kv/concord/internal/cluster/discovery"
 	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/member/access"
@@ -49,6 +50,8 @@ type Host struct {
 	Store kv.KV
 	// GossipAddr returns "" for an unknown address.
 	GossipAddr func(kv.MemberID) string
+	// BrokenSources returns the sources of discovery that cannot be read.
+	BrokenSources func() []discovery.Problem
 }
 
 // Doctor implements [wiring.Doctor].
@@ -57,9 +60,8 @@ type Doctor struct {
 	Sampler
 	host     Host
 	removals removals
-	// runs is true once [Doctor.Run] has started. Until then, diagnostic checks must not connect to
-	// other members.
-	runs atomic.Bool
+	// probed contains, by peer, why new connections fail; see [Doctor.watchConnections].
+	probed atomic.Pointer[map[uint64]error]
 	// timerDelay is 0 unless the process lacks CPU time. It is then the longest recent delay of a
 	// timer, in nanoseconds; see [starvation].
 	timerDelay atomic.Int64
@@ -99,7 +101,6 @@ func (d *Doctor) InvalidToken(token string, from netip.Addr) *wiring.ExpiredToke
 // Run repeats the diagnostic checks of the member until ctx ends. Each check has its own goroutine,
 // because a hung disk or network connection can block a check.
 func (d *Doctor) Run(ctx context.Context) error {
-	d.runs.Store(true)
 	dir := filepath.Join(d.host.Dir, datadir.DiagnosisDir)
 	d.setMembers(d.host.Machine.Members())
 	own := &ownExamination{Doctor: d, crashed: d.open(dir)}
@@ -108,10 +109,11 @@ func (d *Doctor) Run(ctx context.Context) error {
 	defer group.Wait()
 	group.Go(func() { d.watchPauses(ctx) })
 	group.Go(func() { d.watchTimers(ctx) })
+	group.Go(func() { d.watchConnections(ctx) })
 	cluster := lingering(d.clusterExamination(), d.idsOf)
 	for name, examine := range map[string]func(context.Context) []kv.Finding{ // the order has no effect
 		"own": own.run, "ports": d.portExamination(), "cluster": cluster, "data": d.dataExamination(),
-		"machines": d.machineExamination(),
+		"machines": d.machineExamination(), "network": d.networkExamination(),
 	} {
 		group.Go(func() {
 			for {
@@ -243,7 +245,7 @@ func (d *Doctor) clusterExamination() func(context.Context) []kv.Finding {
 		if err != nil || !o.Commits {
 			return nil
 		}
-		return seen.confirmed(d.findingsOf(ctx, &o))
+		return seen.confirmed(d.findingsOf(&o))
 	}
 }
 
@@ -289,12 +291,15 @@ func lingering(examine func(context.Context) []kv.Finding, idsOf func(name strin
 	}
 }
 
-func (d *Doctor) findingsOf(ctx context.Context, o *kv.Overview) []kv.Finding {
-	found := append(o.Findings(), d.closedToNewConnections(ctx, o)...)
+func (d *Doctor) findingsOf(o *kv.Overview) []kv.Finding {
+	found := o.Findings()
 	for i, f := range found { // a member reports the faults of its disk itself
 		if f.Kind == "member_fault" && strings.HasSuffix(f.Problem, " the leader") {
 			found[i].Problem += ", and reports no fault of its disk"
 			found[i].Next = "check the link of " + f.Subject + " for lost packets and congestion"
+		}
+		if f.Kind == "link" && f.Subject == "" {
+			found[i].Next += ", and their routes ('ip route get')"
 		}
 		if f.Kind == "no_report" && strings.Contains(f.Problem, "dial tcp") {
 			found[i].Next = "if this address is wrong, correct --peer-advertise of " + f.Subject + "; otherwise " + f.Next

@@ -1,10 +1,6 @@
 package doctor
 
 import (
-	"context"
-	"errors"
-	"net"
-	"os"
 	"slices"
 	"time"
 
@@ -16,21 +12,56 @@ import (
 type link struct {
 	roundTrips []time.Duration
 	packets    []packets
+	cuts       cuts
 }
 
-// checkLinks reports the links that lose packets or are slow. sent contains the packets since the
-// previous call, by peer address.
+// cuts contains the times at which the connections to a running peer last broke.
+type cuts struct {
+	count uint64
+	times []time.Time
+}
+
+// period takes the current count, and returns the mean time between the last cuts. It returns 0 if
+// they are rare, or if the next one is overdue.
+func (c *cuts) period(count uint64, now time.Time) time.Duration {
+	const minCuts, maxPeriod, tolerance = 3, 100 * time.Second, 15 * time.Second
+	if count != c.count {
+		c.count = count
+		c.times = appendBounded(c.times, minCuts, now)
+	}
+	if len(c.times) < minCuts {
+		return 0
+	}
+	last := c.times[minCuts-1]
+	period := last.Sub(c.times[0]) / (minCuts - 1)
+	if period > maxPeriod || now.Sub(last) > period+tolerance {
+		return 0
+	}
+	return period
+}
+
+// checkLinks reports the links that are cut, lose packets or are slow. sent contains the packets
+// since the previous call, by peer address.
 func (e *ownExamination) checkLinks(peers []transport.PeerStatus, sent map[string]packets) {
 	const lossPeriod = 20 * time.Second
 	before := e.links
 	e.links = map[uint64]link{}
 	for _, p := range peers {
-		l := before[p.ID]
+		l, isKnown := before[p.ID]
+		if !isKnown {
+			l.cuts.count = p.Cuts
+		}
+		name := e.nameOf(kv.MemberID(p.ID).String())
+		if period := l.cuts.period(p.Cuts, time.Now()); period > 0 && p.Silent < interval {
+			e.add("slow_link", name, "find the firewall, NAT or proxy between them that ends connections; raise its timeouts, or bypass it",
+				"the connections from %s to %s are cut about every %s, although both keep running (%v)",
+				e.host.Name, name, kv.FormatDuration(period.Round(time.Second)), p.CutErr)
+		}
 		// The figures of a silent peer describe its absence, and not its link.
 		if p.Connected && p.Silent < max(interval, e.host.ElectionTimeout) && p.RoundTrip > 0 {
 			l.roundTrips = appendBounded(l.roundTrips, int(untilNoticed/interval), p.RoundTrip)
 			l.packets = appendBounded(l.packets, int(lossPeriod/interval), sent[p.Addr])
-			e.checkLink(e.nameOf(kv.MemberID(p.ID).String()), l)
+			e.checkLink(name, l)
 		}
 		if p.Silent < lossPeriod {
 			e.links[p.ID] = l
@@ -75,42 +106,4 @@ func lostPercent(recent []packets) uint32 {
 		return 0
 	}
 	return percent
-}
-
-// checkDirections reports why this member cannot connect to a peer that connects to it. Only this
-// member knows the error. The links of learners are not critical, and have the finding "learner".
-func (e *ownExamination) checkDirections(peers []transport.PeerStatus, members []kv.Member) {
-	isLearner := func(id kv.MemberID) bool {
-		return slices.ContainsFunc(members, func(m kv.Member) bool { return m.ID == id && m.Learner })
-	}
-	if isLearner(e.host.ID) {
-		return
-	}
-	self := e.host.Name
-	reachesNone := len(peers) > 1 && !slices.ContainsFunc(peers, func(p transport.PeerStatus) bool { return p.Connected })
-	for _, p := range peers {
-		isOneWay := p.Inbound && !p.Connected && p.Err != nil && !isHandshakeTimeout(p.Err)
-		name := e.nameOf(kv.MemberID(p.ID).String())
-		if !isOneWay || name == "" || isLearner(kv.MemberID(p.ID)) {
-			continue
-		}
-		if !reachesNone {
-			e.all = append(e.all, e.closed(kv.Member{Name: name}, "peer", p.Err)...)
-			continue
-		}
-		next := "check the firewall for outgoing connections, the routes and the peer certificate of " + self
-		if errors.As(p.Err, new(*net.DNSError)) {
-			next = resolverAdvice(self)
-		}
-		e.add("peer_port", self, next, "%s can connect to no other member, although %s connects to it (%v)", self, name, p.Err)
-	}
-}
-
-// isHandshakeTimeout reports whether an open port has stayed silent, as it does with a wrong MTU.
-// The finding "unresponsive" has the advice for that.
-func isHandshakeTimeout(err error) bool {
-	if failure, ok := errors.AsType[*net.OpError](err); ok && failure.Op == "dial" {
-		return false
-	}
-	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
 }

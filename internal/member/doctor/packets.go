@@ -13,6 +13,8 @@ type packets struct{ sent, resent uint32 }
 type dialed struct {
 	mu      sync.Mutex
 	counted map[dialedConn]packets // at the latest measurement
+
+	rejected rejectedCertificates
 }
 
 type dialedConn struct {
@@ -40,6 +42,13 @@ func (r *Record) Dialed(addr string, conn net.Conn) {
 func (c dialedConn) ifOpen(use func(socket uintptr)) bool {
 	raw, err := c.conn.SyscallConn()
 	return err == nil && raw.Control(use) == nil
+}
+
+// usesKernel reports whether the member has opened a real TCP connection, unlike a simulated one.
+func (d *dialed) usesKernel() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.counted != nil
 }
 
 // measure returns the packets since the previous call, by peer address.

@@ -9,3 +9,9 @@ func packetsOf(socket uintptr) (_ packets, known bool) {
 	}
 	return packets{sent: info.Data_segs_out, resent: info.Total_retrans}, true
 }
+
+// isAcknowledged reports whether the other side has acknowledged all data of a socket.
+func isAcknowledged(socket uintptr) bool {
+	waiting, err := unix.IoctlGetInt(int(socket), unix.SIOCOUTQ)
+	return err != nil || waiting == 0
+}

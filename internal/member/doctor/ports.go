@@ -80,7 +80,7 @@ func (d *Doctor) connect(ctx context.Context, addrs []string) error {
 		}
 		lookup, isLookup := errors.AsType[*net.DNSError](err)
 		isSlowLookup := isLookup && lookup.IsTimeout
-		if isSlowLookup || posix.LacksDescriptors(err) {
+		if isSlowLookup || posix.LacksDescriptors(err) || posix.IsError(err, syscall.EADDRNOTAVAIL) {
 			return errUntested
 		}
 	}
@@ -89,32 +89,14 @@ func (d *Doctor) connect(ctx context.Context, addrs []string) error {
 
 func (d *Doctor) closed(m kv.Member, port string, err error) []kv.Finding {
 	return []kv.Finding{kv.NewFinding(port+"_port", m.Name,
-		fmt.Sprintf("%s runs, but %s cannot connect to its %s port (%v)", m.Name, d.host.Name, port, err), portAdvice(m.Name, port, err))}
-}
-
-// portAdvice returns the advice for a failed connection to a port of a running member.
-func portAdvice(member, port string, err error) string {
-	const firewall = "open this port in the firewall"
-	if port == "gossip" {
-		return firewall
-	}
-	setting := "--" + port + "-advertise of " + member
-	failure, isNetwork := errors.AsType[net.Error](err)
-	switch {
-	case errors.As(err, new(*net.DNSError)):
-		return "the name does not resolve: correct its DNS record, or " + setting
-	case !isNetwork:
-		return "the handshake fails: check the peer certificates and the clocks of both members, and what listens at " + setting
-	case failure.Timeout():
-		return firewall + "; if the address is wrong, correct " + setting
-	}
-	return "nothing listens at this address: correct " + setting + ", or its listen address; if both are right, " + firewall
+		fmt.Sprintf("%s runs, but %s cannot connect to its %s port (%s)", m.Name, d.host.Name, port, describeFailure(err)),
+		d.portAdvice(m.Name, port, err))}
 }
 
 // ofName looks up the peer address of a connected member. The transport remembers its last answer,
 // so an outage of the name servers would stay hidden until a restart.
 func (p *ports) ofName(ctx context.Context, addr string, lookup func(context.Context, string) ([]string, error)) []kv.Finding {
-	host, _, _ := net.SplitHostPort(withoutScheme(addr)) // isRemote checks the error
+	host := hostOf(addr)
 	if !isRemote(addr) || net.ParseIP(host) != nil {
 		return nil
 	}
@@ -168,11 +150,13 @@ func (p *ports) ofClientPort(ctx context.Context, m kv.Member, members []kv.Memb
 		"restart it with a client address of its network")}
 }
 
+// hostOf returns "" for an invalid address.
+func hostOf(addr string) string {
+	host, _, _ := net.SplitHostPort(withoutScheme(addr))
+	return host
+}
+
 func sharesHost(addrs, others []string) bool {
-	hostOf := func(addr string) string {
-		host, _, _ := net.SplitHostPort(withoutScheme(addr)) // empty after an error
-		return host
-	}
 	return slices.ContainsFunc(addrs, func(addr string) bool {
 		return slices.ContainsFunc(others, func(other string) bool { return hostOf(other) == hostOf(addr) })
 	})
@@ -220,37 +204,6 @@ func (p *ports) ofAbsent(ctx context.Context, m kv.Member) []kv.Finding {
 		return found
 	}
 	return nil
-}
-
-// closedToNewConnections finds connected members whose peer port accepts no new connections, for
-// example because of a firewall. This problem would otherwise stay hidden until a restart.
-func (d *Doctor) closedToNewConnections(ctx context.Context, o *kv.Overview) []kv.Finding {
-	if !d.runs.Load() || d.host.Transport == nil {
-		return nil
-	}
-	heardWithin := func(id kv.MemberID, limit time.Duration) bool {
-		return slices.ContainsFunc(d.host.Transport.Peers(), func(p transport.PeerStatus) bool {
-			return kv.MemberID(p.ID) == id && p.Connected && p.Silent < limit
-		})
-	}
-	found := make([][]kv.Finding, len(o.Members))
-	var group sync.WaitGroup
-	for i, m := range o.Members {
-		if m.Report != nil || !heardWithin(m.ID, peercall.Timeout(d.host.ElectionTimeout)) {
-			continue
-		}
-		group.Go(func() {
-			began := time.Now()
-			err := d.connect(ctx, d.host.Peers.Addrs(m.Member))
-			if isClosedPort(err) && heardWithin(m.ID, time.Since(began)) {
-				found[i] = []kv.Finding{kv.NewFinding("peer_port", m.Label(),
-					fmt.Sprintf("%s runs, but %s cannot open a new connection to its peer port (%v)", m.Label(), d.host.Name, err),
-					portAdvice(m.Label(), "peer", err)+"; only the established connections work, so do it before a member restarts")}
-			}
-		})
-	}
-	group.Wait()
-	return slices.Concat(found...)
 }
 
 // sharesAddress reports whether m and another member advertise the same client address, for example

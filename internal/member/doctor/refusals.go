@@ -1,13 +1,15 @@
 package doctor
 
 import (
+	"crypto/x509"
 	"fmt"
 	"net"
 	"slices"
-	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/member/peertls"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -18,54 +20,77 @@ func (r *Record) Refused(client net.Addr, refusal *wiring.Refusal) {
 	}
 }
 
-const peerRefused = "it connects to the peer port, and is not accepted as a member"
-
 // RefusedPeer counts a failed handshake at the peer port.
 func (r *Record) RefusedPeer(from net.Addr, err error) {
+	if leaf := peertls.RejectedCertificate(err); leaf != nil {
+		r.dialed.rejected.add(&rejectedCertificate{leaf: leaf, err: err, at: time.Now()})
+	}
 	r.Refused(from, &wiring.Refusal{
 		Reason: "PEER_PORT", What: "connections", Kind: wiring.StrayRequests,
-		Cause: fmt.Sprintf("%s (%.220v)", peerRefused, err),
+		Cause: fmt.Sprintf("it connects to the peer port, and is not accepted as a member (%.220v)", err),
 		Next:  "give a client the client port; give a new member the cluster name, and the secret or certificates, of this cluster",
 	})
 }
 
-// explainRejection merges the two views of a rejected peer certificate. The member m knows only
-// that it is rejected. The others know the reason, but only the IP address of m.
-func explainRejection(all []kv.Finding, m kv.Member) []kv.Finding {
-	isRefusal := func(f kv.Finding) bool { return refusesCertificateOf(f, m) }
-	refusal := slices.IndexFunc(all, isRefusal)
-	if refusal < 0 {
-		return all
-	}
-	_, reason, _ := strings.Cut(all[refusal].Problem, peerRefused)
-	merged := false
-	for i, f := range all {
-		isOwn := strings.HasPrefix(f.Problem, m.Name+" can connect to no") || strings.Contains(f.Problem, "but "+m.Name+" cannot connect")
-		if f.Kind == "peer_port" && f.Ended == 0 && isOwn && strings.Contains(f.Problem, "rejected the certificate") {
-			summary, _, _ := strings.Cut(f.Problem, " (")
-			all[i].Problem = summary + ": the peer certificate of " + m.Name + " is rejected" + reason
-			all[i].Next = "give " + m.Name + " a current peer certificate with the key usages serverAuth and clientAuth, " +
-				"and with a name and a CA that the other members accept; if it has one, check their peer TLS settings and clocks"
-			merged = true
+type rejectedCertificate struct {
+	leaf *x509.Certificate
+	err  error
+	at   time.Time
+}
+
+// rejectedCertificates keeps the latest certificates that the peer port has rejected. It is safe
+// for concurrent use.
+type rejectedCertificates struct {
+	count atomic.Uint64
+	ring  [16]atomic.Pointer[rejectedCertificate]
+}
+
+func (r *rejectedCertificates) add(c *rejectedCertificate) {
+	r.ring[r.count.Add(1)%uint64(len(r.ring))].Store(c)
+}
+
+// rejection says why the member By has rejected a certificate for the address of the member Of.
+// TLS does not tell the reason to the rejected side.
+type rejection struct {
+	By     string `json:"by"`
+	Of     string `json:"of"`
+	Reason string `json:"reason"`
+}
+
+// rejections assigns the recently rejected certificates to members. It goes by the names in a
+// certificate, because a member can connect from an address that it does not advertise.
+func (d *Doctor) rejections(members []kv.Member) (all []rejection) {
+	ring := &d.dialed.rejected.ring
+	for _, m := range members {
+		for i := range ring {
+			c := ring[i].Load()
+			if c == nil || m.ID == d.host.ID || time.Since(c.at) > wiring.Linger {
+				continue
+			}
+			if slices.ContainsFunc(m.PeerAddrs, func(addr string) bool { return c.leaf.VerifyHostname(hostOf(addr)) == nil }) {
+				reason := fmt.Sprintf("%.220v; common name %.64q, issuer %.64q", c.err, c.leaf.Subject.CommonName, c.leaf.Issuer.CommonName)
+				all = append(all, rejection{By: d.host.Name, Of: m.Name, Reason: reason})
+				break
+			}
 		}
-	}
-	if merged {
-		return slices.DeleteFunc(all, isRefusal)
 	}
 	return all
 }
 
-// refusesCertificateOf reports whether f is a current finding of [Record.RefusedPeer] about a
-// certificate from an address of m.
-func refusesCertificateOf(f kv.Finding, m kv.Member) bool {
-	caller, reason, _ := strings.Cut(f.Problem, peerRefused)
-	if f.Kind != wiring.StrayRequests || f.Ended != 0 || !strings.Contains(reason, "certificate") {
-		return false
+// describeRejection returns an addition to a finding about the connections of a member, or "". A
+// rejection is no finding by itself, because anyone can send a certificate with any name.
+func describeRejection(f kv.Finding, all []rejection) string {
+	if f.Kind != "peer_port" || f.Ended != 0 {
+		return ""
 	}
-	return slices.ContainsFunc(m.PeerAddrs, func(addr string) bool {
-		host, _, err := net.SplitHostPort(withoutScheme(addr))
-		return err == nil && strings.Contains(caller, " at "+host+" ")
-	})
+	i := slices.IndexFunc(all, func(r rejection) bool { return r.Of == f.Subject })
+	if i < 0 {
+		i = slices.IndexFunc(all, func(r rejection) bool { return r.By == f.Subject })
+	}
+	if i < 0 {
+		return ""
+	}
+	return fmt.Sprintf("; %s rejects a certificate for %s (%s)", all[i].By, all[i].Of, all[i].Reason)
 }
 
 type refusedJoin struct {

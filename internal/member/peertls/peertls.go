@@ -110,7 +110,15 @@ func (c *conn) Read(b []byte) (int, error) {
 
 // HandshakeError is a failed TLS handshake whose cause is known. Its text tells the operator what
 // to do.
-type HandshakeError struct{ Reason string }
+type HandshakeError struct {
+	Reason string
+	// ByPeer means that the other process has rejected this one.
+	ByPeer bool
+	leaf   *x509.Certificate
+}
+
+// Certificate returns the certificate that this process has rejected, or nil.
+func (e *HandshakeError) Certificate() *x509.Certificate { return e.leaf }
 
 func (e *HandshakeError) Error() string { return e.Reason }
 
@@ -147,15 +155,29 @@ func (t *TLS) explain(err error) error {
 	case errors.As(err, &invalid) && t.fromSecret: // derived certificates are checked at a fixed time
 		return &HandshakeError{Reason: ownCertificate}
 	case errors.As(err, &unknown):
-		return &HandshakeError{Reason: fmt.Sprintf("%s (%v)", otherAuthority, err)}
+		return &HandshakeError{Reason: fmt.Sprintf("%s (%v)", otherAuthority, err), leaf: RejectedCertificate(err)}
 	case errors.As(err, &remote) && remote.Op == "remote error":
 		cause := otherCause
 		if t.fromSecret {
 			cause = otherSecret
 		}
-		return &HandshakeError{Reason: fmt.Sprintf("the other process rejected the certificate of this member (%v); %s", remote, cause)}
+		reason := fmt.Sprintf("the other process rejected the certificate of this member (%v); %s", remote, cause)
+		return &HandshakeError{Reason: reason, ByPeer: true}
 	}
 	return err
+}
+
+// RejectedCertificate returns the certificate of the other process if this process has ended a
+// handshake because of it, and otherwise nil. Anyone can have made this certificate.
+func RejectedCertificate(err error) *x509.Certificate {
+	if failure, ok := errors.AsType[*tls.CertificateVerificationError](err); ok && len(failure.UnverifiedCertificates) > 0 {
+		return failure.UnverifiedCertificates[0]
+	}
+	var rejection interface{ Certificate() *x509.Certificate }
+	if errors.As(err, &rejection) {
+		return rejection.Certificate()
+	}
+	return nil
 }
 
 func (c *conn) Close() error {

@@ -314,7 +314,10 @@ func (s *Source) handshakeConfig(hello *tls.ClientHelloInfo, protocols []string)
 	remote := hello.Conn.RemoteAddr()
 	ctx := hello.Context()
 	cfg.VerifyConnection = func(state tls.ConnectionState) error {
-		return s.verifyClient(ctx, current, state, remote)
+		if err := s.verifyClient(ctx, current, state, remote); err != nil {
+			return rejectedClient{error: err, leaf: state.PeerCertificates[0]}
+		}
+		return nil
 	}
 	return cfg, nil
 }

@@ -60,6 +60,15 @@ func (l *credentials) checkRevoked(chain []*x509.Certificate) error {
 
 var errNotAllowed = errors.New("client certificate authentication failed: the certificate has none of the allowed names")
 
+// rejectedClient adds the certificate to an error, so that a diagnosis can name its owner.
+type rejectedClient struct {
+	error
+	leaf *x509.Certificate
+}
+
+func (e rejectedClient) Unwrap() error                  { return e.error }
+func (e rejectedClient) Certificate() *x509.Certificate { return e.leaf }
+
 // verifyClient checks a client certificate after the signature was verified.
 func (s *Source) verifyClient(ctx context.Context, l *credentials, state tls.ConnectionState, remote net.Addr) error {
 	var err error
