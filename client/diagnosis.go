@@ -3,12 +3,11 @@ package client
 import (
 	"context"
 	"fmt"
-	"math"
+	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/wire"
@@ -23,141 +22,110 @@ func (c *Client) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (kv.Diagno
 	if r.Since > 0 {
 		query.Set("since", r.Since.String())
 	}
-	if best := c.bestInformed(ctx); best != nil {
-		c.current.Store(best)
+	views := c.askEndpoints(ctx)
+	best := bestInformed(views)
+	if best.endpoint != nil {
+		c.current.Store(best.endpoint)
 	}
-	d, err := sendTo(ctx, c, &wire.GetDiagnosis, "", query, wire.None{})
-	if err == nil && d.Serving && len(d.Missing) == 0 { // otherwise a finding explains the silent endpoints
-		i := slices.IndexFunc(d.Findings, func(f kv.Finding) bool {
-			isMinor := f.Ended != 0 || f.Severity == kv.SeverityInfo
-			return isMinor && !f.Symptom
-		})
-		if i < 0 {
-			i = len(d.Findings)
-		}
-		d.Findings = slices.Insert(d.Findings, i, c.endpointFindings(ctx)...)
+	var date string
+	sent := time.Now()
+	d, err := sendTo(context.WithValue(ctx, responseDate{}, &date), c, &wire.GetDiagnosis, "", query, wire.None{})
+	if err != nil {
+		return d, sinceVersion(err, "0.4.0")
 	}
-	if err == nil && slices.ContainsFunc(d.Findings, isUnexplainedAbsence) {
-		_, statuses, _ := c.askEndpoints(ctx) // after an error, the status has no members
-		for _, s := range statuses {
-			explainAbsence(d.Findings, s, statuses)
-		}
+	own := clockFindings(date, sent, time.Now())
+	if d.Serving && len(d.Missing) == 0 { // otherwise a finding explains the silent endpoints
+		own = append(own, endpointFindings(views)...)
 	}
-	return d, sinceVersion(err, "0.4.0")
+	for _, f := range own {
+		d.Findings = insertFinding(d.Findings, f)
+	}
+	c.askAbsentMembers(ctx, d.Findings, best.status, views)
+	return d, nil
 }
 
-func isUnexplainedAbsence(f kv.Finding) bool {
-	return f.Kind == "member_down" && f.Ended == 0 && !f.Symptom
+// insertFinding puts a finding of this client after the current problems of the cluster. A warning
+// precedes refused clients, because it shows that the endpoint is at fault.
+func insertFinding(all []kv.Finding, own kv.Finding) []kv.Finding {
+	i := slices.IndexFunc(all, func(f kv.Finding) bool {
+		isEffect := f.Kind == "refusals" && own.Severity == kv.SeverityWarning
+		isMinor := f.Ended != 0 || f.Severity == kv.SeverityInfo || isEffect
+		return isMinor && !f.Symptom
+	})
+	if i < 0 {
+		i = len(all)
+	}
+	return slices.Insert(all, i, own)
 }
 
-// explainAbsence adds the view of a member that answers this client, but not the other members.
-// own is the status from this member, and all contains those from all endpoints.
-func explainAbsence(findings []kv.Finding, own wire.Status, all []wire.Status) {
-	name := ""
-	for _, s := range all {
-		for _, m := range s.Members {
-			if s.Cluster == own.Cluster && m.ID == own.Asked && !m.Answered {
-				name = m.Name
-			}
-		}
+// clockFindings compares the header Date of a response with the local clock. The members cannot
+// notice that all their clocks are wrong. The severity is info, because the local one may be.
+func clockFindings(date string, sent, received time.Time) []kv.Finding {
+	const tolerance = 10 * time.Second
+	theirs, err := http.ParseTime(date)
+	offset, direction := theirs.Sub(received), "ahead of"
+	if offset < 0 {
+		offset, direction = sent.Sub(theirs), "behind"
 	}
-	i := slices.IndexFunc(findings, func(f kv.Finding) bool { return isUnexplainedAbsence(f) && f.Subject == name })
+	if err != nil || offset < tolerance {
+		return nil
+	}
+	return []kv.Finding{{
+		Kind: "caller_clock", Severity: kv.SeverityInfo,
+		Problem: fmt.Sprintf("the clock of the answering member is %s %s that of this client", kv.FormatDuration(offset), direction),
+		Next:    "synchronize the clocks of the members and of this machine with NTP",
+	}}
+}
+
+// askAbsentMembers completes the findings about members that answer this client, but not the member
+// that has sent the findings and the status.
+func (c *Client) askAbsentMembers(ctx context.Context, findings []kv.Finding, status wire.Status, views []endpointView) {
+	ctx, cancel := context.WithTimeout(ctx, statusPatience)
+	defer cancel()
+	for _, m := range status.Members {
+		view := slices.IndexFunc(views, func(v endpointView) bool { return v.status.Cluster == status.Cluster && v.status.Asked == m.ID })
+		i := slices.IndexFunc(findings, func(f kv.Finding) bool { return reportsAbsence(f, m.Name) })
+		if m.Answered || view < 0 || i < 0 {
+			continue
+		}
+		own, _ := send(c.onlyAt(ctx, views[view].endpoint), c, &wire.GetDiagnosis, wire.None{}) // the status remains after an error
+		explainAbsence(&findings[i], m.Name, views[view].status, own.Findings)
+	}
+}
+
+func reportsAbsence(f kv.Finding, member string) bool {
+	if f.Ended != 0 || f.Symptom {
+		return false
+	}
+	isAboutMember := f.Subject == member && slices.Contains([]string{"member_down", "no_report", "unresponsive", "peer_port"}, f.Kind)
+	return isAboutMember || f.Kind == "no_majority"
+}
+
+// explainAbsence adds what an absent member says about itself: its status, and its own findings.
+func explainAbsence(f *kv.Finding, member string, status wire.Status, own []kv.Finding) {
+	cause := slices.IndexFunc(own, func(o kv.Finding) bool {
+		subject, _, _ := strings.Cut(o.Subject, ":") // a file can follow the name
+		canIsolate := slices.Contains([]string{"certificate_expired", "descriptors", "system_limit", "peer_port"}, o.Kind)
+		return canIsolate && subject == member && o.Ended == 0
+	})
 	var unreached []string
-	for _, m := range own.Members {
+	for _, m := range status.Members {
 		if m.Error != "" && !m.Learner {
 			unreached = append(unreached, fmt.Sprintf("%s (%.200s)", m.Name, strings.ReplaceAll(m.Error, "\n", "; ")))
 		}
 	}
-	if i < 0 || len(unreached) == 0 {
-		return
-	}
-	f := &findings[i]
-	evidence := "; it runs and answers this client, but cannot reach " + strings.Join(unreached, " or ")
-	if !strings.Contains(f.Problem, "answers this client") { // several endpoints can lead to one member
-		f.Problem += evidence
-	}
-	if strings.HasPrefix(f.Next, "check the machine") { // other advice follows from a known cause
-		f.Next = "check the routes ('ip route get'), the firewall and the link of " + name + " to the other members"
-	}
-}
-
-// askEndpoints returns the status from each endpoint, or nothing if there is only one.
-func (c *Client) askEndpoints(ctx context.Context) ([]*endpoint, []wire.Status, []error) {
-	all := slices.DeleteFunc(slices.Clone(c.endpoints()), func(e *endpoint) bool { return e.obsolete.Load() })
-	if len(all) < 2 {
-		return nil, nil, nil
-	}
-	probe, cancel := context.WithTimeout(ctx, statusPatience)
-	defer cancel()
-	statuses, errs := make([]wire.Status, len(all)), make([]error, len(all))
-	var group sync.WaitGroup
-	for i, e := range all {
-		group.Go(func() { statuses[i], errs[i] = c.statusAt(probe, e) })
-	}
-	group.Wait()
-	return all, statuses, errs
-}
-
-// endpointFindings reports the endpoints that do not lead this client to one cluster. Failover
-// hides them, and the members cannot see the path from the client.
-func (c *Client) endpointFindings(ctx context.Context) (found []kv.Finding) {
-	all, statuses, errs := c.askEndpoints(ctx)
-	working := slices.Index(errs, nil)
-	if working < 0 || ctx.Err() != nil { // the time was too short
-		return nil
-	}
-	for i, e := range all {
-		f := kv.Finding{Kind: "endpoint", Subject: e.address}
-		switch {
-		case errs[i] != nil:
-			f.Severity = kv.SeverityInfo // other clients may not be affected
-			reason := strings.TrimPrefix(errs[i].Error(), noneReached+e.label()+": ")
-			f.Problem = fmt.Sprintf("all members run, but this client cannot use the endpoint %s: %s", e.label(), reason)
-			f.Next = "check the firewall, proxy and certificate at this address; if no member has it, remove it from the endpoints"
-		case statuses[i].Cluster != statuses[working].Cluster:
-			f.Severity = kv.SeverityWarning
-			f.Problem = fmt.Sprintf("the endpoints %s and %s belong to different clusters", all[working].label(), e.label())
-			f.Next = "give the clients the endpoints of only one cluster; keep the data of both, because each may have received writes"
-		default:
-			continue
+	runs := "; " + member + " runs and answers this client"
+	switch {
+	case f.Kind == "no_majority":
+		f.Problem += runs
+	case cause >= 0:
+		f.Problem += runs + ": " + own[cause].Problem
+		if own[cause].Kind != f.Kind {
+			f.Next = own[cause].Next + "; otherwise " + f.Next
 		}
-		found = append(found, f)
+	case f.Kind == "member_down" && len(unreached) > 0:
+		f.Problem += runs + ", but cannot reach " + strings.Join(unreached, " or ")
+		f.Next = "check the routes ('ip route get'), the firewall and the link of " + member + " to the other members, " +
+			"unless the errors name another cause, such as a certificate"
 	}
-	return found
-}
-
-const statusPatience = 3 * time.Second
-
-func (c *Client) statusAt(ctx context.Context, e *endpoint) (wire.Status, error) {
-	return send(context.WithValue(ctx, onlyEndpoint{client: c}, e), c, &wire.GetStatus, wire.None{})
-}
-
-// bestInformed returns the endpoint whose member is best placed to diagnose the cluster. If the
-// cluster serves requests, this is the leader. Otherwise it is the member that reaches the most
-// other members. The result is nil if the client has only one endpoint, or if no endpoint responds.
-func (c *Client) bestInformed(ctx context.Context) (best *endpoint) {
-	ctx, cancel := context.WithTimeout(ctx, statusPatience)
-	defer cancel()
-	all := c.endpoints()
-	if len(all) < 2 {
-		return nil
-	}
-	scores := make([]int, len(all))
-	var group sync.WaitGroup
-	for i, e := range all {
-		group.Go(func() {
-			s, _ := c.statusAt(ctx, e) // after an error, the score is 0
-			scores[i] = len(slices.DeleteFunc(s.Members, func(m wire.MemberStatus) bool { return !m.Answered }))
-			isWorkingLeader := s.Health.Serving && s.Asked == s.Leader
-			if isWorkingLeader {
-				scores[i] = math.MaxInt
-				cancel()
-			}
-		})
-	}
-	group.Wait()
-	if most := slices.Max(scores); most > 0 {
-		best = all[slices.Index(scores, most)]
-	}
-	return best
 }

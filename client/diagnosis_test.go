@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
@@ -26,7 +27,14 @@ func TestDiagnosisNamesUnusableEndpoints(t *testing.T) {
 	}
 	first, same, other, closed := serve("a"), serve("a"), serve("b"), serve("a")
 	closed.Close()
-	for second, want := range map[string]string{same.URL: "[]", other.URL: "different clusters", closed.URL: "refused"} {
+	refusing := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusUnauthorized)
+		_ = json.NewEncoder(w).Encode(wire.Error{Code: "unauthenticated"})
+	}))
+	defer refusing.Close()
+	for second, want := range map[string]string{
+		same.URL: "[]", other.URL: "different clusters", closed.URL: "refused", refusing.URL: "same credentials",
+	} {
 		c, err := New(Config{Endpoints: []string{first.URL, second}})
 		if err != nil {
 			t.Fatal(err)
@@ -40,19 +48,56 @@ func TestDiagnosisNamesUnusableEndpoints(t *testing.T) {
 }
 
 func TestIsolatedMemberKeepsItsCause(t *testing.T) {
-	leader := wire.Status{Asked: "1", Members: []wire.MemberStatus{{Member: wire.Member{ID: "3", Name: "n3"}}}}
-	for asked, want := range map[string]string{
-		"3": "silent; it runs and answers this client, but cannot reach n1 (no route to host); check the routes",
-		"4": "silent; check the machine",
+	status := wire.Status{Members: []wire.MemberStatus{{Member: wire.Member{ID: "1", Name: "n1"}, Error: "no route to host"}}}
+	for subject, want := range map[string]string{
+		"n1": "silent; n3 runs and answers this client, but cannot reach n1 (no route to host); check the routes",
+		"n3": "silent; n3 runs and answers this client: full; raise it",
 	} {
-		own := wire.Status{Asked: asked, Members: []wire.MemberStatus{{Member: wire.Member{ID: "1", Name: "n1"}, Error: "no route to host"}}}
-		found := []kv.Finding{kv.NewFinding("member_down", "n3", "silent", "check the machine")}
-		all := []wire.Status{leader, own, own, {}}
-		for _, s := range all {
-			explainAbsence(found, s, all)
+		f := kv.NewFinding("member_down", "n3", "silent", "start it")
+		explainAbsence(&f, "n3", status, []kv.Finding{kv.NewFinding("system_limit", subject, "full", "raise it")})
+		if !strings.HasPrefix(f.String(), want) {
+			t.Errorf("got %q, want %q", f, want)
 		}
-		if !strings.HasPrefix(found[0].String(), want) {
-			t.Errorf("got %q, want %q", found[0], want)
+	}
+}
+
+func TestStrangerDoesNotSpeakForAnAbsentMember(t *testing.T) {
+	leader := wire.Status{Asked: "1", Members: []wire.MemberStatus{{Member: wire.Member{ID: "3", Name: "n3"}}}}
+	found := []kv.Finding{kv.NewFinding("member_down", "n3", "silent", "")}
+	views := []endpointView{{}, {status: wire.Status{Asked: "4"}}, {status: wire.Status{Cluster: "other", Asked: "3"}}}
+	new(Client).askAbsentMembers(t.Context(), found, leader, views)
+	if found[0].String() != "silent" {
+		t.Errorf("got %q", found[0])
+	}
+}
+
+func TestDiagnosisPrefersTheMemberThatReachesMost(t *testing.T) {
+	view := func(asked string, reachesAll bool) endpointView {
+		members := []wire.MemberStatus{{Answered: true}, {Answered: reachesAll}}
+		return endpointView{status: wire.Status{Asked: asked, Leader: "1", Health: wire.Health{Serving: true}, Members: members}}
+	}
+	for leaderReachesAll, want := range map[bool]string{true: "1", false: "2"} {
+		if got := bestInformed([]endpointView{view("2", true), view("1", leaderReachesAll)}).status.Asked; got != want {
+			t.Errorf("got member %s, want %s", got, want)
 		}
+	}
+}
+
+func TestDiagnosisComparesTheClockOfTheCaller(t *testing.T) {
+	for offset, want := range map[time.Duration]string{0: "[]", time.Hour: "ahead of", -time.Hour: "behind"} {
+		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Date", time.Now().Add(offset).UTC().Format(http.TimeFormat))
+			_ = json.NewEncoder(w).Encode(kv.Diagnosis{Serving: true})
+		}))
+		c, err := New(Config{Endpoints: []string{s.URL}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		d, err := c.Diagnose(t.Context(), kv.DiagnosisRequest{})
+		if got := fmt.Sprint(d.Findings); err != nil || !strings.Contains(got, want) {
+			t.Errorf("got %s (%v), want %s", got, err, want)
+		}
+		_ = c.Close()
+		s.Close()
 	}
 }

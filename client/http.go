@@ -170,6 +170,9 @@ func (e *endpoint) newHTTPEndpoint(cfg *Config, secure bool) httpEndpoint {
 	}}
 }
 
+// responseDate is the context key of a *string that receives the header Date of a response.
+type responseDate struct{}
+
 // callHTTP makes one request. sent reports whether the server may have received it.
 func (e *endpoint) callHTTP(ctx context.Context, method, path string, body []byte) (text []byte, sent bool, err error) {
 	var connected atomic.Bool
@@ -190,6 +193,9 @@ func (e *endpoint) callHTTP(ctx context.Context, method, path string, body []byt
 	resp, err := e.http.client.Do(req)
 	if err == nil {
 		defer resp.Body.Close()
+		if date, ok := ctx.Value(responseDate{}).(*string); ok {
+			*date = resp.Header.Get("Date")
+		}
 		text, err = io.ReadAll(io.LimitReader(resp.Body, maxHTTPResponse(path)+1))
 	}
 	switch {

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"io"
 	"net/url"
@@ -33,6 +34,10 @@ current problem is first. The command works without a leader, and needs the role
 The exit code is 0 without a current problem above the severity info, 1 with one, and 5 if
 no leader works. With --events, --slow, --keys or --archive, problems do not
 change the exit code.`
+
+const unreachableAdvice = "if the connections are refused, start the members; " +
+	"otherwise check the DNS, the routes and the firewall between this machine and the client ports; " +
+	"if the addresses have changed, use --endpoints, or 'concord login --refresh --endpoints ADDRESS'"
 
 type doctorOptions struct {
 	kv.DiagnosisRequest
@@ -78,6 +83,8 @@ func (o *doctorOptions) run(ctx context.Context, env *cmdutil.Env) error {
 		return c.Diagnose(ctx, o.DiagnosisRequest)
 	})
 	switch {
+	case errors.Is(err, client.ErrUnreachable):
+		return kv.WithNextStep(err, unreachableAdvice)
 	case err != nil:
 		return err
 	case o.Files:
