@@ -1,0 +1,83 @@
+# shellcheck shell=bash
+# The incidents of the script run in the network between the members. In most of them, the
+# established connections keep working.
+
+incident_closed_leader() {
+	drop 1 tcp dport 2380 tcp flags == syn
+	expect 'n1 runs.*new connection to its peer port' 'open this port' unblock 1
+}
+incident_no_new_outgoing() {
+	drop 3 tcp sport 2380 tcp flags == 'syn|ack'
+	expect 'n3 can open no new connection' 'outgoing.*n3' unblock 3
+}
+incident_ephemeral_ports() {
+	on 1 sysctl net.ipv4.ip_local_port_range='40000 40001' net.ipv4.ip_local_reserved_ports=40000-40001
+	expect 'n1 can open no new.*no ephemeral port' ip_local_port_range on 1 sysctl net.ipv4.ip_local_port_range='32768 60999'
+}
+incident_blackhole_route() {
+	on 3 ip route add blackhole 10.0.0.2
+	finds 'from n3: a local route' routes
+	on 3 ip route del blackhole 10.0.0.2 && recovers
+}
+incident_reset_connections() {
+	on 3 nft 'add table ip t; add chain ip t in { type filter hook input priority 0; }'
+	on 3 nft add rule ip t in tcp dport 2380 numgen inc mod 100 == 0 reject with tcp reset
+	expect 'to n3 are cut about every' 'firewall, NAT or proxy' unblock 3
+}
+incident_path_mtu() {
+	for i in 1 2 3; do on $i ip link set eth0 gso_max_segs 1; done # a bridge forwards combined packets of any size
+	ip link set n3 mtu 1300
+	expect 'n3.*MTU: 1200 bytes of data arrive' 'one MTU' ip link set n3 mtu 1500
+}
+set_buffers() { on 3 sysctl net.ipv4.tcp_rmem="4096 4096 $1" && restart 3; }
+incident_small_buffers() {
+	set_buffers 4096
+	finds 'n3 limits TCP buffers' 'raise net.ipv4.tcp_rmem'
+	set_buffers 6291456 && recovers
+}
+set_listen_queue() { on 3 sysctl net.core.somaxconn="$1" && restart 3; }
+incident_listen_queue() {
+	set_listen_queue 1 && keep curl -s -m 2 --parallel --parallel-immediate 'http://10.0.0.3:2379/livez?[1-30]'
+	finds 'n3 has dropped.*listen queues' 'raise net.core.somaxconn'
+	set_listen_queue 4096 && recovers
+}
+incident_lost_join_file() {
+	echo 10.0.0.1:2380 >addresses && restart 3 --join-file addresses && mv addresses away
+	expect 'n3 .*join-file.*no such file' 'correct the file' mv away addresses
+}
+incident_outdated_endpoint() {
+	await first 'no member advertises this address.*n3 is at .*10.0.0.3.*remove it' --endpoints 10.0.0.1:2379,10.0.0.4:2379 >found
+	recovers
+}
+incident_blocked_operator() {
+	for i in 1 2; do drop $i tcp dport 2379; done
+	prints 'firewall between this machine and the client ports' c doctor
+	grep timeout output >found
+	unblock 1 && unblock 2 && recovers
+}
+
+prepare_leader_key_usage() { use_peer_tls; }
+incident_leader_key_usage() {
+	certify_machine 1 ca serverAuth
+	finds 'n1 can open no new.*certificate for n1.*key usage' 'give n1 a current peer certificate'
+	certify_machine 1 ca && recovers
+}
+prepare_leader_authority() { use_peer_tls; }
+incident_leader_authority() {
+	authority other && certify_machine 1 other
+	expect 'n1 .*unknown.* authority' 'give n1 a current peer certificate' certify_machine 1 ca
+}
+prepare_wrong_peer_ca() {
+	use_peer_tls && flags+=(--peer-tls-ca ca%.pem)
+	for i in 1 2 3; do cp ca.pem ca$i.pem; done
+}
+incident_wrong_peer_ca() {
+	authority other && cp other.pem ca2.pem
+	expect 'n2 .*unknown.* authority' 'peer CA file.* of n2' cp ca.pem ca2.pem
+}
+prepare_untrusted_endpoint() { use_client_tls; }
+incident_untrusted_endpoint() {
+	authority other && certify_machine 2 other && keep https 2
+	await first '^warning: .*endpoint 10.0.0.2:2379.*unknown authority.*give this member a current certificate' >found
+	certify_machine 2 ca && recovers
+}
