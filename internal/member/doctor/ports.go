@@ -194,6 +194,7 @@ func (p *ports) ofAbsent(ctx context.Context, m kv.Member) []kv.Finding {
 		}
 		return []kv.Finding{kv.NewFinding("unresponsive", m.Name, "the peer port of "+m.Name+" accepts connections, but nothing answers",
 			"check whether the process of "+m.Name+" is paused or has no CPU time; if it runs, check its link for lost packets and its MTU")}
+	case p.host.Reports.HasFailed(m.ID): // a start that hangs has opened only the client port
 	case isClosedPort(err) && !p.sharesAddress(m) && p.connect(ctx, m.ClientAddrs) == nil:
 		found := p.closed(m, "peer", err)
 		if !p.leads() { // no majority confirms the links of this member, so it can itself be the cause
