@@ -2,20 +2,27 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"math"
+	"path"
+	"strings"
 	"sync"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/reflection"
 	reflectionv1 "google.golang.org/grpc/reflection/grpc_reflection_v1"
 	reflectionv1alpha "google.golang.org/grpc/reflection/grpc_reflection_v1alpha"
+	"google.golang.org/grpc/status"
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/internal/api/etcdapi/kvstream"
 	"github.com/concord-kv/concord/internal/api/etcdapi/lockpb"
+	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/api/grpcwrap"
+	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/server/conn"
 	"github.com/concord-kv/concord/internal/server/grpcwire"
 	"github.com/concord-kv/concord/internal/server/pages"
@@ -55,6 +62,7 @@ func (s *Server) setUpGRPC() {
 	s.gatewayGRPC = grpc.NewServer(append(common, grpc.NumStreamWorkers(gatewayWorkers))...)
 	s.grpc = grpc.NewServer(append(common,
 		grpcwire.KeepCompressed(),
+		grpc.UnknownServiceHandler(s.refuseUnknownMethod),
 		grpc.NumStreamWorkers(streamWorkers),
 		grpc.MaxConcurrentStreams(s.cfg.Streams),
 		grpc.ConnectionTimeout(s.cfg.Handshake),
@@ -81,6 +89,23 @@ func (s *Server) setUpGRPC() {
 	reflectionv1.RegisterServerReflectionServer(all, reflection.NewServerV1(options))
 	reflectionv1alpha.RegisterServerReflectionServer(all, reflection.NewServer(options)) //nolint:staticcheck // for old clients
 	s.health.AddServices(s.grpc.GetServiceInfo())
+}
+
+// refuseUnknownMethod counts the call for the doctor, and returns the status that gRPC would.
+func (s *Server) refuseUnknownMethod(_ any, stream grpc.ServerStream) error {
+	name, _ := grpc.MethodFromServerStream(stream)
+	service, method := path.Split(name)
+	service = strings.Trim(service, "/")
+	if service != extension.KVStream { // clients try it, and work without it
+		s.limits.Failed(etcdapi.ClientOf(stream.Context()), &wiring.Refusal{
+			Reason: "UNKNOWN_METHOD", Kind: wiring.StrayRequests, Cause: fmt.Sprintf("the member does not serve the gRPC method %.100q", name),
+			Next: "if the program does not work, correct its address or its proxy; health checks use /grpc.health.v1.Health/Check",
+		})
+	}
+	if _, isKnown := s.grpc.GetServiceInfo()[service]; isKnown {
+		return status.Errorf(codes.Unimplemented, "unknown method %v for service %v", method, service)
+	}
+	return status.Errorf(codes.Unimplemented, "unknown service %v", service)
 }
 
 // registrars registers each service with several servers.

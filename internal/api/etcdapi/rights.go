@@ -104,6 +104,9 @@ var rights = map[string]right{
 	"/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo": public,
 }
 
+// RightOf returns the right that every call of a gRPC method needs, or else [kv.AnyUser].
+func RightOf(method string) kv.Right { return kv.Right(max(rights[method], anyUser) - firstRight) }
+
 var requestRights = map[string]func(request any) right{
 	"/etcdserverpb.Maintenance/Alarm": func(request any) right {
 		if r, ok := request.(*pb.AlarmRequest); ok && r.Action == pb.AlarmRequest_GET {

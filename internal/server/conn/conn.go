@@ -35,6 +35,8 @@ type conn struct {
 	parser  *grpcwire.Parser
 	// pipeline acts only on HTTP connections.
 	pipeline pipelineGuard
+	// isForeign is true if the connection was already counted for its unknown protocol.
+	isForeign bool
 }
 
 // Read returns the peeked bytes first.
@@ -62,6 +64,8 @@ func (c *conn) Write(p []byte) (n int, err error) {
 	if c.parser != nil {
 		c.traffic.sent.Add(uint64(n))
 		c.parser.OnWrite(p[:n])
+	} else if r := refusalIn(p); r != nil && !c.isForeign {
+		c.account.RefusedRequest(r)
 	}
 	return n, err
 }

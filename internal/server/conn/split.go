@@ -201,6 +201,7 @@ func (s *Splitter) detectProtocol(ctx context.Context, c *conn, from *listener) 
 	}
 	if r := foreignProtocol(first); r != nil { // net/http sends the error
 		s.cfg.Limits.Refused(raw.RemoteAddr(), r)
+		c.isForeign = true
 	}
 	// Stop the handshake timeout, so that it cannot interrupt the established connection.
 	if !unbind() {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/internal/keys/wiring"
 )
 
 // Conn is a client connection. If it also implements [syscall.Conn], Limits uses the number of its
@@ -156,6 +157,9 @@ const ProtocolAdvice = "give the proxy two backends: one with only HTTP/2 (ALPN 
 func (c *Account) Refused(cause, next string) {
 	c.limits.RefusedConnection(c.conn.RemoteAddr(), cause, next)
 }
+
+// RefusedRequest counts a request of this connection that has reached no handler.
+func (c *Account) RefusedRequest(r *wiring.Refusal) { c.limits.Refused(c.conn.RemoteAddr(), r) }
 
 // SetCalls sets the number of gRPC calls in progress. started is true if a call has just started.
 func (c *Account) SetCalls(n int, started bool) { c.usage.setCalls(n, started) }

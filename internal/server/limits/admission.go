@@ -10,6 +10,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/keys/retry"
+	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -103,7 +104,8 @@ func (l *Limits) memoryError(kind *kv.Error, problem string) error {
 	budget := l.open.budget.Load()
 	l.limitReached("memory", budget)
 	message := fmt.Sprintf("the member's memory for all clients (%d MiB) %s", budget>>20, problem)
-	return kv.WithNextStep(&kv.Error{Code: kind.Code, Message: message, Err: kind}, "close watches and streams, or raise --memory-limit")
+	const next = "close watches and streams, or raise --memory-limit"
+	return wiring.WithPublicCause(kv.WithNextStep(&kv.Error{Code: kind.Code, Message: message, Err: kind}, next), message, next)
 }
 
 // addStream counts a new stream for the caller s. It returns an error if the caller has reached its

@@ -50,6 +50,7 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 	handle, class, isRange := m.Handler, methodClasses[name], name == "/etcdserverpb.KV/Range"
 	metered, method := service == "etcdserverpb.KV" || service == "etcdserverpb.Lease", m.MethodName
 	writes, isProbe := method == "Put" || method == "Txn", strings.HasSuffix(method, "Status") // clients probe without credentials
+	l.NoteRight(method, etcdapi.RightOf(name))
 	waits := WaitsForOthers(service, method)
 	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {
 		client := etcdapi.ClientOf(ctx)
@@ -105,6 +106,7 @@ func (l *Limits) admitDecoded(ctx context.Context, s sender, decode func(any) er
 
 func (l *Limits) limitStream(service string, m *grpc.StreamDesc) {
 	handle, name := m.Handler, "/"+service+"/"+m.StreamName
+	l.NoteRight(m.StreamName, etcdapi.RightOf(name))
 	m.Handler = func(srv any, stream grpc.ServerStream) error {
 		stream = keepingStream{ServerStream: stream, receive: l.countKept(stream.Context(), stream.RecvMsg)}
 		return l.openStream(name, func(s grpc.ServerStream) error { return handle(srv, s) }, stream)

@@ -36,7 +36,7 @@ func fromStatus(err error) error {
 }
 
 // normalReasons lists the errors that answer the question of a healthy program.
-var normalReasons = strings.Fields(`CONDITION_FAILED LOCK_HELD UNDO_CONFLICT AUTH_NOT_ENABLED AUTH_OLD_REVISION
+var normalReasons = strings.Fields(`CONDITION_FAILED LOCK_HELD UNDO_CONFLICT AUTH_NOT_ENABLED
 	HISTORY_DISABLED HISTORY_GAP LEARNER_NOT_READY`)
 
 // isNormal reports whether a healthy program can get err again and again. All other errors count
@@ -95,9 +95,12 @@ var adviceByReason = map[string]string{
 	"LEASE_NOT_FOUND": "its lease has expired or was revoked: let the program create a new one, and renew it in time or use a longer TTL",
 	"LOCK_LOST":       "let the program renew its lease in time, or use a longer TTL",
 	"SLOW_READER":     "check whether this program still reads its responses",
+
+	"AUTH_OLD_REVISION": "users or roles have changed since its login: if the program does not log in again, restart it",
+	"USER_NOT_FOUND":    "add a user with the name of this caller, or give the program a token",
 }
 
-// publicError has a more exact cause than its entry in refusalTexts. The cause is short, and
+// publicError has a more exact cause than its reason. The cause is short, and
 // everyone who may run 'concord doctor' may read it.
 type publicError interface {
 	error
@@ -106,16 +109,24 @@ type publicError interface {
 
 // explain describes any error without its own message, which can reveal the names of keys.
 func explain(operation string, err error) *wiring.Refusal {
+	r := explainReason(err)
+	if public, ok := errors.AsType[publicError](err); ok {
+		cause, next := public.PublicCause()
+		r.Cause, r.Next = cause, cmp.Or(next, r.Next)
+	}
+	if operation != "" {
+		r.Cause += " (" + operation + ")"
+	}
+	return r
+}
+
+func explainReason(err error) *wiring.Refusal {
 	reason, summary := wire.Classify(err)
 	advice, _ := wire.Advice(err)
 	r := &wiring.Refusal{Reason: reason, Kind: wiring.Refusals}
 	for _, t := range slices.Backward(refusalTexts) {
 		if errors.Is(err, t.err) {
 			r.Cause, r.Next = t.cause, t.next
-			if public, ok := errors.AsType[publicError](err); ok {
-				cause, next := public.PublicCause()
-				r.Cause, r.Next = cause, cmp.Or(next, t.next)
-			}
 			return r
 		}
 	}
@@ -125,10 +136,10 @@ func explain(operation string, err error) *wiring.Refusal {
 		return r
 	}
 	r.Kind = wiring.ClientErrors
-	r.Cause = summary
-	if operation != "" {
-		r.Cause += " (" + operation + ")"
+	if errors.Is(err, kv.ErrAuthOldRevision) { // a healthy client gets it after each change of a user
+		r.Kind = wiring.StrayRequests
 	}
+	r.Cause = summary
 	r.Next = cmp.Or(adviceByReason[reason], advice, "correct the program; the error that it receives has the details")
 	if isFaultOfMember(err) {
 		r.Kind = wiring.FailedRequests

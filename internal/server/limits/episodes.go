@@ -24,6 +24,8 @@ type episode struct {
 	count, sum  int64
 	seconds     int           // in how many different seconds the problem has occurred
 	gap         time.Duration // the pause before the latest of these seconds
+	pause       time.Duration // the latest gap of at least minPeriod
+	isPeriodic  bool          // two consecutive pauses were equally long, as those of a scraper or a cron job
 	matters     bool
 	isOverflow  bool // it counts all subjects that have found no room
 	// For abandoned requests: all requests of the caller so far, and by how much the abandoned ones
@@ -51,9 +53,32 @@ func (e *episode) isOverdue() bool {
 	return time.Since(e.last) > min(max(3*e.gap, shortest), longest)
 }
 
-func (e *episode) hasEnded() bool {
+func (e *episode) hasEnded(isCrowded bool) bool {
+	if !e.matters && !isCrowded { // it may turn out to be periodic
+		return time.Since(e.last) > maxPeriod
+	}
 	isAwaited := e.matters && !e.isOverdue()
 	return time.Since(e.last) > wiring.Linger && !isAwaited
+}
+
+// The bounds for the pauses of a periodic problem.
+const minPeriod, maxPeriod = 5 * time.Second, 150 * time.Second
+
+// notePause records the time since the previous occurrence. After a long pause, the
+// count starts again, so that rare errors do not add up to a finding.
+func (e *episode) notePause(now time.Time) {
+	pause := now.Sub(e.last)
+	if pause < minPeriod {
+		return
+	}
+	if (pause - e.pause).Abs() < pause/20 {
+		e.isPeriodic = true
+	}
+	e.pause = pause
+	if pause > wiring.Linger && !e.matters {
+		e.first, e.Began = now, now.UnixMilli()
+		e.count, e.sum, e.seconds = 0, 0, 0
+	}
 }
 
 type episodes struct {
@@ -90,6 +115,7 @@ func (s *episodes) add(kind, subject, reason string, amount int64, describe func
 		e.isOverflow = id[1] != subject
 		s.used[shareOf(kind)]++
 	}
+	e.notePause(now)
 	if now.Unix() != e.last.Unix() {
 		e.seconds++
 		e.gap = now.Sub(e.last)
@@ -104,8 +130,9 @@ func (l *Limits) Findings() (found []kv.Finding) {
 	s := &l.episodes
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for id, e := range s.all { // the order has no effect
-		if e.hasEnded() {
+	for id, e := range s.all { // any order will do
+		isCrowded := s.used[shareOf(e.Kind)] > maxEpisodes/2
+		if e.hasEnded(isCrowded) {
 			delete(s.all, id)
 			s.used[shareOf(e.Kind)]--
 		}

@@ -80,7 +80,8 @@ type Limits struct {
 	logins      *loginLimiter
 	incomplete  *incompleteLimit
 	open        *connTable
-	elements    *Pool // for the operations of JSON transactions
+	elements    *Pool             // for the operations of JSON transactions
+	roles       map[string]string // by operation; see NoteRight
 
 	// Safe for concurrent use.
 	addresses           keyedCounter
@@ -107,6 +108,7 @@ func New(o Options) *Limits {
 	l.addresses.max, l.open.onShed = l.cfg.Connections, l.callerShed
 	l.incomplete = newIncompleteLimit(l.cfg.ArrivingBytes, l.connectionClosed)
 	l.Requests.StallGrace = stallGrace
+	l.roles = map[string]string{}
 	l.episodes.all = map[[3]string]*episode{}
 	l.episodes.used = map[string]int{}
 	if o.Doctor != nil {

@@ -48,6 +48,7 @@ func (l *Limits) failedCall(ctx context.Context, method string, c gate.Client, e
 func (l *Limits) refuse(s sender, operation, token string, err error) {
 	subject := s.name
 	r := explain(operation, err)
+	l.addDetails(r, s, operation, token, err)
 	if errors.Is(err, kv.ErrInvalidAuthToken) && l.opts.Doctor != nil {
 		if e := l.opts.Doctor.InvalidToken(token, addressOfPeer(s.from.Addr).ip); e != nil {
 			r.Kind, subject = wiring.TokenExpired, "token:"+cmp.Or(e.Name, e.ID)
@@ -92,6 +93,9 @@ func (l *Limits) countRefusal(s sender, subject string, r *wiring.Refusal) {
 	}
 	l.episodes.add(r.Kind, subject, r.Reason, 0, func(e *episode) bool {
 		e.format, e.Next = format, r.Next
+		if e.isPeriodic && r.Kind != wiring.FailedRequests { // a rolling restart is periodic too
+			return true
+		}
 		if isOccasional(r.Kind) {
 			return e.persists()
 		}

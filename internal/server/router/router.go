@@ -85,13 +85,18 @@ func (p *Router) RequireMethodRights(pattern string, h http.Handler) {
 // RequireRight registers an HTTP handler that only callers with the given right may use.
 func (p *Router) RequireRight(pattern string, need kv.Right, h http.Handler) {
 	p.requirements[pattern] = "right"
+	p.limits.NoteRight(pattern, need)
 	p.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 		_, err := p.gate.Authorize(r.Context(), p.routeCredentials(new(httpapi.Route), r), need)
 		if err == nil {
 			h.ServeHTTP(w, r)
 			return
 		}
-		p.Failed(r, err)
+		if errors.Is(err, kv.ErrUserNotFound) {
+			p.Failed(r, errUnknownCaller)
+		} else {
+			p.Failed(r, err)
+		}
 		switch {
 		case kv.CodeOf(err) == kv.Unauthenticated:
 			w.Header().Set("WWW-Authenticate", "Bearer")

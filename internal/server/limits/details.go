@@ -1,0 +1,102 @@
+package limits
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/golang-jwt/jwt/v5"
+
+	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/layout/trust"
+	"github.com/concord-kv/concord/kv"
+)
+
+var roleOfRight = map[kv.Right]string{
+	kv.ManageCluster: kv.ClusterRole, kv.ManageAuth: kv.AuthAdminRole, kv.TakeBackup: kv.BackupRole,
+	kv.ReadTelemetry: kv.TelemetryRole, kv.ScheduleBackups: kv.RootName,
+}
+
+// NoteRight records which right a gRPC method or an HTTP route needs, so that findings can name the
+// role. Call it before the first client connects.
+func (l *Limits) NoteRight(operation string, need kv.Right) { l.roles[operation] = roleOfRight[need] }
+
+// addDetails adds the role, the limit or the fault of the token, which the error does not carry.
+func (l *Limits) addDetails(r *wiring.Refusal, s sender, operation, token string, err error) {
+	if _, isExact := errors.AsType[publicError](err); isExact {
+		return
+	}
+	own, _ := l.limitsOf(s)
+	switch {
+	case errors.Is(err, kv.ErrPermissionDenied), errors.Is(err, kv.ErrUserEmpty):
+		if role := l.roles[operation]; role != "" {
+			r.Cause += "; this call needs the role " + role
+			r.Next = "give the program a token with this role: 'concord token create --role " + role + "'"
+		}
+	case errors.Is(err, kv.ErrInvalidAuthToken):
+		if fault := faultOfToken(token); fault != "" {
+			r.Cause = fault
+		}
+		if !strings.HasPrefix(token, kv.TokenPrefix) {
+			r.Next = "let the program log in again, or send only 'Bearer TOKEN', also through proxies; otherwise " + r.Next
+		}
+	case errors.Is(err, kv.ErrRateLimited):
+		addLimit(r, "--rate", own.Rate, "--rate-limit", l.cfg.Rate)
+	case errors.Is(err, kv.ErrTooManyWatches):
+		addLimit(r, "--watches", own.Watches, "--max-watches", float64(l.cfg.Watches))
+	case errors.Is(err, kv.ErrTooManyStreams):
+		addLimit(r, "", 0, "--max-streams", float64(l.cfg.Streams))
+	case errors.Is(err, kv.ErrTooManyLeases):
+		addLimit(r, "--leases", own.Leases, "", 0)
+	case errors.Is(err, kv.ErrTooManyLogins):
+		r.Next = "correct the password of each program at this address, or behind it if it is a proxy; the block then ends by itself"
+	}
+}
+
+// addLimit names the limit that applies. That of a token replaces that of the member.
+func addLimit(r *wiring.Refusal, tokenFlag string, ofToken int64, memberFlag string, ofMember float64) {
+	if ofToken > 0 {
+		r.Cause += fmt.Sprintf("; the limit of its token is %d", ofToken)
+		r.Next += "; 'concord token set NAME " + tokenFlag + " NUMBER' raises the limit"
+	} else if ofMember > 0 {
+		r.Cause += fmt.Sprintf("; the member has %s %g", memberFlag, ofMember)
+		r.Next += "; if this load is intended, raise " + memberFlag
+	}
+}
+
+// faultOfToken says what the form of a refused token reveals, or returns "". It quotes no part of
+// the token.
+func faultOfToken(token string) string {
+	_, malformed := kv.ParseSecretToken(token)
+	switch {
+	case malformed == nil:
+		return ""
+	case token == "", strings.EqualFold(strings.TrimSpace(token), "Bearer"):
+		return "the token is empty"
+	case strings.HasPrefix(token, kv.TokenPrefix):
+		return malformed.Error()
+	case strings.Contains(token, kv.TokenPrefix):
+		return "other text, such as a quote or a wrong scheme, precedes the access token"
+	case strings.HasPrefix(token, "Basic "):
+		return "it sends Basic authentication instead of a token"
+	case trust.IsJWT(token):
+		return faultOfJWT(token)
+	case strings.HasPrefix(token, trust.TokenPrefix), strings.Count(token, ".") == 1:
+		return "the login token has expired, or is unknown or revoked"
+	}
+	return "the token is unknown, and does not have the form of an access token or login token"
+}
+
+// faultOfJWT reads the claims without verifying them.
+func faultOfJWT(token string) string {
+	var claims jwt.RegisteredClaims
+	_, _, _ = jwt.NewParser().ParseUnverified(token, &claims) // unreadable claims stay empty
+	switch {
+	case claims.Issuer != "":
+		return "it sends the JWT of an issuer as its token, instead of logging in with it"
+	case claims.ExpiresAt != nil && claims.ExpiresAt.Before(time.Now()):
+		return "the JWT of its login expired at " + claims.ExpiresAt.UTC().Format(time.RFC3339)
+	}
+	return "the member cannot verify the JWT with its auth-token setting and signing key"
+}
