@@ -22,6 +22,7 @@ func (s *Server) attach() {
 		m.Caps.ReportCallers(s.limits.Callers)
 	}
 	if m.Wiring.Doctor != nil {
+		m.Wiring.Doctor.ObserveActivity(s.limits)
 		m.Wiring.Doctor.Attach(wiring.Examinations{
 			Own: s.findings, Cluster: wire.SettingFindings, Data: workloads.Examine, Metrics: s.metrics.WriteText, Log: s.cfg.Logger,
 			Refused: s.limits.Refused,
@@ -31,6 +32,7 @@ func (s *Server) attach() {
 
 func (s *Server) findings(self kv.Member) []kv.Finding {
 	found, now := s.limits.Findings(), time.Now()
+	found = append(found, s.growth.Findings(s.sizes)...)
 	presented, _ := conn.Certificates(s.cfg.TLS, s.listeners)
 	for _, e := range certs.Expiring(now, presented...) {
 		found = append(found, e.Finding(self.Name, now))
@@ -40,4 +42,13 @@ func (s *Server) findings(self kv.Member) []kv.Finding {
 		found = append(found, s.oidc.Findings(self.Name)...)
 	}
 	return found
+}
+
+func (s *Server) sizes() workloads.Sizes {
+	status := s.member.Cluster.Status()
+	sizes := workloads.Sizes{Keys: status.Keys, LiveBytes: status.LiveBytes, HistoryBytes: status.HistoryBytes}
+	if s.member.Caps.Stats != nil {
+		sizes.Leases = int64(s.member.Caps.Stats.Figures().Leases.Live)
+	}
+	return sizes
 }

@@ -43,6 +43,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/authapi"
 	"github.com/concord-kv/concord/internal/api/oidc"
+	"github.com/concord-kv/concord/internal/api/workloads"
 	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/server/conn"
 	"github.com/concord-kv/concord/internal/server/grpcwire"
@@ -79,6 +80,7 @@ type Server struct {
 
 	// Owned by the examination of the member's doctor.
 	fitness certs.Fitness
+	growth  workloads.Growth
 }
 
 // New returns a Server that listens on all addresses in cfg. To close a Server without serving,

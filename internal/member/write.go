@@ -29,6 +29,7 @@ func (n *Node) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 			n.doctor.SampleTxn(ctx, &t, nil)
 		} else {
 			n.doctor.SampleTxn(ctx, &t, &res)
+			n.events.TxnDone(ctx, &t, &res)
 		}
 	}
 	if c != nil {

@@ -17,6 +17,8 @@ type Doctor interface {
 	Diagnose(context.Context, kv.DiagnosisRequest) (kv.Diagnosis, error)
 	// Attach registers the diagnostic checks that only the server of the member can perform.
 	Attach(Examinations)
+	// ObserveActivity passes the activity of applications to the server, which counts it by caller.
+	ObserveActivity(Activity)
 	// SlowAfter returns the duration above which a request counts as slow, or 0. RecordSlow records
 	// such a request, and does not block.
 	SlowAfter() time.Duration

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
@@ -24,6 +25,8 @@ type Events struct {
 	member uint64 // set by WrapMachine, then read only
 	raft   raftState
 	slow   slowLog
+	// activity is nil until [Events.ObserveActivity].
+	activity atomic.Pointer[wiring.Activity]
 	// Times records when recent entries were written to the log and committed. It is allocated
 	// separately, so that its frequent updates do not invalidate the CPU cache lines of the other
 	// fields.

@@ -146,11 +146,15 @@ func (m *observedMachine) entryApplied(index uint64) {
 func (m *observedMachine) applyObserved(o *observe.Observer, at replica.Position, commands [][]byte, results []any) {
 	entry := appliedEntry{commands: commands, results: results, compacted: m.state.CompactRevision(), expiring: m.expiringLeases(o, commands)}
 	ev := observe.Apply{Kind: observe.Applied, Index: at.Index, Term: at.Term, Commands: len(commands), Replayed: at.Index <= m.replayUntil}
+	if len(entry.expiring) > 0 {
+		entry.keys = m.state.Status().Keys
+	}
 	start := time.Now()
 	m.Machine.Apply(at, commands, results)
 	ev.Duration = time.Since(start)
 	if !ev.Replayed && results != nil {
 		m.reportDetails(o, &ev, entry)
+		m.reportExpired(entry)
 	}
 	if o.Apply == nil {
 		return
@@ -167,28 +171,31 @@ func (m *observedMachine) applyObserved(o *observe.Observer, at replica.Position
 }
 
 // expiringLeases returns the existing leases that the given commands will try to delete as expired.
-func (m *observedMachine) expiringLeases(o *observe.Observer, commands [][]byte) (ids []kv.LeaseID) {
+func (m *observedMachine) expiringLeases(o *observe.Observer, commands [][]byte) (leases []kv.LeaseResult) {
 	if o.Lease == nil {
 		return nil
 	}
 	for _, command := range commands {
 		d, _ := machine.DetailsOf(command)
 		for _, id := range d.ExpiredLeases {
-			if m.state.HasLease(id) {
-				ids = append(ids, id)
+			view := m.state.View()
+			if l, err := view.TimeToLive(id, false); err == nil {
+				leases = append(leases, l)
 			}
+			view.Close()
 		}
 	}
-	return ids
+	return leases
 }
 
-// appliedEntry contains the commands and results of an applied log entry. Its fields "compacted"
-// and "expiring" describe the state before the entry was applied.
+// appliedEntry contains the commands and results of an applied log entry. Its other fields
+// describe the state before the entry was applied.
 type appliedEntry struct {
 	commands  [][]byte
 	results   []any
-	compacted kv.Revision  // the compact revision
-	expiring  []kv.LeaseID // leases that existed and that the entry may have expired
+	compacted kv.Revision      // the compact revision
+	keys      int64            // the number of keys; set only if leases are expiring
+	expiring  []kv.LeaseResult // leases that existed and that the entry may have expired
 }
 
 func (m *observedMachine) reportDetails(o *observe.Observer, ev *observe.Apply, e appliedEntry) {
@@ -215,7 +222,7 @@ func (m *observedMachine) reportDetails(o *observe.Observer, ev *observe.Apply, 
 	}
 }
 
-func (m *observedMachine) reportLeases(o *observe.Observer, d *machine.CommandDetails, expiring []kv.LeaseID) {
+func (m *observedMachine) reportLeases(o *observe.Observer, d *machine.CommandDetails, expiring []kv.LeaseResult) {
 	active := int(m.state.LeaseStats().Live)
 	report := func(kind observe.LeaseKind, id kv.LeaseID) {
 		o.Lease(observe.Lease{Kind: kind, ID: int64(id), TTL: d.TTL, Active: active})
@@ -234,7 +241,8 @@ func (m *observedMachine) reportLeases(o *observe.Observer, d *machine.CommandDe
 	for _, id := range d.ExpiredLeases {
 		// A command to expire a lease has no effect if the lease was renewed in time. So report the
 		// expiry only if the lease is really gone.
-		if slices.Contains(expiring, id) && !m.state.HasLease(id) {
+		existed := slices.ContainsFunc(expiring, func(l kv.LeaseResult) bool { return l.ID == id })
+		if existed && !m.state.HasLease(id) {
 			report(observe.LeaseExpired, id)
 		}
 	}

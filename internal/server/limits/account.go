@@ -42,6 +42,8 @@ type Account struct {
 	headerBytes atomic.Int64
 	// writes is the number of completed writes to the client.
 	writes atomic.Int64
+	// lastWrite is the value of [Limits.clock] after the latest of them.
+	lastWrite atomic.Int64
 	// afterResponse contains functions to call after the JSON gateway has sent a response. They
 	// release the memory of this response.
 	afterResponse deferredCalls
@@ -142,6 +144,7 @@ func (c *Account) Write(w io.Writer, p []byte) (n int, err error) {
 		wrote, err = w.Write(part[:min(len(part), maxWrite)])
 		c.pendingWrite.end()
 		c.writes.Add(1)
+		c.lastWrite.Store(int64(c.limits.clock()))
 		n += wrote
 		if len(p) == 0 {
 			break

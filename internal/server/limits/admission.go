@@ -131,7 +131,9 @@ func (l *Limits) OpenEvents(ctx context.Context, client gate.Client) (release fu
 		s.streams.Add(-1)
 		return nil, err
 	}
+	ended := l.timeStream(s)
 	return func() {
+		ended()
 		remove()
 		s.streams.Add(-1)
 	}, nil
@@ -159,7 +161,11 @@ func (l *Limits) addWatch(s sender, conn gate.ConnID) (remove func(), err error)
 		return nil, kv.ErrTooManyWatches
 	}
 	l.open.addWatches(c, 1)
+	habits := &s.habits
+	habits[hoarding].Add(1)
 	return func() {
+		habits[hoarding].Add(-1)
+		habits[rewatching].Add(1)
 		count.Add(-1)
 		l.open.addWatches(c, -1)
 	}, nil

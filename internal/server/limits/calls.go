@@ -128,6 +128,9 @@ func (l *Limits) openStream(name string, serve func(grpc.ServerStream) error, st
 		return etcdapi.StatusOf(l.reject(s, err))
 	}
 	defer s.streams.Add(-1)
+	if s.class == watchClass {
+		defer l.timeStream(s)()
+	}
 	if err = l.serveStream(stream.Context(), name, serve, l.LimitQueues(stream), s); err != nil {
 		l.failedCall(stream.Context(), path.Base(name), client, err)
 	}

@@ -43,6 +43,9 @@ type cost struct {
 // requests that the client has sent so far.
 func (s sender) noteOrigin(requests int64) {
 	slot := &s.origins[s.from.Conn%maxAddresses]
+	if newest := s.newestConn.Load(); uint64(s.from.Conn) > newest && s.newestConn.CompareAndSwap(newest, uint64(s.from.Conn)) {
+		s.habits[reconnecting].Add(1)
+	}
 	// Update the client's address in the usage statistics only occasionally, to avoid an atomic
 	// write on every request.
 	if known := slot.Load(); known == nil || known.Conn < s.from.Conn || requests%1021 == 0 {

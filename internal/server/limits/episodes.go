@@ -26,6 +26,7 @@ type episode struct {
 	gap         time.Duration // the pause before the latest of these seconds
 	pause       time.Duration // the latest gap of at least minPeriod
 	isPeriodic  bool          // two consecutive pauses were equally long, as those of a scraper or a cron job
+	keep        time.Duration // if set, how long the problem is current after its last occurrence
 	matters     bool
 	isOverflow  bool // it counts all subjects that have found no room
 	// For abandoned requests: all requests of the caller so far, and by how much the abandoned ones
@@ -50,7 +51,7 @@ func (e *episode) persists() bool { return e.seconds >= 5 }
 // that doubles its pause after each attempt.
 func (e *episode) isOverdue() bool {
 	const shortest, longest = 5 * time.Second, 150 * time.Second // gRPC pauses for up to 144 s
-	return time.Since(e.last) > min(max(3*e.gap, shortest), longest)
+	return time.Since(e.last) > max(e.keep, min(max(3*e.gap, shortest), longest))
 }
 
 func (e *episode) hasEnded(isCrowded bool) bool {

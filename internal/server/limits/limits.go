@@ -102,12 +102,13 @@ func New(o Options) *Limits {
 		Decompressed: NewPool(o.Clients.InFlightBytes),
 		Results:      NewPool(0),
 		opts:         o, cfg: o.Clients, log: cmp.Or(o.Logger, slog.New(slog.DiscardHandler)),
-		callers: newCallerRegistry(), slowReaders: newSlowReaders(o.Clients.SlowReader), logins: newLoginLimiter(),
+		slowReaders: newSlowReaders(o.Clients.SlowReader), logins: newLoginLimiter(),
 		open: newConnTable(), elements: NewPool(elementMemory), requestRate: newRateLimiter(o.Clients.Rate, o.Clients.Burst),
 	}
 	l.addresses.max, l.open.onShed = l.cfg.Connections, l.callerShed
 	l.incomplete = newIncompleteLimit(l.cfg.ArrivingBytes, l.connectionClosed)
 	l.Requests.StallGrace = stallGrace
+	l.callers = newCallerRegistry(l.judgeHabits)
 	l.roles = map[string]string{}
 	l.episodes.all = map[[3]string]*episode{}
 	l.episodes.used = map[string]int{}
@@ -200,7 +201,9 @@ func (l *Limits) StartLogin(ctx context.Context, from gate.Origin, user string) 
 		isBrowser := user == "" // it waits for its issuer
 		// The password of an abandoned login may have been wrong.
 		if right && !isBrowser && ctx.Err() == nil {
-			l.charge(l.recognize(gate.Client{Origin: from}), "Authenticate", l.clock()-began, 0)
+			s := l.recognize(gate.Client{Origin: from})
+			s.habits[loggingIn].Add(1)
+			l.charge(s, "Authenticate", l.clock()-began, 0)
 		}
 	}, nil
 }

@@ -103,7 +103,12 @@ func (l *Limits) countRefusal(s sender, subject string, r *wiring.Refusal) {
 	})
 }
 
-// isOccasional reports whether a kind of finding counts errors that a healthy cluster has too.
+// isOccasional reports whether a kind of finding counts events that a healthy cluster has too.
 func isOccasional(kind string) bool {
-	return kind == wiring.ClientErrors || kind == wiring.FailedRequests || kind == wiring.StrayRequests || kind == wiring.AbandonedRequests
+	switch kind {
+	case wiring.ClientErrors, wiring.FailedRequests, wiring.StrayRequests, wiring.AbandonedRequests,
+		kindDeletion, kindExpired, kindConflicts, kindCut, kindLoad:
+		return true
+	}
+	return false
 }

@@ -42,6 +42,8 @@ type caller struct {
 	lastRejection, lastDelay, lastShed   logTime
 
 	cost
+	habits     [habitCount]atomic.Int64 // since the last measurement
+	newestConn atomic.Uint64
 
 	// Guarded by callerRegistry.mu.
 	measured kv.CallerUsage // the totals and rates at the last measurement
@@ -70,10 +72,12 @@ type callerRegistry struct {
 	byKey    map[uint64]*caller
 	tokens   map[uint64]verifiedToken // by the hash of a login token or access token
 	measured time.Time
+	// onMeasured is called for each caller, with mu locked.
+	onMeasured func(c *caller, passed time.Duration)
 }
 
-func newCallerRegistry() *callerRegistry {
-	return &callerRegistry{byKey: map[uint64]*caller{}, tokens: map[uint64]verifiedToken{}, measured: time.Now()}
+func newCallerRegistry(onMeasured func(*caller, time.Duration)) *callerRegistry {
+	return &callerRegistry{byKey: map[uint64]*caller{}, tokens: map[uint64]verifiedToken{}, measured: time.Now(), onMeasured: onMeasured}
 }
 
 // get returns the caller with the given key. If there is none, it adds one, and only then calls
@@ -156,6 +160,7 @@ func (r *callerRegistry) measure(now time.Time) {
 			Rejected: rejected, RejectedRate: float64(rejected-c.measured.Rejected) / passed.Seconds(),
 			Cost: c.measure(c.measured.Cost, passed),
 		}
+		r.onMeasured(c, passed)
 		c.inactive += passed
 		if c.measured.RequestRate > 0 || c.hasStreams() {
 			c.inactive = 0

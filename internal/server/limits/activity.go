@@ -1,0 +1,109 @@
+package limits
+
+import (
+	"cmp"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/kv"
+)
+
+// The kinds of findings about what a healthy program can do too.
+const (
+	kindDeletion  = "deletion"
+	kindExpired   = "expired_leases"
+	kindConflicts = "conflicts"
+	kindCut       = "cut_streams"
+	kindLoad      = "load"
+)
+
+// The loss of manyKeys remains a finding for lossMemory, because its effect lasts.
+const manyKeys, lossMemory = 100, 5 * time.Minute
+
+func (l *Limits) senderOf(a wiring.Actor) sender {
+	from := gate.Origin{Addr: &net.TCPAddr{IP: a.Address.AsSlice()}}
+	if a.Name == "" {
+		return l.recognize(gate.Client{Origin: from})
+	}
+	return sender{caller: l.named(a.Name).caller, from: from}
+}
+
+// Conflict implements [wiring.Activity].
+func (l *Limits) Conflict(by wiring.Actor) { l.senderOf(by).habits[conflicting].Add(1) }
+
+// Deleted implements [wiring.Activity].
+func (l *Limits) Deleted(by wiring.Actor, keys int64, at kv.Revision) {
+	s := l.senderOf(by)
+	if keys < manyKeys {
+		s.habits[deleting].Add(keys)
+		return
+	}
+	l.episodes.add(kindDeletion, s.name, "", keys, func(e *episode) bool {
+		e.Problem = fmt.Sprintf("%s has deleted %d keys at revision %d", s.describe(), keys, at)
+		if e.count > 1 {
+			e.Problem += fmt.Sprintf(", and %d before", e.sum-keys)
+		}
+		e.Next = fmt.Sprintf("if that was a mistake, 'concord undo %d' restores them; without the history, use a backup", at)
+		e.keep = lossMemory
+		return true
+	})
+}
+
+// Expired implements [wiring.Activity].
+func (l *Limits) Expired(creator string, ttl time.Duration, keys int64) {
+	const longTTL = time.Minute // such a lease is usually meant to expire
+	if ttl > longTTL && keys < manyKeys {
+		return
+	}
+	l.episodes.add(kindExpired, creator, "", 0, func(e *episode) bool {
+		e.format = func(count int64) string {
+			return fmt.Sprintf("leases of %s have expired, %d so far, the latest with a TTL of %v; keys deleted at that moment: %d",
+				cmp.Or(creator, "unnamed callers"), count, ttl, keys)
+		}
+		e.Next = "if its keys or locks should stay, let the program renew its leases in time, or use a longer TTL"
+		if keys >= manyKeys {
+			e.keep = lossMemory
+		}
+		return e.persists() || e.isPeriodic || e.keep > 0
+	})
+}
+
+// timeStream returns the function to call when a stream of events has ended. It finds a timeout
+// between the client and the member: streams that keep ending at the same age, or after the same
+// time without data.
+func (l *Limits) timeStream(s sender) (ended func()) {
+	account, began := l.open.get(s.from.Conn), l.clock()
+	return func() {
+		if account == nil || account.aborted.Load() {
+			return
+		}
+		const reaction = 100 * time.Millisecond
+		age := l.clock() - began
+		silence := min(age, l.clock()-time.Duration(account.lastWrite.Load()))
+		if silence < reaction { // the client has probably received what it was waiting for
+			return
+		}
+		l.countCut(s, silence, "without data")
+		if age-silence > time.Second {
+			l.countCut(s, age, "in total")
+		}
+	}
+}
+
+func (l *Limits) countCut(s sender, after time.Duration, measure string) {
+	const minRounds = 3
+	after = after.Round(time.Second / 2)
+	if after < time.Second {
+		return
+	}
+	when := after.String() + " " + measure
+	l.episodes.add(kindCut, s.name, when, 0, func(e *episode) bool {
+		e.Problem = fmt.Sprintf("%d streams of %s were cut by the client or a proxy, each after %s", e.count, s.describe(), when)
+		e.Next = "unless the program intends that, raise the idle timeout or the request timeout of its load balancer or proxy"
+		isRepeated := e.seconds >= minRounds && e.last.Sub(e.first) > after
+		return isRepeated || e.isPeriodic
+	})
+}
