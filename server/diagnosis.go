@@ -24,8 +24,8 @@ func (s *Server) attach() {
 	if m.Wiring.Doctor != nil {
 		m.Wiring.Doctor.ObserveActivity(s.limits)
 		m.Wiring.Doctor.Attach(wiring.Examinations{
-			Own: s.findings, Cluster: wire.SettingFindings, Data: workloads.Examine, Metrics: s.metrics.WriteText, Log: s.cfg.Logger,
-			Refused: s.limits.Refused,
+			Own: s.findings, Cluster: wire.SettingFindings, Data: new(workloads.Examiner).Examine,
+			Metrics: s.metrics.WriteText, Log: s.cfg.Logger, Refused: s.limits.Refused,
 		})
 	}
 }

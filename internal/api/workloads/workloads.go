@@ -1,5 +1,5 @@
-// Package workloads diagnoses the services and job queues that applications store in the cluster.
-// It finds failed service instances, and jobs that have failed permanently.
+// Package workloads diagnoses what applications store in the cluster: services, job queues, locks,
+// and data that keeps growing.
 package workloads
 
 import (
@@ -13,33 +13,49 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// Examine returns a problem report ([kv.Finding]) for each service with failed instances, and for
-// each queue with jobs that have failed permanently (dead letters). It reads all services, and the
-// names of all keys.
-func Examine(ctx context.Context, s kv.KV) (found []kv.Finding, _ error) {
-	add := func(kind, name, key, next, format string, args ...any) {
-		f := kv.NewFinding(kind, name, fmt.Sprintf(format, args...), next)
-		f.Key = key
-		found = append(found, f)
-	}
+// Examiner remembers what earlier examinations have seen. Only one goroutine may use it.
+type Examiner struct {
+	blocking map[kv.Revision]time.Time // by the token of a holder: since when others wait for it
+	services map[string]*availability  // by name
+}
+
+// Examine returns the problems of services, queues and locks. It reads all keys.
+func (e *Examiner) Examine(ctx context.Context, s kv.KV) ([]kv.Finding, error) {
 	services, err := service.List(ctx, s)
 	if err != nil {
 		return nil, err
 	}
+	queues, err := coord.ListQueues(ctx, s, "")
+	if err != nil {
+		return nil, err
+	}
+	locks, err := coord.List(ctx, s, "")
+	if err != nil {
+		return nil, err
+	}
+	var found findings
 	for _, one := range services {
 		if problem := serviceProblem(one); problem != "" {
-			add("service", one.Name, service.Prefix+one.Name+"/", serviceAdvice(one), "%s", problem)
+			found.add("service", one.Name, service.Prefix+one.Name+"/", serviceAdvice(one), "%s", problem)
 		}
 	}
-	queues, err := coord.ListQueues(ctx, s, "")
 	for _, q := range queues {
 		if q.Dead > 0 {
-			add("queue", q.Name, q.Name+"/",
+			found.add("queue", q.Name, q.Name+"/",
 				"with its name, 'concord queue ls' shows the reasons, and 'concord queue retry --all' repeats the jobs",
 				"jobs of the queue %q have failed for good: %d dead, %d waiting", q.Name, q.Dead, q.Waiting)
 		}
 	}
-	return found, err
+	return slices.Concat(found, waitingJobs(queues), e.blockedLocks(locks), e.unavailable(services)), nil
+}
+
+type findings []kv.Finding
+
+// add adds a finding whose details need the permission to read the prefix key.
+func (all *findings) add(kind, name, key, next, format string, args ...any) {
+	f := kv.NewFinding(kind, name, fmt.Sprintf(format, args...), next)
+	f.Key = key
+	*all = append(*all, f)
 }
 
 // serviceProblem describes the failed instances of a service, or returns "". Disabled instances

@@ -1,0 +1,69 @@
+package workloads
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/concord-kv/concord/service"
+)
+
+// serviceMemory is how long a service is remembered after its last healthy instance or its last
+// recovery.
+const serviceMemory = 5 * time.Minute
+
+// availability is the recent past of a service.
+type availability struct {
+	lost       time.Time // since when an instance is down or none is healthy, or zero
+	recoveries []time.Time
+	hasFailed  bool // the kind "service" has already reported this loss
+}
+
+// unavailable finds the services that clients cannot use, or often could not use, although no
+// instance is down now.
+func (e *Examiner) unavailable(services []service.Service) (found findings) {
+	const minAbsence, minRecoveries = 10 * time.Second, 3
+	if e.services == nil {
+		e.services = map[string]*availability{}
+	}
+	current := map[string]service.Service{}
+	for _, s := range services {
+		current[s.Name] = s
+		if e.services[s.Name] == nil {
+			e.services[s.Name] = new(availability)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(e.services)) {
+		a := e.services[name]
+		s, exists := current[name]
+		a.update(s)
+		key, next := service.Prefix+name+"/", "'concord service ls "+name+" --all' shows its instances; "
+		isLost := !a.lost.IsZero() && time.Since(a.lost) >= minAbsence && !a.hasFailed
+		switch {
+		case !exists && time.Since(a.lost) > serviceMemory:
+			delete(e.services, name)
+		case isLost && !exists:
+			found.add("service_gone", name, key, "if it is still needed, register its instances again",
+				"all instances of the service %s were deregistered or deleted", name)
+		case isLost:
+			found.add("service_gone", name, key, next+"if it is needed, run 'concord service enable', or register it again",
+				"the service %s has no usable instance: %d disabled, %d invalid", name, len(s.Instances)+len(s.Stopped), len(s.Invalid))
+		case len(a.recoveries) >= minRecoveries:
+			found.add("service_gone", name, key, next+"check their health checks, TTLs and restarts",
+				"the service %s is flapping: it has failed and recovered %d times in %v", name, len(a.recoveries), serviceMemory)
+		}
+	}
+	return found
+}
+
+func (a *availability) update(s service.Service) {
+	a.recoveries = slices.DeleteFunc(a.recoveries, func(t time.Time) bool { return time.Since(t) > serviceMemory })
+	hasFailed := serviceProblem(s) != ""
+	if hasFailed || len(s.Healthy()) == 0 {
+		a.lost = cmp.Or(a.lost, time.Now())
+		a.hasFailed = a.hasFailed || hasFailed
+	} else if !a.lost.IsZero() {
+		*a = availability{recoveries: append(a.recoveries, time.Now())}
+	}
+}
