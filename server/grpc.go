@@ -98,8 +98,9 @@ func (s *Server) refuseUnknownMethod(_ any, stream grpc.ServerStream) error {
 	service = strings.Trim(service, "/")
 	if service != extension.KVStream { // clients try it, and work without it
 		s.limits.Failed(etcdapi.ClientOf(stream.Context()), &wiring.Refusal{
-			Reason: "UNKNOWN_METHOD", Kind: wiring.StrayRequests, Cause: fmt.Sprintf("the member does not serve the gRPC method %.100q", name),
-			Next: "if the program does not work, correct its address or its proxy; health checks use /grpc.health.v1.Health/Check",
+			Reason: "UNKNOWN_METHOD", Kind: wiring.StrayRequests,
+			Cause: fmt.Sprintf("the member does not serve the gRPC method %.100q", name),
+			Next:  "if the program does not work, correct its address or its proxy; health checks use /grpc.health.v1.Health/Check",
 		})
 	}
 	if _, isKnown := s.grpc.GetServiceInfo()[service]; isKnown {

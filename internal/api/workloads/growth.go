@@ -25,7 +25,7 @@ var growthRules = []struct {
 	{"leases", func(s Sizes) int64 { return s.Leases }, 50,
 		"if that is not intended, let the program reuse or revoke its leases; 'concord top --callers' shows who has them"},
 	{"MiB of keys and values", func(s Sizes) int64 { return s.LiveBytes >> 20 }, 2, writerAdvice},
-	{"keys", func(s Sizes) int64 { return s.Keys }, 250, writerAdvice},
+	{"keys", func(s Sizes) int64 { return s.Keys }, 100, writerAdvice},
 	{"MiB of old revisions", func(s Sizes) int64 { return s.HistoryBytes >> 20 }, 4, writerAdvice + "; also check the automatic compaction"},
 }
 

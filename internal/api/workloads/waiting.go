@@ -47,7 +47,8 @@ func (e *Examiner) blockedLocks(clients []coord.LockInfo) (found findings) {
 		}
 		e.blocking[c.Token] = cmp.Or(before[c.Token], time.Now())
 		if held := time.Since(e.blocking[c.Token]); held >= longWait {
-			found.add("waiting", c.Name, c.Name+"/", "'concord lock ls' shows the holder; if it hangs, stop its process, which releases the lock",
+			found.add("waiting", c.Name, c.Name+"/",
+				"'concord lock ls' shows the holder; if it hangs, stop its process, which releases the lock",
 				"the lock %q has had the same holder (lease %x) for at least %v, with %d waiting",
 				c.Name, int64(c.Lease), held.Round(time.Second), waiters[c.Name])
 		}

@@ -59,7 +59,7 @@ func (m *observedMachine) reportExpired(e appliedEntry) {
 		return
 	}
 	deleted := e.keys - m.state.Status().Keys
-	for _, l := range e.expiring {
+	for _, l := range e.expiring { // any order will do
 		if deleted > 0 && !m.state.HasLease(l.ID) {
 			(*activity).Expired(l.Creator, l.TTL, deleted)
 		}

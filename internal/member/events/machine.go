@@ -171,16 +171,19 @@ func (m *observedMachine) applyObserved(o *observe.Observer, at replica.Position
 }
 
 // expiringLeases returns the existing leases that the given commands will try to delete as expired.
-func (m *observedMachine) expiringLeases(o *observe.Observer, commands [][]byte) (leases []kv.LeaseResult) {
+func (m *observedMachine) expiringLeases(o *observe.Observer, commands [][]byte) (leases map[kv.LeaseID]kv.LeaseResult) {
 	if o.Lease == nil {
 		return nil
 	}
 	for _, command := range commands {
 		d, _ := machine.DetailsOf(command)
+		if leases == nil && len(d.ExpiredLeases) > 0 {
+			leases = map[kv.LeaseID]kv.LeaseResult{}
+		}
 		for _, id := range d.ExpiredLeases {
 			view := m.state.View()
 			if l, err := view.TimeToLive(id, false); err == nil {
-				leases = append(leases, l)
+				leases[id] = l
 			}
 			view.Close()
 		}
@@ -193,9 +196,9 @@ func (m *observedMachine) expiringLeases(o *observe.Observer, commands [][]byte)
 type appliedEntry struct {
 	commands  [][]byte
 	results   []any
-	compacted kv.Revision      // the compact revision
-	keys      int64            // the number of keys; set only if leases are expiring
-	expiring  []kv.LeaseResult // leases that existed and that the entry may have expired
+	compacted kv.Revision                   // the compact revision
+	keys      int64                         // the number of keys; set only if leases are expiring
+	expiring  map[kv.LeaseID]kv.LeaseResult // leases that existed and that the entry may have expired
 }
 
 func (m *observedMachine) reportDetails(o *observe.Observer, ev *observe.Apply, e appliedEntry) {
@@ -222,7 +225,7 @@ func (m *observedMachine) reportDetails(o *observe.Observer, ev *observe.Apply, 
 	}
 }
 
-func (m *observedMachine) reportLeases(o *observe.Observer, d *machine.CommandDetails, expiring []kv.LeaseResult) {
+func (m *observedMachine) reportLeases(o *observe.Observer, d *machine.CommandDetails, expiring map[kv.LeaseID]kv.LeaseResult) {
 	active := int(m.state.LeaseStats().Live)
 	report := func(kind observe.LeaseKind, id kv.LeaseID) {
 		o.Lease(observe.Lease{Kind: kind, ID: int64(id), TTL: d.TTL, Active: active})
@@ -241,8 +244,7 @@ func (m *observedMachine) reportLeases(o *observe.Observer, d *machine.CommandDe
 	for _, id := range d.ExpiredLeases {
 		// A command to expire a lease has no effect if the lease was renewed in time. So report the
 		// expiry only if the lease is really gone.
-		existed := slices.ContainsFunc(expiring, func(l kv.LeaseResult) bool { return l.ID == id })
-		if existed && !m.state.HasLease(id) {
+		if _, existed := expiring[id]; existed && !m.state.HasLease(id) {
 			report(observe.LeaseExpired, id)
 		}
 	}

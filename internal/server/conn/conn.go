@@ -48,6 +48,9 @@ func (c *conn) Read(p []byte) (int, error) {
 	}
 	c.pipeline.stop()
 	n, err := c.Conn.Read(p)
+	if err != nil {
+		c.account.ReadFailed(err)
+	}
 	if c.parser == nil {
 		c.pipeline.afterRead(p, n)
 		c.account.ReceivedHTTP(int64(n))

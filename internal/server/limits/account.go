@@ -2,8 +2,10 @@ package limits
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net"
+	"os"
 	"sync/atomic"
 	"time"
 
@@ -42,8 +44,9 @@ type Account struct {
 	headerBytes atomic.Int64
 	// writes is the number of completed writes to the client.
 	writes atomic.Int64
-	// lastWrite is the value of [Limits.clock] after the latest of them.
+	// lastWrite is the value of [Limits.clock] after the latest write before the client left.
 	lastWrite atomic.Int64
+	hasLeft   atomic.Bool
 	// afterResponse contains functions to call after the JSON gateway has sent a response. They
 	// release the memory of this response.
 	afterResponse deferredCalls
@@ -144,7 +147,9 @@ func (c *Account) Write(w io.Writer, p []byte) (n int, err error) {
 		wrote, err = w.Write(part[:min(len(part), maxWrite)])
 		c.pendingWrite.end()
 		c.writes.Add(1)
-		c.lastWrite.Store(int64(c.limits.clock()))
+		if !c.hasLeft.Load() {
+			c.lastWrite.Store(int64(c.limits.clock()))
+		}
 		n += wrote
 		if len(p) == 0 {
 			break
@@ -163,6 +168,13 @@ func (c *Account) Refused(cause, next string) {
 
 // RefusedRequest counts a request of this connection that has reached no handler.
 func (c *Account) RefusedRequest(r *wiring.Refusal) { c.limits.Refused(c.conn.RemoteAddr(), r) }
+
+// ReadFailed records whether the other side has ended the connection.
+func (c *Account) ReadFailed(err error) {
+	if !errors.Is(err, os.ErrDeadlineExceeded) && !errors.Is(err, net.ErrClosed) {
+		c.hasLeft.Store(true)
+	}
+}
 
 // SetCalls sets the number of gRPC calls in progress. started is true if a call has just started.
 func (c *Account) SetCalls(n int, started bool) { c.usage.setCalls(n, started) }

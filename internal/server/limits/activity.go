@@ -72,12 +72,12 @@ func (l *Limits) Expired(creator string, ttl time.Duration, keys int64) {
 }
 
 // timeStream returns the function to call when a stream of events has ended. It finds a timeout
-// between the client and the member: streams that keep ending at the same age, or after the same
-// time without data.
+// between the client and the member: streams that keep losing their connection at the same age, or
+// after the same time without data.
 func (l *Limits) timeStream(s sender) (ended func()) {
 	account, began := l.open.get(s.from.Conn), l.clock()
 	return func() {
-		if account == nil || account.aborted.Load() {
+		if account == nil || !account.hasLeft.Load() { // the holder of a lock ends only its stream
 			return
 		}
 		const reaction = 100 * time.Millisecond
@@ -101,9 +101,9 @@ func (l *Limits) countCut(s sender, after time.Duration, measure string) {
 	}
 	when := after.String() + " " + measure
 	l.episodes.add(kindCut, s.name, when, 0, func(e *episode) bool {
-		e.Problem = fmt.Sprintf("%d streams of %s were cut by the client or a proxy, each after %s", e.count, s.describe(), when)
+		e.Problem = fmt.Sprintf("streams of %s keep being cut by the client or a proxy, each after %s", s.describe(), when)
 		e.Next = "unless the program intends that, raise the idle timeout or the request timeout of its load balancer or proxy"
 		isRepeated := e.seconds >= minRounds && e.last.Sub(e.first) > after
-		return isRepeated || e.isPeriodic
+		return e.matters || isRepeated || e.isPeriodic
 	})
 }

@@ -70,9 +70,9 @@ func addLimit(r *wiring.Refusal, tokenFlag string, ofToken int64, memberFlag str
 func faultOfToken(token string) string {
 	_, malformed := kv.ParseSecretToken(token)
 	switch {
-	case malformed == nil:
+	case malformed == nil, token == "": // a websocket can have its token elsewhere
 		return ""
-	case token == "", strings.EqualFold(strings.TrimSpace(token), "Bearer"):
+	case strings.EqualFold(strings.TrimSpace(token), "Bearer"):
 		return "the token is empty"
 	case strings.HasPrefix(token, kv.TokenPrefix):
 		return malformed.Error()

@@ -25,8 +25,9 @@ type episode struct {
 	seconds     int           // in how many different seconds the problem has occurred
 	gap         time.Duration // the pause before the latest of these seconds
 	pause       time.Duration // the latest gap of at least minPeriod
-	isPeriodic  bool          // two consecutive pauses were equally long, as those of a scraper or a cron job
+	isPeriodic  bool          // the last two pauses were equally long, as those of a scraper or a cron job
 	keep        time.Duration // if set, how long the problem is current after its last occurrence
+	isRare      bool          // too few errors for a warning
 	matters     bool
 	isOverflow  bool // it counts all subjects that have found no room
 	// For abandoned requests: all requests of the caller so far, and by how much the abandoned ones
@@ -72,11 +73,10 @@ func (e *episode) notePause(now time.Time) {
 	if pause < minPeriod {
 		return
 	}
-	if (pause - e.pause).Abs() < pause/20 {
-		e.isPeriodic = true
-	}
+	e.isPeriodic = (pause - e.pause).Abs() < pause/20
 	e.pause = pause
-	if pause > wiring.Linger && !e.matters {
+	isEstablished := e.matters && !e.isRare
+	if pause > wiring.Linger && !isEstablished {
 		e.first, e.Began = now, now.UnixMilli()
 		e.count, e.sum, e.seconds = 0, 0, 0
 	}
@@ -145,6 +145,10 @@ func (l *Limits) Findings() (found []kv.Finding) {
 		f := e.Finding
 		if e.format != nil {
 			f.Problem = e.format(e.count)
+		}
+		if e.isRare {
+			f.Kind, f.Severity = wiring.StrayRequests, kv.SeverityInfo
+			f.Problem += "; this repeats every " + e.pause.Round(time.Second).String()
 		}
 		if e.isOverflow {
 			f.Problem = "many further callers count together: " + f.Problem

@@ -62,7 +62,7 @@ func (l *Limits) judgeHabits(c *caller, passed time.Duration) {
 			continue
 		}
 		l.episodes.add(rule.kind, c.name, rule.did, count, func(e *episode) bool {
-			if e.gap > 2*passed && !e.matters { // separate bursts are no habit
+			if e.gap > passed*3/2 && !e.matters { // separate bursts are no habit
 				e.first, e.count, e.sum = e.last, 1, count
 			}
 			span := e.last.Sub(e.first) + passed

@@ -93,13 +93,13 @@ func (l *Limits) countRefusal(s sender, subject string, r *wiring.Refusal) {
 	}
 	l.episodes.add(r.Kind, subject, r.Reason, 0, func(e *episode) bool {
 		e.format, e.Next = format, r.Next
-		if e.isPeriodic && r.Kind != wiring.FailedRequests { // a rolling restart is periodic too
-			return true
-		}
+		isFrequent := e.lasts() || r.Kind == wiring.TokenExpired
 		if isOccasional(r.Kind) {
-			return e.persists()
+			isFrequent = e.persists()
 		}
-		return e.lasts() || r.Kind == wiring.TokenExpired
+		e.isRare = !isFrequent
+		isScheduled := e.isPeriodic && r.Kind != wiring.FailedRequests // a rolling restart is periodic too
+		return isFrequent || isScheduled
 	})
 }
 
