@@ -7,6 +7,10 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/emptypb"
+
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
@@ -32,5 +36,31 @@ func TestDiagnosisEventsNameOnlyReadableServices(t *testing.T) {
 		if strings.Contains(e.Text, "payroll") {
 			t.Errorf("a caller that cannot read the service receives the event %q", e.Text)
 		}
+	}
+}
+
+func TestFindingsNeedNoFailedHandler(t *testing.T) {
+	f := newTenantMember(t)
+	root, member := f.token("admin", kv.RootName), f.members[0]
+	lease, err := f.node.Grant(t.Context(), kv.Grant{TTL: time.Minute})
+	f.must(nil, err)
+	for i := range 100 {
+		f.must(f.node.Txn(t.Context(), kv.Txn{Success: []kv.Op{
+			{Kind: kv.OpPut, Key: fmt.Append(nil, "a", i)}, {Kind: kv.OpPut, Key: fmt.Append(nil, "b", i), Lease: lease.ID},
+		}}))
+	}
+	f.send(root, "POST", "/v3/kv/deleterange", `{"key":"YQ==","range_end":"Yg=="}`)
+	f.cluster.Advance(2 * time.Minute)
+	for _, want := range []string{"has deleted 100 keys", "TTL of 1m0s", "headers are larger", `method "/shop.Cart/Add"`} {
+		poll.Until(t, want, func() bool {
+			if response, err := member.web.Get(member.base + "/" + strings.Repeat("x", 80<<10)); err == nil { // or a reset
+				response.Body.Close()
+			}
+			err := member.conn.Invoke(t.Context(), "/shop.Cart/Add", new(emptypb.Empty), new(emptypb.Empty))
+			if got := status.Convert(err); got.Code() != codes.Unimplemented || got.Message() != "unknown service shop.Cart" {
+				t.Fatalf("got %v, want gRPC's status for an unknown service", err)
+			}
+			return strings.Contains(fmt.Sprint(member.limits.Findings()), want)
+		})
 	}
 }

@@ -1,0 +1,73 @@
+package workloads
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/concord-kv/concord/coord"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/service"
+)
+
+func wantFinding(t *testing.T, found []kv.Finding, want string) {
+	t.Helper()
+	if (len(found) == 0) != (want == "") || !strings.Contains(fmt.Sprint(found), want) {
+		t.Errorf("got %v, want %q", found, want)
+	}
+}
+
+func TestOnlyLongWaitsAreFindings(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var e Examiner
+		clients := []coord.LockInfo{
+			{Name: "deploy", Held: true, Token: 1}, {Name: "deploy", Token: 2},
+			{Name: "election", Held: true, Token: 3, Value: "a"}, {Name: "election", Token: 4, Value: "b"},
+			{Name: "mails/waiting", Held: true, Token: 5}, {Name: "mails/waiting", Token: 6},
+			{Name: "single", Held: true, Token: 7},
+		}
+		queues := []coord.QueueInfo{{Name: "mails", Waiting: 1, WaitingSince: time.Now()}}
+		wantFinding(t, e.blockedLocks(clients), "")
+		wantFinding(t, waitingJobs(queues), "")
+		time.Sleep(longWait)
+		wantFinding(t, waitingJobs(queues), "no active worker")
+		wantFinding(t, e.blockedLocks(clients), `"deploy"`)
+		clients[0].Token = 8
+		wantFinding(t, e.blockedLocks(clients), "")
+	})
+}
+
+func TestVanishedAndFlappingServices(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var e Examiner
+		up := []service.Service{{Name: "shop", Instances: []service.Instance{{State: service.Up}}}}
+		for range 3 {
+			wantFinding(t, e.unavailable(up), "")
+			wantFinding(t, e.unavailable(nil), "")
+		}
+		wantFinding(t, e.unavailable(up), "flapping")
+		e.unavailable(nil)
+		time.Sleep(time.Minute)
+		wantFinding(t, e.unavailable(nil), "deregistered")
+		time.Sleep(serviceMemory)
+		wantFinding(t, e.unavailable(nil), "")
+	})
+}
+
+func TestOnlySteadyGrowthIsAFinding(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var g Growth
+		var sizes Sizes
+		measure := func() Sizes { return sizes }
+		for range growthSteps {
+			wantFinding(t, g.Findings(measure), "")
+			sizes.Keys += 1000
+			time.Sleep(growthStep)
+		}
+		wantFinding(t, g.Findings(measure), "from 0 to 6000 keys in 30s")
+		time.Sleep(growthStep)
+		wantFinding(t, g.Findings(measure), "")
+	})
+}

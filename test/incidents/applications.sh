@@ -1,0 +1,87 @@
+# shellcheck shell=bash
+# The incidents of the script run whose cause is in an application, or in a proxy before the members.
+
+# balance SECONDS forwards the local port 3379 to n1, and cuts connections that are idle for so long.
+balance() {
+	python3 - "$1" <<-'END' &
+		import select, socket, socketserver, sys
+		class Forward(socketserver.BaseRequestHandler):
+		    def handle(self):
+		        with socket.create_connection(("10.0.0.1", 2379)) as member:
+		            other = {member: self.request, self.request: member}
+		            while ready := select.select(list(other), [], [], float(sys.argv[1]))[0]:
+		                if not (data := ready[0].recv(65536)):
+		                    return
+		                other[ready[0]].sendall(data)
+		socketserver.ThreadingTCPServer.allow_reuse_address = True
+		socketserver.ThreadingTCPServer(("127.0.0.1", 3379), Forward).serve_forever()
+	END
+	balancer=$!
+}
+rebalance() { kill "$balancer" && sleep 1 && balance 600; }
+incident_idle_timeout() {
+	token web && token gateway && token native && balance 2
+	printf '\0\0\0\0\11\12\7\12\5app/a' >request
+	keep http web '/v1/watch?prefix=app/' --connect-to ::127.0.0.1:3379
+	keep http gateway /v3/watch -d '{"create_request":{"key":"YXBwL2E="}}' --connect-to ::127.0.0.1:3379
+	keep http native /etcdserverpb.Watch/Watch --http2-prior-knowledge -H 'Content-Type: application/grpc' --data-binary @request \
+		--connect-to ::127.0.0.1:3379
+	for caller in web gateway native; do await prints "streams of token:$caller" c doctor; done
+	expect '10.0.0.100.*cut.*2s without data' 'raise the idle timeout' rebalance
+}
+incident_ordinary_workloads() {
+	keep c lock l -- sleep 2
+	keep c lock l -- sleep 2
+	keep c lock alone -- sleep 3
+	keep c queue add mails x
+	for _ in 1 2; do
+		keep c queue work mails -- true
+		keep c elect leader -- sleep 100
+	done
+	sleep 55 && first '^no problem found' --since 50s >found
+}
+incident_mass_deletion() {
+	token cleanup && http root '/v1/keys/app/[1-200]' -X PUT -d 1 && as cleanup del --prefix app/
+	finds 'token:cleanup at 10.0.0.100 has deleted 200 keys' 'concord undo'
+	follow undo --yes && c get app/200
+}
+incident_false_comparisons() {
+	token web && c put app/a 1 && keep http web '/v1/keys/app/{a,a,a,a,a,a,a,a,a,a}' -X PUT -H 'If-None-Match: *' -d 2
+	expect 'token:web.*comparison was false' 'let the writers pause' touch repaired
+}
+forget_lease() { as web put "app/$RANDOM" 1 --lease "$(as web lease grant 2s)"; }
+incident_unrenewed_leases() {
+	token web && keep forget_lease
+	expect 'leases of token:web have expired.*TTL of 2s' 'renew its leases' touch repaired
+}
+incident_stuck_lock() {
+	"$CONCORD" lock deploy -- sleep 300 &
+	local holder=$!
+	await prints deploy c lock ls
+	c lock deploy -- touch acquired &
+	expect 'lock "deploy".*same holder.*1 waiting' 'stop its process' kill $holder
+	test -e acquired
+}
+start_worker() { c queue work mails -- true & }
+incident_missing_worker() { c queue add mails x && expect 'queue "mails" has no active worker' 'start a worker' start_worker; }
+register_shop() { c service register shop --id a --address 10.0.0.4 --port 8080; }
+incident_vanished_service() {
+	register_shop && sleep 10 && c service deregister shop a
+	expect 'service shop were deregistered' 'register its instances' register_shop
+}
+add_keys() { http web "/v1/keys/app/$RANDOM-[1-100]" -X PUT -d 1; }
+stop_writer() { prints token:web follow 'doctor --keys'; }
+incident_runaway_writer() { token web && keep add_keys && expect 'keeps growing.* keys' 'stop the writer' stop_writer; }
+grant_role() { follow 'token create' >scraper && http scraper /v1/cluster/diagnosis; }
+incident_scraper_without_role() {
+	token scraper && keep http scraper /v1/cluster/diagnosis
+	expect 'token:scraper.*/diagnosis.*concord:telemetry' 'a token with this role' grant_role
+}
+incident_truncated_token() {
+	token web && truncate -s 50 web && keep http web /v1/keys/app/a
+	expect '10.0.0.100.*incomplete' 'a new token' renew web
+}
+incident_large_headers() {
+	keep http root /v1/keys/kept -H "Cookie: $(printf %080000d 0)"
+	expect '10.0.0.100.*headers are larger' 'smaller headers' corrected http root /v1/keys/kept
+}
