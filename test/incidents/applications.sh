@@ -73,6 +73,10 @@ add_keys() { http web "/v1/keys/app/$RANDOM-[1-100]" -X PUT -d 1; }
 stop_writer() { prints token:web follow 'doctor --keys'; }
 incident_runaway_writer() { token web && keep add_keys && expect 'keeps growing.* keys' 'stop the writer' stop_writer; }
 grant_role() { follow 'token create' >scraper && http scraper /v1/cluster/diagnosis; }
+incident_restricted_metrics() {
+	token scraper && keep http scraper /metrics
+	expect 'token:scraper.*only the public metrics' 'a token with this role' grant_role
+}
 incident_scraper_without_role() {
 	token scraper && keep http scraper /v1/cluster/diagnosis
 	expect 'token:scraper.*/diagnosis.*concord:telemetry' 'a token with this role' grant_role

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/concord-kv/concord/internal/api/grpcwrap"
+	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/server/grpcwire"
 	"github.com/concord-kv/concord/internal/server/router"
 	"github.com/concord-kv/concord/internal/sys/stack"
@@ -21,11 +22,21 @@ func AddMetrics(routes *router.Router, m *metrics.Metrics) {
 	routes.Public("/metrics", getOrHead(func(w http.ResponseWriter, r *http.Request) {
 		if routes.HasRole(r, kv.RootName, kv.ClusterRole, kv.TelemetryRole) {
 			m.ServeHTTP(w, r)
-		} else {
-			m.ServeRestricted(w, r)
+			return
 		}
+		if r.Header.Get("Authorization") != "" {
+			routes.Failed(r, restrictedScrape)
+		}
+		m.ServeRestricted(w, r)
 	}))
 	routes.RequireRight("/debug/vars", kv.ReadTelemetry, getOnly(serveVars))
+}
+
+// restrictedScrape is for a scraper that misses metrics without getting an error.
+var restrictedScrape = &wiring.Refusal{
+	Reason: "RESTRICTED_METRICS", What: "full scrapes", Kind: wiring.StrayRequests,
+	Cause: "it gets only the public metrics, because its token is invalid or lacks the role " + kv.TelemetryRole,
+	Next:  "give the scraper a token with this role: 'concord token create --role " + kv.TelemetryRole + "'",
 }
 
 // CountCalls returns a registrar that registers services with g and counts all calls to them,
