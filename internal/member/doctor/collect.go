@@ -161,7 +161,7 @@ func describeMissing(member string, err error) string {
 }
 
 func mayComeFromLoad(f kv.Finding) bool {
-	return f.Ended == 0 && slices.Contains(strings.Fields("slow_requests cpu disk_latency memory memory_low behind"), f.Kind)
+	return f.Ended == 0 && slices.Contains(strings.Fields("slow_requests cpu disk_latency memory memory_low behind load"), f.Kind)
 }
 
 // describeLoad returns an addition to a finding about the first caller, or "" if its load is small.

@@ -314,7 +314,7 @@ func (d *Doctor) findingsOf(o *kv.Overview) []kv.Finding {
 // dataExamination returns a check that looks for problems in the stored keys, and runs only on the
 // leader. The check pauses between its runs, so that it uses about 0.5 % of one CPU core at most.
 func (d *Doctor) dataExamination() func(context.Context) []kv.Finding {
-	var next time.Time
+	var next, changed, examined time.Time
 	var revision kv.Revision
 	return func(ctx context.Context) []kv.Finding {
 		s := d.server.Load()
@@ -325,7 +325,8 @@ func (d *Doctor) dataExamination() func(context.Context) []kv.Finding {
 			revision = 0
 			return nil
 		}
-		isStillClean := current == revision && len(previous) == 0
+		// A wait becomes a finding without a change of the keys, but within a minute.
+		isStillClean := current == revision && len(previous) == 0 && examined.Sub(changed) > time.Minute
 		if began.Before(next) || isStillClean {
 			return previous
 		}
@@ -334,7 +335,10 @@ func (d *Doctor) dataExamination() func(context.Context) []kv.Finding {
 		if err != nil {
 			return previous
 		}
-		revision = current
+		if current != revision {
+			changed = began
+		}
+		revision, examined = current, began
 		return found[:min(len(found), maxFindings)]
 	}
 }

@@ -21,7 +21,7 @@ type period struct{ from, to int64 }
 // occurrences lists the kinds of problems that are single events, such as a crash. 'concord doctor'
 // must not show a duration for them.
 var occurrences = strings.Fields(`crash panic stranger pause empty_start elections slow_requests refusals throttled token_expired
-	large_reads client_errors failed_requests abandoned_requests stray_requests`)
+	large_reads client_errors failed_requests abandoned_requests stray_requests deletion expired_leases cut_streams`)
 
 const (
 	absence     = "unresponsive member_fault member_down no_report behind learner link slow_link client_port gossip_port"
