@@ -88,7 +88,8 @@ func (s *Server) setUpGRPC() {
 	options := reflection.ServerOptions{Services: s.grpc, DescriptorResolver: lockpb.New()}
 	reflectionv1.RegisterServerReflectionServer(all, reflection.NewServerV1(options))
 	reflectionv1alpha.RegisterServerReflectionServer(all, reflection.NewServer(options)) //nolint:staticcheck // for old clients
-	s.health.AddServices(s.grpc.GetServiceInfo())
+	s.services = s.grpc.GetServiceInfo()
+	s.health.AddServices(s.services)
 }
 
 // refuseUnknownMethod counts the call for the doctor, and returns the status that gRPC would.
@@ -103,7 +104,7 @@ func (s *Server) refuseUnknownMethod(_ any, stream grpc.ServerStream) error {
 			Next:  "if the program does not work, correct its address or its proxy; health checks use /grpc.health.v1.Health/Check",
 		})
 	}
-	if _, isKnown := s.grpc.GetServiceInfo()[service]; isKnown {
+	if _, isKnown := s.services[service]; isKnown {
 		return status.Errorf(codes.Unimplemented, "unknown method %v for service %v", method, service)
 	}
 	return status.Errorf(codes.Unimplemented, "unknown service %v", service)

@@ -70,6 +70,7 @@ type Server struct {
 	metrics   *metrics.Metrics
 	samples   *pages.LoadRecorder
 	grpc      *grpc.Server
+	services  map[string]grpc.ServiceInfo
 	// gatewayGRPC serves the one connection that all clients of the gateway share, so it has no
 	// limits per connection.
 	gatewayGRPC *grpc.Server

@@ -1,33 +1,16 @@
 # shellcheck shell=bash
 # The incidents of the script run whose cause is in an application, or in a proxy before the members.
 
-# balance SECONDS forwards the local port 3379 to n1, and cuts connections that are idle for so long.
-balance() {
-	python3 - "$1" <<-'END' &
-		import select, socket, socketserver, sys
-		class Forward(socketserver.BaseRequestHandler):
-		    def handle(self):
-		        with socket.create_connection(("10.0.0.1", 2379)) as member:
-		            other = {member: self.request, self.request: member}
-		            while ready := select.select(list(other), [], [], float(sys.argv[1]))[0]:
-		                if not (data := ready[0].recv(65536)):
-		                    return
-		                other[ready[0]].sendall(data)
-		socketserver.ThreadingTCPServer.allow_reuse_address = True
-		socketserver.ThreadingTCPServer(("127.0.0.1", 3379), Forward).serve_forever()
-	END
-	balancer=$!
-}
-rebalance() { kill "$balancer" && sleep 1 && balance 600; }
+cut_idle() { balance 'server n1 10.0.0.1:2379' "timeout client $1" "timeout server $1"; }
 incident_idle_timeout() {
-	token web && token gateway && token native && balance 2
+	token web && token gateway && token native && cut_idle 2s
 	printf '\0\0\0\0\11\12\7\12\5app/a' >request
-	keep http web '/v1/watch?prefix=app/' --connect-to ::127.0.0.1:3379
-	keep http gateway /v3/watch -d '{"create_request":{"key":"YXBwL2E="}}' --connect-to ::127.0.0.1:3379
+	keep http web '/v1/watch?prefix=app/' --connect-to ::10.0.0.4:
+	keep http gateway /v3/watch -d '{"create_request":{"key":"YXBwL2E="}}' --connect-to ::10.0.0.4:
 	keep http native /etcdserverpb.Watch/Watch --http2-prior-knowledge -H 'Content-Type: application/grpc' --data-binary @request \
-		--connect-to ::127.0.0.1:3379
+		--connect-to ::10.0.0.4:
 	for caller in web gateway native; do await prints "streams of token:$caller" c doctor; done
-	expect '10.0.0.100.*cut.*2s without data' 'raise the idle timeout' rebalance
+	expect '10.0.0.4.*cut.*2s without data' 'raise the idle timeout' cut_idle 1h
 }
 incident_ordinary_workloads() {
 	keep c lock l -- sleep 2
@@ -53,14 +36,6 @@ forget_lease() { as web put "app/$RANDOM" 1 --lease "$(as web lease grant 2s)"; 
 incident_unrenewed_leases() {
 	token web && keep forget_lease
 	expect 'leases of token:web have expired.*TTL of 2s' 'renew its leases' touch repaired
-}
-incident_stuck_lock() {
-	"$CONCORD" lock deploy -- sleep 300 &
-	local holder=$!
-	await prints deploy c lock ls
-	c lock deploy -- touch acquired &
-	expect 'lock "deploy".*same holder.*1 waiting' 'stop its process' kill $holder
-	test -e acquired
 }
 start_worker() { c queue work mails -- true & }
 incident_missing_worker() { c queue add mails x && expect 'queue "mails" has no active worker' 'start a worker' start_worker; }

@@ -51,7 +51,7 @@ func (e *Examiner) unavailable(services []service.Service) (found findings) {
 				"the service %s has no usable instance: %d disabled, %d invalid", name, len(s.Instances)+len(s.Stopped), len(s.Invalid))
 		case len(a.recoveries) >= minRecoveries:
 			found.add("service_gone", name, key, next+"check their health checks, TTLs and restarts",
-				"the service %s is flapping: it has failed and recovered %d times in %v", name, len(a.recoveries), serviceMemory)
+				"the service %s is flapping: it has lost and regained instances %d times in %v", name, len(a.recoveries), serviceMemory)
 		}
 	}
 	return found

@@ -1,5 +1,5 @@
-// Package workloads diagnoses what applications store in the cluster: services, job queues, locks,
-// and data that keeps growing.
+// Package workloads diagnoses what applications store in the cluster: services, job queues, and
+// data that keeps growing.
 package workloads
 
 import (
@@ -15,21 +15,17 @@ import (
 
 // Examiner remembers what earlier examinations have seen. Only one goroutine may use it.
 type Examiner struct {
-	blocking map[kv.Revision]time.Time // by the token of a holder: since when others wait for it
 	services map[string]*availability  // by name
 }
 
-// Examine returns the problems of services, queues and locks. It reads all keys.
+// Examine returns the problems of services and queues. It reads all services, and the names of all
+// keys.
 func (e *Examiner) Examine(ctx context.Context, s kv.KV) ([]kv.Finding, error) {
 	services, err := service.List(ctx, s)
 	if err != nil {
 		return nil, err
 	}
 	queues, err := coord.ListQueues(ctx, s, "")
-	if err != nil {
-		return nil, err
-	}
-	locks, err := coord.List(ctx, s, "")
 	if err != nil {
 		return nil, err
 	}
@@ -46,7 +42,7 @@ func (e *Examiner) Examine(ctx context.Context, s kv.KV) ([]kv.Finding, error) {
 				"jobs of the queue %q have failed for good: %d dead, %d waiting", q.Name, q.Dead, q.Waiting)
 		}
 	}
-	return slices.Concat(found, waitingJobs(queues), e.blockedLocks(locks), e.unavailable(services)), nil
+	return slices.Concat(found, waitingJobs(queues), e.unavailable(services)), nil
 }
 
 type findings []kv.Finding

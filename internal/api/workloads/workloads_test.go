@@ -21,21 +21,10 @@ func wantFinding(t *testing.T, found []kv.Finding, want string) {
 
 func TestOnlyLongWaitsAreFindings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var e Examiner
-		clients := []coord.LockInfo{
-			{Name: "deploy", Held: true, Token: 1}, {Name: "deploy", Token: 2},
-			{Name: "election", Held: true, Token: 3, Value: "a"}, {Name: "election", Token: 4, Value: "b"},
-			{Name: "mails/waiting", Held: true, Token: 5}, {Name: "mails/waiting", Token: 6},
-			{Name: "single", Held: true, Token: 7},
-		}
 		queues := []coord.QueueInfo{{Name: "mails", Waiting: 1, WaitingSince: time.Now()}}
-		wantFinding(t, e.blockedLocks(clients), "")
 		wantFinding(t, waitingJobs(queues), "")
 		time.Sleep(longWait)
 		wantFinding(t, waitingJobs(queues), "no active worker")
-		wantFinding(t, e.blockedLocks(clients), `"deploy"`)
-		clients[0].Token = 8
-		wantFinding(t, e.blockedLocks(clients), "")
 	})
 }
 

@@ -59,8 +59,10 @@ func (m *observedMachine) reportExpired(e appliedEntry) {
 		return
 	}
 	deleted := e.keys - m.state.Status().Keys
+	reported := map[string]bool{}
 	for _, l := range e.expiring { // any order will do
-		if deleted > 0 && !m.state.HasLease(l.ID) {
+		if deleted > 0 && !reported[l.Creator] && !m.state.HasLease(l.ID) {
+			reported[l.Creator] = true
 			(*activity).Expired(l.Creator, l.TTL, deleted)
 		}
 	}

@@ -177,16 +177,19 @@ func (m *observedMachine) expiringLeases(o *observe.Observer, commands [][]byte)
 	}
 	for _, command := range commands {
 		d, _ := machine.DetailsOf(command)
-		if leases == nil && len(d.ExpiredLeases) > 0 {
+		if len(d.ExpiredLeases) == 0 {
+			continue
+		}
+		if leases == nil {
 			leases = map[kv.LeaseID]kv.LeaseResult{}
 		}
+		view := m.state.View()
 		for _, id := range d.ExpiredLeases {
-			view := m.state.View()
 			if l, err := view.TimeToLive(id, false); err == nil {
 				leases[id] = l
 			}
-			view.Close()
 		}
+		view.Close()
 	}
 	return leases
 }

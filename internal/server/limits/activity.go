@@ -43,10 +43,11 @@ func (l *Limits) Deleted(by wiring.Actor, keys int64, at kv.Revision) {
 	}
 	l.episodes.add(kindDeletion, s.name, "", keys, func(e *episode) bool {
 		e.Problem = fmt.Sprintf("%s has deleted %d keys at revision %d", s.describe(), keys, at)
+		e.Next = fmt.Sprintf("if that was a mistake, 'concord undo %d' restores them; without the history, use a backup", at)
 		if e.count > 1 {
 			e.Problem += fmt.Sprintf(", and %d before", e.sum-keys)
+			e.Next += "; 'concord history' lists the revisions of the earlier deletions"
 		}
-		e.Next = fmt.Sprintf("if that was a mistake, 'concord undo %d' restores them; without the history, use a backup", at)
 		e.keep = lossMemory
 		return true
 	})
@@ -55,15 +56,16 @@ func (l *Limits) Deleted(by wiring.Actor, keys int64, at kv.Revision) {
 // Expired implements [wiring.Activity].
 func (l *Limits) Expired(creator string, ttl time.Duration, keys int64) {
 	const longTTL = time.Minute // such a lease is usually meant to expire
-	if ttl > longTTL && keys < manyKeys {
+	if ttl > longTTL {
 		return
 	}
 	l.episodes.add(kindExpired, creator, "", 0, func(e *episode) bool {
 		e.format = func(count int64) string {
-			return fmt.Sprintf("leases of %s have expired, %d so far, the latest with a TTL of %v; keys deleted at that moment: %d",
+			return fmt.Sprintf("leases of %s have expired on %d occasions, the latest with a TTL of %v; keys deleted at that moment: %d",
 				cmp.Or(creator, "unnamed callers"), count, ttl, keys)
 		}
 		e.Next = "if its keys or locks should stay, let the program renew its leases in time, or use a longer TTL"
+		e.keep = 0
 		if keys >= manyKeys {
 			e.keep = lossMemory
 		}

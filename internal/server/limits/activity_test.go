@@ -53,7 +53,7 @@ func TestHabitsNeedRateShareAndDuration(t *testing.T) {
 			l.recognize(gate.Client{Origin: gate.Origin{Conn: conn}}).noteOrigin(1)
 		}, 100, 0, 5, "500 connections"},
 		"short leases": {func(l *Limits) { l.Expired("web", time.Second, 1) }, 1, 0, 5, "TTL of 1s"},
-		"long leases":  {func(l *Limits) { l.Expired("web", time.Hour, 1) }, 1, 0, 20, ""},
+		"long leases":  {func(l *Limits) { l.Expired("web", time.Hour, 500) }, 1, 0, 20, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -128,5 +128,12 @@ func TestRefusalNamesItsDetail(t *testing.T) {
 		if text := fmt.Sprint(l.Findings()); !strings.Contains(text, want) || strings.Contains(text, "CANARY") {
 			t.Errorf("got %s, want %q", text, want)
 		}
+	}
+}
+
+// An undo to a point in time would also revert the later writes of other callers.
+func TestAdviceUndoesOnlyTheDeletions(t *testing.T) {
+	if next := habitRules[deleting].next; !strings.Contains(next, "undo REV") || strings.Contains(next, "--at") {
+		t.Errorf("got the advice %q", next)
 	}
 }

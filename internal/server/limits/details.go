@@ -32,7 +32,7 @@ func (l *Limits) addDetails(r *wiring.Refusal, s sender, operation, token string
 	case errors.Is(err, kv.ErrPermissionDenied), errors.Is(err, kv.ErrUserEmpty):
 		if role := l.roles[operation]; role != "" {
 			r.Cause += "; this call needs the role " + role
-			r.Next = "give the program a token with this role: 'concord token create --role " + role + "'"
+			r.Next = "if the program should have this access, give it a token with this role: 'concord token create --role " + role + "'"
 		}
 	case errors.Is(err, kv.ErrInvalidAuthToken):
 		if fault := faultOfToken(token); fault != "" {

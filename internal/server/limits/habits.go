@@ -34,7 +34,7 @@ var habitRules = [habitCount]struct {
 	},
 	deleting: {
 		kind: kindDeletion, minRate: 10, minShare: 0.7, minTotal: manyKeys, keep: lossMemory, did: "deleted %d keys in many requests",
-		next: "if that is a mistake, stop it; 'concord history' shows the keys, and 'concord undo --prefix PREFIX --at TIME' restores them",
+		next: "if that is a mistake, stop it; 'concord history' lists the revisions, and 'concord undo REV...' restores the keys",
 	},
 	loggingIn: {
 		kind: kindLoad, minRate: 2, minMeasurements: 5, did: "logged in %d times with a password",

@@ -20,11 +20,13 @@ import (
 // AddMetrics adds the pages /metrics and /debug/vars.
 func AddMetrics(routes *router.Router, m *metrics.Metrics) {
 	routes.Public("/metrics", getOrHead(func(w http.ResponseWriter, r *http.Request) {
-		if routes.HasRole(r, kv.RootName, kv.ClusterRole, kv.TelemetryRole) {
+		hasRole, err := routes.HasRole(r, kv.RootName, kv.ClusterRole, kv.TelemetryRole)
+		if hasRole {
 			m.ServeHTTP(w, r)
 			return
 		}
-		if r.Header.Get("Authorization") != "" {
+		isDenied := err == nil || kv.CodeOf(err) == kv.Unauthenticated // and not just without a quorum
+		if isDenied && r.Header.Get("Authorization") != "" {
 			routes.Failed(r, restrictedScrape)
 		}
 		m.ServeRestricted(w, r)

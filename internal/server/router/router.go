@@ -111,20 +111,21 @@ func (p *Router) RequireRight(pattern string, need kv.Right, h http.Handler) {
 
 // HasRole reports whether the sender of r has one of these roles, or authentication is off. It is
 // for public pages, such as /metrics, that show more to privileged callers. A false result is not
-// counted as a denied request. HasRole waits at most one second for a quorum.
-func (p *Router) HasRole(r *http.Request, roles ...string) bool {
+// counted as a denied request. HasRole waits at most one second for a quorum. err is set if
+// the sender's roles are unknown.
+func (p *Router) HasRole(r *http.Request, roles ...string) (_ bool, err error) {
 	caps := p.gate.Config().Capabilities
 	if caps.Auth == nil || !caps.Auth.Auth().Enabled {
-		return true
+		return true, nil
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), time.Second)
 	defer cancel()
-	ctx, err := p.gate.Identify(ctx, p.routeCredentials(new(httpapi.Route), r))
+	ctx, err = p.gate.Identify(ctx, p.routeCredentials(new(httpapi.Route), r))
 	if err != nil || caps.CallerPermissions == nil {
-		return false
+		return false, err
 	}
-	own, _, _ := caps.CallerPermissions(ctx) // an invalid caller has no roles
-	return slices.ContainsFunc(own, func(role string) bool { return slices.Contains(roles, role) })
+	own, _, err := caps.CallerPermissions(ctx) // an invalid caller has no roles
+	return slices.ContainsFunc(own, func(role string) bool { return slices.Contains(roles, role) }), err
 }
 
 // LimitRate counts HTTP requests and applies the limits of their callers, except for health checks
