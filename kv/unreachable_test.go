@@ -28,7 +28,7 @@ func TestUnreachableMemberHasItsReason(t *testing.T) {
 
 func TestAdviceFollowsTheFault(t *testing.T) {
 	for fault, want := range map[string]string{
-		"is quarantined":                 "stop n3, keep a copy",
+		"is quarantined":                 "keep the data directory of n3",
 		"has reached its memory limit":   "give n3 more memory",
 		"does not respond to the leader": "check whether the process of n3 is paused",
 	} {

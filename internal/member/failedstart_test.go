@@ -3,7 +3,10 @@ package member
 import (
 	"context"
 	"net"
+	"strings"
 	"testing"
+
+	"github.com/concord-kv/concord/kv"
 
 	"github.com/concord-kv/concord/internal/member/doctor"
 	"github.com/concord-kv/concord/test/harness/poll"
@@ -47,5 +50,9 @@ func TestOthersLearnWhyAMemberHasStopped(t *testing.T) {
 	c.waitReady(2)
 	stop()
 	c.close(2)
-	c.waitStatus(0, "n3 has failed (it has stopped with files that prevent its start: no secret)")
+	o := succeeds[kv.Overview](t)(c.nodes[0].Overview(t.Context()))
+	// A new release or new settings can still start, so this is no failure.
+	if n3 := o.Members[2]; n3.Failure != "" || !strings.Contains(n3.Err, "may prevent its start: no secret") {
+		t.Errorf("got the failure %q and the error %q", n3.Failure, n3.Err)
+	}
 }

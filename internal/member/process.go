@@ -69,8 +69,8 @@ func (n *Node) watchProcess(ctx context.Context, id uint64) {
 		notice.Text += "; " + crash.Next
 	}
 	cfg := n.cfg
-	n.background("crash report", func(context.Context) {
-		tellBeforeStart(ctx, cfg, doctor.LastPeerAddrs(cfg.Dir).Voters, notice)
+	n.background("crash report", func(ctx context.Context) {
+		tellBeforeStart(context.WithValue(ctx, releaseKey{}, cfg.release), cfg, doctor.LastPeerAddrs(cfg.Dir).Voters, notice)
 	})
 }
 
@@ -85,8 +85,7 @@ func (n *Node) announceStop(p Process) {
 		notice.Text = "its application has stopped it"
 	}
 	if fault := p.faultWithin(limit / 2); fault != "" {
-		notice.Text = "it has stopped with files that prevent its start: " + fault
-		notice.IsFailure = true
+		notice.Text = "it has stopped with files that may prevent its start: " + fault
 	}
 	var addrs []string
 	voters := n.replica.Status().Voters

@@ -58,7 +58,7 @@ incident_installed_lost_keys() {
 	rm -r n3/member/keys
 	finds 'n3 cannot restart with its key files' "run 'concord join'"
 	stop 3
-	finds 'n3 has failed .*secret-file.*no such file' 'log names the next step'
+	finds 'n3 .*may prevent its start.*secret-file.*no such file' 'log names the next step'
 	prints "'concord join' with the new token" on 3 env -C n3/member "$CONCORD" serve --config concord.yaml
 	join_cluster 3 && recovers
 }

@@ -27,7 +27,7 @@ incident_stop_signal() { stop 3 && expect 'n3 .*stopped cleanly after a signal' 
 incident_deleted_secret() {
 	cp secret own && restart 3 --secret-file own
 	rm own && stop 3 && start 3 --secret-file own
-	finds 'n3 has failed .*secret-file: no such file' 'remove the cause'
+	finds 'n3 .*may prevent its start.*secret-file: no such file' 'start n3 again'
 	cp secret own && start 3 --secret-file own && recovers
 }
 incident_hung_start() {

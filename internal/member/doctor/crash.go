@@ -102,7 +102,7 @@ func explainCrash(text string, now machineState, shared bool) Crash {
 	case now.oomKills > before.oomKills:
 		return Crash{
 			Cause: "its previous process ended without a clean stop, and the kernel has killed a process that was out of memory",
-			Next:  "if the kernel's log names this member, " + memoryAdvice, Recurs: true,
+			Next:  "if the kernel's log names this member, " + memoryAdvice + "; otherwise find what sends SIGKILL",
 		}
 	case shared:
 		return unknownCrash
