@@ -40,10 +40,10 @@ var findingKinds = strings.Fields(`
 	disk_space disk_writes memory descriptors alarm peer_port unresponsive member_fault member_down crash pause link leader critical
 	panic restarts clock reload certificate system_limit cpu resolver client_port disk_latency slow_link
 	large_reads token_expired issuer join refusals throttled watch_lag
-	dns service queue backups quota memory_low disk_low history gossip_port keys duplicate_name healed learner behind no_report task
-	exporter discovery elections slow_requests settings voters client_errors failed_requests abandoned_requests warning
-	deletion expired_leases conflicts waiting cut_streams load
-	uncertified_address empty_start stranger copy versions token_expiring service_gone dns_port stray_requests info`)
+	dns service queue configuration backups quota memory_low disk_low history gossip_port keys duplicate_name healed learner behind
+	no_report task exporter discovery elections slow_requests settings voters client_errors failed_requests abandoned_requests warning
+	lost_backups deletion expired_leases conflicts waiting cut_streams load
+	uncertified_address empty_start stranger copy versions token_expiring service_gone dns_port stray_requests zones info`)
 
 // rankOf returns the sort position of a [Finding.Kind]; the most severe kinds come first. A newer
 // member can report unknown kinds, which rank as warnings.

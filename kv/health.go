@@ -174,7 +174,7 @@ func repairAdvice(failed []*MemberOverview) string {
 	case m.Failure != "":
 		return "remove the cause of the failure of " + m.Label() + "; its log names the next step"
 	case strings.Contains(m.Fault, "quarantined"):
-		return "keep the data directory of " + m.Label() + ", and follow the advice of 'concord doctor' about its data"
+		return "keep the data directory of " + m.Label() + ", and see the finding about its data"
 	case strings.Contains(m.Fault, "memory limit"):
 		return "give " + m.Label() + " more memory and raise its limit, or delete keys"
 	case strings.Contains(m.Fault, "does not respond") && m.Up():

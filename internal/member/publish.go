@@ -35,9 +35,10 @@ func (n *Node) publishMember(ctx context.Context) error {
 		retry := n.machine.ConfigChanged()
 		err := n.publishEntry(ctx)
 		attempts.Record(ctx, "the update of the member list", err)
+		later := time.After(publishRetry)
 		switch {
 		case err == nil:
-			retry = nil
+			retry, later = nil, nil
 			n.snapshotNewAddrs(ctx)
 		case kv.CodeOf(err) == kv.Unavailable:
 			continue
@@ -49,10 +50,15 @@ func (n *Node) publishMember(ctx context.Context) error {
 		case <-ctx.Done():
 		case <-moved:
 		case <-retry:
+		case <-later:
 		}
 	}
 	return nil
 }
+
+// publishRetry is the pause after a refused update of the member list. Only a repeated failure
+// becomes a finding.
+const publishRetry = 15 * time.Second
 
 // publishEntry updates this member's entry in the member list. In a newly cloned cluster, it first
 // pauses the scheduled backups, which would otherwise modify the backups of the original cluster.

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The incidents of the script run whose cause is in an application, or in a proxy before the members.
+# The incidents of the script run whose cause is in an application or its proxy.
 
 cut_idle() { balance 'server n1 10.0.0.1:2379' "timeout client $1" "timeout server $1"; }
 incident_idle_timeout() {
@@ -63,4 +63,17 @@ incident_truncated_token() {
 incident_large_headers() {
 	keep http root /v1/keys/kept -H "Cookie: $(printf %080000d 0)"
 	expect '10.0.0.100.*headers are larger' 'smaller headers' corrected http root /v1/keys/kept
+}
+prepare_leaked_keys() { flags+=(--memory-limit 96MiB); }
+incident_leaked_keys() {
+	fill 100 || true
+	finds 'memory limit of n. is reached' "delete keys.*'concord du'"
+	prints app/ follow du
+	c del --prefix app/ --yes
+}
+incident_rejected_configuration() {
+	c put app/mode good && echo '{{ key "app/mode" }}' >template
+	c template template result --check 'grep -q good {}' &
+	await grep good result && c put app/mode bad
+	expect 'has rejected its configuration' 'correct the keys' c put app/mode good
 }

@@ -79,3 +79,20 @@ incident_blocked_endpoint() {
 	await first 'cannot use the endpoint 10.0.0.2' >found
 	unblock 2 && recovers
 }
+incident_version_2_client() {
+	keep http root /v2/keys/kept
+	expect "10.0.0.100.*version 2 of etcd's API" 'version 3|v3' corrected http root /v3/kv/range -d '{"key":"YQ=="}'
+}
+read_in_one_transaction() { http root /v3/kv/txn -d "{\"success\":[$(seq "$1" | sed 'c{"request_range":{"key":"YQ=="}}' | paste -sd,)]}"; }
+prepare_large_transaction() { flags+=(--max-txn-ops 128); }
+incident_large_transaction() {
+	keep read_in_one_transaction 200
+	expect 'token:root.*too many operations' 'split|max-txn-ops' corrected read_in_one_transaction 100
+}
+incident_invalid_body() {
+	keep http root /v1/txn -d '{then}'
+	expect 'token:root.*not valid JSON' 'correct the program' corrected http root /v1/txn -d '{"then":[{"get":"kept"}]}'
+}
+ask_for_shop() { printf '\0\1\0\0\0\1\0\0\0\0\0\0\4shop\7service\7concord\0\0\1\0\1' >/dev/udp/10.0.0.3/8600; }
+prepare_unknown_service() { flags+=(--dns-addr :8600); }
+incident_unknown_service() { keep ask_for_shop && expect 'DNS queries.*10.0.0.100.*NXDOMAIN' 'service ls' register_shop; }

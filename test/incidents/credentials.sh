@@ -93,3 +93,21 @@ incident_issuer_clock() {
 	expect '10.0.0.4.*not valid yet' 'clocks of the issuer' sign '{}'
 	workload
 }
+incident_renamed_issuer() {
+	trust_issuer && sign '{"iss":"https://10.0.0.100:8443/v2"}' && keep workload
+	expect '10.0.0.4.*no issuer.*8443/v2' 'a JWT with a URL' sign '{}'
+	workload
+}
+log_in() { curl -sf 10.0.0.1:2379/v3/auth/authenticate -d '{"name":"web","password":"longpassword"}' | grep -oP '"token": ?"\K[^"]+' >web; }
+prepare_expired_login() { openssl rand -hex 32 >hmac && flags+=(--auth-token 'jwt,sign-method=HS256,priv-key=hmac,ttl=5s'); }
+incident_expired_login() {
+	add_role && c user add web <<<longpassword && c user grant web deploy
+	log_in && keep http web /v1/keys/app/a
+	finds '10.0.0.100.*its login expired' 'log in again'
+	log_in && corrected http web /v1/keys/app/a -X PUT -d 1 && recovers
+}
+prepare_no_client_certificate() { prepare_foreign_client_certificate; }
+incident_no_client_certificate() {
+	keep https 1
+	expect "10.0.0.4.*didn't provide a certificate" 'a current certificate' corrected https 1 --cert admin.pem --key admin.key
+}

@@ -1,9 +1,9 @@
 # shellcheck shell=bash
 # The incidents of the script run that concern names, addresses, load balancers and S3.
 
-# publish MACHINE... replaces the DNS records.
+# publish NUMBER... replaces the DNS records. The last digit of an address is that of its machine.
 publish() {
-	for i in "$@"; do echo "10.0.0.$i n$i.corp.test"; done >records
+	for i in "$@"; do echo "10.0.0.$i n${i: -1}.corp.test"; done >records
 	if [ -e dnsmasq.pid ]; then
 		kill -HUP "$(cat dnsmasq.pid)"
 	else
@@ -27,6 +27,12 @@ incident_deleted_record() {
 	publish 1 2 && stop 3 && start 3
 	finds 'n3.corp.test.*no such host' 'DNS record'
 	publish 1 2 3 && recovers
+}
+prepare_stale_record() { use_host_names; }
+incident_stale_record() {
+	stop 3 && on 3 ip addr flush dev eth0 && on 3 ip addr add 10.0.0.23/24 dev eth0 && start 3
+	finds 'n3 .*leads to 10.0.0.3, but it connects from 10.0.0.23' 'update its DNS record'
+	publish 1 2 23 && recovers
 }
 incident_advertised_bridge() {
 	add_bridge 172.17.0.1/16 && stop 3 && start 3 --peer-advertise 172.17.0.1:2380
@@ -90,3 +96,11 @@ incident_replaced_access_key() {
 }
 prepare_deleted_bucket() { use_s3; }
 incident_deleted_bucket() { refuse_s3 404 NoSuchBucket && expect 'bucket of the backups does not exist' 'create it' serve_s3; }
+prepare_bucket_policy() { use_s3; }
+incident_bucket_policy() { refuse_s3 403 AccessDenied 'if METH_PUT' && expect 'backups.*AccessDenied' 'policy of the bucket' serve_s3; }
+prepare_s3_certificate() { use_s3 && flags+=(--backup-s3-endpoint https://10.0.0.100:9000 --backup-s3-ca ca.pem); }
+incident_s3_certificate() {
+	authority other && restart 1 --backup-s3-ca other.pem && c cluster move-leader n1
+	finds 'reject the certificate of the storage' 'its CA with backup-s3-ca'
+	restart 1 && recovers
+}

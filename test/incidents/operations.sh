@@ -208,3 +208,8 @@ incident_unmounted_volume() {
 	stop 3 && start_empty 3 && sleep 40
 	finds 'n3 has started with an empty data directory' 'volume is mounted'
 }
+incident_purged_backups() {
+	schedule_backups backups && sleep 3 && rm backups/*/full/* && keep c put k v
+	finds 'has lost the full backup' 'stop what deletes files'
+	await prints kept c backup dump "$PWD/backups"
+}

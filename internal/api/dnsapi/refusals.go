@@ -27,12 +27,15 @@ func (s *Server) countRefusal(client netip.Addr, reason, cause, next string) {
 // countError counts a response unless it is normal for a healthy client. It does not repeat the
 // question, which can name a service.
 func (s *Server) countError(client netip.Addr, r *response) {
-	if r.Rcode == dns.RcodeSuccess || r.Rcode == dns.RcodeNameError {
+	if r.Rcode == dns.RcodeSuccess {
 		return
 	}
 	code := dns.RcodeToString[r.Rcode]
 	switch {
-	case r.Rcode == dns.RcodeRefused && strings.HasSuffix(lowerASCII(r.name), ".arpa."): // an unknown address
+	case strings.HasSuffix(lowerASCII(r.name), ".arpa."): // an unknown address
+	case r.Rcode == dns.RcodeNameError:
+		s.countRefusal(client, code, "their names do not exist (NXDOMAIN): the service, tag or datacenter is unknown",
+			"ignore this if the client only tries its search suffixes; otherwise compare its names with 'concord service ls' and --dns-datacenter")
 	case r.Rcode == dns.RcodeRefused && r.name != "":
 		s.countRefusal(client, code, "their names are outside the served domains ("+strings.Join(s.cfg.Domains, ", ")+")",
 			"ignore this if the client only tries its search suffixes, or let it send only queries for the served domains; "+

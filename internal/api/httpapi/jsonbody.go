@@ -9,6 +9,7 @@ import (
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 
+	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/text/strictjson"
 	"github.com/concord-kv/concord/internal/text/textfile"
 	"github.com/concord-kv/concord/kv"
@@ -75,7 +76,8 @@ func invalidBody(err error) error {
 	if err == nil {
 		return nil
 	}
-	return kv.Errorf(kv.InvalidArgument, "invalid request body: %v", err)
+	invalid := kv.Errorf(kv.InvalidArgument, "invalid request body: %v", err)
+	return wiring.WithPublicCause(invalid, "their body is not valid JSON, or has an unknown field or a wrong type", "")
 }
 
 // toUTF8 removes surrounding white space and a byte-order mark. It converts UTF-16 with a

@@ -49,7 +49,8 @@ func (s *Service) verify(ctx context.Context, issuers []trust.Issuer, text strin
 		return i.URL != standard.Issuer || !standard.Audience.Contains(i.Audience)
 	})
 	if len(candidates) == 0 {
-		const next = "give the program a JWT with a URL and an audience that 'concord issuer ls' shows"
+		const next = "give the program a JWT with a URL and an audience that 'concord issuer ls' shows; " +
+			"if the issuer itself has changed them, use 'concord issuer set'"
 		return nil, refuseWithAdvice(next, "no issuer for this kind of login has the URL %.200q and the audience %.200q",
 			standard.Issuer, strings.Join(standard.Audience, " or "))
 	}

@@ -443,6 +443,18 @@ func (t *Transport) inboundFrom(from uint64) (bool, *Rival) {
 	return true, l.currentRival()
 }
 
+// SourceOf returns an IP address from which a peer is connected, or the zero value.
+func (t *Transport) SourceOf(id uint64) netip.Addr {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for conn, from := range t.conns { // any order will do
+		if remote, ok := conn.RemoteAddr().(*net.TCPAddr); ok && from == id {
+			return remote.AddrPort().Addr().Unmap()
+		}
+	}
+	return netip.Addr{}
+}
+
 // ReachedAt returns the IP addresses of this machine to which peers are connected.
 func (t *Transport) ReachedAt() (ips []netip.Addr) {
 	t.mu.Lock()

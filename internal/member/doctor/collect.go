@@ -139,6 +139,7 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 	}
 	for i, f := range all.Findings {
 		all.Findings[i].Problem += describeRejection(f, rejections) + describeBrokenLinks(f, o.Members, responses)
+		d.explainMissingSpare(&all.Findings[i])
 	}
 	all.Findings = summarize(withoutRemoved(all.Findings, &o, r.Since), measured)
 	all.Keys = mostUsed(all.Keys)

@@ -112,7 +112,7 @@ func (e *ownExamination) checkDirections(peers []transport.PeerStatus, members [
 		if err == nil || name == "" {
 			continue
 		}
-		f := e.closed(kv.Member{Name: name}, "peer", err)[0]
+		f := e.closed(kv.Member{ID: kv.MemberID(p.ID), Name: name}, "peer", err)[0]
 		switch reason := describeFailure(err); {
 		case reachesNone && !p.Connected:
 			f.Subject, f.Next = self, e.isolationAdvice(err)

@@ -20,6 +20,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/access"
 	"github.com/concord-kv/concord/internal/member/events"
 	"github.com/concord-kv/concord/internal/member/peercall"
+	"github.com/concord-kv/concord/internal/member/readers"
 	"github.com/concord-kv/concord/internal/member/reports"
 	"github.com/concord-kv/concord/internal/member/stats"
 	"github.com/concord-kv/concord/internal/member/watch"
@@ -35,7 +36,7 @@ import (
 type Host struct {
 	ID                           kv.MemberID
 	Name, Dir                    string
-	OperatorManaged              bool
+	OperatorManaged, HasPeerList bool
 	ElectionTimeout, SlowRequest time.Duration
 	Machine                      *machine.Machine
 	Transport                    *transport.Transport // can be nil
@@ -205,7 +206,7 @@ type streaks map[problem]int
 var minStreak = map[string]int{
 	"leader": 3, "no_majority": 2, "member_fault": 2, "link": 2, "learner": 3, "behind": 2, "copy": 3, "slow_link": 3, "cpu": 3,
 	"no_report": 2, "watch_lag": 2, "peer_port": 2, "unresponsive": 2, "client_port": 3, "gossip_port": 3, "address": 3, "voters": 5,
-	"resolver": 2, "join": 3,
+	"resolver": 2, "join": 3, "zones": 5,
 	"memory_low":    10, // a compaction or a garbage collection may free the memory
 	"address_taken": 5,  // a recreated container has a new hardware address before its member responds
 }
@@ -291,26 +292,6 @@ func lingering(examine func(context.Context) []kv.Finding, idsOf func(name strin
 	}
 }
 
-func (d *Doctor) findingsOf(o *kv.Overview) []kv.Finding {
-	found := o.Findings()
-	for i, f := range found { // a member reports the faults of its disk itself
-		if f.Kind == "member_fault" && strings.HasSuffix(f.Problem, " the leader") {
-			found[i].Problem += ", and reports no fault of its disk"
-			found[i].Next = "check the link of " + f.Subject + " for lost packets and congestion"
-		}
-		if f.Kind == "link" && f.Subject == "" {
-			found[i].Next += ", and their routes ('ip route get')"
-		}
-		if f.Kind == "no_report" && strings.Contains(f.Problem, "dial tcp") {
-			found[i].Next = "if this address is wrong, correct --peer-advertise of " + f.Subject + "; otherwise " + f.Next
-		}
-	}
-	if s := d.server.Load(); s != nil {
-		found = append(found, s.Cluster(o)...)
-	}
-	return found
-}
-
 // dataExamination returns a check that looks for problems in the stored keys, and runs only on the
 // leader. The check pauses between its runs, so that it uses about 0.5 % of one CPU core at most.
 func (d *Doctor) dataExamination() func(context.Context) []kv.Finding {
@@ -331,10 +312,12 @@ func (d *Doctor) dataExamination() func(context.Context) []kv.Finding {
 			return previous
 		}
 		found, err := s.Data(ctx, d.host.Store)
+		rejected, readersErr := readers.Findings(ctx, d.host.Store)
 		next = began.Add(min(200*time.Since(began), 5*time.Minute))
-		if err != nil {
+		if err != nil || readersErr != nil {
 			return previous
 		}
+		found = append(rejected, found...)
 		if current != revision {
 			changed = began
 		}

@@ -76,6 +76,9 @@ func (d *Doctor) portAdvice(member, port string, err error) string {
 		return firewall
 	}
 	setting := "--" + port + "-advertise of " + member
+	if port == "peer" && d.host.HasPeerList {
+		setting = "the peer address of " + member
+	}
 	failure, isNetwork := errors.AsType[net.Error](err)
 	rejected, isRejected := errors.AsType[*transport.RejectedError](err)
 	switch path := d.pathAdvice(err); {

@@ -18,7 +18,7 @@ import (
 // examination measures. docs/reference/diagnosis.md says why the other warnings have none.
 type warningRule struct {
 	messages []string // prefixes
-	cause    string   // if set, the attribute "cause" must have this value
+	cause    string   // if set, the attribute "cause" must contain this text
 	kind     string
 	// shown lists the attributes that the finding repeats. They must contain no key or value.
 	shown string
@@ -56,6 +56,11 @@ var warningRules = []*warningRule{
 		messages: []string{"no backup is deleted while"},
 		kind:     "backups", shown: "members", lasts: untilRepeated,
 		next: "start these members with the current version, or remove those that are gone for good",
+	},
+	{
+		messages: []string{"the destination cannot restore the current state"}, cause: " has lost the ",
+		kind: "lost_backups", shown: "cause", lasts: untilNoticed,
+		next: "stop what deletes files of the backups, such as a cleanup job or a rule of the bucket; earlier states may not be restorable",
 	},
 	{
 		messages: []string{"cannot remove old snapshots", "dropped invalid messages"},
@@ -163,8 +168,7 @@ func ruleOf(line slog.Record) *warningRule {
 	}
 	cause, _ := attribute(line, "cause")
 	for _, rule := range warningRules {
-		causeMatches := rule.cause == "" || rule.cause == cause
-		if hasAnyPrefix(line.Message, rule.messages) && causeMatches {
+		if hasAnyPrefix(line.Message, rule.messages) && strings.Contains(cause, rule.cause) {
 			return rule
 		}
 	}

@@ -55,7 +55,8 @@ func TestWarningsOfTheServerAreFindings(t *testing.T) {
 func TestRulesMatchMessagesOfTheProduct(t *testing.T) {
 	missing := slices.Clone(aboutServices)
 	for _, rule := range warningRules {
-		for _, text := range append([]string{rule.endedBy, rule.cause}, rule.messages...) {
+		missing = append(missing, rule.cause)
+		for _, text := range append([]string{rule.endedBy}, rule.messages...) {
 			missing = append(missing, `"`+text)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -88,9 +89,26 @@ func (d *Doctor) connect(ctx context.Context, addrs []string) error {
 }
 
 func (d *Doctor) closed(m kv.Member, port string, err error) []kv.Finding {
-	return []kv.Finding{kv.NewFinding(port+"_port", m.Name,
+	f := kv.NewFinding(port+"_port", m.Name,
 		fmt.Sprintf("%s runs, but %s cannot connect to its %s port (%s)", m.Name, d.host.Name, port, describeFailure(err)),
-		d.portAdvice(m.Name, port, err))}
+		d.portAdvice(m.Name, port, err))
+	if port == "peer" && d.host.Transport != nil {
+		compareSource(&f, err, d.host.Transport.SourceOf(uint64(m.ID)))
+	}
+	return []kv.Finding{f}
+}
+
+// compareSource adds that a member connects from another IP address than the one that was dialed.
+// That reveals an outdated address or DNS record.
+func compareSource(f *kv.Finding, err error, source netip.Addr) {
+	failure, ok := errors.AsType[*net.OpError](err)
+	if !ok || !source.IsValid() || source.IsLoopback() {
+		return
+	}
+	if dialed, ok := failure.Addr.(*net.TCPAddr); ok && dialed.AddrPort().Addr().Unmap() != source {
+		f.Problem += fmt.Sprintf("; its peer address leads to %v, but it connects from %v", dialed.IP, source)
+		f.Next = "if its IP address has changed, update its DNS record or its peer address; otherwise " + f.Next
+	}
 }
 
 // ofName looks up the peer address of a connected member. The transport remembers its last answer,

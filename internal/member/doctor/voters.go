@@ -38,6 +38,16 @@ func (d *Doctor) missingVoters(leader *kv.MemberReport) []kv.Finding {
 	return []kv.Finding{kv.NewFinding("voters", "", problem, next)}
 }
 
+// explainMissingSpare adds to the finding about a lost voter why no learner replaces it.
+func (d *Doctor) explainMissingSpare(f *kv.Finding) {
+	if f.Kind != "member_down" || f.Ended != 0 || d.host.OperatorManaged {
+		return
+	}
+	if reason, _ := promotionObstacle(d.host.Machine.Members(), d.host.Machine.Settings().Autopilot); reason != "" {
+		f.Problem += "; " + reason
+	}
+}
+
 // promotionObstacle returns a choice of the operator that keeps a learner from voting, or "".
 func promotionObstacle(members []kv.Member, hasAutopilot bool) (reason, remedy string) {
 	for _, m := range members {

@@ -43,7 +43,11 @@ func (rep *Reporter) currentNotices() (current []Notice) {
 	for id, stored := range rep.notices.Range {
 		n := stored.(Notice)
 		p, isPeer := rep.host.Transport.Peer(n.Member)
-		if isPeer && n.appliesAfter(time.Since(n.received)-p.Silent) {
+		ranOn := time.Since(n.received) - p.Silent
+		if p.Inbound && !p.Connected { // it runs, although this member cannot reach it
+			ranOn = time.Since(n.received)
+		}
+		if isPeer && n.appliesAfter(ranOn) {
 			current = append(current, n)
 		} else {
 			rep.notices.CompareAndDelete(id, stored)

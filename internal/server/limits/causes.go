@@ -51,7 +51,7 @@ func isNormal(operation string, err error) bool {
 	case errors.Is(err, kv.ErrUserNotFound): // except in the management of users, the caller itself is unknown
 		return strings.HasPrefix(operation, "User") || strings.Contains(operation, "/")
 	case code == kv.NotFound, code == kv.Exists:
-		return true
+		return !errors.As(err, new(publicError))
 	case operation == "Compact" && errors.Is(err, kv.ErrCompacted): // another program was faster
 		return true
 	case operation == "Leader" && code == kv.Internal: // etcd's code for an election without a candidate

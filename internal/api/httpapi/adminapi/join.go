@@ -13,6 +13,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/kv"
@@ -78,6 +79,12 @@ func (c *JoinConfig) keysError(err error) error {
 // of uses. A request consumes one only after it has passed all checks, so that the user can correct
 // a mistake and try again.
 func (c *JoinConfig) join(r *httpapi.Request, body *wire.JoinRequest) (out wire.JoinResponse, err error) {
+	defer func() {
+		if code := kv.CodeOf(err); code == kv.Unauthenticated || code == kv.FailedPrecondition || code == kv.Exists {
+			// These errors contain only times, and the names and addresses of members.
+			err = wiring.WithPublicCause(err, fmt.Sprintf("%.250v", err), kv.NextStep(err))
+		}
+	}()
 	ctx := kv.WithoutCaller(r.Context())
 	token, rootToken, err := c.checkRequest(body)
 	if err != nil {

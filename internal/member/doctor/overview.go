@@ -1,0 +1,66 @@
+package doctor
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// findingsOf returns the problems in the status of the cluster, with more detail than it has room
+// for.
+func (d *Doctor) findingsOf(o *kv.Overview) []kv.Finding {
+	found := o.Findings()
+	for i := range found {
+		refineAdvice(&found[i])
+		explainUnstarted(&found[i], o)
+	}
+	found = append(found, zoneFindings(o)...)
+	if s := d.server.Load(); s != nil {
+		found = append(found, s.Cluster(o)...)
+	}
+	return found
+}
+
+func refineAdvice(f *kv.Finding) {
+	switch {
+	case f.Kind == "member_fault" && strings.HasSuffix(f.Problem, " the leader"): // a member reports the faults of its disk itself
+		f.Problem += ", and reports no fault of its disk"
+		f.Next = "check the link of " + f.Subject + " for lost packets and congestion"
+	case f.Kind == "link" && f.Subject == "":
+		f.Next += ", and their routes ('ip route get')"
+	case f.Kind == "no_report" && strings.Contains(f.Problem, "dial tcp"):
+		f.Next = "if this address is wrong, correct --peer-advertise of " + f.Subject + "; otherwise " + f.Next
+	case f.Kind == "memory":
+		f.Next += "; 'concord du' shows the largest prefixes, and 'concord doctor --keys' the writers"
+	case f.Kind == "other_secret":
+		f.Next += "; if 'concord init' has made it a second cluster, save its data and move its directory away before the join"
+	}
+}
+
+// explainUnstarted rewrites a finding about a member that was added, but has never published its
+// version. Its address is unconfirmed.
+func explainUnstarted(f *kv.Finding, o *kv.Overview) {
+	if f.Kind != "learner" && f.Kind != "member_down" {
+		return
+	}
+	for _, m := range o.Members {
+		hasRun := m.Version != "" || len(m.ClientAddrs) > 0 || m.Up() || m.Connected || m.Failure != ""
+		if m.Label() == f.Subject && !hasRun {
+			f.Problem += "; it was added, but has never completed a start"
+			f.Next = "start it at " + strings.Join(m.PeerAddrs, " or ") + ", and open this port in the firewall; " +
+				"if the address is wrong, remove " + f.Subject + ", and add it again"
+		}
+	}
+}
+
+// zoneFindings reports a placement in which one zone has too many voters.
+func zoneFindings(o *kv.Overview) []kv.Finding {
+	zones, summary := o.Zones()
+	h := o.Health()
+	isComplete := h.Up == h.Voters && h.Voters >= 3
+	if summary == "" || !isComplete || !slices.ContainsFunc(zones, func(z kv.Zone) bool { return z.Critical }) {
+		return nil
+	}
+	return []kv.Finding{kv.NewFinding("zones", "", summary, "if it must survive that, run members in three zones, and check their setting zone")}
+}

@@ -1,0 +1,43 @@
+package readers
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/concord-kv/concord/internal/keys/pager"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Findings returns one finding for each program that has rejected its newest configuration. It
+// omits the program's reason, which can quote a value.
+func Findings(ctx context.Context, s kv.KV) (found []kv.Finding, _ error) {
+	const maxPrograms = 30
+	isListed := map[string]bool{}
+	for page, err := range pager.Pages(ctx, s, pager.Prefix(keyPrefix)) {
+		if err != nil {
+			return nil, err
+		}
+		for _, k := range page.KVs {
+			var r kv.ConfigReader
+			_ = json.Unmarshal(k.Value, &r) // an invalid report rejects nothing
+			if r.Rejected != 0 && !isListed[r.Name] && len(found) < maxPrograms {
+				isListed[r.Name] = true
+				found = append(found, rejectionOf(&r))
+			}
+		}
+	}
+	return found, nil
+}
+
+func rejectionOf(r *kv.ConfigReader) kv.Finding {
+	problem := fmt.Sprintf("the program %.100q has rejected its configuration of revision %d", r.Name, r.Rejected)
+	if r.Ended {
+		problem += ", and has ended"
+	} else if r.Revision != 0 {
+		problem += fmt.Sprintf(", and still uses that of revision %d", r.Revision)
+	}
+	f := kv.NewFinding("configuration", r.Name, problem, "'concord readers' shows the reason; correct the keys, or undo the change")
+	f.Key = keyPrefix
+	return f
+}

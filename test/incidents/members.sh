@@ -1,0 +1,50 @@
+# shellcheck shell=bash
+# The incidents of the script run in which members are added, placed or started wrongly.
+
+list_peers() { export peers=n1=10.0.0.1:2380,n2=10.0.0.2:2380,n3=10.0.0.3:2380; }
+
+incident_restart_loop() {
+	for _ in {1..3}; do restart 3; done
+	finds 'n3 has started 4 times' 'find what stops it'
+	recovers
+}
+swap_volumes() {
+	stop 2 || true # the process has ended if the volumes were swapped
+	stop 3 || true
+	mv n2/data spare && mv n3/data n2 && mv spare n3/data && start 2 && start 3
+}
+prepare_swapped_volumes() { list_peers; }
+incident_swapped_volumes() {
+	sleep 2 && swap_volumes
+	await first 'data directory of member "n.", not of.*its own directory' >found
+	swap_volumes && recovers
+}
+incident_missing_unit() { fails_to_start 'election-timeout has an invalid value' --election-timeout 5000; }
+incident_installed_second_init() {
+	stop 3 && rm -r n3/member && CONCORD_PROFILE_DIR=$PWD/n3 launch 3 init n3/member --start --cluster test --name n3
+	finds 'n3 have different cluster secrets' 'a second cluster.*move its directory away'
+	stop 3 && mv n3/member n3/old && join_cluster 3 && recovers
+}
+prepare_unstarted_member() { list_peers; }
+incident_unstarted_member() {
+	stop 3 && c cluster remove n3 && c cluster add 10.0.0.44:2380 --name n4
+	finds 'n4 .*10.0.0.44.*never completed a start' 'remove n4, and add it again'
+	c cluster remove n4 && c cluster add 10.0.0.4:2380 --name n4
+	peers=${peers/n3=10.0.0.3/n4=10.0.0.4} start 4 && recovers
+}
+incident_installed_expired_invitation() {
+	c cluster invite --ttl 2s | grep -o 'sk_concord_join_\S*' >invitation && sleep 3
+	keep on 4 "$CONCORD" join "$(cat invitation)" --dir n4/other --name n4
+	finds '10.0.0.4.*the join token expired' 'cluster invite'
+	touch repaired && join_cluster 4 && await grep Ctrl-C n4.log && recovers
+}
+incident_shared_zone() {
+	restart 1 --zone a && restart 2 --zone b && restart 3 --zone b
+	finds 'the loss of zone b would stop' 'three zones'
+	restart 3 --zone c && recovers
+}
+incident_unused_spare() {
+	c cluster autopilot --enabled=false && start 4 && await prints n4 c cluster members && stop 3 KILL
+	finds 'n3 .*the autopilot is off' 'start n3 again'
+	start 3 && recovers
+}
