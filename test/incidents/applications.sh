@@ -39,7 +39,7 @@ incident_unrenewed_leases() {
 }
 start_worker() { c queue work mails -- true & }
 incident_missing_worker() { c queue add mails x && expect 'queue "mails" has no active worker' 'start a worker' start_worker; }
-register_shop() { c service register shop --id a --address 10.0.0.4 --port 8080; }
+register_shop() { c service register shop --id a --address 10.0.0.4 --port 8080 --ttl 10m; }
 incident_vanished_service() {
 	register_shop && sleep 10 && c service deregister shop a
 	expect 'service shop were deregistered' 'register its instances' register_shop
@@ -73,7 +73,7 @@ incident_leaked_keys() {
 }
 incident_rejected_configuration() {
 	c put app/mode good && echo '{{ key "app/mode" }}' >template
-	c template template result --check 'grep -q good {}' &
+	c template template result --report web --check 'grep -q good {}' &
 	await grep good result && c put app/mode bad
 	expect 'has rejected its configuration' 'correct the keys' c put app/mode good
 }

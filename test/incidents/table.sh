@@ -115,7 +115,7 @@ repair_service() {
 }
 incident_failed_service() {
 	c service register shop --id a --address 10.0.0.4 --port 8080 --check tcp --check-interval 2s
-	expect 'service shop' 'shows the reasons' repair_service
+	expect 'service shop.*refused' 'shows the reasons' repair_service
 }
 retry_jobs() {
 	kill "$1" && { wait "$1" || true; }

@@ -93,7 +93,7 @@ var embedded = strings.Fields(`. kv client config coord history service server i
 // from the rule that error messages must not suggest a concord command.
 var statusReports = []string{
 	"kv.Health", "kv.keyFindings", "kv.dataFindings", "kv.removalAdvice", "kv.majorityAdvice", "internal/member/doctor.voterAdvice",
-	"kv.keyFileAdvice", "internal/api/wire.newerBackups", "internal/member/doctor.refineAdvice", "internal/member/readers.rejectionOf",
+	"kv.keyFileAdvice", "internal/api/wire.newerBackups", "internal/member/doctor.refineAdvice",
 }
 
 // checkCommandAdvice reports string literals that mention a concord command in the packages that

@@ -2,6 +2,7 @@ package workloads
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -48,13 +49,25 @@ func (e *Examiner) unavailable(services []service.Service) (found findings) {
 				"all instances of the service %s were deregistered or deleted", name)
 		case isLost:
 			found.add("service_gone", name, key, next+"if it is needed, run 'concord service enable', or register it again",
-				"the service %s has no usable instance: %d disabled, %d invalid", name, len(s.Instances)+len(s.Stopped), len(s.Invalid))
+				"the service %s has no usable instance: %s", name, describeUnusable(s))
 		case len(a.recoveries) >= minRecoveries:
 			found.add("service_gone", name, key, next+"check their health checks, TTLs and restarts",
 				"the service %s is flapping: it has lost and regained instances %d times in %v", name, len(a.recoveries), serviceMemory)
 		}
 	}
 	return found
+}
+
+func describeUnusable(s service.Service) string {
+	disabled, unchecked := len(s.Stopped), 0
+	for _, in := range s.Instances {
+		if in.Disabled {
+			disabled++
+		} else {
+			unchecked++
+		}
+	}
+	return fmt.Sprintf("%d disabled, %d without a result of their health check, %d invalid", disabled, unchecked, len(s.Invalid))
 }
 
 func (a *availability) update(s service.Service) {

@@ -1,10 +1,11 @@
-// Package workloads diagnoses what applications store in the cluster: services, job queues, and
-// data that keeps growing.
+// Package workloads diagnoses what applications store in the cluster: services, job queues,
+// configurations, and data that keeps growing.
 package workloads
 
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"time"
 
@@ -15,11 +16,11 @@ import (
 
 // Examiner remembers what earlier examinations have seen. Only one goroutine may use it.
 type Examiner struct {
-	services map[string]*availability  // by name
+	services map[string]*availability // by name
 }
 
-// Examine returns the problems of services and queues. It reads all services, and the names of all
-// keys.
+// Examine returns the problems of services, queues and configurations. It reads all services and
+// reports of programs, and the names of all keys.
 func (e *Examiner) Examine(ctx context.Context, s kv.KV) ([]kv.Finding, error) {
 	services, err := service.List(ctx, s)
 	if err != nil {
@@ -29,7 +30,10 @@ func (e *Examiner) Examine(ctx context.Context, s kv.KV) ([]kv.Finding, error) {
 	if err != nil {
 		return nil, err
 	}
-	var found findings
+	found, err := rejections(ctx, s)
+	if err != nil {
+		return nil, err
+	}
 	for _, one := range services {
 		if problem := serviceProblem(one); problem != "" {
 			found.add("service", one.Name, service.Prefix+one.Name+"/", serviceAdvice(one), "%s", problem)
@@ -66,8 +70,14 @@ func serviceProblem(s service.Service) string {
 	if !down[0].Since.IsZero() {
 		example += " since " + down[0].Since.Format(time.RFC3339)
 	}
+	if reason := responseBody.ReplaceAllString(down[0].Reason, "$1"); reason != "" {
+		example += fmt.Sprintf(" (%.200s)", reason)
+	}
 	return fmt.Sprintf("the service %s has %d of %d instances down, such as %s", s.Name, len(down), len(all), example)
 }
+
+// responseBody matches what a failed health check quotes from an instance, which can be a secret.
+var responseBody = regexp.MustCompile(`(?s)(HTTP status \d+): .*`)
 
 func serviceAdvice(s service.Service) string {
 	advice := "'concord service ls " + s.Name + " --all' shows the reasons"

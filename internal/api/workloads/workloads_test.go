@@ -60,3 +60,11 @@ func TestOnlySteadyGrowthIsAFinding(t *testing.T) {
 		wantFinding(t, g.Findings(measure), "")
 	})
 }
+
+func TestFailedCheckIsDescribedWithoutTheResponse(t *testing.T) {
+	failed := service.Instance{ID: "a", State: service.Down, Reason: "member n1: HTTP status 503: CANARY\nCANARY"}
+	got := serviceProblem(service.Service{Name: "shop", Instances: []service.Instance{failed}})
+	if !strings.HasSuffix(got, "a (member n1: HTTP status 503)") {
+		t.Errorf("got %q", got)
+	}
+}

@@ -73,3 +73,6 @@ func (r *Refusal) Error() string { return r.Cause }
 // Linger is how long a [Doctor] keeps reporting a momentary event, such as a crash or a refused
 // request, as a current problem.
 const Linger = 30 * time.Second
+
+// ReadersPrefix begins the keys in which a member stores each [kv.ConfigReader], as JSON.
+const ReadersPrefix = kv.ReservedPrefix + "readers/"

@@ -20,7 +20,6 @@ import (
 	"github.com/concord-kv/concord/internal/member/access"
 	"github.com/concord-kv/concord/internal/member/events"
 	"github.com/concord-kv/concord/internal/member/peercall"
-	"github.com/concord-kv/concord/internal/member/readers"
 	"github.com/concord-kv/concord/internal/member/reports"
 	"github.com/concord-kv/concord/internal/member/stats"
 	"github.com/concord-kv/concord/internal/member/watch"
@@ -312,12 +311,10 @@ func (d *Doctor) dataExamination() func(context.Context) []kv.Finding {
 			return previous
 		}
 		found, err := s.Data(ctx, d.host.Store)
-		rejected, readersErr := readers.Findings(ctx, d.host.Store)
 		next = began.Add(min(200*time.Since(began), 5*time.Minute))
-		if err != nil || readersErr != nil {
+		if err != nil {
 			return previous
 		}
-		found = append(rejected, found...)
 		if current != revision {
 			changed = began
 		}

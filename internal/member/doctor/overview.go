@@ -62,5 +62,6 @@ func zoneFindings(o *kv.Overview) []kv.Finding {
 	if summary == "" || !isComplete || !slices.ContainsFunc(zones, func(z kv.Zone) bool { return z.Critical }) {
 		return nil
 	}
-	return []kv.Finding{kv.NewFinding("zones", "", summary, "if it must survive that, run members in three zones, and check their setting zone")}
+	const next = "if it must survive that, run members in three zones, and check their setting zone"
+	return []kv.Finding{kv.NewFinding("zones", "", summary, next)}
 }

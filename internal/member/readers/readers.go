@@ -18,13 +18,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
 
 const (
-	keyPrefix    = kv.ReservedPrefix + "readers/" // followed by CALLER/ID
+	keyPrefix    = wiring.ReadersPrefix // followed by CALLER/ID
 	ttl          = 20 * time.Second
 	maxPerCaller = 2000
 	maxBytes     = 16 << 10

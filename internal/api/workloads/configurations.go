@@ -1,4 +1,4 @@
-package readers
+package workloads
 
 import (
 	"context"
@@ -6,15 +6,16 @@ import (
 	"fmt"
 
 	"github.com/concord-kv/concord/internal/keys/pager"
+	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/kv"
 )
 
-// Findings returns one finding for each program that has rejected its newest configuration. It
+// rejections returns a finding for each program that has rejected its newest configuration. It
 // omits the program's reason, which can quote a value.
-func Findings(ctx context.Context, s kv.KV) (found []kv.Finding, _ error) {
+func rejections(ctx context.Context, s kv.KV) (found findings, _ error) {
 	const maxPrograms = 30
 	isListed := map[string]bool{}
-	for page, err := range pager.Pages(ctx, s, pager.Prefix(keyPrefix)) {
+	for page, err := range pager.Pages(ctx, s, pager.Prefix(wiring.ReadersPrefix)) {
 		if err != nil {
 			return nil, err
 		}
@@ -38,6 +39,6 @@ func rejectionOf(r *kv.ConfigReader) kv.Finding {
 		problem += fmt.Sprintf(", and still uses that of revision %d", r.Revision)
 	}
 	f := kv.NewFinding("configuration", r.Name, problem, "'concord readers' shows the reason; correct the keys, or undo the change")
-	f.Key = keyPrefix
+	f.Key = wiring.ReadersPrefix
 	return f
 }
