@@ -133,7 +133,8 @@ var likeSettingName = regexp.MustCompile(`^([-_a-z]{1,30}|[_A-Z]{1,30}|experimen
 // certificateFaults contains parts of the errors of package tls, which have no type.
 var certificateFaults = []string{
 	"private key does not match public key", "private key type does not match public key type",
-	"failed to find any PEM data", "failed to parse private key",
+	"failed to find any PEM data", "failed to parse private key", "found a certificate rather than a key",
+	"PEM inputs may have been switched", `failed to find "CERTIFICATE" PEM block`, "failed to find PEM block",
 }
 
 func (s *Settings) publicCause(err error) string {

@@ -96,3 +96,14 @@ incident_invalid_body() {
 ask_for_shop() { printf '\0\1\0\0\0\1\0\0\0\0\0\0\4shop\7service\7concord\0\0\1\0\1' >/dev/udp/10.0.0.3/8600; }
 prepare_unknown_service() { flags+=(--dns-addr :8600); }
 incident_unknown_service() { keep ask_for_shop && expect 'DNS queries.*10.0.0.100.*NXDOMAIN' 'service ls' register_shop; }
+incident_future_revision() {
+	keep http root /v3/watch -d '{"create_request":{"key":"YQ==","start_revision":482113}}'
+	expect 'watch of token:root.*future revision 482113' 'read the current state' corrected c get kept
+}
+grant_advised_ttl() { corrected http root /v3/lease/grant -d "{\"TTL\":$(grep -oP 'at most \K\d+' advice)}"; }
+incident_ttl_in_nanoseconds() {
+	keep http root /v3/lease/grant -d '{"TTL":86400000000000}'
+	expect 'token:root.*TTL is too large' 'a TTL of at most' grant_advised_ttl
+}
+call_grpc() { printf '\0\0\0\0\0' | http root /etcdserverpb.Maintenance/Status -H 'Content-Type: application/grpc' --data-binary @- "$@"; }
+incident_grpc_over_http1() { keep call_grpc && expect 'gRPC over HTTP/1' 'HTTP/2|TCP' corrected call_grpc --http2-prior-knowledge; }

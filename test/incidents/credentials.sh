@@ -101,7 +101,7 @@ incident_renamed_issuer() {
 log_in() { curl -sf 10.0.0.1:2379/v3/auth/authenticate -d '{"name":"web","password":"longpassword"}' | grep -oP '"token": ?"\K[^"]+' >web; }
 prepare_expired_login() { openssl rand -hex 32 >hmac && flags+=(--auth-token 'jwt,sign-method=HS256,priv-key=hmac,ttl=5s'); }
 incident_expired_login() {
-	add_role && c user add web <<<longpassword && c user grant web deploy
+	add_user
 	log_in && keep http web /v1/keys/app/a
 	finds '10.0.0.100.*its login expired' 'log in again'
 	log_in && corrected http web /v1/keys/app/a -X PUT -d 1 && recovers
@@ -110,4 +110,23 @@ prepare_no_client_certificate() { prepare_foreign_client_certificate; }
 incident_no_client_certificate() {
 	keep https 1
 	expect "10.0.0.4.*didn't provide a certificate" 'a current certificate' corrected https 1 --cert admin.pem --key admin.key
+}
+prepare_certificate_as_key() { use_client_tls; }
+incident_certificate_as_key() { fails_to_start 'a certificate rather than a key' --tls-key n3.pem; }
+put_as() { env -u CONCORD_TOKEN_FILE "CONCORD_CLIENT_TLS_CERT=$1.pem" "CONCORD_CLIENT_TLS_KEY=$1.key" "$CONCORD" put app/a 1; }
+add_user() { add_role && c user add web <<<longpassword && c user grant web deploy; }
+prepare_certificate_without_user() { prepare_foreign_client_certificate; }
+incident_certificate_without_user() {
+	certify web ca extendedKeyUsage=clientAuth && keep put_as web
+	finds 'web .*no user has the common name' 'add a user with this name'
+	add_user && put_as web && recovers
+}
+incident_renamed_subject() {
+	trust_issuer && sign '{"sub":"store"}' && keep workload
+	expect 'no rule of the issuer ci matches' 'rule|concord can' c issuer rule set web --issuer ci --claim sub=store --role deploy
+	workload
+}
+incident_encoded_token() {
+	token plain && base64 -w0 plain >web && keep http web /v1/keys/app/a
+	expect '10.0.0.100.*does not have the form' 'a new token' renew web
 }

@@ -104,3 +104,23 @@ incident_s3_certificate() {
 	finds 'reject the certificate of the storage' 'its CA with backup-s3-ca'
 	restart 1 && recovers
 }
+prepare_bucket_region() { use_s3; }
+incident_bucket_region() {
+	refuse_s3 400 AuthorizationHeaderMalformed 'unless { hdr_sub(authorization) eu-west-1 }'
+	finds 'bucket of the backups is in another region' 'correct backup-s3-region'
+	for i in 1 2 3; do restart $i --backup-s3-region eu-west-1; done
+	recovers
+}
+prepare_egress_proxy() { prepare_s3_certificate; }
+incident_egress_proxy() {
+	balance 'mode http' 'http-request deny'
+	NO_PROXY=none no_proxy=none HTTPS_PROXY=http://10.0.0.4:2379 restart 1 && c cluster move-leader n1
+	finds 'an HTTP proxy blocks the backups' 'the storage in NO_PROXY'
+	NO_PROXY=10.0.0.100 HTTPS_PROXY=http://10.0.0.4:2379 restart 1 && recovers
+}
+prepare_silent_resolver() { use_host_names; }
+incident_silent_resolver() {
+	kill -STOP "$(cat dnsmasq.pid)" && stop 3 && start 3
+	finds 'n3.*lookup' 'name servers|resolver'
+	kill -CONT "$(cat dnsmasq.pid)" && recovers
+}

@@ -48,3 +48,20 @@ incident_unused_spare() {
 	finds 'n3 .*the autopilot is off' 'start n3 again'
 	start 3 && recovers
 }
+incident_join_at_client_port() {
+	seeds=10.0.0.1:2379 start 4
+	expect '10.0.0.4.*it uses TLS' 'the peer port in its setting join' restart 4
+}
+prepare_join_at_tls_port() { use_client_tls && certify_machine 4 ca; }
+incident_join_at_tls_port() {
+	seeds=10.0.0.1:2379 start 4
+	expect '10.0.0.4.*it is a member' 'the peer port in its setting join' restart 4
+}
+prepare_renamed_host() { list_peers; }
+incident_renamed_host() { fails_to_start 'peers does not contain this member' --name db-3; }
+incident_partial_copy() {
+	sleep 2 && stop 3 && mv n3/data/member.json . && start 3
+	finds 'n3 has failed .*no member.json: restore that file' 'remove the cause'
+	stop 3 || true # the process can have ended
+	mv member.json n3/data && start 3 && recovers
+}

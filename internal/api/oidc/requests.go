@@ -22,6 +22,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 
 	"github.com/concord-kv/concord/internal/layout/trust"
+	"github.com/concord-kv/concord/internal/sys/httpproxy"
 	"github.com/concord-kv/concord/internal/text/textfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -157,7 +158,8 @@ func (s *Service) get(ctx context.Context, i *trust.Issuer, address string) ([]b
 // of the issuer's file in s.secretsDir.
 func (s *Service) clientFor(i *trust.Issuer) (_ *http.Client, secret string, err error) {
 	transport := &http.Transport{
-		Proxy: http.ProxyFromEnvironment, TLSClientConfig: new(tls.Config), TLSHandshakeTimeout: requestTimeout,
+		Proxy: http.ProxyFromEnvironment, OnProxyConnectResponse: httpproxy.CheckResponse,
+		TLSClientConfig: new(tls.Config), TLSHandshakeTimeout: requestTimeout,
 		DialContext: (&net.Dialer{Timeout: requestTimeout}).DialContext, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10,
 	}
 	authorities := i.CA

@@ -44,6 +44,8 @@ func storageFault(text string) (cause, next string) {
 	}
 	const resume = "; the backups then resume by themselves"
 	switch {
+	case says("HTTPS_PROXY", "proxyconnect"):
+		return "an HTTP proxy blocks the backups", "repair the proxy or its rules, or restart every member with the storage in NO_PROXY"
 	case says("dial tcp", "connect: "): // a firewall causes the same errors as a directory
 	case says("no space left", "not enough space", "quota exceeded", "QuotaExceeded", "StorageFull"):
 		return "the storage of the backups is full", "enlarge it" + resume

@@ -115,7 +115,7 @@ var errorTable = []errorRow{
 	},
 	{
 		err: kv.ErrTTLTooLarge, reason: "TTL_TOO_LARGE", grpc: etcd(rpctypes.ErrGRPCLeaseTTLTooLarge),
-		advice: "use a TTL of at most 9223372036s",
+		advice: "use a TTL of at most 9000000000s", // the limit of etcd's API, which is the lowest
 	},
 	{
 		err: kv.ErrCompacted, reason: "COMPACTED", grpc: etcd(rpctypes.ErrGRPCCompacted),

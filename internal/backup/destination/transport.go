@@ -10,6 +10,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/concord-kv/concord/internal/sys/httpproxy"
 	"github.com/concord-kv/concord/internal/text/textfile"
 )
 
@@ -20,7 +21,7 @@ var stallTimeout = 15 * time.Second
 func newTransport(caFile string) (*http.Transport, error) {
 	stall := stallTimeout
 	t := &http.Transport{
-		Proxy: http.ProxyFromEnvironment,
+		Proxy: http.ProxyFromEnvironment, OnProxyConnectResponse: httpproxy.CheckResponse,
 		DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
 			conn, err := (&net.Dialer{Timeout: stall}).DialContext(ctx, network, addr)
 			if err != nil {

@@ -26,6 +26,8 @@ type Doctor interface {
 	// InvalidToken counts a request with a token that is not valid. It returns a description of the
 	// token if the token has expired, and otherwise nil.
 	InvalidToken(token string, from netip.Addr) *ExpiredToken
+	// HasUser reports whether the local state contains a user.
+	HasUser(name string) bool
 }
 
 // Examinations contains the diagnostic checks that a server provides to a [Doctor].

@@ -87,6 +87,13 @@ func (d *Doctor) Attach(e wiring.Examinations) {
 
 func (d *Doctor) SlowAfter() time.Duration { return d.host.SlowRequest }
 
+func (d *Doctor) ObserveActivity(a wiring.Activity) { d.host.Events.ObserveActivity(a) }
+
+func (d *Doctor) HasUser(name string) bool {
+	_, err := d.host.Machine.AuthTables().User(name)
+	return err == nil
+}
+
 func (d *Doctor) InvalidToken(token string, from netip.Addr) *wiring.ExpiredToken {
 	d.host.Events.Failed(kv.WithAuthor(context.Background(), kv.Author{Address: from}), 0, kv.ErrInvalidAuthToken)
 	id, err := kv.ParseSecretToken(token)
@@ -205,7 +212,7 @@ type streaks map[problem]int
 var minStreak = map[string]int{
 	"leader": 3, "no_majority": 2, "member_fault": 2, "link": 2, "learner": 3, "behind": 2, "copy": 3, "slow_link": 3, "cpu": 3,
 	"no_report": 2, "watch_lag": 2, "peer_port": 2, "unresponsive": 2, "client_port": 3, "gossip_port": 3, "address": 3, "voters": 5,
-	"resolver": 2, "join": 3, "zones": 5,
+	"resolver": 2, "join": 3, "zones": 5, "waiting": 5,
 	"memory_low":    10, // a compaction or a garbage collection may free the memory
 	"address_taken": 5,  // a recreated container has a new hardware address before its member responds
 }

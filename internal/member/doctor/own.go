@@ -188,6 +188,11 @@ func (e *ownExamination) checkWatches() {
 				caller, w.Address, w.Revisions, e.host.Name)
 		}
 	}
+	for caller, w := range e.host.Watches.Future() { // the order has no effect
+		e.add("waiting", caller, "if its revision is from another cluster or from before a restore, let it read the current state again",
+			"a watch of %s from %s starts at the future revision %d, so it skips the next %d revisions of %s",
+			caller, w.Address, w.From, w.Revisions, e.host.Name)
+	}
 }
 
 func (e *ownExamination) checkState(clusterTime kv.Time) {

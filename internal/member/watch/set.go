@@ -40,6 +40,7 @@ type Set struct {
 	// unread lists the watches that are currently reading events. It is a slice, because a map
 	// would add 4 % to the CPU time per event.
 	unread []unreadEvents
+	future []*Watch // see startsInFuture
 }
 
 // unreadEvents describes the part of the history that a watch has not read yet. Compaction must not
@@ -55,10 +56,14 @@ func NewSet(m Member, state *machine.Machine, events *observe.Hub) *Set {
 }
 
 func (s *Set) add(w *Watch) {
+	isFuture := s.startsInFuture(w)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	w.position = int32(len(s.open))
 	s.open = append(s.open, w)
+	if isFuture && len(s.future) < maxFuture {
+		s.future = append(s.future, w)
+	}
 }
 
 func (s *Set) remove(w *Watch) {
@@ -71,6 +76,7 @@ func (s *Set) remove(w *Watch) {
 	last.position = w.position
 	s.open[end] = nil
 	s.open = s.open[:end]
+	s.future = slices.DeleteFunc(s.future, func(other *Watch) bool { return other == w })
 }
 
 // wakeBatch is the number of watches that [Set.Wake] wakes before it lets other goroutines run.

@@ -16,6 +16,8 @@ func explainHandshake(err error) (cause, next string) {
 	switch {
 	case isPlain && foreignProtocol(header.RecordHeader[:4]) == proxyClient:
 		return proxyClient.Cause, proxyClient.Next
+	case says("concord-peer"): // its ALPN protocol
+		return "it is a member, and connects to the client port", peerAdvice
 	case isPlain:
 		return "it does not use TLS", "let this client connect with https://, and give it the CA certificate of the cluster"
 	case errors.As(err, new(*tls.CertificateVerificationError)), says("didn't provide a certificate"):
@@ -32,11 +34,14 @@ func explainHandshake(err error) (cause, next string) {
 	return "the TLS handshake fails", "check the TLS settings and the certificates of this client"
 }
 
+const peerAdvice = "give it the peer port in its setting join or peers"
+
 // These refusals describe connections that never get as far as a request.
 var (
 	tlsClient = &wiring.Refusal{
 		Reason: "CONNECTION", What: "connections", Kind: wiring.Refusals,
-		Cause: "it uses TLS, but this port does not", Next: "let this client connect with http://, or give the member a certificate",
+		Cause: "it uses TLS, but this port does not",
+		Next:  "let this client connect with http://, or give the member a certificate; if it is a new member, " + peerAdvice,
 	}
 	proxyClient = &wiring.Refusal{
 		Reason: "CONNECTION", What: "connections", Kind: wiring.Refusals,

@@ -29,6 +29,9 @@ func (l *Limits) addDetails(r *wiring.Refusal, s sender, operation, token string
 	}
 	own, _ := l.limitsOf(s)
 	switch {
+	case errors.Is(err, kv.ErrPermissionDenied) && token == "" && l.isUnknownUser(s.name):
+		r.Cause = "no user has the common name of its certificate"
+		r.Next = "give the program a certificate with the name of its user, or add a user with this name and grant it a role"
 	case errors.Is(err, kv.ErrPermissionDenied), errors.Is(err, kv.ErrUserEmpty):
 		if role := l.roles[operation]; role != "" {
 			r.Cause += "; this call needs the role " + role
@@ -52,6 +55,11 @@ func (l *Limits) addDetails(r *wiring.Refusal, s sender, operation, token string
 	case errors.Is(err, kv.ErrTooManyLogins):
 		r.Next = "correct the password of each program at this address, or behind it if it is a proxy; the block then ends by itself"
 	}
+}
+
+func (l *Limits) isUnknownUser(caller string) bool {
+	isUserName := !strings.ContainsAny(caller, ": ") // unlike that of a token, an identity or an address
+	return isUserName && l.opts.Doctor != nil && !l.opts.Doctor.HasUser(caller)
 }
 
 // addLimit names the limit that applies. That of a token replaces that of the member.
