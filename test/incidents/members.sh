@@ -40,7 +40,7 @@ incident_installed_expired_invitation() {
 }
 incident_shared_zone() {
 	restart 1 --zone a && restart 2 --zone b && restart 3 --zone b
-	finds 'the loss of zone b would stop' 'three zones'
+	await first 'the loss of zone b would stop.*three zones' >found
 	restart 3 --zone c && recovers
 }
 incident_unused_spare() {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/coord"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )
@@ -70,14 +71,16 @@ func serviceProblem(s service.Service) string {
 	if !down[0].Since.IsZero() {
 		example += " since " + down[0].Since.Format(time.RFC3339)
 	}
-	if reason := responseBody.ReplaceAllString(down[0].Reason, "$1"); reason != "" {
-		example += fmt.Sprintf(" (%.200s)", reason)
+	if reason := publicReason.FindString(down[0].Reason); reason != "" {
+		example += " (" + reason + ")"
 	}
 	return fmt.Sprintf("the service %s has %d of %d instances down, such as %s", s.Name, len(down), len(all), example)
 }
 
-// responseBody matches what a failed health check quotes from an instance, which can be a secret.
-var responseBody = regexp.MustCompile(`(?s)(HTTP status \d+): .*`)
+// publicReason matches the usual reasons of a failure. Other text can come from the instance, and
+// contain a secret.
+var publicReason = regexp.MustCompile(`HTTP status \d{3}|exit code \d{1,3}|connection refused|no route to host|no such host|` +
+	`no response|certificate has expired|certificate signed by unknown authority|NOT_SERVING|` + servicekey.LeaseExpired)
 
 func serviceAdvice(s service.Service) string {
 	advice := "'concord service ls " + s.Name + " --all' shows the reasons"

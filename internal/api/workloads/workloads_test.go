@@ -61,10 +61,15 @@ func TestOnlySteadyGrowthIsAFinding(t *testing.T) {
 	})
 }
 
-func TestFailedCheckIsDescribedWithoutTheResponse(t *testing.T) {
-	failed := service.Instance{ID: "a", State: service.Down, Reason: "member n1: HTTP status 503: CANARY\nCANARY"}
-	got := serviceProblem(service.Service{Name: "shop", Instances: []service.Instance{failed}})
-	if !strings.HasSuffix(got, "a (member n1: HTTP status 503)") {
-		t.Errorf("got %q", got)
+func TestFailureIsDescribedWithoutTextOfTheInstance(t *testing.T) {
+	for reason, want := range map[string]string{
+		"member n1: HTTP status 503: CANARY":          "such as a (HTTP status 503)",
+		`member n1: malformed HTTP response "CANARY"`: "such as a",
+		"cannot open postgres://web:CANARY@db":        "such as a",
+	} {
+		failed := service.Instance{ID: "a", State: service.Down, Reason: reason}
+		if got := serviceProblem(service.Service{Name: "shop", Instances: []service.Instance{failed}}); !strings.HasSuffix(got, want) {
+			t.Errorf("got %q, want the suffix %q", got, want)
+		}
 	}
 }

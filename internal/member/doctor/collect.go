@@ -107,6 +107,7 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 	}
 	health := o.Health()
 	all = kv.Diagnosis{Summary: health.Summary, Serving: health.Serving(), Findings: d.findingsOf(&o), Missing: []string{}}
+	all.Findings = append(all.Findings, zoneFindings(&o)...)
 	responses := make([]*Response, len(o.Members))
 	errs := make([]error, len(o.Members))
 	var group sync.WaitGroup

@@ -15,7 +15,6 @@ func (d *Doctor) findingsOf(o *kv.Overview) []kv.Finding {
 		refineAdvice(&found[i])
 		explainUnstarted(&found[i], o)
 	}
-	found = append(found, zoneFindings(o)...)
 	if s := d.server.Load(); s != nil {
 		found = append(found, s.Cluster(o)...)
 	}
@@ -33,12 +32,12 @@ func refineAdvice(f *kv.Finding) {
 		f.Next = "if this address is wrong, correct --peer-advertise of " + f.Subject + "; otherwise " + f.Next
 	case f.Kind == "memory":
 		f.Next += "; 'concord du' shows the largest prefixes, and 'concord doctor --keys' the writers"
-	case f.Kind == "other_secret":
+	case f.Kind == "other_secret" && strings.Contains(f.Next, "concord join"):
 		f.Next += "; if 'concord init' has made it a second cluster, save its data and move its directory away before the join"
 	}
 }
 
-// explainUnstarted rewrites a finding about a member that was added, but has never published its
+// explainUnstarted completes a finding about a member that was added, but has never published its
 // version. Its address is unconfirmed.
 func explainUnstarted(f *kv.Finding, o *kv.Overview) {
 	if f.Kind != "learner" && f.Kind != "member_down" {
@@ -48,17 +47,17 @@ func explainUnstarted(f *kv.Finding, o *kv.Overview) {
 		hasRun := m.Version != "" || len(m.ClientAddrs) > 0 || m.Up() || m.Connected || m.Failure != ""
 		if m.Label() == f.Subject && !hasRun {
 			f.Problem += "; it was added, but has never completed a start"
-			f.Next = "start it at " + strings.Join(m.PeerAddrs, " or ") + ", and open this port in the firewall; " +
-				"if the address is wrong, remove " + f.Subject + ", and add it again"
+			f.Next += "; if its address is wrong, remove " + f.Subject + ", and add it again"
 		}
 	}
 }
 
-// zoneFindings reports a placement in which one zone has too many voters.
+// zoneFindings reports a placement in which one zone has too many voters. It can last for years, so
+// the leader does not record it.
 func zoneFindings(o *kv.Overview) []kv.Finding {
 	zones, summary := o.Zones()
 	h := o.Health()
-	isComplete := h.Up == h.Voters && h.Voters >= 3
+	isComplete := h.Up == h.Voters && h.Voters >= 3 && len(zones) > 1
 	if summary == "" || !isComplete || !slices.ContainsFunc(zones, func(z kv.Zone) bool { return z.Critical }) {
 		return nil
 	}

@@ -59,16 +59,17 @@ func (l *Limits) Expired(creator string, ttl time.Duration, keys int64) {
 	if ttl > longTTL {
 		return
 	}
-	l.episodes.add(kindExpired, creator, "", 0, func(e *episode) bool {
+	reason, keep := "few keys", time.Duration(0)
+	if keys >= manyKeys {
+		reason, keep = "many keys", lossMemory
+	}
+	l.episodes.add(kindExpired, creator, reason, 0, func(e *episode) bool {
 		e.format = func(count int64) string {
 			return fmt.Sprintf("leases of %s have expired on %d occasions, the latest with a TTL of %v; keys deleted at that moment: %d",
 				cmp.Or(creator, "unnamed callers"), count, ttl, keys)
 		}
 		e.Next = "if its keys or locks should stay, let the program renew its leases in time, or use a longer TTL"
-		e.keep = 0
-		if keys >= manyKeys {
-			e.keep = lossMemory
-		}
+		e.keep = keep
 		return e.persists() || e.isPeriodic || e.keep > 0
 	})
 }
