@@ -77,3 +77,12 @@ incident_rejected_configuration() {
 	await grep good result && c put app/mode bad
 	expect 'has rejected its configuration' 'correct the keys' c put app/mode good
 }
+incident_disabled_service() {
+	register_shop && c service disable shop a --reason maintenance
+	expect 'service shop has no usable instance: 1 disabled' 'service enable' follow 'service enable' shop a
+}
+answer_checks() { balance 'mode http' "http-request return status $1"; }
+incident_protected_check() {
+	answer_checks 401 && c service register shop --id a --address 10.0.0.4 --port 2379 --check /health --check-interval 2s
+	expect 'service shop.*HTTP status 401' 'shows the reasons' answer_checks 200
+}

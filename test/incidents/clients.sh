@@ -107,3 +107,12 @@ incident_ttl_in_nanoseconds() {
 }
 call_grpc() { printf '\0\0\0\0\0' | http root /etcdserverpb.Maintenance/Status -H 'Content-Type: application/grpc' --data-binary @- "$@"; }
 incident_grpc_over_http1() { keep call_grpc && expect 'gRPC over HTTP/1' 'HTTP/2|TCP' corrected call_grpc --http2-prior-knowledge; }
+prepare_unlisted_resolver() { flags+=(--dns-addr :8600 --dns-allow 10.0.0.0/28); }
+incident_unlisted_resolver() {
+	register_shop && keep ask_for_shop
+	finds 'DNS queries.*10.0.0.100.*outside the allowed networks' 'dns-allow'
+	for i in 1 2 3; do restart $i --dns-allow 10.0.0.0/24; done
+	sleep 8 && recovers
+}
+put_two() { http root /v1/txn -d "{\"then\":[{\"put\":\"$1\",\"value\":\"1\"},{\"put\":\"$2\",\"value\":\"2\"}]}"; }
+incident_duplicate_key() { keep put_two a a && expect 'token:root.*changes a key twice' 'once|correct the program' corrected put_two a b; }

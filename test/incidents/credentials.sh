@@ -130,3 +130,13 @@ incident_encoded_token() {
 	token plain && base64 -w0 plain >web && keep http web /v1/keys/app/a
 	expect '10.0.0.100.*does not have the form' 'a new token' renew web
 }
+prepare_encrypted_key() { use_client_tls; }
+incident_encrypted_key() {
+	openssl pkey -in n3.key -aes256 -passout pass:sesame -out encrypted.key
+	fails_to_start 'failed to parse private key' --tls-key encrypted.key
+}
+incident_expired_jwt() {
+	trust_issuer && sign "{\"exp\":$((EPOCHSECONDS - 900))}" && keep workload
+	expect '10.0.0.4.*the JWT expired' 'JWT' sign '{}'
+	workload
+}

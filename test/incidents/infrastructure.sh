@@ -124,3 +124,7 @@ incident_silent_resolver() {
 	finds 'n3.*lookup' 'name servers|resolver'
 	kill -CONT "$(cat dnsmasq.pid)" && recovers
 }
+prepare_upload_limit() { use_s3; }
+incident_upload_limit() { refuse_s3 413 EntityTooLarge 'if METH_PUT' && expect 'refuses large uploads' 'raise the limit' serve_s3; }
+prepare_storage_clock() { use_s3; }
+incident_storage_clock() { refuse_s3 403 RequestTimeTooSkewed && expect 'clock of the storage' 'synchronize the clocks' serve_s3; }

@@ -65,3 +65,15 @@ incident_partial_copy() {
 	stop 3 || true # the process can have ended
 	mv member.json n3/data && start 3 && recovers
 }
+prepare_changed_port() { list_peers; }
+incident_changed_port() {
+	CONCORD_ENDPOINTS+=,10.0.0.3:2379
+	stop 3 && start 3 --peer-addr :2390
+	finds 'n3 listens at :2390, but its peer address is 10.0.0.3:2380' 'listen address'
+	restart 3 && recovers
+}
+incident_never_vote() {
+	start 4 --never-vote && await prints n4 c cluster members && stop 3 && c cluster remove n3
+	finds 'n4 has the setting never-vote' 'restart it without this setting'
+	restart 4 && recovers
+}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -158,4 +159,23 @@ func describeBrokenLinks(f kv.Finding, members []kv.MemberOverview, responses []
 		}
 	}
 	return text
+}
+
+// checkListener reports a peer port that differs from the advertised one. NAT can translate it, so
+// it counts only if this member reaches others, and none of them connects to it.
+func (e *ownExamination) checkListener(peers []transport.PeerStatus, members []kv.Member) {
+	h := &e.host
+	_, port, err := net.SplitHostPort(h.PeerAddr)
+	reaches := slices.ContainsFunc(peers, func(p transport.PeerStatus) bool { return p.Connected })
+	isReached := slices.ContainsFunc(peers, func(p transport.PeerStatus) bool { return p.Inbound })
+	if err != nil || port == "0" || !reaches || isReached {
+		return
+	}
+	hasPort := func(addr string) bool { return strings.HasSuffix(addr, ":"+port) }
+	for _, m := range members {
+		if m.ID == h.ID && !slices.ContainsFunc(m.PeerAddrs, hasPort) {
+			e.add("peer_port", h.Name, "let it listen at its peer address, or correct that address or the forwarding of the port",
+				"%s listens at %s, but its peer address is %s", h.Name, h.PeerAddr, strings.Join(m.PeerAddrs, " or "))
+		}
+	}
 }

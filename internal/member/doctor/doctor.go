@@ -35,6 +35,7 @@ import (
 type Host struct {
 	ID                           kv.MemberID
 	Name, Dir                    string
+	PeerAddr                     string // on which the member listens, or ""
 	OperatorManaged, HasPeerList bool
 	ElectionTimeout, SlowRequest time.Duration
 	Machine                      *machine.Machine

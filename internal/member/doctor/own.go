@@ -65,6 +65,7 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 		peers := h.Transport.Peers()
 		e.checkLinks(peers, e.dialed.measure())
 		e.checkDirections(peers, h.Machine.Members())
+		e.checkListener(peers, h.Machine.Members())
 	}
 	e.checkRestarts(r.UpTime)
 	e.checkJoin(h.Machine.Members())
