@@ -105,7 +105,7 @@ func reportsAbsence(f kv.Finding, member string) bool {
 func explainAbsence(f *kv.Finding, member string, status wire.Status, own []kv.Finding) {
 	cause := slices.IndexFunc(own, func(o kv.Finding) bool {
 		subject, _, _ := strings.Cut(o.Subject, ":") // a file can follow the name
-		canIsolate := slices.Contains([]string{"certificate_expired", "descriptors", "system_limit", "peer_port"}, o.Kind)
+		canIsolate := slices.Contains([]string{"address", "certificate_expired", "descriptors", "system_limit", "peer_port"}, o.Kind)
 		return canIsolate && subject == member && o.Ended == 0
 	})
 	var unreached []string

@@ -60,16 +60,16 @@ incident_join_at_tls_port() {
 prepare_renamed_host() { list_peers; }
 incident_renamed_host() { fails_to_start 'peers does not contain this member' --name db-3; }
 incident_partial_copy() {
-	sleep 2 && stop 3 && mv n3/data/member.json . && start 3
+	sleep 2 && stop 3 && mv n3/data n3/old && mkdir n3/data && cp -a n3/old/*/ n3/data && start 3
 	finds 'n3 has failed .*no member.json: restore that file' 'remove the cause'
 	stop 3 || true # the process can have ended
-	mv member.json n3/data && start 3 && recovers
+	cp -an n3/old/. n3/data && start 3 && recovers
 }
 prepare_changed_port() { list_peers; }
 incident_changed_port() {
 	CONCORD_ENDPOINTS+=,10.0.0.3:2379
 	stop 3 && start 3 --peer-addr :2390
-	finds 'n3 listens at :2390, but its peer address is 10.0.0.3:2380' 'listen address'
+	finds 'n3 listens at :2390, but its peer address is 10.0.0.3:2380' 'listen at its peer address'
 	restart 3 && recovers
 }
 incident_never_vote() {

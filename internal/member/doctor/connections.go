@@ -174,7 +174,7 @@ func (e *ownExamination) checkListener(peers []transport.PeerStatus, members []k
 	hasPort := func(addr string) bool { return strings.HasSuffix(addr, ":"+port) }
 	for _, m := range members {
 		if m.ID == h.ID && !slices.ContainsFunc(m.PeerAddrs, hasPort) {
-			e.add("peer_port", h.Name, "let it listen at its peer address, or correct that address or the forwarding of the port",
+			e.add("address", h.Name, "let it listen at its peer address, or correct that address or the forwarding of the port",
 				"%s listens at %s, but its peer address is %s", h.Name, h.PeerAddr, strings.Join(m.PeerAddrs, " or "))
 		}
 	}

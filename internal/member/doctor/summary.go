@@ -35,7 +35,7 @@ var effects = map[string]struct{ member, cluster string }{
 	"cluster_conflict":    {cluster: instability + " no_majority member_down voters"},
 	"other_secret":        {member: absence + " peer_port", cluster: instability},
 	"address_taken":       {member: absence + " peer_port other_secret", cluster: instability + " link no_majority"},
-	"address":             {cluster: instability + " no_majority"},
+	"address":             {member: absence + " peer_port", cluster: instability + " no_majority"},
 	"no_majority":         {cluster: instability + " member_down peer_port link no_report learner behind"},
 	"certificate_expired": {member: absence + " peer_port", cluster: instability},
 	"member_failed":       {member: absence, cluster: instability},
