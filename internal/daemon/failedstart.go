@@ -128,7 +128,7 @@ var (
 )
 
 // likeSettingName does not match a secret that was pasted in place of a name.
-var likeSettingName = regexp.MustCompile(`^([-_a-z]{1,30}|[_A-Z]{1,30}|experimental-[-a-z]{1,50})$`)
+var likeSettingName = regexp.MustCompile(`^([-_a-z]{1,30}|(CONCORD_)?[_A-Z]{1,30}|experimental-[-a-z]{1,50})$`)
 
 // certificateFaults contains parts of the errors of package tls, which have no type.
 var certificateFaults = []string{
@@ -194,7 +194,8 @@ func mentionedIn(message string, settings map[string]string) (names []string) {
 		hasName := slices.Contains(words, "--"+name) || slices.Contains(words, envvar.OfSetting(name))
 		value := settings[name]
 		hasPlace := strings.ContainsAny(value, `/\.:`) && slices.Contains(words, value)
-		if hasName || hasPlace {
+		isCalledInvalid := strings.Contains(name, "-") && strings.Contains(message, "invalid "+strings.ReplaceAll(name, "-", " ")+" ")
+		if hasName || hasPlace || isCalledInvalid {
 			names = append(names, name)
 		}
 	}

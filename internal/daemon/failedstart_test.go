@@ -49,8 +49,10 @@ func TestCauseOfAFailedStartHasNoValues(t *testing.T) {
 func TestFailedStartKeepsItsCause(t *testing.T) {
 	s := DefaultSettings()
 	for want, err := range map[string]error{
-		"mode 0644":      fmt.Errorf("--secret-file: %w", &certs.ExposedError{Path: "CANARY", Mode: 0o644}),
-		"does not match": errors.New("load certificate CANARY: tls: private key does not match public key"),
+		"mode 0644":        fmt.Errorf("--secret-file: %w", &certs.ExposedError{Path: "CANARY", Mode: 0o644}),
+		"does not match":   errors.New("load certificate CANARY: tls: private key does not match public key"),
+		"election-timeout": errors.New("invalid election timeout CANARY"),
+		"CONCORD_VERSION":  unknownSetting("CANARY", "CONCORD_VERSION", nil),
 	} {
 		if got := s.publicCause(err); !strings.Contains(got, want) || strings.Contains(got, "CANARY") {
 			t.Errorf("got %q, want %q", got, want)

@@ -163,7 +163,7 @@ func unknownSetting(text, unknown string, names map[string]bool) error {
 	letters := func(s string) string { return strings.NewReplacer("-", "", "_", "").Replace(strings.ToLower(s)) }
 	hint := "'concord serve --help' lists the flags. Each flag is also a setting."
 	for _, name := range slices.Sorted(maps.Keys(names)) {
-		if letters(name) == letters(unknown) {
+		if letters(name) == letters(strings.TrimPrefix(unknown, envvar.Prefix)) {
 			hint = "The name of the setting is " + name + ", or " + envvar.OfSetting(name) + " in the environment."
 		}
 	}
@@ -192,7 +192,7 @@ func checkEnv(environ []string, names map[string]bool) error {
 		if !strings.HasPrefix(name, envvar.Prefix) || value == "" || known[name] || envvar.Defined(name) || otherVariables.MatchString(name) {
 			continue
 		}
-		return unknownSetting("unknown environment variable "+name, strings.TrimPrefix(name, envvar.Prefix), names)
+		return unknownSetting("unknown environment variable "+name, name, names)
 	}
 	return nil
 }

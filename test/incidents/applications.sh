@@ -75,7 +75,7 @@ incident_rejected_configuration() {
 	c put app/mode good && echo '{{ key "app/mode" }}' >template
 	c template template result --report web --check 'grep -q good {}' &
 	await grep good result && c put app/mode bad
-	expect 'has rejected its configuration' 'correct the keys' c put app/mode good
+	expect 'could not apply its configuration' 'correct the keys' c put app/mode good
 }
 incident_disabled_service() {
 	register_shop && c service disable shop a --reason maintenance

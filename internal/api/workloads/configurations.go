@@ -32,13 +32,13 @@ func rejections(ctx context.Context, s kv.KV) (found findings, _ error) {
 }
 
 func rejectionOf(r *kv.ConfigReader) kv.Finding {
-	problem := fmt.Sprintf("the program %.100q has rejected its configuration of revision %d", r.Name, r.Rejected)
+	problem := fmt.Sprintf("the program %.100q could not apply its configuration of revision %d", r.Name, r.Rejected)
 	if r.Ended {
 		problem += ", and has ended"
 	} else if r.Revision != 0 {
 		problem += fmt.Sprintf(", and still uses that of revision %d", r.Revision)
 	}
-	f := kv.NewFinding("configuration", r.Name, problem, "'concord readers' shows the reason; correct the keys, or undo the change")
+	f := kv.NewFinding("configuration", r.Name, problem, "'concord readers' shows the reason; correct the keys, or the program")
 	f.Key = wiring.ReadersPrefix
 	return f
 }

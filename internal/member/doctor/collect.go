@@ -184,7 +184,8 @@ func describeLoad(callers []kv.CallerUsage) string {
 // defaultAdvice returns the advice for a finding whose source gives none.
 func defaultAdvice(kind string) string {
 	if kind == "backups" {
-		return "check that the storage is mounted or reachable on every member, and writable; the backups then resume by themselves"
+		return "on every member, check the backup settings, and that the storage is mounted or reachable, and writable; " +
+			"the backups then resume by themselves"
 	}
 	return "if it lasts, read the log of the leader and of the named members"
 }

@@ -21,7 +21,8 @@ func explainHandshake(err error) (cause, next string) {
 	case isPlain:
 		return "it does not use TLS", "let this client connect with https://, and give it the CA certificate of the cluster"
 	case errors.As(err, new(*tls.CertificateVerificationError)), says("didn't provide a certificate"):
-		return "it has no valid client certificate", "give this client a current certificate from a CA that the members trust"
+		return "it has no valid client certificate",
+			"give this client a current certificate from a CA that the members trust, with the key usage clientAuth"
 	case isAlertOfClient(err) && says("expired certificate"):
 		return "it takes the member's certificate for expired", "check the clock of this client, and the member's certificate"
 	case isAlertOfClient(err) && says("certificate"), says("bad record MAC"): // OpenSSL does not encrypt this alert

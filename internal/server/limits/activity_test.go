@@ -1,6 +1,7 @@
 package limits
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -136,4 +137,21 @@ func TestAdviceUndoesOnlyTheDeletions(t *testing.T) {
 	if next := habitRules[deleting].next; !strings.Contains(next, "undo REV") || strings.Contains(next, "--at") {
 		t.Errorf("got the advice %q", next)
 	}
+}
+
+func TestLoginThatTimesOutInItsDelayIsAFinding(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := New(Options{})
+		from := gate.Origin{Addr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)}}
+		for range 30 {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			if done, err := l.StartLogin(ctx, from, "web"); err == nil {
+				done(false)
+			}
+			cancel()
+		}
+		if got := fmt.Sprint(l.Findings()); !strings.Contains(got, "wrong passwords") {
+			t.Errorf("got %s", got)
+		}
+	})
 }

@@ -76,7 +76,7 @@ var refusalTexts = []struct {
 	{kv.ErrInvalidAuthToken, "the token is unknown or revoked", "give the program a new token; 'concord audit --admin' shows revocations; " +
 		"if other members accept the token, give all members the same auth-token setting and signing key"},
 	{kv.ErrUserEmpty, "they have no credentials", "give the program a token"},
-	{kv.ErrAuthFailed, "the user name or the password is wrong", "correct the password of the program"},
+	{kv.ErrAuthFailed, "the user name or the password is wrong", "check that the user exists, and correct the password of the program"},
 	{kv.ErrLoginRefused, "no issuer or rule accepts its JWT", "'concord can - read KEY < JWT-FILE' shows the cause"},
 	{trust.ErrOffboarded, "the identity in the JWT was offboarded", "stop the program; 'concord audit --admin' shows the offboarding"},
 	{kv.ErrPermissionDenied, "a permission is missing", "'concord doctor --keys' shows the keys, and 'concord can' the permission"},
@@ -85,6 +85,12 @@ var refusalTexts = []struct {
 	{kv.ErrNoSpace, "a member has no memory or disk space", "'concord cluster status' names the member, and 'concord du' the largest keys"},
 	{kv.ErrQuotaExceeded, "a quota is reached", "'concord quota ls' shows the prefix"},
 	{kv.ErrRequestTooLarge, "they are too large", "split the values, or raise max-request-bytes"},
+}
+
+var delayedLogin = &wiring.Refusal{
+	Reason: "DELAYED_LOGIN", What: "logins", Kind: wiring.ClientErrors,
+	Cause: "they time out while they are delayed after wrong passwords, or behind other logins from this address",
+	Next:  "check that the user exists, correct the password of the program, and give it a longer timeout",
 }
 
 // adviceByReason has advice for an operator where [wire.Advice] has none.

@@ -193,6 +193,9 @@ func (l *Limits) StartLogin(ctx context.Context, from gate.Origin, user string) 
 	finish, err := l.logins.attempt(ctx, user, addressOfPeer(from.Addr))
 	if err != nil {
 		l.limitReached("logins", freeFailuresPerAddress)
+		if ctx.Err() != nil { // the end of a wait is otherwise no error
+			l.Failed(gate.Client{Origin: from}, delayedLogin)
+		}
 		return nil, err
 	}
 	began := l.clock() // after the deliberate delay
