@@ -68,6 +68,7 @@ open_watches() { for _ in {1..25}; do balanced '/v1/watch?prefix=app/' & done; }
 prepare_shared_address() { flags+=(--max-connections-per-address 20); }
 incident_shared_address() {
 	balance 'server n1 10.0.0.1:2379' && open_watches
+	keep balanced /v1/keys/kept # a single burst of refusals is no finding
 	finds '10.0.0.4.*max-connections-per-address' 'raise.* limit'
 	for i in 1 2 3; do restart $i --max-connections-per-address 100; done
 	open_watches && balanced /v1/keys/kept && recovers

@@ -31,10 +31,8 @@ func (l *Limits) senderOf(a wiring.Actor) sender {
 	return sender{caller: l.named(a.Name).caller, from: from}
 }
 
-// Conflict implements [wiring.Activity].
 func (l *Limits) Conflict(by wiring.Actor) { l.senderOf(by).habits[conflicting].Add(1) }
 
-// Deleted implements [wiring.Activity].
 func (l *Limits) Deleted(by wiring.Actor, keys int64, at kv.Revision) {
 	s := l.senderOf(by)
 	if keys < manyKeys {
@@ -53,7 +51,6 @@ func (l *Limits) Deleted(by wiring.Actor, keys int64, at kv.Revision) {
 	})
 }
 
-// Expired implements [wiring.Activity].
 func (l *Limits) Expired(creator string, ttl time.Duration, keys int64) {
 	const longTTL = time.Minute // such a lease is usually meant to expire
 	if ttl > longTTL {
