@@ -23,6 +23,9 @@ type Finding struct {
 	// Key is the key prefix that the problem concerns, or empty. The subject and the details of the
 	// [Finding] are hidden from callers that may not read this prefix.
 	Key string `json:"key,omitempty" doc:"The prefix of a service, queue or quota."`
+	// Detail is evidence that can name any key or user, or repeat the text of a program. Only root
+	// receives it, and only while the problem lasts.
+	Detail string `json:"detail,omitempty" doc:"Evidence that can contain names and the text of a program; only for root."`
 }
 
 // The values of [Finding.Severity].

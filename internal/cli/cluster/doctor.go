@@ -180,6 +180,9 @@ func printFindings(w io.Writer, d *kv.Diagnosis) error {
 		if times := describeTimes(f.Finding); times != "" {
 			fmt.Fprintf(w, "  %s\n", times)
 		}
+		if f.Detail != "" {
+			fmt.Fprintf(w, "  detail: %s\n", quote.OneLine(f.Detail))
+		}
 		fmt.Fprintf(w, "  next: %s\n", quote.OneLine(f.Next))
 		for _, other := range f.likewise {
 			line := quote.OneLine(nameIn(other.Subject)) + ": " + describeTimes(other)

@@ -19,7 +19,7 @@ func foldFindings(all []kv.Finding) (folded []foldedFinding) {
 	positions := map[findingPattern]int{}
 	for i, f := range all {
 		hasSymptoms := i+1 < len(all) && all[i+1].Symptom
-		if !f.Symptom && !hasSymptoms && f.Key == "" && f.Subject != "" {
+		if !f.Symptom && !hasSymptoms && f.Key == "" && f.Detail == "" && f.Subject != "" {
 			pattern := patternOf(f)
 			if first, found := positions[pattern]; found {
 				folded[first].likewise = append(folded[first].likewise, f)

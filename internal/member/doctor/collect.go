@@ -125,6 +125,9 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 		}
 		if errs[i] == nil {
 			d.hideKeys(ctx, response)
+			if !d.showsDetails(ctx, r) {
+				response.History = response.History.withoutDetails()
+			}
 			response.History.markMeasured(measured)
 			rejections = append(rejections, response.Rejections...)
 			known := len(all.Findings)

@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -32,6 +33,23 @@ func (d *Doctor) hideKeys(ctx context.Context, r *Response) {
 			r.Keys[i].Key = ""
 		}
 	}
+}
+
+// showsDetails reports whether the response to r may contain [kv.Finding.Detail]. The files are for
+// a bug report, which strangers read.
+func (d *Doctor) showsDetails(ctx context.Context, r kv.DiagnosisRequest) bool {
+	caller := d.host.Machine.Subject(d.host.Access.Caller(ctx))
+	return caller.IsRoot() && !r.Files
+}
+
+// withoutDetails returns a copy of h without [kv.Finding.Detail].
+func (h *history) withoutDetails() history {
+	public := *h
+	public.Findings = slices.Clone(h.Findings)
+	for i := range public.Findings {
+		public.Findings[i].Detail = ""
+	}
+	return public
 }
 
 // aboutServices contains parts of the log messages and of the names of tasks whose details can name

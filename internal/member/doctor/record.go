@@ -161,6 +161,7 @@ func (r *Record) setCurrent(current []kv.Finding) {
 	for i, e := range all {
 		if e.Ended == 0 && !slices.ContainsFunc(current, func(f kv.Finding) bool { return problemOf(f) == problemOf(e.Finding) }) {
 			all[i].Ended = cmp.Or(e.Quiet, now)
+			all[i].Detail = ""
 			r.changed = true
 		}
 	}
@@ -184,6 +185,7 @@ func (r *Record) setCurrent(current []kv.Finding) {
 			r.changed = true
 		}
 		all[i].Problem = f.Problem
+		all[i].Detail = shorten(f.Detail)
 		if lingers {
 			all[i].Quiet = cmp.Or(all[i].Quiet, now)
 		} else {
@@ -302,7 +304,7 @@ func (r *Record) save(dir string) {
 	}
 	r.changed = false
 	r.history.Saved = now
-	data, _ := json.Marshal(r.history) // texts and numbers
+	data, _ := json.Marshal(r.history.withoutDetails()) // texts and numbers
 	r.mu.Unlock()
 	path := filepath.Join(dir, fileName)
 	// The file is not synced, because that would delay the syncs of the log.
