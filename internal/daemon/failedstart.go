@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"maps"
 	"os"
@@ -18,11 +17,10 @@ import (
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/daemon/process"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
-	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/member"
-	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/internal/sys/envvar"
+	"github.com/concord-kv/concord/internal/sys/redact"
 )
 
 // ReportFailedStart tells the other members that err has prevented the start, so that 'concord
@@ -110,7 +108,11 @@ func WithUnknownName(err error, name string) error {
 
 // WithInvalidSetting marks err as caused by the value of a setting.
 func WithInvalidSetting(err error, name string) error {
-	return WithPublicCause(err, "its setting "+name+" has an invalid value")
+	cause := "its setting " + name + " has an invalid value"
+	if _, rule, found := strings.Cut(redact.Message(err.Error()), ": must be "); found {
+		cause += ": it must be " + rule
+	}
+	return WithPublicCause(err, cause)
 }
 
 // withInvalidFile marks an error of the YAML parser.
@@ -122,20 +124,10 @@ func withInvalidFile(err error) error {
 	return WithPublicCause(err, cause)
 }
 
-var (
-	lineNumber = regexp.MustCompile(`\bline \d{1,5}\b`)
-	formatVerb = regexp.MustCompile(`%[a-z%]`)
-)
+var lineNumber = regexp.MustCompile(`\bline \d{1,5}\b`)
 
 // likeSettingName does not match a secret that was pasted in place of a name.
 var likeSettingName = regexp.MustCompile(`^([-_a-z]{1,30}|(CONCORD_)?[_A-Z]{1,30}|experimental-[-a-z]{1,50})$`)
-
-// certificateFaults contains parts of the errors of package tls, which have no type.
-var certificateFaults = []string{
-	"private key does not match public key", "private key type does not match public key type",
-	"failed to find any PEM data", "failed to parse private key", "found a certificate rather than a key",
-	"PEM inputs may have been switched", `failed to find "CERTIFICATE" PEM block`, "failed to find PEM block",
-}
 
 func (s *Settings) publicCause(err error) string {
 	values := map[string]string{}
@@ -143,45 +135,20 @@ func (s *Settings) publicCause(err error) string {
 	return PublicCause(err, values)
 }
 
-// PublicCause describes err by the names of settings, a file mode and constant texts. The message
-// itself can quote a secret. settings contains the value of each setting.
+// PublicCause describes err without a secret, which the message itself can quote.
+// settings contains the value of each setting.
 func PublicCause(err error, settings map[string]string) string {
+	if public, ok := errors.AsType[*publicError](err); ok {
+		if errno, ok := errors.AsType[syscall.Errno](err); ok {
+			return public.cause + ": " + errno.Error()
+		}
+		return public.cause
+	}
 	cause := "it cannot use its settings"
 	if names := mentionedIn(err.Error(), settings); len(names) > 0 {
 		cause = "it cannot use its setting " + strings.Join(names, " or ")
 	}
-	if public, ok := errors.AsType[*publicError](err); ok {
-		cause = public.cause
-	} else if rule := violatedRule(err); rule != "" {
-		cause += ": " + rule
-	}
-	if errno, ok := errors.AsType[syscall.Errno](err); ok {
-		cause += ": " + errno.Error()
-	}
-	if exposed, ok := errors.AsType[*certs.ExposedError](err); ok {
-		cause += fmt.Sprintf(": other users can access the file, which has mode %04o instead of 0600", exposed.Mode.Perm())
-	}
-	for _, fault := range certificateFaults {
-		if strings.Contains(err.Error(), fault) {
-			cause += ": " + fault
-		}
-	}
-	return cause
-}
-
-// violatedRule returns the message of a usage error without its arguments, or "" if only they have
-// the reason.
-func violatedRule(err error) string {
-	format := usererr.Format(err)
-	if format == "%s" || strings.Contains(format, "%w") {
-		return ""
-	}
-	return formatVerb.ReplaceAllStringFunc(format, func(verb string) string {
-		if verb == "%%" {
-			return "%"
-		}
-		return "…"
-	})
+	return cause + ": " + redact.Message(err.Error(), slices.Collect(maps.Values(settings))...)
 }
 
 // mentionedIn returns the settings whose name, file or address a message contains.

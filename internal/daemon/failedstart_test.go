@@ -22,10 +22,10 @@ func TestCauseOfAFailedStartHasNoValues(t *testing.T) {
 	for line, want := range map[string]string{
 		"log-levl: CANARY":           "its settings have the unknown name log-levl",
 		"Canary7: a":                 "its settings have an unknown name",
-		"election-timeout: CANARY":   "its setting election-timeout has an invalid value",
+		"election-timeout: CANARY":   "its setting election-timeout has an invalid value: it must be a duration, for example 500ms, 30s, 5m or 7d",
 		"zone: a\nsecret: CANARY: b": "it cannot parse its settings file at line 2",
-		"auth-token: ~/CANARY":       "it cannot use its setting auth-token: invalid value … for …: …",
-		"tls-key: /CANARY":           "it cannot use its setting tls-key: " + syscall.EACCES.Error(),
+		"auth-token: ~/CANARY":       "its setting auth-token has an invalid value: only a shell replaces ~; write the complete path",
+		"tls-key: /CANARY":           "it cannot use its setting tls-key: open …: " + syscall.EACCES.Error(),
 	} {
 		path := filepath.Join(t.TempDir(), "settings.yaml")
 		if err := os.WriteFile(path, []byte(line+"\ncluster: c\nname: n3\n"), 0o600); err != nil {
@@ -49,10 +49,11 @@ func TestCauseOfAFailedStartHasNoValues(t *testing.T) {
 func TestFailedStartKeepsItsCause(t *testing.T) {
 	s := DefaultSettings()
 	for want, err := range map[string]error{
-		"mode 0644":        fmt.Errorf("--secret-file: %w", &certs.ExposedError{Path: "CANARY", Mode: 0o644}),
-		"does not match":   errors.New("load certificate CANARY: tls: private key does not match public key"),
-		"election-timeout": errors.New("invalid election timeout CANARY"),
-		"CONCORD_VERSION":  unknownSetting("CANARY", "CONCORD_VERSION", nil),
+		"mode 0644":                      fmt.Errorf("--secret-file: %w", &certs.ExposedError{Path: "CANARY", Mode: 0o644}),
+		"does not match":                 errors.New("load certificate CANARY: tls: private key does not match public key"),
+		"election-timeout":               errors.New("invalid election timeout CANARY"),
+		"five heartbeat intervals of 1s": errors.New("invalid election timeout 1s: must be at least five heartbeat intervals of 1s"),
+		"CONCORD_VERSION":                unknownSetting("CANARY", "CONCORD_VERSION", nil),
 	} {
 		if got := s.publicCause(err); !strings.Contains(got, want) || strings.Contains(got, "CANARY") {
 			t.Errorf("got %q, want %q", got, want)

@@ -155,7 +155,9 @@ func CheckLiteral(value, source string) error {
 	if _, err := os.Stat(value); err == nil {
 		return nil
 	}
-	return usererr.Usagef("invalid value %s for %s: %s", strings.TrimSpace(value), source, next)
+	err := usererr.Usagef("invalid value %s for %s: %s", strings.TrimSpace(value), source, next)
+	name, _, _ := strings.Cut(strings.TrimPrefix(source, "setting "), " ")
+	return WithPublicCause(err, "its setting "+name+" has an invalid value: "+next)
 }
 
 // unknownSetting returns an error that suggests a setting with similar spelling, if one exists.

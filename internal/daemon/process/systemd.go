@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/server/pages"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
+	"github.com/concord-kv/concord/internal/sys/redact"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
 )
@@ -150,7 +151,8 @@ func (s *Systemd) handleReload(log *slog.Logger) {
 		s.notify("RELOADING=1", fmt.Sprintf("MONOTONIC_USEC=%d", MonotonicTime().Microseconds()))
 	}
 	if err := s.Reload(); err != nil {
-		log.Error("received SIGHUP, but some files are invalid; the member continues with their previous content", "error", err)
+		log.Error("received SIGHUP, but some files are invalid; the member continues with their previous content",
+			"error", err, "cause", redact.Message(err.Error()))
 	} else {
 		log.Info("received SIGHUP and loaded the log level, certificates and secrets again; other settings require a restart")
 	}

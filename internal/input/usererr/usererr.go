@@ -10,9 +10,8 @@ import (
 
 // usageError is an error about a flag, an argument or a setting. The hint can be empty.
 type usageError struct {
-	err    error
-	hint   string
-	format string // of Usagef
+	err  error
+	hint string
 }
 
 func (e *usageError) Error() string { return e.err.Error() }
@@ -20,7 +19,7 @@ func (e *usageError) Unwrap() error { return e.err }
 
 // Usage marks err as an error about a flag, an argument or a setting. hint is the next step for the
 // user.
-func Usage(err error, hint string) error { return &usageError{err: err, hint: hint} }
+func Usage(err error, hint string) error { return &usageError{err, hint} }
 
 // IsUsage reports whether err is an error of [Usage] or [Usagef].
 func IsUsage(err error) bool {
@@ -38,18 +37,9 @@ func UsageHint(err error) string {
 }
 
 // Usagef is like [Usage] with a formatted message. The code that reports the error adds a general
-// hint, such as a reference to --help. format must contain no input, because a member that cannot
-// start sends it to the others.
+// hint, such as a reference to --help.
 func Usagef(format string, args ...any) error {
-	return &usageError{err: fmt.Errorf(format, args...), format: format}
-}
-
-// Format returns the format that was passed to [Usagef] for err, or "".
-func Format(err error) string {
-	if usage, ok := errors.AsType[*usageError](err); ok {
-		return usage.format
-	}
-	return ""
+	return &usageError{err: fmt.Errorf(format, args...)}
 }
 
 // WithHint adds the next step for the user to err.

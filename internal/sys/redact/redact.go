@@ -1,0 +1,66 @@
+// Package redact removes from an error message what could be a secret, so that a member can send
+// the message to others.
+package redact
+
+import (
+	"net/netip"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+const ellipsis = "…"
+
+// minSecretLength is the length below which a value is too likely to be a word of the message.
+const minSecretLength = 8
+
+var (
+	quoted = regexp.MustCompile(`"(\\.|[^"\\])*"?`)
+	// prose matches the words of messages. A generated secret is longer, or has digits.
+	prose = regexp.MustCompile(`^(` + strings.Join([]string{
+		`[A-Za-z][a-z]{0,14}('s|'t)?`,
+		`(--)?[a-z]{1,15}([-/]([a-z]{1,15}|s3)){0,4}`,
+		`(CONCORD|ETCD|AWS)_[A-Z_3]{1,40}`,
+		`(NAME=)?HOST:PORT|CA|DNS|FILE|HTTPS?|IP|JSON|JWT|PEM|S3|TLS|URL|UTF-8|YAML|x509`,
+	}, "|") + `)$`)
+	quantity = regexp.MustCompile(`^-?\d{1,5}(\.\d{1,2})?(%|ms|[smhd]|[KMGT]?i?B)?$`)
+)
+
+// Message returns the plain words, small quantities, IP addresses and names of existing files in
+// message. An ellipsis replaces all other text, all text in double quotes, and the values of the
+// settings, which can be phrases of plain words.
+func Message(message string, settings ...string) string {
+	message = quoted.ReplaceAllStringFunc(message, func(text string) string {
+		if isHarmless(strings.Trim(text, `"`)) {
+			return text
+		}
+		return ellipsis
+	})
+	longestFirst := func(a, b string) int { return len(b) - len(a) } // one can contain another
+	for _, value := range slices.SortedFunc(slices.Values(settings), longestFirst) {
+		if value = strings.TrimSpace(value); len(value) >= minSecretLength && !isHarmless(value) {
+			message = strings.ReplaceAll(message, value, ellipsis)
+		}
+	}
+	words := strings.Fields(message)
+	for i, word := range words {
+		core := strings.TrimRight(strings.TrimLeft(word, `("':`), `"'):;,.`)
+		if core != "" && !prose.MatchString(core) && !isHarmless(core) {
+			words[i] = strings.Replace(word, core, ellipsis, 1)
+		}
+	}
+	return strings.Join(slices.Compact(words), " ")
+}
+
+// isHarmless reports whether an input is certainly no secret.
+func isHarmless(text string) bool {
+	if addr, err := netip.ParseAddrPort(text); err == nil {
+		return addr.Addr().Zone() == ""
+	}
+	if quantity.MatchString(text) {
+		return true
+	}
+	_, err := os.Lstat(text)
+	return err == nil
+}
