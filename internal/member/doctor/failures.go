@@ -12,6 +12,7 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/member/peertls"
 	"github.com/concord-kv/concord/internal/sys/posix"
+	"github.com/concord-kv/concord/internal/sys/tlserr"
 )
 
 const certificateAdvice = "give %s a current peer certificate for its address, with the key usages serverAuth and clientAuth, " +
@@ -22,7 +23,7 @@ const trustAdvice = "check the peer CA file, the allowed names, the revocation l
 
 // describeFailure returns the error of a connection, and its meaning if the text misleads.
 func describeFailure(err error) string {
-	if leaf := peertls.RejectedCertificate(err); leaf != nil {
+	if leaf := tlserr.RejectedCertificate(err); leaf != nil {
 		return fmt.Sprintf("its certificate from the issuer %.64q is rejected: %v", leaf.Issuer.CommonName, err)
 	}
 	switch {
@@ -88,7 +89,7 @@ func (d *Doctor) portAdvice(member, port string, err error) string {
 		return path + "; if the address is wrong, correct " + setting
 	case isRejectedByPeer(err):
 		return fmt.Sprintf(trustAdvice, member)
-	case peertls.RejectedCertificate(err) != nil:
+	case tlserr.RejectedCertificate(err) != nil:
 		return fmt.Sprintf(certificateAdvice, member)
 	case isRejected && rejected.Reason == transport.WrongMember:
 		return "the address leads to another member: correct its DNS record, NAT rule or proxy, or " + setting
@@ -110,7 +111,7 @@ func (d *Doctor) isolationAdvice(err error) string {
 		return path
 	case isRejectedByPeer(err):
 		return fmt.Sprintf(certificateAdvice, self)
-	case peertls.RejectedCertificate(err) != nil:
+	case tlserr.RejectedCertificate(err) != nil:
 		return fmt.Sprintf(trustAdvice, self)
 	}
 	return "check the firewall for outgoing connections and the routes of " + self + ", and that the peer ports of the others are open"

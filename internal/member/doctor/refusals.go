@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/wiring"
-	"github.com/concord-kv/concord/internal/member/peertls"
+	"github.com/concord-kv/concord/internal/sys/tlserr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -22,7 +22,7 @@ func (r *Record) Refused(client net.Addr, refusal *wiring.Refusal) {
 
 // RefusedPeer counts a failed handshake at the peer port.
 func (r *Record) RefusedPeer(from net.Addr, err error) {
-	if leaf := peertls.RejectedCertificate(err); leaf != nil {
+	if leaf := tlserr.RejectedCertificate(err); leaf != nil {
 		r.dialed.rejected.add(&rejectedCertificate{leaf: leaf, err: err, at: time.Now()})
 	}
 	r.Refused(from, &wiring.Refusal{

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+
+	"github.com/concord-kv/concord/internal/sys/tlserr"
 )
 
 // TLS encrypts connections between members. A nil *TLS leaves them unencrypted.
@@ -155,7 +157,7 @@ func (t *TLS) explain(err error) error {
 	case errors.As(err, &invalid) && t.fromSecret: // derived certificates are checked at a fixed time
 		return &HandshakeError{Reason: ownCertificate}
 	case errors.As(err, &unknown):
-		return &HandshakeError{Reason: fmt.Sprintf("%s (%v)", otherAuthority, err), leaf: RejectedCertificate(err)}
+		return &HandshakeError{Reason: fmt.Sprintf("%s (%v)", otherAuthority, err), leaf: tlserr.RejectedCertificate(err)}
 	case errors.As(err, &remote) && remote.Op == "remote error":
 		cause := otherCause
 		if t.fromSecret {
@@ -165,19 +167,6 @@ func (t *TLS) explain(err error) error {
 		return &HandshakeError{Reason: reason, ByPeer: true}
 	}
 	return err
-}
-
-// RejectedCertificate returns the certificate of the other process if this process has ended a
-// handshake because of it, and otherwise nil. Anyone can have made this certificate.
-func RejectedCertificate(err error) *x509.Certificate {
-	if failure, ok := errors.AsType[*tls.CertificateVerificationError](err); ok && len(failure.UnverifiedCertificates) > 0 {
-		return failure.UnverifiedCertificates[0]
-	}
-	var rejection interface{ Certificate() *x509.Certificate }
-	if errors.As(err, &rejection) {
-		return rejection.Certificate()
-	}
-	return nil
 }
 
 func (c *conn) Close() error {

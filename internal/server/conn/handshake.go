@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/sys/tlserr"
 )
 
 // explainHandshake says which side of a failed TLS handshake needs which change. Package tls has
@@ -23,6 +24,11 @@ func explainHandshake(err error) (cause, next string) {
 	case errors.As(err, new(*tls.CertificateVerificationError)), says("didn't provide a certificate"):
 		return "it has no valid client certificate",
 			"give this client a current certificate from a CA that the members trust, with the key usage clientAuth"
+	case tlserr.RejectedCertificate(err) != nil:
+		return "its certificate is revoked or not allowed", "if this client should have access, give it a new certificate with an allowed name"
+	case says("unsupported versions"), says("no cipher suite"):
+		return "it has no TLS version or cipher suite in common with the member",
+			"update the TLS library of this client, or allow its version with tls-min-version (concord etcd: also --cipher-suites)"
 	case isAlertOfClient(err) && says("expired certificate"):
 		return "it takes the member's certificate for expired", "check the clock of this client, and the member's certificate"
 	case isAlertOfClient(err) && says("certificate"), says("bad record MAC"): // OpenSSL does not encrypt this alert

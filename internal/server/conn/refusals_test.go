@@ -3,12 +3,16 @@ package conn
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
 	"fmt"
 	"net"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/concord-kv/concord/internal/setup/certs"
 )
 
 func TestConnectionsWithoutARequestAreFindings(t *testing.T) {
@@ -37,5 +41,23 @@ func TestConnectionsWithoutARequestAreFindings(t *testing.T) {
 	}
 	if cause, _ := explainHandshake(tls.RecordHeaderError{RecordHeader: [5]byte([]byte("PROXY"))}); !strings.Contains(cause, "PROXY") {
 		t.Errorf("at a TLS port: got %q", cause)
+	}
+}
+
+type revokedClient struct{ error }
+
+func (e revokedClient) Unwrap() error { return e.error }
+
+func (revokedClient) Certificate() *x509.Certificate {
+	return &x509.Certificate{Subject: pkix.Name{CommonName: "web"}}
+}
+
+func TestRevokedCertificateIsAFinding(t *testing.T) {
+	s := NewSplitter(testConfig(nil), &net.TCPAddr{})
+	for range 50 {
+		s.logRejection(&net.TCPAddr{}, revokedClient{&certs.RevokedError{Serial: "7"}})
+	}
+	if got := fmt.Sprint(s.cfg.Limits.Findings()); !strings.Contains(got, `"web": certificate 7 was revoked`) {
+		t.Errorf("got %s", got)
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/server/grpcwire"
 	"github.com/concord-kv/concord/internal/server/limits"
 	"github.com/concord-kv/concord/internal/sys/backoff"
+	"github.com/concord-kv/concord/internal/sys/tlserr"
 )
 
 // Config configures a Splitter. Only TLS may be nil.
@@ -117,7 +118,9 @@ func (s *Splitter) admit(ctx context.Context, raw net.Conn, from *listener) {
 	})
 }
 
-func isTLSError(err error) bool { return strings.Contains(err.Error(), "tls: ") }
+func isTLSError(err error) bool {
+	return strings.Contains(err.Error(), "tls: ") || tlserr.RejectedCertificate(err) != nil
+}
 
 // After a failed TLS handshake, the server reads and discards at most alertBytes bytes from the
 // client, for at most alertTime. See waitForAlert for the reason.
@@ -143,8 +146,8 @@ func (s *Splitter) logRejection(remote net.Addr, err error) {
 		s.cfg.Limits.Refused(remote, silentClient)
 	}
 	if isTLSError(err) {
-		if invalid, ok := errors.AsType[*tls.CertificateVerificationError](err); ok && len(invalid.UnverifiedCertificates) > 0 {
-			err = fmt.Errorf("the certificate %.64q: %w", invalid.UnverifiedCertificates[0].Subject.CommonName, err)
+		if leaf := tlserr.RejectedCertificate(err); leaf != nil {
+			err = fmt.Errorf("the certificate %.64q: %w", leaf.Subject.CommonName, err)
 		}
 		record := func() {
 			cause, next := explainHandshake(err)
