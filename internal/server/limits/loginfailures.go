@@ -24,7 +24,7 @@ const (
 	// logins are delayed there. The time doubles with each further failure.
 	freeFailuresPerUser = 5
 	minDelay            = 50 * time.Millisecond
-	maxDelay            = 2 * time.Second
+	maxDelay            = time.Second // etcdctl gives a login 2 s, also with the corrected password
 	// A count restarts after loginFailureExpiry without a failed login.
 	loginFailureExpiry = 15 * time.Minute
 )
