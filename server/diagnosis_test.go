@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
@@ -62,5 +63,24 @@ func TestFindingsNeedNoFailedHandler(t *testing.T) {
 			}
 			return strings.Contains(fmt.Sprint(member.limits.Findings()), want)
 		})
+	}
+}
+
+func TestOnlyRootReceivesDetails(t *testing.T) {
+	need.Long(t)
+	f := newTenantMember(t)
+	root, monitor, web := f.token("admin", kv.RootName), f.token("monitor", kv.TelemetryRole), f.token("web", "app/")
+	diagnose := func(token, query string) string {
+		for range 50 {
+			f.mustBeDenied(web, "/v1/keys/payroll")
+		}
+		_, text := f.send(token, "GET", "/v1/cluster/diagnosis?since=1h"+query, "")
+		return text
+	}
+	poll.Until(t, "root sees the key", func() bool { return strings.Contains(diagnose(root, ""), `may not read the key \"payroll`) })
+	for who, text := range map[string]string{"a monitor": diagnose(monitor, ""), "an archive": diagnose(root, "&files=true")} {
+		if strings.Contains(text, "payroll") || !strings.Contains(text, "a permission is missing") {
+			t.Errorf("%s got %.1000s, want the finding without its key", who, text)
+		}
 	}
 }

@@ -73,6 +73,7 @@ func (h watchHost) AdmitWatch(ctx context.Context, r *kv.WatchRequest) (*kv.Call
 	n := h.node
 	c := n.events.Begin(ctx, new(events.Call), observe.OpWatch)
 	caller, err := n.admitWatch(ctx, r)
+	n.events.NoteDenial(ctx, "watch", r.Key, r.End, err)
 	if c != nil {
 		c.Bytes = int64(len(r.Key) + len(r.End))
 		n.events.End(ctx, c, err)

@@ -27,6 +27,7 @@ func (n *Node) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 		res, err = n.runTxn(ctx, c, &t, size)
 		if err != nil {
 			n.doctor.SampleTxn(ctx, &t, nil)
+			n.events.TxnFailed(ctx, &t, err)
 		} else {
 			n.doctor.SampleTxn(ctx, &t, &res)
 			n.events.TxnDone(ctx, &t, &res)

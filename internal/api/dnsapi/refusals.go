@@ -15,17 +15,20 @@ import (
 // queries stays cheap.
 const refusalInterval = 10 * time.Millisecond
 
-func (s *Server) countRefusal(client netip.Addr, reason, cause, next string) {
+func (s *Server) countRefusal(client netip.Addr, question, reason, cause, next string) {
 	now, due := time.Since(s.started), s.nextRefusal.Load()
 	if s.cfg.Refused == nil || int64(now) < due || !s.nextRefusal.CompareAndSwap(due, int64(now+refusalInterval)) {
 		return
 	}
 	r := &wiring.Refusal{Reason: "DNS_" + reason, What: "DNS queries", Cause: cause, Next: next, Kind: wiring.StrayRequests}
+	if question != "" {
+		r.Detail = "it asks for " + question
+	}
 	s.cfg.Refused(&net.UDPAddr{IP: client.AsSlice()}, r)
 }
 
-// countError counts a response unless it is normal for a healthy client. It does not repeat the
-// question, which can name a service.
+// countError counts a response unless it is normal for a healthy client. Only the detail repeats
+// the question, which can name a service.
 func (s *Server) countError(client netip.Addr, r *response) {
 	if r.Rcode == dns.RcodeSuccess {
 		return
@@ -34,14 +37,14 @@ func (s *Server) countError(client netip.Addr, r *response) {
 	switch {
 	case strings.HasSuffix(lowerASCII(r.name), ".arpa."): // an unknown address
 	case r.Rcode == dns.RcodeNameError:
-		s.countRefusal(client, code, "their names do not exist (NXDOMAIN): the service, tag or datacenter is unknown",
+		s.countRefusal(client, r.name, code, "their names do not exist (NXDOMAIN): the service, tag or datacenter is unknown",
 			"ignore this if the client only tries its search suffixes; otherwise compare its names with 'concord service ls' and --dns-datacenter")
 	case r.Rcode == dns.RcodeRefused && r.name != "":
-		s.countRefusal(client, code, "their names are outside the served domains ("+strings.Join(s.cfg.Domains, ", ")+")",
+		s.countRefusal(client, r.name, code, "their names are outside the served domains ("+strings.Join(s.cfg.Domains, ", ")+")",
 			"ignore this if the client only tries its search suffixes, or let it send only queries for the served domains; "+
 				"if Concord should answer for the whole domain, add it to --dns-domain of every member")
 	default:
-		s.countRefusal(client, code, strings.TrimSuffix("the response is "+code+": "+r.explanation, ": "),
+		s.countRefusal(client, r.name, code, strings.TrimSuffix("the response is "+code+": "+r.explanation, ": "),
 			"check the queries of this client, and the instances of the services that it asks for")
 	}
 }

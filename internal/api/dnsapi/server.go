@@ -131,7 +131,7 @@ func (s *Server) allows(client netip.Addr) bool {
 	if slices.ContainsFunc(s.cfg.Allow, func(network netip.Prefix) bool { return network.Contains(client) }) {
 		return true
 	}
-	s.countRefusal(client, "NOT_ALLOWED", "it is outside the allowed networks",
+	s.countRefusal(client, "", "NOT_ALLOWED", "it is outside the allowed networks",
 		"if this client needs DNS, add its network to --dns-allow of every member")
 	s.warn("DNS server ignores a client outside the allowed networks; see --dns-allow", "client", client, "allowed", s.cfg.Allow)
 	return false

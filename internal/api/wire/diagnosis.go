@@ -24,7 +24,12 @@ var GetDiagnosis = Endpoint[None, kv.Diagnosis]{
 // SettingFindings reports backup problems, and settings whose values differ between members.
 func SettingFindings(o *kv.Overview) (all []kv.Finding) {
 	all = newerBackups(o)
-	for _, note := range backupNotes(fromBackups(o, time.Now()), o) {
+	backups := fromBackups(o, time.Now())
+	if stored := storedSchedule(o); backups == nil && stored.Version > 0 && stored.Destination == "" {
+		all = append(all, kv.NewFinding("backups_off", "", "scheduled backups were turned off",
+			"if that was not meant to last, run 'concord backup schedule' with the destination"))
+	}
+	for _, note := range backupNotes(backups, o) {
 		problem, next, _ := strings.Cut(note, "; ")
 		subject, _, _ := strings.Cut(problem, ":")
 		// Uploads and the tests of all members fail for the same cause, so it is one finding.
@@ -63,6 +68,8 @@ func storageFault(text string) (cause, next string) {
 		return "the bucket of the backups is in another region", "correct backup-s3-region and backup-s3-endpoint of every member"
 	case says("HTTP status 413", "EntityTooLarge"):
 		return "the storage of the backups refuses large uploads", "raise the limit for requests in the storage or in its proxy" + resume
+	case says("HTTP response to HTTPS client"):
+		return "the storage of the backups does not use TLS", "correct backup-s3-endpoint of every member, or turn on TLS in the storage"
 	case says("x509: "):
 		return "the members reject the certificate of the storage of the backups", "renew it, or give every member its CA with backup-s3-ca"
 	}

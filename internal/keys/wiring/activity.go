@@ -7,11 +7,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Activity receives events that are no errors, but can harm an application. Its methods are safe
-// for concurrent use, and do not block.
+// Activity receives events that can harm an application, with the keys that they concern. Its
+// methods are safe for concurrent use, and do not block.
 type Activity interface {
 	// Conflict counts a write whose comparison was false.
 	Conflict(by Actor)
+	// Missed counts a read that has found no key.
+	Missed(by Actor)
+	// Denied notes a request for which the client lacks a permission. action is a verb.
+	Denied(by Actor, action string)
 	// Deleted counts the keys that one request has deleted.
 	Deleted(by Actor, keys int64, at kv.Revision)
 	// Expired counts a lease. keys is the number of keys that its log entry has deleted, which can
@@ -23,4 +27,6 @@ type Activity interface {
 type Actor struct {
 	Name    string
 	Address netip.Addr
+	// Key and End select the keys that the event concerns. They are valid only during the call.
+	Key, End []byte
 }

@@ -26,6 +26,8 @@ type Doctor interface {
 	// InvalidToken counts a request with a token that is not valid. It returns a description of the
 	// token if the token has expired, and otherwise nil.
 	InvalidToken(token string, from netip.Addr) *ExpiredToken
+	// RevokedToken returns the name of a token if the member remembers its revocation, or else "".
+	RevokedToken(token string) (name string)
 	// HasUser reports whether the local state contains a user.
 	HasUser(name string) bool
 }
@@ -53,6 +55,8 @@ type Refusal struct {
 	// What is the subject of the finding, such as "connections". The default is "requests".
 	What        string
 	Cause, Next string
+	// Detail is the exception: it becomes [kv.Finding.Detail], and can contain any name.
+	Detail string
 	// Kind is the kind of the finding.
 	Kind string
 }

@@ -6,7 +6,6 @@ import (
 	"context"
 	"log/slog"
 	"maps"
-	"net/netip"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -59,8 +58,9 @@ type Host struct {
 type Doctor struct {
 	*Record
 	Sampler
-	host     Host
-	removals removals
+	host        Host
+	removals    removals
+	revocations revocations
 	// probed contains, by peer, why new connections fail; see [Doctor.watchConnections].
 	probed atomic.Pointer[map[uint64]error]
 	// timerDelay is 0 unless the process lacks CPU time. It is then the longest recent delay of a
@@ -89,22 +89,6 @@ func (d *Doctor) Attach(e wiring.Examinations) {
 func (d *Doctor) SlowAfter() time.Duration { return d.host.SlowRequest }
 
 func (d *Doctor) ObserveActivity(a wiring.Activity) { d.host.Events.ObserveActivity(a) }
-
-func (d *Doctor) HasUser(name string) bool {
-	_, err := d.host.Machine.AuthTables().User(name)
-	return err == nil
-}
-
-func (d *Doctor) InvalidToken(token string, from netip.Addr) *wiring.ExpiredToken {
-	d.host.Events.Failed(kv.WithAuthor(context.Background(), kv.Author{Address: from}), 0, kv.ErrInvalidAuthToken)
-	id, err := kv.ParseSecretToken(token)
-	all := d.host.Machine.AuthTables().ExpiredTokens()
-	text := id.String()
-	if i := slices.IndexFunc(all, func(e wiring.ExpiredToken) bool { return e.ID == text }); i >= 0 && err == nil {
-		return &all[i]
-	}
-	return nil
-}
 
 // Run repeats the diagnostic checks of the member until ctx ends. Each check has its own goroutine,
 // because a hung disk or network connection can block a check.
@@ -139,6 +123,7 @@ func (d *Doctor) Run(ctx context.Context) error {
 		d.setMembers(d.host.Machine.Members())
 		d.setPeerAddrs(d.host.ID, d.host.Machine.Members())
 		d.noteRemovals()
+		d.revocations.observe(d.host.Machine.AuthTables(), d.host.Machine.Status().Time)
 		d.save(dir)
 	}
 	return nil

@@ -22,6 +22,8 @@ type warningRule struct {
 	kind     string
 	// shown lists the attributes that the finding repeats. They must contain no key or value.
 	shown string
+	// detailed lists the attributes for [kv.Finding.Detail]. They must contain no secret.
+	detailed string
 	// lasts is the time from the last warning to the end of the finding. A message with the
 	// prefix endedBy ends it earlier.
 	lasts   time.Duration
@@ -92,8 +94,8 @@ var warningRules = []*warningRule{
 	},
 	{
 		messages: []string{"received SIGHUP, but some files are invalid"}, // the error can quote a secret setting
-		kind:     "reload", lasts: untilRestart, endedBy: "received SIGHUP and loaded",
-		next: "correct the file that its log names, and send SIGHUP again, before the member restarts",
+		kind:     "reload", shown: "cause", lasts: untilRestart, endedBy: "received SIGHUP and loaded",
+		next: "correct the file, and send SIGHUP again, before the member restarts",
 	},
 	{
 		messages: []string{"cannot add the token in --root-token-file", "cannot record the revocation of a root token",
@@ -103,7 +105,8 @@ var warningRules = []*warningRule{
 	{
 		messages: []string{"a log file was deleted", "a file was deleted or overwritten", "damaged data found on the disk",
 			"writing the damaged or missing file"},
-		kind: "healed", lasts: untilNoticed, next: "check its disk, and that no other program changes its data directory",
+		kind: "healed", detailed: "file error", lasts: untilNoticed,
+		next: "check its disk, and that no other program changes its data directory",
 	},
 	{
 		messages: []string{"removing the oldest history, because the disk is nearly full"},
@@ -112,7 +115,11 @@ var warningRules = []*warningRule{
 	{
 		messages: []string{"a file of the journal is damaged", "cannot read a file of the journal", "cannot repair a file of the journal",
 			"cannot verify a file of the journal", "cannot list the files of the journal", "cannot remove purged values"},
-		kind: "history", lasts: untilNoticed, next: "check its disk, and the permissions of its data directory",
+		kind: "history", detailed: "file error", lasts: untilNoticed, next: "check its disk, and the permissions of its data directory",
+	},
+	{
+		messages: []string{"a write violates a schema that only warns"},
+		kind:     "schema", detailed: "violation user", lasts: untilRepeated, next: "correct the value, or the schema",
 	},
 	{
 		messages: []string{"the DNS port is in use"},
@@ -133,7 +140,7 @@ var warningRules = []*warningRule{
 	},
 	{
 		messages: []string{"cannot finish a login with a browser"},
-		kind:     "issuer", shown: "issuer", lasts: untilRepeated,
+		kind:     "issuer", shown: "issuer", detailed: "error", lasts: untilRepeated,
 		next: "its log has the error; check the client ID and the secret of the issuer",
 	},
 	{
@@ -159,6 +166,16 @@ func attribute(line slog.Record, key string) (value string, found bool) {
 		}
 	}
 	return "", false
+}
+
+// describeAttributes returns ", KEY: VALUE" for each of the keys that line has.
+func describeAttributes(line slog.Record, keys string) (text string) {
+	for key := range strings.FieldsSeq(keys) {
+		if value, found := attribute(line, key); found {
+			text += ", " + key + ": " + value
+		}
+	}
+	return text
 }
 
 // ruleOf returns the rule for a warning, or nil.
@@ -187,8 +204,8 @@ type warningID struct {
 }
 
 type warning struct {
-	text string
-	at   time.Time
+	text, detail string
+	at           time.Time
 }
 
 // observe examines a log line. It does no harm to pass a line twice.
@@ -202,18 +219,14 @@ func (w *warnings) observe(line slog.Record) {
 	if rule == nil {
 		return
 	}
-	text := line.Message
-	for key := range strings.FieldsSeq(rule.shown) {
-		if value, found := attribute(line, key); found {
-			text += ", " + key + ": " + value
-		}
-	}
+	text := line.Message + describeAttributes(line, rule.shown)
+	detail := strings.TrimPrefix(describeAttributes(line, rule.detailed), ", ")
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.latest == nil {
 		w.latest = map[warningID]warning{}
 	}
-	w.latest[warningID{rule: rule, cert: cert}] = warning{text: text, at: time.Now()}
+	w.latest[warningID{rule: rule, cert: cert}] = warning{text: text, detail: detail, at: time.Now()}
 }
 
 func (w *warnings) last(rule *warningRule) warning {
@@ -243,6 +256,7 @@ func (w *warnings) findings(member string) (found []kv.Finding) {
 			continue
 		}
 		f := kv.NewFinding(rule.kind, member, member+": "+last.text, rule.next)
+		f.Detail = last.detail
 		if rule.lasts == untilNoticed && age > wiring.Linger {
 			f.Ended = last.at.UnixMilli() // the finding lingers
 		}

@@ -3,6 +3,7 @@ package events
 import (
 	"bytes"
 	"context"
+	"errors"
 
 	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/layout/trust"
@@ -15,6 +16,16 @@ const benchPrefix = "_concord/bench/"
 // ObserveActivity sets the receiver of conflicts, deletions and expired leases.
 func (e *Events) ObserveActivity(a wiring.Activity) { e.activity.Store(&a) }
 
+// actorOf returns the client of a request, and the receiver of its activity. The receiver is nil for
+// the member's own requests.
+func (e *Events) actorOf(ctx context.Context, key, end []byte) (wiring.Actor, wiring.Activity) {
+	activity, caller := e.activity.Load(), kv.CallerOf(ctx)
+	if activity == nil || caller == nil {
+		return wiring.Actor{}, nil
+	}
+	return wiring.Actor{Name: trust.Account(trust.AuthorName(caller)), Address: addressOf(ctx), Key: key, End: end}, *activity
+}
+
 // TxnDone reports the conflict or the deletions of a client's transaction.
 func (e *Events) TxnDone(ctx context.Context, t *kv.Txn, res *kv.TxnResult) {
 	isConflict := !res.Succeeded && !onlyReads(t.Success) && onlyReads(t.Failure)
@@ -22,15 +33,65 @@ func (e *Events) TxnDone(ctx context.Context, t *kv.Txn, res *kv.TxnResult) {
 	if !isConflict && deleted == 0 {
 		return
 	}
-	activity, caller := e.activity.Load(), kv.CallerOf(ctx)
-	if activity == nil || caller == nil {
+	_, key, end := firstOperation(t)
+	switch by, activity := e.actorOf(ctx, key, end); {
+	case activity == nil:
+	case isConflict:
+		activity.Conflict(by)
+	default:
+		activity.Deleted(by, deleted, res.Revision)
+	}
+}
+
+// RangeDone reports a client's read of values that was denied or has found nothing.
+func (e *Events) RangeDone(ctx context.Context, r *kv.Range, found int, err error) {
+	if err != nil {
+		e.NoteDenial(ctx, "read", r.Key, r.End, err)
 		return
 	}
-	by := wiring.Actor{Name: trust.Account(trust.AuthorName(caller)), Address: addressOf(ctx)}
-	if isConflict {
-		(*activity).Conflict(by)
-	} else {
-		(*activity).Deleted(by, deleted, res.Revision)
+	if found > 0 || r.CountOnly || r.KeysOnly || bytes.HasSuffix(r.Key, []byte("health")) { // the probe of etcdctl and Kubernetes
+		return
+	}
+	if by, activity := e.actorOf(ctx, r.Key, r.End); activity != nil {
+		activity.Missed(by)
+	}
+}
+
+// TxnFailed is [Events.NoteDenial] for a transaction.
+func (e *Events) TxnFailed(ctx context.Context, t *kv.Txn, err error) {
+	action, key, end := firstOperation(t)
+	if len(t.Compare)+len(t.Success)+len(t.Failure) > 1 {
+		action = "run a transaction that would, among other things, " + action
+	}
+	e.NoteDenial(ctx, action, key, end, err)
+}
+
+// NoteDenial reports the keys of a request if err is a missing permission, which does not name them.
+func (e *Events) NoteDenial(ctx context.Context, action string, key, end []byte, err error) {
+	if !errors.Is(err, kv.ErrPermissionDenied) || len(key) == 0 {
+		return
+	}
+	if by, activity := e.actorOf(ctx, key, end); activity != nil {
+		activity.Denied(by, action)
+	}
+}
+
+// firstOperation describes what a valid transaction does first if its comparisons are true.
+func firstOperation(t *kv.Txn) (action string, key, end []byte) {
+	if len(t.Success) == 0 {
+		return "", nil, nil
+	}
+	switch op := &t.Success[0]; {
+	case op.Kind == kv.OpTxn:
+		return firstOperation(op.Txn)
+	case op.Kind == kv.OpRange:
+		return "read", op.Range.Key, op.Range.End
+	case op.PrevKV:
+		return "read and change", op.Key, op.End
+	case op.Kind == kv.OpDelete:
+		return "delete", op.Key, op.End
+	default:
+		return "write", op.Key, nil
 	}
 }
 

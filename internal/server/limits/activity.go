@@ -1,6 +1,7 @@
 package limits
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"net"
@@ -17,6 +18,7 @@ const (
 	kindExpired   = "expired_leases"
 	kindConflicts = "conflicts"
 	kindCut       = "cut_streams"
+	kindMissing   = "missing_keys"
 	kindLoad      = "load"
 )
 
@@ -31,12 +33,28 @@ func (l *Limits) senderOf(a wiring.Actor) sender {
 	return sender{caller: l.named(a.Name).caller, from: from}
 }
 
-func (l *Limits) Conflict(by wiring.Actor) { l.senderOf(by).habits[conflicting].Add(1) }
+func (l *Limits) Conflict(by wiring.Actor) { l.senderOf(by).countHabit(conflicting, 1, by) }
+
+func (l *Limits) Missed(by wiring.Actor) { l.senderOf(by).countHabit(missing, 1, by) }
+
+func (l *Limits) Denied(by wiring.Actor, action string) {
+	l.senderOf(by).denial.Store(new("it may not " + action + " " + describeKeys(by)))
+}
+
+func describeKeys(a wiring.Actor) string {
+	switch {
+	case len(a.End) == 0:
+		return fmt.Sprintf("the key %.150q", a.Key)
+	case bytes.Equal(a.End, kv.Prefix(a.Key)):
+		return fmt.Sprintf("the prefix %.150q", a.Key)
+	}
+	return fmt.Sprintf("the keys from %.150q to %.150q", a.Key, a.End)
+}
 
 func (l *Limits) Deleted(by wiring.Actor, keys int64, at kv.Revision) {
 	s := l.senderOf(by)
 	if keys < manyKeys {
-		s.habits[deleting].Add(keys)
+		s.countHabit(deleting, keys, by)
 		return
 	}
 	l.episodes.add(kindDeletion, s.name, "", keys, func(e *episode) bool {
@@ -46,6 +64,7 @@ func (l *Limits) Deleted(by wiring.Actor, keys int64, at kv.Revision) {
 			e.Problem += fmt.Sprintf(", and %d before", e.sum-keys)
 			e.Next += "; 'concord history' lists the revisions of the earlier deletions"
 		}
+		e.Detail = "the request begins with " + describeKeys(by)
 		e.keep = lossMemory
 		return true
 	})

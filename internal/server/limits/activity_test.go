@@ -38,13 +38,17 @@ func TestHabitsNeedRateShareAndDuration(t *testing.T) {
 		times, requests, rounds int
 		want                    string
 	}{
-		"storm":       {conflict, 20, 40, 5, "100 writes whose comparison was false in 10s"},
-		"burst":       {conflict, 1000, 1000, 2, ""},
-		"polling":     {conflict, 4, 4, 20, ""},
-		"small share": {conflict, 20, 400, 20, ""},
-		"cleanup":     {func(l *Limits) { l.Deleted(web, 1, 2) }, 50, 50, 2, "deleted 100 keys"},
-		"turnover":    {func(l *Limits) { l.Deleted(web, 1, 2) }, 50, 100, 20, ""},
-		"leak":        {func(l *Limits) { _, _ = l.addWatch(l.named("web"), 0) }, 20, 20, 10, "200 more watches"},
+		"storm":        {conflict, 20, 40, 5, "100 writes whose comparison was false in 10s"},
+		"burst":        {conflict, 1000, 1000, 2, ""},
+		"polling":      {conflict, 4, 4, 20, ""},
+		"small share":  {conflict, 20, 400, 20, ""},
+		"cleanup":      {func(l *Limits) { l.Deleted(web, 1, 2) }, 50, 50, 2, "deleted 100 keys"},
+		"lost key":     {func(l *Limits) { l.Missed(web) }, 1, 1, 10, "10 reads that found no key"},
+		"optional key": {func(l *Limits) { l.Missed(web) }, 5, 10, 20, ""},
+		"large list":   {func(l *Limits) { l.checkReceiveLimit(t.Context(), l.named("web"), 5<<20) }, 1, 1, 5, "only 4 MiB"},
+		"small list":   {func(l *Limits) { l.checkReceiveLimit(t.Context(), l.named("web"), 3<<20) }, 1, 1, 20, ""},
+		"turnover":     {func(l *Limits) { l.Deleted(web, 1, 2) }, 50, 100, 20, ""},
+		"leak":         {func(l *Limits) { _, _ = l.addWatch(l.named("web"), 0) }, 20, 20, 10, "200 more watches"},
 		"watch churn": {func(l *Limits) {
 			remove, _ := l.addWatch(l.named("web"), 0)
 			remove()
@@ -144,7 +148,7 @@ func TestLoginThatTimesOutInItsDelayIsAFinding(t *testing.T) {
 		l := New(Options{})
 		from := gate.Origin{Addr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)}}
 		for range 30 {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			ctx, cancel := context.WithTimeout(t.Context(), maxDelay/2)
 			if done, err := l.StartLogin(ctx, from, "web"); err == nil {
 				done(false)
 			}
@@ -152,6 +156,21 @@ func TestLoginThatTimesOutInItsDelayIsAFinding(t *testing.T) {
 		}
 		if got := fmt.Sprint(l.Findings()); !strings.Contains(got, "wrong passwords") {
 			t.Errorf("got %s", got)
+		}
+	})
+}
+
+// etcdctl logs in within its dial timeout.
+func TestCorrectedPasswordWorksWithinTwoSeconds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := New(Options{})
+		for failures := range 30 {
+			began := time.Now()
+			done, err := l.StartLogin(t.Context(), gate.Origin{Addr: &net.TCPAddr{IP: net.IPv6loopback}}, "web")
+			if took := time.Since(began) + hashTime; err != nil || took >= 2*time.Second {
+				t.Fatalf("after %d failures, a login takes %v (%v)", failures, took, err)
+			}
+			done(false)
 		}
 	})
 }

@@ -75,7 +75,9 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 		began := l.clock()
 		response, err := handle(srv, ctx, decode, by)
 		if metered && client.Interface != gate.Gateway { // MeterHTTP includes the conversion to JSON
-			l.charge(s, method, l.clock()-began, dataBytes(response))
+			bytes := dataBytes(response)
+			l.charge(s, method, l.clock()-began, bytes)
+			l.checkReceiveLimit(ctx, s, bytes)
 			if err != nil && ctx.Err() != nil {
 				l.countAbandoned(s, l.clock()-began)
 			}

@@ -87,7 +87,7 @@ var refusalTexts = []struct {
 	{kv.ErrRequestTooLarge, "they are too large", "split the values, or raise max-request-bytes"},
 }
 
-var delayedLogin = &wiring.Refusal{
+var delayedLogin = wiring.Refusal{
 	Reason: "DELAYED_LOGIN", What: "logins", Kind: wiring.ClientErrors,
 	Cause: "they time out while they are delayed after wrong passwords, or behind other logins from this address",
 	Next:  "check that the user exists, correct the password of the program, and give it a longer timeout",

@@ -2,6 +2,7 @@ package limits
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"math"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/kv"
@@ -89,6 +91,23 @@ func (c *cost) measure(before *kv.CallerCost, passed time.Duration) *kv.CallerCo
 
 // clock returns a monotonic time for measuring durations. It is faster than [time.Now].
 func (l *Limits) clock() time.Duration { return time.Since(l.requestRate.epoch) }
+
+// checkReceiveLimit counts a gRPC response that the client may drop without telling the member.
+func (l *Limits) checkReceiveLimit(ctx context.Context, s sender, bytes int64) {
+	const defaultLimit = 4 << 20
+	if bytes <= defaultLimit {
+		return
+	}
+	if software := metadata.ValueFromIncomingContext(ctx, "user-agent"); len(software) > 0 && strings.HasPrefix(software[0], "grpc-go/") {
+		return // the Go clients of etcd and Concord have no limit
+	}
+	l.episodes.add(kindLoad, s.name, "receive limit", 0, func(e *episode) bool {
+		e.Problem = fmt.Sprintf("%s keeps asking for large responses of %d KiB, and gRPC clients accept only 4 MiB by default",
+			s.describe(), bytes>>10)
+		e.Next = "if the program fails, let it read in pages, or raise its receive limit"
+		return e.persists()
+	})
+}
 
 // charge adds the duration and the bytes of a request to the usage statistics of its caller, and
 // records large or slow responses for 'concord doctor'. Do not call it for a request that waits for

@@ -16,6 +16,7 @@ type slowCounter struct {
 	count int
 }
 
+func (*slowCounter) HasUser(string) bool         { return true }
 func (*slowCounter) SlowAfter() time.Duration    { return time.Second }
 func (c *slowCounter) RecordSlow(kv.SlowRequest) { c.count++ }
 

@@ -8,6 +8,8 @@ import (
 
 	"github.com/golang-jwt/jwt/v5"
 
+	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/kv"
@@ -22,8 +24,8 @@ var roleOfRight = map[kv.Right]string{
 // role. Call it before the first client connects.
 func (l *Limits) NoteRight(operation string, need kv.Right) { l.roles[operation] = roleOfRight[need] }
 
-// addDetails adds the role, the limit or the fault of the token, which the error does not carry.
-func (l *Limits) addDetails(r *wiring.Refusal, s sender, operation, token string, err error) {
+// refineCause adds the role, the limit or the fault of the token, which the error does not carry.
+func (l *Limits) refineCause(r *wiring.Refusal, s sender, operation, token string, err error) {
 	if _, isExact := errors.AsType[publicError](err); isExact {
 		return
 	}
@@ -53,8 +55,43 @@ func (l *Limits) addDetails(r *wiring.Refusal, s sender, operation, token string
 	case errors.Is(err, kv.ErrTooManyLeases):
 		addLimit(r, "--leases", own.Leases, "", 0)
 	case errors.Is(err, kv.ErrTooManyLogins):
-		r.Next = "correct the password of each program at this address, or behind it if it is a proxy; the block then ends by itself"
+		r.Next = "check that the user exists, and correct the password of each program at this address, or behind it if it is a proxy; " +
+			"the block then ends by itself"
 	}
+}
+
+// detailOf returns the [kv.Finding.Detail] of a refusal, or "" if it would add nothing to cause.
+func (l *Limits) detailOf(s sender, token string, err error, cause string) string {
+	switch {
+	case errors.Is(err, kv.ErrAuthFailed), errors.Is(err, kv.ErrTooManyLogins):
+		return take(&l.anonymous(s.from).failedLogin)
+	case errors.Is(err, kv.ErrPermissionDenied):
+		if denial := take(&s.denial); denial != "" {
+			return denial
+		}
+	case errors.Is(err, kv.ErrInvalidAuthToken) && l.opts.Doctor != nil:
+		if name := l.opts.Doctor.RevokedToken(token); name != "" {
+			return "it sends token:" + name + ", which was revoked"
+		}
+	}
+	message := err.Error()
+	if _, summary := wire.Classify(err); message == summary || strings.Contains(cause, message) {
+		return ""
+	}
+	return "it receives the error: " + message
+}
+
+// noteFailedLogin prepares the detail of a login with a password. It does not repeat an unknown
+// name, which can be a password in the wrong field.
+func (l *Limits) noteFailedLogin(from gate.Origin, user string) {
+	if l.opts.Doctor == nil || user == "" {
+		return
+	}
+	detail := "the user that it logs in as does not exist"
+	if l.opts.Doctor.HasUser(user) {
+		detail = fmt.Sprintf("it logs in as the user %.100q, which exists", user)
+	}
+	l.anonymous(from).failedLogin.Store(&detail)
 }
 
 func (l *Limits) isUnknownUser(caller string) bool {

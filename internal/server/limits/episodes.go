@@ -138,7 +138,8 @@ func (l *Limits) Findings() (found []kv.Finding) {
 			s.used[shareOf(e.Kind)]--
 		}
 	}
-	for _, e := range slices.SortedFunc(maps.Values(s.all), func(a, b *episode) int { return cmp.Compare(b.count, a.count) }) {
+	byFrequency := func(a, b *episode) int { return cmp.Or(cmp.Compare(b.count, a.count), a.first.Compare(b.first)) }
+	for _, e := range slices.SortedFunc(maps.Values(s.all), byFrequency) {
 		if !e.matters {
 			continue
 		}

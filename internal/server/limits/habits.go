@@ -2,7 +2,10 @@ package limits
 
 import (
 	"fmt"
+	"sync/atomic"
 	"time"
+
+	"github.com/concord-kv/concord/internal/keys/wiring"
 )
 
 // habit is something that is harmless once, but suspicious if a caller does it all the time.
@@ -11,6 +14,7 @@ type habit int
 const (
 	conflicting habit = iota
 	deleting
+	missing
 	loggingIn
 	rewatching
 	hoarding // opened watches minus ended ones
@@ -36,6 +40,10 @@ var habitRules = [habitCount]struct {
 		kind: kindDeletion, minRate: 10, minShare: 0.7, minTotal: manyKeys, keep: lossMemory, did: "deleted %d keys in many requests",
 		next: "if that is a mistake, stop it; 'concord history' lists the revisions, and 'concord undo REV...' restores the keys",
 	},
+	missing: {
+		kind: kindMissing, minRate: 0.4, minShare: 0.7, minMeasurements: 10, did: "sent %d reads that found no key",
+		next: "if the program needs these keys, correct their names in the program, or write them; 'concord history' shows deletions",
+	},
 	loggingIn: {
 		kind: kindLoad, minRate: 2, minMeasurements: 5, did: "logged in %d times with a password",
 		next: "each login costs much CPU time: let the program reuse its login, or give it an access token",
@@ -54,10 +62,26 @@ var habitRules = [habitCount]struct {
 	},
 }
 
+func (c *caller) countHabit(h habit, count int64, request wiring.Actor) {
+	c.habits[h].Add(count)
+	if c.examples[h].Load() == nil {
+		c.examples[h].Store(new("one request concerned " + describeKeys(request)))
+	}
+}
+
+// take empties p, and returns its text or "".
+func take(p *atomic.Pointer[string]) string {
+	if text := p.Swap(nil); text != nil {
+		return *text
+	}
+	return ""
+}
+
 // judgeHabits empties the counters of a caller whose request rate has just been measured.
 func (l *Limits) judgeHabits(c *caller, passed time.Duration) {
 	for h := range c.habits {
 		rule, count := &habitRules[h], c.habits[h].Swap(0)
+		example := take(&c.examples[h])
 		if float64(count)/passed.Seconds() < max(rule.minRate, rule.minShare*c.measured.RequestRate) {
 			continue
 		}
@@ -68,6 +92,7 @@ func (l *Limits) judgeHabits(c *caller, passed time.Duration) {
 			span := e.last.Sub(e.first) + passed
 			e.Problem = fmt.Sprintf("%s has "+rule.did+" in %v", c.recentSender().describe(), e.sum, span.Round(time.Second))
 			e.Next, e.keep = rule.next, rule.keep
+			e.Detail = example
 			return e.count >= rule.minMeasurements && e.sum >= rule.minTotal
 		})
 	}

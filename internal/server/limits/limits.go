@@ -193,14 +193,20 @@ func (l *Limits) StartLogin(ctx context.Context, from gate.Origin, user string) 
 	finish, err := l.logins.attempt(ctx, user, addressOfPeer(from.Addr))
 	if err != nil {
 		l.limitReached("logins", freeFailuresPerAddress)
+		l.noteFailedLogin(from, user)
 		if ctx.Err() != nil { // the end of a wait is otherwise no error
-			l.Failed(gate.Client{Origin: from}, delayedLogin)
+			refusal := delayedLogin
+			refusal.Detail = take(&l.anonymous(from).failedLogin)
+			l.Failed(gate.Client{Origin: from}, &refusal)
 		}
 		return nil, err
 	}
 	began := l.clock() // after the deliberate delay
 	return func(right bool) {
 		finish(right)
+		if !right {
+			l.noteFailedLogin(from, user)
+		}
 		isBrowser := user == "" // it waits for its issuer
 		// The password of an abandoned login may have been wrong.
 		if right && !isBrowser && ctx.Err() == nil {

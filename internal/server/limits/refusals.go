@@ -48,7 +48,8 @@ func (l *Limits) failedCall(ctx context.Context, method string, c gate.Client, e
 func (l *Limits) refuse(s sender, operation, token string, err error) {
 	subject := s.name
 	r := explain(operation, err)
-	l.addDetails(r, s, operation, token, err)
+	l.refineCause(r, s, operation, token, err)
+	r.Detail = l.detailOf(s, token, err, r.Cause)
 	if errors.Is(err, kv.ErrInvalidAuthToken) && l.opts.Doctor != nil {
 		if e := l.opts.Doctor.InvalidToken(token, addressOfPeer(s.from.Addr).ip); e != nil {
 			r.Kind, subject = wiring.TokenExpired, "token:"+cmp.Or(e.Name, e.ID)
@@ -93,6 +94,9 @@ func (l *Limits) countRefusal(s sender, subject string, r *wiring.Refusal) {
 	}
 	l.episodes.add(r.Kind, subject, r.Reason, 0, func(e *episode) bool {
 		e.format, e.Next = format, r.Next
+		if r.Detail != "" {
+			e.Detail = fmt.Sprintf("%.400s", r.Detail)
+		}
 		isFrequent := e.lasts() || r.Kind == wiring.TokenExpired
 		if isOccasional(r.Kind) {
 			isFrequent = e.persists()
@@ -107,7 +111,7 @@ func (l *Limits) countRefusal(s sender, subject string, r *wiring.Refusal) {
 func isOccasional(kind string) bool {
 	switch kind {
 	case wiring.ClientErrors, wiring.FailedRequests, wiring.StrayRequests, wiring.AbandonedRequests,
-		kindDeletion, kindExpired, kindConflicts, kindCut, kindLoad:
+		kindDeletion, kindExpired, kindConflicts, kindMissing, kindCut, kindLoad:
 		return true
 	}
 	return false

@@ -42,8 +42,11 @@ type caller struct {
 	lastRejection, lastDelay, lastShed   logTime
 
 	cost
-	habits     [habitCount]atomic.Int64 // since the last measurement
-	newestConn atomic.Uint64
+	habits   [habitCount]atomic.Int64           // since the last measurement
+	examples [habitCount]atomic.Pointer[string] // the keys of one request since then
+	// These fields explain a request until its refusal is counted. The error must not do that.
+	denial, failedLogin atomic.Pointer[string]
+	newestConn          atomic.Uint64
 
 	// Guarded by callerRegistry.mu.
 	measured kv.CallerUsage // the totals and rates at the last measurement

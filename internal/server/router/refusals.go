@@ -1,6 +1,7 @@
 package router
 
 import (
+	"fmt"
 	"net/http"
 	"strings"
 
@@ -17,11 +18,12 @@ func (p *Router) streamFailed(r *httpapi.Request) func(error) {
 	return func(err error) { p.limits.FailedIn(pattern, client, err) }
 }
 
-// countUnknownRoute does not repeat the path, which can contain a key.
+// countUnknownRoute repeats the path only in the detail, because it can contain a key.
 func (p *Router) countUnknownRoute(r *http.Request) {
 	refusal := &wiring.Refusal{
 		Reason: "UNKNOWN_ROUTE", Cause: "the member does not serve their HTTP method or path", Kind: wiring.StrayRequests,
-		Next: "if the program does not work, correct its URL or its proxy; health checks use /readyz, and /v1/openapi.yaml lists the routes",
+		Next:   "if the program does not work, correct its URL or its proxy; health checks use /readyz, and /v1/openapi.yaml lists the routes",
+		Detail: fmt.Sprintf("it sends %.20s %.200q", r.Method, r.URL.Path),
 	}
 	switch path := r.URL.Path; {
 	case r.Method == http.MethodOptions, path == "/favicon.ico":
