@@ -23,8 +23,9 @@ func (s *Server) attach() {
 	}
 	if m.Wiring.Doctor != nil {
 		m.Wiring.Doctor.ObserveActivity(s.limits)
+		examiner := &workloads.Examiner{Leases: m.Store, Cluster: m.Cluster}
 		m.Wiring.Doctor.Attach(wiring.Examinations{
-			Own: s.findings, Cluster: wire.SettingFindings, Data: new(workloads.Examiner).Examine,
+			Own: s.findings, Cluster: wire.SettingFindings, Data: examiner.Examine,
 			Metrics: s.metrics.WriteText, Log: s.cfg.Logger, Refused: s.limits.Refused,
 		})
 	}

@@ -86,3 +86,90 @@ incident_protected_check() {
 	answer_checks 401 && c service register shop --id a --address 10.0.0.4 --port 2379 --check /health --check-interval 2s
 	expect 'service shop.*HTTP status 401' 'shows the reasons' answer_checks 200
 }
+incident_check_firewall() {
+	answer_checks 200 && drop 4 ip saddr 10.0.0.0/30
+	c service register shop --id a --address 10.0.0.4 --port 2379 --check /health --check-interval 2s
+	details '10.0.0.4:2379: member n.: no response within'
+	expect 'service shop.*no response' 'shows the reasons' on 4 nft flush ruleset
+}
+serve_tls() {
+	certify_machine 4 "$1" && cat n4.pem n4.key >shop.pem
+	balance 'bind :8443 ssl crt shop.pem' 'mode http' 'http-request return status 200'
+}
+prepare_check_tls() { authority ca && authority other && export SSL_CERT_FILE=$PWD/ca.pem; }
+incident_check_tls() {
+	serve_tls other
+	c service register shop --id a --address 10.0.0.4 --port 8443 --check https://10.0.0.4:8443/health --check-interval 2s
+	details '10.0.0.4:8443: .*x509'
+	expect 'service shop.*unknown authority' 'shows the reasons' serve_tls ca
+}
+prepare_checks_off() { flags+=(--no-health-checks); }
+incident_checks_off() {
+	answer_checks 200 && c service register shop --id a --address 10.0.0.4 --port 2379 --check /health --check-interval 2s
+	details 'no member runs health checks'
+	finds 'service shop has had no result' 'without --no-health-checks'
+	flags=() && restart 3 && await prints ' up ' follow 'service ls'
+}
+incident_loopback_service() {
+	c service register shop --id a --address 127.0.0.1 --port 8080 --ttl 10m
+	details 127.0.0.1:8080
+	expect 'service shop has a loopback address' 'register it with an address' register_shop
+}
+incident_invalid_registration() {
+	register_shop && c put _concord/services/shop/b '{"address":"10.0.0.5","port":"80"}'
+	details 'shop/b.*port has the wrong type'
+	prints shop/b c service ls shop --all
+	expect 'service shop has an invalid registration' 'delete its key' c del _concord/services/shop/b
+}
+run_shop() {
+	"$CONCORD" service register shop --id "$2" --address "10.0.0.$1" --port 80 --keep-alive &
+	pids[$1]=$!
+	await prints "10.0.0.$1" c service ls shop
+}
+rename_shop() { stop 7 && run_shop 7 b && grep 10.0.0.8 output; }
+incident_same_instance_id() {
+	run_shop 7 a && run_shop 8 a
+	details '10.0.0.8.*has replaced.*10.0.0.7'
+	expect 'service shop have the same ID a' 'an ID of its own' rename_shop
+}
+render_mode() {
+	c put app/mode old && echo '{{ key "app/mode" }}' >template
+	launch 4 template template result --report web "$@"
+	await grep old result
+}
+incident_template_key() {
+	render_mode && c del app/mode
+	details 'pid [0-9]+.*template cannot be rendered'
+	expect 'could not apply its configuration' 'correct the keys' c put app/mode new
+}
+incident_reload_fails() {
+	render_mode --reload 'test ! -e broken' && touch broken && c put app/mode new
+	details 'reload'
+	expect 'could not apply its configuration' 'or the program' rm broken
+}
+restart_worker() { prints running follow 'queue ls' mails && stop 4 && start_worker; }
+incident_hung_worker() {
+	launch 4 queue work mails -- sleep 500
+	c queue add mails x && c queue add mails y
+	details "process ${pids[4]} on"
+	expect 'queue "mails".*a job has been running for' 'restart the workers that hang' restart_worker
+}
+incident_failing_job() {
+	launch 4 queue work mails --max-retry-delay 2s -- cat recipients
+	c queue add mails x
+	details 'recipients: No such file'
+	expect 'queue "mails" keep failing' 'repair the worker' touch recipients
+}
+stop_holder() { prints "${pids[4]}" follow 'lock ls' deploy && stop 4 && await test -e deployed; }
+incident_hung_lock_holder() {
+	launch 4 lock deploy -- sleep 500 && await prints deploy c lock ls
+	c lock deploy -- touch deployed &
+	details "process ${pids[4]} on"
+	expect 'lock "deploy" has had the same holder.*1 waiting' 'stop it' stop_holder
+}
+incident_dead_lock_holder() {
+	launch 4 lock deploy --ttl 150s && await prints deploy c lock ls && stop 4 KILL
+	c lock deploy -- touch deployed &
+	finds 'lock "deploy".*has not renewed its lease' 'lock break'
+	follow 'lock break' deploy && await test -e deployed && recovers
+}

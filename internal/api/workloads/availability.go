@@ -2,7 +2,6 @@ package workloads
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -49,7 +48,7 @@ func (e *Examiner) unavailable(services []service.Service) (found findings) {
 				"all instances of the service %s were deregistered or deleted", name)
 		case isLost:
 			found.add("service_gone", name, key, next+"if it is needed, run 'concord service enable', or register it again",
-				"the service %s has no usable instance: %s", name, describeUnusable(s))
+				"the service %s has no usable instance: %d disabled, %d invalid", name, len(s.Instances)+len(s.Stopped), len(s.Invalid))
 		case len(a.recoveries) >= minRecoveries:
 			found.add("service_gone", name, key, next+"check their health checks, TTLs and restarts",
 				"the service %s is flapping: it has lost and regained instances %d times in %v", name, len(a.recoveries), serviceMemory)
@@ -58,21 +57,10 @@ func (e *Examiner) unavailable(services []service.Service) (found findings) {
 	return found
 }
 
-func describeUnusable(s service.Service) string {
-	disabled, unchecked := len(s.Stopped), 0
-	for _, in := range s.Instances {
-		if in.Disabled {
-			disabled++
-		} else {
-			unchecked++
-		}
-	}
-	return fmt.Sprintf("%d disabled, %d without a result of their health check, %d invalid", disabled, unchecked, len(s.Invalid))
-}
-
 func (a *availability) update(s service.Service) {
 	a.recoveries = slices.DeleteFunc(a.recoveries, func(t time.Time) bool { return time.Since(t) > serviceMemory })
-	hasFailed := serviceProblem(s) != ""
+	problem, _ := serviceProblem(s)
+	hasFailed := problem != ""
 	if hasFailed || len(s.Healthy()) == 0 {
 		a.lost = cmp.Or(a.lost, time.Now())
 		a.hasFailed = a.hasFailed || hasFailed

@@ -10,8 +10,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// rejections returns a finding for each program that has rejected its newest configuration. It
-// omits the program's reason, which can quote a value.
+// rejections returns a finding for each program that has rejected its newest configuration.
 func rejections(ctx context.Context, s kv.KV) (found findings, _ error) {
 	const maxPrograms = 30
 	isListed := map[string]bool{}
@@ -40,5 +39,6 @@ func rejectionOf(r *kv.ConfigReader) kv.Finding {
 	}
 	f := kv.NewFinding("configuration", r.Name, problem, "'concord readers' shows the reason; correct the keys, or the program")
 	f.Key = wiring.ReadersPrefix
+	f.Detail = fmt.Sprintf("instance %.100q: %s", r.Instance, r.Reason)
 	return f
 }

@@ -1,12 +1,14 @@
 // Package workloads diagnoses what applications store in the cluster: services, job queues,
-// configurations, and data that keeps growing.
+// locks, configurations, and data that keeps growing.
 package workloads
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/concord-kv/concord/coord"
@@ -15,19 +17,49 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
+// A harmless state becomes a finding after longWait, and a failure after shortWait. Both must be
+// below the minute after which the leader stops examining unchanged keys.
+const shortWait, longWait = 10 * time.Second, 45 * time.Second
+
+// maxLookups limits the locks, and the overwritten instances, that an examination reads.
+const maxLookups = 30
+
 // Examiner remembers what earlier examinations have seen. Only one goroutine may use it.
 type Examiner struct {
-	services map[string]*availability // by name
+	Leases  kv.Leaser
+	Cluster kv.Cluster
+
+	services  map[string]*availability // by name
+	began     map[condition]time.Time  // what the last examination has seen
+	displaced map[string]kv.KeyValue   // overwritten instances, which a compaction deletes
 }
 
-// Examine returns the problems of services, queues and configurations. It reads all services and
-// reports of programs, and the names of all keys.
+type condition struct{ what, of string }
+
+// examination is one run of an [Examiner].
+type examination struct {
+	*Examiner
+	findings
+	store kv.KV
+	seen  map[condition]time.Time
+}
+
+// age notes a condition, and returns for how long each examination has seen it.
+func (e *examination) age(what, of string) time.Duration {
+	c := condition{what: what, of: of}
+	e.seen[c] = cmp.Or(e.began[c], time.Now())
+	return time.Since(e.seen[c]).Round(time.Second)
+}
+
+// Examine returns the problems of services, queues, locks and configurations. It reads all services
+// and reports of programs, and the names of all keys.
 func (e *Examiner) Examine(ctx context.Context, s kv.KV) ([]kv.Finding, error) {
 	services, err := service.List(ctx, s)
 	if err != nil {
 		return nil, err
 	}
-	queues, err := coord.ListQueues(ctx, s, "")
+	names := &survey{KV: s, jobs: map[string]notableJobs{}, locks: map[string][]kv.Revision{}}
+	queues, err := coord.ListQueues(ctx, names, "")
 	if err != nil {
 		return nil, err
 	}
@@ -35,37 +67,47 @@ func (e *Examiner) Examine(ctx context.Context, s kv.KV) ([]kv.Finding, error) {
 	if err != nil {
 		return nil, err
 	}
+	run := examination{Examiner: e, findings: found, store: s, seen: map[condition]time.Time{}}
 	for _, one := range services {
-		if problem := serviceProblem(one); problem != "" {
-			found.add("service", one.Name, service.Prefix+one.Name+"/", serviceAdvice(one), "%s", problem)
+		if problem, detail := serviceProblem(one); problem != "" {
+			run.add("service", one.Name, service.Prefix+one.Name+"/", serviceAdvice(one), "%s", problem)
+			run.setDetail("%s", detail)
 		}
 	}
 	for _, q := range queues {
-		if q.Dead > 0 {
-			found.add("queue", q.Name, q.Name+"/",
-				"with its name, 'concord queue ls' shows the reasons, and 'concord queue retry --all' repeats the jobs",
-				"jobs of the queue %q have failed for good: %d dead, %d waiting", q.Name, q.Dead, q.Waiting)
-		}
+		run.checkFailedJobs(ctx, q, names.jobs[q.Name])
+		run.checkWaitingJobs(ctx, q, names.jobs[q.Name])
 	}
-	return slices.Concat(found, waitingJobs(queues), e.unavailable(services)), nil
+	run.checkLocks(ctx, names.locks)
+	run.checkSharedIDs(ctx, names.rewritten)
+	for _, one := range services { // after the warnings, because the number of findings is limited
+		run.checkRegistrations(ctx, one)
+	}
+	e.began = run.seen
+	return slices.Concat(run.findings, e.unavailable(services)), nil
 }
 
 type findings []kv.Finding
 
-// add adds a finding whose details need the permission to read the prefix key.
+// add adds a finding that needs the permission to read the prefix key.
 func (all *findings) add(kind, name, key, next, format string, args ...any) {
 	f := kv.NewFinding(kind, name, fmt.Sprintf(format, args...), next)
 	f.Key = key
 	*all = append(*all, f)
 }
 
+// setDetail sets [kv.Finding.Detail] of the last finding.
+func (all *findings) setDetail(format string, args ...any) {
+	(*all)[len(*all)-1].Detail = fmt.Sprintf(format, args...)
+}
+
 // serviceProblem describes the failed instances of a service, or returns "". Disabled instances
 // have not failed.
-func serviceProblem(s service.Service) string {
+func serviceProblem(s service.Service) (problem, detail string) {
 	all := slices.Concat(s.Instances, s.Crashed)
 	down := slices.DeleteFunc(slices.Clone(all), func(in service.Instance) bool { return in.State != service.Down || in.Disabled })
 	if len(down) == 0 {
-		return ""
+		return "", ""
 	}
 	example := down[0].ID
 	if !down[0].Since.IsZero() {
@@ -74,7 +116,14 @@ func serviceProblem(s service.Service) string {
 	if reason := publicReason.FindString(down[0].Reason); reason != "" {
 		example += " (" + reason + ")"
 	}
-	return fmt.Sprintf("the service %s has %d of %d instances down, such as %s", s.Name, len(down), len(all), example)
+	if slices.ContainsFunc(s.Healthy(), func(in service.Instance) bool { return in.Retained }) {
+		example += "; most have failed at once, so clients still receive failed addresses for up to 5 minutes"
+	}
+	return fmt.Sprintf("the service %s has %d of %d instances down, such as %s", s.Name, len(down), len(all), example), instanceDetail(down[0])
+}
+
+func instanceDetail(in service.Instance) string {
+	return strings.TrimSuffix(in.HostPort()+": "+in.Reason, ": ")
 }
 
 // publicReason matches the usual reasons of a failure. Other text can come from the instance, and

@@ -7,7 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )
@@ -17,15 +16,6 @@ func wantFinding(t *testing.T, found []kv.Finding, want string) {
 	if (len(found) == 0) != (want == "") || !strings.Contains(fmt.Sprint(found), want) {
 		t.Errorf("got %v, want %q", found, want)
 	}
-}
-
-func TestOnlyLongWaitsAreFindings(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		queues := []coord.QueueInfo{{Name: "mails", Waiting: 1, WaitingSince: time.Now()}}
-		wantFinding(t, waitingJobs(queues), "")
-		time.Sleep(longWait)
-		wantFinding(t, waitingJobs(queues), "no active worker")
-	})
 }
 
 func TestVanishedAndFlappingServices(t *testing.T) {
@@ -68,7 +58,7 @@ func TestFailureIsDescribedWithoutTextOfTheInstance(t *testing.T) {
 		"cannot open postgres://web:CANARY@db":        "such as a",
 	} {
 		failed := service.Instance{ID: "a", State: service.Down, Reason: reason}
-		if got := serviceProblem(service.Service{Name: "shop", Instances: []service.Instance{failed}}); !strings.HasSuffix(got, want) {
+		if got, _ := serviceProblem(service.Service{Name: "shop", Instances: []service.Instance{failed}}); !strings.HasSuffix(got, want) {
 			t.Errorf("got %q, want the suffix %q", got, want)
 		}
 	}
