@@ -197,7 +197,7 @@ fails_to_start() {
 incident_misspelled_setting() { echo 'log-levl: info' >n3.yaml && fails_to_start 'unknown name log-levl' --config n3.yaml; }
 incident_missing_certificate() { fails_to_start 'tls-cert.*no such file' --tls-cert gone.pem --tls-key gone.key; }
 incident_taken_port() { fails_to_start 'address already in use' --client-addr :2380; }
-incident_foreign_address() { fails_to_start 'client-addr: cannot assign' --client-addr 10.0.0.33:2379; }
+incident_foreign_address() { fails_to_start 'client-addr.*cannot assign' --client-addr 10.0.0.33:2379; }
 incident_installed_misspelled_setting() {
 	c login --refresh # the profile needs the addresses of the other members
 	sleep 2 && stop 1 && sed -i '1i log-levl: info' n1/member/concord.yaml

@@ -4,7 +4,6 @@ package redact
 
 import (
 	"net/netip"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -27,9 +26,9 @@ var (
 	quantity = regexp.MustCompile(`^-?\d{1,5}(\.\d{1,2})?(%|ms|[smhd]|[KMGT]?i?B)?$`)
 )
 
-// Message returns the plain words, small quantities, IP addresses and names of existing files in
-// message. An ellipsis replaces all other text, all text in double quotes, and the values of the
-// settings, which can be phrases of plain words.
+// Message returns the plain words, small quantities and IP addresses with ports in message. An
+// ellipsis replaces all other text, and also words that are in double quotes or are the value of a
+// setting.
 func Message(message string, settings ...string) string {
 	message = quoted.ReplaceAllStringFunc(message, func(text string) string {
 		if isHarmless(strings.Trim(text, `"`)) {
@@ -58,9 +57,5 @@ func isHarmless(text string) bool {
 	if addr, err := netip.ParseAddrPort(text); err == nil {
 		return addr.Addr().Zone() == ""
 	}
-	if quantity.MatchString(text) {
-		return true
-	}
-	_, err := os.Lstat(text)
-	return err == nil
+	return quantity.MatchString(text)
 }

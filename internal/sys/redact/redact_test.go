@@ -13,7 +13,7 @@ func TestMessageKeepsTheReason(t *testing.T) {
 	for message, want := range map[string]string{
 		`invalid value "5000" for --election-timeout: must be at least 1s`: "",
 		"listen tcp 10.0.0.3:53: bind: permission denied":                  "",
-		"load redact.go: tls: failed to find any PEM data":                 "",
+		"tls: failed to find any PEM data":                                 "",
 		"open /no/such/file: input/output error":                           "open …: input/output error",
 		`invalid value "open \"sesame\" now" for --env`:                    "invalid value … for --env",
 		`invalid value "cut off`:                                           "invalid value …",
@@ -23,7 +23,7 @@ func TestMessageKeepsTheReason(t *testing.T) {
 		if want == "" {
 			want = message
 		}
-		if got := Message(message, "correct horse", "correct horse battery\n", "redact.go", "off"); got != want {
+		if got := Message(message, "correct horse", "correct horse battery\n", "10.0.0.3:53", "off"); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
