@@ -139,7 +139,7 @@ render_mode() {
 }
 incident_template_key() {
 	render_mode && c del app/mode
-	details 'pid [0-9]+.*template cannot be rendered'
+	details 'pid [0-9]+.*key of the template does not exist'
 	expect 'could not apply its configuration' 'correct the keys' c put app/mode new
 }
 incident_reload_fails() {

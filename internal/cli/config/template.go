@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -28,6 +29,7 @@ import (
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/internal/text/textfile"
+	"github.com/concord-kv/concord/kv"
 )
 
 const templateHelp = `Render a Go template from keys and services into FILE, and again after each change, until
@@ -329,6 +331,8 @@ func (r *renderer) attempt(ctx context.Context, keys *keymirror.Tracker) (result
 		})
 		if result.Keys.Revision() == 0 || err != nil && result.Keys.Failed() {
 			result.Keys = nil
+		} else if errors.Is(err, kv.ErrKeyNotFound) {
+			result.Reason = "a key of the template does not exist"
 		} else if err != nil {
 			result.Reason = "the template cannot be rendered"
 		}
@@ -340,6 +344,9 @@ func (r *renderer) attempt(ctx context.Context, keys *keymirror.Tracker) (result
 		return result, err
 	case result.Repeat:
 		result.Reason = "the output fails the check, or cannot be written"
+		if errno, ok := errors.AsType[syscall.Errno](err); ok { // the rest of the error can quote a value
+			result.Reason = "the output cannot be written or checked: " + errno.Error()
+		}
 	case err != nil:
 		problem = fmt.Errorf("%s is not changed: %w", r.file.Path, err)
 	}
