@@ -51,7 +51,10 @@ func (o *Overview) Findings() []Finding {
 		return MergeFindings(all)
 	case h.Up <= h.Voters/2 && !o.Commits:
 		next := h.Next
-		hearsOthers := slices.ContainsFunc(o.Members, func(m MemberOverview) bool { return m.ID != o.Asked && (m.Report != nil || m.LostData) })
+		hearsOthers := slices.ContainsFunc(o.Members, func(m MemberOverview) bool {
+			hasReported := m.Report != nil || m.LostData || m.Failure != ""
+			return m.ID != o.Asked && hasReported
+		})
 		evidence, remedy := o.unreachableVoters()
 		if remedy != "" && all.find("cluster_conflict") == nil {
 			next = remedy + "; otherwise " + next
@@ -78,10 +81,10 @@ func (o *Overview) Findings() []Finding {
 		} else if m.Up() {
 			kind, evidence = "member_fault", ""
 		}
-		next := repairAdvice([]*MemberOverview{m})
+		next := repairAdvice([]*MemberOverview{m}, h.Serving())
 		if remedy := m.connectionFault().next; kind == "member_down" && remedy != "" {
 			next = remedy + "; " + removalAdvice(m)
-		} else if kind == "member_down" && !strings.Contains(m.Err, "refused") {
+		} else if kind == "member_down" && !strings.Contains(m.requestError(), "refused") {
 			next = "check the machine and the link of " + m.Label() + "; " + removalAdvice(m)
 		}
 		if kind == "member_down" && all.find("cluster_conflict") != nil {
@@ -102,7 +105,7 @@ func (o *Overview) details() findings {
 	if links := o.brokenLinks(true); len(links) > 0 {
 		all.add("learner", "", linkAdvice, "%s", strings.Join(links, "; "))
 	}
-	var versions []string
+	var running []*MemberOverview
 	for i := range o.Members {
 		m := &o.Members[i]
 		all = append(all, m.Findings()...)
@@ -112,11 +115,12 @@ func (o *Overview) details() findings {
 		if i > 0 && o.Members[i-1].Name == m.Name && o.Members[i-1].Report != nil {
 			all.add("duplicate_name", m.Name, "restart one of them with another name", "two running members have the name %s", m.Name)
 		}
-		if v := m.Report.Version; !slices.Contains(versions, v) {
-			versions = append(versions, v)
-		}
+		running = append(running, m)
 	}
-	if len(versions) > 1 {
+	if versions, users := groupNames(running, func(m *MemberOverview) string { return m.Report.Version }); len(versions) > 1 {
+		for i, v := range versions {
+			versions[i] += " (" + strings.Join(users[v], ", ") + ")"
+		}
 		all.add("versions", "", "upgrade the older ones", "the members run versions %s", join(versions, "and"))
 	}
 	// Drop the findings that call a member unreachable if that member is connected now. They are
@@ -132,20 +136,20 @@ func (m *MemberOverview) Findings() []Finding {
 	var all findings
 	name, r := m.Label(), m.Report
 	switch {
-	case r == nil && strings.Contains(m.Err, "x509: certificate has expired"):
+	case r == nil && strings.Contains(m.requestError(), "x509: certificate has expired"):
 		all.add("certificate_expired", name, "replace the peer certificate of "+name+" or its authority, unless a clock is wrong",
 			"new connections to %s fail: %s", name, strings.ReplaceAll(m.Err, "\n", "; "))
-	case r == nil && strings.Contains(m.Err, "same peer TLS settings"):
+	case r == nil && strings.Contains(m.requestError(), "same peer TLS settings"):
 		all.add("other_secret", name, "use the same peer TLS settings on all members",
 			"%s has its own peer certificate, but another member derives its certificate from the cluster secret", name)
-	case r == nil && m.Connected && m.Failure == "" && !(m.Learner && strings.Contains(m.Err, "is starting")):
+	case r == nil && m.Connected && m.Failure == "" && !(m.Learner && strings.Contains(m.requestError(), "is starting")):
 		const next = "check its load, its open files, its link for lost packets, and that its peer port accepts new connections"
 		all.add("no_report", name, cmp.Or(m.connectionFault().next, next),
 			"%s is connected but does not respond: %s", name, strings.ReplaceAll(m.Err, "\n", "; "))
 	case r != nil && r.Copy != nil:
 		all.add("copy", name, "", "%s is %v", name, r.Copy)
 	case m.Learner && (r == nil || m.Unacknowledged):
-		all.add("learner", name, repairAdvice([]*MemberOverview{m}), "learner %s %s", name, silence(m))
+		all.add("learner", name, repairAdvice([]*MemberOverview{m}, false), "learner %s %s", name, silence(m))
 	}
 	if r == nil {
 		return all

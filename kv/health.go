@@ -109,7 +109,7 @@ func (o *Overview) describeTolerance(h *Health, failed []*MemberOverview) {
 	causes := o.brokenLinks(false)
 	switch {
 	case len(failed) > 0:
-		causes, h.Next = append([]string{absence(failed)}, causes...), repairAdvice(failed)
+		causes, h.Next = append([]string{absence(failed)}, causes...), repairAdvice(failed, true)
 	case len(causes) > 0:
 		h.Next = linkAdvice
 	case h.Voters < 3:
@@ -144,19 +144,22 @@ func majorityAdvice(silent []*MemberOverview, voters int) string {
 	running := slices.IndexFunc(silent, func(m *MemberOverview) bool { return m.Report != nil })
 	switch {
 	case running >= 0 && majorityIsLost:
-		return repairAdvice(silent[running:]) + "; if the data of a majority is lost, " + recovery
+		return repairAdvice(silent[running:], false) + "; if the data of a majority is lost, " + recovery
 	case running >= 0 && silent[running].isPaused() && len(stopped) > 0: // no delete could commit
 		return "start " + join(names(stopped), "or") + " again, or give " + silent[running].Label() + " more memory and raise its limit"
 	case running >= 0:
-		return repairAdvice(silent[running:])
+		return repairAdvice(silent[running:], false)
 	case majorityIsLost:
 		return "the data of a majority is lost: unless you can attach the old disks again, " + recovery
 	}
-	return "start " + join(names(mayReturn), "or") +
-		" again; if the data of a majority is lost, 'concord cluster recover' lists what can be restored"
+	steps, affected := groupNames(mayReturn, func(m *MemberOverview) string { return m.restartAdvice(false) })
+	for i, step := range steps {
+		steps[i] = strings.ReplaceAll(step, "NAME", join(affected[step], "or"))
+	}
+	return strings.Join(steps, "; or ") + "; if the data of a majority is lost, 'concord cluster recover' lists what can be restored"
 }
 
-func repairAdvice(failed []*MemberOverview) string {
+func repairAdvice(failed []*MemberOverview, hasMajority bool) string {
 	m := failed[0]
 	isCause := func(c Condition) bool {
 		return c.Name == "disk_writes" || c.Name == "disk_space" || c.Name == "memory" && !c.Minor
@@ -169,10 +172,8 @@ func repairAdvice(failed []*MemberOverview) string {
 	switch {
 	case m.startedEmpty():
 		return "check the volume of " + m.Label() + "; it joins as a new member, and copies the data"
-	case strings.Contains(m.Failure, "input/output error"), strings.Contains(m.Failure, "read-only file system"):
-		return "repair the disk or the file system of " + m.Label() + " (see the kernel's log), and start it again; " + removalAdvice(m)
 	case m.Failure != "":
-		return "remove the cause of the failure of " + m.Label() + "; its log names the next step"
+		return strings.ReplaceAll(m.restartAdvice(hasMajority), "NAME", m.Label())
 	case strings.Contains(m.Fault, "quarantined"):
 		return "keep the data directory of " + m.Label() + ", and see the finding about its data"
 	case strings.Contains(m.Fault, "memory limit"):
@@ -355,6 +356,19 @@ func names(members []*MemberOverview) []string {
 		out[i] = m.Label()
 	}
 	return out
+}
+
+// groupNames returns the distinct results of describe, and the names of the members for each.
+func groupNames(members []*MemberOverview, describe func(*MemberOverview) string) (texts []string, byText map[string][]string) {
+	byText = map[string][]string{}
+	for _, m := range members {
+		text := describe(m)
+		if byText[text] == nil {
+			texts = append(texts, text)
+		}
+		byText[text] = append(byText[text], m.Label())
+	}
+	return texts, byText
 }
 
 func join(parts []string, word string) string {

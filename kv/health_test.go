@@ -194,7 +194,7 @@ func TestHealthNotes(t *testing.T) {
 		"alarm NOSPACE was raised for the cluster;",
 		"n1: the clock is wrong; set it",
 		"3 is 12 entries (6s) behind the leader",
-		"the members run versions 1.0.0 and 0.9.0",
+		"the members run versions 1.0.0 (n1, 3) and 0.9.0 (n2)",
 	}
 	notes := o.Health().Notes
 	if len(notes) != len(want) {

@@ -2,6 +2,7 @@ package kv
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 )
@@ -49,6 +50,19 @@ var connectionFaults = []connectionFault{
 	},
 }
 
+// noteSeparator precedes what a member has said about its own absence in [MemberOverview.Err].
+const noteSeparator = "; note: "
+
+// requestError returns m.Err without the note, whose words say nothing about the connection.
+func (m *MemberOverview) requestError() string {
+	text, _, _ := strings.Cut(m.Err, noteSeparator)
+	return text
+}
+
+func containsAny(text string, parts []string) bool {
+	return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(text, part) })
+}
+
 // connectionFault returns why m has sent no report. The cause is never empty if m.Err is set.
 func (m *MemberOverview) connectionFault() connectionFault {
 	if m.hasStrayLoopback() {
@@ -56,12 +70,12 @@ func (m *MemberOverview) connectionFault() connectionFault {
 		return connectionFault{cause: "it advertises a loopback address", next: next}
 	}
 	for _, fault := range connectionFaults {
-		if slices.ContainsFunc(fault.words, func(words string) bool { return strings.Contains(m.Err, words) }) {
+		if containsAny(m.requestError(), fault.words) {
 			fault.next = strings.ReplaceAll(fault.next, "NAME", m.Label())
 			return fault
 		}
 	}
-	return connectionFault{cause: strings.ReplaceAll(m.Err, "\n", "; ")}
+	return connectionFault{cause: strings.ReplaceAll(m.requestError(), "\n", "; ")}
 }
 
 // hasStrayLoopback reports whether a member on another machine has an additional loopback address,
@@ -69,7 +83,7 @@ func (m *MemberOverview) connectionFault() connectionFault {
 func (m *MemberOverview) hasStrayLoopback() bool {
 	isLoopback := func(line string) bool { return strings.Contains(line, " 127.") || strings.Contains(line, " [::1]:") }
 	isMisdirected := func(line string) bool { return isLoopback(line) && strings.Contains(line, "belongs to member") }
-	lines := strings.Split(m.Err, "\n")
+	lines := strings.Split(m.requestError(), "\n")
 	return slices.ContainsFunc(lines, isMisdirected) && len(slices.DeleteFunc(lines, isLoopback)) > 0
 }
 
@@ -85,16 +99,29 @@ func (m *MemberOverview) evidence() string {
 	return " (" + text + ")"
 }
 
+// briefEvidence omits the addresses in m.Err, so that members with the same fault share one text.
+func (m *MemberOverview) briefEvidence() string {
+	text := m.connectionFault().cause
+	if _, reason, ok := strings.Cut(m.requestError(), "x509: "); ok {
+		reason, _, _ = strings.Cut(reason, "\n")
+		text += fmt.Sprintf(": x509: %.150s", reason)
+	}
+	return text + strings.TrimPrefix(m.Err, m.requestError())
+}
+
 // unreachableVoters returns why voters are unreachable, in parentheses. It also returns advice if
 // it would not help to start them.
 func (o *Overview) unreachableVoters() (evidence, next string) {
-	var causes []string
+	var unreachable []*MemberOverview
 	for i := range o.Members {
 		if m := &o.Members[i]; !m.Learner && m.Err != "" && !m.LostData && m.Failure == "" {
-			fault := m.connectionFault()
-			causes = append(causes, m.Label()+": "+fault.cause)
-			next = cmp.Or(next, fault.next)
+			unreachable = append(unreachable, m)
+			next = cmp.Or(next, m.connectionFault().next)
 		}
+	}
+	causes, affected := groupNames(unreachable, (*MemberOverview).briefEvidence)
+	for i, cause := range causes {
+		causes[i] = join(affected[cause], "and") + ": " + cause
 	}
 	if len(causes) == 0 {
 		return "", ""

@@ -37,3 +37,45 @@ func TestAdviceFollowsTheFault(t *testing.T) {
 		wantPrefix(t, fault, o.Health().Next, want)
 	}
 }
+
+func TestLostMajorityKeepsTheEvidence(t *testing.T) {
+	for err, want := range map[string]string{
+		"handshake: tls: x509: unknown authority\ndial tcp: timeout": "(n2 and n3: a certificate is rejected: x509: unknown authority)",
+		"dial tcp: connection refused; note: a certificate is gone":  "(n2 and n3: connection refused; note: a certificate is gone)",
+		"connection refused; note: x509: certificate has expired":    "(n2 and n3: connection refused; note: x509: certificate has expired)",
+	} {
+		o := overviewOf("n1", "n2!", "n3!")
+		o.Members[1].Err, o.Members[2].Err = err, err
+		if got := o.Findings(); len(got) != 1 || !strings.HasSuffix(got[0].Problem, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestAdviceFollowsTheFailure(t *testing.T) {
+	for failure, want := range map[string]string{
+		"it cannot use its setting client-addr: address already in use":             "free the port",
+		"another process has locked its data directory, and address already in use": "stop the other process",
+		"it cannot use its setting tls-key: permission denied":                      "the permissions",
+		"write 1.wal: no space left on device":                                      "free disk space",
+		"wal: unsupported format version":                                           "the newest version",
+		"feature level 9, but this program supports at most level 4":                "the newest version",
+		"its settings have the unknown name a":                                      "correct the setting",
+		"1.wal is damaged; start this member with --rejoin":                         "check the disk",
+		"1.wal is damaged; remove this member from its cluster":                     "check the disk",
+		"something new": "remove this cause, and start n3 again",
+	} {
+		for n2, serves := range map[string]bool{"n2": true, "n2!": false} {
+			o := overviewOf("n1", n2, "n3!")
+			o.Members[2].Failure = failure
+			got := o.Findings()[0].Next
+			mayRejoin := serves && strings.Contains(failure, "--rejoin")
+			if !strings.Contains(got, want) || strings.Contains(got, "--rejoin") != mayRejoin {
+				t.Errorf("%s, with %s: got %q, want %q", failure, n2, got, want)
+			}
+			if !serves {
+				wantPrefix(t, failure, got, "start n2 again")
+			}
+		}
+	}
+}

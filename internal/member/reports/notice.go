@@ -82,6 +82,6 @@ func addNotice(view *kv.MemberOverview, err error, byID map[kv.MemberID]*memberS
 	case isGone && n.IsFailure:
 		view.Failure = cmp.Or(view.Failure, n.Text)
 	case isGone || mayBeGone || n.AtStart:
-		view.Err += "; " + n.Text
+		view.Err += "; note: " + n.Text // package kv splits the error at these words
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -307,6 +308,9 @@ func newOverview(members []kv.Member, results []statusResult) (o kv.Overview) {
 			for _, s := range byID {
 				view.Failure = max(view.Failure, s.Failures[m.ID])
 				view.LostData = view.LostData || slices.Contains(s.WithoutData, m.ID)
+			}
+			if strings.Contains(view.Err, "is starting") && strings.HasPrefix(view.Failure, "cannot start: ") {
+				view.Failure = "" // of an earlier or a second process, because the sender has no open peer port
 			}
 			addNotice(&view, results[i].err, byID)
 		}

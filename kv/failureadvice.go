@@ -1,0 +1,47 @@
+package kv
+
+import "strings"
+
+var damageWords = []string{"is damaged", "has lost acknowledged entries"}
+
+// failureRemedies identifies the cause in [MemberOverview.Failure] by its words. The first matching
+// entry applies.
+var failureRemedies = []struct {
+	words  []string
+	remedy string
+}{
+	{[]string{"input/output error", "read-only file system"}, diskRemedy},
+	{[]string{"has locked its data directory", "data directory is in use"}, "stop the other process that uses the data directory"},
+	{[]string{"address already in use"}, "free the port ('ss -ltnp' shows its process) or correct the address"},
+	{[]string{"permission denied", "instead of 0600"}, "correct the owner or the permissions"},
+	{[]string{"no space left", "quota exceeded"}, "free disk space outside the data directory"},
+	{[]string{"unsupported format version", "has data format", "supports at most level"}, "install the newest version that a member ran"},
+	{damageWords, "check the disk and that the right volume is mounted"},
+	{[]string{"its setting"}, "correct the setting or its file"},
+}
+
+const diskRemedy = "repair the disk or the file system of NAME (see the kernel's log)"
+
+// restartAdvice returns the steps that make m run again. NAME stands for the member.
+func (m *MemberOverview) restartAdvice(hasMajority bool) string {
+	if m.Failure == "" {
+		return "start NAME again"
+	}
+	remedy := "remove this cause"
+	for _, r := range failureRemedies {
+		if containsAny(m.Failure, r.words) {
+			remedy = r.remedy
+			break
+		}
+	}
+	next := remedy + ", and start NAME again"
+	switch isDamaged := containsAny(m.Failure, damageWords); {
+	case isDamaged && !hasMajority:
+		next += ", but keep the damaged data unless a majority serves"
+	case isDamaged && strings.Contains(m.Failure, "--rejoin"): // 'concord etcd' lacks this flag
+		next += "; if the damage remains, start it with --rejoin"
+	case remedy == diskRemedy && hasMajority:
+		next += "; " + removalAdvice(m)
+	}
+	return next
+}
