@@ -126,7 +126,7 @@ func (n *Node) newBootstrapper(store *bootstrapStore, h *peerHandler) (*bootstra
 	}
 	b, err := bootstrap.New(bootstrap.Config{
 		Settings: set, Record: record, Client: bootstrapClient{Transport: n.transport}, Store: store, Logger: n.log,
-		OnWaiting: n.cfg.OnWaiting, OnDuplicate: n.addConflict,
+		OnWaiting: n.cfg.OnWaiting, OnDuplicate: n.addConflict, Observations: n.discovery.observations,
 		Passive: passive, Unit: peercall.Unit(n.cfg.ElectionTimeout), MayExist: n.discovery.whyClusterMayExist,
 		Leaderless: func() bool {
 			serving := h.node.Load()

@@ -54,6 +54,9 @@ type Config struct {
 	// MayExist returns why discovery cannot rule out that a cluster exists, or "". It must not call
 	// the Bootstrapper. Optional.
 	MayExist func() string
+	// Observations describes why other processes are missing, the most useful text first. It may
+	// change failed, the last error of each address. It must not call the Bootstrapper. Optional.
+	Observations func(failed map[string]error) []string
 	// OnWaiting is called with the reason why the bootstrap is not complete, each time that the
 	// reason changes. It must not call the Bootstrapper. Optional.
 	OnWaiting func(reason string)

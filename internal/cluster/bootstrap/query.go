@@ -8,6 +8,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/concord-kv/concord/internal/sys/backoff"
@@ -194,8 +195,8 @@ func (b *Bootstrapper) waitingReason(problems map[string]error) string {
 	mayExist := b.whyClusterMayExist()
 	switch {
 	case b.cfg.JoinOnly:
-		reason = "waiting for a member of the existing cluster, because this member has no data and never forms a cluster (join-only); " +
-			"if the members run, add the current address of one to the setting 'join', and restart this member; " +
+		reason = "waiting for a member of the existing cluster, because this member has no data and never forms a cluster (join-only)" +
+			b.observations() + "; if the members run, add the current address of one to the setting 'join', and restart this member; " +
 			"if all members have lost their data, restore a backup"
 	case b.machine.seesFormerMember():
 		reason = "not forming a cluster, because another process was a member of one, and waits to join it again; " +
@@ -203,7 +204,7 @@ func (b *Bootstrapper) waitingReason(problems map[string]error) string {
 	case mayExist != "":
 		reason = "not forming a cluster yet, because one may exist: " + mayExist
 	case b.cfg.Peers == nil && found < b.cfg.Expect:
-		reason = fmt.Sprintf("waiting for more members: found %d of the %d that form the cluster", found, b.cfg.Expect)
+		reason = fmt.Sprintf("waiting for more members: found %d of the %d that form the cluster%s", found, b.cfg.Expect, b.observations())
 		if found == 1 {
 			reason += "; start the others with the same cluster name and secret; " +
 				"if the network has no multicast, also with the address of a member (--join)"
@@ -217,6 +218,24 @@ func (b *Bootstrapper) waitingReason(problems map[string]error) string {
 		separator = ", "
 	}
 	return reason
+}
+
+// observations returns up to three [Config.Observations] in parentheses, or "". mu must be held.
+func (b *Bootstrapper) observations() string {
+	if b.cfg.Observations == nil {
+		return ""
+	}
+	failed := map[string]error{}
+	for addr, t := range b.targets { // the order does not matter
+		if t.name == "" && t.err != nil && !errors.Is(t.err, ErrStarting) {
+			failed[addr] = t.err
+		}
+	}
+	all := b.cfg.Observations(failed)
+	if len(all) == 0 {
+		return ""
+	}
+	return " (" + strings.Join(all[:min(len(all), 3)], ", ") + ")"
 }
 
 // logInterval limits how often problems with the same process are logged. Without it, two
