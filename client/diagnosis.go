@@ -37,6 +37,9 @@ func (c *Client) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (kv.Diagno
 	if d.Serving && len(d.Missing) == 0 { // otherwise a finding explains the silent endpoints
 		own = append(own, endpointFindings(views)...)
 	}
+	for _, v := range views {
+		own = append(own, explainOtherProcess(d.Findings, best.status, v)...)
+	}
 	for _, f := range own {
 		d.Findings = insertFinding(d.Findings, f)
 	}
@@ -93,20 +96,46 @@ func (c *Client) askAbsentMembers(ctx context.Context, findings []kv.Finding, st
 	}
 }
 
+// explainOtherProcess completes the finding about an absent member whose endpoint is starting,
+// or serves another cluster. It returns a new finding for any other endpoint that is starting.
+func explainOtherProcess(findings []kv.Finding, status wire.Status, v endpointView) []kv.Finding {
+	i := slices.IndexFunc(findings, func(f kv.Finding) bool {
+		return slices.ContainsFunc(status.Members, func(m wire.MemberStatus) bool {
+			return !m.Answered && advertises(m, v.endpoint.target) && reportsAbsence(f, m.Name)
+		})
+	})
+	process, reason := "the process at "+v.endpoint.label(), startingReason(v.err)
+	switch {
+	case reason != "" && i < 0:
+		return []kv.Finding{kv.NewFinding("endpoint", v.endpoint.address, process+" is still starting: "+reason, "wait, or correct this cause")}
+	case reason != "":
+		reason, _, _ = strings.Cut(reason, "; ") // its advice does not know the state of the cluster
+		findings[i].Problem += "; " + process + " is still starting: " + reason
+	case i >= 0 && v.err == nil && v.status.Cluster != status.Cluster:
+		findings[i].Problem += "; " + process + " serves as another cluster"
+	}
+	return nil
+}
+
 func reportsAbsence(f kv.Finding, member string) bool {
 	if f.Ended != 0 || f.Symptom {
 		return false
 	}
-	isAboutMember := f.Subject == member && slices.Contains([]string{"member_down", "no_report", "unresponsive", "peer_port"}, f.Kind)
+	kinds := []string{"member_down", "no_report", "unresponsive", "peer_port", "other_secret"}
+	isAboutMember := f.Subject == member && slices.Contains(kinds, f.Kind)
 	return isAboutMember || f.Kind == "no_majority"
 }
 
 // explainAbsence adds what an absent member says about itself: its status, and its own findings.
 func explainAbsence(f *kv.Finding, member string, status wire.Status, own []kv.Finding) {
+	lacksPeers := func(o kv.Finding) bool {
+		return o.Ended == 0 && strings.Contains(o.Problem, "was started without their addresses")
+	}
 	cause := slices.IndexFunc(own, func(o kv.Finding) bool {
 		subject, _, _ := strings.Cut(o.Subject, ":") // a file can follow the name
 		canIsolate := slices.Contains([]string{"address", "certificate_expired", "descriptors", "system_limit", "peer_port"}, o.Kind)
-		return canIsolate && subject == member && o.Ended == 0
+		isCause := canIsolate || lacksPeers(o)
+		return isCause && subject == member && o.Ended == 0
 	})
 	var unreached []string
 	for _, m := range status.Members {
@@ -116,7 +145,7 @@ func explainAbsence(f *kv.Finding, member string, status wire.Status, own []kv.F
 	}
 	runs := "; " + member + " runs and answers this client"
 	switch {
-	case f.Kind == "no_majority":
+	case f.Kind == "no_majority" && !slices.ContainsFunc(own, lacksPeers):
 		f.Problem += runs
 	case cause >= 0:
 		f.Problem += runs + ": " + own[cause].Problem

@@ -101,3 +101,53 @@ func TestDiagnosisComparesTheClockOfTheCaller(t *testing.T) {
 		s.Close()
 	}
 }
+
+func TestDiagnosisKeepsWhatAnotherEndpointSays(t *testing.T) {
+	starting := wire.Error{Code: "unavailable", Message: "the member does not serve requests yet: waiting for n9"}
+	for _, test := range []struct {
+		response   any
+		kind, want string
+	}{
+		{starting, "member_down", "is still starting: waiting for n9"},
+		{starting, "no_majority", "is still starting: waiting for n9"},
+		{starting, "", "is still starting: waiting for n9"},
+		{wire.Status{Cluster: "b"}, "other_secret", "serves as another cluster"},
+	} {
+		other := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			if _, fails := test.response.(wire.Error); fails {
+				w.WriteHeader(http.StatusServiceUnavailable)
+			}
+			_ = json.NewEncoder(w).Encode(test.response)
+		}))
+		t.Cleanup(other.Close)
+		status, diagnosis := wire.Status{Cluster: "a", Health: wire.Health{Serving: true}}, kv.Diagnosis{Serving: true}
+		if test.kind != "" {
+			status.Members = []wire.MemberStatus{{Member: wire.Member{ID: "3", Name: "n3", ClientAddrs: []string{other.URL}}}}
+			diagnosis = kv.Diagnosis{Missing: []string{"n3"}, Findings: []kv.Finding{kv.NewFinding(test.kind, "n3", "silent", "")}}
+		}
+		leader := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			_ = json.NewEncoder(w).Encode(map[string]any{wire.GetStatus.Path: status, wire.GetDiagnosis.Path: diagnosis}[r.URL.Path])
+		}))
+		t.Cleanup(leader.Close)
+		c, err := New(Config{Endpoints: []string{leader.URL, other.URL}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		d, err := c.Diagnose(t.Context(), kv.DiagnosisRequest{})
+		if err != nil || len(d.Findings) != 1 || !strings.Contains(d.Findings[0].Problem, test.want) {
+			t.Errorf("%s: got %v (%v), want %q", test.kind, d.Findings, err, test.want)
+		}
+		_ = c.Close()
+	}
+}
+
+func TestMemberWithoutPeersKeepsItsCause(t *testing.T) {
+	own := kv.NewFinding("leader", "n3", "this member was started without their addresses", "add --peers")
+	for _, kind := range []string{"member_down", "no_majority"} {
+		f := kv.NewFinding(kind, "n3", "silent", "start it")
+		explainAbsence(&f, "n3", wire.Status{}, []kv.Finding{own})
+		if !strings.Contains(f.String(), own.String()) {
+			t.Errorf("got %q, want %q", f, own)
+		}
+	}
+}

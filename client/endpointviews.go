@@ -93,6 +93,8 @@ func endpointFindings(views []endpointView) (found []kv.Finding) {
 	for _, v := range views {
 		f := kv.Finding{Kind: "endpoint", Subject: v.endpoint.address}
 		switch label := v.endpoint.label(); {
+		case startingReason(v.err) != "": // see explainOtherProcess
+			continue
 		case v.err != nil:
 			reason := strings.TrimPrefix(v.err.Error(), noneReached+label+": ")
 			f.Problem = fmt.Sprintf("all members run, but this client cannot use the endpoint %s: %s", label, reason)
@@ -110,11 +112,15 @@ func endpointFindings(views []endpointView) (found []kv.Finding) {
 	return found
 }
 
+func advertises(m wire.MemberStatus, addr string) bool {
+	return slices.ContainsFunc(m.ClientAddrs, func(listed string) bool { return listed == addr || strings.HasSuffix(listed, "//"+addr) })
+}
+
 // describeUnlisted returns the addresses of the voters if no member advertises addr, or else "".
 func describeUnlisted(addr string, s wire.Status) string {
 	var voters []string
 	for _, m := range s.Members {
-		if slices.ContainsFunc(m.ClientAddrs, func(listed string) bool { return listed == addr || strings.HasSuffix(listed, "//"+addr) }) {
+		if advertises(m, addr) {
 			return ""
 		}
 		if !m.Learner && len(m.ClientAddrs) > 0 {

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"strings"
@@ -107,6 +108,12 @@ func classifyHandshake(err error) error {
 		return ErrNoTLS
 	}
 	return nil
+}
+
+// startingReason returns what a starting member waits for, or "". Its HTTP error has no own code.
+func startingReason(err error) string {
+	_, reason, _ := strings.Cut(fmt.Sprint(err), "does not serve requests yet: ")
+	return reason
 }
 
 func unavailable(message string, causes ...error) *kv.Error {
