@@ -3,6 +3,8 @@ package member
 import (
 	"context"
 	"net"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -54,4 +56,24 @@ func TestOthersLearnWhyAMemberHasStopped(t *testing.T) {
 	if n3 := o.Members[2]; n3.Failure != "" || !strings.Contains(n3.Err, "may prevent its start: no secret") {
 		t.Errorf("got the failure %q and the error %q", n3.Failure, n3.Err)
 	}
+}
+
+type singleUseListener struct{ net.Listener }
+
+func (singleUseListener) Again() (net.Listener, error) { return nil, net.ErrClosed }
+
+func TestOthersLearnWhyASecondAttemptCannotStart(t *testing.T) {
+	t.Parallel()
+	c := newTestClusterOn(t, realNetwork{t}, 3, slowElections())
+	c.openAll()
+	c.close(2)
+	checkErr(t, "lose the log", os.RemoveAll(filepath.Join(c.dirs[2], "wal")), nil)
+	rejoin := func(cfg *Config) {
+		cfg.Rejoin = true
+		cfg.PeerListener = singleUseListener{succeeds[net.Listener](t)(net.Listen("tcp", c.peers["n3"]))}
+	}
+	if _, err := openWith(t.Context(), c.dirs[2], append(c.options(2), rejoin)...); !WasReported(err) {
+		t.Fatalf("the error %v was not reported", err)
+	}
+	c.waitStatus(0, "cannot start: reopen the listener")
 }

@@ -46,7 +46,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 			// data, so this loop could otherwise run forever.
 			discarded = true
 			if err := cfg.discardData(discard); err != nil {
-				return nil, err
+				return nil, reportOpenError(ctx, cfg, err)
 			}
 		case errors.Is(err, errNewID): // the attempt has saved a new ID in member.json
 		case errors.Is(err, errNewAddrs):
@@ -59,7 +59,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 			return nil, reportOpenError(ctx, cfg, err)
 		}
 		if err := cfg.reopenListener(); err != nil {
-			return nil, err
+			return nil, reportOpenError(ctx, cfg, err)
 		}
 	}
 }

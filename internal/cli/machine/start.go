@@ -130,6 +130,9 @@ func (m *machine) runForeground(ctx context.Context, state *setup.State, s *daem
 	case <-serving:
 		return false, err
 	default:
+		if err != nil {
+			s.ReportFailedStart(ctx, err)
+		}
 		return err != nil, err
 	}
 }

@@ -2,14 +2,17 @@ package machine
 
 import (
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cluster/secret"
 	"github.com/concord-kv/concord/internal/daemon"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/internal/setup/profile"
@@ -88,4 +91,26 @@ func TestConflictAtStartHasItsOwnAdvice(t *testing.T) {
 	if got := out.String(); !strings.Contains(got, "move their data directories away") || strings.Contains(got, "--peer-addr") {
 		t.Errorf("got %q, want the advice for two clusters", got)
 	}
+}
+
+func TestFailedStartInTheForegroundIsReported(t *testing.T) {
+	other, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer other.Close()
+	m, s := &machine{Layout: setup.Layout{Dir: t.TempDir()}}, daemon.DefaultSettings()
+	t.Chdir(m.Dir)
+	s.DataDir, s.Log.Level = m.Dir, "invalid"
+	s.ClientAddr = other.Addr().String()
+	s.Cluster.Name, s.Cluster.Secret, s.Cluster.Join = "test", secret.New(), []string{other.Addr().String()}
+	if failed, err := m.runForeground(t.Context(), nil, &s, nil); !failed {
+		t.Fatalf("the start has not failed: %v", err)
+	}
+	_ = other.SetDeadline(time.Now().Add(time.Second))
+	report, err := other.Accept()
+	if err != nil {
+		t.Fatalf("the other member got no report: %v", err)
+	}
+	_ = report.Close()
 }
