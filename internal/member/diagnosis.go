@@ -17,6 +17,7 @@ func (n *Node) newDoctor() *doctor.Doctor {
 		Machine: n.machine, Transport: n.transport, Reports: n.Reporter, Access: n.Access, Watches: n.watches, Events: n.events,
 		Peers: n.peerClient(), Log: n.log, Store: localReader{Node: n}, Attempts: n.attempts, OperatorManaged: n.cfg.OperatorManaged,
 		HasPeerList: n.cfg.Cluster.Name == "", PeerAddr: n.cfg.PeerAddr,
+		Autopilot: func() []string { return n.LastDecision().Explanation },
 		GossipAddr: func(id kv.MemberID) string {
 			if n.discovery == nil {
 				return ""

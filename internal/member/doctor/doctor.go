@@ -52,6 +52,8 @@ type Host struct {
 	GossipAddr func(kv.MemberID) string
 	// BrokenSources returns the sources of discovery that cannot be read.
 	BrokenSources func() []discovery.Problem
+	// Autopilot returns the explanation of its last decision. Only the leader has one.
+	Autopilot func() []string
 }
 
 // Doctor implements [wiring.Doctor].

@@ -42,11 +42,7 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 	self.Report = r
 	self.Learner = r.Role == kv.LearnerRole
 	e.all = self.Findings()
-	crash := cmp.Or(e.crash.Load(), &unknownCrash)
-	endedBadly := e.crashed || crash.Recurs
-	if endedBadly && r.UpTime < wiring.Linger {
-		e.add("crash", h.Name, crash.Next, "%s has started after a crash: %s", h.Name, crash.Cause)
-	}
+	e.checkCrash(r.UpTime)
 	if f, err := os.Open(os.DevNull); err == nil {
 		_ = f.Close() // nothing was written
 	} else if posix.LacksDescriptors(err) {
@@ -102,6 +98,22 @@ func (e *ownExamination) checkMemory(r *kv.MemberReport, oldRevisionBytes int64)
 	if r.MemoryLimit > 0 && !r.MemoryFull && needed > r.MemoryLimit/5*4 {
 		e.add("memory_low", e.host.Name, "give it more memory and raise its limit, or delete keys",
 			"%s needs %d MiB, and has almost reached its memory limit of %d MiB", e.host.Name, needed>>20, r.MemoryLimit>>20)
+	}
+}
+
+// checkCrash reports a crash of the previous process, for longer if it is the second in an hour.
+func (e *ownExamination) checkCrash(upTime time.Duration) {
+	name, crash := e.host.Name, cmp.Or(e.crash.Load(), &unknownCrash)
+	endedBadly := e.crashed || crash.Recurs
+	if !endedBadly || upTime >= untilNoticed {
+		return
+	}
+	crashes := slices.DeleteFunc(e.since(time.Hour+upTime).Findings, func(f episode) bool { return f.Kind != "crash" })
+	if upTime < wiring.Linger {
+		e.add("crash", name, crash.Next, "%s has started after a crash: %s", name, crash.Cause)
+	} else if len(crashes) >= 2 {
+		e.add("crash", name, crash.Next, "%s has started after a crash %d times within an hour: %s", name, len(crashes), crash.Cause)
+		e.all[len(e.all)-1].Ended = now() // the finding lingers
 	}
 }
 

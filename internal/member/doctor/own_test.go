@@ -89,3 +89,20 @@ func TestSlowRequestsNameTheCPUAndTheLoad(t *testing.T) {
 		}
 	}
 }
+
+func TestSecondCrashRemainsAFinding(t *testing.T) {
+	e := newExamination()
+	e.crashed = true
+	for _, want := range []string{"", "2 times within an hour"} {
+		e.checkCrash(time.Second)
+		e.setCurrent(e.all)
+		e.all = nil
+		e.checkCrash(untilNoticed)
+		e.checkCrash(time.Minute)
+		checkFound(t, e.all, want)
+		if want != "" && len(e.all) > 0 && e.all[0].Ended == 0 {
+			t.Error("the crash ranks as a current problem")
+		}
+		e.setCurrent(nil)
+	}
+}

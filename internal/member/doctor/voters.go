@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/concord-kv/concord/kv"
 )
@@ -26,7 +27,8 @@ func (d *Doctor) missingVoters(leader *kv.MemberReport) []kv.Finding {
 		return nil
 	}
 	problem := fmt.Sprintf("the cluster has only %d of %d planned voters", voters, target)
-	next := voterAdvice(len(members) >= target, leader.KeyIDs)
+	explanation := strings.Join(d.host.Autopilot(), "; ")
+	next := voterAdvice(len(members) >= target, explanation != "", leader.KeyIDs)
 	if r := d.removals.latest.Load(); r != nil {
 		problem += ": " + r.String()
 		next = "a removed member can return only as a new one: " + next
@@ -34,8 +36,23 @@ func (d *Doctor) missingVoters(leader *kv.MemberReport) []kv.Finding {
 	if reason, remedy := promotionObstacle(members, state.Settings().Autopilot); reason != "" {
 		problem += "; " + reason
 		next = remedy + "; otherwise " + next
+	} else if explanation != "" && len(members) > voters {
+		problem += "; the autopilot says: " + explanation
 	}
-	return []kv.Finding{kv.NewFinding("voters", "", problem, next)}
+	return []kv.Finding{withRejectedProcess(kv.NewFinding("voters", "", problem, next), d.found("own"))}
+}
+
+// withRejectedProcess adds a process that may be the missing voter. Its own finding is an info.
+func withRejectedProcess(f kv.Finding, others []kv.Finding) kv.Finding {
+	for _, other := range others {
+		isRejected := other.Kind == "stray_requests" && strings.Contains(other.Problem, "is not accepted as a member")
+		if isRejected || other.Kind == "stranger" {
+			f.Problem += "; " + other.Problem
+			f.Next = "if that process should be a member, correct its cluster name, secret or certificates; otherwise " + f.Next
+			break
+		}
+	}
+	return f
 }
 
 // explainMissingSpare adds to the finding about a lost voter why no learner replaces it.
@@ -65,9 +82,11 @@ func promotionObstacle(members []kv.Member, hasAutopilot bool) (reason, remedy s
 	return reason, remedy
 }
 
-func voterAdvice(hasEnoughMembers bool, keys *kv.KeyReport) string {
+func voterAdvice(hasEnoughMembers, isExplained bool, keys *kv.KeyReport) string {
 	const orLower = "; to plan fewer voters, use 'concord cluster autopilot --voters'"
 	switch {
+	case hasEnoughMembers && isExplained:
+		return "make sure that the learners run, and wait until they have caught up" + orLower
 	case hasEnoughMembers:
 		return "'concord cluster autopilot' shows why a learner has no vote" + orLower
 	case keys != nil && len(keys.Authorities) > 0:

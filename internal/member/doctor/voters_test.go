@@ -18,3 +18,16 @@ func TestMissingVoteIsExplained(t *testing.T) {
 		}
 	}
 }
+
+func TestMissingVoterMayBeARejectedProcess(t *testing.T) {
+	for other, want := range map[kv.Finding]bool{
+		{Kind: "stranger", Problem: "another secret"}:                       true,
+		{Kind: "stray_requests", Problem: "it is not accepted as a member"}: true,
+		{Kind: "stray_requests", Problem: "an unknown path"}:                false,
+		{Kind: "voters", Problem: "it is not accepted as a member"}:         false,
+	} {
+		if got := withRejectedProcess(kv.Finding{}, []kv.Finding{other}); strings.Contains(got.Problem, other.Problem) != want {
+			t.Errorf("with %q: got %q", other, got)
+		}
+	}
+}
