@@ -59,7 +59,7 @@ incident_installed_replaced_authority() {
 incident_exposed_secret() {
 	install -m 644 secret exposed
 	sleep 2 && stop 3 && start 3 --secret-file exposed
-	finds 'n3 has failed.*mode 0644.*chmod 600' 'remove the cause'
+	finds 'n3 has failed.*mode 0644.*chmod 600' 'the permissions'
 	chmod 600 exposed && start 3 --secret-file exposed && recovers
 }
 

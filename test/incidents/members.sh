@@ -61,7 +61,7 @@ prepare_renamed_host() { list_peers; }
 incident_renamed_host() { fails_to_start 'peers does not contain this member' --name db-3; }
 incident_partial_copy() {
 	sleep 2 && stop 3 && mv n3/data n3/old && mkdir n3/data && cp -a n3/old/*/ n3/data && start 3
-	finds 'n3 has failed .*no member.json: restore that file' 'remove the cause'
+	finds 'n3 has failed .*no member.json: restore that file' 'remove this cause'
 	stop 3 || true # the process can have ended
 	cp -an n3/old/. n3/data && start 3 && recovers
 }
@@ -76,4 +76,18 @@ incident_never_vote() {
 	start 4 --never-vote && await prints n4 c cluster members && stop 3 && c cluster remove n3
 	finds 'n4 has the setting never-vote' 'restart it without this setting'
 	restart 4 && recovers
+}
+incident_replacement_with_other_secret() {
+	stop 3 && c cluster remove n3 && c init other && start 4 --secret-file other/secret
+	CONCORD_ENDPOINTS+=,10.0.0.4:2379
+	finds 'planned voters.*10.0.0.4' 'correct its cluster name, secret'
+	await prints '10.0.0.4:2379 is still starting.*10.0.0.1:2380 has another secret' c doctor
+	restart 4 && recovers
+}
+prepare_forgotten_peers() { list_peers; }
+incident_forgotten_peers() {
+	CONCORD_ENDPOINTS+=,10.0.0.3:2379
+	stop 3 && launch 3 serve --env prod --name n3 --data-dir n3/data --insecure --root-token-file root --client-addr :2379
+	finds 'n3 runs.*started without their addresses' 'start it with --peers'
+	restart 3 && recovers
 }

@@ -124,7 +124,7 @@ incident_deleted_directory() {
 	rm -r n3/data && keep c put k v
 	finds 'n3.*data directory was deleted' 'move it back'
 	wait "${pids[3]}" || true
-	finds 'n3 .*start this member again' 'log names the next step'
+	finds 'n3 .*start this member again' 'start n3 again'
 	touch repaired && start 3 && recovers
 }
 incident_own_certificate() {
@@ -187,22 +187,22 @@ incident_full_backups() {
 	expect 'storage of the backups is full' 'enlarge it' mount -o remount,size=400m n4
 }
 
-# fails_to_start PATTERN FLAG... starts n3 with further flags.
+# fails_to_start PATTERN FLAG... starts n3 with further flags. The variable remedy is the advice.
 fails_to_start() {
 	sleep 2 && stop 3 && start 3 "${@:2}"
 	wait "${pids[3]}" || true
-	finds "n3 has failed .cannot start: .*$1" 'remove the cause'
+	finds "n3 has failed .cannot start: .*$1" "${remedy:-correct the setting}.*start n3 again"
 	start 3 && recovers
 }
 incident_misspelled_setting() { echo 'log-levl: info' >n3.yaml && fails_to_start 'unknown name log-levl' --config n3.yaml; }
 incident_missing_certificate() { fails_to_start 'tls-cert.*no such file' --tls-cert gone.pem --tls-key gone.key; }
-incident_taken_port() { fails_to_start 'address already in use' --client-addr :2380; }
+incident_taken_port() { remedy='free the port' fails_to_start 'address already in use' --client-addr :2380; }
 incident_foreign_address() { fails_to_start 'client-addr.*cannot assign' --client-addr 10.0.0.33:2379; }
 incident_installed_misspelled_setting() {
 	c login --refresh # the profile needs the addresses of the other members
 	sleep 2 && stop 1 && sed -i '1i log-levl: info' n1/member/concord.yaml
 	prints 'unknown setting' on 1 env -C n1/member "$CONCORD" serve --config concord.yaml
-	finds 'n1 has failed .*unknown name log-levl' 'remove the cause'
+	finds 'n1 has failed .*unknown name log-levl' 'correct the setting'
 }
 incident_unmounted_volume() {
 	stop 3 && start_empty 3 && sleep 40

@@ -4,11 +4,11 @@
 
 incident_unknown_flag() { fails_to_start 'unknown name snapshot-count' --snapshot-count 5; }
 incident_invalid_combination() { fails_to_start 'join-only and --bootstrap-expect cannot be combined' --join-only; }
-incident_wrong_directory() { fails_to_start 'not a directory' --data-dir secret/data; }
+incident_wrong_directory() { remedy='remove this cause' fails_to_start 'not a directory' --data-dir secret/data; }
 incident_installed_unparsable_settings() {
 	sleep 2 && stop 3 && cd n3/member && sed -i '1i log-level: a: b' concord.yaml || return
 	prints 'settings file' on 3 "$CONCORD" serve --config concord.yaml
-	finds 'n3 has failed .*cannot parse its settings file' 'remove the cause'
+	finds 'n3 has failed .*cannot parse its settings file' 'correct the setting'
 	sed -i 1d concord.yaml && launch 3 serve --config concord.yaml && recovers
 }
 incident_locked_directory() {
@@ -20,7 +20,7 @@ incident_locked_directory() {
 	flock -F n3/data/LOCK sleep 300 &
 	local holder=$!
 	sleep 1 && start 3
-	finds 'n3 has failed .*data directory is in use' 'remove the cause'
+	finds 'n3 has failed .*data directory is in use' 'stop the other process'
 	kill $holder && start 3 && recovers
 }
 incident_stop_signal() { stop 3 && expect 'n3 .*stopped cleanly after a signal' 'start n3 again' start 3; }
@@ -30,10 +30,26 @@ incident_deleted_secret() {
 	finds 'n3 .*may prevent its start.*secret-file: no such file' 'start n3 again'
 	cp secret own && start 3 --secret-file own && recovers
 }
+incident_majority_cannot_start() {
+	sleep 2 && stop 2 && stop 3 && start 3 --snapshot-count 5
+	await first 'no majority.*unknown name.*n2: connection refused.*stopped cleanly' >found
+	grep 'next: start n2 again; or correct the setting.*start n3 again' output
+	start 3 && await c put k v
+	start 2 && recovers
+}
+incident_installed_taken_port() {
+	sleep 2 && stop 3
+	CONCORD=python3 launch 3 -m http.server 2379 --directory n4
+	local holder=${pids[3]}
+	await curl -sf http://10.0.0.3:2379
+	join_cluster 3
+	finds 'n3 has failed .*address already in use' 'free the port'
+	kill "$holder" && join_cluster 3 && recovers
+}
 incident_hung_start() {
 	sleep 2 && stop 3 && mount_disk n4 && mv n3/data n4 && fsfreeze -f n4
 	start 3 --data-dir n4/data
-	finds 'n3 has failed .*file system .* has not responded' 'remove the cause'
+	finds 'n3 has failed .*file system .* has not responded' 'remove this cause'
 	fsfreeze -u n4 && recovers
 }
 incident_new_member_fails() {
@@ -53,12 +69,14 @@ incident_out_of_memory() {
 	start 3
 	finds 'n3 has started after a crash.*(out of|allocate) memory' 'more memory'
 	exhaust_memory
-	finds 'n3 has failed .*(out of|allocate) memory' 'remove the cause'
-	start 3 && recovers
+	finds 'n3 has failed .*(out of|allocate) memory' 'remove this cause'
+	start 3
+	finds 'n3 has started after a crash 2 times within an hour' 'more memory'
+	restart 3 && recovers
 }
 incident_file_size_limit() {
 	prlimit --pid "${pids[3]}" --fsize=500000 && fill 1
-	finds 'n3 has failed .*file too large' 'remove the cause'
+	finds 'n3 has failed .*file too large' 'remove this cause'
 	wait "${pids[3]}" || true
 	start 3
 	finds 'n3 has started .*file too large' 'remove this cause'
@@ -92,11 +110,11 @@ incident_etcd_starts() {
 	start_etcd 1 && start_etcd 2 && start_etcd 3
 	await c put kept yes
 	sleep 3 && stop 3 && start_etcd 3 --snapshot-cuont 5
-	finds 'n3 has failed .*unknown name snapshot-cuont' 'remove the cause'
+	finds 'n3 has failed .*unknown name snapshot-cuont' 'correct the setting'
 	start_etcd 3 --cert-file gone.pem --key-file gone.key
-	finds 'n3 has failed .*cert-file: no such file' 'remove the cause'
+	finds 'n3 has failed .*cert-file: no such file' 'correct the setting'
 	mv n3/etcd n3/away && start_etcd 3 --initial-cluster-state existing
-	finds 'n3 has failed .*another data directory' 'remove the cause'
+	finds 'n3 has failed .*another data directory' 'remove this cause'
 	wait "${pids[3]}" || true
 	rm -r n3/etcd && mv n3/away n3/etcd && start_etcd 3 && recovers
 }
