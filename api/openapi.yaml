@@ -3594,6 +3594,7 @@ components:
         duration_ms: {type: integer, format: int64, description: How long it has lasted in total; missing for events such as crashes.}
         symptom: {type: boolean, description: Its probable cause is the last finding before it that is no symptom.}
         key: {type: string, description: 'The prefix of a service, queue or quota.'}
+        detail: {type: string, description: Evidence that can contain names and the text of a program; only for root.}
     ClusterEvent:
       type: object
       required: [time_ms, member, text]

@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/grpc/credentials"
 
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/kv"
 )
@@ -110,9 +111,9 @@ func classifyHandshake(err error) error {
 	return nil
 }
 
-// startingReason returns what a starting member waits for, or "". Its HTTP error has no own code.
+// startingReason returns what a starting member waits for, or "".
 func startingReason(err error) string {
-	_, reason, _ := strings.Cut(fmt.Sprint(err), "does not serve requests yet: ")
+	_, reason, _ := strings.Cut(fmt.Sprint(err), wire.StartingPrefix)
 	return reason
 }
 

@@ -13,7 +13,7 @@ var failureRemedies = []struct {
 	{[]string{"input/output error", "read-only file system"}, diskRemedy},
 	{[]string{"has locked its data directory", "data directory is in use"}, "stop the other process that uses the data directory"},
 	{[]string{"address already in use"}, "free the port ('ss -ltnp' shows its process) or correct the address"},
-	{[]string{"permission denied", "instead of 0600"}, "correct the owner or the permissions"},
+	{[]string{"permission denied", "other users can access"}, "correct the owner or the permissions"},
 	{[]string{"no space left", "quota exceeded"}, "free disk space outside the data directory"},
 	{[]string{"unsupported format version", "has data format", "supports at most level"}, "install the newest version that a member ran"},
 	{damageWords, "check the disk and that the right volume is mounted"},

@@ -56,12 +56,12 @@ incident_old_tls_version() {
 	https 1 --tls-max 1.2 && recovers
 }
 incident_heartbeat_ratio() { fails_to_start 'heartbeat' --heartbeat-interval 1s; }
-incident_dangling_link() { ln -s gone/data link && fails_to_start 'symbolic link' --data-dir link; }
+incident_dangling_link() { ln -s gone/data link && remedy='remove this cause' fails_to_start 'symbolic link' --data-dir link; }
 prepare_der_certificate() { use_client_tls; }
 incident_der_certificate() { openssl x509 -in n3.pem -outform der -out n3.der && fails_to_start 'PEM data' --tls-cert n3.der; }
 incident_stray_variable() {
 	sleep 2 && stop 3 && CONCORD_VERSION=1 start 3
-	finds 'n3 has failed.*CONCORD_VERSION' .
+	finds 'n3 has failed.*CONCORD_VERSION' 'correct the setting'
 	start 3 && recovers
 }
 prepare_invalid_reload() { echo 'log-level: info' >settings.yaml && flags+=(--config settings.yaml); }

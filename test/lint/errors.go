@@ -11,7 +11,7 @@ import (
 // libraryErrors lists the files that may examine the message text of an error from another module,
 // because that error has no type that they could check.
 var libraryErrors = []string{
-	"client/errors.go", "client/failure.go", // gRPC, net/http and crypto/tls
+	"client/errors.go", "client/failure.go", // gRPC, net/http, crypto/tls, and released members
 	"internal/config/configfile/yamlsyntax.go", // the YAML parser
 	"internal/daemon/failedstart.go",           // crypto/tls
 	"internal/registry/probe.go",               // net/http

@@ -21,6 +21,10 @@ var GetDiagnosis = Endpoint[None, kv.Diagnosis]{
 	Description: "The member asks all other members. It does not need a quorum.",
 }
 
+// StartingPrefix begins the message with which a starting member refuses a request, and precedes
+// what the member waits for. It is part of the protocol, because the HTTP error has no own reason.
+const StartingPrefix = "the member does not serve requests yet: "
+
 // SettingFindings reports backup problems, and settings whose values differ between members.
 func SettingFindings(o *kv.Overview) (all []kv.Finding) {
 	all = newerBackups(o)

@@ -35,8 +35,8 @@ type Doctor interface {
 // Examinations contains the diagnostic checks that a server provides to a [Doctor].
 type Examinations struct {
 	// These functions look for problems. Own() runs on every member. Cluster() and Data() run only
-	// on the leader. Data() reads the stored keys and can be slow; these reads do not appear in the
-	// metrics.
+	// on the leader. Data() reads the stored keys and can be slow; its reads of keys do not appear
+	// in the metrics.
 	Own     func(self kv.Member) []kv.Finding
 	Cluster func(*kv.Overview) []kv.Finding
 	Data    func(context.Context, kv.KV) ([]kv.Finding, error)

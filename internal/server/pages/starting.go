@@ -110,7 +110,7 @@ func (s *Starting) SetReason(reason string) { s.reason.Store(&reason) }
 func (s *Starting) Reason() string { return *s.reason.Load() }
 
 func (s *Starting) text() string {
-	return "the member does not serve requests yet: " + *s.reason.Load()
+	return wire.StartingPrefix + *s.reason.Load()
 }
 
 // refuseCall rejects gRPC calls while the member starts. It picks a status that makes etcd's
