@@ -109,7 +109,7 @@ func WithUnknownName(err error, name string) error {
 // WithInvalidSetting marks err as caused by the value of a setting.
 func WithInvalidSetting(err error, name string) error {
 	cause := "its setting " + name + " has an invalid value"
-	if _, rule, found := strings.Cut(redact.Message(err.Error()), ": must be "); found {
+	if _, rule, found := strings.Cut(redact.Message(err), ": must be "); found {
 		cause += ": it must be " + rule
 	}
 	return WithPublicCause(err, cause)
@@ -131,7 +131,16 @@ var likeSettingName = regexp.MustCompile(`^([-_a-z]{1,30}|(CONCORD_)?[_A-Z]{1,30
 
 func (s *Settings) publicCause(err error) string {
 	values := map[string]string{}
-	eachSetting(s, func(name, _ string, field reflect.Value) { values[name], _ = field.Interface().(string) })
+	eachSetting(s, func(name, _ string, field reflect.Value) {
+		switch value := field.Interface().(type) {
+		case string:
+			values[name] = value
+		case []string:
+			values[name] = strings.Join(value, ",")
+		default:
+			values[name] = ""
+		}
+	})
 	return PublicCause(err, values)
 }
 
@@ -148,7 +157,7 @@ func PublicCause(err error, settings map[string]string) string {
 	if names := mentionedIn(err.Error(), settings); len(names) > 0 {
 		cause = "it cannot use its setting " + strings.Join(names, " or ")
 	}
-	return cause + ": " + redact.Message(err.Error(), slices.Collect(maps.Values(settings))...)
+	return cause + ": " + redact.Message(err, slices.Collect(maps.Values(settings))...)
 }
 
 // mentionedIn returns the settings whose name, file or address a message contains.

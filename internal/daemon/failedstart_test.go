@@ -113,3 +113,13 @@ func TestStopFindsAMissingSecret(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+func TestFailedStartHidesAPassphraseInPlaceOfItsFile(t *testing.T) {
+	for _, phrase := range []string{"correct-horse-battery", "correct horse", "horse"} {
+		s := DefaultSettings()
+		s.Auth.Token = "jwt,sign-method=HS256,priv-key=" + phrase
+		if got := s.publicCause(s.Check()); strings.Contains(got, "horse") || !strings.Contains(got, "auth-token") {
+			t.Errorf("got %q", got)
+		}
+	}
+}

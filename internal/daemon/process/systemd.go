@@ -152,7 +152,7 @@ func (s *Systemd) handleReload(log *slog.Logger) {
 	}
 	if err := s.Reload(); err != nil {
 		log.Error("received SIGHUP, but some files are invalid; the member continues with their previous content",
-			"error", err, "cause", redact.Message(err.Error()))
+			"error", err, "cause", redact.Message(err))
 	} else {
 		log.Info("received SIGHUP and loaded the log level, certificates and secrets again; other settings require a restart")
 	}

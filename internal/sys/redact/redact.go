@@ -3,6 +3,8 @@
 package redact
 
 import (
+	"errors"
+	"io/fs"
 	"net/netip"
 	"regexp"
 	"slices"
@@ -26,21 +28,22 @@ var (
 	quantity = regexp.MustCompile(`^-?\d{1,5}(\.\d{1,2})?(%|ms|[smhd]|[KMGT]?i?B)?$`)
 )
 
-// Message returns the plain words, small quantities and IP addresses with ports in message. An
-// ellipsis replaces all other text, and also words that are in double quotes or are the value of a
-// setting.
-func Message(message string, settings ...string) string {
+// Message returns the plain words, small quantities and IP addresses with ports in the message of
+// err. An ellipsis replaces all other text, and also words that are in double quotes, are a path,
+// or are a part of the value of a setting.
+func Message(err error, settings ...string) string {
+	message := err.Error()
+	if failure, ok := errors.AsType[*fs.PathError](err); ok { // a secret can stand in place of its file
+		message = strings.ReplaceAll(message, failure.Op+" "+failure.Path, failure.Op+" "+ellipsis)
+	}
 	message = quoted.ReplaceAllStringFunc(message, func(text string) string {
 		if isHarmless(strings.Trim(text, `"`)) {
 			return text
 		}
 		return ellipsis
 	})
-	longestFirst := func(a, b string) int { return len(b) - len(a) } // one can contain another
-	for _, value := range slices.SortedFunc(slices.Values(settings), longestFirst) {
-		if value = strings.TrimSpace(value); len(value) >= minSecretLength && !isHarmless(value) {
-			message = strings.ReplaceAll(message, value, ellipsis)
-		}
+	for _, value := range possibleSecrets(settings) {
+		message = strings.ReplaceAll(message, value, ellipsis)
 	}
 	words := strings.Fields(message)
 	for i, word := range words {
@@ -50,6 +53,22 @@ func Message(message string, settings ...string) string {
 		}
 	}
 	return strings.Join(slices.Compact(words), " ")
+}
+
+// possibleSecrets returns the values and their parts. The longest is first, because it can contain
+// another.
+func possibleSecrets(settings []string) (all []string) {
+	for _, value := range settings {
+		parts := strings.FieldsFunc(value, func(r rune) bool { return strings.ContainsRune(",=", r) })
+		for _, part := range append(parts, value) {
+			part = strings.TrimSpace(part)
+			if len(part) >= minSecretLength && !isHarmless(part) {
+				all = append(all, part)
+			}
+		}
+	}
+	slices.SortFunc(all, func(a, b string) int { return len(b) - len(a) })
+	return all
 }
 
 // isHarmless reports whether an input is certainly no secret.

@@ -3,6 +3,7 @@ package redact
 import (
 	"encoding/base64"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -23,7 +24,7 @@ func TestMessageKeepsTheReason(t *testing.T) {
 		if want == "" {
 			want = message
 		}
-		if got := Message(message, "correct horse", "correct horse battery\n", "10.0.0.3:53", "off"); got != want {
+		if got := Message(errors.New(message), "correct horse", "jwt,key=correct horse battery\n", "10.0.0.3:53", "off"); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
@@ -35,7 +36,7 @@ func TestMessageOmitsGeneratedSecrets(t *testing.T) {
 		data := make([]byte, 16)
 		_, _ = source.Read(data)
 		for _, secret := range []string{hex.EncodeToString(data), base64.RawStdEncoding.EncodeToString(data)} {
-			if got := Message(fmt.Sprintf("%s, '%[1]s' (%[1]s) key=%[1]s: %[1]q", secret)); strings.Contains(got, secret[:6]) {
+			if got := Message(fmt.Errorf("%s, '%[1]s' (%[1]s) key=%[1]s: %[1]q", secret)); strings.Contains(got, secret[:6]) {
 				t.Fatalf("got %q", got)
 			}
 		}
