@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
@@ -68,7 +69,10 @@ func TestFindingsNeedNoFailedHandler(t *testing.T) {
 
 func TestOnlyRootReceivesDetails(t *testing.T) {
 	need.Long(t)
-	f := newTenantMember(t)
+	node, err := concord.Open(t.Context(), t.TempDir()) // a simulated member records no findings
+	must(t, err)
+	t.Cleanup(func() { must(t, node.Close()) })
+	f := tenantMemberOf(t, nil, node)
 	root, monitor, web := f.token("admin", kv.RootName), f.token("monitor", kv.TelemetryRole), f.token("web", "app/")
 	diagnose := func(token, query string) string {
 		for range 50 {

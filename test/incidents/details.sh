@@ -35,7 +35,7 @@ incident_receive_limit() {
 }
 incident_schedule_off() {
 	mkdir backups && c backup schedule "$PWD/backups" && c backup schedule --off
-	expect 'backups were turned off' 'with the destination' follow 'backup schedule' "$PWD/backups"
+	expect 'backups were turned off' 'set the backup schedule again' c backup schedule "$PWD/backups"
 }
 prepare_storage_without_tls() { use_s3; }
 incident_storage_without_tls() {

@@ -31,7 +31,7 @@ func SettingFindings(o *kv.Overview) (all []kv.Finding) {
 	backups := fromBackups(o, time.Now())
 	if stored := storedSchedule(o); backups == nil && stored.Version > 0 && stored.Destination == "" {
 		all = append(all, kv.NewFinding("backups_off", "", "scheduled backups were turned off",
-			"if that was not meant to last, run 'concord backup schedule' with the destination"))
+			"if that was not meant to last, set the backup schedule again"))
 	}
 	for _, note := range backupNotes(backups, o) {
 		problem, next, _ := strings.Cut(note, "; ")

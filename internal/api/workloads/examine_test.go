@@ -127,19 +127,19 @@ func TestDetailOfMassFailure(t *testing.T) {
 
 func TestFailingAndDeadJob(t *testing.T) {
 	inScene(t, func(ctx context.Context, s *scene) {
-		q := coord.NewQueue(s.Node, "mails", coord.MaxAttempts(6))
+		q := coord.NewQueue(s.Node, "mails", coord.MaxAttempts(7))
 		s.check(q.Add(ctx, make([]byte, 1000)))
 		fail := func() {
 			j, err := q.Next(ctx)
 			s.check(j, err)
 			s.check(nil, j.Fail(ctx, "CANARY"))
 		}
-		for range 5 {
+		for range 6 {
 			s.want(10*time.Second, nothing)
 			fail()
 		}
 		s.want(0, nothing)
-		s.want(10*time.Second, "warning: .*keep failing.*5 attempts.*detail: .*CANARY")
+		s.want(10*time.Second, "warning: .*keep failing.*6 attempts.*detail: .*CANARY")
 		s.wantReadBelow(1000)
 		fail()
 		s.want(0, "1 dead.*detail: .*CANARY")

@@ -34,10 +34,10 @@ func (j *notableJobs) add(kind, entry string, k *kv.KeyValue) {
 }
 
 func (e *examination) checkFailedJobs(ctx context.Context, q coord.QueueInfo, jobs notableJobs) {
-	const minAttempts, next = 5, "with its name, 'concord queue ls' shows the reasons"
+	const minFailures, next = 5, "with its name, 'concord queue ls' shows the reasons"
 	entry := jobs.newestDead
 	switch {
-	case jobs.attempts >= minAttempts && e.age("failing", q.Name) >= shortWait:
+	case jobs.attempts > minFailures && e.age("failing", q.Name) >= shortWait: // the last attempt may still run
 		entry = jobs.mostAttempted
 		e.add("queue", q.Name, q.Name+"/", next+"; repair the worker, or remove an invalid job with 'concord queue rm'",
 			"jobs of the queue %q keep failing: %d being retried, with up to %d attempts; %d dead", q.Name, q.Failed, jobs.attempts, q.Dead)

@@ -10,7 +10,7 @@ import (
 )
 
 // checkRegistrations reports the first mistake in a service that has usable instances.
-func (e *examination) checkRegistrations(ctx context.Context, s service.Service) {
+func (e *examination) checkRegistrations(s service.Service, isOnSeveralMachines func() bool) {
 	healthy := s.Healthy()
 	loopback := slices.IndexFunc(healthy, func(in service.Instance) bool { return isLoopback(in.Address) })
 	unchecked := slices.IndexFunc(s.Instances, func(in service.Instance) bool { return in.State == service.Unknown && in.Since.IsZero() })
@@ -25,7 +25,7 @@ func (e *examination) checkRegistrations(ctx context.Context, s service.Service)
 		e.add("service_gone", s.Name, key, next+"correct or delete its key",
 			"the service %s has an invalid registration, which clients do not receive", s.Name)
 		e.setDetail("%q: %s", s.Invalid[0].Key, s.Invalid[0].Reason)
-	case loopback >= 0 && e.isOnSeveralMachines(ctx):
+	case loopback >= 0 && isOnSeveralMachines():
 		e.add("service_gone", s.Name, key, next+"register it with an address that its clients can reach",
 			"the instance %s of the service %s has a loopback address, which other machines cannot reach", healthy[loopback].ID, s.Name)
 		e.setDetail("%s", instanceDetail(healthy[loopback]))

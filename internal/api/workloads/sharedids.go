@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -19,7 +20,11 @@ func (e *examination) checkSharedIDs(ctx context.Context, rewritten []kv.KeyValu
 	e.displaced = map[string]kv.KeyValue{}
 	for _, k := range rewritten[:min(len(rewritten), maxLookups)] {
 		write := fmt.Sprint(k.ModRevision, " ", string(k.Key))
-		old := remembered[write]
+		old, isKnown := remembered[write]
+		if isKnown && old.Lease == 0 {
+			e.displaced[write] = old
+			continue
+		}
 		if res, err := e.store.Range(ctx, kv.Range{Key: k.Key, Revision: k.ModRevision - 1}); err == nil && len(res.KVs) > 0 {
 			old = res.KVs[0].Clone()
 		}
@@ -30,6 +35,9 @@ func (e *examination) checkSharedIDs(ctx context.Context, rewritten []kv.KeyValu
 		e.displaced[write] = old
 		age := e.age("displaced", write)
 		lease, err := e.Leases.TimeToLive(ctx, old.Lease, false)
+		if errors.Is(err, kv.ErrLeaseNotFound) {
+			e.displaced[write] = kv.KeyValue{} // each further lookup would need a quorum
+		}
 		if sinceRenewal := lease.TTL - lease.Left; err == nil && age-sinceRenewal >= shortWait {
 			_, ref := servicekey.Parse(string(k.Key))
 			e.add("service_gone", ref.String(), servicekey.ServicePrefix(ref.Service), "register each instance with an ID of its own",

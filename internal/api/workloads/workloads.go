@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/concord-kv/concord/coord"
@@ -80,8 +81,9 @@ func (e *Examiner) Examine(ctx context.Context, s kv.KV) ([]kv.Finding, error) {
 	}
 	run.checkLocks(ctx, names.locks)
 	run.checkSharedIDs(ctx, names.rewritten)
+	isOnSeveralMachines := sync.OnceValue(func() bool { return run.isOnSeveralMachines(ctx) })
 	for _, one := range services { // after the warnings, because the number of findings is limited
-		run.checkRegistrations(ctx, one)
+		run.checkRegistrations(one, isOnSeveralMachines)
 	}
 	e.began = run.seen
 	return slices.Concat(run.findings, e.unavailable(services)), nil

@@ -105,7 +105,7 @@ var warningRules = []*warningRule{
 	{
 		messages: []string{"a log file was deleted", "a file was deleted or overwritten", "damaged data found on the disk",
 			"writing the damaged or missing file"},
-		kind: "healed", detailed: "file error", lasts: untilNoticed,
+		kind: "healed", shown: "file error", lasts: untilNoticed,
 		next: "check its disk, and that no other program changes its data directory",
 	},
 	{
@@ -115,7 +115,7 @@ var warningRules = []*warningRule{
 	{
 		messages: []string{"a file of the journal is damaged", "cannot read a file of the journal", "cannot repair a file of the journal",
 			"cannot verify a file of the journal", "cannot list the files of the journal", "cannot remove purged values"},
-		kind: "history", detailed: "file error", lasts: untilNoticed, next: "check its disk, and the permissions of its data directory",
+		kind: "history", shown: "file error", lasts: untilNoticed, next: "check its disk, and the permissions of its data directory",
 	},
 	{
 		messages: []string{"a write violates a schema that only warns"},

@@ -16,8 +16,8 @@ const benchPrefix = "_concord/bench/"
 // ObserveActivity sets the receiver of conflicts, deletions and expired leases.
 func (e *Events) ObserveActivity(a wiring.Activity) { e.activity.Store(&a) }
 
-// actorOf returns the client of a request, and the receiver of its activity. The receiver is nil for
-// the member's own requests.
+// actorOf returns the client of a request, and the receiver of its activity. The receiver is nil
+// for the member's own requests.
 func (e *Events) actorOf(ctx context.Context, key, end []byte) (wiring.Actor, wiring.Activity) {
 	activity, caller := e.activity.Load(), kv.CallerOf(ctx)
 	if activity == nil || caller == nil {
@@ -60,13 +60,14 @@ func (e *Events) RangeDone(ctx context.Context, r *kv.Range, found int, err erro
 // TxnFailed is [Events.NoteDenial] for a transaction.
 func (e *Events) TxnFailed(ctx context.Context, t *kv.Txn, err error) {
 	action, key, end := firstOperation(t)
-	if len(t.Compare)+len(t.Success)+len(t.Failure) > 1 {
+	isSingle := len(t.Compare)+len(t.Failure) == 0 && len(t.Success) == 1 && t.Success[0].Kind != kv.OpTxn
+	if !isSingle {
 		action = "run a transaction that would, among other things, " + action
 	}
 	e.NoteDenial(ctx, action, key, end, err)
 }
 
-// NoteDenial reports the keys of a request if err is a missing permission, which does not name them.
+// NoteDenial reports the keys of a request if err is a missing permission, which omits them.
 func (e *Events) NoteDenial(ctx context.Context, action string, key, end []byte, err error) {
 	if !errors.Is(err, kv.ErrPermissionDenied) || len(key) == 0 {
 		return

@@ -25,20 +25,19 @@ const (
 // The loss of manyKeys remains a finding for lossMemory, because its effect lasts.
 const manyKeys, lossMemory = 100, 5 * time.Minute
 
-func (l *Limits) senderOf(a wiring.Actor) sender {
-	from := gate.Origin{Addr: &net.TCPAddr{IP: a.Address.AsSlice()}}
+func (l *Limits) callerOfActor(a wiring.Actor) *caller {
 	if a.Name == "" {
-		return l.recognize(gate.Client{Origin: from})
+		return l.atAddress(addressOfIP(a.Address))
 	}
-	return sender{caller: l.named(a.Name).caller, from: from}
+	return l.named(a.Name).caller
 }
 
-func (l *Limits) Conflict(by wiring.Actor) { l.senderOf(by).countHabit(conflicting, 1, by) }
+func (l *Limits) Conflict(by wiring.Actor) { l.callerOfActor(by).countHabit(conflicting, 1, by) }
 
-func (l *Limits) Missed(by wiring.Actor) { l.senderOf(by).countHabit(missing, 1, by) }
+func (l *Limits) Missed(by wiring.Actor) { l.callerOfActor(by).countHabit(missing, 1, by) }
 
 func (l *Limits) Denied(by wiring.Actor, action string) {
-	l.senderOf(by).denial.Store(new("it may not " + action + " " + describeKeys(by)))
+	l.callerOfActor(by).denial.Store(new("it may not " + action + " " + describeKeys(by)))
 }
 
 func describeKeys(a wiring.Actor) string {
@@ -52,11 +51,12 @@ func describeKeys(a wiring.Actor) string {
 }
 
 func (l *Limits) Deleted(by wiring.Actor, keys int64, at kv.Revision) {
-	s := l.senderOf(by)
+	s := sender{caller: l.callerOfActor(by)}
 	if keys < manyKeys {
 		s.countHabit(deleting, keys, by)
 		return
 	}
+	s.from = gate.Origin{Addr: &net.TCPAddr{IP: by.Address.AsSlice()}}
 	l.episodes.add(kindDeletion, s.name, "", keys, func(e *episode) bool {
 		e.Problem = fmt.Sprintf("%s has deleted %d keys at revision %d", s.describe(), keys, at)
 		e.Next = fmt.Sprintf("if that was a mistake, 'concord undo %d' restores them; without the history, use a backup", at)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -173,4 +174,27 @@ func TestCorrectedPasswordWorksWithinTwoSeconds(t *testing.T) {
 			done(false)
 		}
 	})
+}
+
+func TestMissedReadDoesNotAllocate(t *testing.T) {
+	l := New(Options{})
+	for _, name := range []string{"", "web"} {
+		by := wiring.Actor{Name: name, Address: netip.IPv6Loopback(), Key: []byte("a")}
+		if got := testing.AllocsPerRun(100, func() { l.Missed(by) }); got != 0 {
+			t.Errorf("caller %q: got %v allocations", name, got)
+		}
+	}
+}
+
+func TestDetailBelongsToTheLatestCause(t *testing.T) {
+	l := New(Options{})
+	for _, r := range []wiring.Refusal{{Cause: "a key", Detail: "app/a"}, {Cause: "a role"}} {
+		r.Kind = wiring.Refusals
+		for range 50 {
+			l.Refused(&net.TCPAddr{}, &r)
+		}
+		if got := l.Findings()[0].Detail; got != r.Detail {
+			t.Errorf("%s: got the detail %q", r.Cause, got)
+		}
+	}
 }

@@ -52,6 +52,8 @@ func isNormal(operation string, err error) bool {
 		return strings.HasPrefix(operation, "User") || strings.Contains(operation, "/")
 	case code == kv.NotFound, code == kv.Exists:
 		return !errors.As(err, new(publicError))
+	case operation == "GET /v1/auth/expired-tokens" && code == kv.PermissionDenied: // a list of tokens works without it
+		return true
 	case operation == "Compact" && errors.Is(err, kv.ErrCompacted): // another program was faster
 		return true
 	case operation == "Leader" && code == kv.Internal: // etcd's code for an election without a candidate
@@ -68,11 +70,13 @@ func isFaultOfMember(err error) bool {
 	return isServerError && !errors.Is(err, kv.ErrSlowReader)
 }
 
-// refusalTexts explains the errors that no healthy program gets. The last matching entry applies.
-var refusalTexts = []struct {
+type refusalText struct {
 	err         error
 	cause, next string
-}{
+}
+
+// refusalTexts explains the errors that no healthy program gets. The last matching entry applies.
+var refusalTexts = []refusalText{
 	{kv.ErrInvalidAuthToken, "the token is unknown or revoked", "give the program a new token; 'concord audit --admin' shows revocations; " +
 		"if other members accept the token, give all members the same auth-token setting and signing key"},
 	{kv.ErrUserEmpty, "they have no credentials", "give the program a token"},

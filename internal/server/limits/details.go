@@ -3,13 +3,13 @@ package limits
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
 
 	"github.com/concord-kv/concord/internal/api/gate"
-	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/kv"
@@ -60,8 +60,8 @@ func (l *Limits) refineCause(r *wiring.Refusal, s sender, operation, token strin
 	}
 }
 
-// detailOf returns the [kv.Finding.Detail] of a refusal, or "" if it would add nothing to cause.
-func (l *Limits) detailOf(s sender, token string, err error, cause string) string {
+// detailOf returns the [kv.Finding.Detail] of a refusal, or "".
+func (l *Limits) detailOf(s sender, token string, err error) string {
 	switch {
 	case errors.Is(err, kv.ErrAuthFailed), errors.Is(err, kv.ErrTooManyLogins):
 		return take(&l.anonymous(s.from).failedLogin)
@@ -74,11 +74,10 @@ func (l *Limits) detailOf(s sender, token string, err error, cause string) strin
 			return "it sends token:" + name + ", which was revoked"
 		}
 	}
-	message := err.Error()
-	if _, summary := wire.Classify(err); message == summary || strings.Contains(cause, message) {
+	if slices.ContainsFunc(refusalTexts, func(t refusalText) bool { return errors.Is(t.err, err) }) { // err adds nothing to its kind
 		return ""
 	}
-	return "it receives the error: " + message
+	return "it receives the error: " + err.Error()
 }
 
 // noteFailedLogin prepares the detail of a login with a password. It does not repeat an unknown

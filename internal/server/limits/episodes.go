@@ -28,6 +28,7 @@ type episode struct {
 	isPeriodic  bool          // the last two pauses were equally long, as those of a scraper or a cron job
 	keep        time.Duration // if set, how long the problem is current after its last occurrence
 	isRare      bool          // too few errors for a warning
+	cause       string        // of the refusal that the detail explains
 	matters     bool
 	isOverflow  bool // it counts all subjects that have found no room
 	// For abandoned requests: all requests of the caller so far, and by how much the abandoned ones

@@ -49,7 +49,7 @@ func (l *Limits) refuse(s sender, operation, token string, err error) {
 	subject := s.name
 	r := explain(operation, err)
 	l.refineCause(r, s, operation, token, err)
-	r.Detail = l.detailOf(s, token, err, r.Cause)
+	r.Detail = l.detailOf(s, token, err)
 	if errors.Is(err, kv.ErrInvalidAuthToken) && l.opts.Doctor != nil {
 		if e := l.opts.Doctor.InvalidToken(token, addressOfPeer(s.from.Addr).ip); e != nil {
 			r.Kind, subject = wiring.TokenExpired, "token:"+cmp.Or(e.Name, e.ID)
@@ -94,7 +94,8 @@ func (l *Limits) countRefusal(s sender, subject string, r *wiring.Refusal) {
 	}
 	l.episodes.add(r.Kind, subject, r.Reason, 0, func(e *episode) bool {
 		e.format, e.Next = format, r.Next
-		if r.Detail != "" {
+		if r.Detail != "" || r.Cause != e.cause { // of concurrent requests, only one gets the detail
+			e.cause = r.Cause
 			e.Detail = fmt.Sprintf("%.400s", r.Detail)
 		}
 		isFrequent := e.lasts() || r.Kind == wiring.TokenExpired

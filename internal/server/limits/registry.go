@@ -250,8 +250,11 @@ func (l *Limits) named(user string) sender {
 }
 
 func (l *Limits) anonymous(from gate.Origin) sender {
-	a := addressOfPeer(from.Addr)
-	return sender{caller: l.callers.get(l.requestRate.addressKey(a), func() string { return addressPrefix + a.String() })}
+	return sender{caller: l.atAddress(addressOfPeer(from.Addr))}
+}
+
+func (l *Limits) atAddress(a address) *caller {
+	return l.callers.get(l.requestRate.addressKey(a), func() string { return addressPrefix + a.String() })
 }
 
 // limitsOf returns the current limits of the sender's access token. exists is false if the token is
