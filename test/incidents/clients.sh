@@ -116,3 +116,15 @@ incident_unlisted_resolver() {
 }
 put_two() { http root /v1/txn -d "{\"then\":[{\"put\":\"$1\",\"value\":\"1\"},{\"put\":\"$2\",\"value\":\"2\"}]}"; }
 incident_duplicate_key() { keep put_two a a && expect 'token:root.*changes a key twice' 'once|correct the program' corrected put_two a b; }
+
+# ping_every SECONDS sends the preface and the settings of HTTP/2, and then five pings.
+ping_every() (
+	exec >/dev/tcp/10.0.0.1/2379
+	printf 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0'
+	printf '\0\0\0\4\1\0\0\0\0'
+	for _ in {1..5}; do sleep "$1" && printf '\0\0\10\6\0\0\0\0\0%s' 12345678; done
+)
+incident_many_pings() {
+	keep ping_every 0.2
+	expect '10.0.0.100.*too many keep-alive pings' 'raise the keep-alive interval' corrected ping_every 6
+}

@@ -72,14 +72,17 @@ incident_deleted_role() {
 	as web put app/a 1
 }
 
+issuer=https://10.0.0.100:8443
+set_issuer() { c issuer set ci "$issuer" --audience concord --issuer-ca ca.pem; }
+
 # sign CLAIMS replaces the JWT of the function workload.
-sign() { curl -fsS -m 5 --cacert ca.pem https://10.0.0.100:8443/sign -d "$1" >new.jwt && mv new.jwt jwt; }
+sign() { curl -fsS -m 5 --cacert ca.pem "$issuer/sign" -d "$1" >new.jwt && mv new.jwt jwt; }
 workload() { on 4 env -u CONCORD_TOKEN_FILE "$CONCORD" put app/a 1 --jwt-source file:jwt; }
 trust_issuer() {
-	certify_machines
+	[ -e ca.pem ] || certify_machines
 	"$FAKES/fakeissuer" 10.0.0.100:8443 n100.pem n100.key &
 	await sign '{}'
-	c issuer set ci https://10.0.0.100:8443 --audience concord --issuer-ca ca.pem
+	set_issuer
 	add_role && c issuer rule set web --issuer ci --claim sub=web --role deploy
 	workload
 }
@@ -139,4 +142,68 @@ incident_expired_jwt() {
 	trust_issuer && sign "{\"exp\":$((EPOCHSECONDS - 900))}" && keep workload
 	expect '10.0.0.4.*the JWT expired' 'JWT' sign '{}'
 	workload
+}
+
+# proxy_issuer puts the issuer behind HAProxy. A second issuer at port 8444 has the next key.
+proxy_issuer() {
+	certify_machines && certify_machine 4 ca && cat n4.pem n4.key >proxy.pem
+	"$FAKES/fakeissuer" 10.0.0.100:8444 n100.pem n100.key &
+	issuer=https://10.0.0.4:8443
+	serve_issuer 8443 && trust_issuer
+}
+
+# serve_issuer PORT LINE... selects the issuer, and adds lines to the settings of HAProxy.
+serve_issuer() { balance 'bind :8443 ssl crt proxy.pem' 'mode http' "server issuer 10.0.0.100:$1 ssl verify none" "${@:2}"; }
+incident_jwks_forbidden() {
+	proxy_issuer && serve_issuer 8444 'http-request deny if { path /keys }'
+	sign '{}' && keep workload
+	finds 'cannot read the keys of the issuer ci.*403 Forbidden' 'the member can connect to it'
+	serve_issuer 8444 && await workload && recovers
+}
+incident_keys_moved() {
+	proxy_issuer
+	echo "{\"issuer\":\"$issuer\",\"jwks_uri\":\"$issuer/v2/keys\"}" >discovery
+	serve_issuer 8444 'http-request return content-type application/json file discovery if { path_beg /.well-known }' \
+		'http-request return status 404 if { path /keys }' 'http-request set-path /keys if { path /v2/keys }'
+	sign '{}' && keep workload
+	finds 'cannot read the keys of the issuer ci.*404 Not Found' 'set the issuer again'
+	set_issuer && await workload && recovers
+}
+incident_unpublished_key() {
+	proxy_issuer && curl -fsS -m 5 --cacert ca.pem "$issuer/keys" >cached
+	serve_issuer 8444 'http-request return content-type application/json file cached if { path /keys }'
+	sign '{}' && keep workload
+	finds '10.0.0.4.*matches no key of its issuer' 'concord can - read KEY'
+	prints 'matches no key of its issuer' c can - read app/a <jwt
+	serve_issuer 8444 && await workload && recovers
+}
+
+prepare_tls_dropped() { use_client_tls; }
+incident_tls_dropped() {
+	restart 2 --tls-cert= --tls-key= && keep https 2
+	await first 'endpoint 10.0.0.2:2379.*HTTP response to HTTPS.*the TLS settings' >found
+	restart 2 && https 2 && recovers
+}
+
+# postdate NAME signs NAME.pem again, valid from tomorrow. 'openssl x509' needs version 3.4 for that.
+postdate() {
+	touch issued
+	printf '%s\n' '[own]' database=issued serial=serial policy=names copy_extensions=copy '[names]' commonName=supplied >ca.cfg
+	openssl x509 -x509toreq -in "$1.pem" -key "$1.key" -copy_extensions copy -out request
+	openssl ca -batch -notext -config ca.cfg -name own -cert ca.pem -keyfile ca.key -md sha256 -create_serial -outdir . \
+		-startdate "$(date -u -d tomorrow +%Y%m%d%H%M%SZ)" -days 900 -in request -out new.pem
+	mv new.pem "$1.pem"
+}
+prepare_future_cert() { use_client_tls; }
+incident_future_cert() {
+	postdate n3 && restart 3 && keep https 3
+	finds 'certificate of n3 for clients is not valid before' 'replace it; the member needs no restart'
+	certify_machine 3 ca && await https 3 && recovers
+}
+prepare_key_unreadable() { use_client_tls; }
+incident_key_unreadable() {
+	wrap unprivileged setpriv --bounding-set -dac_override,-dac_read_search
+	sleep 2 && stop 3 && chown nobody n3.key && CONCORD=./unprivileged start 3
+	finds 'n3 has failed .*tls-key: .*permission denied' 'the owner or the permissions.*start n3 again'
+	chown root n3.key && CONCORD=./unprivileged start 3 && recovers
 }

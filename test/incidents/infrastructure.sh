@@ -129,3 +129,25 @@ prepare_upload_limit() { use_s3; }
 incident_upload_limit() { refuse_s3 413 EntityTooLarge 'if METH_PUT' && expect 'refuses large uploads' 'raise the limit' serve_s3; }
 prepare_storage_clock() { use_s3; }
 incident_storage_clock() { refuse_s3 403 RequestTimeTooSkewed && expect 'clock of the storage' 'synchronize the clocks' serve_s3; }
+prepare_s3_file_missing() { use_s3; }
+incident_s3_file_missing() {
+	restart 3 --backup-s3-credentials n3/credentials && await c cluster move-leader n3 && keep c put k v
+	finds 'backup.*credentials for S3.*no such file' 'check the backup settings'
+	cp credentials n3 && recovers
+}
+
+# add_sidecar sends the peer connections from and to n3 through an HTTP proxy on its machine.
+add_sidecar() {
+	printf '%s\n' global 'maxconn 200' 'listen mesh' 'bind :15006' 'mode http' 'server n3 127.0.0.1:2380' >sidecar.cfg
+	on 3 haproxy -D -f sidecar.cfg
+	for hook in prerouting output; do
+		on 3 nft "add table ip t; add chain ip t $hook { type nat hook $hook priority -100; }"
+		on 3 nft add rule ip t $hook ip daddr 10.0.0.0/24 tcp dport 2380 dnat to 10.0.0.3:15006
+	done
+}
+incident_mesh_sidecar() {
+	CONCORD_ENDPOINTS+=,10.0.0.3:2379
+	stop 3 && add_sidecar && start 3
+	finds 'n3.*another program.*answers this client' 'the firewall and the link of n3'
+	unblock 3 && recovers
+}

@@ -19,6 +19,31 @@ incident_blackhole_route() {
 	finds 'from n3: a local route' routes
 	on 3 ip route del blackhole 10.0.0.2 && recovers
 }
+incident_partial_partition() {
+	drop 1 ip saddr 10.0.0.3 && drop 3 ip saddr 10.0.0.1
+	finds 'n1 cannot reach n3' 'the firewall'
+	unblock 1 && unblock 3 && recovers
+}
+set_netmask() { on 3 ip -4 addr flush dev eth0 && on 3 ip addr add "10.0.0.3/$1" dev eth0; }
+incident_wrong_netmask() {
+	set_netmask 31
+	finds 'n1 cannot reach n3.*from n3: .*network is unreachable' routes
+	set_netmask 24 && recovers
+}
+incident_stale_arp() {
+	local hardware
+	CONCORD_ENDPOINTS+=,10.0.0.3:2379
+	hardware=$(on 3 ip -brief link show eth0 | awk '{ print $3 }')
+	for i in 1 2; do on $i ip neigh replace 10.0.0.3 lladdr "$hardware" dev eth0 nud permanent; done
+	on 3 ip link set eth0 address 02:00:00:00:00:33 && ip neigh flush dev switch
+	finds 'n3 runs and answers this client, but cannot reach' 'the link of n3'
+	for i in 1 2; do on $i ip neigh del 10.0.0.3 dev eth0; done
+	recovers
+}
+incident_udp_blocked() {
+	for i in 1 2 3; do drop $i iif eth0 ip protocol udp; done
+	does_no_harm
+}
 incident_reset_connections() {
 	on 3 nft 'add table ip t; add chain ip t in { type filter hook input priority 0; }'
 	on 3 nft add rule ip t in tcp dport 2380 numgen inc mod 100 == 0 reject with tcp reset

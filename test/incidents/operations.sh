@@ -213,3 +213,27 @@ incident_purged_backups() {
 	finds 'has lost the full backup' 'stop what deletes files'
 	await prints kept c backup dump "$PWD/backups"
 }
+
+# replaces_data starts n3, which must move its damaged data aside and copy that of the others.
+replaces_data() {
+	start 3
+	finds 'n3: it replaced its damaged data' 'check its disk, and then delete /'
+	rm -r "$(grep -o '/run/test/.*' advice)"
+	recovers
+	c get kept --endpoints 10.0.0.3:2379
+}
+incident_empty_identity() { stop 3 KILL && truncate -s 0 n3/data/member.json && replaces_data; }
+
+# outgrow_log writes until n3 has deleted the beginning of its log, so that it needs its snapshot.
+outgrow_log() {
+	local segments=(n3/data/wal/0*)
+	c cluster retention --time 2s
+	for _ in {1..30}; do if [ -e "${segments[0]}" ]; then fill 10; fi; done
+	await test ! -e "${segments[0]}"
+}
+incident_lost_snapshot() { outgrow_log && stop 3 KILL && rm n3/data/snap/* && replaces_data; }
+incident_snapshot_bitrot() {
+	outgrow_log && stop 3
+	for file in n3/data/snap/*; do echo damage | dd of="$file" bs=1 seek=1000 conv=notrunc; done
+	replaces_data
+}

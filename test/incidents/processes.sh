@@ -118,3 +118,52 @@ incident_etcd_starts() {
 	wait "${pids[3]}" || true
 	rm -r n3/etcd && mv n3/away n3/etcd && start_etcd 3 && recovers
 }
+
+# wrap NAME COMMAND... writes the script NAME, which runs Concord under COMMAND.
+wrap() { printf '#!/bin/bash\nexec %s %q "$@"\n' "${*:2}" "$CONCORD" >"$1" && chmod +x "$1"; }
+incident_dns_capability() {
+	on 3 sysctl net.ipv4.ip_unprivileged_port_start=1024
+	wrap unprivileged setpriv --bounding-set -net_bind_service
+	sleep 2 && stop 3 && CONCORD=./unprivileged start 3 --dns-addr :53
+	finds 'n3 has failed .*dns-addr: .*permission denied' 'the owner or the permissions.*start n3 again'
+	start 3 --dns-addr :53 && recovers
+}
+
+# In the next two incidents, the program crashes before it can record a cause.
+incident_task_limit() {
+	# The limit counts all threads of the real user, and does not apply to root.
+	local user=$((200000 + RANDOM))
+	install -m 755 "$CONCORD" program
+	CONCORD=./program wrap limited setpriv --reuid $user prlimit --core=0 --nproc=6
+	sleep 2 && stop 3 && chmod 711 . && cp secret root n3 && chown -R $user n3
+	CONCORD=./limited start 3 --secret-file n3/secret --root-token-file n3/root
+	await grep -E 'failed to create new OS thread|pthread_create failed' n3.log
+	finds 'n3 .*connection refused' 'start n3 again'
+	chown -R root n3 && start 3 && recovers
+}
+incident_broken_binary() {
+	head -c 5000000 "$CONCORD" >truncated && chmod +x truncated && ulimit -c 0
+	sleep 2 && stop 3 && CONCORD=./truncated start 3
+	if wait "${pids[3]}"; then return 1; fi
+	expect 'n3 .*connection refused' 'start n3 again' start 3
+}
+incident_installed_deleted_settings() {
+	sleep 2 && cd n3/member && mv concord.yaml away && stop 3 || return
+	prints 'no such file' on 3 "$CONCORD" serve --config concord.yaml
+	finds 'n3 .*cannot read its settings file: no such file' 'start n3 again'
+	mv away concord.yaml && launch 3 serve --config concord.yaml && recovers
+}
+
+does_no_harm() { sleep 20 && c put k v && await first '^no problem found: 3 of 3' >found; }
+incident_hangup() { kill -HUP "${pids[3]}" && does_no_harm; }
+prepare_blocked_log() {
+	mkfifo n1.log
+	cat n1.log >/dev/null &
+	pids[9]=$!
+}
+incident_blocked_log() {
+	kill -STOP "${pids[9]}"
+	LC_ALL=C prints 'temporarily unavailable' dd if=/dev/zero of=n1.log oflag=nonblock bs=1 count=2M
+	restart 3 && c cluster move-leader n2 # n1 logs both
+	does_no_harm
+}
