@@ -16,6 +16,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/daemon/process"
+	"github.com/concord-kv/concord/internal/daemon/startnote"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/setup/profile"
@@ -27,6 +28,13 @@ import (
 // doctor' can name the cause. The settings may be invalid or incomplete.
 func (s Settings) ReportFailedStart(ctx context.Context, err error) {
 	hasOthers := s.Cluster.Name != "" || len(s.Peers.All) > 0
+	if !s.embedded && ctx.Err() == nil {
+		name := s.Name
+		if hasOthers {
+			name = s.usualName()
+		}
+		startnote.Write(name, s.publicCause(err))
+	}
 	if !hasOthers || member.WasReported(err) {
 		return
 	}
@@ -116,15 +124,27 @@ func WithInvalidSetting(err error, name string) error {
 }
 
 // withInvalidFile marks an error of the YAML parser.
-func withInvalidFile(err error) error {
+func withInvalidFile(err error, names map[string]bool) error {
 	cause := "it cannot parse its settings file"
 	if line := lineNumber.FindString(err.Error()); line != "" {
 		cause += " at " + line
 	}
+	if match := namedSetting.FindStringSubmatch(err.Error()); match != nil && names[match[1]] {
+		cause += ", " + match[0]
+	}
+	if fault := fileFault.FindString(err.Error()); fault != "" {
+		cause += ": " + fault
+	}
 	return WithPublicCause(err, cause)
 }
 
-var lineNumber = regexp.MustCompile(`\bline \d{1,5}\b`)
+var (
+	lineNumber   = regexp.MustCompile(`\bline \d{1,5}\b`)
+	namedSetting = regexp.MustCompile(`\bsetting ([-a-z0-9]+)`)
+)
+
+// fileFault matches the constant parts of the errors about a settings file. The rest can quote it.
+var fileFault = regexp.MustCompile(`set twice|contains no settings|must be text or a list|starts with a tab|invisible character`)
 
 // likeSettingName does not match a secret that was pasted in place of a name.
 var likeSettingName = regexp.MustCompile(`^([-_a-z]{1,30}|(CONCORD_)?[_A-Z]{1,30}|experimental-[-a-z]{1,50})$`)

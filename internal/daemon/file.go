@@ -40,7 +40,7 @@ func readSettings(path string, names map[string]bool) (map[string]string, error)
 		return values, unknown
 	}
 	if err != nil {
-		return readableSettings(path), usererr.Usage(fmt.Errorf("read settings file %s: %w", path, withInvalidFile(err)),
+		return readableSettings(path), usererr.Usage(fmt.Errorf("read settings file %s: %w", path, withInvalidFile(err, names)),
 			"The file must be YAML with one setting per line, for example 'client-addr: 127.0.0.1:2379'.")
 	}
 	return values, nil

@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/daemon/process"
+	"github.com/concord-kv/concord/internal/daemon/startnote"
 	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/sys/logqueue"
 	"github.com/concord-kv/concord/kv"
@@ -148,6 +149,9 @@ func (p *memberProcess) run(ctx context.Context, s Settings) (again bool, err er
 		node.Capabilities().ReportSettings(s.equal())
 		logqueue.Flush(p.log) // the next line can bypass the queue
 		s.reportClientAddr(p.stderr, p.log, node.Name(), clients)
+		if !s.embedded {
+			go startnote.Remove(s.usualName()) // a home directory can hang
+		}
 		if s.OnServing != nil {
 			s.OnServing()
 		}

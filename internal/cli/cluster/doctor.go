@@ -21,6 +21,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/daemon/startnote"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 	"github.com/concord-kv/concord/internal/text/duration"
@@ -35,7 +36,7 @@ The exit code is 0 without a current problem above the severity info, 1 with one
 no leader works. With --events, --slow, --keys or --archive, problems do not
 change the exit code.`
 
-const unreachableAdvice = "if the connections are refused, start the members; " +
+const unreachableAdvice = "if the connections are refused, start the members, and if that fails, run doctor on their machines; " +
 	"otherwise check the DNS, the routes and the firewall between this machine and the client ports; " +
 	"if the addresses have changed, use --endpoints, or 'concord login --refresh --endpoints ADDRESS'"
 
@@ -82,9 +83,11 @@ func (o *doctorOptions) run(ctx context.Context, env *cmdutil.Env) error {
 	d, err := cmdutil.Call(ctx, env, func(c *client.Client, ctx context.Context) (kv.Diagnosis, error) {
 		return c.Diagnose(ctx, o.DiagnosisRequest)
 	})
+	failedStart := startnote.Latest()
+	addFailedStart(d.Findings, failedStart)
 	switch {
 	case errors.Is(err, client.ErrUnreachable):
-		return kv.WithNextStep(err, unreachableAdvice)
+		return kv.WithNextStep(fmt.Errorf("%w%s", err, describeFailedStart(failedStart)), unreachableAdvice)
 	case err != nil:
 		return err
 	case o.Files:

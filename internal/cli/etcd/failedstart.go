@@ -11,12 +11,16 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/daemon"
+	"github.com/concord-kv/concord/internal/daemon/startnote"
 	"github.com/concord-kv/concord/internal/member"
 )
 
 // reportFailedStart tells the other members that err has prevented the start. It uses members only
 // if the data directory names none.
 func (v etcdValues) reportFailedStart(ctx context.Context, members map[string]string, err error) {
+	if ctx.Err() == nil {
+		startnote.Write(v.text("name"), v.publicCause(err))
+	}
 	if member.WasReported(err) {
 		return
 	}

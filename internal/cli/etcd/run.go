@@ -22,6 +22,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/daemon"
 	"github.com/concord-kv/concord/internal/daemon/process"
+	"github.com/concord-kv/concord/internal/daemon/startnote"
 	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/internal/sys/logqueue"
@@ -70,6 +71,7 @@ func runEtcd(
 		Cluster: func(node *concord.Node) kv.Cluster { return etcdCluster{node, v} },
 		Serving: func(node *concord.Node) []process.Task {
 			hasServed = true
+			go startnote.Remove(v.text("name")) // a home directory can hang
 			return []process.Task{v.logReady(node, log)}
 		},
 		NextStartFault: func() string { return v.nextStartFault(read) },

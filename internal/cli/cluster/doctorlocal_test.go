@@ -1,0 +1,35 @@
+package cluster
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/concord-kv/concord/internal/daemon/startnote"
+	"github.com/concord-kv/concord/kv"
+)
+
+func TestFailedStartExplainsOnlyItsMember(t *testing.T) {
+	for _, variable := range []string{"HOME", "XDG_CACHE_HOME", "LocalAppData"} {
+		t.Setenv(variable, t.TempDir())
+	}
+	explains := func(n startnote.Note, member string) bool {
+		findings := []kv.Finding{{Kind: "member_down", Subject: member}}
+		addFailedStart(findings, n)
+		return strings.Contains(findings[0].Problem, "no secret")
+	}
+	startnote.Write("n3", "no secret")
+	startnote.Remove("n2")
+	note := startnote.Latest()
+	if !explains(note, "n3") || explains(note, "n2") {
+		t.Errorf("%+v must explain only n3", note)
+	}
+	note.Time = note.Time.Add(-48 * time.Hour)
+	if explains(note, "n3") {
+		t.Error("an old note explains the absence")
+	}
+	startnote.Remove("n3")
+	if explains(startnote.Latest(), "n3") {
+		t.Error("the note has survived a successful start")
+	}
+}
