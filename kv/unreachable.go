@@ -29,6 +29,10 @@ var connectionFaults = []connectionFault{
 		cause: "another member or cluster answers at its peer address",
 		next:  "start NAME with its own data directory, and with an address that no other process uses",
 	},
+	{
+		words: []string{"is no peer port"}, cause: "another TLS server answers at its peer address",
+		next: "let the peer address of NAME, and any port mapping or proxy for it, lead to its peer port",
+	},
 	{words: []string{"another secret"}, cause: "another secret or cluster name", next: "compare the settings cluster and secret-file of NAME"},
 	{
 		words: []string{"rejected the certificate of this member"}, cause: "it rejects the certificate of the member that asks",

@@ -157,7 +157,7 @@ serve_issuer() { balance 'bind :8443 ssl crt proxy.pem' 'mode http' "server issu
 incident_jwks_forbidden() {
 	proxy_issuer && serve_issuer 8444 'http-request deny if { path /keys }'
 	sign '{}' && keep workload
-	finds 'cannot read the keys of the issuer ci.*403 Forbidden' 'the member can connect to it'
+	finds 'cannot read the keys of the issuer ci.*403 Forbidden' 'lets the member read its keys'
 	serve_issuer 8444 && await workload && recovers
 }
 incident_keys_moved() {
@@ -173,8 +173,7 @@ incident_unpublished_key() {
 	proxy_issuer && curl -fsS -m 5 --cacert ca.pem "$issuer/keys" >cached
 	serve_issuer 8444 'http-request return content-type application/json file cached if { path /keys }'
 	sign '{}' && keep workload
-	finds '10.0.0.4.*matches no key of its issuer' 'concord can - read KEY'
-	prints 'matches no key of its issuer' c can - read app/a <jwt
+	finds '10.0.0.4.*matches no key of its issuer' 'let the issuer publish'
 	serve_issuer 8444 && await workload && recovers
 }
 
@@ -185,7 +184,7 @@ incident_tls_dropped() {
 	restart 2 && https 2 && recovers
 }
 
-# postdate NAME signs NAME.pem again, valid from tomorrow. 'openssl x509' needs version 3.4 for that.
+# postdate NAME signs NAME.pem again, valid from tomorrow. 'openssl x509' can do so since 3.4.
 postdate() {
 	touch issued
 	printf '%s\n' '[own]' database=issued serial=serial policy=names copy_extensions=copy '[names]' commonName=supplied >ca.cfg

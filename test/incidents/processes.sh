@@ -125,7 +125,7 @@ incident_dns_capability() {
 	on 3 sysctl net.ipv4.ip_unprivileged_port_start=1024
 	wrap unprivileged setpriv --bounding-set -net_bind_service
 	sleep 2 && stop 3 && CONCORD=./unprivileged start 3 --dns-addr :53
-	finds 'n3 has failed .*dns-addr: .*permission denied' 'the owner or the permissions.*start n3 again'
+	finds 'n3 has failed .*dns-addr: .*permission denied' 'CAP_NET_BIND_SERVICE.*start n3 again'
 	start 3 --dns-addr :53 && recovers
 }
 

@@ -13,10 +13,11 @@ import (
 var libraryErrors = []string{
 	"client/errors.go", "client/failure.go", // gRPC, net/http, crypto/tls, and released members
 	"internal/config/configfile/yamlsyntax.go", // the YAML parser
-	"internal/daemon/failedstart.go",           // crypto/tls
+	"internal/daemon/failedstart.go",           // the YAML parser
 	"internal/registry/probe.go",               // net/http
 	"internal/server/conn/handshake.go",        // crypto/tls
 	"internal/server/conn/split.go",            // crypto/tls
+	"internal/sys/tlserr/tlserr.go",            // crypto/tls
 	"internal/server/limits/causes.go",         // gRPC
 	"service/check.go",                         // encoding/json
 }

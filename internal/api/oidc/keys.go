@@ -192,8 +192,8 @@ func (s *Service) Findings(member string) (found []kv.Finding) {
 		if _, problem := s.Status(i); problem != nil {
 			found = append(found, kv.NewFinding("issuer", i.Name+" at "+member,
 				fmt.Sprintf("%s cannot read the keys of the issuer %s: %v", member, i.Name, problem),
-				"check that the issuer runs, and that the member can connect to it; if its keys have moved, set the issuer again; "+
-					"logins use the stored keys"))
+				"check that the issuer runs, is reachable, and lets the member read its keys; "+
+					"if its keys have moved or its CA has changed, set the issuer again (--issuer-ca); logins use the stored keys"))
 		} else if s.hasRejectedSecret(i) {
 			found = append(found, kv.NewFinding("issuer", i.Name+" at "+member,
 				fmt.Sprintf("logins at %s fail, because the issuer %s rejects its client ID or secret", member, i.Name), checkSecret))

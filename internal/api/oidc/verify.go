@@ -105,7 +105,8 @@ func (s *Service) findSigner(ctx context.Context, candidates []trust.Issuer, tok
 	for n, i := range candidates {
 		fetches[n] = s.nextFetch(i)
 	}
-	failure = refuse("the signature of the JWT matches no key of its issuer")
+	failure = refuseWithAdvice("let the issuer publish the key that it signs with, also through caches, or give the program a new JWT",
+		"the signature of the JWT matches no key of its issuer")
 	for n, f := range fetches {
 		if !f.wait(ctx) {
 			failure = kv.Errorf(kv.Unavailable, "no stored key verifies the JWT, and the issuer %s is unreachable", candidates[n].Name)

@@ -62,7 +62,10 @@ func storageFault(text string) (cause, next string) {
 		return "the storage of the backups is read-only", "mount it writable on every member" + resume
 	case says("permission denied", "operation not permitted"):
 		return "the directory of the backups denies access", "let the user of the members read and write it" + resume
-	case says("AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "ExpiredToken"):
+	case says("SignatureDoesNotMatch"):
+		return "the storage of the backups rejects the signature",
+			"correct the secret key in the S3 credentials of every member; if it is right, let no proxy change the headers or the path"
+	case says("AccessDenied", "InvalidAccessKeyId", "ExpiredToken"):
 		return "the storage of the backups rejects the credentials", "correct the S3 credentials of every member, or the policy of the bucket"
 	case says("NoSuchBucket"):
 		return "the bucket of the backups does not exist", "create it, or correct the destination of the backups"

@@ -37,7 +37,8 @@ func rejectionOf(r *kv.ConfigReader) kv.Finding {
 	} else if r.Revision != 0 {
 		problem += fmt.Sprintf(", and still uses that of revision %d", r.Revision)
 	}
-	f := kv.NewFinding("configuration", r.Name, problem, "'concord readers' shows the reason; correct the keys, or the program")
+	f := kv.NewFinding("configuration", r.Name, problem,
+		"'concord readers' shows the reason; correct the keys, or the program and its files")
 	f.Key = wiring.ReadersPrefix
 	f.Detail = fmt.Sprintf("instance %.100q: %s", r.Instance, r.Reason)
 	return f

@@ -31,9 +31,10 @@ type Response struct {
 	History history         `json:"history"`
 	Keys    []kv.KeyUse     `json:"keys"`
 	Files   []kv.MemberFile `json:"files"`
-	// Members of 0.5.0 send neither of the following fields.
+	// Members of 0.5.0 send none of the following fields.
 	DialErrors map[kv.MemberID]string `json:"dial_errors,omitempty"`
 	Rejections []rejection            `json:"rejections,omitempty"`
+	LastError  string                 `json:"last_error,omitempty"`
 }
 
 // Serve responds to a member.
@@ -48,6 +49,7 @@ func (d *Doctor) Serve(ctx context.Context, r Request) (*Response, error) {
 	}
 	group.Wait()
 	response.History = d.since(r.Diagnosis.Since)
+	response.LastError = d.lastError()
 	return response, nil
 }
 
@@ -146,6 +148,9 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 		d.explainMissingSpare(&all.Findings[i])
 	}
 	all.Findings = summarize(withoutRemoved(all.Findings, &o, r.Since), measured)
+	if d.showsDetails(ctx, r) {
+		addLastErrors(all.Findings, o.Members, responses)
+	}
 	all.Keys = mostUsed(all.Keys)
 	for i := range all.Findings {
 		all.Findings[i].Problem = seenAt.describe(all.Findings[i])

@@ -172,6 +172,9 @@ func (d *Doctor) explainDisk(wrong []kv.Condition, lacksInodes func() bool) {
 		if c := &wrong[i]; c.Name == "disk_space" && lacksInodes() {
 			c.Reason += ": it has no free inode"
 			c.Next = inodeAdvice
+		} else if c.Name == "disk_space" && strings.Contains(d.warnings.last(fullDiskRule).text, "quota exceeded") {
+			c.Reason += ": a disk quota is exceeded"
+			c.Next = "raise the quota of its user or directory, or " + c.Next
 		} else if last := d.warnings.last(unwritableRule); c.Name == "disk_writes" && c.Minor && last.text != "" {
 			c.Reason += " (at " + last.at.UTC().Format(time.DateTime) + " UTC: " + last.text + ")"
 			c.Next = "check the mount and the permissions of the data directory; otherwise " + c.Next

@@ -87,6 +87,8 @@ func (d *Doctor) portAdvice(member, port string, err error) string {
 		return "the name does not resolve: correct its DNS record, or " + setting
 	case path != "":
 		return path + "; if the address is wrong, correct " + setting
+	case errors.Is(err, peertls.ErrNoPeerPort):
+		return "correct the port mapping or the proxy for this address, or " + setting
 	case isRejectedByPeer(err):
 		return fmt.Sprintf(trustAdvice, member)
 	case tlserr.RejectedCertificate(err) != nil:

@@ -100,3 +100,26 @@ func (r *Record) setMembers(members []kv.Member) {
 	}
 	r.names = names
 }
+
+// lastError returns the newest recent event that has an error, or "".
+func (r *Record) lastError() string {
+	for _, e := range slices.Backward(r.since(untilRepeated).Events) {
+		if strings.Contains(e.Text, ", error: ") {
+			return e.Text
+		}
+	}
+	return ""
+}
+
+// addLastErrors completes the findings that measure only the state of a member, and not its cause.
+func addLastErrors(all []kv.Finding, members []kv.MemberOverview, responses []*Response) {
+	kinds := strings.Fields("member_fault damaged disk_space disk_writes learner behind copy keys healed")
+	for i := range all {
+		f := &all[i]
+		m := slices.IndexFunc(members, func(m kv.MemberOverview) bool { return m.Label() == f.Subject })
+		hasError := m >= 0 && responses[m] != nil && responses[m].LastError != ""
+		if hasError && f.Ended == 0 && slices.Contains(kinds, f.Kind) {
+			f.Detail = shorten("the last error in its log: " + responses[m].LastError)
+		}
+	}
+}

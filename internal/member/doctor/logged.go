@@ -51,8 +51,12 @@ var panicRule = &warningRule{
 // unwritableRule causes no finding. It keeps the error for the condition disk_writes.
 var unwritableRule = &warningRule{messages: []string{"cannot write to the data directory"}, shown: "error"}
 
+// fullDiskRule does the same for the condition disk_space.
+var fullDiskRule = &warningRule{messages: []string{"the disk of the data directory is full"}, shown: "error"}
+
 // The first matching rule applies.
 var warningRules = []*warningRule{
+	fullDiskRule,
 	unwritableRule,
 	{
 		messages: []string{"no backup is deleted while"},

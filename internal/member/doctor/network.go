@@ -6,27 +6,56 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
+	"net/netip"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/discovery"
 	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/sys/posix"
 	"github.com/concord-kv/concord/kv"
 )
 
 // networkExamination returns a check of the sources of discovery, and of Linux's network limits.
 func (d *Doctor) networkExamination() func(context.Context) []kv.Finding {
 	limits := networkLimits{proc: os.DirFS("/proc")}
+	var ownAddr netip.Addr
 	return func(context.Context) []kv.Finding {
 		found := sourceFindings(d.host.Name, d.host.BrokenSources())
 		if d.dialed.usesKernel() {
 			found = append(found, limits.findings(d.host.Name)...)
+			found = append(found, d.lostAddress(&ownAddr)...)
 		}
 		return found
 	}
+}
+
+// lostAddress reports that the machine no longer has the listed peer address of the member. A
+// member behind NAT never had it, so had remembers an address that was found.
+func (d *Doctor) lostAddress(had *netip.Addr) []kv.Finding {
+	members := d.host.Machine.Members()
+	i := slices.IndexFunc(members, func(m kv.Member) bool { return m.ID == d.host.ID && len(m.PeerAddrs) == 1 })
+	if i < 0 || !d.host.HasPeerList { // other members announce their new address
+		return nil
+	}
+	listed, err := netip.ParseAddrPort(members[i].PeerAddrs[0])
+	if err != nil || listed.Addr().IsLoopback() {
+		return nil
+	}
+	socket, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(listed.Addr(), 0)))
+	if err == nil {
+		_ = socket.Close() // nothing was written
+		*had = listed.Addr()
+	}
+	if *had != listed.Addr() || !posix.IsError(err, syscall.EADDRNOTAVAIL) {
+		return nil
+	}
+	return []kv.Finding{kv.NewFinding("address", d.host.Name, fmt.Sprintf("the machine of %s has lost its IP address %v", d.host.Name, *had),
+		"give the machine this address again: check its interface, DHCP, and whether IPv6 was turned off")}
 }
 
 func sourceFindings(member string, broken []discovery.Problem) []kv.Finding {

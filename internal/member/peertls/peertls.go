@@ -141,8 +141,11 @@ const (
 // ErrOtherSecret means that the certificate of the other process is derived from another secret.
 var ErrOtherSecret error = &HandshakeError{Reason: otherSecret}
 
+// ErrNoPeerPort means that a TLS server has refused the protocol of the members.
+var ErrNoPeerPort error = &HandshakeError{Reason: "the TLS server at this address is no peer port, but a client port or another program"}
+
 // explain converts a known TLS error to a [HandshakeError] that describes the cause. It returns
-// other errors unchanged. The result includes the text of err, except for [ErrOtherSecret].
+// other errors unchanged. The result includes the text of err, unless it is one of the variables.
 func (t *TLS) explain(err error) error {
 	var header tls.RecordHeaderError
 	var unknown x509.UnknownAuthorityError
@@ -158,6 +161,8 @@ func (t *TLS) explain(err error) error {
 		return &HandshakeError{Reason: ownCertificate}
 	case errors.As(err, &unknown):
 		return &HandshakeError{Reason: fmt.Sprintf("%s (%v)", otherAuthority, err), leaf: tlserr.RejectedCertificate(err)}
+	case tlserr.IsAlert(err, tlserr.NoApplicationProtocol), tlserr.IsAlert(err, tlserr.ProtocolVersion):
+		return ErrNoPeerPort
 	case errors.As(err, &remote) && remote.Op == "remote error":
 		cause := otherCause
 		if t.fromSecret {

@@ -151,7 +151,7 @@ func (s *Splitter) logRejection(remote net.Addr, err error) {
 		}
 		record := func() {
 			cause, next := explainHandshake(err)
-			s.cfg.Limits.RefusedConnection(remote, fmt.Sprintf("%s (%.200v)", cause, err), next)
+			s.cfg.Limits.RefusedConnection(remote, fmt.Sprintf("%s (%.280v)", cause, err), next)
 		}
 		if isAlertOfClient(err) {
 			s.distrust.recordUnlessRetried(remote, record)

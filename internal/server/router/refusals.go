@@ -22,7 +22,8 @@ func (p *Router) streamFailed(r *httpapi.Request) func(error) {
 func (p *Router) countUnknownRoute(r *http.Request) {
 	refusal := &wiring.Refusal{
 		Reason: "UNKNOWN_ROUTE", Cause: "the member does not serve their HTTP method or path", Kind: wiring.StrayRequests,
-		Next:   "if the program does not work, correct its URL or its proxy; health checks use /readyz, and /v1/openapi.yaml lists the routes",
+		Next: "if the program does not work, correct its method, its URL or its proxy; " +
+			"health checks use /readyz, and /v1/openapi.yaml lists the routes",
 		Detail: fmt.Sprintf("it sends %.20s %.200q", r.Method, r.URL.Path),
 	}
 	switch path := r.URL.Path; {
