@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/sys/redact"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -140,7 +141,7 @@ func (r *Record) addEvent(message, details string, repeats bool) {
 	if count >= kept {
 		events = slices.Delete(events, last, last+1)
 	}
-	r.history.Events = appendBounded(events, maxEvents, kv.ClusterEvent{Time: now, Text: shorten(message + details)})
+	r.history.Events = appendBounded(events, maxEvents, kv.ClusterEvent{Time: now, Text: redact.Keys(shorten(message + details))})
 	r.changed = true
 }
 
@@ -170,7 +171,7 @@ func (r *Record) setCurrent(current []kv.Finding) {
 		// Such a problem is recorded as ongoing.
 		lingers := f.Ended != 0
 		f.Subject = shorten(f.Subject)
-		f.Problem = shorten(f.Problem)
+		f.Problem = redact.Keys(shorten(f.Problem))
 		f.Began = min(cmp.Or(f.Began, now), now)
 		f.Ended = 0
 		i := slices.IndexFunc(all, func(e episode) bool { return e.Ended == 0 && problemOf(e.Finding) == problemOf(f) })

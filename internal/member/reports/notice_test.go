@@ -26,3 +26,9 @@ func TestLoadingMemberHasNoFailedStart(t *testing.T) {
 		}
 	}
 }
+
+func TestFailureNamesNoKey(t *testing.T) {
+	if got := shortLine(`corrupt snapshot: key "hr/\"ann\"" has no version`); got != "corrupt snapshot: key … has no version" {
+		t.Errorf("got %q", got)
+	}
+}

@@ -11,6 +11,7 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/sys/redact"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -94,7 +95,7 @@ func (rep *Reporter) RecordFailure(id kv.MemberID, cause string) {
 }
 
 func shortLine(text string) string {
-	return fmt.Sprintf("%.500s", strings.Join(strings.Fields(text), " "))
+	return fmt.Sprintf("%.500s", strings.Join(strings.Fields(redact.Keys(text)), " "))
 }
 
 // FailedJoin is the failed start of a process that is not in the member list.

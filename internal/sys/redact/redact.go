@@ -17,7 +17,8 @@ const ellipsis = "…"
 const minSecretLength = 8
 
 var (
-	quoted = regexp.MustCompile(`"(\\.|[^"\\])*"?`)
+	quoted    = regexp.MustCompile(`"(\\.|[^"\\])*"?`)
+	quotedKey = regexp.MustCompile(`\bkey ` + quoted.String())
 	// prose matches the words of messages. A generated secret is longer, or has digits.
 	prose = regexp.MustCompile(`^(` + strings.Join([]string{
 		`[A-Za-z][a-z]{0,14}('s|'t)?`,
@@ -27,6 +28,9 @@ var (
 	}, "|") + `)$`)
 	quantity = regexp.MustCompile(`^-?\d{1,5}(\.\d{1,2})?(%|ms|[smhd]|[KMGT]?i?B)?$`)
 )
+
+// Keys removes the keys that the error about a damaged snapshot quotes.
+func Keys(message string) string { return quotedKey.ReplaceAllString(message, "key "+ellipsis) }
 
 // Message returns the plain words, small quantities and IP addresses with ports in the message of
 // err. An ellipsis replaces all other text, and also words that are in double quotes, are a path,
