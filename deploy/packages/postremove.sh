@@ -4,7 +4,7 @@
 set -e
 case "$1" in
 remove | purge | 0)
-	rm -rf /usr/lib/systemd/system/concord.service.d
+	rm -rf /usr/lib/systemd/system/concord.service.d /var/cache/concord
 	if [ -d /run/systemd/system ]; then
 		systemctl daemon-reload
 	fi

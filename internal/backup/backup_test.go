@@ -326,7 +326,7 @@ func TestRestoreIsAtomic(t *testing.T) {
 		}
 	}
 	// A file system root and an interrupted restore contain other directories.
-	for _, name := range []string{"lost+found", filepath.Join(datadir.BuildingDir, "wal", "x")} {
+	for _, name := range []string{"lost+found", ".cache", filepath.Join(datadir.BuildingDir, "wal", "x")} {
 		if err := os.MkdirAll(filepath.Join(dir, name), 0o700); err != nil {
 			t.Fatal(err)
 		}

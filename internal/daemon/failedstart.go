@@ -28,7 +28,7 @@ import (
 // doctor' can name the cause. The settings may be invalid or incomplete.
 func (s Settings) ReportFailedStart(ctx context.Context, err error) {
 	hasOthers := s.Cluster.Name != "" || len(s.Peers.All) > 0
-	if !s.embedded && ctx.Err() == nil {
+	if !s.embedded && ctx.Err() == nil && !backup.InUse(s.usualDataDir()) {
 		name := s.Name
 		if hasOthers {
 			name = s.usualName()
@@ -173,11 +173,15 @@ func PublicCause(err error, settings map[string]string) string {
 		}
 		return public.cause
 	}
+	message := redact.Message(err, slices.Collect(maps.Values(settings))...)
+	if member.WasReported(err) { // the settings have passed their check
+		return message
+	}
 	cause := "it cannot use its settings"
 	if names := mentionedIn(err.Error(), settings); len(names) > 0 {
 		cause = "it cannot use its setting " + strings.Join(names, " or ")
 	}
-	return cause + ": " + redact.Message(err, slices.Collect(maps.Values(settings))...)
+	return cause + ": " + message
 }
 
 // mentionedIn returns the settings whose name, file or address a message contains.

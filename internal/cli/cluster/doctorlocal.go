@@ -26,11 +26,11 @@ func describeFailedStart(n startnote.Note) string {
 func addFailedStart(findings []kv.Finding, n startnote.Note) {
 	for i := range findings {
 		f := &findings[i]
-		isAbsent := f.Kind == "member_down" || f.Kind == "member_failed" || f.Kind == "learner"
+		isAbsent := f.Kind == "member_down" || f.Kind == "learner"
 		isAboutMember := isAbsent && n.MayConcern(f.Subject)
 		canExplain := isAboutMember || f.Kind == "no_majority"
 		if f.Ended == 0 && canExplain {
-			if !strings.Contains(f.Problem, n.Cause) { // unless the voters know it
+			if !strings.Contains(f.Problem, "cannot start: ") { // unless the voters know it
 				f.Problem += describeFailedStart(n)
 			}
 			return

@@ -18,7 +18,7 @@ import (
 // reportFailedStart tells the other members that err has prevented the start. It uses members only
 // if the data directory names none.
 func (v etcdValues) reportFailedStart(ctx context.Context, members map[string]string, err error) {
-	if ctx.Err() == nil {
+	if ctx.Err() == nil && !backup.InUse(v.text("data-dir")) {
 		startnote.Write(v.text("name"), v.publicCause(err))
 	}
 	if member.WasReported(err) {

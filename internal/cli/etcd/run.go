@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -34,9 +35,14 @@ import (
 func runEtcd(
 	ctx context.Context, std cmdutil.Streams, v etcdValues, warnings []startupWarning, read func() (etcdValues, error),
 ) (err error) {
-	hasServed := false
+	var hasServed atomic.Bool
+	noteServing := func(context.Context, *server.Server) error {
+		hasServed.Store(true)
+		go startnote.Remove(v.text("name")) // a home directory can hang
+		return nil
+	}
 	defer func() {
-		if err != nil && !hasServed {
+		if err != nil && !hasServed.Load() {
 			members, _ := v.members() // an invalid list names nobody
 			v.reportFailedStart(ctx, members, err)
 		}
@@ -70,9 +76,7 @@ func runEtcd(
 		Dir: v.text("data-dir"), Server: v.serverConfig(log), Limits: limits,
 		Cluster: func(node *concord.Node) kv.Cluster { return etcdCluster{node, v} },
 		Serving: func(node *concord.Node) []process.Task {
-			hasServed = true
-			go startnote.Remove(v.text("name")) // a home directory can hang
-			return []process.Task{v.logReady(node, log)}
+			return []process.Task{noteServing, v.logReady(node, log)}
 		},
 		NextStartFault: func() string { return v.nextStartFault(read) },
 	}

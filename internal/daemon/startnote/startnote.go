@@ -8,6 +8,9 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/concord-kv/concord/internal/sys/atomicfile"
+	"github.com/concord-kv/concord/internal/sys/posix"
 )
 
 // Note describes a failed start.
@@ -34,13 +37,36 @@ func ownPath() string {
 	return filepath.Join(dir, "concord", fileName)
 }
 
-// Write replaces the note of this user.
+// Write replaces the note of this user. It waits at most a second, because a home can hang.
 func Write(member, cause string) {
-	data, _ := json.Marshal(Note{Member: member, Cause: cause, Time: time.Now()})
-	if path := ownPath(); path != "" {
-		_ = os.MkdirAll(filepath.Dir(path), 0o700)
-		_ = os.WriteFile(path, data, 0o600)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		write(ownPath(), Note{Member: member, Cause: cause, Time: time.Now()})
+	}()
+	select {
+	case <-done:
+	case <-time.After(time.Second):
 	}
+}
+
+func write(path string, n Note) {
+	if path == "" || !isOwnDir(filepath.Dir(path)) { // sudo can keep the home of another user
+		return
+	}
+	data, _ := json.Marshal(n)
+	_ = os.MkdirAll(filepath.Dir(path), 0o700)
+	_ = atomicfile.Write(path, atomicfile.Options{NoSync: true}, atomicfile.Bytes(data))
+}
+
+// isOwnDir reports whether dir, or else its nearest existing parent, belongs to this user.
+func isOwnDir(dir string) bool {
+	info, err := os.Lstat(dir)
+	if err != nil {
+		parent := filepath.Dir(dir)
+		return parent != dir && isOwnDir(parent)
+	}
+	return posix.IsOwn(info)
 }
 
 // Remove deletes the note of this user, unless it is about another member.

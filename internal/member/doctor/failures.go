@@ -96,7 +96,7 @@ func (d *Doctor) portAdvice(member, port string, err error) string {
 	case isRejected && rejected.Reason == transport.WrongMember:
 		return "the address leads to another member: correct its DNS record, NAT rule or proxy, or " + setting
 	case !isNetwork:
-		return "the handshake fails: check the peer certificates and the clocks of both members, and what listens at " + setting
+		return "the handshake fails: check the TLS settings, certificates and clocks of both members, and what listens at " + setting
 	case failure.Timeout():
 		return firewall + "; if the address is wrong, correct " + setting
 	}

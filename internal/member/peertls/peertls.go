@@ -161,8 +161,10 @@ func (t *TLS) explain(err error) error {
 		return &HandshakeError{Reason: ownCertificate}
 	case errors.As(err, &unknown):
 		return &HandshakeError{Reason: fmt.Sprintf("%s (%v)", otherAuthority, err), leaf: tlserr.RejectedCertificate(err)}
-	case tlserr.IsAlert(err, tlserr.NoApplicationProtocol), tlserr.IsAlert(err, tlserr.ProtocolVersion):
+	case tlserr.IsAlert(err, tlserr.NoApplicationProtocol):
 		return ErrNoPeerPort
+	case tlserr.IsAlert(err, tlserr.ProtocolVersion):
+		return &HandshakeError{Reason: fmt.Sprintf("the other process has no TLS version in common with this member (%v)", err)}
 	case errors.As(err, &remote) && remote.Op == "remote error":
 		cause := otherCause
 		if t.fromSecret {

@@ -67,7 +67,7 @@ func Contents(fsys vfs.FS, dir string) ([]string, error) {
 func isAuxiliary(name string) bool {
 	switch name {
 	case "LOCK", "lost+found", DiagnosisDir, KeysDir, KeysDir + ".old", BuildingDir, CompleteDir, InstallingDir, replacedDir,
-		AbsencesFile, AbsencesFile + ".tmp":
+		AbsencesFile, AbsencesFile + ".tmp", ".cache": // the last one if the directory is also the home
 		return true
 	}
 	return strings.HasPrefix(name, "aside-")

@@ -1,0 +1,37 @@
+package startnote
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/concord-kv/concord/test/harness/need"
+)
+
+func TestWriteFollowsNoLink(t *testing.T) {
+	t.Setenv("XDG_CACHE_HOME", t.TempDir())
+	target := filepath.Join(t.TempDir(), "other")
+	if err := os.Mkdir(filepath.Dir(ownPath()), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Symlink(target, ownPath()); err != nil {
+		t.Fatal(err)
+	}
+	Write("n1", "cause")
+	if _, err := os.Stat(target); err == nil {
+		t.Error("the note was written to the target of the link")
+	}
+}
+
+func TestRootWritesNothingIntoTheHomeOfAnotherUser(t *testing.T) {
+	need.Root(t)
+	home := t.TempDir()
+	if err := os.Chown(home, 1, -1); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("XDG_CACHE_HOME", filepath.Join(home, ".cache"))
+	Write("n1", "cause")
+	if files, _ := os.ReadDir(home); len(files) > 0 {
+		t.Errorf("got %v", files)
+	}
+}

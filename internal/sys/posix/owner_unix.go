@@ -1,0 +1,15 @@
+//go:build unix
+
+package posix
+
+import (
+	"io/fs"
+	"os"
+	"syscall"
+)
+
+// IsOwn reports whether a file belongs to the effective user.
+func IsOwn(info fs.FileInfo) bool {
+	stat, ok := info.Sys().(*syscall.Stat_t)
+	return ok && int(stat.Uid) == os.Geteuid()
+}
