@@ -81,14 +81,15 @@ incident_disabled_service() {
 	register_shop && c service disable shop a --reason maintenance
 	expect 'service shop has no usable instance: 1 disabled' 'service enable' follow 'service enable' shop a
 }
+register_at() { c service register shop --id a --address "$1" --port 2379 --check /health --check-interval 2s; }
 answer_checks() { balance 'mode http' "http-request return status $1"; }
 incident_protected_check() {
-	answer_checks 401 && c service register shop --id a --address 10.0.0.4 --port 2379 --check /health --check-interval 2s
+	answer_checks 401 && register_at 10.0.0.4
 	expect 'service shop.*HTTP status 401' 'shows the reasons' answer_checks 200
 }
 incident_check_firewall() {
 	answer_checks 200 && drop 4 ip saddr 10.0.0.0/30
-	c service register shop --id a --address 10.0.0.4 --port 2379 --check /health --check-interval 2s
+	register_at 10.0.0.4
 	details '10.0.0.4:2379: member n.: no response within'
 	expect 'service shop.*no response' 'shows the reasons' on 4 nft flush ruleset
 }
@@ -105,10 +106,16 @@ incident_check_tls() {
 }
 prepare_checks_off() { flags+=(--no-health-checks); }
 incident_checks_off() {
-	answer_checks 200 && c service register shop --id a --address 10.0.0.4 --port 2379 --check /health --check-interval 2s
+	answer_checks 200 && register_at 10.0.0.4
 	details 'no member runs health checks'
 	finds 'service shop has had no result' 'without --no-health-checks'
 	flags=() && restart 3 && await prints ' up ' follow 'service ls'
+}
+replace_name() { prints 'no such host' follow 'service ls' && register_at 10.0.0.4; }
+incident_container_name() {
+	publish 4 && answer_checks 200 && register_at container.test
+	details 'lookup container.test'
+	expect 'service shop.*no such host' 'shows the reasons' replace_name
 }
 incident_loopback_service() {
 	c service register shop --id a --address 127.0.0.1 --port 8080 --ttl 10m
@@ -147,6 +154,15 @@ incident_reload_fails() {
 	details 'reload'
 	expect 'could not apply its configuration' 'or the program' rm broken
 }
+allow_output() { prints 'permission denied' follow readers && chmod 755 etc && await grep new etc/result; }
+incident_template_unwritable() {
+	wrap unprivileged setpriv --bounding-set -dac_override
+	c put app/mode old && echo '{{ key "app/mode" }}' >template && mkdir etc
+	CONCORD=./unprivileged launch 4 template template etc/result --report web
+	await grep old etc/result && chmod 555 etc && c put app/mode new
+	details 'the output cannot be written.*permission denied'
+	expect '"web" could not apply its configuration' 'the program and its files' allow_output
+}
 restart_worker() { prints running follow 'queue ls' mails && stop 4 && start_worker; }
 incident_hung_worker() {
 	launch 4 queue work mails -- sleep 500
@@ -172,4 +188,15 @@ incident_dead_lock_holder() {
 	c lock deploy -- touch deployed &
 	finds 'lock "deploy".*has not renewed its lease' 'lock break'
 	follow 'lock break' deploy && await test -e deployed && recovers
+}
+
+# lock_both FIRST SECOND takes the second lock when the file proceed exists.
+lock_both() {
+	launch 4 lock "$1" -- sh -c 'until [ -e proceed ]; do sleep 1; done; exec "$@"' - "$CONCORD" lock "$2" -- touch finished
+	await prints "$1" c lock ls
+}
+stop_named_holder() { kill "$(grep -m 1 -oP 'the holder is process \K\d+' output)" && await test -e finished; }
+incident_lock_deadlock() {
+	lock_both orders stock && lock_both stock orders && touch proceed
+	expect 'lock "(orders|stock)" has had the same holder.*1 waiting' 'stop it' stop_named_holder
 }

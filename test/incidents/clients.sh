@@ -50,6 +50,11 @@ incident_unknown_path() {
 	echo wrong >wrong && keep http wrong /v1/keys/kept
 	expect '^warning: .*10.0.0.100.*token is unknown' 'a new token' corrected http root /v1/keys/kept
 }
+incident_wrong_method() {
+	token web && keep http web /v1/keys/app/a -X POST -d 1
+	details 'it sends POST "/v1/keys/app/a"'
+	expect 'token:web.*method or path' 'correct its method' corrected http web /v1/keys/app/a -X PUT -d 1
+}
 incident_missing_base64() {
 	keep http root /v3/kv/range -d '{"key":"a.b"}'
 	expect '10.0.0.100.*cannot decode' base64 corrected http root /v3/kv/range -d '{"key":"YS5i"}'

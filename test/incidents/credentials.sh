@@ -4,11 +4,11 @@
 new_key() { [ -e "$1.key" ] || openssl genpkey -algorithm ec -pkeyopt ec_paramgen_curve:P-256 -out "$1.key"; }
 authority() { new_key "$1" && openssl req -x509 -key "$1.key" -out "$1.pem" -subj "/CN=$1" -days 3650; }
 
-# certify NAME CA EXTENSION... creates or renews NAME.pem.
+# certify NAME CA EXTENSION... creates or renews NAME.pem. The variable digest selects the hash.
 certify() {
 	new_key "$1"
 	openssl req -new -key "$1.key" -subj "/CN=$1" |
-		openssl x509 -req -CA "$2.pem" -CAkey "$2.key" -days 900 -extfile <(printf '%s\n' "${@:3}") -out new.pem
+		openssl x509 -req -CA "$2.pem" -CAkey "$2.key" -days 900 "-${digest:-sha256}" -extfile <(printf '%s\n' "${@:3}") -out new.pem
 	mv new.pem "$1.pem"
 }
 
@@ -33,7 +33,7 @@ incident_peer_key_usage() {
 }
 prepare_missing_chain() { use_client_tls; }
 incident_missing_chain() {
-	certify middle ca basicConstraints=critical,CA:TRUE keyUsage=keyCertSign
+	certify_middle
 	certify_machine 3 middle && keep https 3
 	finds 'does not trust.*n3|n3.*intermediate' 'intermediate'
 	cat middle.pem >>n3.pem && await https 3 && recovers
@@ -62,10 +62,20 @@ incident_exposed_secret() {
 	finds 'n3 has failed.*mode 0644.*chmod 600' 'the permissions'
 	chmod 600 exposed && start 3 --secret-file exposed && recovers
 }
+incident_secret_is_dir() {
+	cp secret own && restart 3 --secret-file own
+	stop 3 && rm own && mkdir -m 755 own && start 3 --secret-file own
+	finds 'n3 .*connection refused' 'start n3 again; if that fails, run doctor on its machine'
+	if grep 'failed to start' output; then return 1; fi # the note is only on machine 3
+	await prints 'failed to start' on 3 "$CONCORD" doctor
+	head -n 1 output | grep -o 'on this machine, n3 failed to start.*secret-file.*directory.*' >found
+	rmdir own && cp secret own && start 3 --secret-file own && recovers
+}
 
 add_role() { c role add deploy && c role grant deploy readwrite --prefix app/; }
 restore_role() { add_role && c token create --name renewed --role deploy >web; }
 incident_deleted_role() {
+	# shellcheck disable=SC2094 # the name is no input file
 	add_role && c token create --name web --role deploy >web
 	c role rm deploy && keep http web /v1/keys/app/a -X PUT -d 1
 	expect 'token:web.*(permission|role)' 'permission|role' restore_role
@@ -176,6 +186,13 @@ incident_unpublished_key() {
 	finds '10.0.0.4.*matches no key of its issuer' 'let the issuer publish'
 	serve_issuer 8444 && await workload && recovers
 }
+incident_issuer_new_ca() {
+	proxy_issuer
+	rm ca.key && authority ca && certify_machine 4 ca && cat n4.pem n4.key >proxy.pem
+	serve_issuer 8444 && sign '{}' && keep workload
+	finds 'cannot read the keys of the issuer ci.*unknown authority' 'its CA has changed, set the issuer again .--issuer-ca'
+	set_issuer && await workload && recovers
+}
 
 prepare_tls_dropped() { use_client_tls; }
 incident_tls_dropped() {
@@ -184,18 +201,18 @@ incident_tls_dropped() {
 	restart 2 && https 2 && recovers
 }
 
-# postdate NAME signs NAME.pem again, valid from tomorrow. 'openssl x509' can do so since 3.4.
-postdate() {
+# redate NAME START END signs NAME.pem again for another period. 'openssl x509' can do so since 3.4.
+redate() {
 	touch issued
 	printf '%s\n' '[own]' database=issued serial=serial policy=names copy_extensions=copy '[names]' commonName=supplied >ca.cfg
 	openssl x509 -x509toreq -in "$1.pem" -key "$1.key" -copy_extensions copy -out request
 	openssl ca -batch -notext -config ca.cfg -name own -cert ca.pem -keyfile ca.key -md sha256 -create_serial -outdir . \
-		-startdate "$(date -u -d tomorrow +%Y%m%d%H%M%SZ)" -days 900 -in request -out new.pem
+		-startdate "$(date -u -d "$2" +%Y%m%d%H%M%SZ)" -enddate "$(date -u -d "$3" +%Y%m%d%H%M%SZ)" -in request -out new.pem
 	mv new.pem "$1.pem"
 }
 prepare_future_cert() { use_client_tls; }
 incident_future_cert() {
-	postdate n3 && restart 3 && keep https 3
+	redate n3 tomorrow '900 days' && restart 3 && keep https 3
 	finds 'certificate of n3 for clients is not valid before' 'replace it; the member needs no restart'
 	certify_machine 3 ca && await https 3 && recovers
 }
@@ -205,4 +222,20 @@ incident_key_unreadable() {
 	sleep 2 && stop 3 && chown nobody n3.key && CONCORD=./unprivileged start 3
 	finds 'n3 has failed .*tls-key: .*permission denied' 'the owner or the permissions.*start n3 again'
 	chown root n3.key && CONCORD=./unprivileged start 3 && recovers
+}
+certify_middle() { certify middle ca basicConstraints=critical,CA:TRUE keyUsage=keyCertSign; }
+install_chain() { cat leaf.pem middle.pem >new.pem && mv new.pem n3.pem; }
+prepare_expired_intermediate() { use_client_tls; }
+incident_expired_intermediate() {
+	certify_middle && certify_machine 3 middle && cp n3.pem leaf.pem
+	redate middle yesterday '15 seconds' && install_chain && restart 3
+	finds 'a certificate authority has expired.*"middle", which n3 has' 'replace it; the member needs no restart'
+	certify_middle && install_chain && await https 3 && recovers
+}
+prepare_sha1_client() { prepare_foreign_client_certificate; }
+incident_sha1_client() {
+	digest=sha1 certify web ca extendedKeyUsage=clientAuth
+	keep on 4 timeout 2 openssl s_client -quiet -connect 10.0.0.1:2379 -cert web.pem -key web.key -cipher DEFAULT@SECLEVEL=0
+	expect '10.0.0.4.*insecure algorithm ECDSA-SHA1' 'a current certificate' certify web ca extendedKeyUsage=clientAuth
+	https 1 --cert web.pem --key web.key
 }

@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # The incidents of the script run whose cause is in the detail of a finding, or in the text of an
 # error.
+# shellcheck disable=SC2154 # the script run sets pids
 
 incident_deleted_user() {
 	add_user && c user rm web && keep log_in

@@ -135,6 +135,17 @@ incident_s3_file_missing() {
 	finds 'backup.*credentials for S3.*no such file' 'check the backup settings'
 	cp credentials n3 && recovers
 }
+prepare_s3_signature() { use_s3; }
+incident_s3_signature() {
+	refuse_s3 403 SignatureDoesNotMatch
+	expect 'backups rejects the signature' 'let no proxy change the headers' serve_s3
+}
+session_token() { access_key KEY && echo "aws_session_token = $1" >>credentials; }
+prepare_s3_session() { use_s3 && session_token old; }
+incident_s3_session() {
+	refuse_s3 400 ExpiredToken 'unless { hdr(x-amz-security-token) new }'
+	expect 'backups rejects the credentials.*ExpiredToken' 'correct the S3 credentials' session_token new
+}
 
 # add_sidecar sends the peer connections from and to n3 through an HTTP proxy on its machine.
 add_sidecar() {

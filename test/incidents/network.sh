@@ -30,10 +30,11 @@ incident_wrong_netmask() {
 	finds 'n1 cannot reach n3.*from n3: .*network is unreachable' routes
 	set_netmask 24 && recovers
 }
+hardware_address() { on "$1" ip -brief link show eth0 | awk '{ print $3 }'; }
 incident_stale_arp() {
 	local hardware
 	CONCORD_ENDPOINTS+=,10.0.0.3:2379
-	hardware=$(on 3 ip -brief link show eth0 | awk '{ print $3 }')
+	hardware=$(hardware_address 3)
 	for i in 1 2; do on $i ip neigh replace 10.0.0.3 lladdr "$hardware" dev eth0 nud permanent; done
 	on 3 ip link set eth0 address 02:00:00:00:00:33 && ip neigh flush dev switch
 	finds 'n3 runs and answers this client, but cannot reach' 'the link of n3'
@@ -79,6 +80,44 @@ incident_blocked_operator() {
 	prints 'firewall between this machine and the client ports' c doctor
 	grep timeout output >found
 	unblock 1 && unblock 2 && recovers
+}
+prepare_port_mapping() { use_client_tls; }
+incident_port_mapping() {
+	stop 3 && on 3 nft 'add table ip t; add chain ip t in { type nat hook prerouting priority -100; }'
+	on 3 nft add rule ip t in tcp dport 2380 dnat to 10.0.0.3:2379 && start 3
+	finds 'n3 .*no peer port, but a client port' 'port mapping'
+	unblock 3 && recovers
+}
+
+# set_address MACHINE NUMBER
+set_address() {
+	on "$1" ip -4 addr flush dev eth0 && on "$1" ip addr add "10.0.0.$2/24" dev eth0
+	ip neigh flush dev switch && forget_neighbors
+}
+prepare_swapped_ips() { list_peers; }
+incident_swapped_ips() {
+	sleep 6 # the members note each other's hardware addresses
+	stop 2 && stop 3 && set_address 2 3 && set_address 3 2 && start 2 && start 3
+	finds 'another machine uses the IP address 10.0.0.[23] of n[23]' 'give that machine another IP address'
+	set_address 2 2 && set_address 3 3 && recovers
+}
+
+# add_ipv6 MACHINE also lists the neighbors, because their discovery needs multicast.
+add_ipv6() {
+	local i
+	on "$1" ip addr add "fd00::$1/64" dev eth0 nodad
+	for i in 1 2 3; do on "$1" ip neigh replace "fd00::$i" lladdr "$(hardware_address $i)" dev eth0; done
+}
+prepare_ipv6_off() {
+	for i in 1 2 3; do add_ipv6 $i; done
+	export peers='n1=[fd00::1]:2380,n2=[fd00::2]:2380,n3=[fd00::3]:2380'
+}
+incident_ipv6_off() {
+	CONCORD_ENDPOINTS+=,10.0.0.3:2379
+	sleep 10 # n3 notes that its machine has the address
+	on 3 sysctl net.ipv6.conf.all.disable_ipv6=1
+	finds 'machine of n3 has lost its IP address fd00::3' 'this address again.*IPv6 was turned off'
+	on 3 sysctl net.ipv6.conf.all.disable_ipv6=0 && add_ipv6 3 && recovers
 }
 
 prepare_leader_key_usage() { use_peer_tls; }

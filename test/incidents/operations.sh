@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # The incidents of the script run that follow a loss, or a mistake of an operator. The cluster of an
 # incident whose name begins with installed_ comes from 'concord init --start' and 'concord join'.
+# shellcheck disable=SC2154 # the script run sets pids
 
 join_cluster() { launch "$1" join "$(c cluster invite | grep -o 'sk_concord_join_\S*')" --dir "n$1/member" --name "n$1"; }
 install_cluster() {
@@ -58,7 +59,7 @@ incident_installed_lost_keys() {
 	rm -r n3/member/keys
 	finds 'n3 cannot restart with its key files' "run 'concord join'"
 	stop 3
-	finds 'n3 .*may prevent its start.*secret-file.*no such file' 'log names the next step'
+	finds 'n3 .*may prevent its start.*secret-file.*no such file' 'read its log'
 	prints "'concord join' with the new token" on 3 env -C n3/member "$CONCORD" serve --config concord.yaml
 	join_cluster 3 && recovers
 }
@@ -181,6 +182,12 @@ incident_removed_by_mistake() {
 	wait "${pids[3]}" || true
 	start_empty 3 && recovers
 }
+incident_installed_shutdown_hook() {
+	sleep 2 && c cluster leave --profile test --endpoints https://10.0.0.3:2379
+	finds 'n3 was removed at .* while it was running' "only as a new one.*'concord join'"
+	stop 3 || true # the process can have ended
+	join_cluster 3 && recovers
+}
 incident_full_backups() {
 	mount -o remount,size=8m n4 && schedule_backups n4/backups
 	cp /dev/zero n4/other || keep c put k v
@@ -223,6 +230,8 @@ replaces_data() {
 	c get kept --endpoints 10.0.0.3:2379
 }
 incident_empty_identity() { stop 3 KILL && truncate -s 0 n3/data/member.json && replaces_data; }
+prepare_wal_compressed() { list_peers; }
+incident_wal_compressed() { stop 3 && gzip -1 n3/data/wal/* && replaces_data; }
 
 # outgrow_log writes until n3 has deleted the beginning of its log, so that it needs its snapshot.
 outgrow_log() {

@@ -11,6 +11,12 @@ incident_installed_unparsable_settings() {
 	finds 'n3 has failed .*cannot parse its settings file' 'correct the setting'
 	sed -i 1d concord.yaml && launch 3 serve --config concord.yaml && recovers
 }
+incident_duplicate_setting() {
+	printf '%s\n' 'client-addr: :2379' 'client-addr: 10.0.0.3:2379' >n3.yaml
+	sleep 2 && stop 3 && start 3 --config n3.yaml
+	finds 'n3 has failed .*line 2, setting client-addr: set twice' 'correct the setting.*start n3 again'
+	sed -i 2d n3.yaml && start 3 --config n3.yaml && recovers
+}
 incident_locked_directory() {
 	sleep 2
 	prints 'in use' on 3 "$CONCORD" serve --cluster test --no-multicast --secret-file secret --data-dir n3/data --client-addr 127.0.0.1:1
@@ -27,7 +33,7 @@ incident_stop_signal() { stop 3 && expect 'n3 .*stopped cleanly after a signal' 
 incident_deleted_secret() {
 	cp secret own && restart 3 --secret-file own
 	rm own && stop 3 && start 3 --secret-file own
-	finds 'n3 .*may prevent its start.*secret-file: no such file' 'start n3 again'
+	finds 'n3 .*may prevent its start.*secret-file: .*no such file' 'start n3 again'
 	cp secret own && start 3 --secret-file own && recovers
 }
 incident_majority_cannot_start() {
@@ -112,7 +118,7 @@ incident_etcd_starts() {
 	sleep 3 && stop 3 && start_etcd 3 --snapshot-cuont 5
 	finds 'n3 has failed .*unknown name snapshot-cuont' 'correct the setting'
 	start_etcd 3 --cert-file gone.pem --key-file gone.key
-	finds 'n3 has failed .*cert-file: no such file' 'correct the setting'
+	finds 'n3 has failed .*cert-file: .*no such file' 'correct the setting'
 	mv n3/etcd n3/away && start_etcd 3 --initial-cluster-state existing
 	finds 'n3 has failed .*another data directory' 'remove this cause'
 	wait "${pids[3]}" || true
@@ -152,6 +158,37 @@ incident_installed_deleted_settings() {
 	prints 'no such file' on 3 "$CONCORD" serve --config concord.yaml
 	finds 'n3 .*cannot read its settings file: no such file' 'start n3 again'
 	mv away concord.yaml && launch 3 serve --config concord.yaml && recovers
+}
+
+# start_with_fault CALLS FAULT restarts n3 with a fault in system calls, and waits for its end.
+start_with_fault() {
+	wrap faulty strace -f -o /dev/null -e "trace=$1" -e "inject=$1:$2"
+	sleep 2 && stop 3 && CONCORD=./faulty start 3
+	await test ! -e "/proc/${pids[3]}"
+}
+incident_no_locks() {
+	start_with_fault flock error=ENOLCK
+	finds 'n3 has failed .*lock the data directory.*no locks available' 'remove this cause, and start n3 again'
+	start 3 && recovers
+}
+incident_no_netlink() {
+	start_with_fault sendto error=EAFNOSUPPORT # strace cannot select sockets by their family
+	finds 'n3 has failed .*list network interfaces.*address family not supported' 'remove this cause, and start n3 again'
+	start 3 && recovers
+}
+incident_syscall_filter() {
+	start_with_fault fsync,fdatasync signal=KILL # as with seccomp, the process can record no cause
+	finds 'n3 .*connection refused' 'start n3 again'
+	start 3 && recovers
+}
+
+# Not every kernel has disk quotas, so strace returns their error until it ends.
+incident_disk_quota() {
+	local calls=pwrite64,pwritev,fallocate
+	CONCORD=strace launch 4 -f -o /dev/null -e trace=$calls -e inject=$calls:error=EDQUOT -p "${pids[3]}"
+	keep c put k v
+	finds 'n3.*a disk quota is exceeded' 'raise the quota'
+	stop 4 && touch repaired && recovers
 }
 
 does_no_harm() { sleep 20 && c put k v && await first '^no problem found: 3 of 3' >found; }

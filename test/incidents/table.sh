@@ -1,5 +1,6 @@
 # shellcheck shell=bash
 # The incidents of the script run. n1 is the leader, and the clients are at 10.0.0.100.
+# shellcheck disable=SC2154 # the script run sets pids and began
 
 unblock() { on "$1" nft flush ruleset; }
 restart() { stop "$1" && start "$@" && await prints '^3 of 3' c cluster status; }
