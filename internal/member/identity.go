@@ -69,7 +69,8 @@ func (n *Node) checkClusterName(f memberfile.File) error {
 		return kv.Errorf(kv.FailedPrecondition, "%s belongs to a member of cluster %q: set the name and the secret of that cluster",
 			n.cfg.Dir, f.ClusterName)
 	case name != "":
-		return kv.Errorf(kv.FailedPrecondition, "%s belongs to a member of cluster %q, not %q: use another data directory",
+		return kv.Errorf(kv.FailedPrecondition,
+			"%s belongs to a member of cluster %q, not %q: correct the cluster name; for another cluster, use another data directory",
 			n.cfg.Dir, f.ClusterName, name)
 	}
 	return nil // a list of peers replaces the cluster name

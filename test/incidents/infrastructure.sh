@@ -162,3 +162,11 @@ incident_mesh_sidecar() {
 	finds 'n3.*another program.*answers this client' 'the firewall and the link of n3'
 	unblock 3 && recovers
 }
+prepare_s3_console() { use_s3; }
+incident_s3_console() {
+	serve_s3 'http-request return status 200 content-type text/html string <html></html>' && keep c put k v
+	finds 'storage of the backups does not answer like S3' 'lead to the S3 API'
+	serve_s3 && await c doctor
+}
+prepare_s3_quota() { use_s3; }
+incident_s3_quota() { refuse_s3 403 QuotaExceeded 'if METH_PUT' && expect 'backups is full.*QuotaExceeded' 'enlarge it' serve_s3; }

@@ -91,3 +91,21 @@ incident_forgotten_peers() {
 	finds 'n3 runs.*started without their addresses' 'start it with --peers'
 	restart 3 && recovers
 }
+prepare_renamed_zones() { flags+=(--zone dc%); }
+incident_renamed_zones() {
+	c cluster autopilot --leader-zone dc1 && restart 1 --zone eu1
+	await first 'no voter is in the leader zone dc1.*leader-zone' >found
+	c cluster autopilot --leader-zone eu1 && recovers
+}
+
+# fails_unheard PATTERN FLAG... starts n3 with flags that also prevent its report to the voters.
+fails_unheard() {
+	sleep 2 && stop 3 && start 3 "${@:2}"
+	finds 'n3 .*connection refused' 'run doctor on its machine'
+	await prints "n3 failed to start.*$1" on 3 "$CONCORD" doctor
+	grep 'next: remove the cause of this failed start' output
+	start 3 && recovers
+}
+incident_renamed_cluster() { fails_unheard 'correct the cluster name' --cluster other; }
+prepare_key_as_authority() { use_peer_tls; }
+incident_key_as_authority() { fails_unheard 'peer-tls-ca' --peer-tls-ca ca.key; }

@@ -87,7 +87,10 @@ func (o *doctorOptions) run(ctx context.Context, env *cmdutil.Env) error {
 	addFailedStart(d.Findings, failedStart)
 	switch {
 	case errors.Is(err, client.ErrUnreachable):
-		return kv.WithNextStep(fmt.Errorf("%w%s", err, describeFailedStart(failedStart)), unreachableAdvice)
+		if text := describeFailedStart(failedStart); text != "" {
+			return kv.WithNextStep(fmt.Errorf("%w%s", err, text), failedStartAdvice+"; otherwise "+unreachableAdvice)
+		}
+		return kv.WithNextStep(err, unreachableAdvice)
 	case err != nil:
 		return err
 	case o.Files:

@@ -11,6 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
+const failedStartAdvice = "remove the cause of this failed start, and repeat the start"
+
 // describeFailedStart returns an addition to a message about absent members, or "".
 func describeFailedStart(n startnote.Note) string {
 	const maxAge = 24 * time.Hour
@@ -30,8 +32,10 @@ func addFailedStart(findings []kv.Finding, n startnote.Note) {
 		isAboutMember := isAbsent && n.MayConcern(f.Subject)
 		canExplain := isAboutMember || f.Kind == "no_majority"
 		if f.Ended == 0 && canExplain {
-			if !strings.Contains(f.Problem, "cannot start: ") { // unless the voters know it
-				f.Problem += describeFailedStart(n)
+			isReported := strings.Contains(f.Problem, "cannot start: ")
+			if text := describeFailedStart(n); text != "" && !isReported {
+				f.Problem += text
+				f.Next = failedStartAdvice + "; otherwise " + f.Next
 			}
 			return
 		}

@@ -109,7 +109,7 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 	}
 	health := o.Health()
 	all = kv.Diagnosis{Summary: health.Summary, Serving: health.Serving(), Findings: d.findingsOf(&o), Missing: []string{}}
-	all.Findings = append(all.Findings, zoneFindings(&o)...)
+	all.Findings = slices.Concat(all.Findings, leaderZoneFindings(&o, d.host.Machine.Settings().LeaderZone), zoneFindings(&o))
 	responses := make([]*Response, len(o.Members))
 	errs := make([]error, len(o.Members))
 	var group sync.WaitGroup

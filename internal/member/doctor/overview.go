@@ -64,3 +64,11 @@ func zoneFindings(o *kv.Overview) []kv.Finding {
 	const next = "if it must survive that, run members in three zones, and check their setting zone"
 	return []kv.Finding{kv.NewFinding("zones", "", summary, next)}
 }
+
+func leaderZoneFindings(o *kv.Overview, zone string) []kv.Finding {
+	if zone == "" || slices.ContainsFunc(o.Members, func(m kv.MemberOverview) bool { return !m.Learner && m.Zone == zone }) {
+		return nil
+	}
+	const next = "correct the setting zone of the members, or --leader-zone of the autopilot"
+	return []kv.Finding{kv.NewFinding("zones", zone, "no voter is in the leader zone "+zone, next)}
+}
