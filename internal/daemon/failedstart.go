@@ -29,7 +29,7 @@ import (
 func (s Settings) ReportFailedStart(ctx context.Context, err error) {
 	hasOthers := s.Cluster.Name != "" || len(s.Peers.All) > 0
 	if !s.embedded && ctx.Err() == nil && !backup.InUse(s.usualDataDir()) {
-		name := s.Name
+		name := "" // the default name of a single member says nothing
 		if hasOthers {
 			name = s.usualName()
 		}
