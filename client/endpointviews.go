@@ -138,6 +138,9 @@ func describeUnlisted(addr string, s wire.Status) string {
 func judgeEndpoint(err error) (severity, next string) {
 	const otherwise = "; if no member has this address, remove it from the endpoints"
 	reason, _ := errors.AsType[ConnectFailure](err)
+	if isInvalidCertificate(err) {
+		reason = ErrServerCertUntrusted
+	}
 	switch reason {
 	case ErrServerCertUntrusted, ErrServerCertExpired, ErrServerCertName:
 		return kv.SeverityWarning, "give this member a current certificate for this address from the CA of the others, " +

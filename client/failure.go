@@ -111,6 +111,11 @@ func classifyHandshake(err error) error {
 	return nil
 }
 
+// isInvalidCertificate also recognizes rare faults of a certificate that have no ConnectFailure.
+func isInvalidCertificate(err error) bool {
+	return strings.Contains(err.Error(), "tls: failed to verify certificate")
+}
+
 // startingReason returns what a starting member waits for, or "".
 func startingReason(err error) string {
 	_, reason, _ := strings.Cut(fmt.Sprint(err), wire.StartingPrefix)

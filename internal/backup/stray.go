@@ -13,7 +13,7 @@ import (
 //   - a parent of the configured directory
 //   - a restored backup that no member has used yet
 //
-// It searches the base directory, its parent and two levels below it, and skips what it cannot read.
+// It searches base, its parent and two levels below it, and skips what it cannot read.
 func FindStray(base, own string) []FoundMember {
 	base, own = filepath.Clean(base), filepath.Clean(own)
 	return append(findStray(vfs.OS(), filepath.Dir(base), own, 0), findStray(vfs.OS(), base, own, 2)...)

@@ -133,3 +133,8 @@ incident_many_pings() {
 	keep ping_every 0.2
 	expect '10.0.0.100.*too many keep-alive pings' 'raise the keep-alive interval' corrected ping_every 6
 }
+grant_lease() { http web /v3/lease/grant -d "{\"ID\":$1,\"TTL\":600}"; }
+incident_fixed_lease_id() {
+	token web && keep grant_lease 7
+	expect 'token:web.*lease already exists' 'omit the ID' corrected grant_lease 0
+}

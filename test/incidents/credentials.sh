@@ -239,3 +239,9 @@ incident_sha1_client() {
 	expect '10.0.0.4.*insecure algorithm ECDSA-SHA1' 'a current certificate' certify web ca extendedKeyUsage=clientAuth
 	https 1 --cert web.pem --key web.key
 }
+prepare_critical_extension() { use_client_tls; }
+incident_critical_extension() {
+	certify n2 ca subjectAltName=IP:10.0.0.2 1.2.3.4=critical,ASN1:NULL
+	await first '10.0.0.2.*unhandled critical extension.*give this member a current certificate' >found
+	certify_machine 2 ca && recovers
+}

@@ -50,6 +50,8 @@ func isNormal(operation string, err error) bool {
 		return slices.Contains([]string{"GET", "DELETE", "LeaseRevoke", "LeaseTimeToLive"}, verb)
 	case errors.Is(err, kv.ErrUserNotFound): // except in the management of users, the caller itself is unknown
 		return strings.HasPrefix(operation, "User") || strings.Contains(operation, "/")
+	case errors.Is(err, kv.ErrLeaseExists): // a repeated grant gets it only once
+		return false
 	case code == kv.NotFound, code == kv.Exists:
 		return !errors.As(err, new(publicError))
 	case operation == "GET /v1/auth/expired-tokens" && code == kv.PermissionDenied: // a list of tokens works without it
@@ -103,6 +105,7 @@ var adviceByReason = map[string]string{
 	"FUTURE_REVISION": "restart the program; its revision is from another cluster, or from before a restore",
 	"OTHER_CLUSTER":   "check the endpoints of the program; after a restore, restart it",
 	"LEASE_NOT_FOUND": "its lease has expired or was revoked: let the program create a new one, and renew it in time or use a longer TTL",
+	"LEASE_EXISTS":    "let the program omit the ID of its lease, or choose a random one",
 	"LOCK_LOST":       "let the program renew its lease in time, or use a longer TTL",
 	"SLOW_READER":     "check whether this program still reads its responses",
 
