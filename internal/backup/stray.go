@@ -13,10 +13,9 @@ import (
 //   - a parent of the configured directory
 //   - a restored backup that no member has used yet
 //
-// It searches base, its parent and two levels below it, and skips what it cannot read.
+// It searches the base directory and two levels below it, and skips what it cannot read.
 func FindStray(base, own string) []FoundMember {
-	base, own = filepath.Clean(base), filepath.Clean(own)
-	return append(findStray(vfs.OS(), filepath.Dir(base), own, 0), findStray(vfs.OS(), base, own, 2)...)
+	return findStray(vfs.OS(), filepath.Clean(base), filepath.Clean(own), 2)
 }
 
 func findStray(fsys vfs.FS, dir, own string, levels int) (found []FoundMember) {

@@ -125,3 +125,20 @@ func TestFailedStartHidesAPassphraseInPlaceOfItsFile(t *testing.T) {
 		}
 	}
 }
+
+func TestEmptySettingsFileStartsNoNewCluster(t *testing.T) {
+	t.Chdir(t.TempDir())
+	if err := os.WriteFile("empty.yaml", nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for args, isRefused := range map[string]bool{"": true, "--data-dir=d": false} {
+		s, flags := DefaultSettings(), pflag.NewFlagSet("", pflag.ContinueOnError)
+		s.AddFlags(flags)
+		if err := errors.Join(flags.Parse(strings.Fields(args)), s.Load(flags, "empty.yaml"), s.Check()); err != nil {
+			t.Fatal(err)
+		}
+		if err := s.checkStrayData(); (err != nil) != isRefused {
+			t.Errorf("flags %q: got %v", args, err)
+		}
+	}
+}

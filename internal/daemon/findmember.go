@@ -76,6 +76,12 @@ func (s *Settings) checkStrayData() error {
 	if started, err := backup.Started(s.DataDir); started || err != nil {
 		return nil // the start of the member reports the error
 	}
+	hasEmptyFile := s.path != "" && len(s.File) == 0
+	isAlone := s.Cluster.Name == "" && len(s.Peers.All) == 0
+	if hasEmptyFile && isAlone { // a failed deployment or a power failure can have emptied it
+		return usererr.Usage(fmt.Errorf("the settings file %s is empty, so this member would start a new cluster in %s", s.path, s.DataDir),
+			"Restore the file. For a new cluster, set --data-dir, or omit --config.")
+	}
 	peers, _ := flagvalue.ParsePeers(s.Peers.All) // validated by check
 	for _, m := range backup.FindStray(s.dataBase, s.DataDir) {
 		if m.Name != s.Name && peers[m.Name] != "" {

@@ -111,8 +111,8 @@ prepare_key_as_authority() { use_peer_tls; }
 incident_key_as_authority() { fails_unheard 'peer-tls-ca' --peer-tls-ca ca.key; }
 incident_installed_empty_settings() {
 	sleep 2 && stop 3 && cd n3/member && mv concord.yaml good.yaml && touch concord.yaml || return
-	prints 'contains the data of the member n3' on 3 timeout 10 "$CONCORD" serve --config concord.yaml
+	prints 'would start a new cluster' on 3 timeout 10 "$CONCORD" serve --config concord.yaml
 	finds 'n3 .*connection refused' 'run doctor on its machine'
-	prints 'failed to start.*its machine has the data of n3' on 3 "$CONCORD" doctor
+	prints 'failed to start.*settings file .* is empty' on 3 "$CONCORD" doctor
 	mv good.yaml concord.yaml && launch 3 serve --config concord.yaml && recovers
 }

@@ -149,7 +149,8 @@ func explainReason(err error) *wiring.Refusal {
 		return r
 	}
 	r.Kind = wiring.ClientErrors
-	if errors.Is(err, kv.ErrAuthOldRevision) { // a healthy client gets it after each change of a user
+	// A healthy client gets these after each change of a user, and in a repeated import.
+	if errors.Is(err, kv.ErrAuthOldRevision) || errors.Is(err, kv.ErrLeaseExists) {
 		r.Kind = wiring.StrayRequests
 	}
 	r.Cause = summary

@@ -18,7 +18,7 @@ const minSecretLength = 8
 
 var (
 	quoted    = regexp.MustCompile(`"(\\.|[^"\\])*"?`)
-	quotedKey = regexp.MustCompile(`\bkey ` + quoted.String())
+	quotedKey = regexp.MustCompile(`\b(key|invalid prefix) ` + quoted.String())
 	// prose matches the words of messages. A generated secret is longer, or has digits.
 	prose = regexp.MustCompile(`^(` + strings.Join([]string{
 		`[A-Za-z][a-z]{0,14}('s|'t)?`,
@@ -30,7 +30,7 @@ var (
 )
 
 // Keys removes the keys that the error about a damaged snapshot quotes.
-func Keys(message string) string { return quotedKey.ReplaceAllString(message, "key "+ellipsis) }
+func Keys(message string) string { return quotedKey.ReplaceAllString(message, "$1 "+ellipsis) }
 
 // Message returns the plain words, small quantities and IP addresses with ports in the message of
 // err. An ellipsis replaces all other text, and also words that are in double quotes, are a path,
