@@ -99,8 +99,8 @@ func TestNumbersOfWrongPasswords(t *testing.T) {
 		if delay := there.expect(1, rightPassword, loggedIn) + elsewhere.expect(0, rightPassword, loggedIn); delay != 0 {
 			t.Errorf("another user, or another address: got a delay of %v, want none", delay)
 		}
-		time.Sleep(15*time.Minute - time.Second)
-		for _, want := range []time.Duration{2 * time.Second, 0} { // the first delay passes the 15 min
+		time.Sleep(15*time.Minute - time.Second/2)
+		for _, want := range []time.Duration{time.Second, 0} { // the first delay passes the 15 min
 			if delay := there.expect(0, rightPassword, loggedIn); delay != want {
 				t.Errorf("got a delay of %v, want %v", delay, want)
 			}
