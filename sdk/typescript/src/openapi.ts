@@ -3766,6 +3766,8 @@ export interface components {
             symptom?: boolean;
             /** @description The prefix of a service, queue or quota. */
             key?: string;
+            /** @description Evidence that can contain names and the text of a program; only for root. */
+            detail?: string;
         };
         ClusterEvent: {
             /**
