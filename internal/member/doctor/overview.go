@@ -66,7 +66,8 @@ func zoneFindings(o *kv.Overview) []kv.Finding {
 }
 
 func leaderZoneFindings(o *kv.Overview, zone string) []kv.Finding {
-	if zone == "" || slices.ContainsFunc(o.Members, func(m kv.MemberOverview) bool { return !m.Learner && m.Zone == zone }) {
+	votesInZone := func(m kv.MemberOverview) bool { return !m.Learner && m.Zone == zone }
+	if zone == "" || slices.ContainsFunc(o.Members, votesInZone) {
 		return nil
 	}
 	const next = "correct the setting zone of the members, or --leader-zone of the autopilot"
