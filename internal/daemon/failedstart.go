@@ -28,12 +28,12 @@ import (
 // doctor' can name the cause. The settings may be invalid or incomplete.
 func (s Settings) ReportFailedStart(ctx context.Context, err error) {
 	hasOthers := s.Cluster.Name != "" || len(s.Peers.All) > 0
-	if !s.embedded && ctx.Err() == nil && !backup.InUse(s.usualDataDir()) {
+	if !s.embedded && ctx.Err() == nil {
 		name := "" // the default name of a single member says nothing
 		if hasOthers {
 			name = s.usualName()
 		}
-		startnote.Write(name, s.publicCause(err))
+		startnote.Write(name, s.usualDataDir(), s.publicCause(err))
 	}
 	if !hasOthers || member.WasReported(err) {
 		return

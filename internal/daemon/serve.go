@@ -150,7 +150,7 @@ func (p *memberProcess) run(ctx context.Context, s Settings) (again bool, err er
 		logqueue.Flush(p.log) // the next line can bypass the queue
 		s.reportClientAddr(p.stderr, p.log, node.Name(), clients)
 		if !s.embedded {
-			go startnote.Remove(s.usualName()) // a home directory can hang
+			go startnote.Succeed(s.usualName()) // a home directory can hang
 		}
 		if s.OnServing != nil {
 			s.OnServing()

@@ -135,7 +135,41 @@ incident_dns_capability() {
 	start 3 --dns-addr :53 && recovers
 }
 
-# In the next two incidents, the program crashes before it can record a cause.
+# dies_unheard PATTERN follows the advice for a process that could not report its end.
+dies_unheard() {
+	finds 'n3 .*connection refused' 'run doctor on its machine'
+	await prints "^  detail: on this machine.*($1)" on 3 "$CONCORD" doctor
+	sed -n 3p output | grep '^  detail: ' >found
+	grep 'next: if the detail shows a cause, remove it; start n3 again' output
+}
+incident_invalid_gomemlimit() {
+	sleep 2 && stop 3 && GOMEMLIMIT=1G start 3
+	dies_unheard 'malformed GOMEMLIMIT'
+	GOMEMLIMIT=1GiB start 3 && recovers
+}
+incident_stack_dump() {
+	sleep 2 && stop 3 QUIT
+	dies_unheard 'ends with: SIGQUIT: quit$'
+	on 3 "$CONCORD" doctor --archive report.zip && python3 -m zipfile -e report.zip report
+	if grep -r 'ends with: ' report; then return 1; fi
+	start 3 && recovers
+}
+incident_noexec_mount() {
+	cp "$CONCORD" n4/concord && mount -o remount,noexec n4
+	sleep 2 && stop 3 && CONCORD=n4/concord start 3
+	dies_unheard 'n4/concord: Permission denied'
+	mount -o remount,exec n4 && CONCORD=n4/concord start 3 && recovers
+}
+
+# supervise NAME COMMAND... is like wrap, but the shell remains, and reports the end of Concord.
+supervise() { printf '#!/bin/bash\n%s %q "$@"\nexit\n' "${*:2}" "$CONCORD" >"$1" && chmod +x "$1"; }
+incident_wrong_architecture() {
+	cp "$CONCORD" foreign && printf '\0\0' | dd of=foreign bs=1 seek=18 conv=notrunc # e_machine
+	CONCORD=./foreign supervise supervisor
+	sleep 2 && stop 3 && CONCORD=./supervisor start 3
+	dies_unheard 'Exec format error'
+	start 3 && recovers
+}
 incident_task_limit() {
 	# The limit counts all threads of the real user, and does not apply to root.
 	local user=$((200000 + RANDOM))
@@ -143,15 +177,15 @@ incident_task_limit() {
 	CONCORD=./program wrap limited setpriv --reuid $user prlimit --core=0 --nproc=6
 	sleep 2 && stop 3 && chmod 711 . && cp secret root n3 && chown -R $user n3
 	CONCORD=./limited start 3 --secret-file n3/secret --root-token-file n3/root
-	await grep -E 'failed to create new OS thread|pthread_create failed' n3.log
-	finds 'n3 .*connection refused' 'start n3 again'
+	dies_unheard 'failed to create new OS thread|pthread_create failed'
 	chown -R root n3 && start 3 && recovers
 }
 incident_broken_binary() {
 	head -c 5000000 "$CONCORD" >truncated && chmod +x truncated && ulimit -c 0
-	sleep 2 && stop 3 && CONCORD=./truncated start 3
-	if wait "${pids[3]}"; then return 1; fi
-	expect 'n3 .*connection refused' 'start n3 again' start 3
+	CONCORD=./truncated supervise supervisor
+	sleep 2 && stop 3 && CONCORD=./supervisor start 3
+	dies_unheard 'Segmentation fault|Bus error'
+	start 3 && recovers
 }
 incident_installed_deleted_settings() {
 	sleep 2 && cd n3/member && mv concord.yaml away && stop 3 || return
@@ -162,7 +196,7 @@ incident_installed_deleted_settings() {
 
 # start_with_fault CALLS FAULT restarts n3 with a fault in system calls, and waits for its end.
 start_with_fault() {
-	wrap faulty strace -f -o /dev/null -e "trace=$1" -e "inject=$1:$2"
+	supervise faulty strace -f -o /dev/null -e "trace=$1" -e "inject=$1:$2"
 	sleep 2 && stop 3 && CONCORD=./faulty start 3
 	await test ! -e "/proc/${pids[3]}"
 }
@@ -178,7 +212,7 @@ incident_no_netlink() {
 }
 incident_syscall_filter() {
 	start_with_fault fsync,fdatasync signal=KILL # as with seccomp, the process can record no cause
-	finds 'n3 .*connection refused' 'start n3 again'
+	dies_unheard Killed
 	start 3 && recovers
 }
 

@@ -36,10 +36,6 @@ The exit code is 0 without a current problem above the severity info, 1 with one
 no leader works. With --events, --slow, --keys or --archive, problems do not
 change the exit code.`
 
-const unreachableAdvice = "if the connections are refused, start the members, and if that fails, run doctor on their machines; " +
-	"otherwise check the DNS, the routes and the firewall between this machine and the client ports; " +
-	"if the addresses have changed, use --endpoints, or 'concord login --refresh --endpoints ADDRESS'"
-
 type doctorOptions struct {
 	kv.DiagnosisRequest
 	events, slow bool
@@ -83,14 +79,13 @@ func (o *doctorOptions) run(ctx context.Context, env *cmdutil.Env) error {
 	d, err := cmdutil.Call(ctx, env, func(c *client.Client, ctx context.Context) (kv.Diagnosis, error) {
 		return c.Diagnose(ctx, o.DiagnosisRequest)
 	})
-	failedStart := startnote.Latest()
-	addFailedStart(d.Findings, failedStart)
+	addFailedStart(d.Findings, startnote.Latest())
+	if !o.Files { // an archive has no details
+		addLastOutput(ctx, d.Findings)
+	}
 	switch {
 	case errors.Is(err, client.ErrUnreachable):
-		if text := describeFailedStart(failedStart); text != "" {
-			return kv.WithNextStep(fmt.Errorf("%w%s", err, text), failedStartAdvice+"; otherwise "+unreachableAdvice)
-		}
-		return kv.WithNextStep(err, unreachableAdvice)
+		return explainUnreachable(ctx, err)
 	case err != nil:
 		return err
 	case o.Files:

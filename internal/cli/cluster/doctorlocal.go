@@ -2,7 +2,9 @@ package cluster
 
 import (
 	"cmp"
+	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -11,33 +13,71 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-const failedStartAdvice = "remove the cause of this failed start, and repeat the start"
+const (
+	failedStartAdvice = "remove the cause of this failed start, and repeat the start"
+	unreachableAdvice = "if the connections are refused, start the members, and if that fails, run doctor on their machines; " +
+		"otherwise check the DNS, the routes and the firewall between this machine and the client ports; " +
+		"if the addresses have changed, use --endpoints, or 'concord login --refresh --endpoints ADDRESS'"
+)
 
 // describeFailedStart returns an addition to a message about absent members, or "".
 func describeFailedStart(n startnote.Note) string {
-	const maxAge = 24 * time.Hour
 	age := time.Since(n.Time).Round(time.Second)
-	if n.Cause == "" || age > maxAge {
+	if n.Cause == "" || age > startnote.MaxAge {
 		return ""
 	}
 	name := cmp.Or(n.Member, "a member")
 	return quote.OneLine(fmt.Sprintf("; on this machine, %s failed to start %s ago: %s", name, kv.FormatDuration(age), n.Cause))
 }
 
-// addFailedStart adds a failed start on this machine to the first finding that it can explain.
-func addFailedStart(findings []kv.Finding, n startnote.Note) {
-	for i := range findings {
-		f := &findings[i]
-		isAbsent := f.Kind == "member_down" || f.Kind == "learner"
-		isAboutMember := isAbsent && n.MayConcern(f.Subject)
+func describeOutput(o startnote.Output) string {
+	return fmt.Sprintf("on this machine, the output of %s in %s ends with: %s", o.Member, o.Source, o.Text)
+}
+
+// absenceOf returns the first current finding that a stopped member can explain, or nil. An empty
+// name stands for any member.
+func absenceOf(findings []kv.Finding, member string) *kv.Finding {
+	for i, f := range findings {
+		isAbsent := slices.Contains([]string{"member_down", "member_failed", "learner"}, f.Kind)
+		isAboutMember := isAbsent && cmp.Or(member, f.Subject) == f.Subject
 		canExplain := isAboutMember || f.Kind == "no_majority"
 		if f.Ended == 0 && canExplain {
-			isReported := strings.Contains(f.Problem, "cannot start: ")
-			if text := describeFailedStart(n); text != "" && !isReported {
-				f.Problem += text
-				f.Next = failedStartAdvice + "; otherwise " + f.Next
-			}
-			return
+			return &findings[i]
 		}
 	}
+	return nil
+}
+
+// addFailedStart adds a failed start on this machine to the first finding that it can explain.
+func addFailedStart(findings []kv.Finding, n startnote.Note) {
+	f, text := absenceOf(findings, n.Member), describeFailedStart(n)
+	if f == nil || text == "" {
+		return
+	}
+	if isReported := strings.Contains(f.Problem, "cannot start: "); !isReported {
+		f.Problem += text
+		f.Next = failedStartAdvice + "; otherwise " + f.Next
+	}
+}
+
+// addLastOutput adds the last output of an absent member on this machine as a detail.
+func addLastOutput(ctx context.Context, findings []kv.Finding) {
+	last := startnote.LastOutput(ctx, func(member string) bool { return absenceOf(findings, member) != nil })
+	if last.Text != "" {
+		f := absenceOf(findings, last.Member)
+		f.Detail = describeOutput(last)
+		f.Next = "if the detail shows a cause, remove it; " + f.Next
+	}
+}
+
+// explainUnreachable adds what this machine knows to the error that no member can be reached.
+func explainUnreachable(ctx context.Context, err error) error {
+	next := unreachableAdvice
+	if text := describeFailedStart(startnote.Latest()); text != "" {
+		err = fmt.Errorf("%w%s", err, text)
+		next = failedStartAdvice + "; otherwise " + next
+	} else if last := startnote.LastOutput(ctx, func(string) bool { return true }); last.Text != "" {
+		err = fmt.Errorf("%w; %s", err, quote.OneLine(describeOutput(last)))
+	}
+	return kv.WithNextStep(err, next)
 }

@@ -18,8 +18,8 @@ func TestFailedStartExplainsOnlyItsMember(t *testing.T) {
 		addFailedStart(findings, n)
 		return strings.Contains(findings[0].Problem, "no secret")
 	}
-	startnote.Write("n3", "no secret")
-	startnote.Remove("n2")
+	startnote.Write("n3", t.TempDir(), "no secret")
+	startnote.Succeed("n2")
 	note := startnote.Latest()
 	if !explains(note, "n3") || explains(note, "n2") {
 		t.Errorf("%+v must explain only n3", note)
@@ -28,7 +28,7 @@ func TestFailedStartExplainsOnlyItsMember(t *testing.T) {
 	if explains(note, "n3") {
 		t.Error("an old note explains the absence")
 	}
-	startnote.Remove("n3")
+	startnote.Succeed("n3")
 	if explains(startnote.Latest(), "n3") {
 		t.Error("the note has survived a successful start")
 	}

@@ -18,8 +18,8 @@ import (
 // reportFailedStart tells the other members that err has prevented the start. It uses members only
 // if the data directory names none.
 func (v etcdValues) reportFailedStart(ctx context.Context, members map[string]string, err error) {
-	if ctx.Err() == nil && !backup.InUse(v.text("data-dir")) {
-		startnote.Write(v.text("name"), v.publicCause(err))
+	if ctx.Err() == nil {
+		startnote.Write(v.text("name"), v.text("data-dir"), v.publicCause(err))
 	}
 	if member.WasReported(err) {
 		return

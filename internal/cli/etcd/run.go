@@ -38,7 +38,7 @@ func runEtcd(
 	var hasServed atomic.Bool
 	noteServing := func(context.Context, *server.Server) error {
 		hasServed.Store(true)
-		go startnote.Remove(v.text("name")) // a home directory can hang
+		go startnote.Succeed(v.text("name")) // a home directory can hang
 		return nil
 	}
 	defer func() {

@@ -11,13 +11,13 @@ import (
 func TestWriteFollowsNoLink(t *testing.T) {
 	t.Setenv("XDG_CACHE_HOME", t.TempDir())
 	target := filepath.Join(t.TempDir(), "other")
-	if err := os.Mkdir(filepath.Dir(ownPath()), 0o700); err != nil {
+	if err := os.Mkdir(filepath.Dir(ownPath(noteName)), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Symlink(target, ownPath()); err != nil {
+	if err := os.Symlink(target, ownPath(noteName)); err != nil {
 		t.Fatal(err)
 	}
-	Write("n1", "cause")
+	Write("n1", t.TempDir(), "cause")
 	if _, err := os.Stat(target); err == nil {
 		t.Error("the note was written to the target of the link")
 	}
@@ -30,7 +30,7 @@ func TestRootWritesNothingIntoTheHomeOfAnotherUser(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Setenv("XDG_CACHE_HOME", filepath.Join(home, ".cache"))
-	Write("n1", "cause")
+	Write("n1", t.TempDir(), "cause")
 	if files, _ := os.ReadDir(home); len(files) > 0 {
 		t.Errorf("got %v", files)
 	}
