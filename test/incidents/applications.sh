@@ -93,6 +93,22 @@ incident_check_firewall() {
 	details '10.0.0.4:2379: member n.: no response within'
 	expect 'service shop.*no response' 'shows the reasons' on 4 nft flush ruleset
 }
+register_check() { c service register shop --id a --address 10.0.0.4 --port "$1" --check "$2" --check-interval 2s; }
+
+# replace_check REASON PORT CHECK
+replace_check() { prints "$1" follow 'service ls' && register_check "$2" "$3" && await prints ' up ' follow 'service ls'; }
+incident_check_404() {
+	balance 'mode http' 'http-request return status 404 unless { path /ready }' 'http-request return status 200'
+	register_check 2379 /health
+	expect 'service shop.*HTTP status 404' 'shows the reasons' replace_check 'HTTP status 404' 2379 /ready
+}
+incident_check_grpc_missing() {
+	balance 'bind :8080 proto h2' 'mode http' 'http-request return status 200 hdr grpc-status 12' \
+		'http-after-response set-header content-type application/grpc'
+	register_check 8080 grpc
+	details 'no gRPC health service'
+	expect 'service shop.*instances down' 'shows the reasons' replace_check 'no gRPC health service' 8080 tcp
+}
 serve_tls() {
 	certify_machine 4 "$1" && cat n4.pem n4.key >shop.pem
 	balance 'bind :8443 ssl crt shop.pem' 'mode http' 'http-request return status 200'
@@ -175,6 +191,13 @@ incident_failing_job() {
 	c queue add mails x
 	details 'recipients: No such file'
 	expect 'queue "mails" keep failing' 'repair the worker' touch recipients
+}
+install_renderer() { prints 'render.*not found' follow 'queue ls' mails && ln -s /bin/true render; }
+incident_missing_interpreter() {
+	launch 4 queue work mails --max-retry-delay 2s -- sh -c ./render
+	c queue add mails x
+	details 'exit code 127.*render'
+	expect 'queue "mails" keep failing' 'repair the worker' install_renderer
 }
 stop_holder() { prints "${pids[4]}" follow 'lock ls' deploy && stop 4 && await test -e deployed; }
 incident_hung_lock_holder() {

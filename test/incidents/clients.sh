@@ -138,3 +138,32 @@ incident_fixed_lease_id() {
 	token web && keep grant_lease 7
 	expect 'token:web.*lease already exists' 'omit the ID' corrected grant_lease 0
 }
+put_long_key() { as web put "app/$(printf "%0$1d" 0)" 1; }
+incident_long_key() {
+	token web && keep put_long_key 1500
+	details 'the limit is 1024 .max-key-bytes'
+	expect 'token:web.*key is too large' 'correct the program' corrected put_long_key 1000
+}
+ask_in_burst() { for _ in {1..100}; do ask_for_shop; done; }
+prepare_dns_rate() { flags+=(--dns-addr :8600 --dns-rate 20); }
+incident_dns_rate() {
+	register_shop && keep ask_in_burst
+	finds 'n3: DNS client.*rate limit, client: 10.0.0.100' 'raise dns-rate'
+	restart 3 --dns-rate 1000 && sleep 8 && recovers
+}
+put_from_page() { http root /v1/keys/app/a -X PUT -d 1 -H 'Origin: https://new.test'; }
+prepare_new_origin() { flags+=(--allowed-origins https://old.test); }
+incident_new_origin() {
+	keep put_from_page
+	finds '10.0.0.100.*origin' allowed-origins
+	for i in 1 2 3; do restart $i --allowed-origins https://new.test; done
+	put_from_page && recovers
+}
+incident_grpc_gzip() {
+	printf '\12\5app/a\22\3yes' | gzip >message
+	printf '\1\0\0\0%b' "\\x$(printf %x "$(wc -c <message)")" | cat - message >request
+	keep http root /etcdserverpb.KV/Put --http2-prior-knowledge -H 'Content-Type: application/grpc' -H 'Grpc-Encoding: gzip' \
+		--data-binary @request
+	await prints '^yes$' c get app/a
+	does_no_harm
+}

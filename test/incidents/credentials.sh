@@ -245,3 +245,51 @@ incident_critical_extension() {
 	await first '10.0.0.2.*unhandled critical extension.*give this member a current certificate' >found
 	certify_machine 2 ca && recovers
 }
+prepare_name_constraints() { use_client_tls; }
+incident_name_constraints() {
+	certify middle ca basicConstraints=critical,CA:TRUE keyUsage=keyCertSign 'nameConstraints=critical,permitted;dirName:own' '[own]' CN=n3
+	certify_machine 3 middle && cp n3.pem leaf.pem && install_chain
+	CONCORD_ENDPOINTS+=,10.0.0.3:2379
+	await first '10.0.0.3.*unhandled critical extension.*a current certificate.*from the CA of the others' >found
+	certify_machine 3 ca && recovers
+}
+prepare_cn_only() { use_client_tls; }
+incident_cn_only() {
+	sleep 10 # n3 notes that its certificate contains the address
+	certify n3 ca extendedKeyUsage=serverAuth && keep https 3
+	finds 'certificate of n3 for clients no longer contains its address' 'replace it by one that contains 10.0.0.3'
+	certify_machine 3 ca && await https 3 && recovers
+}
+prepare_expired_client_cert() { prepare_foreign_client_certificate; }
+incident_expired_client_cert() {
+	certify web ca extendedKeyUsage=clientAuth && redate web yesterday '1 minute ago'
+	keep https 1 --cert web.pem --key web.key
+	expect '10.0.0.4.*"web".*certificate has expired' 'a current certificate' certify web ca extendedKeyUsage=clientAuth
+	https 1 --cert web.pem --key web.key
+}
+incident_installed_missed_rotation() {
+	stop 3 && sleep 6
+	c cluster rotate-keys --skip n3 --yes
+	wrap installed env -C n3/member
+	CONCORD=./installed launch 3 serve --config concord.yaml
+	finds 'n3 have different cluster secrets' "missed a replacement of the keys, stop it, and run 'concord join'"
+	stop 3 && join_cluster 3
+	await first 'old certificate authority is still in use'
+	grep -m 1 '^  next: ' output >advice
+	follow 'cluster rotate-keys' --yes && recovers
+}
+base64url() { basenc --base64url -w0 | tr -d =; }
+change_algorithm() { prints 'not one of.*RS256' c can - read app/a <jwt && sign '{}'; }
+incident_jwt_hs256() {
+	local message
+	trust_issuer
+	message=$(printf '{"alg":"HS256","typ":"JWT"}' | base64url).$(cut -d. -f2 jwt)
+	echo "$message.$(printf %s "$message" | openssl dgst -sha256 -hmac secret -binary | base64url)" >jwt
+	keep workload
+	expect '10.0.0.4.*the algorithm "HS256"' 'concord can - read KEY' change_algorithm
+	workload
+}
+incident_no_bearer() {
+	token web && keep curl -m 5 -H "Authorization: Token $(cat web)" http://10.0.0.1:2379/v1/keys/app/a
+	expect '10.0.0.100.*a wrong scheme' "send only 'Bearer TOKEN'" corrected http web /v1/keys/app/a -X PUT -d 1
+}

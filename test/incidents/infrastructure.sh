@@ -170,3 +170,29 @@ incident_s3_console() {
 }
 prepare_s3_quota() { use_s3; }
 incident_s3_quota() { refuse_s3 403 QuotaExceeded 'if METH_PUT' && expect 'backups is full.*QuotaExceeded' 'enlarge it' serve_s3; }
+prepare_s3_kms() { use_s3; }
+incident_s3_kms() { refuse_s3 400 KMS.DisabledException 'if METH_PUT' && expect 'backups.*KMS.DisabledException' writable serve_s3; }
+prepare_s3_slowdown() { use_s3; }
+incident_s3_slowdown() { refuse_s3 503 SlowDown 'if METH_PUT' && expect 'backups.*SlowDown' writable serve_s3; }
+prepare_s3_profile() { use_s3; }
+incident_s3_profile() {
+	sed -i s/default/backup/ credentials
+	for i in 3 2 1; do restart $i; done
+	keep c put k v
+	finds 'backup.*the section .default.' 'check the backup settings'
+	sed -i s/backup/default/ credentials && recovers
+}
+prepare_object_lock() { use_s3; }
+incident_object_lock() {
+	refuse_s3 400 InvalidRequest 'if METH_PUT !{ req.hdr_names -m sub content-md5 x-amz-checksum- }'
+	c put late 1
+	await prints '"late"' c backup dump s3://backups/prod \
+		--s3-endpoint http://10.0.0.4:2379 --s3-region us-east-1 --s3-credentials credentials
+	does_no_harm
+}
+incident_advertised_vip() {
+	balance 'bind :2380' 'server n1 10.0.0.1:2380' 'server n2 10.0.0.2:2380'
+	stop 3 && set_address 3 13 && start 3 --peer-advertise 10.0.0.4:2380
+	finds 'n3 runs.*10.0.0.4:2380 is member' 'leads to another member.*--peer-advertise of n3'
+	restart 3 --peer-advertise 10.0.0.13:2380 && recovers
+}

@@ -145,3 +145,45 @@ incident_untrusted_endpoint() {
 	await first '^warning: .*endpoint 10.0.0.2:2379.*unknown authority.*give this member a current certificate' >found
 	certify_machine 2 ca && recovers
 }
+
+# The packets of n3 leave through a second interface, so rp_filter drops those at the first one.
+incident_rp_filter() {
+	CONCORD_ENDPOINTS+=,10.0.0.3:2379
+	ip link add router up multicast off type veth peer eth1 netns n3 && ip addr add 10.9.0.1/24 dev router
+	sysctl net.ipv4.ip_forward=1 net.ipv4.conf.{all,router}.rp_filter=0
+	on 3 ip addr add 10.9.0.3/24 dev eth1 && on 3 ip link set eth1 multicast off up
+	on 3 sysctl net.ipv4.conf.{all,eth0}.rp_filter=1
+	on 3 ip route add 10.0.0.0/30 via 10.9.0.1 src 10.0.0.3
+	finds 'n3 runs and answers this client, but cannot reach' "the routes .'ip route get'"
+	prints 'dev eth1' on 3 ip route get 10.0.0.1
+	on 3 ip route del 10.0.0.0/30 && recovers
+}
+
+# open_named_port KIND NUMBER opens a port of n3 when the first finding names it.
+open_named_port() { finds "n3 runs.*$1 port" 'the firewall' && on 3 nft insert rule ip t in th dport "$2" accept; }
+incident_firewalld() {
+	sleep 10 # the members test each other's client ports
+	stop 3 && on 3 nft 'add table ip t; add chain ip t in { type filter hook input priority 0; }'
+	on 3 nft add rule ip t in iif eth0 ct state new reject with icmp type admin-prohibited
+	start 3
+	open_named_port peer 2380
+	open_named_port client 2379
+	open_named_port gossip 7946
+	recovers
+}
+incident_stateless_firewall() {
+	drop 3 iif eth0 th dport != '{ 2379, 2380, 7946 }'
+	expect 'n3 can connect to no other' 'the firewall for outgoing connections' unblock 3
+}
+
+# Not every kernel can damage packets, so the receivers drop them, as after a wrong checksum.
+incident_corrupting_nic() {
+	for i in 1 2; do drop $i ip saddr 10.0.0.3 numgen random mod 10 lt 3; done
+	finds 'n3.* loses packets' 'faulty interfaces'
+	unblock 1 && unblock 2 && recovers
+}
+incident_dhcp_expired() {
+	on 3 ip -4 addr flush dev eth0
+	finds 'n3 has not responded' 'the machine and the link of n3'
+	set_address 3 3 && recovers
+}

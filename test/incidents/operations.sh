@@ -246,3 +246,5 @@ incident_snapshot_bitrot() {
 	for file in n3/data/snap/*; do echo damage | dd of="$file" bs=1 seek=1000 conv=notrunc; done
 	replaces_data
 }
+incident_wal_deleted() { stop 3 && rm n3/data/wal/* && replaces_data; }
+incident_open_wal_deleted() { rm n3/data/wal/* && restart 3 && does_no_harm; }

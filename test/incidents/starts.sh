@@ -1,0 +1,27 @@
+# shellcheck shell=bash
+# The incidents of the script run in which a setting or a file prevents the start of a member.
+
+incident_placeholder() { fails_to_start 'client-addr.*no such host' --client-addr "\${POD_IP}:2379"; }
+incident_url_address() { fails_to_start 'client-addr: must be HOST:PORT' --client-addr https://0.0.0.0:2379; }
+incident_empty_flag() { fails_to_start 'peer-advertise: must be the HOST:PORT' --peer-advertise --no-multicast; }
+prepare_reversed_chain() { use_client_tls; }
+incident_reversed_chain() {
+	cat ca.pem n3.pem >reversed.pem
+	fails_to_start 'tls-cert.*private key does not match' --tls-cert reversed.pem
+}
+prepare_csr_as_cert() { use_client_tls; }
+incident_csr_as_cert() {
+	openssl req -new -key n3.key -subj /CN=n3 -out n3.csr
+	fails_to_start 'tls-cert.*failed to find .* PEM block in certificate input' --tls-cert n3.csr
+}
+incident_cifs_sync() {
+	start_with_fault fsync,fdatasync error=EINVAL
+	finds 'n3 has failed .*sync .*invalid argument' 'remove this cause, and start n3 again'
+	start 3 && recovers
+}
+incident_wal_owner() {
+	wrap unprivileged setpriv --bounding-set -dac_override,-dac_read_search
+	sleep 2 && stop 3 && chown nobody n3/data/wal/* && CONCORD=./unprivileged start 3
+	finds 'n3 has failed .*/wal/.*permission denied' 'the owner or the permissions.*start n3 again'
+	chown root n3/data/wal/* && CONCORD=./unprivileged start 3 && recovers
+}
