@@ -10,7 +10,8 @@ var failureRemedies = []struct {
 	words  []string
 	remedy string
 }{
-	{[]string{"input/output error", "read-only file system"}, diskRemedy},
+	{[]string{"input/output error"}, diskRemedy},
+	{[]string{"read-only file system"}, "make the mount writable (its options, ReadWritePaths); after disk errors, first " + diskRemedy},
 	{[]string{"has locked its data directory", "data directory is in use"}, "stop the other process that uses the data directory"},
 	{[]string{"address already in use"}, "free the port ('ss -ltnp' shows its process) or correct the address"},
 	{[]string{"bind: permission denied"}, "use a port above 1023, or give the process the capability CAP_NET_BIND_SERVICE"},

@@ -150,7 +150,8 @@ func majorityAdvice(silent []*MemberOverview, voters int) string {
 	case running >= 0:
 		return repairAdvice(silent[running:], false)
 	case majorityIsLost:
-		return "the data of a majority is lost: unless you can attach the old disks again, " + recovery
+		return "check the mount and the setting data-dir of the members without data, and restart them; only if their data is gone, " +
+			recovery + "; both can lose acknowledged writes"
 	}
 	steps, affected := groupNames(mayReturn, func(m *MemberOverview) string { return m.restartAdvice(false) })
 	for i, step := range steps {

@@ -87,7 +87,7 @@ func TestAdviceAfterLostData(t *testing.T) {
 		t.Errorf("got the problem %q, want the loss of n3", f.Problem)
 	}
 	o.Members[1].LostData = true
-	wantPrefix(t, "next step", o.Findings()[0].Next, "the data of a majority is lost")
+	wantPrefix(t, "next step", o.Findings()[0].Next, "check the mount")
 
 	o = overviewOf("n1", "n2", "n3")
 	for i := range 2 {
