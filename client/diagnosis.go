@@ -87,12 +87,30 @@ func (c *Client) askAbsentMembers(ctx context.Context, findings []kv.Finding, st
 	defer cancel()
 	for _, m := range status.Members {
 		view := slices.IndexFunc(views, func(v endpointView) bool { return v.status.Cluster == status.Cluster && v.status.Asked == m.ID })
+		if m.Answered || view < 0 {
+			continue
+		}
+		dropFailedStart(findings, m)
 		i := slices.IndexFunc(findings, func(f kv.Finding) bool { return reportsAbsence(f, m.Name) })
-		if m.Answered || view < 0 || i < 0 {
+		if i < 0 {
 			continue
 		}
 		own, _ := send(c.onlyAt(ctx, views[view].endpoint), c, &wire.GetDiagnosis, wire.None{}) // the status remains after an error
 		explainAbsence(&findings[i], m.Name, views[view].status, own.Findings)
+	}
+}
+
+// dropFailedStart corrects the findings about a member that runs again. The others keep its failed
+// start until they hear from it.
+func dropFailedStart(findings []kv.Finding, m wire.MemberStatus) {
+	for i := range findings {
+		f := &findings[i]
+		isFailedStart := f.Kind == "member_failed" && strings.Contains(f.Problem, "cannot start: ")
+		if isFailedStart && f.Subject == m.Name && f.Ended == 0 {
+			f.Kind = "member_down"
+			f.Problem = m.Name + " does not respond to the other members"
+			f.Next = "check the link of " + m.Name
+		}
 	}
 }
 
@@ -121,7 +139,7 @@ func reportsAbsence(f kv.Finding, member string) bool {
 	if f.Ended != 0 || f.Symptom {
 		return false
 	}
-	kinds := []string{"member_down", "no_report", "unresponsive", "peer_port", "other_secret"}
+	kinds := []string{"member_down", "member_fault", "no_report", "unresponsive", "peer_port", "other_secret"}
 	isAboutMember := f.Subject == member && slices.Contains(kinds, f.Kind)
 	return isAboutMember || f.Kind == "no_majority"
 }
@@ -146,7 +164,12 @@ func explainAbsence(f *kv.Finding, member string, status wire.Status, own []kv.F
 	runs := "; " + member + " runs and answers this client"
 	switch {
 	case f.Kind == "no_majority" && !slices.ContainsFunc(own, lacksPeers):
+		const links = "check the routes, firewalls and peer certificates between the members that run; "
 		f.Problem += runs
+		if len(unreached) > 0 && !strings.Contains(f.Next, links) { // one example keeps the message short
+			f.Problem += ", but cannot reach " + unreached[0]
+			f.Next = strings.Replace(f.Next, "otherwise ", links+"otherwise ", 1)
+		}
 	case cause >= 0:
 		f.Problem += runs + ": " + own[cause].Problem
 		if own[cause].Kind != f.Kind {

@@ -46,7 +46,7 @@ var findingKinds = strings.Fields(`
 	dns service queue configuration backups quota memory_low disk_low history gossip_port keys duplicate_name healed learner behind
 	no_report task exporter discovery elections slow_requests settings voters client_errors failed_requests abandoned_requests warning
 	lost_backups deletion expired_leases conflicts waiting cut_streams load
-	uncertified_address empty_start stranger copy versions token_expiring service_gone dns_port stray_requests
+	unused_address uncertified_address empty_start stranger copy versions token_expiring service_gone dns_port stray_requests
 	schema missing_keys backups_off zones info`)
 
 // rankOf returns the sort position of a [Finding.Kind]; the most severe kinds come first. A newer

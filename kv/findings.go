@@ -78,11 +78,15 @@ func (o *Overview) Findings() []Finding {
 		kind, evidence := "member_down", m.evidence()
 		if m.Failure != "" || m.startedEmpty() {
 			kind, evidence = "member_failed", ""
+		} else if m.Up() && m.isStarting() {
+			kind = "member_fault"
 		} else if m.Up() {
 			kind, evidence = "member_fault", ""
 		}
 		next := repairAdvice([]*MemberOverview{m}, h.Serving())
-		if remedy := m.connectionFault().next; kind == "member_down" && remedy != "" {
+		if remedy := m.connectionFault().next; kind == "member_fault" && m.isStarting() {
+			next = remedy
+		} else if kind == "member_down" && remedy != "" {
 			next = remedy + "; " + removalAdvice(m)
 		} else if kind == "member_down" && !strings.Contains(m.requestError(), "refused") {
 			next = "check the machine and the link of " + m.Label() + "; " + removalAdvice(m)
@@ -142,7 +146,7 @@ func (m *MemberOverview) Findings() []Finding {
 	case r == nil && strings.Contains(m.requestError(), "same peer TLS settings"):
 		all.add("other_secret", name, "use the same peer TLS settings on all members",
 			"%s has its own peer certificate, but another member derives its certificate from the cluster secret", name)
-	case r == nil && m.Connected && m.Failure == "" && !(m.Learner && strings.Contains(m.requestError(), "is starting")):
+	case r == nil && m.Connected && m.Failure == "" && !(m.Learner && m.isStarting()):
 		const next = "check its load, its open files, its link for lost packets, and that its peer port accepts new connections"
 		all.add("no_report", name, cmp.Or(m.connectionFault().next, next),
 			"%s is connected but does not respond: %s", name, strings.ReplaceAll(m.Err, "\n", "; "))

@@ -44,7 +44,7 @@ var connectionFaults = []connectionFault{
 		words: []string{"lookup "}, cause: "its name does not resolve",
 		next: "check that NAME runs, its DNS record, and the resolver of the others",
 	},
-	{words: []string{"is starting"}, cause: "it is starting", next: "wait for NAME; if it takes long, its log says what it waits for"},
+	{words: []string{"is starting"}, cause: "it is starting", next: "wait for NAME; if it takes long, check its disk and read its log"},
 	{words: []string{"refused"}, cause: "connection refused"},
 	{words: []string{"no route", "unreachable"}, cause: "no route"},
 	{words: []string{"no response", "timeout", "timed out"}, cause: "timeout"},
@@ -62,6 +62,8 @@ func (m *MemberOverview) requestError() string {
 	text, _, _ := strings.Cut(m.Err, noteSeparator)
 	return text
 }
+
+func (m *MemberOverview) isStarting() bool { return strings.Contains(m.requestError(), "is starting") }
 
 func containsAny(text string, parts []string) bool {
 	return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(text, part) })

@@ -26,7 +26,7 @@ func (s *Server) attach() {
 		examiner := &workloads.Examiner{Leases: m.Store, Cluster: m.Cluster}
 		m.Wiring.Doctor.Attach(wiring.Examinations{
 			Own: s.findings, Cluster: wire.SettingFindings, Data: examiner.Examine,
-			Metrics: s.metrics.WriteText, Log: s.cfg.Logger, Refused: s.limits.Refused,
+			Metrics: s.metrics.WriteText, Log: s.cfg.Logger, Refused: s.limits.Refused, ListenAddrs: s.listenAddrs,
 		})
 	}
 }
@@ -43,6 +43,15 @@ func (s *Server) findings(self kv.Member) []kv.Finding {
 		found = append(found, s.oidc.Findings(self.Name)...)
 	}
 	return found
+}
+
+func (s *Server) listenAddrs() (addrs []string) {
+	for _, l := range s.listeners {
+		if l.Addr().Network() == "tcp" {
+			addrs = append(addrs, l.Addr().String())
+		}
+	}
+	return addrs
 }
 
 func (s *Server) sizes() workloads.Sizes {

@@ -23,7 +23,7 @@ type JoinKeys struct {
 
 func (s *Server) joinRoutes() []httpapi.Route {
 	return adminapi.JoinRoutes(adminapi.JoinConfig{
-		Cluster: s.member.Cluster, Capabilities: s.member.Caps, Logger: s.cfg.Logger,
+		Cluster: s.member.Cluster, Capabilities: s.member.Caps, Logger: s.cfg.Logger, Doctor: s.member.Wiring.Doctor,
 		Keys: func() (adminapi.JoinKeys, error) {
 			if s.cfg.JoinKeys == nil {
 				return adminapi.JoinKeys{Refusal: "it was started without the setting tls-authority"}, nil

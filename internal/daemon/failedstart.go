@@ -147,7 +147,12 @@ var (
 var fileFault = regexp.MustCompile(`set twice|contains no settings|must be text or a list|starts with a tab|invisible character`)
 
 // likeSettingName does not match a secret that was pasted in place of a name.
-var likeSettingName = regexp.MustCompile(`^([-_a-z]{1,30}|(CONCORD_)?[_A-Z]{1,30}|experimental-[-a-z]{1,50})$`)
+var likeSettingName = regexp.MustCompile(`^(` + strings.Join([]string{
+	`([-_a-z]|s3){1,30}`,
+	`(CONCORD_)?([_A-Z]|S3){1,30}`,
+	`[a-z]{3,10}([A-Z][a-z]{2,10}){1,2}`,
+	`experimental-[-a-z]{1,50}`,
+}, "|") + `)$`)
 
 func (s *Settings) publicCause(err error) string {
 	values := map[string]string{}

@@ -22,6 +22,8 @@ func TestCauseOfAFailedStartHasNoValues(t *testing.T) {
 	for line, want := range map[string]string{
 		"log-levl: CANARY":           "its settings have the unknown name log-levl",
 		"zone: a\nzone: CANARY":      "it cannot parse its settings file at line 2, setting zone: set twice",
+		"backup-s3-bucket: a":        "its settings have the unknown name backup-s3-bucket",
+		"dataDir: a":                 "its settings have the unknown name dataDir",
 		"Canary7: a":                 "its settings have an unknown name",
 		"election-timeout: CANARY":   "its setting election-timeout has an invalid value: it must be a duration, for example 500ms, 30s, 5m or 7d",
 		"zone: a\nsecret: CANARY: b": "it cannot parse its settings file at line 2",

@@ -191,12 +191,13 @@ func (s Settings) CheckBeforeSetup(keysDir string) error {
 }
 
 func (s *Settings) checkAddrs() error {
+	examples := map[string]string{"--client-advertise": "10.0.0.1:2379", "--peer-advertise": "10.0.0.1:2380"}
 	for flag, addrs := range map[string][]string{"--client-advertise": s.Advertise, "--peer-advertise": s.Cluster.Advertise} {
 		for _, addr := range addrs {
 			host, port, err := net.SplitHostPort(addr)
 			if ip := net.ParseIP(host); err != nil || host == "" || port == "" || ip != nil && ip.IsUnspecified() {
 				return usererr.Usagef("invalid value %q for %s: must be the HOST:PORT at which others connect to this member, "+
-					"for example 10.0.0.1:2379", addr, flag)
+					"for example %s", addr, flag, examples[flag])
 			}
 		}
 	}

@@ -16,7 +16,7 @@ func (n *Node) newDoctor() *doctor.Doctor {
 		ID: n.id, Name: n.cfg.Name, Dir: n.absoluteDir(), ElectionTimeout: n.cfg.ElectionTimeout, SlowRequest: n.cfg.SlowRequests,
 		Machine: n.machine, Transport: n.transport, Reports: n.Reporter, Access: n.Access, Watches: n.watches, Events: n.events,
 		Peers: n.peerClient(), Log: n.log, Store: localReader{Node: n}, Attempts: n.attempts, OperatorManaged: n.cfg.OperatorManaged,
-		HasPeerList: n.cfg.Cluster.Name == "", PeerAddr: n.cfg.PeerAddr,
+		HasPeerList: n.cfg.Cluster.Name == "", PeerAddr: n.listenAddr(),
 		Autopilot: func() []string { return n.LastDecision().Explanation },
 		GossipAddr: func(id kv.MemberID) string {
 			if n.discovery == nil {
@@ -63,4 +63,12 @@ func (l localReader) Txn(_ context.Context, t kv.Txn) (kv.TxnResult, error) {
 	view := l.machine.View()
 	defer view.Close()
 	return view.Txn(&t)
+}
+
+// listenAddr returns the address of the peer port. 'concord etcd' can have several, and gets "".
+func (n *Node) listenAddr() string {
+	if n.cfg.PeerListener == nil || n.cfg.OperatorManaged {
+		return n.cfg.PeerAddr
+	}
+	return n.cfg.PeerListener.Addr().String()
 }

@@ -130,6 +130,7 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	// 4. Form or join a cluster if the member has none. Then read the snapshot and the log.
 	id, members, err := n.enterCluster(ctx, id, peers)
 	if err == nil {
+		reportLoading(ctx)
 		err = n.openState(id)
 	}
 	if kv.CodeOf(err) == kv.DataLoss { // damage is a new fact, so step 2 is repeated

@@ -19,6 +19,8 @@ type Process struct {
 	// NextStartFault returns why the next start would fail, or "". It can be nil. The result must
 	// contain no secret.
 	NextStartFault func() string
+	// OnLoading is called before the member reads its snapshot and its log. It can be nil.
+	OnLoading func()
 }
 
 type processKey struct{}
@@ -26,6 +28,12 @@ type processKey struct{}
 // WithProcess returns a context for [Open]. ctx must end when the process is asked to stop.
 func WithProcess(ctx context.Context, p Process) context.Context {
 	return context.WithValue(ctx, processKey{}, p)
+}
+
+func reportLoading(ctx context.Context) {
+	if p, _ := ctx.Value(processKey{}).(Process); p.OnLoading != nil {
+		p.OnLoading()
+	}
 }
 
 // reportIfDiskHangs reports a failed start unless done is called soon.

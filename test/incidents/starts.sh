@@ -12,7 +12,7 @@ incident_reversed_chain() {
 prepare_csr_as_cert() { use_client_tls; }
 incident_csr_as_cert() {
 	openssl req -new -key n3.key -subj /CN=n3 -out n3.csr
-	fails_to_start 'tls-cert.*failed to find .* PEM block in certificate input' --tls-cert n3.csr
+	fails_to_start 'tls-cert.*CERTIFICATE REQUEST' --tls-cert n3.csr
 }
 incident_cifs_sync() {
 	start_with_fault fsync,fdatasync error=EINVAL

@@ -119,7 +119,10 @@ func (m *Member) open(ctx context.Context, sd *Systemd) (*concord.Node, error) {
 	for _, l := range m.Server.Listeners {
 		opts = append(opts, concord.ExcludeFromHealthChecks(l.Addr().String()))
 	}
-	ctx = member.WithProcess(ctx, member.Process{Shared: m.SharesProcess, NextStartFault: m.NextStartFault})
+	ctx = member.WithProcess(ctx, member.Process{
+		Shared: m.SharesProcess, NextStartFault: m.NextStartFault,
+		OnLoading: func() { starting.SetReason("reading the snapshot and the log in the data directory") },
+	})
 	node, err := concord.Open(member.WithRelease(ctx, os.Getenv(ReleaseVariable)), m.Dir, opts...)
 	if err != nil {
 		return nil, err

@@ -30,6 +30,8 @@ type Doctor interface {
 	RevokedToken(token string) (name string)
 	// HasUser reports whether the local state contains a user.
 	HasUser(name string) bool
+	// NoteJoin records why the cluster has refused a new member, or nil if it has accepted it.
+	NoteJoin(kv.Member, error)
 }
 
 // Examinations contains the diagnostic checks that a server provides to a [Doctor].
@@ -43,6 +45,8 @@ type Examinations struct {
 	Metrics func(io.Writer) error
 	// Refused counts a refusal by a listener that does not belong to the server.
 	Refused func(client net.Addr, r *Refusal)
+	// ListenAddrs returns the TCP addresses at which the server listens.
+	ListenAddrs func() []string
 	// Log is the logger of the server. Some of its warnings are findings.
 	Log *slog.Logger
 }

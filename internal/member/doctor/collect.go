@@ -35,6 +35,7 @@ type Response struct {
 	DialErrors map[kv.MemberID]string `json:"dial_errors,omitempty"`
 	Rejections []rejection            `json:"rejections,omitempty"`
 	LastError  string                 `json:"last_error,omitempty"`
+	ListensAt  []string               `json:"listens_at,omitempty"` // for clients
 }
 
 // Serve responds to a member.
@@ -50,6 +51,9 @@ func (d *Doctor) Serve(ctx context.Context, r Request) (*Response, error) {
 	group.Wait()
 	response.History = d.since(r.Diagnosis.Since)
 	response.LastError = d.lastError()
+	if s := d.server.Load(); s != nil {
+		response.ListensAt = s.ListenAddrs()
+	}
 	return response, nil
 }
 
@@ -144,7 +148,8 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 		}
 	}
 	for i, f := range all.Findings {
-		all.Findings[i].Problem += describeRejection(f, rejections) + describeBrokenLinks(f, o.Members, responses)
+		explainRejection(&all.Findings[i], rejections)
+		all.Findings[i].Problem += describeBrokenLinks(f, o.Members, responses) + describeListeners(f, o.Members, responses)
 		d.explainMissingSpare(&all.Findings[i])
 	}
 	all.Findings = summarize(withoutRemoved(all.Findings, &o, r.Since), measured)
@@ -192,7 +197,8 @@ func describeLoad(callers []kv.CallerUsage) string {
 // defaultAdvice returns the advice for a finding whose source gives none.
 func defaultAdvice(kind string) string {
 	if kind == "backups" {
-		return "on every member, check the backup settings, and that the storage is mounted or reachable, and writable; " +
+		return "remove the cause in the error, if there is one; " +
+			"on every member, check the backup settings, and that the storage is mounted or reachable, and writable; " +
 			"the backups then resume by themselves"
 	}
 	return "if it lasts, read the log of the leader and of the named members"

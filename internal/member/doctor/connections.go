@@ -161,19 +161,24 @@ func describeBrokenLinks(f kv.Finding, members []kv.MemberOverview, responses []
 	return text
 }
 
-// checkListener reports a peer port that differs from the advertised one. NAT can translate it, so
-// it counts only if this member reaches others, and none of them connects to it.
+// checkListener reports a listen address that differs from the advertised one. NAT can translate
+// it, so it counts only if this member reaches others, and none of them connects to it.
 func (e *ownExamination) checkListener(peers []transport.PeerStatus, members []kv.Member) {
 	h := &e.host
-	_, port, err := net.SplitHostPort(h.PeerAddr)
+	host, port, err := net.SplitHostPort(h.PeerAddr)
 	reaches := slices.ContainsFunc(peers, func(p transport.PeerStatus) bool { return p.Connected })
 	isReached := slices.ContainsFunc(peers, func(p transport.PeerStatus) bool { return p.Inbound })
 	if err != nil || port == "0" || !reaches || isReached {
 		return
 	}
-	hasPort := func(addr string) bool { return strings.HasSuffix(addr, ":"+port) }
+	mayLeadHere := func(addr string) bool {
+		listening, advertised := net.ParseIP(host), net.ParseIP(hostOf(addr))
+		isComparable := listening != nil && advertised != nil && !listening.IsUnspecified()
+		isOtherIP := isComparable && !listening.Equal(advertised)
+		return strings.HasSuffix(addr, ":"+port) && !isOtherIP
+	}
 	for _, m := range members {
-		if m.ID == h.ID && !slices.ContainsFunc(m.PeerAddrs, hasPort) {
+		if m.ID == h.ID && !slices.ContainsFunc(m.PeerAddrs, mayLeadHere) {
 			e.add("address", h.Name, "let it listen at its peer address, or correct that address or the forwarding of the port",
 				"%s listens at %s, but its peer address is %s", h.Name, h.PeerAddr, strings.Join(m.PeerAddrs, " or "))
 		}

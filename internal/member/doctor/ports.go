@@ -55,6 +55,8 @@ func (d *Doctor) portExamination() func(context.Context) []kv.Finding {
 					found[i] = append(p.ofClientPort(ctx, m, members), p.ofPresent(ctx, m, "gossip", d.host.GossipAddr(m.ID))...)
 					if addr := peers[k].Addr; slices.Contains(m.PeerAddrs, addr) { // a former name need not resolve
 						found[i] = append(found[i], p.ofName(ctx, addr, net.DefaultResolver.LookupHost)...)
+					} else {
+						found[i] = append(found[i], p.ofUnusedAddrs(ctx, m, addr)...)
 					}
 				})
 			}
@@ -130,6 +132,21 @@ func (p *ports) ofName(ctx context.Context, addr string, lookup func(context.Con
 		resolverAdvice(self)+"; do it before a member restarts")}
 }
 
+// ofUnusedAddrs tests the peer addresses of a member that is connected at another address. That
+// is normal behind NAT. It can also be a former address, which this member forgets at a restart.
+func (p *ports) ofUnusedAddrs(ctx context.Context, m kv.Member, used string) []kv.Finding {
+	if p.host.HasPeerList { // each member can have its own list
+		return nil
+	}
+	err := p.connect(ctx, m.PeerAddrs)
+	if !isClosedPort(err) {
+		return nil
+	}
+	return []kv.Finding{kv.NewFinding("unused_address", m.Name,
+		fmt.Sprintf("%s advertises a peer address that %s cannot reach (%v), so it uses %s", m.Name, p.host.Name, err, used),
+		"unless NAT is the reason, correct --peer-advertise of "+m.Name+" before a member restarts")}
+}
+
 func resolverAdvice(member string) string {
 	return "check the name servers of " + member + ", and the DNS records of the members"
 }
@@ -166,6 +183,17 @@ func (p *ports) ofClientPort(ctx context.Context, m kv.Member, members []kv.Memb
 	return []kv.Finding{kv.NewFinding("client_port", m.Name,
 		fmt.Sprintf("%s advertises the client address %s, which other machines cannot reach", m.Name, m.ClientAddrs[0]),
 		"restart it with a client address of its network")}
+}
+
+// describeListeners returns an addition to a finding about a client port, or "". responses has an
+// entry for each member, which can be nil.
+func describeListeners(f kv.Finding, members []kv.MemberOverview, responses []*Response) string {
+	i := slices.IndexFunc(members, func(m kv.MemberOverview) bool { return m.Label() == f.Subject })
+	isKnown := i >= 0 && responses[i] != nil && len(responses[i].ListensAt) > 0
+	if f.Kind != "client_port" || f.Ended != 0 || !isKnown {
+		return ""
+	}
+	return "; it listens at " + strings.Join(responses[i].ListensAt, " and ")
 }
 
 // hostOf returns "" for an invalid address.

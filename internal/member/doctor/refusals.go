@@ -77,14 +77,24 @@ func (d *Doctor) rejections(members []kv.Member) (all []rejection) {
 	return all
 }
 
+// explainRejection adds a rejected certificate to a finding that it can explain.
+func explainRejection(f *kv.Finding, all []rejection) {
+	text := describeRejection(*f, all)
+	f.Problem += text
+	if text != "" && f.Kind == "learner" {
+		f.Next = fmt.Sprintf(certificateAdvice, f.Subject) + "; otherwise " + f.Next
+	}
+}
+
 // describeRejection returns an addition to a finding about the connections of a member, or "". A
 // rejection is no finding by itself, because anyone can send a certificate with any name.
 func describeRejection(f kv.Finding, all []rejection) string {
-	if f.Kind != "peer_port" || f.Ended != 0 {
+	isAboutConnections := f.Kind == "peer_port" || f.Kind == "learner"
+	if !isAboutConnections || f.Ended != 0 {
 		return ""
 	}
 	i := slices.IndexFunc(all, func(r rejection) bool { return r.Of == f.Subject })
-	if i < 0 {
+	if i < 0 && f.Kind == "peer_port" {
 		i = slices.IndexFunc(all, func(r rejection) bool { return r.By == f.Subject })
 	}
 	if i < 0 {
@@ -118,7 +128,11 @@ func (e *ownExamination) checkJoin(members []kv.Member) {
 		return
 	}
 	if !slices.ContainsFunc(members, func(m kv.Member) bool { return m.ID == j.member.ID }) {
-		e.add("join", j.member.Name, "remove the cause in the error, and start the new member again",
+		next := "remove the cause in the error, and start the new member again"
+		if j.member.ID == 0 { // it has only asked for the keys
+			next = "on the new machine: " + kv.NextStep(j.err)
+		}
+		e.add("join", j.member.Name, next,
 			"the cluster has refused the new member %s at %v: %v", j.member.Name, j.member.PeerAddrs, j.err)
 	}
 }

@@ -26,6 +26,7 @@ var (
 		`(CONCORD|ETCD|AWS)_[A-Z_3]{1,40}`,
 		`(NAME=)?HOST:PORT|CA|DNS|FILE|HTTPS?|IP|JSON|JWT|PEM|S3|TLS|URL|UTF-8|YAML|x509`,
 	}, "|") + `)$`)
+	pemLabel = regexp.MustCompile(`^\[?(CERTIFICATE|CRL|EC|ENCRYPTED|KEY|OPENSSH|PARAMETERS|PKCS7|PRIVATE|PUBLIC|REQUEST|RSA|TRUSTED)]?$`)
 	quantity = regexp.MustCompile(`^-?\d{1,5}(\.\d{1,2})?(%|ms|[smhd]|[KMGT]?i?B)?$`)
 )
 
@@ -80,5 +81,5 @@ func isHarmless(text string) bool {
 	if addr, err := netip.ParseAddrPort(text); err == nil {
 		return addr.Addr().Zone() == ""
 	}
-	return quantity.MatchString(text)
+	return quantity.MatchString(text) || pemLabel.MatchString(text)
 }

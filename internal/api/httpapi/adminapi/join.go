@@ -44,6 +44,7 @@ type JoinConfig struct {
 	// Keys returns the current keys.
 	Keys   func() (JoinKeys, error)
 	Logger *slog.Logger
+	Doctor wiring.Doctor // can be nil
 }
 
 // JoinRoutes returns the routes.
@@ -99,10 +100,13 @@ func (c *JoinConfig) join(r *httpapi.Request, body *wire.JoinRequest) (out wire.
 		return out, err
 	}
 	members, err := c.checkName(ctx, body.Name)
-	if err != nil {
-		return out, err
+	if err == nil {
+		err = checkPeerAddrs(ctx, body, members)
 	}
-	if err := checkPeerAddrs(ctx, body, members); err != nil {
+	if c.Doctor != nil && kv.CodeOf(err) != kv.InvalidArgument {
+		c.Doctor.NoteJoin(kv.Member{Name: body.Name, PeerAddrs: body.PeerAddrs}, err)
+	}
+	if err != nil {
 		return out, err
 	}
 	release, err := c.reserveName(ctx, body, unused)

@@ -1,0 +1,71 @@
+# shellcheck shell=bash
+# The incidents of the script run in which only a member itself knows why others cannot reach it.
+
+incident_client_listen_address() {
+	sleep 6 && restart 3 --client-addr 127.0.0.1:2379 --client-advertise 10.0.0.3:2379
+	finds 'n3 runs.*client port.*it listens at 127.0.0.1:2379' 'listen address'
+	restart 3 && recovers
+}
+incident_peer_listen_address() {
+	CONCORD_ENDPOINTS+=,10.0.0.3:2379
+	ip -n n3 addr add 172.17.0.1/32 dev lo
+	stop 3 && start 3 --peer-addr 172.17.0.1:2380 --peer-advertise 10.0.0.3:2380
+	finds 'n3 listens at 172.17.0.1:2380' 'let it listen at its peer address'
+	restart 3 && recovers
+}
+incident_hung_log_read() {
+	CONCORD_ENDPOINTS+=,10.0.0.3:2379
+	sleep 2 && stop 3
+	# A lease blocks open(2) for 45 s.
+	CONCORD=python3 launch 4 -c 'import fcntl, os, signal, sys
+signal.signal(signal.SIGIO, signal.SIG_IGN)
+fcntl.fcntl(os.open(sys.argv[1], os.O_RDWR), fcntl.F_SETLEASE, fcntl.F_WRLCK)
+print("leased", flush=True)
+signal.pause()' n3/data/wal/*.wal
+	await grep leased n4.log && start 3
+	finds 'n3 does not respond.*still starting: reading the snapshot and the log' 'check its disk'
+	stop 4 && recovers
+}
+incident_installed_join_firewall() {
+	drop 4 tcp dport 2380 && join_cluster 4
+	finds 'refused the new member n4.*10.0.0.4:2380: i/o timeout' 'open this TCP port'
+	await grep 'open this TCP port' -i n4.log
+	on 4 nft flush ruleset && join_cluster 4
+	await grep 'n4 joined' n4.log && recovers
+}
+incident_isolated_after_failed_start() {
+	CONCORD_ENDPOINTS+=,10.0.0.3:2379
+	sleep 2 && stop 3 && start 3 --log-level verbose
+	finds 'n3 has failed.*log-level' 'correct the setting'
+	drop 3 ip saddr '{10.0.0.1,10.0.0.2}' && start 3
+	finds 'n3 runs' firewall
+	on 3 nft flush ruleset && recovers
+}
+incident_failed_start_after_leave() {
+	restart 3 --leave-on-stop
+	sleep 2 && stop 3 && start 3 --memory-limit lots
+	finds 'n3 cannot start.*memory-limit' 'remove the cause'
+	start 3 && recovers
+}
+incident_majority_unmounted() {
+	stop 2 KILL && stop 3 KILL
+	for i in 2 3; do mount -t tmpfs none n$i && start $i; done
+	await prints 'next: check the mount' c doctor
+	first 'n2 .*empty directory.*n3 .*empty directory' >found
+	for i in 2 3; do stop $i && umount n$i; done
+	start 2 && start 3 && recovers
+}
+incident_majority_routes() {
+	CONCORD_ENDPOINTS+=,10.0.0.3:2379
+	ip -n n2 route add blackhole 10.0.0.1 && ip -n n3 route add blackhole 10.0.0.0/30
+	await first 'no majority.*(n2|n3) runs and answers this client, but cannot reach n1 .*invalid argument' >found
+	grep 'next: .*check the routes' output
+	ip -n n2 route flush type blackhole && ip -n n3 route flush type blackhole && recovers
+}
+prepare_learner_certificate() { use_peer_tls; }
+incident_learner_certificate() {
+	certify_machine 4 ca && start 4 && await grep 'serves clients' n4.log
+	certify_machine 4 ca serverAuth && stop 4 && start 4
+	finds 'n4.*key usage' 'serverAuth and clientAuth'
+	certify_machine 4 ca && recovers
+}
