@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/kv"
@@ -180,12 +181,13 @@ const (
 func urgencyOf(f kv.Finding, isMeasured bool) urgency {
 	isSingleCrash := f.Kind == "crash" && f.Count <= 1 // the member runs again
 	isOldRepair := f.Kind == "healed" && f.Millis > untilNoticed.Milliseconds()
+	isOldJob := f.Kind == "queue" && f.Millis > (3*time.Minute).Milliseconds() // a dead letter can stay for weeks
 	switch {
 	case f.Ended != 0:
 		return over
 	case f.Severity == kv.SeverityInfo:
 		return informative
-	case !isMeasured || isSingleCrash || isOldRepair:
+	case !isMeasured || isSingleCrash || isOldRepair || isOldJob:
 		return justOver
 	}
 	return ongoing

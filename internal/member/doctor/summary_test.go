@@ -236,3 +236,14 @@ func TestLostMajorityNamesABlockedPort(t *testing.T) {
 		t.Errorf("got %+v", got)
 	}
 }
+
+func TestOldDeadLetterFollowsLiveProblem(t *testing.T) {
+	for age, want := range map[time.Duration]string{time.Minute: "queue", 4 * time.Minute: "client_errors"} {
+		dead := kv.NewFinding("queue", "mails", "", "")
+		dead.Began, dead.Millis = now()-age.Milliseconds(), age.Milliseconds()
+		all := summarize([]kv.Finding{dead, kv.NewFinding("client_errors", "web", "", "")}, map[problem]bool{problemOf(dead): true})
+		if all[0].Kind != want {
+			t.Errorf("after %v: got %s first, want %s", age, all[0].Kind, want)
+		}
+	}
+}
