@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"regexp"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -330,6 +331,7 @@ type thresholds struct {
 	successes, failures int           // consecutive; one of the two numbers is 0
 	state               service.State // empty until the first threshold is reached
 	reason              string        // the reason that this member's vote contains
+	reasonAt            time.Time     // when a test last set reason
 	lastReason          string        // of the last failed test
 	downSince           time.Time     // the time from which Check.RemoveAfter counts; can be in the future
 	disabled            bool          // whether the instance was disabled at the last test
@@ -364,16 +366,26 @@ func (t *thresholds) record(err error) {
 	switch {
 	case t.state != service.Down && failed:
 		t.state, t.reason, t.downSince = service.Down, reason, time.Now()
+		t.reasonAt = time.Now()
 		// A new service instance is marked as down after one failed check instead of DownAfter
 		// checks. Start counting its downtime later, so that it is not removed sooner than other
 		// instances.
 		if t.isNew {
 			t.downSince = t.downSince.Add(time.Duration(t.check.DownAfter-1) * t.check.Interval)
 		}
-	case reason == t.lastReason: // errors that differ in each test would cause a write per test
-		t.reason = reason
+	case t.isOutdatedBy(reason):
+		t.reason, t.reasonAt = reason, time.Now()
 	}
 	t.lastReason = reason
+}
+
+// isOutdatedBy reports whether reason replaces that of the vote. Errors that differ in each test,
+// such as a body with a timestamp, must not cause a write per test.
+func (t *thresholds) isOutdatedBy(reason string) bool {
+	const maxAge = 5 * time.Minute
+	kind, _, _ := strings.Cut(reason, ": ") // such as "HTTP status 503"
+	repeatsNewKind := strings.HasPrefix(t.lastReason, kind) && !strings.HasPrefix(t.reason, kind)
+	return reason == t.lastReason || repeatsNewKind || time.Since(t.reasonAt) >= maxAge
 }
 
 // localAddress matches the local end of a connection in an error of package net. The port of this

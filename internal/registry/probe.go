@@ -31,8 +31,7 @@ var errLocalFailure = errors.New("this machine has no free file descriptor")
 const maxReason = 200
 
 // currentTime matches the timestamp in the error for an expired certificate, so that it can be
-// removed. The error text must be stable: a member stores a new failure reason only if two
-// consecutive health checks return the same text.
+// removed. The error text should be stable; see [thresholds.isOutdatedBy].
 var currentTime = regexp.MustCompile(`current time \S+ is`)
 
 // runProbe executes the health check c once; c must be valid. It returns nil if the checked service
@@ -64,16 +63,27 @@ func (p prober) run(ctx context.Context, c service.Check) error {
 	case posix.LacksDescriptors(err):
 		return errLocalFailure
 	case ctx.Err() != nil, errors.Is(err, context.DeadlineExceeded):
-		return fmt.Errorf("no response within %v", c.Timeout)
+		return fmt.Errorf("no response within %v %s", c.Timeout, phaseOf(err))
 	case c.Headers != "" && strings.Contains(err.Error(), "transport connection broken") && strings.Contains(err.Error(), `"`):
 		return errors.New("the response is not valid HTTP") // the error quotes the response, which can repeat secret headers
 	case currentTime.MatchString(err.Error()):
 		err = errors.New(currentTime.ReplaceAllString(err.Error(), "the current time is"))
 	}
-	if len(err.Error()) > maxReason {
-		return errors.New(strings.ToValidUTF8(err.Error()[:maxReason], "") + "…")
+	if text := err.Error(); len(text) > maxReason {
+		return errors.New(strings.ToValidUTF8(text[:maxReason/2]+"…"+text[len(text)-maxReason/2:], ""))
 	}
 	return err
+}
+
+// phaseOf says what a check was waiting for when it timed out.
+func phaseOf(err error) string {
+	if _, ok := errors.AsType[*net.DNSError](err); ok {
+		return "to the DNS lookup"
+	}
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
+		return "to the connection attempt"
+	}
+	return "on an open connection"
 }
 
 func (p prober) test(ctx context.Context, c service.Check) error {
@@ -207,7 +217,7 @@ func testHTTP(ctx context.Context, client *http.Client, c service.Check, u *url.
 		request.Header.Set(name, value)
 	}
 	request.Host = cmp.Or(request.Header.Get("Host"), request.Host)
-	response, err := client.Do(request)
+	response, err := send(client, request)
 	if err != nil {
 		return err
 	}
@@ -217,13 +227,40 @@ func testHTTP(ctx context.Context, client *http.Client, c service.Check, u *url.
 	case 2:
 		return err
 	case 3:
-		return fmt.Errorf("HTTP status %d; health checks do not follow redirects", response.StatusCode)
+		return fmt.Errorf("HTTP status %d%s; health checks do not follow redirects", response.StatusCode, redirectTarget(request, response))
 	}
 	text := oneLine(body)
 	if text == "" || mayContainSecret(request) { // a response can repeat its request, and all readers of the service see the reason
 		return fmt.Errorf("HTTP status %d", response.StatusCode)
 	}
 	return fmt.Errorf("HTTP status %d: %s", response.StatusCode, text)
+}
+
+// send is like client.Do, but explains how a TLS server reacts to a plain request.
+func send(client *http.Client, request *http.Request) (*http.Response, error) {
+	response, err := client.Do(request)
+	if err == nil || request.URL.Scheme != "http" {
+		return response, err
+	}
+	_, isReset := errors.AsType[*net.OpError](err)
+	isTLSAlert := strings.Contains(err.Error(), `"\x15\x03`)
+	if isReset || isTLSAlert || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		err = errors.New("the target has closed the connection without a response, and may expect TLS")
+	}
+	return nil, err
+}
+
+// redirectTarget returns " to URL" without the parts that can be secret, or "".
+func redirectTarget(request *http.Request, response *http.Response) string {
+	to, err := url.Parse(response.Header.Get("Location"))
+	if err != nil || to.Host+to.Path == "" || mayContainSecret(request) {
+		return ""
+	}
+	if own := strings.Trim(request.URL.Path, "/"); own != "" { // reading the check needs another permission
+		to.Path = strings.ReplaceAll(to.Path, own, "...")
+	}
+	path, _, _ := strings.Cut(to.Path, ";") // a session ID can follow
+	return " to " + (&url.URL{Scheme: to.Scheme, Host: to.Host, Path: path}).String()
 }
 
 // maxBody is how many bytes of a response body a health check reads at most. They must arrive

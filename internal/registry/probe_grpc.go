@@ -10,6 +10,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"strconv"
 	"strings"
 )
 
@@ -41,7 +42,7 @@ func testGRPC(ctx context.Context, client *http.Client, u *url.URL) error {
 		return err
 	}
 	request.Header = http.Header{"Content-Type": {"application/grpc"}, "Te": {"trailers"}, "User-Agent": {userAgent}}
-	response, err := client.Do(request)
+	response, err := send(client, request)
 	if err != nil {
 		return err
 	}
@@ -57,8 +58,22 @@ func testGRPC(ctx context.Context, client *http.Client, u *url.URL) error {
 	case "":
 		return fmt.Errorf("the response has HTTP status %d and no gRPC status", response.StatusCode)
 	default:
-		return errors.New(cmp.Or(grpcErrors[code], fmt.Sprintf("gRPC status %.8q", code)))
+		return errors.New(cmp.Or(grpcErrors[code], describeStatus(code, response)))
 	}
+}
+
+var codeNames = strings.Fields(`OK CANCELLED UNKNOWN INVALID_ARGUMENT DEADLINE_EXCEEDED NOT_FOUND ALREADY_EXISTS PERMISSION_DENIED
+	RESOURCE_EXHAUSTED FAILED_PRECONDITION ABORTED OUT_OF_RANGE UNIMPLEMENTED INTERNAL UNAVAILABLE DATA_LOSS UNAUTHENTICATED`)
+
+// describeStatus can quote the target, because a gRPC check sends no credentials.
+func describeStatus(code string, response *http.Response) string {
+	name := fmt.Sprintf("%.8q", code)
+	if n, _ := strconv.Atoi(code); n > 0 && n < len(codeNames) {
+		name = codeNames[n]
+	}
+	message := cmp.Or(response.Trailer.Get("Grpc-Message"), response.Header.Get("Grpc-Message"))
+	decoded, _ := url.PathUnescape(message) // empty after an error
+	return strings.TrimSuffix("gRPC status "+name+": "+oneLine([]byte(cmp.Or(decoded, message))), ": ")
 }
 
 func checkStatus(frame []byte) error {
