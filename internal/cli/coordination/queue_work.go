@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -244,10 +245,17 @@ func (w *worker) runJob(_ context.Context, j *coord.Job) error {
 // job's standard error, and appears in the worker's log. The queue may shorten it further.
 const maxCause = 500
 
+// stackTrace matches the lines that runtimes print after the message of an error.
+var stackTrace = regexp.MustCompile(`(?m)^(` +
+	`goroutine \d+ .*:|\[signal .*|.*\n\t.+\.(go|s):\d+( .*0x\w+)?|` + // Go
+	`[ \t]+at .* \{\n( .*\n)*\}|Node\.js v.*|` + // Node.js, with the properties of the error
+	`[ \t]+(at|from) .*(:\d|\(.*\)).*|\t+\.\.\. \d+ .*|` + // Java, JavaScript, .NET and Ruby
+	`note: run with .RUST_BACKTRACE.*)$`)
+
 // jobFailure returns the reason of a failed attempt, with the last line that the program has
-// written to its standard error.
+// written to its standard error, apart from a stack trace.
 func jobFailure(code int, errorOutput string) error {
-	text := strings.TrimSpace(errorOutput)
+	text := cmp.Or(strings.TrimSpace(stackTrace.ReplaceAllString(errorOutput, "")), strings.TrimSpace(errorOutput))
 	if text == "" {
 		return fmt.Errorf("exit code %d", code)
 	}
