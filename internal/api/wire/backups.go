@@ -30,7 +30,7 @@ func fromBackups(o *kv.Overview, now time.Time) *Backups {
 	var leader *kv.MemberOverview
 	for i := range o.Members {
 		m := &o.Members[i]
-		if m.Report == nil {
+		if m.Report == nil || startsScheduler(m.Report) {
 			continue
 		}
 		s := &m.Report.Figures.Backups
@@ -75,6 +75,15 @@ func fromBackups(o *kv.Overview, now time.Time) *Backups {
 	return b
 }
 
+// startsScheduler reports whether a member may lack a destination only because it is starting.
+func startsScheduler(r *kv.MemberReport) bool {
+	mayGetOne := r.UpTime < 10*time.Second // a member answers its peers before it has a scheduler
+	if own := r.Backups.Own; own != nil {
+		mayGetOne = own.Destination != "" || r.Backups.Stored.Destination != ""
+	}
+	return mayGetOne && r.Figures.Backups.Destination == "" && r.Backups.Test == nil
+}
+
 // storedSchedule returns the newest version of the cluster's backup schedule that any member in o
 // reports.
 func storedSchedule(o *kv.Overview) (newest kv.StoredBackupSchedule) {
@@ -91,8 +100,8 @@ func storedSchedule(o *kv.Overview) (newest kv.StoredBackupSchedule) {
 func failedTests(o *kv.Overview) (notes []string) {
 	var reasons []string
 	names := map[string][]string{}
-	for _, m := range backupMembers(new(storedSchedule(o)), o) {
-		if m.Test != TestFailed {
+	for i, m := range backupMembers(new(storedSchedule(o)), o) {
+		if m.Test != TestFailed || startsScheduler(o.Members[i].Report) {
 			continue
 		}
 		names[m.Error] = append(names[m.Error], m.Name)
@@ -164,7 +173,7 @@ func newerBackups(o *kv.Overview) (all []kv.Finding) {
 func otherDestination(o *kv.Overview, destination string) string {
 	for i := range o.Members {
 		switch m := &o.Members[i]; {
-		case m.Report == nil || m.Report.Figures.Backups.Destination == destination:
+		case m.Report == nil || startsScheduler(m.Report) || m.Report.Figures.Backups.Destination == destination:
 		case m.Report.Figures.Backups.Destination == "":
 			return fmt.Sprintf("%s would create no backups as the leader; start all members with --backup-to", m.Label())
 		default:

@@ -30,8 +30,8 @@ func TestBackupsOfAllMembers(t *testing.T) {
 		{"old backup", stats(3*time.Hour, 0), kv.BackupStats{}, 3 * time.Hour, "last verified backup"},
 	} {
 		o := kv.Overview{Leader: 1, Members: []kv.MemberOverview{
-			{Member: kv.Member{ID: 1, Name: "n1"}, Report: &kv.MemberReport{Figures: kv.Stats{Backups: c.leader}}},
-			{Member: kv.Member{ID: 2}, Report: &kv.MemberReport{Figures: kv.Stats{Backups: c.follower}}},
+			{Member: kv.Member{ID: 1, Name: "n1"}, Report: &kv.MemberReport{UpTime: time.Hour, Figures: kv.Stats{Backups: c.leader}}},
+			{Member: kv.Member{ID: 2}, Report: &kv.MemberReport{UpTime: time.Hour, Figures: kv.Stats{Backups: c.follower}}},
 			{Member: kv.Member{ID: 3}},
 		}}
 		got := fromBackups(&o, now)
@@ -41,5 +41,27 @@ func TestBackupsOfAllMembers(t *testing.T) {
 	}
 	if got := fromBackups(&kv.Overview{Members: []kv.MemberOverview{{Report: &kv.MemberReport{}}}}, now); got != nil {
 		t.Errorf("without scheduled backups: got %+v, want nil", got)
+	}
+}
+
+func TestStartingMemberIsNoBackupProblem(t *testing.T) {
+	stored := kv.StoredBackupSchedule{Version: 1, BackupSchedule: kv.BackupSchedule{Destination: "d"}}
+	for report, isProblem := range map[*kv.MemberReport]bool{
+		{UpTime: time.Second, Backups: kv.BackupReport{Stored: stored}}: false,
+		{UpTime: time.Second}: false,
+		{UpTime: time.Hour, Backups: kv.BackupReport{Own: &kv.BackupSchedule{Destination: "d"}}}: false,
+		{UpTime: time.Second, Backups: kv.BackupReport{Own: &kv.BackupSchedule{}}}:               true,
+	} {
+		for _, leader := range []kv.MemberID{1, 2} {
+			o := kv.Overview{Leader: leader, Members: []kv.MemberOverview{
+				{Member: kv.Member{ID: 1}, Report: &kv.MemberReport{
+					Figures: kv.Stats{Backups: kv.BackupStats{Destination: "d"}}, Backups: kv.BackupReport{Own: &stored.BackupSchedule},
+				}},
+				{Member: kv.Member{ID: 2}, Report: report},
+			}}
+			if got := fromBackups(&o, time.Now()).Problem; (got != "") != isProblem {
+				t.Errorf("leader %d, up for %v: got %q, want a problem: %v", leader, report.UpTime, got, isProblem)
+			}
+		}
 	}
 }

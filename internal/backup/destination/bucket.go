@@ -66,7 +66,8 @@ func openBucket(path string, o Options) (*bucket, error) {
 	region := cmp.Or(o.Region, os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION"))
 	b.credentials = &credentialSource{file: o.CredentialsFile, region: region, transport: transport}
 	b.core, err = minio.NewCore(endpoint.Host, &minio.Options{
-		Creds: credentials.New(b.credentials), Secure: endpoint.Scheme == "https", Transport: transport, Region: region, MaxRetries: attempts,
+		Creds: credentials.New(b.credentials), Secure: endpoint.Scheme == "https", Region: region, MaxRetries: attempts,
+		Transport: listingGuard{transport},
 	})
 	if err == nil && configured != "" { // the client would replace a name of AWS with its dual-stack name, which a firewall may block
 		b.core.SetS3EnableDualstack(strings.Contains(endpoint.Host, ".dualstack."))
@@ -103,6 +104,9 @@ const maxErrorBytes = 600
 func (b *bucket) explain(err error) error {
 	if err == nil {
 		return nil
+	}
+	if errors.Is(err, errNoListing) {
+		return errNoListing // without the long URL
 	}
 	text := err.Error()
 	if response, ok := errors.AsType[minio.ErrorResponse](err); ok {
