@@ -22,11 +22,12 @@ import (
 // scene is a store with its examiner. It counts the bytes of the values that are read.
 type scene struct {
 	*concord.Node
-	t        *testing.T
-	examiner Examiner
-	members  []kv.Member
-	read     int
-	frozen   kv.Revision
+	t         *testing.T
+	examiner  Examiner
+	members   []kv.Member
+	read      int
+	frozen    kv.Revision
+	reelected bool
 }
 
 func inScene(t *testing.T, test func(ctx context.Context, s *scene)) {
@@ -38,6 +39,14 @@ func inScene(t *testing.T, test func(ctx context.Context, s *scene)) {
 }
 
 func (s *scene) Members(context.Context) ([]kv.Member, error) { return s.members, nil }
+
+func (s *scene) Status() kv.Status {
+	status := s.Node.Status()
+	if s.reelected {
+		status.Term += 2
+	}
+	return status
+}
 
 func (s *scene) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 	r.Revision = cmp.Or(r.Revision, s.frozen)
@@ -245,5 +254,26 @@ func TestKeysThatResembleBlockedLocks(t *testing.T) {
 		s.want(0, nothing)
 		s.want(longWait, nothing)
 		s.wantReadBelow(2 << 20)
+	})
+}
+
+func TestLockCheckReadsOnlyLockKeys(t *testing.T) {
+	inScene(t, func(_ context.Context, s *scene) {
+		s.enter("app", "")
+		s.enter("app", "")
+		s.put("app/data", strings.Repeat("x", 1000))
+		s.want(0, nothing)
+		s.want(longWait, "1 waiting")
+		s.wantReadBelow(1000)
+	})
+}
+
+func TestAgesEndWithLeadership(t *testing.T) {
+	inScene(t, func(_ context.Context, s *scene) {
+		s.setHealth("unknown", shop.InstanceKey())
+		s.want(0, nothing)
+		s.reelected = true
+		s.want(longWait, nothing)
+		s.want(longWait, "no result")
 	})
 }

@@ -15,18 +15,18 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-func (e *examination) checkLocks(ctx context.Context, tokens map[string][]kv.Revision) {
+func (e *examination) checkLocks(ctx context.Context, locks map[string][]kv.KeyValue) {
 	var contended []coord.LockInfo
-	for name, all := range tokens { // sorted below
+	for name, all := range locks { // sorted below
 		if len(all) > 1 && !strings.HasSuffix(name, queuekey.Waiting) {
-			contended = append(contended, coord.LockInfo{Name: name, Token: slices.Min(all)})
+			oldest := slices.MinFunc(all, func(a, b kv.KeyValue) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) })
+			contended = append(contended, coord.LockInfo{Name: name, Token: oldest.CreateRevision})
 		}
 	}
 	// The newest holders go first, because the oldest are usually the leaders of elections.
 	slices.SortFunc(contended, func(a, b coord.LockInfo) int { return cmp.Compare(b.Token, a.Token) })
 	for _, lock := range contended[:min(len(contended), maxLookups)] {
-		clients, _ := coord.List(ctx, &lockReader{KV: e.store, oldest: lock.Token}, lock.Name) // empty after an error
-		clients = slices.DeleteFunc(clients, func(c coord.LockInfo) bool { return c.Name != lock.Name })
+		clients, _ := coord.List(ctx, &lockReader{KV: e.store, keys: locks[lock.Name]}, lock.Name) // empty after an error
 		if holders := slices.IndexFunc(clients, func(c coord.LockInfo) bool { return !c.Held }); holders > 0 {
 			e.checkHolder(ctx, clients[holders-1], len(clients)-holders)
 		}
@@ -54,21 +54,26 @@ func (e *examination) checkHolder(ctx context.Context, holder coord.LockInfo, wa
 	}
 }
 
-// lockReader limits what [coord.List] reads, because other data can have the prefix of a lock.
+// lockReader gives [coord.List] only the keys of a lock, because other data can have their prefix.
 type lockReader struct {
 	kv.KV
-	oldest kv.Revision
-	size   int
+	keys []kv.KeyValue
 }
 
-func (l *lockReader) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
-	if l.size > pager.MaxBytes {
-		return kv.RangeResult{}, errors.New("too much data has the prefix of the lock")
+func (l *lockReader) Range(ctx context.Context, _ kv.Range) (all kv.RangeResult, _ error) {
+	size := 0
+	for _, listed := range l.keys {
+		one, err := l.KV.Range(ctx, kv.Range{Key: listed.Key, Level: kv.Eventual}) // not older than the survey
+		if err != nil {
+			return kv.RangeResult{}, err
+		}
+		for _, k := range one.KVs {
+			size += len(k.Key) + len(k.Value)
+		}
+		if size > pager.MaxBytes {
+			return kv.RangeResult{}, errors.New("the keys of the lock are too large")
+		}
+		all.KVs = append(all.KVs, one.KVs...)
 	}
-	r.MinCreate = l.oldest
-	page, err := l.KV.Range(ctx, r)
-	for _, k := range page.KVs {
-		l.size += len(k.Key) + len(k.Value)
-	}
-	return page, err
+	return all, nil
 }

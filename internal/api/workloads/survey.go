@@ -15,7 +15,7 @@ import (
 type survey struct {
 	kv.KV
 	jobs      map[string]notableJobs   // by queue
-	locks     map[string][]kv.Revision // the tokens of the clients, by lock
+	locks     map[string][]kv.KeyValue // the keys of the clients, by lock
 	rewritten []kv.KeyValue            // service instances
 }
 
@@ -24,7 +24,7 @@ func (s *survey) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) 
 	for _, k := range page.KVs {
 		key := string(k.Key)
 		if lock, isLock := lockkey.Name(k.Key, k.Lease); isLock {
-			s.locks[lock] = append(s.locks[lock], k.CreateRevision)
+			s.locks[lock] = append(s.locks[lock], k.Clone())
 		} else if queue, kind, entry := splitJobKey(key); queuekey.IsEntry(entry) {
 			jobs := s.jobs[queue]
 			jobs.add(kind, entry, &k)

@@ -30,6 +30,7 @@ type Examiner struct {
 	Leases  kv.Leaser
 	Cluster kv.Cluster
 
+	term      kv.Term                  // of the last examination
 	services  map[string]*availability // by name
 	began     map[condition]time.Time  // what the last examination has seen
 	displaced map[string]kv.KeyValue   // overwritten instances, which a compaction deletes
@@ -55,11 +56,14 @@ func (e *examination) age(what, of string) time.Duration {
 // Examine returns the problems of services, queues, locks and configurations. It reads all services
 // and reports of programs, and the names of all keys.
 func (e *Examiner) Examine(ctx context.Context, s kv.KV) ([]kv.Finding, error) {
+	if term := e.Cluster.Status().Term; term != e.term { // this member saw nothing while another one led
+		*e = Examiner{Leases: e.Leases, Cluster: e.Cluster, term: term}
+	}
 	services, err := service.List(ctx, s)
 	if err != nil {
 		return nil, err
 	}
-	names := &survey{KV: s, jobs: map[string]notableJobs{}, locks: map[string][]kv.Revision{}}
+	names := &survey{KV: s, jobs: map[string]notableJobs{}, locks: map[string][]kv.KeyValue{}}
 	queues, err := coord.ListQueues(ctx, names, "")
 	if err != nil {
 		return nil, err
@@ -131,7 +135,9 @@ func instanceDetail(in service.Instance) string {
 // publicReason matches the usual reasons of a failure. Other text can come from the instance, and
 // contain a secret.
 var publicReason = regexp.MustCompile(`HTTP status \d{3}|exit code \d{1,3}|connection refused|no route to host|no such host|` +
-	`no response|certificate has expired|certificate signed by unknown authority|NOT_SERVING|` + servicekey.LeaseExpired)
+	`no response( within [\d.]{1,5}m?s (to the DNS lookup|to the connection attempt|on an open connection))?|` +
+	`closed the connection without a response, and may expect TLS|gRPC status (UNAUTHENTICATED|PERMISSION_DENIED|UNAVAILABLE)|` +
+	`certificate has expired|certificate signed by unknown authority|NOT_SERVING|` + servicekey.LeaseExpired)
 
 func serviceAdvice(s service.Service) string {
 	advice := "'concord service ls " + s.Name + " --all' shows the reasons"
