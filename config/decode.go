@@ -181,5 +181,14 @@ func invalidValue(key string, t reflect.Type, err error) error {
 	if errors.As(err, &number) {
 		err = number.Err
 	}
+	err = typeError{error: err, target: t}
 	return kv.Errorf(kv.InvalidArgument, "config: the value of the key %q does not fit the type %v: %w", key, t, err)
 }
+
+// typeError marks the cause of an invalid value, for the report of a binding.
+type typeError struct {
+	error
+	target reflect.Type
+}
+
+func (e typeError) Unwrap() error { return e.error }

@@ -1,6 +1,8 @@
 package config
 
 import (
+	"cmp"
+	"errors"
 	"log/slog"
 
 	"github.com/concord-kv/concord/internal/keys/report"
@@ -42,8 +44,15 @@ func (b *Binding[T]) describe(r *kv.ConfigReader) {
 		r.Prefixes, r.Keys = nil, r.Prefixes
 	}
 	r.Revision, r.Rejected, r.Reason = int64(b.revision), int64(b.rejected), ""
-	if b.rejected != 0 {
-		r.Reason = "the keys are missing, a value does not fit its field, or Validate has failed" // the error can contain values
+	// The reason omits values and key names, because a reader of only one of the keys sees it.
+	switch invalid, isInvalid := errors.AsType[typeError](b.err); {
+	case b.rejected == 0:
+	case isInvalid:
+		r.Reason = "a value does not fit a field of the type " + cmp.Or(invalid.target.Name(), invalid.target.Kind().String())
+	case errors.Is(b.err, kv.ErrKeyNotFound):
+		r.Reason = "the keys are missing"
+	default:
+		r.Reason = "Validate has failed"
 	}
 }
 

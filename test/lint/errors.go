@@ -12,6 +12,8 @@ import (
 // because that error has no type that they could check.
 var libraryErrors = []string{
 	"client/errors.go", "client/failure.go", // gRPC, net/http, crypto/tls, and released members
+	"internal/api/etcdapi/gateway/gateway.go",  // protojson
+	"internal/config/render/render.go",         // text/template
 	"internal/config/configfile/yamlsyntax.go", // the YAML parser
 	"internal/daemon/failedstart.go",           // the YAML parser
 	"internal/registry/probe.go",               // net/http

@@ -194,6 +194,9 @@ func (s *Service) Findings(member string) (found []kv.Finding) {
 				fmt.Sprintf("%s cannot read the keys of the issuer %s: %v", member, i.Name, problem),
 				"check that the issuer runs, is reachable, and lets the member read its keys; "+
 					"if its keys have moved or its CA has changed, set the issuer again (--issuer-ca); logins use the stored keys"))
+			if refusal, _ := errors.AsType[statusError](problem); refusal.body != "" {
+				found[len(found)-1].Detail = "its response: " + refusal.body
+			}
 		} else if s.hasRejectedSecret(i) {
 			found = append(found, kv.NewFinding("issuer", i.Name+" at "+member,
 				fmt.Sprintf("logins at %s fail, because the issuer %s rejects its client ID or secret", member, i.Name), checkSecret))

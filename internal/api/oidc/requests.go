@@ -144,13 +144,24 @@ func (s *Service) get(ctx context.Context, i *trust.Issuer, address string) ([]b
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s has responded with %d %s", address, response.StatusCode, http.StatusText(response.StatusCode))
+		err := fmt.Errorf("%s has responded with %d %s", address, response.StatusCode, http.StatusText(response.StatusCode))
+		if secret != "" { // the body can repeat it
+			return nil, err
+		}
+		body, _ := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes)) // a part is enough
+		return nil, statusError{error: err, body: fmt.Sprintf("%.300s", strings.Join(strings.Fields(string(body)), " "))}
 	}
 	data, err := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes+1))
 	if len(data) > maxResponseBytes {
 		return nil, fmt.Errorf("the response of %s is larger than %d KiB", address, maxResponseBytes>>10)
 	}
 	return data, err
+}
+
+// statusError is a refusal by an issuer. Only [kv.Finding.Detail] may show its body.
+type statusError struct {
+	error
+	body string
 }
 
 // clientFor returns an HTTP client for one request to the JWT issuer i. It also returns this

@@ -29,8 +29,9 @@ const defaultSettle = 3 * time.Second
 // The reasons that this process reports to the cluster when it rejects a configuration change. They
 // are fixed texts, because the actual errors can contain key names and values.
 const (
-	reasonKeys    = "the keys are missing, or cannot be variables or files"
-	reasonCheck   = "the values fail --check"
+	reasonMissing = "the keys are missing"
+	reasonKeys    = "the keys cannot be variables or files"
+	reasonCheck   = "the command of --check cannot run"
 	reasonFiles   = "the files cannot be written"
 	reasonRestart = "the program cannot be restarted"
 )
@@ -73,7 +74,7 @@ func (r *runner) run(ctx context.Context) error {
 				unwritten = values
 				r.keys.SetChanged()
 			}
-			r.loop.Reject(reasonFiles)
+			r.loop.Reject(reportedReason(reasonFiles, err))
 			err = r.loadOld(ctx, err)
 		}
 		if err != nil || !again {
@@ -199,12 +200,14 @@ func (r *runner) update(ctx context.Context) (result reload.Result) {
 	}
 	reject := func(reason string, err error, repeat bool) reload.Result {
 		problem := "the program continues with the old configuration: " + withoutTemporaryName(err)
-		return reload.Result{Keys: snapshot, Reason: reason, Problem: problem, Repeat: repeat}
+		return reload.Result{Keys: snapshot, Reason: reportedReason(reason, err), Problem: problem, Repeat: repeat}
 	}
 	if err == nil {
 		_, err = r.environment(entries)
 	}
-	if err != nil {
+	if errors.Is(err, kv.ErrKeyNotFound) {
+		return reject(reasonMissing, err, false)
+	} else if err != nil {
 		return reject(reasonKeys, err, false)
 	}
 	values, revision := r.received(entries), snapshot.Revision()

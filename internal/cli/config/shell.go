@@ -2,12 +2,14 @@ package config
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
 	"runtime"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
@@ -39,13 +41,31 @@ func (c shellCommand) run(ctx context.Context, execute func(context.Context, *ex
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case limited.Err() != nil:
-		return fmt.Errorf("the command of %s has not ended within the --command-timeout of %v", c.flag, c.timeout)
+		return commandFailure(fmt.Sprintf("the command of %s has not ended within the --command-timeout of %v", c.flag, c.timeout))
 	case err != nil:
 		return fmt.Errorf("the command of %s cannot start: %w", c.flag, err)
 	case status.Code != 0:
-		return fmt.Errorf("the command of %s has failed with exit code %d", c.flag, status.Code)
+		return commandFailure(fmt.Sprintf("the command of %s has failed with exit code %d%s", c.flag, status.Code, shellCodes[status.Code]))
 	}
 	return nil
+}
+
+var shellCodes = map[int]string{126: " (a program is not executable)", 127: " (a program was not found)"}
+
+// commandFailure says how a [shellCommand] has ended, without its text and its output.
+type commandFailure string
+
+func (f commandFailure) Error() string { return string(f) }
+
+// reportedReason refines a reason with the part of err that cannot contain a key name or a value.
+func reportedReason(reason string, err error) string {
+	if failure, ok := errors.AsType[commandFailure](err); ok {
+		return string(failure)
+	}
+	if errno, ok := errors.AsType[syscall.Errno](err); ok {
+		return reason + ": " + errno.Error()
+	}
+	return reason
 }
 
 // withPath replaces {} in a shell command by path, as one argument.

@@ -11,7 +11,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -332,9 +331,9 @@ func (r *renderer) attempt(ctx context.Context, keys *keymirror.Tracker) (result
 		if result.Keys.Revision() == 0 || err != nil && result.Keys.Failed() {
 			result.Keys = nil
 		} else if errors.Is(err, kv.ErrKeyNotFound) {
-			result.Reason = "a key of the template does not exist"
+			result.Reason = render.WithPosition("a key of the template does not exist", err)
 		} else if err != nil {
-			result.Reason = "the template cannot be rendered"
+			result.Reason = render.WithPosition("the template cannot be rendered", err)
 		}
 		return err
 	})
@@ -343,17 +342,15 @@ func (r *renderer) attempt(ctx context.Context, keys *keymirror.Tracker) (result
 	case ctx.Err() != nil && err != nil:
 		return result, err
 	case result.Repeat:
-		result.Reason = "the output fails the check, or cannot be written"
-		if errno, ok := errors.AsType[syscall.Errno](err); ok { // the rest of the error can quote a value
-			result.Reason = "the output cannot be written or checked: " + errno.Error()
-		}
+		result.Reason = reportedReason("the output cannot be written or checked", err)
 	case err != nil:
 		problem = fmt.Errorf("%s is not changed: %w", r.file.Path, err)
 	}
 	// Run a pending --reload command even if this update has failed. The application may not have
 	// loaded the last good output file yet.
 	if failure := r.reloadAndSave(ctx); failure != nil {
-		problem, result.Repeat, result.Reason = errors.Join(problem, failure), true, cmp.Or(result.Reason, "the command of --reload has failed")
+		problem, result.Repeat = errors.Join(problem, failure), true
+		result.Reason = cmp.Or(result.Reason, reportedReason("the command of --reload has failed", failure))
 	}
 	if problem != nil {
 		result.Problem = withoutTemporaryName(problem)

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -218,4 +219,17 @@ func (o *output) Write(p []byte) (int, error) {
 	}
 	o.data = append(o.data, p...)
 	return len(p), o.ctx.Err()
+}
+
+// failedAction matches the start of an [executionError]. Package template has no fields for it.
+var failedAction = regexp.MustCompile(`^.*?:(\d+):(\d+): executing "[^"]*" at <([a-zA-Z]\w*)?`)
+
+// WithPosition adds to reason the position and function at which [Template.Render] has failed.
+// It omits arguments and fields, which can be values or the names of keys.
+func WithPosition(reason string, err error) string {
+	m := failedAction.FindStringSubmatch(err.Error())
+	if m == nil {
+		return reason
+	}
+	return strings.TrimSuffix(reason+": line "+m[1]+", column "+m[2]+", at "+m[3], ", at ")
 }

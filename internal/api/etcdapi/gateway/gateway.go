@@ -11,6 +11,7 @@ import (
 	"math"
 	"net"
 	"net/http"
+	"regexp"
 	"strconv"
 	"sync"
 
@@ -260,6 +261,9 @@ var errMalformed = &wiring.Refusal{
 	Next: "correct the program: it must POST valid JSON within the size limit, with keys and values in base64",
 }
 
+// invalidField matches an error of protojson up to the value that it quotes.
+var invalidField = regexp.MustCompile(`^proto:.(syntax error )?\(line \d+:\d+\)(: invalid value for \w+ field \w+)?`)
+
 var errUnknownRoute = &wiring.Refusal{
 	Reason: "UNKNOWN_ROUTE", Cause: "the JSON gateway does not serve their HTTP method or path", Kind: wiring.StrayRequests,
 	Next: "if the program does not work, correct its URL, and let it use POST",
@@ -279,7 +283,9 @@ func (g *Gateway) writeError(
 	case isOfGateway && hasNoRoute:
 		g.Failed(r, errUnknownRoute)
 	case isOfGateway && s.Code() == codes.InvalidArgument:
-		g.Failed(r, errMalformed)
+		malformed := *errMalformed
+		malformed.Detail = invalidField.FindString(s.Message())
+		g.Failed(r, &malformed)
 	default:
 		g.Failed(r, err)
 	}
