@@ -41,7 +41,8 @@ incident_advertised_bridge() {
 }
 incident_loopback_peer_port() {
 	stop 3 && start 3 --peer-addr 127.0.1.1:2380 --peer-advertise 10.0.0.3:2380
-	finds 'n3 runs.*peer port.*refused' 'listen address'
+	CONCORD_ENDPOINTS+=,10.0.0.3:2379
+	finds 'n3 listens at 127.0.1.1:2380' 'let it listen at its peer address'
 	restart 3 && recovers
 }
 incident_overlapping_route() {
