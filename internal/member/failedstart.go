@@ -44,9 +44,10 @@ func reportOpenError(ctx context.Context, cfg Config, err error) error {
 // port and changes no file, because the other settings may be wrong.
 func ReportFailedStart(ctx context.Context, cfg Config, cause string) {
 	addrs := doctor.LastPeerAddrs(cfg.Dir)
-	request := lifecycle.FailureRequest{Cause: "cannot start: " + cause, Name: cfg.Name}
+	request := lifecycle.FailureRequest{Cause: "cannot start: " + cause}
 	if len(addrs.Voters) == 0 && cfg.Hooks.Dial == nil { // no doctor runs in a simulated network
 		addrs = cfg.namedAddrs()
+		request.Name = cfg.Name
 	}
 	request.Addrs = addrs.Own
 	tellBeforeStart(ctx, cfg, addrs.Voters, request)

@@ -245,22 +245,18 @@ func send(client *http.Client, request *http.Request) (*http.Response, error) {
 	_, isReset := errors.AsType[*net.OpError](err)
 	isTLSAlert := strings.Contains(err.Error(), `"\x15\x03`)
 	if isReset || isTLSAlert || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		err = errors.New("the target has closed the connection without a response, and may expect TLS")
+		err = errors.New("the target has closed the connection without a response, and may expect TLS or have crashed")
 	}
 	return nil, err
 }
 
-// redirectTarget returns " to URL" without the parts that can be secret, or "".
+// redirectTarget returns " to SCHEME://HOST", or "". A path can contain a secret.
 func redirectTarget(request *http.Request, response *http.Response) string {
 	to, err := url.Parse(response.Header.Get("Location"))
-	if err != nil || to.Host+to.Path == "" || mayContainSecret(request) {
+	if err != nil || to.Host == "" || mayContainSecret(request) {
 		return ""
 	}
-	if own := strings.Trim(request.URL.Path, "/"); own != "" { // reading the check needs another permission
-		to.Path = strings.ReplaceAll(to.Path, own, "...")
-	}
-	path, _, _ := strings.Cut(to.Path, ";") // a session ID can follow
-	return " to " + (&url.URL{Scheme: to.Scheme, Host: to.Host, Path: path}).String()
+	return " to " + (&url.URL{Scheme: to.Scheme, Host: to.Host}).String()
 }
 
 // maxBody is how many bytes of a response body a health check reads at most. They must arrive

@@ -59,8 +59,8 @@ func TestReasonKeepsCauseOfResponse(t *testing.T) {
 		{"/", "", "may expect TLS"},
 		{"/", "\x15\x03\x01\x00\x02\x02\x46", "may expect TLS"},
 		{"/", "HTTP/1.0 503 Down\n\n" + strings.Repeat("ä", 500) + " no Redis", "ä no Redis"},
-		{"/", redirect + "https://CANARY@a.test/login;CANARY?CANARY#CANARY\n\n", "301 to https://a.test/login;"},
-		{"/CANARY", redirect + "https://a.test/CANARY/\n\n", "301 to https://a.test/.../;"},
+		{"/", redirect + "https://CANARY@a.test/login;CANARY?CANARY#CANARY\n\n", "301 to https://a.test;"},
+		{"/CANARY/health", redirect + "https://a.test/CANARY/login\n\n", "301 to https://a.test;"},
 		{"/?CANARY", redirect + "/CANARY\n\n", "301;"},
 	} {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

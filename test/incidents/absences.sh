@@ -1,5 +1,6 @@
 # shellcheck shell=bash
 # The incidents of the script run in which only a member itself knows why others cannot reach it.
+# shellcheck disable=SC2154 # the script run sets pids
 
 incident_client_listen_address() {
 	sleep 6 && restart 3 --client-addr 127.0.0.1:2379 --client-advertise 10.0.0.3:2379
@@ -41,11 +42,14 @@ incident_isolated_after_failed_start() {
 	finds 'n3 runs' firewall
 	on 3 nft flush ruleset && recovers
 }
-incident_failed_start_after_leave() {
-	restart 3 --leave-on-stop
-	sleep 2 && stop 3 && start 3 --memory-limit lots
-	finds 'n3 cannot start.*memory-limit' 'remove the cause'
-	start 3 && recovers
+prepare_removed_member_starts() { peers=n1=10.0.0.1:2380,n2=10.0.0.2:2380,n3=10.0.0.3:2380; }
+incident_removed_member_starts() {
+	peers+=,n4=10.0.0.4:2380
+	start 4 && await grep 'serves clients' n4.log
+	sleep 3 && c cluster remove n4
+	await test ! -e "/proc/${pids[4]}"
+	start 4 && sleep 15
+	first '^no problem found: 3 of 3' >found
 }
 incident_majority_unmounted() {
 	stop 2 KILL && stop 3 KILL

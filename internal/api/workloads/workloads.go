@@ -136,7 +136,8 @@ func instanceDetail(in service.Instance) string {
 // contain a secret.
 var publicReason = regexp.MustCompile(`HTTP status \d{3}|exit code \d{1,3}|connection refused|no route to host|no such host|` +
 	`no response( within [\d.]{1,5}m?s (to the DNS lookup|to the connection attempt|on an open connection))?|` +
-	`closed the connection without a response, and may expect TLS|gRPC status (UNAUTHENTICATED|PERMISSION_DENIED|UNAVAILABLE)|` +
+	`closed the connection without a response, and may expect TLS or have crashed|` +
+	`gRPC status (UNAUTHENTICATED|PERMISSION_DENIED|UNAVAILABLE)|` +
 	`certificate has expired|certificate signed by unknown authority|NOT_SERVING|` + servicekey.LeaseExpired)
 
 func serviceAdvice(s service.Service) string {

@@ -13,7 +13,9 @@ func TestWebPageIsNoListing(t *testing.T) {
 	const object = "<Contents><Key>a</Key></Contents>"
 	for body, isListing := range map[string]bool{
 		"<!DOCTYPE html><html><body>Welcome</body></html>": false,
-		"OK": false,
+		"<h1>It works</h1>":               false,
+		"OK":                              false,
+		"<Result>" + object + "</Result>": true,
 		"\ufeff<?xml version=\"1.0\"?>\n<!-- a --><s3:ListBucketResult>" + object + "</s3:ListBucketResult>": true,
 		"<ListObjectsV2Output>" + object + "</ListObjectsV2Output>":                                          true,
 	} {

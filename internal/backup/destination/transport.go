@@ -75,8 +75,8 @@ func (c stallConn) Write(p []byte) (int, error) {
 
 var errNoListing = errors.New("the response is a web page or other text, not an S3 listing; check the S3 endpoint and the proxy")
 
-// listingRoot is lenient, because S3 servers differ in the root element and in the content type.
-var listingRoot = regexp.MustCompile(`(?i)^[^<]*(<[?!][^<]*)*<([\w-]+:)?List`)
+// listingElement is lenient, because S3 servers differ in the root element and in the content type.
+var listingElement = regexp.MustCompile(`<([\w-]+:)?(List|Contents|IsTruncated|KeyCount)`)
 
 // listingGuard rejects other documents, which the S3 client would take as an empty listing.
 type listingGuard struct{ http.RoundTripper }
@@ -91,7 +91,7 @@ func (g listingGuard) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !listingRoot.Match(page) {
+	if !listingElement.Match(page) {
 		return nil, errNoListing
 	}
 	response.Body = io.NopCloser(bytes.NewReader(page))

@@ -84,6 +84,8 @@ func (o *doctorOptions) run(ctx context.Context, env *cmdutil.Env) error {
 		addLastOutput(ctx, d.Findings)
 	}
 	switch {
+	case errors.Is(err, client.ErrUnreachable) && o.Files: // this error can end up in a bug report
+		return kv.WithNextStep(err, unreachableAdvice)
 	case errors.Is(err, client.ErrUnreachable):
 		return explainUnreachable(ctx, err)
 	case err != nil:

@@ -31,7 +31,7 @@ func describeFailedStart(n startnote.Note) string {
 }
 
 func describeOutput(o startnote.Output) string {
-	return fmt.Sprintf("on this machine, the output of %s in %s ends with: %s", o.Member, o.Source, o.Text)
+	return fmt.Sprintf("on this machine, the log of %s in %s ends with: %s", o.Member, o.Source, o.Text)
 }
 
 // absenceOf returns the first current finding that a stopped member can explain, or nil. An empty
@@ -63,9 +63,12 @@ func addFailedStart(findings []kv.Finding, n startnote.Note) {
 // addLastOutput adds the last output of an absent member on this machine as a detail.
 func addLastOutput(ctx context.Context, findings []kv.Finding) {
 	last := startnote.LastOutput(ctx, func(member string) bool { return absenceOf(findings, member) != nil })
-	if last.Text != "" {
-		f := absenceOf(findings, last.Member)
-		f.Detail = describeOutput(last)
+	if last.Text == "" {
+		return
+	}
+	f := absenceOf(findings, last.Member)
+	f.Detail = describeOutput(last)
+	if hasCause := f.Kind == "member_failed" || strings.HasPrefix(f.Next, failedStartAdvice); !hasCause {
 		f.Next = "if the detail shows a cause, remove it; " + f.Next
 	}
 }
@@ -76,7 +79,7 @@ func explainUnreachable(ctx context.Context, err error) error {
 	if text := describeFailedStart(startnote.Latest()); text != "" {
 		err = fmt.Errorf("%w%s", err, text)
 		next = failedStartAdvice + "; otherwise " + next
-	} else if last := startnote.LastOutput(ctx, func(string) bool { return true }); last.Text != "" {
+	} else if last := startnote.ServiceOutput(ctx, func(string) bool { return true }); last.Text != "" {
 		err = fmt.Errorf("%w; %s", err, quote.OneLine(describeOutput(last)))
 	}
 	return kv.WithNextStep(err, next)

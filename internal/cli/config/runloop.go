@@ -27,7 +27,7 @@ import (
 const defaultSettle = 3 * time.Second
 
 // The reasons that this process reports to the cluster when it rejects a configuration change. They
-// are fixed texts, because the actual errors can contain key names and values.
+// replace the actual errors, which can contain key names and values.
 const (
 	reasonMissing = "the keys are missing"
 	reasonKeys    = "the keys cannot be variables or files"

@@ -247,7 +247,7 @@ const maxCause = 500
 
 // stackTrace matches the lines that runtimes print after the message of an error.
 var stackTrace = regexp.MustCompile(`(?m)^(` +
-	`goroutine \d+ .*:|\[signal .*|.*\n\t.+\.(go|s):\d+( .*0x\w+)?|` + // Go
+	`goroutine \d+ .*:|\[signal .*|(\S+\(.*\)|created by .*)\n\t.+\.(go|s):\d+( .*0x\w+)?|` + // Go
 	`[ \t]+at .* \{\n( .*\n)*\}|Node\.js v.*|` + // Node.js, with the properties of the error
 	`[ \t]+(at|from) .*(:\d|\(.*\)).*|\t+\.\.\. \d+ .*|` + // Java, JavaScript, .NET and Ruby
 	`note: run with .RUST_BACKTRACE.*)$`)

@@ -2,6 +2,8 @@ package startnote
 
 import (
 	"encoding/json"
+	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -59,14 +61,32 @@ func write(path string, content any) error {
 // read returns the zero value for a missing or invalid file.
 func read[T any](path string) (none T) {
 	const maxBytes = 16 << 10
-	if info, err := os.Lstat(path); err != nil || !info.Mode().IsRegular() || info.Size() > maxBytes {
+	f, _, err := openRegular(path)
+	if err != nil {
 		return none
 	}
+	defer f.Close()
 	var content T
-	if data, err := os.ReadFile(path); err != nil || json.Unmarshal(data, &content) != nil {
+	if json.NewDecoder(io.LimitReader(f, maxBytes)).Decode(&content) != nil {
 		return none
 	}
 	return content
+}
+
+// openRegular refuses links and pipes, because root reads in the directories of other users.
+func openRegular(path string) (*os.File, fs.FileInfo, error) {
+	named, err := os.Lstat(path)
+	if err != nil || !named.Mode().IsRegular() {
+		return nil, nil, fs.ErrNotExist
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, nil, err
+	}
+	if opened, err := f.Stat(); err != nil || !os.SameFile(opened, named) {
+		return nil, nil, errors.Join(fs.ErrNotExist, f.Close())
+	}
+	return f, named, nil
 }
 
 // within returns the result of f, or the zero value after the timeout. f then keeps running.

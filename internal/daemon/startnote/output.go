@@ -42,13 +42,22 @@ func saveLogLocation(member string) {
 	}
 }
 
-// LastOutput returns the output of the service, or else of this user's last member, provided that
-// isWanted accepts its name. Text is empty if there is none.
-func LastOutput(ctx context.Context, isWanted func(member string) bool) Output {
-	// The user of the service must not choose a file that root reads, so only its name counts.
+// ServiceOutput returns the output of the service, provided that isWanted accepts the name of its
+// member. Text is empty if there is none.
+func ServiceOutput(ctx context.Context, isWanted func(member string) bool) Output {
+	// The user of the service must not choose a file that root reads, so only the name counts.
 	service := within(fileTimeout, func() logLocation { return read[logLocation](filepath.Join(serviceDir, locationName)) })
-	if service.Member != "" && isWanted(service.Member) {
-		return Output{Member: service.Member, Source: "the journal", Text: lastMessages(endOfJournal(ctx))}
+	if service.Member == "" || !isWanted(service.Member) {
+		return Output{}
+	}
+	return Output{Member: service.Member, Source: "the journal", Text: lastMessages(endOfJournal(ctx))}
+}
+
+// LastOutput is like [ServiceOutput], but falls back to the log file of this user's last member.
+// Other programs can have written to that file.
+func LastOutput(ctx context.Context, isWanted func(member string) bool) Output {
+	if o := ServiceOutput(ctx, isWanted); o.Text != "" {
+		return o
 	}
 	own := within(fileTimeout, func() logLocation { return read[logLocation](ownPath(locationName)) })
 	if own.Member == "" || !isWanted(own.Member) {
@@ -76,15 +85,14 @@ func endOfJournal(ctx context.Context) string {
 }
 
 func endOfFile(path string) string {
-	info, err := os.Stat(path)
-	if err != nil || !info.Mode().IsRegular() || time.Since(info.ModTime()) > MaxAge {
-		return ""
-	}
-	f, err := os.Open(path)
+	f, info, err := openRegular(path)
 	if err != nil {
 		return ""
 	}
 	defer f.Close()
+	if time.Since(info.ModTime()) > MaxAge {
+		return ""
+	}
 	offset := max(0, info.Size()-maxFileBytes)
 	data, _ := io.ReadAll(io.NewSectionReader(f, offset, maxFileBytes))
 	text := string(data)

@@ -44,13 +44,14 @@ func Succeed(member string) {
 
 // Latest returns the newer of the notes of this user and of the service, or the zero value.
 func Latest() Note {
-	return within(fileTimeout, func() Note {
-		own := read[Note](ownPath(noteName))
-		ofService := read[Note](filepath.Join(serviceDir, noteName))
-		if ofService.Time.After(own.Time) {
-			return ofService
+	return within(fileTimeout, func() (latest Note) {
+		for _, path := range []string{ownPath(noteName), filepath.Join(serviceDir, noteName)} {
+			n := read[Note](path)
+			if isPast := time.Since(n.Time) >= 0; isPast && n.Time.After(latest.Time) { // a clock can go back
+				latest = n
+			}
 		}
-		return own
+		return latest
 	})
 }
 

@@ -1,9 +1,11 @@
 package startnote
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/concord-kv/concord/test/harness/need"
 )
@@ -33,5 +35,25 @@ func TestRootWritesNothingIntoTheHomeOfAnotherUser(t *testing.T) {
 	Write("n1", t.TempDir(), "cause")
 	if files, _ := os.ReadDir(home); len(files) > 0 {
 		t.Errorf("got %v", files)
+	}
+}
+
+func TestLinkedLogIsNotRead(t *testing.T) {
+	link := filepath.Join(t.TempDir(), "log")
+	if err := errors.Join(os.WriteFile(link+".other", []byte("secret"), 0o600), os.Symlink(link+".other", link)); err != nil {
+		t.Fatal(err)
+	}
+	if got := endOfFile(link); got != "" {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestNoteFromTheFutureIsIgnored(t *testing.T) {
+	t.Setenv("XDG_CACHE_HOME", t.TempDir())
+	if err := write(ownPath(noteName), Note{Cause: "future", Time: time.Now().Add(time.Hour)}); err != nil {
+		t.Fatal(err)
+	}
+	if n := Latest(); n.Cause == "future" {
+		t.Errorf("got %+v", n)
 	}
 }

@@ -44,8 +44,8 @@ type (
 		// Addrs identifies the sender by its peer addresses. It is set only if the sender cannot
 		// start. Both IDs in the request are then 0.
 		Addrs []string `json:"addrs,omitempty"`
-		// Name is set if the sender cannot start, because it may be a new member, or one that has
-		// left. It identifies the sender if Addrs is empty.
+		// Name is set if the sender cannot start and has no record of an earlier run, so that it
+		// may be a new member. It identifies the sender if Addrs is empty.
 		Name string `json:"name,omitempty"`
 	}
 	// FailureResponse is the response to a [FailureRequest].

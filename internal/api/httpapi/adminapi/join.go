@@ -103,7 +103,7 @@ func (c *JoinConfig) join(r *httpapi.Request, body *wire.JoinRequest) (out wire.
 	if err == nil {
 		err = checkPeerAddrs(ctx, body, members)
 	}
-	if c.Doctor != nil && kv.CodeOf(err) != kv.InvalidArgument {
+	if c.Doctor != nil && kv.CodeOf(err) != kv.InvalidArgument { // the list of addresses can be too long
 		c.Doctor.NoteJoin(kv.Member{Name: body.Name, PeerAddrs: body.PeerAddrs}, err)
 	}
 	if err != nil {
