@@ -70,6 +70,7 @@ incident_leaked_keys() {
 	finds 'memory limit of n. is reached' "delete keys.*'concord du'"
 	prints app/ follow du
 	c del --prefix app/ --yes
+	await c doctor
 }
 incident_rejected_configuration() {
 	c put app/mode good && echo '{{ key "app/mode" }}' >template

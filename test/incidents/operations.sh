@@ -210,10 +210,13 @@ incident_installed_misspelled_setting() {
 	sleep 2 && stop 1 && sed -i '1i log-levl: info' n1/member/concord.yaml
 	prints 'unknown setting' on 1 env -C n1/member "$CONCORD" serve --config concord.yaml
 	finds 'n1 has failed .*unknown name log-levl' 'correct the setting'
+	cd n1/member && sed -i 1d concord.yaml && launch 1 serve --config concord.yaml && recovers
 }
 incident_unmounted_volume() {
 	stop 3 && start_empty 3 && sleep 40
 	finds 'n3 has started with an empty data directory' 'volume is mounted'
+	stop 3 && mv n3/data n3/covered && mv n3/old n3/data && start 3
+	recovers
 }
 incident_purged_backups() {
 	schedule_backups backups && sleep 3 && rm backups/*/full/* && keep c put k v

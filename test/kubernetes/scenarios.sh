@@ -153,6 +153,9 @@ restores() {
 	no_write_is_lost
 	c pod restore /backups --at "$minute"
 	prints good kubectl exec concord-2 -- concord get state
+	prints 'last write: term [1-9]' c pod recover --previous --force --dry-run
+	voters 3
+	prints good c get state
 	c pod recover --previous --force
 	prints bad c get state
 	manual guides/restore "Restore on Kubernetes"
@@ -366,6 +369,7 @@ etcd() {
 	touch hold
 	await c put marker 1
 	await kubectl exec store-etcd-2 -- concord get marker
+	prints 'last write: term [1-9]' c pod recover --force --dry-run
 	prints 'second cluster' c pod recover --force
 	lose store-etcd-0 store-etcd-1
 	await c version

@@ -73,7 +73,7 @@ func (c stallConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-var errNoListing = errors.New("the response is a web page or other text, not an S3 listing; check the S3 endpoint and the proxy")
+var errNoListing = errors.New("the response is a web page or other text, not an S3 listing")
 
 // listingElement is lenient, because S3 servers differ in the root element and in the content type.
 var listingElement = regexp.MustCompile(`<([\w-]+:)?(List|Contents|IsTruncated|KeyCount)`)

@@ -51,7 +51,7 @@ func newClusterRecoverCommand(std cmdutil.Streams) *cobra.Command {
 	return cmdutil.DataDirCommand(printer, cmd, func(dir string) error {
 		result, err := recovery.Run(cmd.Context(), dir, opts)
 		if err != nil && os.Getenv("POD_NAME") != "" {
-			return usererr.WithHint(err, "In a pod of the Helm chart, run 'concord pod recover'.")
+			return usererr.WithHint(err, "In a pod of the Helm chart, begin with 'concord pod recover --dry-run'.")
 		} else if err != nil {
 			return err
 		}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"path/filepath"
@@ -56,12 +57,19 @@ func newRecoverCommand(std cmdutil.Streams) *cobra.Command {
 		Use: "recover", Short: "Replace a cluster that has lost its majority with the data of this pod", Args: cobra.NoArgs,
 		Long: "Form a cluster from the volume of this pod. Writes that only other members have are lost.\n" + generationHelp +
 			"\nIn the mode etcd, the command changes the data of this pod, and you add the other pods.",
-		Example: "  concord pod recover", Annotations: cmdutil.Properties(cmdutil.SingleValue("data-dir")),
+		Example: "  concord pod recover --dry-run\n  concord pod recover", Annotations: cmdutil.Properties(cmdutil.SingleValue("data-dir")),
 	}
 	force := cmd.Flags().Bool("force", false, "recover although the cluster works, or its state is unknown")
 	previous := cmd.Flags().Bool("previous", false, "use the data from before the last restore or recovery")
 	chosen := cmd.Flags().String("data-dir", "", "use this older data; 'concord pod prune' lists the directories, the oldest first")
+	dryRun := cmd.Flags().Bool("dry-run", false, "only print the last write, and whether the backups are newer; the member restarts")
 	cmd.MarkFlagsMutuallyExclusive("previous", "data-dir")
+	source := func(current string) string {
+		if *previous {
+			return previousDir(current)
+		}
+		return cmp.Or(*chosen, current)
+	}
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		p, err := findPod()
 		if err != nil {
@@ -71,15 +79,14 @@ func newRecoverCommand(std cmdutil.Streams) *cobra.Command {
 			return usererr.WithHint(kv.Errorf(kv.FailedPrecondition, "%v; nothing was changed", cmp.Or(err, errors.New("the cluster works"))),
 				"A single pod with lost data copies it from the others. To replace the cluster nevertheless, add --force.")
 		}
+		if *dryRun {
+			return whilePaused(cmd.Context(), func() error { return previewRecovery(cmd.Context(), std, source) })
+		}
 		if isModeEtcd() && !*previous && *chosen == "" {
 			return whilePaused(cmd.Context(), func() error { return p.recoverInPlace(cmd.Context(), std) })
 		}
 		return p.startGeneration(cmd.Context(), std, func(from, dir string) error {
-			if older := olderDirs(from); *previous {
-				slices.Reverse(older)
-				from = cmp.Or(slices.DeleteFunc(older, func(dir string) bool { return !hasData(dir) })...)
-			}
-			return p.recover(cmd.Context(), std, cmp.Or(*chosen, from), dir)
+			return p.recover(cmd.Context(), std, source(from), dir)
 		})
 	}
 	return cmd
@@ -105,17 +112,41 @@ func (p pod) recover(ctx context.Context, std cmdutil.Streams, from, dir string)
 	if err != nil {
 		return err
 	}
-	for _, damage := range found.Damage {
-		fmt.Fprintln(std.Err, "warning: later writes are lost:", damage)
-	}
 	fmt.Fprintf(std.Err, "recovered %d keys of revision %d\nRepeat any recent revocation of: %s\n",
 		found.Status.Keys, found.Status.Revision, strings.Join(found.Lines(), ", "))
-	backups := recovery.CompareBackups(ctx, from, &found, nil)
-	fmt.Fprintf(std.Err, "last write: %s\nbackups: %v\n", recovery.Position(&found), backups)
-	if backups.Newer {
-		fmt.Fprintln(std.Err, recovery.RestoreAdvice)
-	}
+	describeSource(ctx, std.Err, from, &found)
 	return nil
+}
+
+// previewRecovery describes the directory that source selects. The member must be stopped.
+func previewRecovery(ctx context.Context, std cmdutil.Streams, source func(current string) string) error {
+	generation, err := readNumber(generationFile)
+	if err != nil {
+		return err
+	}
+	from := source(dataDir(generation))
+	if !hasData(from) {
+		return errNoData
+	}
+	state, found, err := backup.LoadDirectory(from)
+	if err != nil {
+		return err
+	}
+	state.Close()
+	describeSource(ctx, std.Out, from, &found)
+	return nil
+}
+
+// describeSource prints what an operator needs to choose between the pods and the backups.
+func describeSource(ctx context.Context, w io.Writer, dir string, found *backup.Salvaged) {
+	for _, damage := range found.Damage {
+		fmt.Fprintln(w, "warning: later writes are lost:", damage)
+	}
+	backups := recovery.CompareBackups(ctx, dir, found, nil)
+	fmt.Fprintf(w, "last write: %s\nbackups: %v\n", recovery.Position(found), backups)
+	if backups.Newer {
+		fmt.Fprintln(w, recovery.RestoreAdvice)
+	}
 }
 
 // startGeneration starts a new generation of the cluster, which is the result of a restore or
@@ -222,4 +253,14 @@ func (p pod) createGeneration(ctx context.Context, create func(current, next str
 func olderDirs(current string) []string {
 	all, _ := filepath.Glob(dataDir(0) + "*") // the pattern is valid
 	return slices.DeleteFunc(all, func(dir string) bool { return dir >= current || strings.Contains(dir, ".") })
+}
+
+// previousDir returns the newest of the replaced directories that has data, or "".
+func previousDir(current string) string {
+	for _, dir := range slices.Backward(olderDirs(current)) {
+		if hasData(dir) {
+			return dir
+		}
+	}
+	return ""
 }
