@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"regexp"
 	"strconv"
+	"strings"
 	"sync"
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
@@ -236,6 +237,9 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if IsWebsocket(r) {
 		g.serveWebsocket(w, r)
 		return
+	}
+	if bidirectional[r.URL.Path] || strings.HasSuffix(r.URL.Path, "/election/observe") {
+		w.Header().Set("X-Accel-Buffering", "no") // nginx then forwards each event immediately
 	}
 	if bidirectional[r.URL.Path] {
 		g.serveBidirectional(w, r)
