@@ -144,7 +144,7 @@ func judgeEndpoint(err error) (severity, next string) {
 	switch reason {
 	case ErrServerCertUntrusted, ErrServerCertExpired, ErrServerCertName:
 		return kv.SeverityWarning, "give this member a current certificate for this address from the CA of the others, " +
-			"with its intermediate certificates" + otherwise
+			"with its intermediate certificates; if it has one, a proxy on the way replaces it" + otherwise
 	case ErrTLSRequired, ErrNoTLS, ErrClientCertRequired, ErrClientCertUntrusted, ErrClientCertExpired, ErrClientCertRejected:
 		return kv.SeverityWarning, "give this member the TLS settings and the client CA of the others" + otherwise
 	}

@@ -73,3 +73,31 @@ incident_learner_certificate() {
 	finds 'n4.*key usage' 'serverAuth and clientAuth'
 	certify_machine 4 ca && recovers
 }
+incident_lost_subcommand() {
+	sleep 2 && stop 3 && launch 3 --config concord.yaml
+	dies_unheard 'unknown flag: --config'
+	local alone=(on 3 "$CONCORD" doctor --endpoints 127.0.0.1:2379)
+	prints 'ends with: concord: unknown flag' "${alone[@]}"
+	prints 'no endpoint' "${alone[@]}" --archive report.zip && hides 'unknown flag' || return
+	start 3 && recovers
+}
+incident_late_mount() {
+	mount -t tmpfs -o mode=700 none n3/data && keep c put k v
+	finds 'n3 has failed.*directory' 'start n3 again'
+	wait "${pids[3]}" || true
+	umount n3/data && start 3 && recovers
+	c doctor --since 5m >output
+	hides 'probably killed'
+}
+incident_stale_hostport() {
+	stop 3 && on 3 nft 'add table ip t; add chain ip t p { type nat hook prerouting priority -100; }'
+	on 3 nft add rule ip t p tcp dport 2380 dnat to 172.17.0.9
+	start 3
+	finds 'n3 runs.*peer port' 'NAT rules'
+	on 3 nft flush ruleset && recovers
+}
+incident_zeroed_identity() {
+	stop 3 KILL && shred -n 0 --zero --exact n3/data/member.json
+	replaces_data
+	grep 'member.json of the old data is unreadable' found
+}

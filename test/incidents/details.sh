@@ -68,3 +68,9 @@ incident_stray_variable() {
 prepare_invalid_reload() { echo 'log-level: info' >settings.yaml && flags+=(--config settings.yaml); }
 reload_level() { echo "log-level: $1" >settings.yaml && kill -HUP "${pids[3]}"; }
 incident_invalid_reload() { reload_level loud && expect 'n3.*SIGHUP.*log-level: must be' 'send SIGHUP again' reload_level info; }
+incident_groups_missing() {
+	trust_issuer && c issuer rule set web --issuer ci --claim groups=web --role deploy
+	keep workload
+	details 'groups is missing'
+	expect 'no rule of the issuer ci matches' 'rule|concord can' sign '{"groups":["web"]}'
+}

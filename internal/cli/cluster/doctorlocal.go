@@ -79,7 +79,7 @@ func explainUnreachable(ctx context.Context, err error) error {
 	if text := describeFailedStart(startnote.Latest()); text != "" {
 		err = fmt.Errorf("%w%s", err, text)
 		next = failedStartAdvice + "; otherwise " + next
-	} else if last := startnote.ServiceOutput(ctx, func(string) bool { return true }); last.Text != "" {
+	} else if last := startnote.LastOutput(ctx, func(string) bool { return true }); last.Text != "" {
 		err = fmt.Errorf("%w; %s", err, quote.OneLine(describeOutput(last)))
 	}
 	return kv.WithNextStep(err, next)

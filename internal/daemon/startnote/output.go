@@ -42,9 +42,9 @@ func saveLogLocation(member string) {
 	}
 }
 
-// ServiceOutput returns the output of the service, provided that isWanted accepts the name of its
+// serviceOutput returns the output of the service, provided that isWanted accepts the name of its
 // member. Text is empty if there is none.
-func ServiceOutput(ctx context.Context, isWanted func(member string) bool) Output {
+func serviceOutput(ctx context.Context, isWanted func(member string) bool) Output {
 	// The user of the service must not choose a file that root reads, so only the name counts.
 	service := within(fileTimeout, func() logLocation { return read[logLocation](filepath.Join(serviceDir, locationName)) })
 	if service.Member == "" || !isWanted(service.Member) {
@@ -53,10 +53,10 @@ func ServiceOutput(ctx context.Context, isWanted func(member string) bool) Outpu
 	return Output{Member: service.Member, Source: "the journal", Text: lastMessages(endOfJournal(ctx))}
 }
 
-// LastOutput is like [ServiceOutput], but falls back to the log file of this user's last member.
+// LastOutput is like serviceOutput, but falls back to the log file of this user's last member.
 // Other programs can have written to that file.
 func LastOutput(ctx context.Context, isWanted func(member string) bool) Output {
-	if o := ServiceOutput(ctx, isWanted); o.Text != "" {
+	if o := serviceOutput(ctx, isWanted); o.Text != "" {
 		return o
 	}
 	own := within(fileTimeout, func() logLocation { return read[logLocation](ownPath(locationName)) })
@@ -106,7 +106,7 @@ func anyOf(patterns ...string) *regexp.Regexp { return regexp.MustCompile(string
 
 var (
 	// signOfLife matches what a running member prints. That includes the tokens of a new cluster.
-	signOfLife = anyOf(`^time=`, `^\{"`, `^member \S+ serves clients at `, `sk_concord`)
+	signOfLife = anyOf(`^time=`, `^\{"`, `^member \S+ serves clients at `, `^The member runs until `, `sk_concord`)
 	// stackTrace also matches the registers that the Go runtime prints after a signal.
 	stackTrace = anyOf(`^\t`, `^\S+\(.*\)$`, `^(goroutine \d|created by |runtime stack:|PC=|\.\.\.|-----)`, `^\w+ +0x[0-9a-f]+$`)
 	// routine matches what systemd prints at each start and stop.

@@ -57,7 +57,11 @@ func (r *Record) WatchProcess(dataDir string, shared bool) (previous *Crash, end
 	}
 	// Errors cost only the explanation of a crash, and must not prevent the start.
 	_ = os.Mkdir(filepath.Dir(path), 0o700)
-	if f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600); err == nil {
+	dir, err := os.OpenRoot(filepath.Dir(path)) // a later mount can hide the path
+	if err != nil {
+		return previous, func(error) {}
+	}
+	if f, err := dir.OpenFile(processName, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600); err == nil {
 		fmt.Fprintln(f, machine.oomKills, machine.bootID)
 		if !shared {
 			_ = debug.SetCrashOutput(f, debug.CrashOptions{})
@@ -65,12 +69,13 @@ func (r *Record) WatchProcess(dataDir string, shared bool) (previous *Crash, end
 		_ = f.Close()
 	}
 	return previous, func(failure error) {
+		defer dir.Close()
 		if !shared {
 			_ = debug.SetCrashOutput(nil, debug.CrashOptions{})
 		}
-		_ = os.Remove(path) // the directory may be gone
+		_ = dir.Remove(processName) // the directory may be gone
 		if failure != nil {
-			_ = os.WriteFile(path, []byte(failurePrefix+failure.Error()), 0o600)
+			_ = dir.WriteFile(processName, []byte(failurePrefix+failure.Error()), 0o600)
 		}
 	}
 }

@@ -29,7 +29,8 @@ func TestCrashIsExplainedWithoutItsMessage(t *testing.T) {
 
 func TestOnlyACleanStopLeavesNoEvidence(t *testing.T) {
 	dir := t.TempDir()
-	first, _ := new(Record).WatchProcess(dir, true)
+	first, endFirst := new(Record).WatchProcess(dir, true)
+	defer endFirst(nil)
 	afterCrash, end := new(Record).WatchProcess(dir, true)
 	end(nil)
 	afterStop, end := new(Record).WatchProcess(dir, true)
@@ -37,7 +38,9 @@ func TestOnlyACleanStopLeavesNoEvidence(t *testing.T) {
 		t.Errorf("first start: %v, after a crash: %v, after a stop: %v", first, afterCrash, afterStop)
 	}
 	end(errors.New("a fault"))
-	if got, _ := new(Record).WatchProcess(dir, true); got == nil || !strings.Contains(got.Cause, "a fault") {
+	got, end := new(Record).WatchProcess(dir, true)
+	end(nil)
+	if got == nil || !strings.Contains(got.Cause, "a fault") {
 		t.Errorf("after a failure: %v", got)
 	}
 }

@@ -98,7 +98,7 @@ func (d *Doctor) portAdvice(member, port string, err error) string {
 	case !isNetwork:
 		return "the handshake fails: check the TLS settings, certificates and clocks of both members, and what listens at " + setting
 	case failure.Timeout():
-		return firewall + "; if the address is wrong, correct " + setting
+		return firewall + ", and check its NAT rules; if the address is wrong, correct " + setting
 	}
 	return "nothing listens at this address: correct " + setting + ", or its listen address; if both are right, " + firewall
 }

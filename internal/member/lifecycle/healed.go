@@ -47,7 +47,9 @@ func (h *Healing) healedCondition(id memberfile.File) *kv.Condition {
 		Name: "healed", Minor: true,
 		Reason: "it replaced its damaged data by a new copy at " + at, Next: "check its disk, and then delete " + aside,
 	}
-	if old, err := memberfile.Load(h.host.Files, aside); err == nil && old.LogLost {
+	if old, err := memberfile.Load(h.host.Files, aside); err != nil {
+		c.Reason += "; " + memberfile.Name + " of the old data is unreadable"
+	} else if old.LogLost {
 		c.Reason = "its data was older than what it had acknowledged, as after a restored disk image; it took a new copy at " + at
 		c.Next = "start no member from an old image; if nobody did, check the write cache of its disk; then delete " + aside
 	}

@@ -121,7 +121,8 @@ func (l *Limits) countCut(s sender, after time.Duration, measure string) {
 	when := after.String() + " " + measure
 	l.episodes.add(kindCut, s.name, when, 0, func(e *episode) bool {
 		e.Problem = fmt.Sprintf("streams of %s keep being cut by the client or a proxy, each after %s", s.describe(), when)
-		e.Next = "unless the program intends that, raise the idle timeout or the request timeout of its load balancer or proxy"
+		e.Next = "unless the program intends that, raise the idle timeout or the request timeout of its load balancer or proxy; " +
+			"if no event arrives, turn off its buffering"
 		isRepeated := e.seconds >= minRounds && e.last.Sub(e.first) > after
 		return e.matters || isRepeated || e.isPeriodic
 	})

@@ -63,6 +63,8 @@ func (l *Limits) refineCause(r *wiring.Refusal, s sender, operation, token strin
 // detailOf returns the [kv.Finding.Detail] of a refusal, or "".
 func (l *Limits) detailOf(s sender, token string, err error) string {
 	switch {
+	case errors.Is(err, kv.ErrLoginRefused): // it has the claims that the rules test
+		return "it receives the error: " + err.Error()
 	case errors.Is(err, kv.ErrAuthFailed), errors.Is(err, kv.ErrTooManyLogins):
 		return take(&l.anonymous(s.from).failedLogin)
 	case errors.Is(err, kv.ErrPermissionDenied):
