@@ -80,14 +80,16 @@ func (o *doctorOptions) run(ctx context.Context, env *cmdutil.Env) error {
 		return c.Diagnose(ctx, o.DiagnosisRequest)
 	})
 	addFailedStart(d.Findings, startnote.Latest())
-	if !o.Files { // an archive has no details
+	showsFindings := !o.Files && !o.events && !o.slow && !o.Keys
+	if showsFindings { // an archive must have no details
 		addLastOutput(ctx, d.Findings)
 	}
 	switch {
-	case errors.Is(err, client.ErrUnreachable) && o.Files: // this error can end up in a bug report
-		return kv.WithNextStep(err, unreachableAdvice)
 	case errors.Is(err, client.ErrUnreachable):
-		return explainUnreachable(ctx, err)
+		if showsFindings && env.Format != "json" {
+			printLastOutput(ctx, env.Out)
+		}
+		return explainUnreachable(err)
 	case err != nil:
 		return err
 	case o.Files:
@@ -104,7 +106,7 @@ func (o *doctorOptions) run(ctx context.Context, env *cmdutil.Env) error {
 		fmt.Fprintln(env.Err, "could not ask", quote.OneLine(missing))
 	}
 	switch {
-	case err != nil || o.Files || o.events || o.slow || o.Keys:
+	case err != nil || !showsFindings:
 		return err
 	case !d.Serving:
 		return clierr.Exit(clierr.ExitUnavailable)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"time"
@@ -73,14 +74,18 @@ func addLastOutput(ctx context.Context, findings []kv.Finding) {
 	}
 }
 
-// explainUnreachable adds what this machine knows to the error that no member can be reached.
-func explainUnreachable(ctx context.Context, err error) error {
-	next := unreachableAdvice
-	if text := describeFailedStart(startnote.Latest()); text != "" {
-		err = fmt.Errorf("%w%s", err, text)
-		next = failedStartAdvice + "; otherwise " + next
-	} else if last := startnote.LastOutput(ctx, func(string) bool { return true }); last.Text != "" {
-		err = fmt.Errorf("%w; %s", err, quote.OneLine(describeOutput(last)))
+// printLastOutput replaces [addLastOutput] if no member responds. The output can contain values,
+// so it is no part of the error.
+func printLastOutput(ctx context.Context, w io.Writer) {
+	if last := startnote.LastOutput(ctx, func(string) bool { return true }); last.Text != "" {
+		fmt.Fprintln(w, "detail:", quote.OneLine(describeOutput(last)))
 	}
-	return kv.WithNextStep(err, next)
+}
+
+// explainUnreachable adds a failed start on this machine to the error that no member responds.
+func explainUnreachable(err error) error {
+	if text := describeFailedStart(startnote.Latest()); text != "" {
+		return kv.WithNextStep(fmt.Errorf("%w%s", err, text), failedStartAdvice+"; otherwise "+unreachableAdvice)
+	}
+	return kv.WithNextStep(err, unreachableAdvice)
 }

@@ -76,8 +76,12 @@ func newRecoverCommand(std cmdutil.Streams) *cobra.Command {
 			return err
 		}
 		if ready, err := p.ask(cmd.Context(), probePort, "/readyz"); (len(ready) > 0 || err != nil) && !*force {
+			action := "replace the cluster"
+			if *dryRun {
+				action = "restart this member for a preview"
+			}
 			return usererr.WithHint(kv.Errorf(kv.FailedPrecondition, "%v; nothing was changed", cmp.Or(err, errors.New("the cluster works"))),
-				"A single pod with lost data copies it from the others. To replace the cluster nevertheless, add --force.")
+				"A single pod with lost data copies it from the others. To "+action+" nevertheless, add --force.")
 		}
 		if *dryRun {
 			return whilePaused(cmd.Context(), func() error { return previewRecovery(cmd.Context(), std, source) })
