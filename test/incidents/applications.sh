@@ -12,6 +12,34 @@ incident_idle_timeout() {
 	for caller in web gateway native; do await prints "streams of token:$caller" c doctor; done
 	expect '10.0.0.4.*cut.*2s without data' 'raise the idle timeout' cut_idle 1h
 }
+
+# start_nginx runs nginx on machine 4. By default, it holds back a response over TLS until a buffer
+# is full.
+start_nginx() {
+	authority ca && certify_machine 4 ca
+	cat >nginx.conf <<-END
+		daemon off; master_process off; user root; pid nginx.pid;
+		events {}
+		http {
+			access_log off;
+			$(printf '%s_temp_path n4; ' client_body proxy fastcgi uwsgi scgi)
+			server {
+				listen 2379 ssl; ssl_certificate n4.pem; ssl_certificate_key n4.key;
+				location / { proxy_pass http://10.0.0.1:2379; proxy_http_version 1.1; }
+			}
+		}
+	END
+	CONCORD=nginx launch 4 -p "$PWD" -e stderr -c nginx.conf
+	await https 4
+}
+incident_proxy_buffering() {
+	token web && start_nginx
+	# The watch replays one event. Many events would fill the buffer.
+	c put app/a 1
+	prints '"events"' curl -sSN -m 10 --cacert ca.pem -H "Authorization: Bearer $(cat web)" https://10.0.0.4:2379/v3/watch \
+		-d '{"create_request":{"key":"YXBwL2E=","start_revision":1}}'
+	does_no_harm
+}
 incident_ordinary_workloads() {
 	keep c lock l -- sleep 2
 	keep c lock l -- sleep 2
@@ -94,14 +122,26 @@ incident_check_firewall() {
 	details '10.0.0.4:2379: member n.: no response within'
 	expect 'service shop.*no response' 'shows the reasons' on 4 nft flush ruleset
 }
-register_check() { c service register shop --id a --address 10.0.0.4 --port "$1" --check "$2" --check-interval 2s; }
+register_check() { c service register shop --id a --address 10.0.0.4 --port "$1" --check "$2" --check-interval 2s "${@:3}"; }
 
-# replace_check REASON PORT CHECK
-replace_check() { prints "$1" follow 'service ls' && register_check "$2" "$3" && await prints ' up ' follow 'service ls'; }
+# replace_check REASON PORT CHECK [FLAG]...
+replace_check() { prints "$1" follow 'service ls' && register_check "${@:2}" && await prints ' up ' follow 'service ls'; }
 incident_check_404() {
 	balance 'mode http' 'http-request return status 404 unless { path /ready }' 'http-request return status 200'
 	register_check 2379 /health
 	expect 'service shop.*HTTP status 404' 'shows the reasons' replace_check 'HTTP status 404' 2379 /ready
+}
+incident_check_slow() {
+	balance 'mode http' 'timeout tarpit 8s' 'http-request tarpit deny_status 200 if { path /health }' 'http-request return status 200'
+	register_check 2379 /health
+	expect 'service shop.*no response within .* on an open connection' 'shows the reasons' replace_check 'no response' 2379 /ready
+}
+
+# Doctor names the status, but not the header Host as its cause.
+incident_check_host() {
+	balance 'mode http' 'http-request return status 400 unless { hdr(host) shop.test }' 'http-request return status 200'
+	register_check 2379 /health
+	expect 'service shop.*HTTP status 400' 'shows the reasons' replace_check 'HTTP status 400' 2379 /health --check-header 'Host: shop.test'
 }
 incident_check_grpc_missing() {
 	balance 'bind :8080 proto h2' 'mode http' 'http-request return status 200 hdr grpc-status 12' \

@@ -143,6 +143,13 @@ incident_encoded_token() {
 	token plain && base64 -w0 plain >web && keep http web /v1/keys/app/a
 	expect '10.0.0.100.*does not have the form' 'a new token' renew web
 }
+
+# Doctor names the wrong form, but does not recognize the ID of a token.
+incident_token_id() {
+	token web && c token ls | grep -w web | grep -owE '[0-9a-f]{12,16}' >id
+	keep http id /v1/keys/app/a
+	expect '10.0.0.100.*does not have the form' 'a new token' renew id
+}
 prepare_encrypted_key() { use_client_tls; }
 incident_encrypted_key() {
 	openssl pkey -in n3.key -aes256 -passout pass:sesame -out encrypted.key
@@ -231,6 +238,13 @@ incident_expired_intermediate() {
 	redate middle yesterday '15 seconds' && install_chain && restart 3
 	finds 'a certificate authority has expired.*"middle", which n3 has' 'replace it; the member needs no restart'
 	certify_middle && install_chain && await https 3 && recovers
+}
+prepare_expired_root() { use_peer_tls; }
+incident_expired_root() {
+	cp ca.pem renewed.pem && redate ca yesterday '15 seconds'
+	sleep 16 && stop 3 && start 3
+	finds 'a certificate authority has expired.*"ca", which n. has in ca.pem' 'replace it; the member needs no restart'
+	mv renewed.pem ca.pem && recovers
 }
 prepare_sha1_client() { prepare_foreign_client_certificate; }
 incident_sha1_client() {

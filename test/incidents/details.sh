@@ -24,6 +24,13 @@ incident_deleted_key() {
 	details 'the key "app/mode"'
 	expect 'token:web.*found no key' 'or write them' c put app/mode fast
 }
+patch_value() { http web /v1/keys/app/a -X PATCH -d '{"debug":true}'; }
+incident_patch_not_json() {
+	token web && c put app/a 'port: 2' && keep patch_value
+	details 'the value of the key "app/a" is not JSON'
+	expect 'token:web.*PATCH' 'the error that it receives' c put app/a '{"port":2}'
+	patch_value
+}
 incident_empty_key() {
 	token web && keep http web /v3/kv/put -d '{"value":"MQ=="}'
 	expect 'token:web.*key' 'key|program' corrected as web put app/a 1

@@ -100,6 +100,20 @@ prepare_deleted_bucket() { use_s3; }
 incident_deleted_bucket() { refuse_s3 404 NoSuchBucket && expect 'bucket of the backups does not exist' 'create it' serve_s3; }
 prepare_bucket_policy() { use_s3; }
 incident_bucket_policy() { refuse_s3 403 AccessDenied 'if METH_PUT' && expect 'backups.*AccessDenied' 'policy of the bucket' serve_s3; }
+prepare_s3_no_list() { use_s3; }
+incident_s3_no_list() {
+	refuse_s3 403 AccessDenied 'if { url_param(list-type) -m found }' && c cluster move-leader n2
+	expect 'backups fail: list s3://backups/prod.*AccessDenied' 'policy of the bucket' serve_s3
+}
+prepare_s3_no_delete() {
+	use_s3
+	flags+=(--backup-interval 1m --backup-keep-all 1m --backup-keep-daily 0 --backup-keep-weekly 0 --backup-keep-monthly 0)
+}
+incident_s3_no_delete() {
+	refuse_s3 403 AccessDenied 'if METH_DELETE'
+	sleep 100 # the first backup expires after two minutes
+	expect 'backups fail: delete the expired object.*AccessDenied' 'policy of the bucket' serve_s3
+}
 prepare_s3_certificate() { use_s3 && flags+=(--backup-s3-endpoint https://10.0.0.100:9000 --backup-s3-ca ca.pem); }
 incident_s3_certificate() {
 	authority other && restart 1 --backup-s3-ca other.pem && c cluster move-leader n1

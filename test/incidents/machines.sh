@@ -26,3 +26,19 @@ incident_broken_log_pipe() {
 	c cluster move-leader n2 # n1 logs this
 	does_no_harm
 }
+
+# Doctor does not name the limit. The kernel sends SIGKILL, so the log only shows "Killed".
+incident_cpu_time_limit() {
+	supervise limited prlimit --cpu=2
+	CONCORD=./limited restart 3
+	keep http root '/v1/keys/kept#[1-1000]' --connect-to ::10.0.0.3:
+	await test ! -e "/proc/${pids[3]}"
+	dies_unheard Killed
+	touch repaired && start 3 && recovers
+}
+incident_chmod_recursive() {
+	wrap unprivileged setpriv --bounding-set -dac_override,-dac_read_search
+	CONCORD=./unprivileged restart 3
+	chmod -R 600 n3/data
+	expect 'n3.*data directory.*permission denied' 'the permissions of the data directory' chmod -R u+X n3/data
+}

@@ -187,3 +187,37 @@ incident_dhcp_expired() {
 	finds 'n3 has not responded' 'the machine and the link of n3'
 	set_address 3 3 && recovers
 }
+
+# The switch sends the packets for a hardware address to the machine that has used it last. Doctor
+# does not name the duplicate. It reports lost packets or a silent member, and at times a firewall.
+incident_duplicate_mac() {
+	on 4 ip link set eth0 address "$(hardware_address 3)"
+	CONCORD=python3 launch 4 -c '
+import socket, time
+sender = socket.socket(type=socket.SOCK_DGRAM)
+for _ in range(40000):
+    sender.sendto(b"x", ("10.0.0.100", 9))
+    time.sleep(0.005)'
+	finds 'n3.*(loses packets|not respond)' 'the link of n3|check the network'
+	on 4 ip link set eth0 address 02:00:00:00:00:44 && recovers
+}
+
+# inspect_tls lets a proxy with a certificate of its own answer at the client port of n3.
+inspect_tls() {
+	authority inspection && certify firewall inspection subjectAltName=IP:10.0.0.3 && cat firewall.key >>firewall.pem
+	printf '%s\n' global 'maxconn 200' 'listen firewall' 'bind :3129 ssl crt firewall.pem' \
+		'server n3 127.0.0.1:2379 ssl verify none' >firewall.cfg
+	on 3 haproxy -D -f firewall.cfg
+	on 3 nft 'add table ip t; add chain ip t in { type nat hook prerouting priority -100; }'
+	on 3 nft add rule ip t in tcp dport 2379 redirect to 3129
+}
+
+# Doctor names the unknown authority. The proxy is only one of the possible causes in its advice.
+prepare_tls_inspection() { use_client_tls; }
+incident_tls_inspection() {
+	CONCORD_ENDPOINTS+=,10.0.0.3:2379
+	inspect_tls
+	await first 'endpoint 10.0.0.3:2379.*unknown authority' >found
+	grep 'next: .*a proxy' found
+	unblock 3 && https 3 && recovers
+}

@@ -154,6 +154,12 @@ incident_stack_dump() {
 	if grep -r 'ends with: ' report; then return 1; fi
 	start 3 && recovers
 }
+incident_workdir_gone() {
+	wrap unit env -C workdir
+	sleep 2 && stop 3 && CONCORD=./unit start 3
+	dies_unheard 'cannot change directory to .*workdir.*No such file'
+	ln -s . workdir && CONCORD=./unit start 3 && recovers
+}
 incident_noexec_mount() {
 	cp "$CONCORD" n4/concord && mount -o remount,noexec n4
 	sleep 2 && stop 3 && CONCORD=n4/concord start 3

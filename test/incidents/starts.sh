@@ -14,6 +14,20 @@ incident_csr_as_cert() {
 	openssl req -new -key n3.key -subj /CN=n3 -out n3.csr
 	fails_to_start 'tls-cert.*CERTIFICATE REQUEST' --tls-cert n3.csr
 }
+prepare_pem_one_line() { use_client_tls; }
+incident_pem_one_line() {
+	tr '\n' ' ' <n3.key >flat.key
+	fails_to_start 'tls-key.*PEM data in key input' --tls-key flat.key
+}
+incident_metrics_same_port() {
+	remedy='correct the address' fails_to_start 'metrics-addr.*address already in use' --metrics-addr :2379
+}
+incident_installed_crlf_env() {
+	wrap installed env -C n3/member
+	sleep 2 && stop 3 && CONCORD_DATA_DIR=$'data\r' CONCORD=./installed launch 3 serve --config concord.yaml
+	finds 'n3 has failed .*CONCORD_DATA_DIR.*carriage return' 'correct the setting or its file, and start n3 again'
+	CONCORD_DATA_DIR=data CONCORD=./installed launch 3 serve --config concord.yaml && recovers
+}
 incident_cifs_sync() {
 	start_with_fault fsync,fdatasync error=EINVAL
 	finds 'n3 has failed .*sync .*invalid argument' 'remove this cause, and start n3 again'
