@@ -178,6 +178,6 @@ func explainAbsence(f *kv.Finding, member string, status wire.Status, own []kv.F
 	case f.Kind == "member_down" && len(unreached) > 0:
 		f.Problem += runs + ", but cannot reach " + strings.Join(unreached, " or ")
 		f.Next = "check the routes ('ip route get'), the firewall and the link of " + member + " to the other members, " +
-			"unless the errors name another cause, such as a certificate"
+			"unless the errors name another cause, such as a certificate; also check that no other machine has its address"
 	}
 }

@@ -62,8 +62,10 @@ func (s *Service) verify(ctx context.Context, issuers []trust.Issuer, text strin
 	id := &identity{issuer, all.name(&issuer, standard.Subject, unverifiedEmail), all, max(0, standard.IssuedAt.Time().UnixMilli())}
 	now := time.Now()
 	switch err := standard.Validate(jwt.Expected{Time: now}); {
-	case standard.Subject == "" || standard.Expiry == nil:
-		return nil, refuse("the JWT lacks the claim sub or exp")
+	case standard.Subject == "":
+		return nil, refuse("the JWT lacks the claim sub")
+	case standard.Expiry == nil:
+		return nil, refuse("the JWT lacks the claim exp")
 	case len(id.name) > kv.MaxAuthName:
 		return nil, refuse("the name in the JWT is longer than %d bytes", kv.MaxAuthName)
 	case s.store.Offboarded(id.name, id.issuedAt):

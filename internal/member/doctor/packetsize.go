@@ -30,6 +30,22 @@ func (d *Doctor) explainSilence(ctx context.Context, peer uint64, err error) err
 	return nil
 }
 
+// receivesLargePackets reports whether the machine of m acknowledges several large writes in a row.
+func (d *Doctor) receivesLargePackets(ctx context.Context, m kv.Member) bool {
+	const size, attempts = 8900, 3
+	if !d.dialed.usesKernel() || len(m.PeerAddrs) == 0 || !isRemote(m.PeerAddrs[0]) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, interval/2) // too short for repeated losses
+	defer cancel()
+	for range attempts {
+		if !arrives(ctx, withoutScheme(m.PeerAddrs[0]), size) {
+			return false
+		}
+	}
+	return true
+}
+
 // findSizeLimit returns a [sizeError] or nil. It repeats the last sizes to rule out random loss.
 func findSizeLimit(arrives func(size int) bool) error {
 	arrived := 0

@@ -238,8 +238,7 @@ func (p *ports) ofAbsent(ctx context.Context, m kv.Member) []kv.Finding {
 				"another program seems to hold the peer port of "+m.Name+": it accepts connections and does not answer, and the client port is closed",
 				"stop the program that listens on this port ('ss -ltnp'), and start "+m.Name+" again")}
 		}
-		return []kv.Finding{kv.NewFinding("unresponsive", m.Name, "the peer port of "+m.Name+" accepts connections, but nothing answers",
-			"check whether the process of "+m.Name+" is paused or has no CPU time; if it runs, check its link for lost packets and its MTU")}
+		return []kv.Finding{p.ofSilent(ctx, m)}
 	case p.host.Reports.HasFailed(m.ID): // a start that hangs has opened only the client port
 	case isClosedPort(err) && !p.sharesAddress(m) && p.connect(ctx, m.ClientAddrs) == nil:
 		found := p.closed(m, "peer", err)
@@ -251,6 +250,16 @@ func (p *ports) ofAbsent(ctx context.Context, m kv.Member) []kv.Finding {
 		return found
 	}
 	return nil
+}
+
+// ofSilent tells a process that does not run from a link that carries only small packets.
+func (p *ports) ofSilent(ctx context.Context, m kv.Member) kv.Finding {
+	f := kv.NewFinding("unresponsive", m.Name, "the peer port of "+m.Name+" accepts connections, but nothing answers",
+		"check whether the process of "+m.Name+" is paused or has no CPU time; if it runs, check its link for lost packets and its MTU")
+	if p.receivesLargePackets(ctx, m) {
+		f.Problem += "; its machine acknowledges large packets, so the process at this port is probably paused or stuck"
+	}
+	return f
 }
 
 // sharesAddress reports whether m and another member advertise the same client address, for example

@@ -23,7 +23,8 @@ func explainHandshake(err error) (cause, next string) {
 		return "it does not use TLS", "let this client connect with https://, and give it the CA certificate of the cluster"
 	case errors.As(err, new(*tls.CertificateVerificationError)), says("didn't provide a certificate"):
 		return "it has no valid client certificate",
-			"give this client a current certificate from a CA that the members trust, with the key usage clientAuth"
+			"give this client a current certificate from a CA that the members trust, with the key usage clientAuth " +
+				"and its intermediate certificates"
 	case tlserr.RejectedCertificate(err) != nil:
 		return "its certificate is revoked or not allowed", "if this client should have access, give it a new certificate with an allowed name"
 	case says("unsupported versions"), says("no cipher suite"):

@@ -104,10 +104,11 @@ var adviceByReason = map[string]string{
 	"COMPACTED":       "restart the program, or let it read the current state and continue from that revision",
 	"FUTURE_REVISION": "restart the program; its revision is from another cluster, or from before a restore",
 	"OTHER_CLUSTER":   "check the endpoints of the program; after a restore, restart it",
-	"LEASE_NOT_FOUND": "its lease has expired or was revoked: let the program create a new one, and renew it in time or use a longer TTL",
-	"LEASE_EXISTS":    "let the program omit the ID of its lease, or choose a random one",
-	"LOCK_LOST":       "let the program renew its lease in time, or use a longer TTL",
-	"SLOW_READER":     "check whether this program still reads its responses",
+	"LEASE_NOT_FOUND": "if its lease has ended, let the program create a new one, and renew it in time or use a longer TTL; " +
+		"otherwise it sends a wrong ID, such as a rounded JSON number",
+	"LEASE_EXISTS": "let the program omit the ID of its lease, or choose a random one",
+	"LOCK_LOST":    "let the program renew its lease in time, or use a longer TTL",
+	"SLOW_READER":  "check whether this program still reads its responses",
 
 	"AUTH_OLD_REVISION": "users or roles have changed since its login: if the program does not log in again, restart it",
 	"USER_NOT_FOUND":    "add a user with the name of this caller, or give the program a token",

@@ -25,6 +25,7 @@ var (
 		`(--)?[a-z]{1,15}([-/]([a-z]{1,15}|s3)){0,4}`,
 		`(CONCORD|ETCD|AWS)_[A-Z_3]{1,40}`,
 		`(NAME=)?HOST:PORT|CA|DNS|FILE|HTTPS?|IP|JSON|JWT|PEM|S3|TLS|URL|UTF-8|YAML|x509`,
+		`ASN\.1|DER|DSA|ECDSA|Ed25519|PKCS#?[18]|SAN|SHA-?(1|256)|asn1`,
 	}, "|") + `)$`)
 	pemLabel = regexp.MustCompile(`^\[?(CERTIFICATE|CRL|EC|ENCRYPTED|KEY|OPENSSH|PARAMETERS|PKCS7|PRIVATE|PUBLIC|REQUEST|RSA|TRUSTED)]?$`)
 	quantity = regexp.MustCompile(`^-?\d{1,5}(\.\d{1,2})?(%|ms|[smhd]|[KMGT]?i?B)?$`)
