@@ -264,3 +264,27 @@ incident_lock_deadlock() {
 	lock_both orders stock && lock_both stock orders && touch proceed
 	expect 'lock "(orders|stock)" has had the same holder.*1 waiting' 'stop it' stop_named_holder
 }
+
+# Doctor names the refused connection, but not the listen address of the service.
+listen_at() { balance "bind $1:8080" 'mode http' 'http-request return status 200'; }
+expose_shop() { prints 'connection refused' follow 'service ls' && listen_at 10.0.0.4 && await prints ' up ' follow 'service ls'; }
+incident_service_binds_localhost() {
+	listen_at 127.0.0.1 && register_check 8080 /health
+	details '10.0.0.4:8080: connect: connection refused'
+	expect 'service shop.*connection refused' 'shows the reasons' expose_shop
+}
+
+# Doctor says that the file is busy. Only the log of the program names the mount point.
+unmount_output() { prints 'resource busy' follow readers && umount result && await grep new result; }
+incident_template_bind_mount() {
+	render_mode && cp result outside && mount --bind outside result && c put app/mode new
+	details 'the output cannot be written.*resource busy'
+	expect '"web" could not apply its configuration' 'the program and its files' unmount_output
+}
+spare_jobs() { prints 'exit code 137' follow 'queue ls' mails && touch spared && await test -e finished; }
+incident_job_killed() {
+	launch 4 queue work mails --max-retry-delay 2s -- sh -c '[ -e spared ] || kill -KILL $$; touch finished'
+	c queue add mails x
+	details 'exit code 137'
+	expect 'queue "mails" keep failing' 'repair the worker' spare_jobs
+}

@@ -167,3 +167,12 @@ incident_grpc_gzip() {
 	await prints '^yes$' c get app/a
 	does_no_harm
 }
+
+# Doctor does not tell a wrong ID from a lease that has ended. Its advice names both.
+put_with_lease() { http web /v3/kv/put -d "{\"key\":\"YXBwL2E=\",\"lease\":$1}"; }
+incident_lease_id_rounded() {
+	local exact=$((2 ** 60 + 1)) rounded=$((2 ** 60))
+	token web && http web /v3/lease/grant -d "{\"ID\":\"$exact\",\"TTL\":600}"
+	keep put_with_lease $rounded
+	expect 'token:web.*lease not found' 'if its lease has ended.*a wrong ID, such as a rounded JSON number' corrected put_with_lease $exact
+}

@@ -307,3 +307,24 @@ incident_no_bearer() {
 	token web && keep curl -m 5 -H "Authorization: Token $(cat web)" http://10.0.0.1:2379/v1/keys/app/a
 	expect '10.0.0.100.*a wrong scheme' "send only 'Bearer TOKEN'" corrected http web /v1/keys/app/a -X PUT -d 1
 }
+incident_quoted_token() {
+	token plain && echo "\"$(cat plain)\"" >web && keep http web /v1/keys/app/a
+	expect '10.0.0.100.*such as a quote' "send only 'Bearer TOKEN'" cp plain web
+	http web /v1/keys/app/a -X PUT -d 1
+}
+send_chain() { cat middle.pem >>web.pem; }
+prepare_client_no_chain() { prepare_foreign_client_certificate; }
+incident_client_no_chain() {
+	certify_middle && certify web middle extendedKeyUsage=clientAuth
+	keep https 1 --cert web.pem --key web.key
+	expect '10.0.0.4.*"web".*unknown authority' 'its intermediate certificates' send_chain
+	https 1 --cert web.pem --key web.key
+}
+add_expiry() { prints 'lacks the claim exp$' c can - read app/a <jwt && sign '{}'; }
+incident_jwt_no_expiry() {
+	trust_issuer && sign '{"exp":null}' && keep workload
+	expect '10.0.0.4.*the JWT lacks the claim exp' 'concord can - read KEY' add_expiry
+	workload
+	sign '{"sub":""}'
+	prints 'lacks the claim sub$' workload
+}

@@ -86,9 +86,10 @@ use_s3() {
 access_key() { printf '[default]\naws_access_key_id = %s\naws_secret_access_key = unchecked\n' "$1" >credentials; }
 serve_s3() { balance 'mode http' 'server s3 10.0.0.100:9000 ssl verify none' "$@"; }
 
-# refuse_s3 STATUS CODE [CONDITION]
+# refuse_s3 STATUS CODE [CONDITION] also takes the variable message.
 refuse_s3() {
-	serve_s3 "http-request return status $1 content-type text/xml string <Error><Code>$2</Code><Message>No.</Message></Error> ${3:-}"
+	local body="<Error><Code>$2</Code><Message>${message:-No.}</Message></Error>"
+	serve_s3 "http-request return status $1 content-type text/xml string '$body' ${3:-}"
 	keep c put k v
 }
 prepare_replaced_access_key() { use_s3; }
@@ -210,4 +211,23 @@ incident_advertised_vip() {
 	stop 3 && set_address 3 13 && start 3 --peer-advertise 10.0.0.4:2380
 	finds 'n3 runs.*10.0.0.4:2380 is member' 'leads to another member.*--peer-advertise of n3'
 	restart 3 --peer-advertise 10.0.0.13:2380 && recovers
+}
+
+# Doctor only quotes the storage, and names no setting. The repair allows the path style again.
+prepare_s3_path_style() { use_s3; }
+incident_s3_path_style() {
+	message='Use virtual hosted style.' refuse_s3 403 SecondLevelDomainForbidden 'if { path_beg /backups }'
+	expect 'backups fail.*virtual hosted style' 'remove the cause in the error' serve_s3
+}
+
+# Doctor names the redirect, but not its target.
+prepare_s3_redirect() { use_s3; }
+incident_s3_redirect() {
+	serve_s3 'http-request redirect prefix https://10.0.0.100:9000 code 308' && keep c put k v
+	finds 'backups fail.*308 Permanent Redirect' 'check the backup settings'
+	for i in 3 2 1; do restart $i --backup-s3-endpoint https://10.0.0.100:9000 --backup-s3-ca ca.pem; done
+	c put late 1
+	await prints '"late"' c backup dump s3://backups/prod \
+		--s3-endpoint https://10.0.0.100:9000 --s3-ca ca.pem --s3-region us-east-1 --s3-credentials credentials
+	recovers
 }

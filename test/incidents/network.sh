@@ -221,3 +221,28 @@ incident_tls_inspection() {
 	grep 'next: .*a proxy' found
 	unblock 3 && https 3 && recovers
 }
+
+# kube-proxy binds the external IP address of a service on every node.
+incident_ipvs_external_ip() {
+	CONCORD_ENDPOINTS+=,10.0.0.3:2379
+	for i in 1 2; do on $i ip link add kube-ipvs0 type bridge && on $i ip addr add 10.0.0.3/32 dev kube-ipvs0; done
+	finds 'n3 .*another member or cluster answers at its peer address' 'no other machine has its address'
+	for i in 1 2; do on $i ip addr del 10.0.0.3/32 dev kube-ipvs0; done
+	recovers
+}
+
+# Doctor names the failed connections. NAT is only one of the possible causes in its advice.
+incident_stale_snat() {
+	stop 3 && on 3 nft 'add table ip t; add chain ip t out { type nat hook postrouting priority 100; }'
+	on 3 nft add rule ip t out oif eth0 snat to 10.0.0.77 && start 3
+	finds 'n3 can connect to no other' 'its NAT rules'
+	unblock 3 && recovers
+}
+
+# Doctor names the refused connections, but not the limit of their rate.
+incident_ufw_limit() {
+	on 3 nft 'add table ip t; add chain ip t in { type filter hook input priority 0; }'
+	on 3 nft add rule ip t in iif eth0 tcp dport 2379 tcp flags syn limit rate over 12/minute burst 6 packets reject
+	keep http root /v1/keys/kept --connect-to ::10.0.0.3:
+	expect 'n3 runs.*client port.*connection refused' 'or a firewall rejects it.*open this port' unblock 3
+}

@@ -251,3 +251,16 @@ incident_snapshot_bitrot() {
 }
 incident_wal_deleted() { stop 3 && rm n3/data/wal/* && replaces_data; }
 incident_open_wal_deleted() { rm n3/data/wal/* && restart 3 && does_no_harm; }
+incident_stray_wal_copy() {
+	local logs=(n3/data/wal/*.wal)
+	stop 3 && cp "${logs[0]}" "${logs[0]%.wal} (copy).wal" && start 3
+	does_no_harm
+}
+incident_installed_healthy() { does_no_harm; }
+prepare_healthy_busy() { use_s3; }
+incident_healthy_busy() {
+	serve_s3 'http-request return status 200 if { path /health }' && register_at 10.0.0.4
+	token web && keep http web /v1/keys/app/a -X PUT -d 1
+	for i in 3 2 1; do restart $i; done
+	does_no_harm
+}

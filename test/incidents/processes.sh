@@ -244,3 +244,46 @@ incident_blocked_log() {
 	restart 3 && c cluster move-leader n2 # n1 logs both
 	does_no_harm
 }
+
+# attach_debugger stops all threads of n3, as a debugger does at its prompt. 'stop 4' detaches it.
+attach_debugger() {
+	CONCORD=python3 launch 4 -c '
+import ctypes, os, sys, time
+PTRACE_SEIZE, PTRACE_INTERRUPT = 0x4206, 0x4207
+for thread in os.listdir(sys.argv[1]):
+    for request in PTRACE_SEIZE, PTRACE_INTERRUPT:
+        ctypes.CDLL(None).ptrace(request, int(thread), None, None)
+time.sleep(300)' "/proc/${pids[3]}/task"
+	await grep 'tracing stop' "/proc/${pids[3]}/status"
+}
+
+# Doctor names the paused process, but not the debugger.
+incident_debugger_left() {
+	attach_debugger
+	later='process of n3 did not run' expect 'n3 .*acknowledges large packets.*probably paused or stuck' 'n3 is paused' stop 4
+}
+incident_program_removed() {
+	cp "$CONCORD" n4/concord && CONCORD=n4/concord restart 3
+	rm n4/concord && stop 3 && CONCORD=n4/concord start 3
+	dies_unheard 'n4/concord: No such file'
+	cp "$CONCORD" n4/concord && CONCORD=n4/concord start 3 && recovers
+}
+
+add_account() { echo 'member:x:61234:61234::/:/bin/false' >>passwd; }
+start_as_account() { CONCORD=./unit start 3 --secret-file n3/secret --root-token-file n3/root; }
+
+# Doctor does not name the cause to root, which ignores the cache directories of other users. The
+# operator must run it with the ID of the deleted account.
+incident_service_user_gone() {
+	install -m 644 /etc/passwd passwd && cp passwd cleaned && mount --bind passwd /etc/passwd && add_account
+	install -m 755 "$CONCORD" program && CONCORD=./program wrap unit setpriv --reuid member
+	sleep 2 && stop 3 && chmod 711 . cache && cp secret root n3 && chown -R 61234 n3 n3.log cache/n3
+	start_as_account && recovers
+	cat cleaned >passwd && stop 3 && start_as_account
+	finds 'n3 .*connection refused' 'run doctor on its machine'
+	prints 'as their user or as root for the service' on 3 "$CONCORD" doctor --endpoints 127.0.0.1:2379
+	await prints 'on this machine.*reuid.*member' \
+		on 3 setpriv --reuid 61234 env CONCORD_PROFILE_DIR="$PWD/n3" CONCORD_TOKEN_FILE=n3/root ./program doctor
+	grep 'on this machine' output >found
+	add_account && start_as_account && recovers
+}

@@ -39,3 +39,24 @@ incident_wal_owner() {
 	finds 'n3 has failed .*/wal/.*permission denied' 'the owner or the permissions.*start n3 again'
 	chown root n3/data/wal/* && CONCORD=./unprivileged start 3 && recovers
 }
+incident_immutable_data() {
+	sleep 2 && stop 3 && chattr -R +i n3/data && start 3
+	finds 'n3 has failed .*data directory.*operation not permitted' "an immutable file .'lsattr'.*start n3 again"
+	prints Immutable lsattr -l n3/data/LOCK
+	chattr -R -i n3/data && start 3 && recovers
+}
+incident_memory_unit() { fails_to_start '4KiB for --memory-limit: must be at least' --memory-limit 4096; }
+
+# Doctor names the setting, but not the missing brackets.
+incident_ipv6_brackets() { fails_to_start 'client-addr: must be HOST:PORT' --client-addr fd00::3:2379; }
+prepare_explicit_curve() { use_client_tls; }
+incident_explicit_curve() {
+	openssl ecparam -name prime256v1 -param_enc explicit -genkey -noout -out explicit.key
+	certify explicit ca subjectAltName=IP:10.0.0.3
+	fails_to_start 'tls-cert.*invalid ECDSA parameters' --tls-cert explicit.pem --tls-key explicit.key
+}
+prepare_truncated_cert() { use_client_tls; }
+incident_truncated_cert() {
+	head -c 300 n3.pem >truncated.pem
+	fails_to_start 'tls-cert.*PEM data in certificate input' --tls-cert truncated.pem
+}
