@@ -16,12 +16,13 @@ var failureRemedies = []struct {
 	{[]string{"address already in use"}, "free the port ('ss -ltnp' shows its process) or correct the address"},
 	{[]string{"bind: permission denied"}, "use a port above 1023, or give the process the capability CAP_NET_BIND_SERVICE"},
 	{[]string{"permission denied", "other users can access"}, "correct the owner or the permissions"},
-	{[]string{"operation not permitted"}, "remove what forbids this, such as an immutable file ('lsattr') or a filter of system calls"},
 	{[]string{"quota exceeded"}, "raise the disk quota"},
 	{[]string{"no space left"}, "free disk space outside the data directory"},
 	{[]string{"unsupported format version", "has data format", "supports at most level"}, "install the newest version that a member ran"},
 	{damageWords, "check the disk and that the right volume is mounted"},
 	{[]string{"its setting"}, "correct the setting or its file"},
+	{[]string{"operation not permitted"}, "remove what forbids this, such as an immutable file ('lsattr') or a filter of system calls"},
+	{[]string{"its command line"}, "correct its command line (doctor on its machine shows the argument)"},
 }
 
 const diskRemedy = "repair the disk or the file system of NAME (see the kernel's log)"

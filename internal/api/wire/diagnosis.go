@@ -65,6 +65,8 @@ func storageFault(text string) (cause, next string) {
 	case says("SignatureDoesNotMatch"):
 		return "the storage of the backups rejects the signature",
 			"correct the secret key in the S3 credentials of every member; if it is right, let no proxy change the headers or the path"
+	case says("403 without an S3 error"):
+		return "a proxy or firewall seems to block the backups", "let it pass the requests; if there is none, check the S3 credentials"
 	case says("AccessDenied", "InvalidAccessKeyId", "ExpiredToken"):
 		return "the storage of the backups rejects the credentials", "correct the S3 credentials of every member, or the policy of the bucket"
 	case says("NoSuchBucket"):

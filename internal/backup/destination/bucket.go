@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"net/url"
 	"os"
 	"strings"
@@ -111,6 +112,10 @@ func (b *bucket) explain(err error) error {
 	text := err.Error()
 	if response, ok := errors.AsType[minio.ErrorResponse](err); ok {
 		text = fmt.Sprintf("%s (%s, HTTP status %d)", text, response.Code, response.StatusCode)
+		// The S3 client invents the code AccessDenied for any body that it cannot parse.
+		if isOfS3 := response.XMLName.Local != "" || response.RequestID != ""; response.StatusCode == http.StatusForbidden && !isOfS3 {
+			text = "HTTP status 403 without an S3 error or request ID"
+		}
 	}
 	text = strings.Join(strings.Fields(b.credentials.redact(text)), " ")
 	return errors.New(strings.ToValidUTF8(text[:min(len(text), maxErrorBytes)], ""))

@@ -100,7 +100,8 @@ func (d *Doctor) portAdvice(member, port string, err error) string {
 	case failure.Timeout():
 		return firewall + ", and check its NAT rules; if the address is wrong, correct " + setting
 	}
-	return "nothing listens at this address, or a firewall rejects it: correct " + setting + ", or its listen address; if both are right, " + firewall
+	return "nothing listens at this address, or a firewall rejects it: correct " + setting +
+		", or its listen address; if both are right, " + firewall
 }
 
 // isolationAdvice returns the advice for a member that can connect to no other.
@@ -116,5 +117,6 @@ func (d *Doctor) isolationAdvice(err error) string {
 	case tlserr.RejectedCertificate(err) != nil:
 		return fmt.Sprintf(trustAdvice, self)
 	}
-	return "check the firewall for outgoing connections and the routes of " + self + ", its NAT rules, and that the peer ports of the others are open"
+	return "check the firewall for outgoing connections and the routes of " + self +
+		", its NAT rules, and that the peer ports of the others are open; if the address is wrong, check its DNS and /etc/hosts"
 }

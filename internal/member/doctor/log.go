@@ -113,7 +113,7 @@ func (r *Record) lastError() string {
 
 // addLastErrors completes the findings that measure only the state of a member, and not its cause.
 func addLastErrors(all []kv.Finding, members []kv.MemberOverview, responses []*Response) {
-	kinds := strings.Fields("member_fault damaged disk_space disk_writes learner behind copy keys healed")
+	kinds := strings.Fields("member_fault damaged disk_space disk_writes learner behind copy keys")
 	for i := range all {
 		f := &all[i]
 		m := slices.IndexFunc(members, func(m kv.MemberOverview) bool { return m.Label() == f.Subject })

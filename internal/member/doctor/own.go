@@ -130,7 +130,8 @@ func (e *ownExamination) checkRestarts(upTime time.Duration) {
 		}
 	}
 	if starts >= minStarts {
-		e.add("restarts", e.host.Name, "find what stops it, such as a liveness probe or a watchdog; its log shows whether it has failed",
+		e.add("restarts", e.host.Name,
+			"find what stops it, such as a liveness probe, a watchdog or a start timeout; its log shows whether it has failed",
 			"%s has started %d times in %s", e.host.Name, starts, kv.FormatDuration(period))
 	}
 }

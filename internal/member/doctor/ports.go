@@ -258,6 +258,7 @@ func (p *ports) ofSilent(ctx context.Context, m kv.Member) kv.Finding {
 		"check whether the process of "+m.Name+" is paused or has no CPU time; if it runs, check its link for lost packets and its MTU")
 	if p.receivesLargePackets(ctx, m) {
 		f.Problem += "; its machine acknowledges large packets, so the process at this port is probably paused or stuck"
+		f.Next = "check whether the process of " + m.Name + " is paused or has no CPU time; if it runs, check proxies and the MTU of the way back"
 	}
 	return f
 }

@@ -81,7 +81,7 @@ type refusalText struct {
 var refusalTexts = []refusalText{
 	{kv.ErrInvalidAuthToken, "the token is unknown or revoked", "give the program a new token; 'concord audit --admin' shows revocations; " +
 		"if other members accept the token, give all members the same auth-token setting and signing key"},
-	{kv.ErrUserEmpty, "they have no credentials", "give the program a token"},
+	{kv.ErrUserEmpty, "they have no credentials", "give the program a token; if it has one, let no proxy drop the header Authorization"},
 	{kv.ErrAuthFailed, "the user name or the password is wrong", "check that the user exists, and correct the password of the program"},
 	{kv.ErrLoginRefused, "no issuer or rule accepts its JWT", "'concord can - read KEY < JWT-FILE' shows the cause"},
 	{trust.ErrOffboarded, "the identity in the JWT was offboarded", "stop the program; 'concord audit --admin' shows the offboarding"},

@@ -289,6 +289,10 @@ func (g *Gateway) writeError(
 	case isOfGateway && s.Code() == codes.InvalidArgument:
 		malformed := *errMalformed
 		malformed.Detail = invalidField.FindString(s.Message())
+		if r.Header.Get("Content-Encoding") != "" {
+			malformed.Cause += ", which has a Content-Encoding"
+			malformed.Next = "let the program send its requests without compression"
+		}
 		g.Failed(r, &malformed)
 	default:
 		g.Failed(r, err)
