@@ -288,3 +288,31 @@ incident_job_killed() {
 	details 'exit code 137'
 	expect 'queue "mails" keep failing' 'repair the worker' spare_jobs
 }
+restore_shop() { prints "$1" follow 'service ls' && answer_checks 200 && await prints ' up ' follow 'service ls'; }
+incident_check_502() {
+	answer_checks 502 && register_at 10.0.0.4
+	expect 'service shop.*HTTP status 502' 'shows the reasons' restore_shop 'HTTP status 502'
+}
+
+# The mock greets only after the request, so that the check always fails with the same error.
+incident_check_ssh_port() {
+	CONCORD=python3 launch 4 -c '
+import contextlib, socket
+server = socket.create_server(("", 2379))
+while True:
+    with contextlib.suppress(OSError), server.accept()[0] as connection:
+        connection.recv(4096)
+        connection.send(b"SSH-2.0-mock\r\n")'
+	register_at 10.0.0.4
+	details 'malformed HTTP response "SSH-2.0'
+	expect 'service shop.*instances down' 'shows the reasons' restore_shop SSH-2.0
+}
+free_output() { prints 'no space left' follow readers && rm n4/other && await grep new n4/result; }
+incident_template_disk_full() {
+	c put app/mode old && echo '{{ key "app/mode" }}' >template && mount -o remount,size=1m n4
+	launch 4 template template n4/result --report web
+	await grep old n4/result
+	cp /dev/zero n4/other || c put app/mode new
+	details 'the output cannot be written.*no space left'
+	expect '"web" could not apply its configuration' 'the program and its files' free_output
+}

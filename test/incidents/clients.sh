@@ -176,3 +176,14 @@ incident_lease_id_rounded() {
 	keep put_with_lease $rounded
 	expect 'token:web.*lease not found' 'if its lease has ended.*a wrong ID, such as a rounded JSON number' corrected put_with_lease $exact
 }
+incident_gzip_body() {
+	local body='{"key":"YXBwL2E=","value":"MQ=="}'
+	token web && gzip <<<"$body" >request
+	keep http web /v3/kv/put -H 'Content-Encoding: gzip' --data-binary @request
+	expect '10.0.0.100.*their body, which has a Content-Encoding' 'without compression' corrected http web /v3/kv/put -d "$body"
+}
+incident_double_slash() {
+	token web && keep http web //v3/kv/put --path-as-is --location -d '{"key":"YXBwL2E=","value":"MQ=="}'
+	await prints '^1$' c get app/a
+	does_no_harm
+}

@@ -328,3 +328,17 @@ incident_jwt_no_expiry() {
 	sign '{"sub":""}'
 	prints 'lacks the claim sub$' workload
 }
+add_subject() { prints 'lacks the claim sub$' c can - read app/a <jwt && sign '{}'; }
+incident_jwt_no_subject() {
+	trust_issuer && sign '{"sub":null}' && keep workload
+	expect '10.0.0.4.*the JWT lacks the claim sub' 'concord can - read KEY' add_subject
+	workload
+}
+log_in_with() { curl -sf -m 20 10.0.0.1:2379/v3/auth/authenticate -d "{\"name\":\"web\",\"password\":\"$1\"}"; }
+incident_password_dollar() {
+	local password="longpassword\$unset" expanded=longpassword
+	c user add web <<<"$password" && keep log_in_with $expanded
+	details 'the user "web", which exists'
+	finds '10.0.0.100.*the password is wrong' 'correct the password of the program'
+	corrected await log_in_with "$password" && recovers
+}

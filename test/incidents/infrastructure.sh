@@ -231,3 +231,35 @@ incident_s3_redirect() {
 		--s3-endpoint https://10.0.0.100:9000 --s3-ca ca.pem --s3-region us-east-1 --s3-credentials credentials
 	recovers
 }
+prepare_s3_disk_full() { use_s3; }
+incident_s3_disk_full() {
+	refuse_s3 507 XMinioStorageFull 'if METH_PUT'
+	expect 'backups is full.*XMinioStorageFull' 'enlarge it' serve_s3
+}
+prepare_s3_account_off() { use_s3; }
+incident_s3_account_off() {
+	refuse_s3 403 AllAccessDisabled
+	expect 'backup.*AllAccessDisabled' 'remove the cause in the error' serve_s3
+}
+prepare_s3_waf() { use_s3; }
+incident_s3_waf() {
+	serve_s3 'http-request return status 403 content-type text/html string <html>Rejected</html> if METH_PUT' && keep c put k v
+	expect 'a proxy or firewall seems to block the backups.*403 without an S3 error' 'let it pass the requests' serve_s3
+}
+
+# Doctor shows the wrong address, but not the name. The file is only a possible cause in its advice.
+prepare_hosts_override() { use_host_names; }
+incident_hosts_override() {
+	printf '%s\n' '127.0.0.1 localhost' '10.0.0.51 n1.corp.test' '10.0.0.52 n2.corp.test' >hosts
+	wrap overridden unshare --mount sh -c "'mount --bind hosts /etc/hosts && exec \"\$@\"'" -
+	stop 3 && CONCORD=./overridden start 3
+	finds 'n3 can connect to no other.*10.0.0.5[12]:2380' 'if the address is wrong, check its DNS and /etc/hosts'
+	echo '127.0.0.1 localhost' >hosts && recovers
+}
+incident_proxy_strips_auth() {
+	local proxy=('mode http' 'server n1 10.0.0.1:2379')
+	balance "${proxy[@]}" 'http-request del-header Authorization' && keep balanced /v1/keys/kept
+	# Doctor names the missing credentials. The proxy is only a possible cause in its advice.
+	expect '10.0.0.4.*no credentials' 'let no proxy drop the header Authorization' balance "${proxy[@]}"
+	balanced /v1/keys/kept
+}

@@ -42,3 +42,11 @@ incident_chmod_recursive() {
 	chmod -R 600 n3/data
 	expect 'n3.*data directory.*permission denied' 'the permissions of the data directory' chmod -R u+X n3/data
 }
+
+# Doctor names the full disk, but not the deleted file or the process that holds it open.
+incident_deleted_open_log() {
+	CONCORD='sleep' launch 4 300 9>n3/app.log
+	prints 'No space left' env LC_ALL=C cp /dev/zero n3/app.log
+	rm n3/app.log
+	expect 'n3.*(is full|no space)' 'free.* space' stop 4
+}

@@ -246,3 +246,32 @@ incident_ufw_limit() {
 	keep http root /v1/keys/kept --connect-to ::10.0.0.3:
 	expect 'n3 runs.*client port.*connection refused' 'or a firewall rejects it.*open this port' unblock 3
 }
+
+# Doctor names the failed connections. Only the command in its advice shows the tunnel.
+incident_vpn_policy_route() {
+	CONCORD_ENDPOINTS+=,10.0.0.3:2379
+	on 3 ip link add tun0 up arp off multicast off type veth peer dead && on 3 ip link set dead multicast off up
+	on 3 ip addr add 10.8.0.2/24 dev tun0 && on 3 ip route add default dev tun0 table 52
+	on 3 ip rule add to 10.0.0.0/30 table 52
+	finds 'n3 runs and answers this client, but cannot reach' "the routes .'ip route get'"
+	prints 'dev tun0 table 52' on 3 ip route get 10.0.0.1
+	on 3 ip rule del to 10.0.0.0/30 table 52 && recovers
+}
+
+# Doctor names the failed connections between running members, but not the switch.
+isolate_ports() { for i in 1 2 3; do bridge link set dev n$i isolated "$1"; done; }
+incident_port_isolation() {
+	CONCORD_ENDPOINTS+=,10.0.0.3:2379
+	isolate_ports on
+	await first 'no majority.*runs and answers this client, but cannot reach' >found
+	grep 'next: .*check the link.*between the members that run' found
+	isolate_ports off && recovers
+}
+prepare_ca_same_name() { prepare_wrong_peer_ca; }
+incident_ca_same_name() {
+	CONCORD_ENDPOINTS+=,10.0.0.3:2379
+	mkdir rerun && (cd rerun && authority ca)
+	stop 3 && certify_machine 3 rerun/ca && cp rerun/ca.pem ca3.pem && start 3
+	finds 'n3 .*signed by different authorities; use certificates of one authority' certificate
+	certify_machine 3 ca && cp ca.pem ca3.pem && recovers
+}

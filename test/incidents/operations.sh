@@ -264,3 +264,16 @@ incident_healthy_busy() {
 	for i in 3 2 1; do restart $i; done
 	does_no_harm
 }
+incident_wal_zero_block() {
+	local logs=(n3/data/wal/*.wal)
+	head -c 100000 /dev/urandom | http root '/v1/keys/app/[1-10]' -X PUT --data-binary @-
+	sleep 2 && stop 3 KILL
+	dd if=/dev/zero of="${logs[0]}" bs=4096 seek=100 count=1 conv=notrunc
+	start 3
+	finds 'n3: it replaced its damaged data' 'check its disk, and then delete /'
+	sed -i '/^  next: /q' output # keeps the first finding
+	hides 'the last error in its log'
+	rm -r "$(grep -o '/run/test/.*' advice)"
+	recovers
+	c get kept --endpoints 10.0.0.3:2379
+}

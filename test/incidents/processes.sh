@@ -287,3 +287,42 @@ incident_service_user_gone() {
 	grep 'on this machine' output >found
 	add_account && start_as_account && recovers
 }
+
+# Doctor names the restarts, but not the signal. The timeout is only a possible cause in its advice.
+incident_type_forking() {
+	wrap unit timeout --foreground 10 # the supervisor waits for a fork
+	stop 3
+	for _ in 1 2; do
+		CONCORD=./unit start 3
+		wait "${pids[3]}" || true
+	done
+	start 3 # a supervisor without the timeout
+	finds 'n3 has started 4 times' 'find what stops it.*a start timeout'
+	recovers
+}
+
+# while_frozen COMMAND... freezes n3, as 'docker pause' does. A cgroup outlives the namespaces, so
+# the function also removes it after a failure.
+while_frozen() (
+	parent=$(findmnt -nf -t cgroup2 -o TARGET)$(sed -n 's/^0:://p' /proc/self/cgroup)
+	group=$(mktemp -d -p "$parent" concord-incident.XXXXXX)
+	trap 'echo "${pids[3]}" >"$parent/cgroup.procs"; rmdir "$group"' EXIT
+	echo "${pids[3]}" >"$group/cgroup.procs"
+	echo 1 >"$group/cgroup.freeze"
+	"$@"
+)
+incident_frozen_container() {
+	while_frozen finds 'n3 .*probably paused or stuck' 'n3 is paused.*check proxies and the MTU of the way back'
+	recovers
+}
+
+# Doctor does not name the cause, even on the machine. Only the output of the supervisor does.
+incident_log_dir_gone() {
+	wrap unit '>>logs/concord.log 2>&1'
+	mkdir logs && stop 3 && CONCORD=./unit start 3
+	recovers
+	rm -r logs && stop 3 && CONCORD=./unit start 3
+	finds 'n3 .*connection refused.*stopped cleanly' 'start n3 again.*read its log'
+	await grep 'logs/concord.log: No such file' n3.log
+	mkdir logs && CONCORD=./unit start 3 && recovers
+}

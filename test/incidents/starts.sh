@@ -60,3 +60,31 @@ incident_truncated_cert() {
 	head -c 300 n3.pem >truncated.pem
 	fails_to_start 'tls-cert.*PEM data in certificate input' --tls-cert truncated.pem
 }
+prepare_negative_serial() { use_client_tls; }
+incident_negative_serial() {
+	openssl req -new -key n3.key -subj /CN=n3 | openssl x509 -req -CA ca.pem -CAkey ca.key -days 900 -set_serial -1234567 -out negative.pem
+	fails_to_start 'tls-cert.*negative serial number' --tls-cert negative.pem
+}
+prepare_pkcs12_cert() { use_client_tls; }
+incident_pkcs12_cert() {
+	openssl pkcs12 -export -in n3.pem -inkey n3.key -passout pass: -out n3.p12
+	fails_to_start 'tls-cert.*PEM data in certificate input' --tls-cert n3.p12
+}
+incident_installed_settings_unreadable() {
+	wrap unit env -C n3/member setpriv --bounding-set -dac_override,-dac_read_search
+	sleep 2 && stop 3 && CONCORD=./unit launch 3 serve --config concord.yaml
+	recovers
+	chown nobody n3/member/concord.yaml && chmod 600 n3/member/concord.yaml
+	stop 3 && CONCORD=./unit launch 3 serve --config concord.yaml
+	finds 'n3 .*cannot read its settings file: permission denied' 'start n3 again'
+	chown root n3/member/concord.yaml && CONCORD=./unit launch 3 serve --config concord.yaml && recovers
+}
+
+# Doctor names the argument only on the machine of the member.
+incident_typographic_dash() {
+	local en_dash=$'\xe2\x80\x93'
+	sleep 2 && stop 3 && start 3 "${en_dash}log-level=debug"
+	finds 'n3 has failed .*an argument that belongs to no flag' 'correct its command line .doctor on its machine shows the argument'
+	await prints "on this machine.*${en_dash}log-level=debug" on 3 "$CONCORD" doctor
+	start 3 --log-level=debug && recovers
+}
