@@ -67,7 +67,7 @@ func (l localReader) Txn(_ context.Context, t kv.Txn) (kv.TxnResult, error) {
 
 // listenAddr returns the address of the peer port. 'concord etcd' can have several, and gets "".
 func (n *Node) listenAddr() string {
-	if n.cfg.PeerListener == nil || n.cfg.OperatorManaged {
+	if n.cfg.PeerAddr != "" || n.cfg.PeerListener == nil || n.cfg.OperatorManaged {
 		return n.cfg.PeerAddr
 	}
 	return n.cfg.PeerListener.Addr().String()

@@ -277,7 +277,7 @@ start_as_account() { CONCORD=./unit start 3 --secret-file n3/secret --root-token
 incident_service_user_gone() {
 	install -m 644 /etc/passwd passwd && cp passwd cleaned && mount --bind passwd /etc/passwd && add_account
 	install -m 755 "$CONCORD" program && CONCORD=./program wrap unit setpriv --reuid member
-	sleep 2 && stop 3 && chmod 711 . cache && cp secret root n3 && chown -R 61234 n3 n3.log cache/n3
+	sleep 2 && stop 3 && chmod 711 . .cache && cp secret root n3 && chown -R 61234 n3 n3.log .cache/n3
 	start_as_account && recovers
 	cat cleaned >passwd && stop 3 && start_as_account
 	finds 'n3 .*connection refused' 'run doctor on its machine'

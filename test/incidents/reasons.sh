@@ -27,7 +27,7 @@ incident_run_check_hangs() {
 	expect 'could not apply its configuration' 'correct the keys' c put app/pause 0
 }
 incident_gateway_field() {
-	token web && keep http web /v3/kv/put -d '{"key":"YXBwL2E=","value":"CANARY !"}'
+	token web && keep http web /v3/kv/put -H 'Content-Encoding: identity' -d '{"key":"YXBwL2E=","value":"CANARY !"}'
 	details 'invalid value for bytes field value$'
 	hides CANARY
 	expect 'cannot decode their body' 'base64' corrected http web /v3/kv/put -d '{"key":"YXBwL2E=","value":"MQ=="}'

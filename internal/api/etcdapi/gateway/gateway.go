@@ -289,7 +289,7 @@ func (g *Gateway) writeError(
 	case isOfGateway && s.Code() == codes.InvalidArgument:
 		malformed := *errMalformed
 		malformed.Detail = invalidField.FindString(s.Message())
-		if r.Header.Get("Content-Encoding") != "" {
+		if encoding := r.Header.Get("Content-Encoding"); encoding != "" && !strings.EqualFold(encoding, "identity") {
 			malformed.Cause += ", which has a Content-Encoding"
 			malformed.Next = "let the program send its requests without compression"
 		}
