@@ -98,6 +98,7 @@ func TestSignalTablesAreComplete(t *testing.T) {
 	tested = append(tested, "profiles/refresh.go")            // it only tests whether the input is a terminal
 	tested = append(tested, "serve/dev.go", "pod/run.go")     // the tests of the libraries, and test/kubernetes
 	tested = append(tested, "pod/etcd.go", "profiles/sso.go") // test/kubernetes and test/browser; they pass on no input and no signal
+	tested = append(tested, "startnote/output.go")            // .ci/packages; journalctl gets no input, and ends with the context
 	for _, c := range programCommands {
 		tested = append(tested, c.source)
 	}
