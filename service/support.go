@@ -36,6 +36,9 @@ func requireSupport(ctx context.Context, s kv.KV, feature string) error {
 	if supported || err != nil {
 		return err
 	}
+	if usesExtendedLevel(ctx, s) { // a new cluster is ready before its members publish their levels
+		return nil
+	}
 	err = kv.Errorf(kv.FailedPrecondition, "not all members support %s; nothing was done: %w", feature, kv.ErrUnsupported)
 	return kv.WithNextStep(err, "upgrade all members")
 }
@@ -55,6 +58,18 @@ func isSupported(ctx context.Context, s kv.KV) (bool, error) {
 		return err == nil && !slices.ContainsFunc(members, isOld), err
 	}
 	return true, nil
+}
+
+// usesExtendedLevel reports whether the level of the cluster keeps older members from starting.
+func usesExtendedLevel(ctx context.Context, s kv.KV) bool {
+	cluster, ok := s.(interface {
+		Level(context.Context) (kv.ClusterLevel, error)
+	})
+	if !ok {
+		return false
+	}
+	level, err := cluster.Level(ctx)
+	return err == nil && level.Current >= extendedLevel
 }
 
 type memberLister interface {

@@ -25,6 +25,8 @@ type Config struct {
 	Store kv.Store
 	// Members returns the member list.
 	Members func(context.Context) ([]kv.Member, error)
+	// Status returns the status of the member.
+	Status func() kv.Status
 	// EventMemory returns a function that reserves memory for the watch events of one request. See
 	// [kv.WatchRequest.Reserve].
 	EventMemory func(request context.Context) func(ctx context.Context, bytes int64) (release func(), err error)
@@ -175,9 +177,14 @@ func respond(w http.ResponseWriter, format string, body []byte, services ...serv
 type storeWithMembers struct {
 	kv.Store
 	members func(context.Context) ([]kv.Member, error)
+	status  func() kv.Status
 }
 
 func (s storeWithMembers) Members(ctx context.Context) ([]kv.Member, error) { return s.members(ctx) }
+
+func (s storeWithMembers) Level(context.Context) (kv.ClusterLevel, error) {
+	return kv.ClusterLevel{Current: s.status().ClusterLevel}, nil
+}
 
 // put registers an instance, or renews its lease.
 func (a *api) put(r *httpapi.Request, body *service.Instance) (out wire.Registered, err error) {
@@ -198,7 +205,7 @@ func (a *api) put(r *httpapi.Request, body *service.Instance) (out wire.Register
 	if ttl == 0 && in.Check == nil {
 		ttl = service.DefaultTTL
 	}
-	ctx, s := r.Context(), storeWithMembers{r.Store, a.Members}
+	ctx, s := r.Context(), storeWithMembers{Store: r.Store, members: a.Members, status: a.Status}
 	if err := checkState(ctx, s, &in); err != nil {
 		return out, err
 	}
@@ -274,7 +281,8 @@ func (a *api) disable(r *httpapi.Request, _ *wire.None) (out wire.Maintenance, e
 	if err := r.Params.Err(); err != nil {
 		return out, err
 	}
-	return out, service.Disable(r.Context(), storeWithMembers{r.Store, a.Members}, out.Service, out.ID, out.Reason)
+	s := storeWithMembers{Store: r.Store, members: a.Members, status: a.Status}
+	return out, service.Disable(r.Context(), s, out.Service, out.ID, out.Reason)
 }
 
 func enable(r *httpapi.Request, _ *wire.None) (out wire.Maintenance, err error) {
