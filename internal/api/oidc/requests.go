@@ -145,7 +145,8 @@ func (s *Service) get(ctx context.Context, i *trust.Issuer, address string) ([]b
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
 		err := fmt.Errorf("%s has responded with %d %s", address, response.StatusCode, http.StatusText(response.StatusCode))
-		if secret != "" { // the body can repeat it
+		// A body can repeat the secret, and that of the status 101 ignores every timeout.
+		if secret != "" || response.StatusCode < http.StatusBadRequest {
 			return nil, err
 		}
 		body, _ := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes)) // a part is enough
