@@ -113,7 +113,8 @@ func (b *bucket) explain(err error) error {
 	if response, ok := errors.AsType[minio.ErrorResponse](err); ok {
 		text = fmt.Sprintf("%s (%s, HTTP status %d)", text, response.Code, response.StatusCode)
 		// The S3 client invents the code AccessDenied for any body that it cannot parse.
-		if isOfS3 := response.XMLName.Local != "" || response.RequestID != ""; response.StatusCode == http.StatusForbidden && !isOfS3 {
+		isOfS3 := response.XMLName.Local != "" || response.RequestID != ""
+		if response.StatusCode == http.StatusForbidden && !isOfS3 {
 			text = "HTTP status 403 without an S3 error or request ID"
 		}
 	}
