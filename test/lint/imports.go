@@ -69,9 +69,9 @@ var mayImport = map[string]string{
 	"internal/api":      anyStore + "coord history service",
 	"internal/api/gate": anyStore + "internal/api/oidc",
 	"internal/api/etcdapi": anyStore + "internal/api/etcdapi/... internal/api/extension internal/api/gate internal/api/grpcwrap " +
-		"internal/api/wire internal/backup/migrate/etcdfile internal/server/grpcwire/flat",
+		"internal/api/requestbody internal/api/wire internal/backup/migrate/etcdfile internal/server/grpcwire/flat",
 	"internal/api/httpapi": anyStore + "coord history service internal/api/httpapi internal/api/wire " +
-		"internal/api/oidc internal/setup/certs internal/setup/invitation",
+		"internal/api/oidc internal/api/requestbody internal/setup/certs internal/setup/invitation",
 	"client": anyStore + "internal/api/extension internal/api/wire internal/setup/certs internal/setup/jwtsource " +
 		"internal/setup/profile",
 	"internal/telemetry": helpers + "kv observe internal/telemetry/... internal/api/grpcwrap",
@@ -92,7 +92,7 @@ var mayImport = map[string]string{
 	"internal/input": helpers + "kv internal/input/... internal/config/keyfiles",
 	"internal/daemon": helpers + ". kv client schema server internal/daemon/... internal/input/... internal/backup/... internal/setup/... " +
 		"internal/cluster/discovery internal/config/configfile internal/layout/revokedkey internal/member internal/member/backups " +
-		"internal/member/keyhost internal/member/peercall internal/server/pages internal/telemetry/tracing",
+		"internal/keys/keymirror internal/member/keyhost internal/member/peercall internal/server/pages internal/telemetry/tracing",
 	"internal/cli": anyStore + ". client coord docs history schema service server internal/cli/... internal/config/... " +
 		"internal/setup/... internal/api/dnsapi internal/api/wire internal/backup/... internal/cluster/discovery internal/cluster/secret " +
 		"internal/daemon/... internal/input/... internal/member internal/registry/target internal/storage/vfs internal/telemetry/tracing",

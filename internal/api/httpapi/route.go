@@ -7,7 +7,6 @@
 package httpapi
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +16,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/api/requestbody"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/layout/requestid"
 	"github.com/concord-kv/concord/internal/text/spelling"
@@ -33,9 +33,6 @@ var consulPaths = []string{"/v1/kv", "/v1/session", "/v1/catalog", "/v1/health",
 const (
 	// defaultBody is the maximum size in bytes of a request body, unless [Route.Body] is set.
 	defaultBody = 64 << 10
-	// firstRead limits how many bytes are allocated for a request body in advance, whatever its
-	// Content-Length. The buffer grows as more data arrives.
-	firstRead = 64 << 10
 	// CallTimeout is the timeout of a request after its body has arrived. Event streams have none.
 	CallTimeout = 10 * time.Second
 )
@@ -190,8 +187,7 @@ func (r *Request) ReadBody() ([]byte, error) {
 	if r.ContentLength == 0 {
 		return nil, nil
 	}
-	out := bytes.NewBuffer(make([]byte, 0, min(max(r.ContentLength, 0), firstRead)+bytes.MinRead))
-	_, err := out.ReadFrom(r.Body)
+	body, err := requestbody.Read(r.Body, r.ContentLength)
 	r.restartTimeout()
 	var tooLarge *http.MaxBytesError
 	switch {
@@ -204,9 +200,9 @@ func (r *Request) ReadBody() ([]byte, error) {
 			"send the request again")
 	}
 	if r.once != nil && requestid.IsFingerprint(r.once.id.Seq) {
-		r.once.id.Seq = requestid.Fingerprint(out.Bytes())
+		r.once.id.Seq = requestid.Fingerprint(body)
 	}
-	return out.Bytes(), nil
+	return body, nil
 }
 
 func (r *Request) errTooLarge(limit int64) error {

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -17,6 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/concord-kv/concord/internal/api/extension"
+	"github.com/concord-kv/concord/internal/api/requestbody"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/sys/panics"
 	"github.com/concord-kv/concord/internal/text/strictjson"
@@ -80,7 +82,11 @@ func (b *messageBody) refuse(err error) error {
 }
 
 func (b *messageBody) decode(m proto.Message, types extension.JSONTypes) error {
-	text, err := b.next()
+	read := b.next
+	if b.kind == oneMessage {
+		read = b.only
+	}
+	text, err := read()
 	if err != nil {
 		return err
 	}
@@ -90,9 +96,8 @@ func (b *messageBody) decode(m proto.Message, types extension.JSONTypes) error {
 		return b.refuse(err)
 	}
 	_, keepsElements := m.(*pb.TxnRequest)
-	// net/http notices a disconnect only after the end of the body. For a transaction, grpc-gateway
-	// would also wait for that end while it holds the memory.
-	if b.kind == oneMessage || keepsElements {
+	// For a transaction, grpc-gateway would wait for the end of the body while it holds the memory.
+	if keepsElements && b.kind != oneMessage {
 		if _, err := io.Copy(io.Discard, b); err != nil {
 			return err
 		}
@@ -115,6 +120,30 @@ func (b *messageBody) decode(m proto.Message, types extension.JSONTypes) error {
 		return err
 	}
 	return extension.Convert(extended, m)
+}
+
+// only returns the message of a body whose size and caller [Gateway.ServeHTTP] has limited. It
+// reads the whole body, because net/http notices a disconnect only after its end.
+func (b *messageBody) only() (json.RawMessage, error) {
+	body, err := requestbody.Read(b, b.request.ContentLength)
+	if err != nil {
+		return nil, err
+	}
+	// As in etcd, the body can be empty or continue after the message, and the errors are those of
+	// encoding/json.
+	switch text, err := newScanner(body).ReadValue(); {
+	case err == nil, errors.Is(err, io.EOF):
+		return json.RawMessage(text), err
+	case errors.Is(err, io.ErrUnexpectedEOF):
+		return nil, io.ErrUnexpectedEOF
+	default:
+		return nil, cmp.Or(json.Unmarshal(body, &struct{}{}), err)
+	}
+}
+
+// newScanner returns a decoder that checks only the syntax of text, and does not copy it.
+func newScanner(text []byte) *jsontext.Decoder {
+	return jsontext.NewDecoder(bytes.NewBuffer(text), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
 }
 
 // next returns the text of the next message. Each message has its own json.Decoder, so that an
@@ -164,7 +193,7 @@ func (r *messageReader) Read(p []byte) (int, error) {
 // countElements returns the number of objects, lists and other items of lists in a JSON text.
 // protojson can limit the depth of a message, but not this number.
 func countElements(text []byte, most int) (n int, err error) {
-	d := jsontext.NewDecoder(bytes.NewBuffer(text), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+	d := newScanner(text)
 	for n <= most {
 		parent, _ := d.StackIndex(d.StackDepth())
 		token, err := d.ReadToken()

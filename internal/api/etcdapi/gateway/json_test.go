@@ -27,7 +27,7 @@ func TestJSONElementLimit(t *testing.T) {
 		"numbers":    `{"filters":[0` + strings.Repeat(",0", 4<<20) + `]}`,
 	} {
 		before := allocatedBytes()
-		err := newDecoder(t, strings.NewReader(body)).Decode(new(pb.TxnRequest))
+		err := newDecoder(t, oneMessage, strings.NewReader(body)).Decode(new(pb.TxnRequest))
 		if err == nil || !strings.Contains(err.Error(), strictjson.ErrTooManyElements.Error()) {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -38,7 +38,7 @@ func TestJSONElementLimit(t *testing.T) {
 	op := `{"request_put":{"key":"aw==","value":"dg==","lease":"1","prev_kv":true,"ignore_value":false,"ignore_lease":false}}`
 	got := new(pb.TxnRequest)
 	body := `{"success":[` + op + strings.Repeat(","+op, 999) + `]}`
-	if err := newDecoder(t, strings.NewReader(body)).Decode(got); err != nil || len(got.Success) != 1000 {
+	if err := newDecoder(t, oneMessage, strings.NewReader(body)).Decode(got); err != nil || len(got.Success) != 1000 {
 		t.Errorf("valid transaction: error %v, %d operations, want 1000", err, len(got.Success))
 	}
 }
@@ -49,7 +49,7 @@ func allocatedBytes() uint64 {
 	return m.TotalAlloc
 }
 
-func newDecoder(t *testing.T, body io.Reader) interface{ Decode(any) error } {
+func newDecoder(t *testing.T, kind bodyKind, body io.Reader) interface{ Decode(any) error } {
 	g, err := New(gate.New(nil, gate.Config{}), 64<<20, grpcwire.MaxElements(1000), limits.New(limits.Options{}), slog.Default())
 	m, marshalerErr := newJSONMarshaler()
 	if err := errors.Join(err, marshalerErr); err != nil {
@@ -57,7 +57,7 @@ func newDecoder(t *testing.T, body io.Reader) interface{ Decode(any) error } {
 	}
 	t.Cleanup(func() { g.Close(t.Context()) })
 	r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/v3/kv/txn", body)
-	return m.NewDecoder(&messageBody{ReadCloser: r.Body, gateway: g, request: r, cancel: func(error) {}})
+	return m.NewDecoder(&messageBody{ReadCloser: r.Body, gateway: g, request: r, kind: kind, cancel: func(error) {}})
 }
 
 func TestMessagesOfAStream(t *testing.T) {
@@ -71,7 +71,7 @@ func TestMessagesOfAStream(t *testing.T) {
 		fmt.Fprintf(&text, `%s{"ID":%d%s}`, strings.Repeat("\n", id%4), id, strings.Repeat(" ", padding))
 	}
 	for _, split := range []func(io.Reader) io.Reader{iotest.OneByteReader, iotest.HalfReader, iotest.DataErrReader} {
-		d, r := newDecoder(t, split(strings.NewReader(text.String()))), new(pb.LeaseKeepAliveRequest)
+		d, r := newDecoder(t, manyMessages, split(strings.NewReader(text.String()))), new(pb.LeaseKeepAliveRequest)
 		for id := range int64(messages) {
 			if err := d.Decode(r); err != nil || r.ID != id {
 				t.Fatalf("message %d: %v, %v", id, r, err)
@@ -79,6 +79,32 @@ func TestMessagesOfAStream(t *testing.T) {
 		}
 		if err := d.Decode(r); !errors.Is(err, io.EOF) {
 			t.Errorf("after the last message: %v", err)
+		}
+	}
+}
+
+func TestRefusedBodyCostsOnlyItsSize(t *testing.T) {
+	const size = 8<<20 + 1000 // a buffer that doubles has just grown
+	refused := errors.New("refused")
+	body := io.MultiReader(strings.NewReader(`{"value":"`+strings.Repeat("A", size)), iotest.ErrReader(refused))
+	d := newDecoder(t, oneMessage, body)
+	before := allocatedBytes()
+	err := d.Decode(new(pb.PutRequest))
+	if cost := allocatedBytes() - before; !errors.Is(err, refused) || cost > size*3/2 {
+		t.Errorf("%d bytes used %d bytes of memory, with the error %v", size, cost, err)
+	}
+}
+
+// Like etcd, the gateway accepts an empty body, and ignores what follows the message.
+func TestSingleMessageIsTheFirstOfAStream(t *testing.T) {
+	for _, body := range []string{
+		"", " \n", `{"ID":1}`, ` {"ID":1} {"ID":2}`, `{"ID":1}x`, `{"ID":1`, `{"ID":1,"ID":2}`, `{"ID":1,"a":1,"a":2}`, "null", "x", `{"ID":01}`,
+	} {
+		var one, first pb.LeaseRevokeRequest
+		got := newDecoder(t, oneMessage, strings.NewReader(body)).Decode(&one)
+		want := newDecoder(t, manyMessages, strings.NewReader(body)).Decode(&first)
+		if fmt.Sprint(got) != fmt.Sprint(want) || one.ID != first.ID {
+			t.Errorf("%q: got %d, %v, want %d, %v", body, one.ID, got, first.ID, want)
 		}
 	}
 }
