@@ -37,6 +37,17 @@ func TestRetiredKeysStayRetired(t *testing.T) {
 	n1.root(0, "OK", "put", "k", "v")
 }
 
+func TestRevocationOutlastsTheDeletionOfItsRecord(t *testing.T) {
+	s := newSite(t)
+	n1 := s.machine("n1")
+	n1.start(n1.initArgs()).await("Started n1")
+	n1.root(0, "", "token", "create", "--name", "leaked", "--role", "root")
+	n1.root(0, "", "token", "revoke", "leaked")
+	record := strings.TrimSpace(n1.root(0, "revoked/", "ls", "_concord/revoked/"))
+	n1.root(0, "1", "del", record)
+	s.until(record, "ls", "_concord/revoked/", "--profile", n1.home)
+}
+
 func TestRestoreBringsBackNoEndedAccess(t *testing.T) {
 	need.Long(t)
 	s := newSite(t)

@@ -159,7 +159,7 @@ func (p *memberProcess) run(ctx context.Context, s Settings) (again bool, err er
 		if p.app != nil {
 			startTask = p.app.after(startTask, node)
 		}
-		return append(s.Metrics.exporter(s.Name, p.log), keysTask, startTask, s.Backups.task(node, p.log))
+		return append(s.Metrics.exporter(s.Name, p.log), keysTask, startTask, s.revocationsTask(node, p.log), s.Backups.task(node, p.log))
 	}
 	wasReady, err := m.Run(ctx, p.systemd)
 	if !opened {

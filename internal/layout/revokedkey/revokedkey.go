@@ -2,7 +2,11 @@
 // these keys, a revoked token would look like a token that never existed.
 package revokedkey
 
-import "github.com/concord-kv/concord/kv"
+import (
+	"strings"
+
+	"github.com/concord-kv/concord/kv"
+)
 
 // Prefix is the start of each key that records the revocation of a root token. The values of these
 // keys are empty.
@@ -10,3 +14,8 @@ const Prefix = kv.ReservedPrefix + "revoked/"
 
 // Of returns the name of the key that records that the token with this ID was revoked.
 func Of(id kv.TokenID) string { return Prefix + id.String() }
+
+// IsName reports whether [Prefix] and name form a key that [Of] can return.
+func IsName(name string) bool {
+	return len(name) == len(kv.TokenID{}.String()) && strings.Trim(name, "0123456789abcdef") == ""
+}
