@@ -4,7 +4,6 @@ package requestbody
 
 import (
 	"bytes"
-	"errors"
 	"io"
 )
 
@@ -22,9 +21,9 @@ func Read(body io.Reader, announced int64) ([]byte, error) {
 		n, err := body.Read(part[len(part):cap(part)])
 		part = part[:len(part)+n]
 		switch {
-		case errors.Is(err, io.EOF) && full == nil:
+		case err == io.EOF && full == nil:
 			return part, nil
-		case errors.Is(err, io.EOF):
+		case err == io.EOF:
 			return bytes.Join(append(full, part), nil), nil
 		case err != nil:
 			return nil, err

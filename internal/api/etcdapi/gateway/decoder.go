@@ -34,6 +34,10 @@ const (
 	fullDuplex
 )
 
+// maxDuplexMessage limits a message of a watch or a keep-alive, for which no memory is reserved.
+// The gRPC server refuses a watch request above 2 MiB.
+const maxDuplexMessage = jsonGrowth * (2 << 20)
+
 // serveMux passes r to grpc-gateway, with a body that decodes its messages within the limits.
 func (g *Gateway) serveMux(w http.ResponseWriter, r *http.Request, kind bodyKind) {
 	ctx, cancel := context.WithCancelCause(r.Context())
@@ -165,6 +169,13 @@ func (b *messageBody) next() (text json.RawMessage, err error) {
 	return text, err
 }
 
+func (b *messageBody) maxMessage() int64 {
+	if b.kind == fullDuplex {
+		return min(b.gateway.limit, maxDuplexMessage)
+	}
+	return b.gateway.limit
+}
+
 // messageReader reads one message, and enforces its size limits.
 type messageReader struct {
 	body       *messageBody
@@ -174,7 +185,7 @@ type messageReader struct {
 
 func (r *messageReader) Read(p []byte) (int, error) {
 	b := r.body
-	left := b.gateway.limit - r.read
+	left := b.maxMessage() - r.read
 	if left <= 0 {
 		return 0, b.refuse(&http.MaxBytesError{})
 	}

@@ -108,3 +108,13 @@ func TestSingleMessageIsTheFirstOfAStream(t *testing.T) {
 		}
 	}
 }
+
+func TestStreamRefusesAMessageThatNoMethodAccepts(t *testing.T) {
+	for size, wantRefusal := range map[int]bool{3 << 20: false, 30 << 20: true} {
+		body := strings.NewReader(`{"create_request":{"key":"` + strings.Repeat("A", size) + `"}}`)
+		err := newDecoder(t, fullDuplex, body).Decode(new(pb.WatchRequest))
+		if read := body.Size() - int64(body.Len()); (err != nil) != wantRefusal || read > 4<<20 {
+			t.Errorf("read %d of %d bytes, with the error %v", read, size, err)
+		}
+	}
+}
