@@ -7,53 +7,90 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/daemon/process"
-	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/layout/revokedkey"
+	"github.com/concord-kv/concord/internal/member/keyhost"
+	"github.com/concord-kv/concord/internal/sys/wakeup"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
 )
 
-// revocationsTask returns the task that creates each deleted key of package revokedkey again.
-// Otherwise a deletion of all keys would let a new member add a revoked token from its
-// --root-token-file. The task does nothing without --env prod.
+// maxRevocations limits the cost of keys that clients have put below [revokedkey.Prefix].
+const maxRevocations = 10_000
+
+// revocations creates each deleted key of package revokedkey again. Otherwise a deletion of all
+// keys would let a new member add a revoked token from its --root-token-file.
+//
+// It reads the state directly, because the metrics would attribute a watch or a read to a client.
+type revocations struct {
+	node   *concord.Node
+	log    *slog.Logger
+	seen   map[string]bool // keys
+	warned bool
+}
+
+// revocationsTask returns a task that does nothing without --env prod.
 func (s *Settings) revocationsTask(node *concord.Node, log *slog.Logger) process.Task {
+	r := &revocations{node: node, log: log, seen: map[string]bool{}}
 	return func(ctx context.Context, _ *server.Server) error {
-		if !s.prod() {
-			return nil
-		}
-		for view, err := range keymirror.Views(ctx, node, revokedkey.Prefix, keymirror.Prefix(revokedkey.Prefix, kv.Eventual)) {
-			if err != nil {
-				break // the member has stopped, and reports the cause itself
-			}
-			for _, name := range view.Changed {
-				if _, exists := view.Keys[name]; !exists && revokedkey.IsName(name) {
-					restoreRevocation(ctx, node, log, name)
-				}
-			}
+		if s.prod() {
+			r.run(ctx)
 		}
 		return nil
 	}
 }
 
-// restoreRevocation retries until the key exists or ctx ends, because a quota or an alarm can end.
-func restoreRevocation(ctx context.Context, node *concord.Node, log *slog.Logger, name string) {
-	const retryInterval = 5 * time.Second
-	key := []byte(revokedkey.Prefix + name)
+func (r *revocations) run(ctx context.Context) {
 	for {
-		res, err := node.Txn(ctx, kv.Txn{
-			Compare: []kv.Compare{{Key: key, Target: kv.CompareVersion, Relation: kv.Equal}}, // each member tries it
-			Success: []kv.Op{{Kind: kv.OpPut, Key: key}},
-		})
-		if err == nil {
-			if res.Succeeded {
-				log.Info("restored the deleted record of a revoked root token", "token", name)
-			}
-			return
-		}
+		authChanged := keyhost.Of(r.node).Machine.AuthChanged() // a revocation follows its record
+		r.remember()
+		r.restoreMissing(ctx)
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(retryInterval):
+		case <-authChanged:
+		case <-wakeup.After(time.Second):
 		}
 	}
+}
+
+func (r *revocations) remember() {
+	view := keyhost.Of(r.node).Machine.View()
+	defer view.Close()
+	prefix := []byte(revokedkey.Prefix)
+	all := kv.Range{Key: prefix, End: kv.Prefix(prefix), KeysOnly: true, NoCount: true, Limit: maxRevocations}
+	res, _ := view.Range(&all) // fails only after the member has stopped
+	for _, k := range res.KVs {
+		if key := string(k.Key); revokedkey.Is(key) && len(r.seen) < maxRevocations {
+			r.seen[key] = true
+		}
+	}
+}
+
+func (r *revocations) restoreMissing(ctx context.Context) {
+	for key := range r.seen { // the order has no effect
+		if _, exists := keyhost.Of(r.node).Machine.Get([]byte(key)); exists {
+			continue
+		}
+		res, err := r.node.Txn(ctx, kv.Txn{
+			Compare: []kv.Compare{{Key: []byte(key), Target: kv.CompareVersion, Relation: kv.Equal}}, // each member tries it
+			Success: []kv.Op{{Kind: kv.OpPut, Key: []byte(key)}},
+		})
+		if err != nil {
+			r.reportFailure(ctx, key, err)
+			return
+		}
+		if res.Succeeded {
+			r.log.Info("restored the deleted record of a revoked root token", "key", key)
+		}
+	}
+	r.warned = false
+}
+
+func (r *revocations) reportFailure(ctx context.Context, key string, err error) {
+	if r.warned || ctx.Err() != nil || kv.CodeOf(err) == kv.Unavailable {
+		return
+	}
+	r.warned = true
+	r.log.Warn("cannot record the revocation of a root token again; remove revoked tokens from --root-token-file on all members",
+		"key", key, "error", err)
 }

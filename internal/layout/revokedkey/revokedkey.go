@@ -15,7 +15,8 @@ const Prefix = kv.ReservedPrefix + "revoked/"
 // Of returns the name of the key that records that the token with this ID was revoked.
 func Of(id kv.TokenID) string { return Prefix + id.String() }
 
-// IsName reports whether [Prefix] and name form a key that [Of] can return.
-func IsName(name string) bool {
-	return len(name) == len(kv.TokenID{}.String()) && strings.Trim(name, "0123456789abcdef") == ""
+// Is reports whether [Of] can return key.
+func Is(key string) bool {
+	id, hasPrefix := strings.CutPrefix(key, Prefix)
+	return hasPrefix && len(id) == len(kv.TokenID{}.String()) && strings.Trim(id, "0123456789abcdef") == ""
 }
