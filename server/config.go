@@ -155,7 +155,8 @@ type AuthConfig struct {
 	// Token is etcd's --auth-token: "simple" (the default), or "jwt" with options, as in
 	// jwt,pub-key=FILE,priv-key=FILE,sign-method=RS256,ttl=10m. It must be equal on all members.
 	Token string
-	// TTL is how long a simple token is valid after its last use; default 5 min, as in etcd.
+	// TTL is how long a simple token is valid; default 5 min, as in etcd. A use in the second half
+	// of that time renews it.
 	TTL time.Duration
 	// Required makes authentication mandatory. Until it is enabled, the server answers only health
 	// and version requests. The server also refuses to disable it. The member must support user

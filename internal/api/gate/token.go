@@ -15,7 +15,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// SimpleTokenTTL is how long a simple token remains valid after its last use. It is
+// SimpleTokenTTL is how long a simple token remains valid after its last renewal. It is
 // etcd's default.
 const SimpleTokenTTL = 300 * time.Second
 

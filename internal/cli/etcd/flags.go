@@ -175,7 +175,7 @@ var etcdFlags = []etcdFlag{
 
 	// Authentication.
 	{name: "auth-token", def: "simple", usage: "format of login tokens: simple, or jwt with options"},
-	{name: "auth-token-ttl", def: "300", kind: numberFlag, usage: "seconds without use after which a simple token expires"},
+	{name: "auth-token-ttl", def: "300", kind: numberFlag, usage: "seconds until a simple token expires; a use in the second half renews it"},
 	{name: "bcrypt-cost", def: "10", kind: numberFlag, ignored: "Concord hashes passwords with argon2id, not with bcrypt"},
 
 	// Log, metrics and traces.
