@@ -30,7 +30,7 @@ func (n *Node) lockDir() error {
 	}
 	lock, err := n.cfg.Hooks.Files.Lock(filepath.Join(n.cfg.Dir, "LOCK"))
 	if errors.Is(err, vfs.ErrLocked) {
-		return kv.Errorf(kv.FailedPrecondition, "the data directory is in use: %w; stop that member, or use another directory", err)
+		return kv.Errorf(kv.FailedPrecondition, "the data directory is in use: %w; stop that member; for a new one, use another directory", err)
 	}
 	if err != nil {
 		return dirError("lock the data directory", err)
@@ -45,18 +45,23 @@ func (n *Node) lockDir() error {
 	return nil
 }
 
-// dirError wraps an error of the file system, and adds advice for the operator.
+// dirError wraps an error of the file system, and adds advice for the operator. It never suggests
+// another directory, in which the member would start without its data.
 func dirError(action string, err error) error {
 	next := ""
 	switch {
-	case errors.Is(err, fs.ErrPermission), posix.IsError(err, syscall.EROFS):
-		next = "; give this process write permission, or use another directory"
+	case posix.IsError(err, syscall.EROFS):
+		next = "; make the mount writable"
+	case posix.IsError(err, syscall.EPERM):
+		next = "; check the owner, the attribute immutable ('lsattr') and security policies"
+	case errors.Is(err, fs.ErrPermission):
+		next = "; give this process write permission"
 	case errors.Is(err, syscall.ENOTDIR), errors.Is(err, fs.ErrExist):
-		next = "; a file has this name: use another directory"
+		next = "; a file has this name: correct the path"
 	case posix.LacksDescriptors(err):
 		next = "; no file descriptor is free: increase the limit of open files (ulimit -n)"
 	case vfs.IsNoSpace(err):
-		next = "; the disk is full: free disk space, or use a directory on another disk"
+		next = "; the disk is full: free disk space outside the data directory"
 	}
 	return fmt.Errorf("%s: %w%s", action, err, next)
 }

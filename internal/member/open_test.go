@@ -245,7 +245,8 @@ func TestDirectoryErrors(t *testing.T) {
 		want string
 	}{
 		{fs.ErrPermission, "write permission"},
-		{syscall.EROFS, "write permission"},
+		{syscall.EROFS, "make the mount writable"},
+		{syscall.EPERM, "immutable"},
 		{syscall.ENOTDIR, "a file has this name"},
 		{syscall.ENOSPC, "free disk space"},
 		{syscall.EDQUOT, "free disk space"},
@@ -258,6 +259,9 @@ func TestDirectoryErrors(t *testing.T) {
 			continue
 		}
 		checkErr(t, "open", err, c.err)
+		if strings.Contains(err.Error(), "another") {
+			t.Errorf("error %q leads away from the data", err)
+		}
 		for _, want := range []string{c.want, "data"} {
 			if !strings.Contains(err.Error(), want) {
 				t.Errorf("error %q does not contain %q", err, want)
