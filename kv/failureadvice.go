@@ -10,7 +10,7 @@ var failureRemedies = []struct {
 	words  []string
 	remedy string
 }{
-	{[]string{"input/output error"}, diskRemedy},
+	{[]string{"input/output error", "structure needs cleaning"}, diskRemedy},
 	{[]string{"read-only file system"}, "make the mount writable (its options, ReadWritePaths); after disk errors, first " + diskRemedy},
 	{[]string{"has locked its data directory", "data directory is in use"}, "stop the other process that uses the data directory"},
 	{[]string{"address already in use"}, "free the port ('ss -ltnp' shows its process) or correct the address"},
@@ -23,6 +23,10 @@ var failureRemedies = []struct {
 	{[]string{"its setting"}, "correct the setting or its file"},
 	{[]string{"operation not permitted"}, "remove what forbids this, such as an immutable file ('lsattr') or a filter of system calls"},
 	{[]string{"its command line"}, "correct its command line (doctor on its machine shows the argument)"},
+	{[]string{"stale file handle", "transport endpoint is not connected"}, "mount the volume of the data directory again"},
+	{[]string{"deleted, moved or replaced"}, "check the mounts ('findmnt'), put the data directory back if it still exists"},
+	{[]string{"no locks available"}, "enable locks on this file system, or move the whole data directory to a local disk"},
+	{[]string{"file too large"}, "raise the limit on the size of files (ulimit -f, LimitFSIZE)"},
 }
 
 const diskRemedy = "repair the disk or the file system of NAME (see the kernel's log)"

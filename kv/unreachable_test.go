@@ -63,7 +63,9 @@ func TestAdviceFollowsTheFailure(t *testing.T) {
 		"its settings have the unknown name a":                                      "correct the setting",
 		"1.wal is damaged; start this member with --rejoin":                         "check the disk",
 		"1.wal is damaged; remove this member from its cluster":                     "check the disk",
-		"something new": "remove this cause, and start n3 again",
+		"write 1.wal: stale file handle":                                            "mount the volume",
+		"write 1.wal: structure needs cleaning":                                     "repair the disk or the file system",
+		"something new":                                                             "remove this cause, and start n3 again",
 	} {
 		for n2, serves := range map[string]bool{"n2": true, "n2!": false} {
 			o := overviewOf("n1", n2, "n3!")

@@ -2,17 +2,17 @@
 # The incidents of the script run in which a running member loses a resource of its machine.
 # shellcheck disable=SC2154 # the script run sets pids
 
-# fails_to_write ERROR PATTERN lets the writes of n3 return ERROR. The fault ends with the process.
+# fails_to_write ERROR PATTERN ADVICE lets the writes of n3 return ERROR until its process ends.
 fails_to_write() {
 	local calls=pwrite64,pwritev,fallocate
 	CONCORD=strace launch 4 -f -o /dev/null -e trace=$calls -e "inject=$calls:error=$1" -p "${pids[3]}"
 	keep c put k v
-	finds "n3 has failed .*$2" 'remove this cause, and start n3 again'
+	finds "n3 has failed .*$2" "$3.*, and start n3 again"
 	wait "${pids[3]}" || true
 	touch repaired && start 3 && recovers
 }
-incident_stale_nfs() { fails_to_write ESTALE 'stale file handle'; }
-incident_fs_corrupt() { fails_to_write EUCLEAN 'structure needs cleaning'; }
+incident_stale_nfs() { fails_to_write ESTALE 'stale file handle' 'mount the volume'; }
+incident_fs_corrupt() { fails_to_write EUCLEAN 'structure needs cleaning' 'repair the disk or the file system'; }
 incident_address_space() {
 	prlimit --pid "${pids[3]}" --core=0 --as=$(($(awk '/VmSize/ { print $2 }' "/proc/${pids[3]}/status") * 1024 + 10000000))
 	fill 90

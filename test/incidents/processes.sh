@@ -82,7 +82,7 @@ incident_out_of_memory() {
 }
 incident_file_size_limit() {
 	prlimit --pid "${pids[3]}" --fsize=500000 && fill 1
-	finds 'n3 has failed .*file too large' 'remove this cause'
+	finds 'n3 has failed .*file too large' 'ulimit -f'
 	wait "${pids[3]}" || true
 	start 3
 	finds 'n3 has started .*file too large' 'remove this cause'
@@ -208,7 +208,7 @@ start_with_fault() {
 }
 incident_no_locks() {
 	start_with_fault flock error=ENOLCK
-	finds 'n3 has failed .*lock the data directory.*no locks available' 'remove this cause, and start n3 again'
+	finds 'n3 has failed .*lock the data directory.*no locks available' 'enable locks.*, and start n3 again'
 	start 3 && recovers
 }
 incident_no_netlink() {
