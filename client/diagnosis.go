@@ -177,7 +177,20 @@ func explainAbsence(f *kv.Finding, member string, status wire.Status, own []kv.F
 		}
 	case f.Kind == "member_down" && len(unreached) > 0:
 		f.Problem += runs + ", but cannot reach " + strings.Join(unreached, " or ")
-		f.Next = "check the routes ('ip route get'), the firewall and the link of " + member + " to the other members, " +
-			"unless the errors name another cause, such as a certificate; also check that no other machine has its address"
+		f.Next = isolationAdvice(member, f.Problem)
 	}
+}
+
+// isolationAdvice returns the advice for a running member. evidence has the errors of both sides.
+func isolationAdvice(member, evidence string) string {
+	network := "check the routes ('ip route get'), the firewall and the link of " + member + " to the other members; " +
+		"also check that no other machine has its address"
+	switch {
+	case strings.Contains(evidence, "certificate"), strings.Contains(evidence, "TLS"), strings.Contains(evidence, "another secret"):
+		return "compare the peer certificate, the peer CA file, the secret and the clock of " + member + " with those of the others; " +
+			"if they are right, check what answers at the peer addresses"
+	case strings.Contains(evidence, "lookup "):
+		return "correct the DNS record or the name server in the error; otherwise " + network
+	}
+	return network + ", unless the errors name another cause"
 }

@@ -61,6 +61,16 @@ func TestIsolatedMemberKeepsItsCause(t *testing.T) {
 	}
 }
 
+func TestAdviceForAnIsolatedMemberFollowsItsErrors(t *testing.T) {
+	for failure, want := range map[string]string{"x509: bad certificate": "compare the peer certificate", "lookup n1": "correct the DNS"} {
+		f := kv.NewFinding("member_down", "n3", "silent", "")
+		explainAbsence(&f, "n3", wire.Status{Members: []wire.MemberStatus{{Error: failure}}}, nil)
+		if !strings.HasPrefix(f.Next, want) {
+			t.Errorf("%s: got %q, want %q", failure, f.Next, want)
+		}
+	}
+}
+
 func TestStrangerDoesNotSpeakForAnAbsentMember(t *testing.T) {
 	leader := wire.Status{Asked: "1", Members: []wire.MemberStatus{{Member: wire.Member{ID: "3", Name: "n3"}}}}
 	found := []kv.Finding{kv.NewFinding("member_down", "n3", "silent", "")}

@@ -315,7 +315,7 @@ func silence(m *MemberOverview) string {
 		return "has failed (" + m.Failure + ")"
 	}
 	if m.startedEmpty() {
-		return "has lost its data (it runs with an empty directory)"
+		return "has lost its data (its process finds none in its directory)"
 	}
 	if m.isPaused() {
 		return cmp.Or(m.Fault, "has reached its memory limit")

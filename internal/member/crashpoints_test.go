@@ -357,7 +357,7 @@ func TestCrashPointsOfDiscard(t *testing.T) {
 		const older = memDir + ".aside-7"
 		c.must(disk.MkdirAll(older + "/wal"))
 		c.must(disk.WriteFile(older+"/wal/1.wal", []byte("older")))
-		c.must(datadir.MarkAutomatic(disk, older, old.ClusterID, old.ID))
+		c.must(datadir.MarkAutomatic(disk, older, old.ClusterID, old.ID, ""))
 		c.interrupt(c.openVictim, func() error { return c.await(func() bool { return !c.exists(older + "/wal/1.wal") }) })
 		c.checkStart()
 		if c.nodes[victim].id == kv.MemberID(old.ID) {

@@ -15,6 +15,7 @@ type discardError struct {
 	error // the cause
 
 	message   string          // for the log
+	damage    string          // for the finding "healed"
 	cluster   uint64          // the cluster ID of the discarded data
 	automatic bool            // see start.Decision
 	next      memberfile.File // the only content of the directory after the discard
@@ -46,6 +47,7 @@ func (s *startup) discard(d start.Decision) *discardError {
 		e.next.HealedAt = old.HealedAt
 	case s.facts.Answer == start.Replaceable:
 		e.message = "the data is damaged; joining with a new member ID"
+		e.damage = e.Error()
 		e.next.Name = old.Name
 		e.next.ClusterName = old.ClusterName
 		e.next.RejoinAt = s.answerAddrs
@@ -68,7 +70,7 @@ func (c *Config) discardData(e *discardError) error {
 	if !e.automatic {
 		return nil
 	}
-	if err := datadir.MarkAutomatic(c.Hooks.Files, aside, e.cluster, e.next.ID); err != nil {
+	if err := datadir.MarkAutomatic(c.Hooks.Files, aside, e.cluster, e.next.ID, e.damage); err != nil {
 		c.Logger.Warn("the old data will not be deleted automatically", "old-data", aside, "error", err)
 	}
 	return nil

@@ -53,6 +53,7 @@ func TestDamagedMemberHealsOnce(t *testing.T) {
 		c.waitVoters(0, 1, 2)
 		checkValue(t, c.nodes[2], "k", "1")
 		c.waitStatus(0, "n3: it replaced its damaged data")
+		c.waitStatus(0, ".wal is damaged at byte")
 		c.close(2)
 		c.damageLog(2)
 		c.refusesStart(2, "twice in a day")

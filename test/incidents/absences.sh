@@ -55,7 +55,7 @@ incident_majority_unmounted() {
 	stop 2 KILL && stop 3 KILL
 	for i in 2 3; do mount -t tmpfs none n$i && start $i; done
 	await prints 'next: check the mount' c doctor
-	first 'n2 .*empty directory.*n3 .*empty directory' >found
+	first 'n2 .*none in its directory.*n3 .*none in its directory' >found
 	for i in 2 3; do stop $i && umount n$i; done
 	start 2 && start 3 && recovers
 }
@@ -99,5 +99,5 @@ incident_stale_hostport() {
 incident_zeroed_identity() {
 	stop 3 KILL && shred -n 0 --zero --exact n3/data/member.json
 	replaces_data
-	grep 'member.json of the old data is unreadable' found
+	grep 'member.json is damaged' found
 }

@@ -253,7 +253,7 @@ incident_hosts_override() {
 	printf '%s\n' '127.0.0.1 localhost' '10.0.0.51 n1.corp.test' '10.0.0.52 n2.corp.test' >hosts
 	wrap overridden unshare --mount sh -c "'mount --bind hosts /etc/hosts && exec \"\$@\"'" -
 	stop 3 && CONCORD=./overridden start 3
-	finds 'n3 can connect to no other.*10.0.0.5[12]:2380' 'if the address is wrong, check its DNS and /etc/hosts'
+	finds 'n3 can connect to no other.*10.0.0.5[12], but it connects from' '/etc/hosts of n3'
 	echo '127.0.0.1 localhost' >hosts && recovers
 }
 incident_proxy_strips_auth() {

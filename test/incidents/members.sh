@@ -117,12 +117,11 @@ incident_installed_empty_settings() {
 	mv good.yaml concord.yaml && launch 3 serve --config concord.yaml && recovers
 }
 
-# Doctor calls the directory empty, and does not name the data in its subdirectory. The member needs
-# no repair, because it joins again.
+# The member needs no repair, because it joins again.
 prepare_nested_copy() { list_peers; }
 incident_nested_copy() {
 	sleep 2 && stop 3 && mv n3/data n3/old && mkdir n3/data && cp -a n3/old n3/data/data && start 3
-	finds 'n3 has started with an empty data directory' 'check that its volume is mounted'
+	finds 'n3 has started without its data.*in the subdirectory "data"' 'check its setting data-dir'
 	recovers
 	prints '^yes$' c get kept --endpoints 10.0.0.3:2379
 	diff -r n3/old n3/data/data

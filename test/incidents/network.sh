@@ -244,7 +244,7 @@ incident_ufw_limit() {
 	on 3 nft 'add table ip t; add chain ip t in { type filter hook input priority 0; }'
 	on 3 nft add rule ip t in iif eth0 tcp dport 2379 tcp flags syn limit rate over 12/minute burst 6 packets reject
 	keep http root /v1/keys/kept --connect-to ::10.0.0.3:
-	expect 'n3 runs.*client port.*connection refused' 'or a firewall rejects it.*open this port' unblock 3
+	expect 'n3 runs.*client port.*connection refused' 'next: a firewall or NAT rule rejects.*open this port' unblock 3
 }
 
 # Doctor names the failed connections. Only the command in its advice shows the tunnel.
@@ -272,6 +272,6 @@ incident_ca_same_name() {
 	CONCORD_ENDPOINTS+=,10.0.0.3:2379
 	mkdir rerun && (cd rerun && authority ca)
 	stop 3 && certify_machine 3 rerun/ca && cp rerun/ca.pem ca3.pem && start 3
-	finds 'n3 .*signed by different authorities; use certificates of one authority' certificate
+	finds 'n3 .*signed by different authorities; use certificates of one authority' 'next: compare the peer certificate'
 	certify_machine 3 ca && cp ca.pem ca3.pem && recovers
 }

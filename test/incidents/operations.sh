@@ -270,7 +270,7 @@ incident_wal_zero_block() {
 	sleep 2 && stop 3 KILL
 	dd if=/dev/zero of="${logs[0]}" bs=4096 seek=100 count=1 conv=notrunc
 	start 3
-	finds 'n3: it replaced its damaged data' 'check its disk, and then delete /'
+	finds 'n3: it replaced its damaged data.*wal is damaged at byte' 'check its disk, and then delete /'
 	sed -i '/^  next: /q' output # keeps the first finding
 	hides 'the last error in its log'
 	rm -r "$(grep -o '/run/test/.*' advice)"

@@ -47,7 +47,7 @@ func TestIdleCleanupControls(t *testing.T) {
 		cluster, id, _ := p.node.Load().Identity()
 		for aside, successor := range map[string]uint64{dataDir + ".aside-1": uint64(id) - 1, dataDir + ".aside-2": uint64(id)} {
 			must(t, disk.MkdirAll(aside))
-			must(t, datadir.MarkAutomatic(disk, aside, uint64(cluster), successor))
+			must(t, datadir.MarkAutomatic(disk, aside, uint64(cluster), successor, ""))
 		}
 		wantFinding(t, a.checkCleanup(), "the automatic copies")
 

@@ -4,6 +4,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/kv"
 )
@@ -19,6 +20,18 @@ type PeerAddrs struct {
 // They are empty if the record is missing or unreadable.
 func LastPeerAddrs(dataDir string) PeerAddrs {
 	return readHistory(filepath.Join(dataDir, datadir.DiagnosisDir)).Addrs
+}
+
+// endRefusedJoin forgets a refusal when its address joins, under any name and through any member.
+// Call it before [Record.setMembers].
+func (r *Record) endRefusedJoin(members []kv.Member) {
+	refused := r.join.Load()
+	hasJoined := func(m kv.Member) bool {
+		return r.nameOf(m.ID.String()) != m.Name && membership.SharesAddr(m, refused.member)
+	}
+	if refused != nil && slices.ContainsFunc(members, hasJoined) {
+		r.join.CompareAndSwap(refused, nil)
+	}
 }
 
 func (r *Record) setPeerAddrs(self kv.MemberID, members []kv.Member) {

@@ -36,6 +36,7 @@ type Response struct {
 	Rejections []rejection            `json:"rejections,omitempty"`
 	LastError  string                 `json:"last_error,omitempty"`
 	ListensAt  []string               `json:"listens_at,omitempty"` // for clients
+	Directory  *directory             `json:"directory,omitempty"`
 }
 
 // Serve responds to a member.
@@ -51,6 +52,7 @@ func (d *Doctor) Serve(ctx context.Context, r Request) (*Response, error) {
 	group.Wait()
 	response.History = d.since(r.Diagnosis.Since)
 	response.LastError = d.lastError()
+	response.Directory = d.directory.Load()
 	if s := d.server.Load(); s != nil {
 		response.ListensAt = s.ListenAddrs()
 	}
@@ -149,7 +151,8 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 	}
 	for i, f := range all.Findings {
 		explainRejection(&all.Findings[i], rejections)
-		all.Findings[i].Problem += describeBrokenLinks(f, o.Members, responses) + describeListeners(f, o.Members, responses)
+		all.Findings[i].Problem += describeBrokenLinks(f, o.Members, responses)
+		addOwnEvidence(&all.Findings[i], o.Members, responses)
 		d.explainMissingSpare(&all.Findings[i])
 	}
 	all.Findings = summarize(withoutRemoved(all.Findings, &o, r.Since), measured)

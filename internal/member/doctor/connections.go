@@ -113,7 +113,7 @@ func (e *ownExamination) checkDirections(peers []transport.PeerStatus, members [
 		if err == nil || name == "" {
 			continue
 		}
-		f := e.closed(kv.Member{ID: kv.MemberID(p.ID), Name: name}, "peer", err)[0]
+		f := e.closed(name, "peer", err)
 		switch reason := describeFailure(err); {
 		case reachesNone && !p.Connected:
 			f.Subject, f.Next = self, e.isolationAdvice(err)
@@ -124,6 +124,7 @@ func (e *ownExamination) checkDirections(peers []transport.PeerStatus, members [
 		case p.Connected:
 			f.Problem = fmt.Sprintf("%s runs, but %s cannot open a new connection to its peer port (%s)", name, self, reason)
 		}
+		e.compareSource(&f, kv.Member{ID: kv.MemberID(p.ID), Name: name}, err)
 		if p.Connected {
 			f.Next += "; only the established connections work, so do it before a member restarts"
 		}

@@ -63,6 +63,7 @@ type Doctor struct {
 	host        Host
 	removals    removals
 	revocations revocations
+	directory   atomic.Pointer[directory] // read once, because a response must not wait for the disk
 	// probed contains, by peer, why new connections fail; see [Doctor.watchConnections].
 	probed atomic.Pointer[map[uint64]error]
 	// timerDelay is 0 unless the process lacks CPU time. It is then the longest recent delay of a
@@ -101,6 +102,7 @@ func (d *Doctor) Run(ctx context.Context) error {
 	defer d.close(dir)
 	var group sync.WaitGroup
 	defer group.Wait()
+	group.Go(func() { d.directory.Store(inspectDirectory(d.host.Dir)) })
 	group.Go(func() { d.watchPauses(ctx) })
 	group.Go(func() { d.watchTimers(ctx) })
 	group.Go(func() { d.watchConnections(ctx) })
@@ -122,8 +124,10 @@ func (d *Doctor) Run(ctx context.Context) error {
 		})
 	}
 	for sleep(ctx, interval/2) {
-		d.setMembers(d.host.Machine.Members())
-		d.setPeerAddrs(d.host.ID, d.host.Machine.Members())
+		members := d.host.Machine.Members()
+		d.endRefusedJoin(members)
+		d.setMembers(members)
+		d.setPeerAddrs(d.host.ID, members)
 		d.noteRemovals()
 		d.revocations.observe(d.host.Machine.AuthTables(), d.host.Machine.Status().Time)
 		d.save(dir)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -90,26 +89,27 @@ func (d *Doctor) connect(ctx context.Context, addrs []string) error {
 	return failure
 }
 
-func (d *Doctor) closed(m kv.Member, port string, err error) []kv.Finding {
-	f := kv.NewFinding(port+"_port", m.Name,
-		fmt.Sprintf("%s runs, but %s cannot connect to its %s port (%s)", m.Name, d.host.Name, port, describeFailure(err)),
-		d.portAdvice(m.Name, port, err))
-	if port == "peer" && d.host.Transport != nil {
-		compareSource(&f, err, d.host.Transport.SourceOf(uint64(m.ID)))
-	}
-	return []kv.Finding{f}
+func (d *Doctor) closed(member, port string, err error) kv.Finding {
+	return kv.NewFinding(port+"_port", member,
+		fmt.Sprintf("%s runs, but %s cannot connect to its %s port (%s)", member, d.host.Name, port, describeFailure(err)),
+		d.portAdvice(member, port, err))
 }
 
-// compareSource adds that a member connects from another IP address than the one that was dialed.
+// compareSource adds that m connects from another IP address than the one that was dialed.
 // That reveals an outdated address or DNS record.
-func compareSource(f *kv.Finding, err error, source netip.Addr) {
+func (d *Doctor) compareSource(f *kv.Finding, m kv.Member, err error) {
+	if d.host.Transport == nil {
+		return
+	}
+	source := d.host.Transport.SourceOf(uint64(m.ID))
 	failure, ok := errors.AsType[*net.OpError](err)
 	if !ok || !source.IsValid() || source.IsLoopback() {
 		return
 	}
 	if dialed, ok := failure.Addr.(*net.TCPAddr); ok && dialed.AddrPort().Addr().Unmap() != source {
-		f.Problem += fmt.Sprintf("; its peer address leads to %v, but it connects from %v", dialed.IP, source)
-		f.Next = "if its IP address has changed, update its DNS record or its peer address; otherwise " + f.Next
+		f.Problem += fmt.Sprintf("; on %s, the peer address of %s leads to %v, but it connects from %v", d.host.Name, m.Name, dialed.IP, source)
+		f.Next = fmt.Sprintf("if %s is not at %v, update its DNS record, its peer address, or /etc/hosts of %s; otherwise %s",
+			m.Name, dialed.IP, d.host.Name, f.Next)
 	}
 }
 
@@ -159,7 +159,7 @@ func (p *ports) ofPresent(ctx context.Context, m kv.Member, port string, addrs .
 		return nil
 	}
 	if _, expected := p.opened.Load(port); expected && isClosedPort(err) {
-		return p.closed(m, port, err)
+		return []kv.Finding{p.closed(m.Name, port, err)}
 	}
 	return nil
 }
@@ -185,15 +185,20 @@ func (p *ports) ofClientPort(ctx context.Context, m kv.Member, members []kv.Memb
 		"restart it with a client address of its network")}
 }
 
-// describeListeners returns an addition to a finding about a client port, or "". responses has an
-// entry for each member, which can be nil.
-func describeListeners(f kv.Finding, members []kv.MemberOverview, responses []*Response) string {
-	i := slices.IndexFunc(members, func(m kv.MemberOverview) bool { return m.Label() == f.Subject })
-	isKnown := i >= 0 && responses[i] != nil && len(responses[i].ListensAt) > 0
-	if f.Kind != "client_port" || f.Ended != 0 || !isKnown {
-		return ""
+// explainListeners adds the listen addresses of m to a finding about its client port.
+func explainListeners(f *kv.Finding, m kv.Member, listensAt []string) {
+	f.Problem += "; it listens at " + strings.Join(listensAt, " and ")
+	isAdvertised := func(listener string) bool {
+		host, port, _ := net.SplitHostPort(withoutScheme(listener))
+		return slices.ContainsFunc(m.ClientAddrs, func(addr string) bool {
+			coversHost := net.ParseIP(host).IsUnspecified() || host == hostOf(addr)
+			return coversHost && strings.HasSuffix(addr, ":"+port)
+		})
 	}
-	return "; it listens at " + strings.Join(responses[i].ListensAt, " and ")
+	isRightAddress := sharesHost(m.ClientAddrs, m.PeerAddrs) && slices.ContainsFunc(listensAt, isAdvertised)
+	if isRightAddress && strings.Contains(f.Problem, "refused") {
+		f.Next = "a firewall or NAT rule rejects the connections: open this port, and check its rate limits and port mappings"
+	}
 }
 
 // hostOf returns "" for an invalid address.
@@ -241,13 +246,14 @@ func (p *ports) ofAbsent(ctx context.Context, m kv.Member) []kv.Finding {
 		return []kv.Finding{p.ofSilent(ctx, m)}
 	case p.host.Reports.HasFailed(m.ID): // a start that hangs has opened only the client port
 	case isClosedPort(err) && !p.sharesAddress(m) && p.connect(ctx, m.ClientAddrs) == nil:
-		found := p.closed(m, "peer", err)
+		f := p.closed(m.Name, "peer", err)
 		if !p.leads() { // no majority confirms the links of this member, so it can itself be the cause
-			found[0].Kind = "link"
-			found[0].Subject = p.host.Name
-			found[0].Next = "check the firewall and the link between them"
+			f.Kind = "link"
+			f.Subject = p.host.Name
+			f.Next = "check the firewall and the link between them"
 		}
-		return found
+		p.compareSource(&f, m, err)
+		return []kv.Finding{f}
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package lifecycle
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/concord-kv/concord/internal/storage/datadir"
@@ -38,7 +39,7 @@ func (h *Healing) Report(ctx context.Context) error {
 
 // healedCondition reads the cause of the healing from the old data. It returns nil if that is gone.
 func (h *Healing) healedCondition(id memberfile.File) *kv.Condition {
-	aside := datadir.LatestCopy(h.host.Files, h.host.Dir, id.ID)
+	aside, damage := datadir.LatestCopy(h.host.Files, h.host.Dir, id.ID)
 	if aside == "" {
 		return nil
 	}
@@ -47,11 +48,12 @@ func (h *Healing) healedCondition(id memberfile.File) *kv.Condition {
 		Name: "healed", Minor: true,
 		Reason: "it replaced its damaged data by a new copy at " + at, Next: "check its disk, and then delete " + aside,
 	}
-	if old, err := memberfile.Load(h.host.Files, aside); err != nil {
-		c.Reason += "; " + memberfile.Name + " of the old data is unreadable"
-	} else if old.LogLost {
+	if old, err := memberfile.Load(h.host.Files, aside); err == nil && old.LogLost {
 		c.Reason = "its data was older than what it had acknowledged, as after a restored disk image; it took a new copy at " + at
 		c.Next = "start no member from an old image; if nobody did, check the write cache of its disk; then delete " + aside
+	} else if damage != "" {
+		cause, _, _ := strings.Cut(damage, "; ") // its advice is outdated
+		c.Reason += " (" + cause + ")"
 	}
 	return c
 }

@@ -40,7 +40,7 @@ func Discard(fsys vfs.FS, dir string, next memberfile.File) (aside string, err e
 	return Replace(fsys, dir)
 }
 
-// markPrefix starts the name of the empty file with which [MarkAutomatic] marks a discarded data
+// markPrefix starts the name of the file with which [MarkAutomatic] marks a discarded data
 // directory. The rest of the name consists of the cluster ID and the member's new ID.
 const markPrefix = "superseded-"
 
@@ -50,11 +50,14 @@ func markOf(cluster, successor uint64) string {
 
 // MarkAutomatic marks an old data directory as discarded automatically, rather than by an operator.
 // A member may delete old data only if it has this mark. The parameter successor is the member's
-// new ID.
-func MarkAutomatic(fsys vfs.FS, aside string, cluster, successor uint64) error {
+// new ID. damage says what was wrong with the data, and can be empty.
+func MarkAutomatic(fsys vfs.FS, aside string, cluster, successor uint64, damage string) error {
 	f, err := fsys.OpenFile(filepath.Join(aside, markOf(cluster, successor)), os.O_RDWR|os.O_CREATE)
 	if err != nil {
 		return err
+	}
+	if _, err := f.WriteAt([]byte(damage), 0); err == nil {
+		_ = f.Sync() // the mark is valid without its text
 	}
 	return errors.Join(f.Close(), fsys.SyncDir(aside))
 }
@@ -86,18 +89,20 @@ func OlderCopies(fsys vfs.FS, dir string, cluster, member uint64) (older []strin
 }
 
 // LatestCopy returns the directory with the data that the member discarded automatically when it
-// got its current ID, or "".
-func LatestCopy(fsys vfs.FS, dir string, member uint64) string {
+// got its current ID, or "". It also returns the damage from [MarkAutomatic], if that is readable.
+func LatestCopy(fsys vfs.FS, dir string, member uint64) (path, damage string) {
 	// The cluster ID in the mark is 0 if the member had lost its identity.
 	isOwnMark := func(name string) bool {
 		return strings.HasPrefix(name, markPrefix) && strings.HasSuffix(name, fmt.Sprintf("-%016x", member))
 	}
 	for _, aside := range copiesOf(fsys, dir) {
-		if names, _ := fsys.ReadDir(aside); slices.ContainsFunc(names, isOwnMark) {
-			return aside
+		names, _ := fsys.ReadDir(aside)
+		if i := slices.IndexFunc(names, isOwnMark); i >= 0 {
+			text, _ := vfs.ReadFile(fsys, filepath.Join(aside, names[i]))
+			return aside, string(text)
 		}
 	}
-	return ""
+	return "", ""
 }
 
 // copiesOf returns the directories with old data of the data directory, such as DIR.aside-1; see

@@ -81,7 +81,7 @@ func TestInterruptedRemoveCopy(t *testing.T) {
 	crashpoint.Each(t, 8, func(t *testing.T, disk *crashpoint.Disk) {
 		for aside, successor := range map[string]uint64{older: member - 1, newest: member} {
 			writeFiles(t, disk, aside, "wal/1.wal", "snap/1.snap", memberfile.Name)
-			must(t, MarkAutomatic(disk, aside, cluster, successor))
+			must(t, MarkAutomatic(disk, aside, cluster, successor, ""))
 		}
 		disk.Interrupt(func() { _ = RemoveCopy(disk, older) })
 		for _, aside := range OlderCopies(disk, dir, cluster, member) {
@@ -108,7 +108,7 @@ func TestOlderCopies(t *testing.T) {
 	copyWith := func(path string, cluster, successor uint64, names ...string) string {
 		writeFiles(t, fsys, path, append(names, "wal/1.wal")...)
 		if successor != 0 {
-			must(t, MarkAutomatic(fsys, path, cluster, successor))
+			must(t, MarkAutomatic(fsys, path, cluster, successor, ""))
 		}
 		return path
 	}
