@@ -79,8 +79,15 @@ func storageFault(text string) (cause, next string) {
 		return "the storage of the backups refuses large uploads", "raise the limit for requests in the storage or in its proxy" + resume
 	case says("HTTP response to HTTPS client"):
 		return "the storage of the backups does not use TLS", "correct backup-s3-endpoint of every member, or turn on TLS in the storage"
-	case says("not an S3 listing", "Last-Modified time format is invalid", "XML syntax error"):
-		return "the storage of the backups does not answer like S3", "let backup-s3-endpoint lead to the S3 API, and not to a web page"
+	case says(" redirects to "):
+		return "the storage of the backups redirects the requests",
+			"remove the redirect, or, if its target is your S3 server, set backup-s3-endpoint of every member to it"
+	case says("not an S3 listing", "without an S3 error", "Last-Modified time format is invalid", "XML syntax error"):
+		return "the storage of the backups does not answer like S3",
+			"let backup-s3-endpoint lead to the S3 API, and not to a web page; behind a proxy, check its routes, its limits, and that S3 runs"
+	case says("virtual host", "virtual-host", "VirtualHost", "PathStyle", "path-style", "SecondLevelDomainForbidden"):
+		return "the storage of the backups demands virtual-hosted addresses",
+			"no setting selects them: allow path-style requests in the storage, or choose another destination for the backups"
 	case says("x509: "):
 		return "the members reject the certificate of the storage of the backups", "renew it, or give every member its CA with backup-s3-ca"
 	}

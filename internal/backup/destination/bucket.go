@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"net/url"
 	"os"
 	"strings"
@@ -68,7 +67,7 @@ func openBucket(path string, o Options) (*bucket, error) {
 	b.credentials = &credentialSource{file: o.CredentialsFile, region: region, transport: transport}
 	b.core, err = minio.NewCore(endpoint.Host, &minio.Options{
 		Creds: credentials.New(b.credentials), Secure: endpoint.Scheme == "https", Region: region, MaxRetries: attempts,
-		Transport: listingGuard{transport},
+		Transport: responseGuard{transport},
 	})
 	if err == nil && configured != "" { // the client would replace a name of AWS with its dual-stack name, which a firewall may block
 		b.core.SetS3EnableDualstack(strings.Contains(endpoint.Host, ".dualstack."))
@@ -106,17 +105,12 @@ func (b *bucket) explain(err error) error {
 	if err == nil {
 		return nil
 	}
-	if errors.Is(err, errNoListing) {
-		return errNoListing // without the long URL
+	if foreign, ok := errors.AsType[foreignResponse](err); ok {
+		err = foreign // without the long URL
 	}
 	text := err.Error()
 	if response, ok := errors.AsType[minio.ErrorResponse](err); ok {
 		text = fmt.Sprintf("%s (%s, HTTP status %d)", text, response.Code, response.StatusCode)
-		// The S3 client invents the code AccessDenied for any body that it cannot parse.
-		isOfS3 := response.XMLName.Local != "" || response.RequestID != ""
-		if response.StatusCode == http.StatusForbidden && !isOfS3 {
-			text = "HTTP status 403 without an S3 error or request ID"
-		}
 	}
 	text = strings.Join(strings.Fields(b.credentials.redact(text)), " ")
 	return errors.New(strings.ToValidUTF8(text[:min(len(text), maxErrorBytes)], ""))

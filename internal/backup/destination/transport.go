@@ -1,17 +1,13 @@
 package destination
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"os"
-	"regexp"
 	"time"
 
 	"github.com/concord-kv/concord/internal/sys/httpproxy"
@@ -71,29 +67,4 @@ func (c stallConn) Read(p []byte) (int, error) {
 func (c stallConn) Write(p []byte) (int, error) {
 	_ = c.SetDeadline(time.Now().Add(c.timeout)) // Write reports a closed connection
 	return c.Conn.Write(p)
-}
-
-var errNoListing = errors.New("the response is a web page or other text, not an S3 listing")
-
-// listingElement is lenient, because S3 servers differ in the root element and in the content type.
-var listingElement = regexp.MustCompile(`<([\w-]+:)?(List|Contents|IsTruncated|KeyCount)`)
-
-// listingGuard rejects other documents, which the S3 client would take as an empty listing.
-type listingGuard struct{ http.RoundTripper }
-
-func (g listingGuard) RoundTrip(r *http.Request) (*http.Response, error) {
-	response, err := g.RoundTripper.RoundTrip(r)
-	if err != nil || response.StatusCode != http.StatusOK || !r.URL.Query().Has("list-type") {
-		return response, err
-	}
-	defer response.Body.Close()
-	page, err := io.ReadAll(io.LimitReader(response.Body, 64<<20)) // a page has 1,000 names
-	if err != nil {
-		return nil, err
-	}
-	if !listingElement.Match(page) {
-		return nil, errNoListing
-	}
-	response.Body = io.NopCloser(bytes.NewReader(page))
-	return response, nil
 }
