@@ -164,6 +164,7 @@ func (s *Server) addService(r *response, name, tag, domain string) (exists bool)
 	}
 	set := s.indexes.records(service, tag)
 	r.noEndpoints = len(set.targets) == 0
+	r.unknownTag = set.unknownTag
 	r.addRecords(set, domain)
 	return true
 }

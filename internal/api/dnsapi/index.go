@@ -23,6 +23,8 @@ type target struct {
 type recordSet struct {
 	v4, v6  []netip.Addr
 	targets []target
+	// unknownTag is true if the set is empty only because no endpoint has the requested tag.
+	unknownTag bool
 }
 
 // newRecordSet returns the records of the endpoints. Endpoints with an invalid host name are
@@ -69,6 +71,8 @@ type index struct {
 	// tagged maps a lower-case tag to the indexes of the endpoints that have this tag. The map is
 	// built when the first query with a tag arrives.
 	tagged map[string][]int
+	// parents has "2" for the tag "v1.2", because a resolver can ask for that first (RFC 9156).
+	parents map[string]bool
 	// sets maps a tag to its records. The empty tag selects all endpoints.
 	sets map[string]*recordSet
 }
@@ -83,7 +87,8 @@ func (x *index) records(tag string) *recordSet {
 	if tag != "" {
 		endpoints = x.withTag(tag)
 		if endpoints == nil {
-			return &recordSet{} // not stored, because clients can send any number of unknown tags
+			// The set is not stored, because clients can send any number of unknown tags.
+			return &recordSet{unknownTag: len(x.endpoints) > 0 && !x.parents[tag]}
 		}
 	}
 	x.sets[tag] = newRecordSet(endpoints)
@@ -92,11 +97,15 @@ func (x *index) records(tag string) *recordSet {
 
 func (x *index) withTag(tag string) (endpoints []Endpoint) {
 	if x.tagged == nil {
-		x.tagged = make(map[string][]int)
+		x.tagged, x.parents = make(map[string][]int), make(map[string]bool)
 		for i, e := range x.endpoints {
 			for _, tag := range e.Tags {
 				tag = lowerASCII(tag)
 				x.tagged[tag] = append(x.tagged[tag], i)
+				for strings.Contains(tag, ".") {
+					_, tag, _ = strings.Cut(tag, ".")
+					x.parents[tag] = true
+				}
 			}
 		}
 	}

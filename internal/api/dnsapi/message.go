@@ -104,6 +104,7 @@ type response struct {
 	currentOnly bool
 	// noEndpoints is true if the queried service has no healthy instance that matches the query.
 	noEndpoints bool
+	unknownTag  bool // see [recordSet]
 	// explanation is the text of the Extended DNS Error, also for a client without EDNS0.
 	explanation string
 	// limit is the maximum size of the response in bytes. size is an upper bound for the current

@@ -30,14 +30,17 @@ func (s *Server) countRefusal(client netip.Addr, question, reason, cause, next s
 // countError counts a response unless it is normal for a healthy client. Only the detail repeats
 // the question, which can name a service.
 func (s *Server) countError(client netip.Addr, r *response) {
-	if r.Rcode == dns.RcodeSuccess {
+	if r.Rcode == dns.RcodeSuccess && !r.unknownTag {
 		return
 	}
 	code := dns.RcodeToString[r.Rcode]
 	switch {
 	case strings.HasSuffix(lowerASCII(r.name), ".arpa."): // an unknown address
+	case r.Rcode == dns.RcodeSuccess:
+		s.countRefusal(client, r.name, "EMPTY", "the answers are empty, because no healthy instance of the service has the tag in the name",
+			"correct the name in the client, or register an instance with this tag; 'concord service ls' shows the tags")
 	case r.Rcode == dns.RcodeNameError:
-		s.countRefusal(client, r.name, code, "their names do not exist (NXDOMAIN): the service, tag or datacenter is unknown",
+		s.countRefusal(client, r.name, code, "their names do not exist (NXDOMAIN): the service or datacenter is unknown",
 			"ignore this if the client only tries its search suffixes; otherwise compare its names with 'concord service ls' and --dns-datacenter")
 	case r.Rcode == dns.RcodeRefused && r.name != "":
 		s.countRefusal(client, r.name, code, "their names are outside the served domains ("+strings.Join(s.cfg.Domains, ", ")+")",
