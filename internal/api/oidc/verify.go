@@ -43,7 +43,8 @@ func (s *Service) verify(ctx context.Context, issuers []trust.Issuer, text strin
 	if wrong, ok := errors.AsType[*jose.ErrUnexpectedSignatureAlgorithm](err); ok {
 		return nil, refuse("the JWT has the algorithm %.20q, which is not one of %v", wrong.Got, algorithms)
 	} else if err != nil {
-		return nil, refuse("the text is not a complete, signed JWT")
+		return nil, refuseWithAdvice("let the program send only the signed JWT of its issuer, such as an ID token",
+			"the text is not a complete, signed JWT: %s", faultOfForm(text, err))
 	}
 	candidates := slices.DeleteFunc(slices.Clone(issuers), func(i trust.Issuer) bool {
 		return i.URL != standard.Issuer || !standard.Audience.Contains(i.Audience)
@@ -78,6 +79,23 @@ func (s *Service) verify(ctx context.Context, issuers []trust.Issuer, text strin
 		return nil, refuseWithAdvice(clockAdvice, "the JWT is not valid yet; the clock of the member shows %s", utc(now))
 	}
 	return id, nil
+}
+
+// faultOfForm explains an error of [parse], whose own message can quote the text.
+func faultOfForm(text string, err error) string {
+	switch parts := strings.Count(text, ".") + 1; {
+	case text == "":
+		return "it is empty"
+	case errors.Is(err, jwt.ErrUnmarshalNumericDate):
+		return "the claim exp, nbf or iat is not a number"
+	case strings.ContainsAny(text, `"' `):
+		return "it contains a quote or a space, as in JSON or after Bearer"
+	case parts == 5:
+		return "it has the five parts of an encrypted token (JWE)"
+	case parts != 3:
+		return fmt.Sprintf("it has %d instead of 3 parts, like an opaque, encoded or truncated token", parts)
+	}
+	return "a part is not valid base64url or JSON, or a standard claim has the wrong type"
 }
 
 func utc(t time.Time) string { return t.UTC().Format(time.RFC3339) }
