@@ -149,7 +149,9 @@ var warningRules = []*warningRule{
 	},
 	{
 		messages: []string{"failed to export traces or metrics"},
-		kind:     "exporter", shown: "error", lasts: untilRepeated, next: "check the collector, and its address in the settings of the member",
+		kind:     "exporter", shown: "error", lasts: untilRepeated,
+		next: "check that the collector runs, and that trace-endpoint and trace-protocol, or metrics-endpoint and metrics-protocol, fit it: " +
+			"usually grpc for port 4317, http for port 4318, and https:// only with TLS",
 	},
 	{
 		messages: []string{"ignored a process that does not belong to this cluster"},
