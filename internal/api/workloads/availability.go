@@ -17,7 +17,8 @@ const serviceMemory = 5 * time.Minute
 type availability struct {
 	lost       time.Time // since when an instance is down or none is healthy, or zero
 	recoveries []time.Time
-	hasFailed  bool // the kind "service" has already reported this loss
+	hasFailed  bool   // the kind "service" has already reported this loss
+	detail     string // of the latest loss
 }
 
 // unavailable finds the services that clients cannot use, or often could not use, although no
@@ -49,9 +50,11 @@ func (e *Examiner) unavailable(services []service.Service) (found findings) {
 		case isLost:
 			found.add("service_gone", name, key, next+"if it is needed, run 'concord service enable', or register it again",
 				"the service %s has no usable instance: %d disabled, %d invalid", name, len(s.Instances)+len(s.Stopped), len(s.Invalid))
+			found.setDetail("%s", a.detail)
 		case len(a.recoveries) >= minRecoveries:
 			found.add("service_gone", name, key, next+"check their health checks, TTLs and restarts",
 				"the service %s is flapping: it has lost and regained instances %d times in %v", name, len(a.recoveries), serviceMemory)
+			found.setDetail("%s", a.detail)
 		}
 	}
 	return found
@@ -59,12 +62,13 @@ func (e *Examiner) unavailable(services []service.Service) (found findings) {
 
 func (a *availability) update(s service.Service) {
 	a.recoveries = slices.DeleteFunc(a.recoveries, func(t time.Time) bool { return time.Since(t) > serviceMemory })
-	problem, _ := serviceProblem(s)
+	problem, detail := serviceProblem(s)
 	hasFailed := problem != ""
 	if hasFailed || len(s.Healthy()) == 0 {
+		a.detail = cmp.Or(detail, invalidDetail(s))
 		a.lost = cmp.Or(a.lost, time.Now())
 		a.hasFailed = a.hasFailed || hasFailed
 	} else if !a.lost.IsZero() {
-		*a = availability{recoveries: append(a.recoveries, time.Now())}
+		*a = availability{recoveries: append(a.recoveries, time.Now()), detail: a.detail}
 	}
 }

@@ -277,3 +277,35 @@ func TestAgesEndWithLeadership(t *testing.T) {
 		s.want(longWait, "no result")
 	})
 }
+
+func TestFlappingServiceKeepsItsReason(t *testing.T) {
+	inScene(t, func(_ context.Context, s *scene) {
+		for range 3 {
+			s.setHealth("down", shop.InstanceKey())
+			s.want(0, "instances down")
+			s.setHealth("up", shop.InstanceKey())
+			s.want(0, "")
+		}
+		s.want(0, "flapping.*detail: .*CANARY")
+	})
+}
+
+func TestOnlyInstanceIsInvalid(t *testing.T) {
+	inScene(t, func(_ context.Context, s *scene) {
+		s.put(string(shop.InstanceKey()), `{"address":"192.0.2.1","port":"http"}`)
+		s.want(0, nothing)
+		s.want(shortWait, "no usable instance.*detail: .*shop")
+	})
+}
+
+func TestStartErrorConcernsOnlyEarlierJobs(t *testing.T) {
+	inScene(t, func(ctx context.Context, s *scene) {
+		s.put("mails/dead/0000000000000000-start-0/reason", "CANARY")
+		s.check(coord.NewQueue(s.Node, "mails").Add(ctx, nil))
+		s.want(0, nothing)
+		s.want(shortWait, nothing)
+		s.put("mails/dead/0000000000000000-start-0/reason", "CANARY")
+		s.want(0, nothing)
+		s.want(shortWait, "cannot start its program.*detail: CANARY")
+	})
+}

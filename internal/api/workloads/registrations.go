@@ -2,6 +2,7 @@ package workloads
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"slices"
 	"strings"
@@ -24,12 +25,19 @@ func (e *examination) checkRegistrations(s service.Service, isOnSeveralMachines 
 	case len(s.Invalid) > 0 && len(healthy) > 0:
 		e.add("service_gone", s.Name, key, next+"correct or delete its key",
 			"the service %s has an invalid registration, which clients do not receive", s.Name)
-		e.setDetail("%q: %s", s.Invalid[0].Key, s.Invalid[0].Reason)
+		e.setDetail("%s", invalidDetail(s))
 	case loopback >= 0 && isOnSeveralMachines():
 		e.add("service_gone", s.Name, key, next+"register it with an address that its clients can reach",
 			"the instance %s of the service %s has a loopback address, which other machines cannot reach", healthy[loopback].ID, s.Name)
 		e.setDetail("%s", instanceDetail(healthy[loopback]))
 	}
+}
+
+func invalidDetail(s service.Service) string {
+	if len(s.Invalid) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%q: %s", s.Invalid[0].Key, s.Invalid[0].Reason)
 }
 
 func (e *examination) isOnSeveralMachines(ctx context.Context) bool {
