@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/daemon/process"
@@ -58,6 +59,29 @@ func (s Settings) ReportFailedStart(ctx context.Context, err error) {
 	}
 	member.ReportFailedStart(member.WithRelease(ctx, os.Getenv(process.ReleaseVariable)), cfg, cause)
 }
+
+// ReportIfStartHangs reports a failed start unless done is called soon. config is the settings
+// file, if the start has yet to read it.
+func (s Settings) ReportIfStartHangs(ctx context.Context, config string) (done func() bool) {
+	const limit = 10 * time.Second
+	return time.AfterFunc(limit, func() {
+		cause := "it has hung for " + limit.String() + " before it listens"
+		err := context.DeadlineExceeded
+		values := s.values()
+		values["config"] = config
+		for _, name := range slices.Sorted(maps.Keys(values)) {
+			if namesFile.MatchString(name) && startnote.Blocks(values[name]) {
+				cause += "; its setting " + name + " names a pipe, or a file that does not respond"
+				if name == "secret-file" || strings.HasPrefix(name, "peer-tls") {
+					err = member.MarkReported(err) // a report would take the key from the pipe
+				}
+			}
+		}
+		s.ReportFailedStart(ctx, WithPublicCause(err, cause))
+	}).Stop
+}
+
+var namesFile = regexp.MustCompile(`^config$|-(file|dir|cert|key|ca)$`)
 
 // latestSecretFile returns the secret file of the last key rotation, or else the configured one.
 // Unlike openKeys, it writes nothing, because a running process may own the files.
@@ -154,7 +178,9 @@ var likeSettingName = regexp.MustCompile(`^(` + strings.Join([]string{
 	`experimental-[-a-z]{1,50}`,
 }, "|") + `)$`)
 
-func (s *Settings) publicCause(err error) string {
+func (s *Settings) publicCause(err error) string { return PublicCause(err, s.values()) }
+
+func (s *Settings) values() map[string]string {
 	values := map[string]string{}
 	eachSetting(s, func(name, _ string, field reflect.Value) {
 		switch value := field.Interface().(type) {
@@ -166,7 +192,7 @@ func (s *Settings) publicCause(err error) string {
 			values[name] = ""
 		}
 	})
-	return PublicCause(err, values)
+	return values
 }
 
 // PublicCause describes err without a secret, which the message itself can quote.

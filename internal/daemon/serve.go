@@ -29,6 +29,8 @@ type ServeOptions struct {
 
 // Serve runs a member with the settings s until ctx ends or the member stops.
 func Serve(ctx context.Context, s Settings, opts ServeOptions) error {
+	hasReadFiles := s.ReportIfStartHangs(ctx, "")
+	defer hasReadFiles()
 	if err := s.Check(); err != nil {
 		return err
 	}
@@ -42,6 +44,7 @@ func Serve(ctx context.Context, s Settings, opts ServeOptions) error {
 	if err := p.prepare(&s); err != nil {
 		return err
 	}
+	hasReadFiles()
 	if opts.ReloadOnHangup {
 		p.systemd.Reload = func() error { return s.reload(level) }
 	}

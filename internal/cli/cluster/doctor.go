@@ -82,14 +82,14 @@ func (o *doctorOptions) run(ctx context.Context, env *cmdutil.Env) error {
 	addFailedStart(d.Findings, startnote.Latest())
 	showsFindings := !o.Files && !o.events && !o.slow && !o.Keys
 	if showsFindings { // an archive must have no details
-		addLastOutput(ctx, d.Findings)
+		addLocalEvidence(ctx, d.Findings)
 	}
 	switch {
 	case errors.Is(err, client.ErrUnreachable):
 		if showsFindings && env.Format != "json" {
-			printLastOutput(ctx, env.Out)
+			return explainUnreachable(ctx, err, env.Out)
 		}
-		return explainUnreachable(err)
+		return explainUnreachable(ctx, err, io.Discard)
 	case err != nil:
 		return err
 	case o.Files:

@@ -32,15 +32,11 @@ func describeFailedStart(n startnote.Note) string {
 	return quote.OneLine(fmt.Sprintf("; on this machine, %s failed to start %s ago: %s", name, kv.FormatDuration(age), n.Cause))
 }
 
-func describeOutput(o startnote.Output) string {
-	return fmt.Sprintf("on this machine, the log of %s in %s ends with: %s", o.Member, o.Source, o.Text)
-}
-
 // absenceOf returns the first current finding that a stopped member can explain, or nil. An empty
 // name stands for any member.
 func absenceOf(findings []kv.Finding, member string) *kv.Finding {
 	for i, f := range findings {
-		isAbsent := slices.Contains([]string{"member_down", "member_failed", "learner"}, f.Kind)
+		isAbsent := slices.Contains([]string{"member_down", "member_failed", "learner", "crash", "restarts", "unresponsive", "peer_port"}, f.Kind)
 		isAboutMember := isAbsent && cmp.Or(member, f.Subject) == f.Subject
 		canExplain := isAboutMember || f.Kind == "no_majority"
 		if f.Ended == 0 && canExplain {
@@ -62,31 +58,42 @@ func addFailedStart(findings []kv.Finding, n startnote.Note) {
 	}
 }
 
-// addLastOutput adds the last output of an absent member on this machine as a detail.
-func addLastOutput(ctx context.Context, findings []kv.Finding) {
-	last := startnote.LastOutput(ctx, func(member string) bool { return absenceOf(findings, member) != nil })
-	if last.Text == "" {
-		return
-	}
-	f := absenceOf(findings, last.Member)
-	f.Detail = describeOutput(last)
-	if hasCause := f.Kind == "member_failed" || strings.HasPrefix(f.Next, failedStartAdvice); !hasCause {
-		f.Next = "if the detail shows a cause, remove it; " + f.Next
+// addLocalEvidence adds what this machine knows to the first finding that it can explain.
+func addLocalEvidence(ctx context.Context, findings []kv.Finding) {
+	e := startnote.Examine(ctx, func(member string) bool { return absenceOf(findings, member) != nil })
+	if e.Member != "" {
+		addEvidence(absenceOf(findings, e.Member), e)
 	}
 }
 
-// printLastOutput replaces [addLastOutput] if no member responds. The output can contain values,
-// so it is no part of the error.
-func printLastOutput(ctx context.Context, w io.Writer) {
-	if last := startnote.LastOutput(ctx, func(string) bool { return true }); last.Text != "" {
-		fmt.Fprintln(w, "detail:", quote.OneLine(describeOutput(last)))
+func addEvidence(f *kv.Finding, e startnote.Evidence) {
+	if e.State != "" {
+		f.Problem += "; on this machine, " + e.State
+	}
+	hasCause := f.Kind == "member_failed" || strings.HasPrefix(f.Next, failedStartAdvice)
+	if e.Next != "" && hasCause {
+		f.Next += "; for the start, " + e.Next
+	} else if e.Next != "" {
+		f.Next = e.Next + "; otherwise " + f.Next
+	}
+	if len(e.Details) > 0 {
+		f.Detail = "on this machine, " + strings.Join(e.Details, "; ")
+		if !hasCause {
+			f.Next = "if the detail shows a cause, remove it; " + f.Next
+		}
 	}
 }
 
-// explainUnreachable adds a failed start on this machine to the error that no member responds.
-func explainUnreachable(err error) error {
-	if text := describeFailedStart(startnote.Latest()); text != "" {
-		return kv.WithNextStep(fmt.Errorf("%w%s", err, text), failedStartAdvice+"; otherwise "+unreachableAdvice)
+// explainUnreachable adds what this machine knows to the error that no member responds. A detail
+// can contain values, so it goes to details and is no part of the error.
+func explainUnreachable(ctx context.Context, err error, details io.Writer) error {
+	f := kv.Finding{Problem: describeFailedStart(startnote.Latest()), Next: unreachableAdvice}
+	if f.Problem != "" {
+		f.Next = failedStartAdvice + "; otherwise " + f.Next
 	}
-	return kv.WithNextStep(err, unreachableAdvice)
+	addEvidence(&f, startnote.Examine(ctx, func(string) bool { return true }))
+	if f.Detail != "" {
+		fmt.Fprintln(details, "detail:", quote.OneLine(f.Detail))
+	}
+	return kv.WithNextStep(fmt.Errorf("%w%s", err, quote.OneLine(f.Problem)), f.Next)
 }

@@ -27,7 +27,11 @@ func ReportInvalidArgs(ctx context.Context, args []string, err error) {
 	flags.ParseErrorsAllowlist.UnknownFlags = true
 	s.AddFlags(flags)
 	config := flags.String("config", os.Getenv(envvar.Config), "")
+	previous := "serve"                                                // a stray argument can be a secret, so only its place is public
 	_ = flags.ParseAll(args, func(f *pflag.Flag, value string) error { // err is the error to report
+		if flags.NArg() <= 1 {
+			previous = "--" + f.Name
+		}
 		if flags.Set(f.Name, value) != nil {
 			err = daemon.WithInvalidSetting(err, f.Name)
 		}
@@ -36,7 +40,7 @@ func ReportInvalidArgs(ctx context.Context, args []string, err error) {
 	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {
 		err = daemon.WithUnknownName(err, unknown.GetSpecifiedName())
 	} else if flags.NArg() > 1 { // the first is the name of the command
-		err = daemon.WithPublicCause(err, "its command line has an argument that belongs to no flag")
+		err = daemon.WithPublicCause(err, "its command line has an argument that belongs to no flag, after "+previous)
 	}
 	_ = s.Load(flags, *config)
 	s.ReportFailedStart(ctx, err)

@@ -52,7 +52,10 @@ func NewServeCommand(std cmdutil.Streams) *cobra.Command {
 			}
 			err = member.MarkReported(err)
 		}()
-		if err := s.Load(cmd.Flags(), config); err != nil {
+		done := s.ReportIfStartHangs(cmd.Context(), config)
+		err = s.Load(cmd.Flags(), config)
+		done()
+		if err != nil {
 			return err
 		}
 		if err := flagvalue.Check(flags, std.Err); err != nil { // check again, now with the values from the environment and the file

@@ -89,6 +89,17 @@ func openRegular(path string) (*os.File, fs.FileInfo, error) {
 	return f, named, nil
 }
 
+// Blocks reports whether path is a pipe, or cannot be opened in time. It takes no data from a pipe.
+func Blocks(path string) bool {
+	return !within(fileTimeout, func() bool {
+		if f, _, err := openRegular(path); err == nil {
+			_ = f.Close()
+		}
+		info, err := os.Stat(path)
+		return err != nil || info.Mode()&fs.ModeNamedPipe == 0
+	})
+}
+
 // within returns the result of f, or the zero value after the timeout. f then keeps running.
 func within[T any](timeout time.Duration, f func() T) (result T) {
 	done := make(chan T, 1)

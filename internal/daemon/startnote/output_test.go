@@ -26,7 +26,8 @@ func TestLastMessages(t *testing.T) {
 		exampleCrash + `{"msg":"a"}`:         "",
 		"concord join sk_concord_join_a\n":   "",
 		strings.Repeat(restart, 9):           "bad",
-		"1\n2\n3\n4\n5\n6\n":                 "2 | 3 | 4 | 5 | 6",
+		"concord.service: old\nStarting it\ntoken\nconcord.service: timeout\ntime=1\n": "concord.service: timeout",
+		"1\n2\n3\n4\n5\n6\n": "2 | 3 | 4 | 5 | 6",
 	} {
 		if got := lastMessages(log); got != want {
 			t.Errorf("%q: got %q, want %q", log, got, want)

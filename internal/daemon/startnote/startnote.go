@@ -34,7 +34,7 @@ func Write(member, dataDir, cause string) {
 }
 
 // Succeed deletes the note of this user, unless it is about another member. It also saves where
-// this process logs, for [LastOutput]. It blocks if the home directory hangs.
+// this process logs, for [Examine]. It blocks if the home directory hangs.
 func Succeed(member string) {
 	if read[Note](ownPath(noteName)).MayConcern(member) {
 		_ = os.Remove(ownPath(noteName))

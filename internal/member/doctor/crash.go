@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/concord-kv/concord/internal/storage/datadir"
+	"github.com/concord-kv/concord/internal/sys/resources"
 )
 
 // processName is a file in the diagnosis directory that a clean stop removes. Its first line is a
@@ -33,14 +34,17 @@ var unknownCrash = Crash{
 // machineState contains what Linux reveals about reboots and the OOM killer. The counter is that of
 // the machine, because a restarted container or service gets a new cgroup.
 type machineState struct {
-	oomKills int64
-	bootID   string
+	oomKills   int64
+	bootID     string
+	cpuSeconds int64 // the limit of the process, or 0
 }
 
 func readMachineState(root fs.FS) machineState {
 	bootID, _ := fs.ReadFile(root, "proc/sys/kernel/random/boot_id") // only on Linux
 	counters, _ := fs.ReadFile(root, "proc/vmstat")
-	return machineState{oomKills: counterIn(string(counters), "oom_kill"), bootID: strings.TrimSpace(string(bootID))}
+	return machineState{
+		oomKills: counterIn(string(counters), "oom_kill"), bootID: strings.TrimSpace(string(bootID)), cpuSeconds: resources.CPUSeconds(root),
+	}
 }
 
 // WatchProcess returns the crash of the previous process with this data directory, or nil. Until
@@ -62,7 +66,7 @@ func (r *Record) WatchProcess(dataDir string, shared bool) (previous *Crash, end
 		return previous, func(error) {}
 	}
 	if f, err := dir.OpenFile(processName, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600); err == nil {
-		fmt.Fprintln(f, machine.oomKills, machine.bootID)
+		fmt.Fprintln(f, machine.oomKills, machine.bootID, machine.cpuSeconds)
 		if !shared {
 			_ = debug.SetCrashOutput(f, debug.CrashOptions{})
 		}
@@ -93,11 +97,11 @@ func explainCrash(text string, now machineState, shared bool) Crash {
 	}
 	header, output, _ := strings.Cut(text, "\n")
 	var before machineState
-	_, err := fmt.Sscan(header, &before.oomKills, &before.bootID)
+	fields, _ := fmt.Sscan(header, &before.oomKills, &before.bootID, &before.cpuSeconds) // older versions write two
 	switch {
 	case output != "":
 		return explainOutput(output)
-	case err != nil || now.bootID == "":
+	case fields < 2 || now.bootID == "":
 		return unknownCrash
 	case before.bootID != now.bootID:
 		return Crash{
@@ -108,6 +112,11 @@ func explainCrash(text string, now machineState, shared bool) Crash {
 		return Crash{
 			Cause: "its previous process ended without a clean stop, and the kernel has killed a process that was out of memory",
 			Next:  "if the kernel's log names this member, " + memoryAdvice + "; otherwise find what sends SIGKILL",
+		}
+	case before.cpuSeconds > 0:
+		return Crash{
+			Cause: fmt.Sprintf("its previous process was probably killed, and had a limit of %ds of CPU time", before.cpuSeconds),
+			Next:  "remove this limit (LimitCPU or ulimit -t); otherwise find what sends SIGKILL",
 		}
 	case shared:
 		return unknownCrash

@@ -12,6 +12,7 @@ func TestCrashIsExplainedWithoutItsMessage(t *testing.T) {
 		"":                         unknownCrash.Cause,
 		"3 boot\n":                 "probably killed",
 		"failure: file too large":  "failed: file too large",
+		"3 boot 60\n":              "60s of CPU time",
 		"2 boot\n":                 "out of memory",
 		"0 other\n":                "rebooted",
 		"2 boot\npanic: CANARY\n":  "a panic",

@@ -1,0 +1,16 @@
+# shellcheck shell=bash
+# The incidents of the script run in which a start hangs, or the supervisor causes the fault.
+# shellcheck disable=SC2154 # the script run sets pids
+
+incident_hung_token_file() {
+	sleep 2 && stop 3 && mkfifo pipe && start 3 --root-token-file pipe
+	finds 'n3 has failed.*hung.*root-token-file names a pipe' 'correct the setting or its file'
+	stop 3 KILL && start 3 && recovers
+}
+incident_hung_secret_file() {
+	sleep 2 && stop 3 && mkfifo pipe && start 3 --secret-file pipe
+	finds 'n3 .*connection refused' 'run doctor on its machine'
+	await prints 'on this machine.*secret-file names a pipe' on 3 "$CONCORD" doctor
+	head -n 1 output | grep -o 'on this machine.*' >found
+	stop 3 KILL && start 3 && recovers
+}
