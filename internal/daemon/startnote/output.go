@@ -74,8 +74,10 @@ func examineService(ctx context.Context, member string) Evidence {
 		e.State, e.Next = u.explain(ctx)
 	}
 	e.addOutput("the journal", lastMessages(endOfJournal(ctx)))
-	e.Details = append(e.Details, u.overrides()...)
-	if u["SubState"] == "start" && u["StatusText"] != "" {
+	if files := strings.Join(u.overrides(), "; "); files != "" {
+		e.Details = append(e.Details, files+" (a change needs 'sudo systemctl daemon-reload' and a restart)")
+	}
+	if u.isWaiting() {
 		e.Details = append(e.Details, "its status is: "+u["StatusText"])
 	}
 	return e

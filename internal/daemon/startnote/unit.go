@@ -40,6 +40,8 @@ func (u unit) String() string {
 	return text
 }
 
+func (u unit) isWaiting() bool { return u["SubState"] == "start" && u["StatusText"] != "" }
+
 // blockers describes the units that keep u from starting.
 func (u unit) blockers(ctx context.Context) (states []string) {
 	names := strings.NewReplacer(`"`, "", `\\`, `\`) // systemctl quotes a name with an escape
@@ -72,7 +74,7 @@ func (u unit) explain(ctx context.Context) (state, next string) {
 		return u.String(), "run 'sudo systemctl thaw concord'"
 	case strings.Contains(string(status), "\nState:\tT"):
 		return u.String() + ", but a signal has paused its process", "run 'sudo systemctl kill --signal=CONT concord'"
-	case u["ActiveState"] == "active", u["ExecMainStatus"] == "4": // with this code, a start needs a decision
+	case u["ActiveState"] == "active", u.isWaiting(), u["ExecMainStatus"] == "4": // after code 4, a start needs a decision
 		return u.String(), ""
 	case len(blockers) > 0:
 		return u.String() + ", and needs other units: " + strings.Join(blockers, "; "), "repair these units, and " + start
