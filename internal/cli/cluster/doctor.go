@@ -85,7 +85,7 @@ func (o *doctorOptions) run(ctx context.Context, env *cmdutil.Env) error {
 		addLocalEvidence(ctx, d.Findings)
 	}
 	switch {
-	case errors.Is(err, client.ErrUnreachable):
+	case errors.Is(err, client.ErrUnreachable), errors.Is(err, client.ErrNoResponse), errors.Is(err, client.ErrNoHandshake):
 		if showsFindings && env.Format != "json" {
 			return explainUnreachable(ctx, err, env.Out)
 		}
