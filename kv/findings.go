@@ -89,7 +89,7 @@ func (o *Overview) Findings() []Finding {
 		} else if kind == "member_down" && remedy != "" {
 			next = remedy + "; " + removalAdvice(m)
 		} else if kind == "member_down" && !strings.Contains(m.requestError(), "refused") {
-			next = "check the machine and the link of " + m.Label() + "; " + removalAdvice(m)
+			next = "check the machine and the link of " + m.Label() + ", and run doctor there; " + removalAdvice(m)
 		}
 		if kind == "member_down" && all.find("cluster_conflict") != nil {
 			next = conflictFirst

@@ -187,7 +187,8 @@ func repairAdvice(failed []*MemberOverview, hasMajority bool) string {
 		return fmt.Sprintf("check the disk of %s, and that the other members can connect to %s", m.Label(), join(m.PeerAddrs, "or"))
 	}
 	stopped := slices.DeleteFunc(slices.Clone(failed), (*MemberOverview).Up) // a member without enough memory may not start again
-	return "start " + join(names(stopped), "and") + " again; if that fails, run doctor on its machine, or read its log; " + removalAdvice(m)
+	return "start " + join(names(stopped), "and") + " again; if that fails, run doctor on its machine " +
+		"as its user (root for the service), or read its log; " + removalAdvice(m)
 }
 
 func removalAdvice(m *MemberOverview) string {

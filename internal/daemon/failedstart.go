@@ -44,7 +44,7 @@ func (s Settings) ReportFailedStart(ctx context.Context, err error) {
 		return
 	}
 	cfg := member.Config{
-		Name: s.usualName(), Dir: s.usualDataDir(), PeerTLS: peerTLS,
+		Name: s.usualName(), Dir: s.usualDataDir(), PeerTLS: peerTLS, LeaveOnClose: s.Cluster.LeaveOnStop,
 		Cluster: member.ClusterConfig{Name: s.Cluster.Name, Secret: s.Cluster.Secret, SecretFile: s.latestSecretFile()},
 	}
 	// Unchecked settings can name strangers, and only credentials tell them from members.

@@ -48,6 +48,8 @@ func ReportFailedStart(ctx context.Context, cfg Config, cause string) {
 	if len(addrs.Voters) == 0 && cfg.Hooks.Dial == nil { // no doctor runs in a simulated network
 		addrs = cfg.namedAddrs()
 		request.Name = cfg.Name
+	} else if cfg.LeaveOnClose { // the voters no longer list its addresses
+		request.Name = cfg.Name
 	}
 	request.Addrs = addrs.Own
 	tellBeforeStart(ctx, cfg, addrs.Voters, request)

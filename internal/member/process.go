@@ -1,8 +1,10 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -56,8 +58,12 @@ func (n *Node) watchProcess(ctx context.Context, id uint64) {
 		return
 	}
 	n.closing.announce = func() {
+		signal := stopSignal(ctx)
+		if ctx.Err() != nil && !p.Shared {
+			n.log.Info("member stops on request", "signal", signal)
+		}
 		if ctx.Err() != nil && n.transport != nil && !n.hasEnded() {
-			n.announceStop(p)
+			n.announceStop(p, signal)
 		}
 	}
 	crash, end := n.record.WatchProcess(n.cfg.Dir, p.Shared)
@@ -82,13 +88,19 @@ func (n *Node) watchProcess(ctx context.Context, id uint64) {
 	})
 }
 
+// stopSignal returns the signal that has ended ctx. Package signal reveals it only as a text.
+func stopSignal(ctx context.Context) string {
+	names := map[string]string{"terminated signal received": "SIGTERM", "interrupt signal received": "SIGINT"}
+	return cmp.Or(names[fmt.Sprint(context.Cause(ctx))], "unknown")
+}
+
 // announceStop tells the connected voters that the member stops on request. It adds a fault of its
 // files, because a start without the settings or the secret can authenticate no report.
-func (n *Node) announceStop(p Process) {
+func (n *Node) announceStop(p Process, signal string) {
 	limit := peercall.Unit(n.cfg.ElectionTimeout) / 2
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	notice := reports.Notice{Member: uint64(n.id), Text: "its last known process stopped cleanly after a signal"}
+	notice := reports.Notice{Member: uint64(n.id), Text: "its last known process stopped cleanly after a signal: " + signal}
 	if p.Shared {
 		notice.Text = "its application has stopped it"
 	}

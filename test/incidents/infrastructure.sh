@@ -213,18 +213,16 @@ incident_advertised_vip() {
 	restart 3 --peer-advertise 10.0.0.13:2380 && recovers
 }
 
-# Doctor only quotes the storage, and names no setting. The repair allows the path style again.
 prepare_s3_path_style() { use_s3; }
 incident_s3_path_style() {
 	message='Use virtual hosted style.' refuse_s3 403 SecondLevelDomainForbidden 'if { path_beg /backups }'
-	expect 'backups fail.*virtual hosted style' 'remove the cause in the error' serve_s3
+	expect 'demands virtual-hosted addresses' 'allow path-style requests' serve_s3
 }
 
-# Doctor names the redirect, but not its target.
 prepare_s3_redirect() { use_s3; }
 incident_s3_redirect() {
 	serve_s3 'http-request redirect prefix https://10.0.0.100:9000 code 308' && keep c put k v
-	finds 'backups fail.*308 Permanent Redirect' 'check the backup settings'
+	finds 'redirects to https://10.0.0.100:9000' 'set backup-s3-endpoint'
 	for i in 3 2 1; do restart $i --backup-s3-endpoint https://10.0.0.100:9000 --backup-s3-ca ca.pem; done
 	c put late 1
 	await prints '"late"' c backup dump s3://backups/prod \

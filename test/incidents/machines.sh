@@ -27,13 +27,12 @@ incident_broken_log_pipe() {
 	does_no_harm
 }
 
-# Doctor does not name the limit. The kernel sends SIGKILL, so the log only shows "Killed".
 incident_cpu_time_limit() {
 	supervise limited prlimit --cpu=2
 	CONCORD=./limited restart 3
 	keep http root '/v1/keys/kept#[1-1000]' --connect-to ::10.0.0.3:
 	await test ! -e "/proc/${pids[3]}"
-	dies_unheard Killed
+	dies_unheard 'Killed.*limit of 2s of CPU time'
 	touch repaired && start 3 && recovers
 }
 incident_chmod_recursive() {

@@ -288,7 +288,6 @@ incident_service_user_gone() {
 	add_account && start_as_account && recovers
 }
 
-# Doctor names the restarts, but not the signal. The timeout is only a possible cause in its advice.
 incident_type_forking() {
 	wrap unit timeout --foreground 10 # the supervisor waits for a fork
 	stop 3
@@ -297,7 +296,7 @@ incident_type_forking() {
 		wait "${pids[3]}" || true
 	done
 	start 3 # a supervisor without the timeout
-	finds 'n3 has started 4 times' 'find what stops it.*a start timeout'
+	finds 'n3 has started 4 times.*SIGTERM' 'find what stops it.*a start timeout'
 	recovers
 }
 
@@ -316,13 +315,13 @@ incident_frozen_container() {
 	recovers
 }
 
-# Doctor does not name the cause, even on the machine. Only the output of the supervisor does.
 incident_log_dir_gone() {
 	wrap unit '>>logs/concord.log 2>&1'
 	mkdir logs && stop 3 && CONCORD=./unit start 3
 	recovers
 	rm -r logs && stop 3 && CONCORD=./unit start 3
 	finds 'n3 .*connection refused.*stopped cleanly' 'start n3 again.*read its log'
-	await grep 'logs/concord.log: No such file' n3.log
+	await prints 'last log of n3 .*logs: no such file' on 3 "$CONCORD" doctor
+	grep 'next: .*restore this directory' output
 	mkdir logs && CONCORD=./unit start 3 && recovers
 }

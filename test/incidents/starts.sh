@@ -84,7 +84,7 @@ incident_installed_settings_unreadable() {
 incident_typographic_dash() {
 	local en_dash=$'\xe2\x80\x93'
 	sleep 2 && stop 3 && start 3 "${en_dash}log-level=debug"
-	finds 'n3 has failed .*an argument that belongs to no flag' 'correct its command line .doctor on its machine shows the argument'
+	finds 'n3 has failed .*an argument that belongs to no flag, after --bootstrap-expect' 'correct its command line .doctor on its machine shows the argument'
 	await prints "on this machine.*${en_dash}log-level=debug" on 3 "$CONCORD" doctor
 	start 3 --log-level=debug && recovers
 }

@@ -14,3 +14,9 @@ incident_hung_secret_file() {
 	head -n 1 output | grep -o 'on this machine.*' >found
 	stop 3 KILL && start 3 && recovers
 }
+incident_failed_start_after_leave() {
+	restart 3 --leave-on-stop && recovers
+	sleep 2 && stop 3 && start 3 --leave-on-stop --log-level verbose
+	finds 'n3 cannot start.*log-level' 'remove the cause'
+	start 3 --leave-on-stop && recovers
+}

@@ -16,7 +16,9 @@ import (
 var (
 	// recorded contains the prefixes of the log messages that a [Record] stores although they are
 	// neither warnings nor errors.
-	recorded = []string{"member starts", "cluster formed", "joined the", "left the", "leader elected", "leadership", "membership changed"}
+	recorded = []string{
+		"member starts", "member stops", "cluster formed", "joined the", "left the", "leader elected", "leadership", "membership changed",
+	}
 	// ignored contains the prefixes of the warnings that a [Record] does not store, because they
 	// are frequent or can contain keys.
 	ignored = []string{"slow request", "a write violates", "a function that observes"}

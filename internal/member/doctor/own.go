@@ -123,16 +123,18 @@ func (e *ownExamination) checkRestarts(upTime time.Duration) {
 	if e.crashed || upTime >= wiring.Linger {
 		return
 	}
-	starts := 0
+	starts, lastStop := 0, ""
 	for _, event := range e.since(period).Events {
 		if strings.HasPrefix(event.Text, "member starts") {
 			starts++
+		} else if signal, ok := strings.CutPrefix(event.Text, "member stops on request, signal: "); ok {
+			lastStop = "; the last signal that stopped it was " + signal
 		}
 	}
 	if starts >= minStarts {
 		e.add("restarts", e.host.Name,
-			"find what stops it, such as a liveness probe, a watchdog or a start timeout; its log shows whether it has failed",
-			"%s has started %d times in %s", e.host.Name, starts, kv.FormatDuration(period))
+			"find what stops it, such as a liveness probe, a watchdog or a start timeout; run doctor on its machine, or read its log",
+			"%s has started %d times in %s%s", e.host.Name, starts, kv.FormatDuration(period), lastStop)
 	}
 }
 
