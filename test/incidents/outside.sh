@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The incidents of the script run in which a proxy, a collector, a worker or a resolver is at fault.
+# The incidents of the script run in which a proxy, a collector or a resolver is at fault.
 
 prepare_s3_lost_route() { use_s3; }
 incident_s3_lost_route() {
@@ -10,12 +10,6 @@ prepare_s3_maintenance_page() { use_s3; }
 incident_s3_maintenance_page() {
 	serve_s3 'http-request return status 200 content-type text/html string <h1>Maintenance</h1> if METH_PUT' && keep c put k v
 	expect 'does not answer like S3.*200.*Maintenance' 'check its routes' serve_s3
-}
-incident_worker_without_program() {
-	c queue add mails x && keep c queue work mails --max-attempts 1 -- ./send
-	details 'start ./send on .*(no such file|not found)'
-	finds 'queue "mails" cannot start its program' 'install the program'
-	ln -s /bin/true send && recovers
 }
 ask_for_tag() { printf '\0\1\0\0\0\1\0\0\0\0\0\0\4blue\4shop\7service\7concord\0\0\1\0\1' >/dev/udp/10.0.0.3/8600; }
 prepare_unknown_tag() { flags+=(--dns-addr :8600); }

@@ -297,15 +297,3 @@ func TestOnlyInstanceIsInvalid(t *testing.T) {
 		s.want(shortWait, "no usable instance.*detail: .*shop")
 	})
 }
-
-func TestStartErrorConcernsOnlyEarlierJobs(t *testing.T) {
-	inScene(t, func(ctx context.Context, s *scene) {
-		s.put("mails/dead/0000000000000000-start-0/reason", "CANARY")
-		s.check(coord.NewQueue(s.Node, "mails").Add(ctx, nil))
-		s.want(0, nothing)
-		s.want(shortWait, nothing)
-		s.put("mails/dead/0000000000000000-start-0/reason", "CANARY")
-		s.want(0, nothing)
-		s.want(shortWait, "cannot start its program.*detail: CANARY")
-	})
-}

@@ -17,17 +17,12 @@ type notableJobs struct {
 	oldestRunning, mostAttempted, newestDead string
 	claimed                                  kv.Revision // of oldestRunning
 	attempts                                 int64       // of mostAttempted
-	firstQueued                              kv.Revision // of the job at the head of the queue
-	startFailed                              kv.Revision // of the key [queuekey.StartError]
 }
 
 func (j *notableJobs) add(kind, entry string, k *kv.KeyValue) {
 	_, deliveries := queuekey.ParseEntry(entry)
 	attempts := deliveries + k.Version - 1
 	isOldest := j.claimed == 0 || k.CreateRevision < j.claimed
-	if kind == queuekey.Jobs {
-		j.firstQueued = cmp.Or(j.firstQueued, k.CreateRevision)
-	}
 	switch {
 	case kind == queuekey.Claims && k.Lease != 0 && isOldest:
 		j.oldestRunning, j.claimed = entry, k.CreateRevision
@@ -55,18 +50,6 @@ func (e *examination) checkFailedJobs(ctx context.Context, q coord.QueueInfo, jo
 	id, _ := queuekey.ParseEntry(entry)
 	reason, _ := kv.Get(ctx, e.store, q.Name+queuekey.Dead+entry+queuekey.Reason, kv.Strong) // it can be missing
 	e.setDetail("job %s: %.500s", id, cmp.Or(string(reason.Value), "no stored reason, as after the crash of a worker"))
-}
-
-func (e *examination) checkStartError(ctx context.Context, q coord.QueueInfo, jobs notableJobs) {
-	// A worker that has failed before the jobs were queued may have been repaired since.
-	isStuck := jobs.startFailed > jobs.firstQueued && q.Waiting > 0 && q.Running+q.IdleWorkers == 0
-	if !isStuck || e.age("start error", q.Name) < shortWait {
-		return
-	}
-	e.add("queue", q.Name, q.Name+"/", "install the program, or correct its path or its permissions, and start the worker again",
-		"a worker of the queue %q cannot start its program, and no other is active: %d waiting", q.Name, q.Waiting)
-	cause, _ := kv.Get(ctx, e.store, q.Name+queuekey.StartError, kv.Strong) // it can have expired
-	e.setDetail("%.500s", cause.Value)
 }
 
 func (e *examination) checkWaitingJobs(ctx context.Context, q coord.QueueInfo, jobs notableJobs) {

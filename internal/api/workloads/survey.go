@@ -29,10 +29,6 @@ func (s *survey) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) 
 			jobs := s.jobs[queue]
 			jobs.add(kind, entry, &k)
 			s.jobs[queue] = jobs
-		} else if queue, found := strings.CutSuffix(key, queuekey.StartError); found {
-			jobs := s.jobs[queue]
-			jobs.startFailed = k.ModRevision
-			s.jobs[queue] = jobs
 		} else if kind, _ := servicekey.Parse(key); kind == servicekey.Instance && k.Version > 1 {
 			s.rewritten = append(s.rewritten, k.Clone())
 		}

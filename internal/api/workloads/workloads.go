@@ -80,7 +80,6 @@ func (e *Examiner) Examine(ctx context.Context, s kv.KV) ([]kv.Finding, error) {
 		}
 	}
 	for _, q := range queues {
-		run.checkStartError(ctx, q, names.jobs[q.Name])
 		run.checkFailedJobs(ctx, q, names.jobs[q.Name])
 		run.checkWaitingJobs(ctx, q, names.jobs[q.Name])
 	}

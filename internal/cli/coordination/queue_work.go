@@ -49,8 +49,6 @@ with its exit code. The job then returns to the queue, even if the program exits
 --finish-job, the first SIGINT or SIGTERM is not forwarded: the worker ends after its current job.
 A systemd unit needs KillMode=mixed, or systemd itself sends SIGTERM to the program.
 
-If the program cannot start, 'concord doctor' shows the cause for up to one hour.
-
 Additional exit codes:
   4    the worker has lost its job while it stopped
   5    no member responds at the start
@@ -156,19 +154,7 @@ func (w *worker) run(ctx context.Context, s *client.Client) error {
 	if w.emptied.Load() && ctx.Err() == nil { // a job that was added in the meantime stays in the queue
 		return nil
 	}
-	if w.startErr != nil {
-		w.reportStartError(ctx)
-	}
 	return cmdutil.ProgramResult(ctx, w.env.Streams, w.program[0], w.status, w.startErr)
-}
-
-// reportStartError leaves the cause for 'concord doctor'. The job has not failed, so it has none.
-func (w *worker) reportStartError(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	host, _ := os.Hostname()
-	cause := fmt.Sprintf("start %.150s on %s: %.250v", w.program[0], host, w.startErr)
-	_, _ = kv.Put(ctx, w.client, w.name+queuekey.StartError, cause, kv.WithTTL(time.Hour)) // the command prints the cause too
 }
 
 const emptyPoll = 200 * time.Millisecond

@@ -23,10 +23,6 @@ const (
 	Workers = "/workers/" // NAME/workers/lease-LEASE contains the entry that a proxy has claimed
 )
 
-// StartError follows the name of a queue in the key that says why a worker could not start its
-// program. The key has a TTL, and the form of a job's reason, which readers of settings ignore.
-const StartError = Dead + "0000000000000000-start-0" + Reason
-
 // These replacers escape and unescape a job ID for use in a key, where dashes and slashes are
 // separators. Queue workers of version 0.2.0 do not unescape, so they treat the escaped text as the
 // ID.
