@@ -27,7 +27,8 @@ func ReportInvalidArgs(ctx context.Context, args []string, err error) {
 	flags.ParseErrorsAllowlist.UnknownFlags = true
 	s.AddFlags(flags)
 	config := flags.String("config", os.Getenv(envvar.Config), "")
-	previous := "serve"                                                // a stray argument can be a secret, so only its place is public
+	// A stray argument can be a secret, so only its place is public.
+	previous := "serve"
 	_ = flags.ParseAll(args, func(f *pflag.Flag, value string) error { // err is the error to report
 		if flags.NArg() <= 1 {
 			previous = "--" + f.Name
