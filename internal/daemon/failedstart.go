@@ -62,9 +62,10 @@ func (s Settings) ReportFailedStart(ctx context.Context, err error) {
 
 // ReportIfStartHangs reports a failed start unless done is called soon. config is the settings
 // file, if the start has yet to read it.
-func (s Settings) ReportIfStartHangs(ctx context.Context, config string) (done func() bool) {
+func (s Settings) ReportIfStartHangs(ctx context.Context, config string) (done func()) {
 	const limit = 10 * time.Second
-	return time.AfterFunc(limit, func() {
+	ctx, cancel := context.WithCancel(ctx) // the start can resume during the report
+	timer := time.AfterFunc(limit, func() {
 		cause := "it has hung for " + limit.String() + " before it listens"
 		err := context.DeadlineExceeded
 		values := s.values()
@@ -78,7 +79,11 @@ func (s Settings) ReportIfStartHangs(ctx context.Context, config string) (done f
 			}
 		}
 		s.ReportFailedStart(ctx, WithPublicCause(err, cause))
-	}).Stop
+	})
+	return func() {
+		timer.Stop()
+		cancel()
+	}
 }
 
 var namesFile = regexp.MustCompile(`^config$|-(file|dir|cert|key|ca)$`)

@@ -73,7 +73,7 @@ func storageFault(text string) (cause, next string) {
 		return "the bucket of the backups does not exist", "create it, or correct the destination of the backups"
 	case says("RequestTimeTooSkewed"):
 		return "the clock of the storage of the backups differs from that of the members", "synchronize the clocks with NTP" + resume
-	case says("PermanentRedirect", "AuthorizationHeaderMalformed"):
+	case says("PermanentRedirect", "TemporaryRedirect", "AuthorizationHeaderMalformed"):
 		return "the bucket of the backups is in another region", "correct backup-s3-region and backup-s3-endpoint of every member"
 	case says("HTTP status 413", "EntityTooLarge"):
 		return "the storage of the backups refuses large uploads", "raise the limit for requests in the storage or in its proxy" + resume

@@ -46,12 +46,12 @@ func (g responseGuard) RoundTrip(r *http.Request) (*http.Response, error) {
 
 func checkResponse(r *http.Request, response *http.Response, body io.Reader) error {
 	status, query := response.StatusCode, r.URL.Query()
-	if to, err := response.Location(); err == nil && status/100 == 3 { // the rest of the URL can contain a secret
-		return foreignResponse(fmt.Sprintf("HTTP status %d redirects to %s://%s", status, to.Scheme, to.Host))
-	}
 	isListing := status == http.StatusOK && query.Has("list-type")
 	if response.Header.Get("X-Amz-Request-Id") != "" && !isListing {
 		return nil
+	}
+	if to, err := response.Location(); err == nil && status/100 == 3 { // the rest of the URL can contain a secret
+		return foreignResponse(fmt.Sprintf("HTTP status %d redirects to %s://%s", status, to.Scheme, to.Host))
 	}
 	limit := int64(16 << 10)
 	if isListing { // read all 1,000 names, because the client repeats a request only if it fails here

@@ -73,3 +73,15 @@ func TestServerWithoutRequestIDs(t *testing.T) {
 	_, err := s.Get(t.Context(), "a")
 	wantError(t, err, "NoSuchKey")
 }
+
+// The target of such a redirect contains the bucket, and is no endpoint.
+func TestRedirectOfS3KeepsItsCode(t *testing.T) {
+	server := fakes3.Start(t, false)
+	server.Inject(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
+		w.Header().Set("Location", "https://backups.s3.test/")
+		w.Header().Set("X-Amz-Request-Id", "1")
+		w.WriteHeader(http.StatusTemporaryRedirect)
+		fmt.Fprint(w, "<Error><Code>TemporaryRedirect</Code></Error>")
+	})
+	wantError(t, open(t, server, "p", Options{}).Delete(t.Context(), "a"), "TemporaryRedirect")
+}

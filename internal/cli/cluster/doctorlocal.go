@@ -35,6 +35,10 @@ func describeFailedStart(n startnote.Note) string {
 // absenceOf returns the first current finding that a stopped member can explain, or nil. An empty
 // name stands for any member.
 func absenceOf(findings []kv.Finding, member string) *kv.Finding {
+	isConflict := func(f kv.Finding) bool { return f.Kind == "cluster_conflict" && f.Ended == 0 }
+	if slices.ContainsFunc(findings, isConflict) {
+		return nil // local evidence advises a start, which could revive the wrong cluster
+	}
 	for i, f := range findings {
 		isAbsent := slices.Contains([]string{"member_down", "member_failed", "learner", "crash", "restarts", "unresponsive", "peer_port"}, f.Kind)
 		isAboutMember := isAbsent && cmp.Or(member, f.Subject) == f.Subject

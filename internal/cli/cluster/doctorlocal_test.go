@@ -33,3 +33,11 @@ func TestFailedStartExplainsOnlyItsMember(t *testing.T) {
 		t.Error("the note has survived a successful start")
 	}
 }
+
+func TestNoStartIsAdvisedDuringAConflict(t *testing.T) {
+	findings := []kv.Finding{{Kind: "cluster_conflict"}, {Kind: "member_down", Subject: "n3", Next: "select the data"}}
+	addFailedStart(findings, startnote.Note{Member: "n3", Cause: "no secret", Time: time.Now()})
+	if next := findings[1].Next; next != "select the data" {
+		t.Errorf("got %q", next)
+	}
+}

@@ -60,6 +60,7 @@ func (u unit) blockers(ctx context.Context) (states []string) {
 
 // explain returns the state of the service, and the step that makes it run.
 func (u unit) explain(ctx context.Context) (state, next string) {
+	const unlessFenced = "unless it was stopped on purpose, as for a removal, recovery or restore, "
 	start := "run 'sudo systemctl restart concord'"
 	if u["UnitFileState"] == "disabled" {
 		start = "run 'sudo systemctl enable --now concord', so that it also starts at boot"
@@ -68,16 +69,20 @@ func (u unit) explain(ctx context.Context) (state, next string) {
 	}
 	status, _ := os.ReadFile("/proc/" + u["MainPID"] + "/status") // missing without a process
 	switch blockers := u.blockers(ctx); {
+	case u["ExecMainStatus"] == "4": // after this code, a start needs a decision
+		return u.String(), ""
 	case u["LoadState"] == "masked":
-		return u.String(), "run 'sudo systemctl unmask concord', and " + start
+		return u.String(), unlessFenced + "run 'sudo systemctl unmask concord', and " + start
 	case u["FreezerState"] == "frozen":
 		return u.String(), "run 'sudo systemctl thaw concord'"
 	case strings.Contains(string(status), "\nState:\tT"):
 		return u.String() + ", but a signal has paused its process", "run 'sudo systemctl kill --signal=CONT concord'"
-	case u["ActiveState"] == "active", u.isWaiting(), u["ExecMainStatus"] == "4": // after code 4, a start needs a decision
+	case u["ActiveState"] == "active", u.isWaiting():
 		return u.String(), ""
 	case len(blockers) > 0:
 		return u.String() + ", and needs other units: " + strings.Join(blockers, "; "), "repair these units, and " + start
+	case u["ActiveState"] == "inactive", u["UnitFileState"] == "disabled":
+		return u.String(), unlessFenced + start
 	}
 	return u.String(), start
 }

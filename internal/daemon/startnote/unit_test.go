@@ -3,6 +3,7 @@ package startnote
 import (
 	"os"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -23,5 +24,18 @@ func TestNoRestartIsAdvisedForARemovedMember(t *testing.T) {
 	t.Setenv("PATH", "")
 	if _, next := (unit{"ActiveState": "failed", "ExecMainStatus": "4"}).explain(t.Context()); next != "" {
 		t.Errorf("got %q", next)
+	}
+}
+
+func TestFencedMemberIsNotSimplyStarted(t *testing.T) {
+	t.Setenv("PATH", "")
+	for _, u := range []unit{{"LoadState": "masked"}, {"UnitFileState": "disabled"}, {"ActiveState": "inactive"}} {
+		if _, next := u.explain(t.Context()); !strings.HasPrefix(next, "unless") {
+			t.Errorf("%v: got %q", u, next)
+		}
+		u["ExecMainStatus"] = "4"
+		if _, next := u.explain(t.Context()); next != "" {
+			t.Errorf("%v: got %q", u, next)
+		}
 	}
 }

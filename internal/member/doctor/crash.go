@@ -113,13 +113,13 @@ func explainCrash(text string, now machineState, shared bool) Crash {
 			Cause: "its previous process ended without a clean stop, and the kernel has killed a process that was out of memory",
 			Next:  "if the kernel's log names this member, " + memoryAdvice + "; otherwise find what sends SIGKILL",
 		}
+	case shared:
+		return unknownCrash
 	case before.cpuSeconds > 0:
 		return Crash{
 			Cause: fmt.Sprintf("its previous process was probably killed, and had a limit of %ds of CPU time", before.cpuSeconds),
 			Next:  "remove this limit (LimitCPU or ulimit -t); otherwise find what sends SIGKILL",
 		}
-	case shared:
-		return unknownCrash
 	}
 	return Crash{
 		Cause: "its previous process was probably killed: it left no sign of a panic, a reboot or the OOM killer",

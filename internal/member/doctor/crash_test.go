@@ -45,3 +45,9 @@ func TestOnlyACleanStopLeavesNoEvidence(t *testing.T) {
 		t.Errorf("after a failure: %v", got)
 	}
 }
+
+func TestLimitOfCPUTimeIsNotBlamedInAnApplication(t *testing.T) {
+	if got := explainCrash("3 boot 60\n", machineState{oomKills: 3, bootID: "boot"}, true); got != unknownCrash {
+		t.Errorf("got %+v", got)
+	}
+}
