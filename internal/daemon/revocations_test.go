@@ -47,10 +47,10 @@ func TestMembersRestoreEachRevocationOnce(t *testing.T) {
 		}
 
 		must(node.Put(ctx, other, ""))
-		must(node.Admin().SetQuota(ctx, kv.QuotaChange{Prefix: revokedkey.Prefix, MaxKeys: new(int64(1))}))
+		must(node.Capabilities().Quotas.SetQuota(ctx, kv.QuotaChange{Prefix: revokedkey.Prefix, MaxKeys: new(int64(1))}))
 		must(node.Delete(ctx, record))
 		time.Sleep(5 * time.Second)
-		must(nil, node.Admin().RemoveQuota(ctx, revokedkey.Prefix))
+		must(nil, node.Capabilities().Quotas.RemoveQuota(ctx, revokedkey.Prefix))
 		time.Sleep(2 * time.Second)
 		must(node.Get(ctx, record, kv.Strong))
 		synctest.Wait()

@@ -16,8 +16,8 @@ import (
 
 const (
 	failedStartAdvice = "remove the cause of this failed start, and repeat the start"
-	unreachableAdvice = "if the connections are refused, start the members, and if that fails, " +
-		"run doctor on their machines, as their user or as root for the service; " +
+	unreachableAdvice = "if the connections are refused, start the members unless a recovery or restore has replaced them, " +
+		"and if that fails, run doctor on their machines, as their user or as root for the service; " +
 		"otherwise check the DNS, the routes and the firewall between this machine and the client ports, and whether the members hang; " +
 		"if the addresses have changed, use --endpoints, or 'concord login --refresh --endpoints ADDRESS'"
 )

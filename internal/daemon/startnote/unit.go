@@ -80,11 +80,9 @@ func (u unit) explain(ctx context.Context) (state, next string) {
 	case u["ActiveState"] == "active", u.isWaiting():
 		return u.String(), ""
 	case len(blockers) > 0:
-		return u.String() + ", and needs other units: " + strings.Join(blockers, "; "), "repair these units, and " + start
-	case u["ActiveState"] == "inactive", u["UnitFileState"] == "disabled":
-		return u.String(), unlessFenced + start
+		return u.String() + ", and needs other units: " + strings.Join(blockers, "; "), unlessFenced + "repair these units, and " + start
 	}
-	return u.String(), start
+	return u.String(), unlessFenced + start
 }
 
 var (

@@ -29,7 +29,7 @@ func TestNoRestartIsAdvisedForARemovedMember(t *testing.T) {
 
 func TestFencedMemberIsNotSimplyStarted(t *testing.T) {
 	t.Setenv("PATH", "")
-	for _, u := range []unit{{"LoadState": "masked"}, {"UnitFileState": "disabled"}, {"ActiveState": "inactive"}} {
+	for _, u := range []unit{{"LoadState": "masked"}, {"UnitFileState": "disabled"}, {"ActiveState": "inactive"}, {"ActiveState": "failed"}} {
 		if _, next := u.explain(t.Context()); !strings.HasPrefix(next, "unless") {
 			t.Errorf("%v: got %q", u, next)
 		}
