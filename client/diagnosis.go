@@ -184,7 +184,7 @@ func explainAbsence(f *kv.Finding, member string, status wire.Status, own []kv.F
 // isolationAdvice returns the advice for a running member. evidence has the errors of both sides.
 func isolationAdvice(member, evidence string) string {
 	network := "check the routes ('ip route get'), the firewall and the link of " + member + " to the other members; " +
-		"also check that no other machine has its address"
+		"also check their firewalls, any tunnel or IPsec policy, and that no other machine has its address"
 	switch {
 	case strings.Contains(evidence, "certificate"), strings.Contains(evidence, "TLS"), strings.Contains(evidence, "another secret"):
 		return "compare the peer certificate, the peer CA file, the secret and the clock of " + member + " with those of the others; " +

@@ -15,7 +15,8 @@ var failureRemedies = []struct {
 	{[]string{"has locked its data directory", "data directory is in use"}, "stop the other process that uses the data directory"},
 	{[]string{"address already in use"}, "free the port ('ss -ltnp' shows its process) or correct the address"},
 	{[]string{"bind: permission denied"}, "use a port above 1023, or give the process the capability CAP_NET_BIND_SERVICE"},
-	{[]string{"permission denied", "other users can access"}, "correct the owner or the permissions"},
+	{[]string{"permission denied"}, "correct the owner or the permissions, or the sandbox (ProtectHome, ReadWritePaths, SELinux)"},
+	{[]string{"other users can access"}, "correct the owner or the permissions"},
 	{[]string{"quota exceeded"}, "raise the disk quota"},
 	{[]string{"no space left"}, "free disk space outside the data directory"},
 	{[]string{"unsupported format version", "has data format", "supports at most level"}, "install the newest version that a member ran"},
@@ -51,6 +52,8 @@ func (m *MemberOverview) restartAdvice(hasMajority bool) string {
 		next += "; if the damage remains, start it with --rejoin"
 	case remedy == diskRemedy && hasMajority:
 		next += "; " + removalAdvice(m)
+	case strings.Contains(m.Failure, "…"):
+		next += "; doctor on its machine, or its log, shows the hidden values"
 	}
 	return next
 }

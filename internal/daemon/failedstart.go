@@ -108,6 +108,27 @@ func (s *Settings) nextStartFault() string {
 	if err := s.reload(new(slog.LevelVar)); err != nil {
 		return s.publicCause(err)
 	}
+	if name := s.changedIdentity(); name != "" {
+		return "its settings file now has another value for " + name + "; unless that is intended, restore the previous file"
+	}
+	return ""
+}
+
+// changedIdentity returns a setting that selects the data of the member, and has changed in the
+// settings file since the start, or "".
+func (s *Settings) changedIdentity() string {
+	if info, err := os.Stat(s.path); err != nil || !info.Mode().IsRegular() { // a pipe is empty by now
+		return ""
+	}
+	current, err := readSettings(s.path, settingKeys(new(DefaultSettings())))
+	if err != nil {
+		return ""
+	}
+	for _, name := range []string{"cluster", "name", "data-dir"} {
+		if current[name] != s.File[name] {
+			return name
+		}
+	}
 	return ""
 }
 

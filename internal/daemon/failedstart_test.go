@@ -144,3 +144,20 @@ func TestEmptySettingsFileStartsNoNewCluster(t *testing.T) {
 		}
 	}
 }
+
+func TestStopFindsReplacedSettings(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "concord.yaml")
+	s, flags := DefaultSettings(), pflag.NewFlagSet("", pflag.ContinueOnError)
+	s.AddFlags(flags)
+	if err := errors.Join(os.WriteFile(path, []byte("cluster: prod"), 0o600), s.Load(flags, path)); err != nil {
+		t.Fatal(err)
+	}
+	for text, isOtherMember := range map[string]bool{"cluster: prod\nzone: b": false, "cluster: CANARY": true, "zone: b": true} {
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if got := s.nextStartFault(); strings.Contains(got, "cluster") != isOtherMember || strings.Contains(got, "CANARY") {
+			t.Errorf("%q: got %q", text, got)
+		}
+	}
+}

@@ -98,7 +98,7 @@ func (d *Doctor) portAdvice(member, port string, err error) string {
 	case !isNetwork:
 		return "the handshake fails: check the TLS settings, certificates and clocks of both members, and what listens at " + setting
 	case failure.Timeout():
-		return firewall + ", and check its NAT rules; if the address is wrong, correct " + setting
+		return firewall + ", and check its NAT rules; if the address is wrong, correct " + setting + "; otherwise " + lossAdvice
 	}
 	return "nothing listens at this address, or a firewall rejects it: correct " + setting +
 		", or its listen address; if both are right, " + firewall
@@ -120,3 +120,5 @@ func (d *Doctor) isolationAdvice(err error) string {
 	return "check the firewall for outgoing connections and the routes of " + self +
 		", its NAT rules, and that the peer ports of the others are open; if the address is wrong, check its DNS and /etc/hosts"
 }
+
+const lossAdvice = "check the links for lost packets, including each link of a bond"

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -158,10 +160,34 @@ func (p *ports) ofPresent(ctx context.Context, m kv.Member, port string, addrs .
 		p.opened.Store(port, true)
 		return nil
 	}
-	if _, expected := p.opened.Load(port); expected && isClosedPort(err) {
-		return []kv.Finding{p.closed(m.Name, port, err)}
+	if _, expected := p.opened.Load(port); !expected || !isClosedPort(err) {
+		return nil
 	}
-	return nil
+	f := p.closed(m.Name, port, err)
+	if os.IsTimeout(err) {
+		p.explainPartialLoss(ctx, &f, addrs)
+	}
+	return []kv.Finding{f}
+}
+
+// explainPartialLoss corrects the finding of a timeout if other connections to the port succeed.
+// A bond or a route with several paths selects one path for each connection.
+func (p *ports) explainPartialLoss(ctx context.Context, f *kv.Finding, addrs []string) {
+	const attempts = 8
+	var succeeded atomic.Int32
+	var group sync.WaitGroup
+	for range attempts {
+		group.Go(func() {
+			if p.connect(ctx, addrs) == nil {
+				succeeded.Add(1)
+			}
+		})
+	}
+	group.Wait()
+	if n := succeeded.Load(); n > 0 {
+		f.Problem += fmt.Sprintf("; %d of %d further connections succeed, so the port is open, and the network loses packets", n, attempts)
+		f.Next = lossAdvice + ", and the rate limits of the firewall"
+	}
 }
 
 // ofClientPort tests the client port of a connected member. The loopback address of another machine
