@@ -59,7 +59,7 @@ type peerSettings struct {
 	Addr   string   `set:"peer-addr" usage:"address on which the member listens for other members (default: the address of this member in --peers, or with --cluster :2380)"`
 	All    []string `set:"peers" usage:"all members that form the cluster, including this one, as NAME=HOST:PORT; without --peers and --cluster, the member forms a cluster alone"`
 	Rejoin bool     `set:"rejoin" usage:"rename a damaged data directory, and join the cluster again with a new member ID"`
-	Keep   bool     `set:"keep-data" usage:"keep the data of this member if another cluster has the same name and secret, but other data; start the other members with --rejoin"`
+	Keep   bool     `set:"keep-data" usage:"keep the data of this member if another cluster has the same name and secret, but other data; start the other members with empty data directories and --rejoin"`
 }
 
 // dataBases has the parent of the default data directories for each value of --env.

@@ -20,7 +20,10 @@ import (
 // ErrClusterConflict means that another cluster has the same name and secret, but other data.
 var ErrClusterConflict = kv.Errorf(kv.FailedPrecondition, "another cluster has the same name and secret, but other data")
 
-const resolveConflict = "stop all members whose data is not needed, and then start them with --rejoin (option Rejoin); " +
+// resolveConflict has the directories renamed, because a member that was down during the conflict
+// keeps its data despite --rejoin. A majority of such members would revive the unwanted cluster.
+const resolveConflict = "stop all members whose data is not needed, rename their data directories, " +
+	"and then start them with --rejoin (option Rejoin); " +
 	"if the remaining member still rejects writes, start it again with --keep-data (option KeepData)"
 
 // resolveManagedConflict tells the operator how to resolve a conflict between two clusters. This

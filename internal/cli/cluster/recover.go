@@ -34,7 +34,7 @@ func newClusterRecoverCommand(std cmdutil.Streams) *cobra.Command {
 			"on, still contains the old revisions.\n\n" +
 			"The command first asks the other members, and refuses if one of them has a leader. If the\n" +
 			"old cluster has a leader later, both sides report the conflict, and the recovered cluster\n" +
-			"rejects writes until you select the data with --rejoin or --keep-data.\n\n" +
+			"rejects writes until you follow 'Choose between two clusters' in guides/repair.md.\n\n" +
 			"If the directory is damaged, it is renamed to DIR.aside-1. The newest valid snapshot and\n" +
 			"the log entries after it, up to the first missing one, become a new cluster in DIR.\n\n" +
 			"If the cluster still has a quorum, do not use this command for a damaged member. Start it\n" +
