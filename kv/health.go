@@ -70,6 +70,7 @@ func (o *Overview) Health() Health {
 		if o.Unconfirmed {
 			h.Notes = append(h.Notes, "if the missing voters run, "+o.label(o.Asked)+" is cut off and cannot know the state of the cluster")
 		}
+		h.Notes = append(h.Notes, replacedCaution)
 	case o.Leader == 0:
 		h.Summary = fmt.Sprintf("no leader: %d of %d voters %s, and an election is under way", h.Up, h.Voters, verb(h.Up, "responds", "respond"))
 		h.Next = "retry in a few seconds; if there is still no leader, check the connections between the peer addresses of the members"
@@ -96,6 +97,10 @@ func (o *Overview) Health() Health {
 	}
 	return h
 }
+
+// replacedCaution accompanies all advice that can restore a majority. An old member that cannot
+// reach the new cluster does not know that it was replaced.
+const replacedCaution = "if a recovery or restore has replaced this cluster, start none of its members"
 
 // conflictFirst replaces the advice for an absent member, which may run in the other cluster.
 const conflictFirst = "end the conflict before you start or remove a member"

@@ -81,10 +81,10 @@ locally() (
 	"$@"
 )
 
-# follow_systemctl runs the first systemctl command of the advice on machine 3.
+# follow_systemctl runs the systemctl commands of the advice on machine 3.
 follow_systemctl() {
 	local advised
-	advised=$(grep -oP "^.*?'sudo \Ksystemctl [^']+" advice) && inside 3 "$advised"
+	advised=$(grep -oP "'sudo \Ksystemctl [^']+" advice) && inside 3 "$advised"
 }
 
 # call_service PATH FLAG... calls n1 from machine 4 with the token in the file web.

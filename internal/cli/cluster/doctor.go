@@ -172,8 +172,12 @@ func describeTimes(f kv.Finding) string {
 	return text
 }
 
+// replacedCaution precedes all advice in an outage. An old cluster that regains its majority accepts
+// writes and revoked tokens.
+const replacedCaution = "if a recovery or restore has replaced this cluster, start none of its members"
+
 func printFindings(w io.Writer, d *kv.Diagnosis) error {
-	for _, f := range foldFindings(d.Findings) {
+	for i, f := range foldFindings(d.Findings) {
 		if f.Symptom {
 			fmt.Fprintf(w, "  symptom: %s\n", quote.OneLine(f.Problem))
 			if times := describeTimes(f.Finding); times != "" {
@@ -187,6 +191,9 @@ func printFindings(w io.Writer, d *kv.Diagnosis) error {
 		}
 		if f.Detail != "" {
 			fmt.Fprintf(w, "  detail: %s\n", quote.OneLine(f.Detail))
+		}
+		if i == 0 && !d.Serving {
+			fmt.Fprintf(w, "  caution: %s\n", replacedCaution)
 		}
 		fmt.Fprintf(w, "  next: %s\n", quote.OneLine(f.Next))
 		for _, other := range f.likewise {

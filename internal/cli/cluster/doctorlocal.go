@@ -16,7 +16,7 @@ import (
 
 const (
 	failedStartAdvice = "remove the cause of this failed start, and repeat the start"
-	unreachableAdvice = "if the connections are refused, start the members unless a recovery or restore has replaced them, " +
+	unreachableAdvice = "if the connections are refused, start the members unless they were removed, " +
 		"and if that fails, run doctor on their machines, as their user or as root for the service; " +
 		"otherwise check the DNS, the routes and the firewall between this machine and the client ports, and whether the members hang; " +
 		"if the addresses have changed, use --endpoints, or 'concord login --refresh --endpoints ADDRESS'"
@@ -78,7 +78,7 @@ func addEvidence(f *kv.Finding, e startnote.Evidence) {
 	if e.Next != "" && hasCause {
 		f.Next += "; for the start, " + e.Next
 	} else if e.Next != "" {
-		f.Next = e.Next + "; otherwise " + f.Next
+		f.Next = e.Next + "; if that does not help, " + f.Next
 	}
 	if len(e.Details) > 0 {
 		f.Detail = "on this machine, " + strings.Join(e.Details, "; ")
@@ -99,5 +99,5 @@ func explainUnreachable(ctx context.Context, err error, details io.Writer) error
 	if f.Detail != "" {
 		fmt.Fprintln(details, "detail:", quote.OneLine(f.Detail))
 	}
-	return kv.WithNextStep(fmt.Errorf("%w%s", err, quote.OneLine(f.Problem)), f.Next)
+	return kv.WithNextStep(fmt.Errorf("%w%s", err, quote.OneLine(f.Problem)), replacedCaution+"; otherwise "+f.Next)
 }

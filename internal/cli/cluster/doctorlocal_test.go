@@ -41,3 +41,19 @@ func TestNoStartIsAdvisedDuringAConflict(t *testing.T) {
 		t.Errorf("got %q", next)
 	}
 }
+
+func TestCautionPrecedesTheAdviceInAnOutage(t *testing.T) {
+	d := kv.Diagnosis{Findings: []kv.Finding{{Kind: "no_majority", Next: "start n2 again"}, {Kind: "member_failed", Subject: "n3"}}}
+	addFailedStart(d.Findings, startnote.Note{Member: "n2", Cause: "no secret", Time: time.Now()})
+	for serving, want := range map[bool]int{false: 1, true: 0} {
+		d.Serving = serving
+		var out strings.Builder
+		if err := printFindings(&out, &d); err != nil {
+			t.Fatal(err)
+		}
+		before, after, _ := strings.Cut(out.String(), "next: ")
+		if strings.Count(before, replacedCaution) != want || strings.Contains(after, replacedCaution) {
+			t.Errorf("serving %v: want %d cautions, before the first advice:\n%s", serving, want, &out)
+		}
+	}
+}
