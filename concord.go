@@ -42,7 +42,7 @@ var ErrLostEntries = member.ErrLostEntries
 // ErrClusterConflict means that another cluster has the same name and secret as this one, but
 // different data. If this member is the only voter of its cluster, [Open], [Node.Ready] and writes
 // then return this error. To resolve the conflict, select one of the clusters with [KeepData], and
-// open the members of the other clusters with [Rejoin].
+// open the members of the other clusters with empty data directories and [Rejoin].
 var ErrClusterConflict = member.ErrClusterConflict
 
 // Node is a member that runs in this process. It implements [kv.Store]. All methods

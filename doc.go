@@ -22,7 +22,7 @@
 //	damaged data should be replaced automatically      Heal
 //	the number of members shrinks with clean stops     LeaveOnClose
 //	an operator replaces the damaged data of a member  Rejoin
-//	two clusters conflict (ErrClusterConflict)         KeepData on the valid one, Rejoin on the other
+//	two clusters conflict (ErrClusterConflict)         KeepData, which describes the steps
 //	an operator adds members, as in etcd               OperatorManaged, JoinExisting
 //
 // A [Node] implements [kv.Store]; package kv documents the guarantees of each

@@ -197,9 +197,10 @@ func Heal() Option { return func(c *config) { c.Heal = true } }
 func LeaveOnClose() Option { return func(c *config) { c.LeaveOnClose = true } }
 
 // KeepData resolves a conflict between two clusters that have the same name and secret. It declares
-// that the data of this member is the valid data. Start the members of the other cluster with
-// [Rejoin]. Without KeepData, a cluster with a single voter rejects writes during a conflict. This
-// prevents clients from using two separate stores as if they were one.
+// that the data of this member is the valid data. Stop all members of the other cluster, rename
+// their data directories, and open them with [Rejoin]. Without KeepData, a cluster with a single
+// voter rejects writes during a conflict. This prevents clients from using two separate stores as
+// if they were one.
 //
 // KeepData has a narrower effect in a cluster that an operator has recovered from a single member.
 // It makes the member forget those members of the original cluster that it had found before this

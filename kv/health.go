@@ -98,9 +98,9 @@ func (o *Overview) Health() Health {
 	return h
 }
 
-// replacedCaution accompanies all advice that can restore a majority. An old member that cannot
+// replacedCaution accompanies the advice to restore a majority. An old member that cannot
 // reach the new cluster does not know that it was replaced.
-const replacedCaution = "if a recovery or restore has replaced this cluster, start none of its members"
+const replacedCaution = "start no member that a recovery or restore has replaced"
 
 // conflictFirst replaces the advice for an absent member, which may run in the other cluster.
 const conflictFirst = "end the conflict before you start or remove a member"
@@ -295,7 +295,7 @@ func Retire(ctx context.Context, c Cluster, id MemberID) error {
 	}
 	if h := o.Health(); !h.Serving() {
 		if h.Up <= h.Voters/2 { // replace the advice of Health, which names a command of the command line
-			h.Next = "start the members that do not respond"
+			h.Next = "follow the advice in the status of the cluster"
 		}
 		return WithNextStep(Errorf(Unavailable, "%s; nothing was done: %w", h.Summary, ErrNoLeader), h.Next)
 	}

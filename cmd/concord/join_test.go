@@ -65,7 +65,7 @@ func TestJoinedCluster(t *testing.T) {
 	n3.process.Kill()
 	s.until("no majority", "cluster", "status")
 	n2.root(5, "'concord cluster status' shows", "token", "ls", "--timeout", "2s")
-	s.machine("n5").failToJoin(5, "token was not used.*majority.*Start the missing members", second)
+	s.machine("n5").failToJoin(5, "token was not used.*majority.*Follow the advice", second)
 
 	n2.process.Kill()
 	n4.process.Kill()

@@ -266,7 +266,8 @@ func (c *Config) validatePeers() error {
 	}
 	if c.Rejoin && c.KeepData {
 		return kv.Errorf(kv.InvalidArgument,
-			"both Rejoin and KeepData are set: use KeepData for the member whose data is needed, and Rejoin for the others")
+			"both Rejoin and KeepData are set: use KeepData for the member whose data is needed, "+
+				"and Rejoin with empty directories for the others")
 	}
 	if c.Peers == nil {
 		if c.Rejoin && c.Cluster.Name == "" {

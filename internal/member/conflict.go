@@ -37,8 +37,7 @@ const resolveRecovery = "stop the members of one side, which loses no data, and 
 
 // rejoinIgnored tells the operator why --rejoin has not discarded the data of this member; see
 // [Node.saveMismatch].
-const rejoinIgnored = "this member keeps its data despite --rejoin, because that was set before the member found the conflict: " +
-	"first restart it without --rejoin, and wait until it reports the conflict again; then, "
+const rejoinIgnored = "this member keeps its data despite --rejoin, because that was set before the member found the conflict; "
 
 // keepIgnored tells the operator why --keep-data was ignored. That flag chooses which cluster keeps
 // its data after a disaster recovery has split a cluster in two.

@@ -184,8 +184,8 @@ func TestRejoinFromBeforeConflictIsExplained(t *testing.T) {
 					f.waitPut(i, false)
 					_, err := f.nodes[i].Put(t.Context(), "k", "v")
 					for _, next := range []string{kv.NextStep(err), f.conflictCondition(i).Next} {
-						if !strings.Contains(next, "restart it without --rejoin") {
-							t.Fatalf("next step %q, want a restart without --rejoin", next)
+						if !strings.Contains(next, "keeps its data despite --rejoin") {
+							t.Fatalf("next step %q, want the reason why --rejoin has no effect", next)
 						}
 					}
 					f.close(i)

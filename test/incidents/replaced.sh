@@ -12,7 +12,7 @@ restore_elsewhere() {
 }
 
 # warns_first matches a warning in the file output that precedes all advice to start a member.
-warns_first() { grep -oiE 'start n2|start the members|the start|start none of its members' output | sed -n 1p | grep none; }
+warns_first() { grep -oiE 'start n2|start the members|the start|start no member' output | sed -n 1p | grep 'no member'; }
 
 incident_replaced_cluster() {
 	restore_elsewhere
@@ -35,5 +35,19 @@ incident_conflict_after_restore() {
 		start $i --rejoin
 	done
 	for i in 1 2 3; do await c get restored --endpoints 10.0.0.$i:2379; done
+	recovers
+}
+incident_systemd_conflict_after_restore() {
+	local rename='mv /var/lib/concord/test /var/lib/concord-old'
+	inside 1 'concord backup create /root/backup'
+	for i in 1 2 3; do inside $i 'systemctl stop concord'; done
+	inside 1 "$rename; concord init --start --cluster test --restore /root/backup"
+	export CONCORD_ENDPOINTS=10.0.0.1:2379
+	await c put restored 1
+	restart_service 2
+	finds 'another cluster has the same name.*writes are rejected' 'rename their data directories'
+	for i in 2 3; do inside $i "systemctl stop concord; $rename"; done
+	for i in 2 3; do add_settings $i 'rejoin: true' && restart_service $i; done
+	for i in 2 3; do await c get restored --endpoints 10.0.0.$i:2379; done
 	recovers
 }

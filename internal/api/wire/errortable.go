@@ -42,7 +42,7 @@ var errorTable = []errorRow{
 	{err: kv.ErrUnavailable, reason: "OUTCOME_UNKNOWN", grpc: etcd(rpctypes.ErrGRPCTimeoutDueToConnectionLost)},
 	{
 		err: kv.ErrNoLeader, reason: "NO_LEADER", grpc: etcd(rpctypes.ErrGRPCNoLeader),
-		advice: "start the members that do not respond",
+		advice: "retry; if the error remains, follow the advice in the status of the cluster",
 	},
 	{err: kv.ErrClosed, reason: "CLOSED", grpc: etcd(rpctypes.ErrGRPCStopped)},
 	{

@@ -48,7 +48,7 @@ var hints = []hint{
 	{code: kv.PermissionDenied, text: credentialsHint, profile: credentialsProfileHint},
 
 	// Errors of the store.
-	{is: kv.ErrNoLeader, text: "'concord cluster status' shows the members that do not respond; start them again."},
+	{is: kv.ErrNoLeader, text: "'concord cluster status' shows the members that do not respond, and the next step."},
 	{is: kv.ErrNotMoved, text: "'concord cluster status' shows the health of the members."},
 	{is: kv.ErrQuotaExceeded, text: "Delete keys with this prefix, or raise its limit with 'concord quota set'."},
 	{is: kv.ErrQuotaNotFound, text: "'concord quota ls' lists the prefixes with a quota."},

@@ -174,7 +174,7 @@ func describeTimes(f kv.Finding) string {
 
 // replacedCaution precedes all advice in an outage. An old cluster that regains its majority accepts
 // writes and revoked tokens.
-const replacedCaution = "if a recovery or restore has replaced this cluster, start none of its members"
+const replacedCaution = "start no member that a recovery or restore has replaced"
 
 func printFindings(w io.Writer, d *kv.Diagnosis) error {
 	for i, f := range foldFindings(d.Findings) {

@@ -99,5 +99,5 @@ func explainUnreachable(ctx context.Context, err error, details io.Writer) error
 	if f.Detail != "" {
 		fmt.Fprintln(details, "detail:", quote.OneLine(f.Detail))
 	}
-	return kv.WithNextStep(fmt.Errorf("%w%s", err, quote.OneLine(f.Problem)), replacedCaution+"; otherwise "+f.Next)
+	return kv.WithNextStep(fmt.Errorf("%w%s", err, quote.OneLine(f.Problem)), replacedCaution+"; "+f.Next)
 }

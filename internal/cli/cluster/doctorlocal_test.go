@@ -44,7 +44,6 @@ func TestNoStartIsAdvisedDuringAConflict(t *testing.T) {
 
 func TestCautionPrecedesTheAdviceInAnOutage(t *testing.T) {
 	d := kv.Diagnosis{Findings: []kv.Finding{{Kind: "no_majority", Next: "start n2 again"}, {Kind: "member_failed", Subject: "n3"}}}
-	addFailedStart(d.Findings, startnote.Note{Member: "n2", Cause: "no secret", Time: time.Now()})
 	for serving, want := range map[bool]int{false: 1, true: 0} {
 		d.Serving = serving
 		var out strings.Builder

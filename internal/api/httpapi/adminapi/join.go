@@ -214,7 +214,7 @@ func (c *JoinConfig) unusedEntries(ctx context.Context, token *invitation.Token)
 // [kv.ErrUnavailable], which means "outcome unknown". The client would then assume that its join
 // token may have been used.
 var errNoMajority = kv.WithNextStep(kv.Errorf(kv.Unavailable, "the member cannot reach a majority of the voters"),
-	"start the missing members, which 'concord cluster status' names, and repeat the command")
+	"follow the advice of 'concord cluster status', and repeat the command")
 
 // checkName checks that no running member has the given name, and returns the members of the
 // cluster.
