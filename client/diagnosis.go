@@ -188,7 +188,7 @@ func isolationAdvice(member, evidence string) string {
 	switch {
 	case strings.Contains(evidence, "certificate"), strings.Contains(evidence, "TLS"), strings.Contains(evidence, "another secret"):
 		return "compare the peer certificate, the peer CA file, the secret and the clock of " + member + " with those of the others; " +
-			"if they are right, check what answers at the peer addresses"
+			"if they are right, check what answers at the peer addresses, and " + network
 	case strings.Contains(evidence, "lookup "):
 		return "correct the DNS record or the name server in the error; otherwise " + network
 	}

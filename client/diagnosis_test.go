@@ -68,6 +68,9 @@ func TestAdviceForAnIsolatedMemberFollowsItsErrors(t *testing.T) {
 		if !strings.HasPrefix(f.Next, want) {
 			t.Errorf("%s: got %q, want %q", failure, f.Next, want)
 		}
+		if !strings.Contains(f.Next, "the firewall") { // a redirect to a proxy causes such errors too
+			t.Errorf("%s: %q does not name the firewall", failure, f.Next)
+		}
 	}
 }
 
