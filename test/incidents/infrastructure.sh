@@ -12,12 +12,14 @@ publish() {
 }
 use_host_names() { publish 1 2 3 && export peers=n1=n1.corp.test:2380,n2=n2.corp.test:2380,n3=n3.corp.test:2380; }
 
-# balance LINE... runs HAProxy on machine 4, and replaces an earlier one.
+# balance LINE... runs HAProxy on machine 4, and replaces an earlier one. The port stays open
+# meanwhile, because a refused connection would replace the cause in a finding.
 balance() {
-	if [ -n "${pids[4]:-}" ]; then stop 4; fi
+	local earlier=${pids[4]:-}
 	printf '%s\n' global 'maxconn 200' 'listen front' 'bind :2379' 'timeout connect 2s' "$@" >haproxy.cfg
 	CONCORD=haproxy launch 4 -db -f haproxy.cfg
-	await prints :2379 on 4 ss -ltn
+	await prints ":2379 .*pid=${pids[4]}," on 4 ss -ltnp
+	if [ -n "$earlier" ]; then kill "$earlier" && { wait "$earlier" || true; }; fi
 }
 balanced() { http root "$@" --connect-to ::10.0.0.4:; }
 add_bridge() { on 3 ip link add docker0 up multicast off type bridge && on 3 ip addr add "$1" dev docker0; }
