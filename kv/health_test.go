@@ -195,6 +195,7 @@ func TestHealthNotes(t *testing.T) {
 		"n1: the clock is wrong; set it",
 		"3 is 12 entries (6s) behind the leader",
 		"the members run versions 1.0.0 (n1, 3) and 0.9.0 (n2)",
+		replacedCaution, // these faults leave no majority
 	}
 	notes := o.Health().Notes
 	if len(notes) != len(want) {

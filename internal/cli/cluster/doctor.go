@@ -172,8 +172,8 @@ func describeTimes(f kv.Finding) string {
 	return text
 }
 
-// replacedCaution precedes all advice in an outage. An old cluster that regains its majority accepts
-// writes and revoked tokens.
+// replacedCaution precedes all advice in an outage. An old cluster that regains its majority
+// accepts writes and revoked tokens.
 const replacedCaution = "start no member that a recovery or restore has replaced"
 
 func printFindings(w io.Writer, d *kv.Diagnosis) error {

@@ -10,7 +10,7 @@ import (
 
 func TestSymptomsArePrintedBelowTheirCause(t *testing.T) {
 	var out strings.Builder
-	err := printFindings(&out, &kv.Diagnosis{Summary: "fine", Findings: []kv.Finding{
+	err := printFindings(&out, &kv.Diagnosis{Summary: "fine", Serving: true, Findings: []kv.Finding{
 		{Severity: "critical", Problem: "crashed", Next: "read the log", Began: 1000, Ended: 90_000, Count: 5},
 		{Severity: "critical", Problem: "absent", Next: "check the link", Began: 1000, Ended: 80_000, Count: 2, Millis: 46_000, Symptom: true},
 	}})
@@ -22,7 +22,7 @@ func TestSymptomsArePrintedBelowTheirCause(t *testing.T) {
 
 func TestOnlyEqualFindingsAreFolded(t *testing.T) {
 	var out strings.Builder
-	err := printFindings(&out, &kv.Diagnosis{Summary: "fine", Findings: []kv.Finding{
+	err := printFindings(&out, &kv.Diagnosis{Summary: "fine", Serving: true, Findings: []kv.Finding{
 		kv.NewFinding("disk_low", "n1", "n1 has 9 MiB", "enlarge n1"),
 		kv.NewFinding("disk_low", "n2", "n2 has 1 MiB", "enlarge n2"),
 		kv.NewFinding("disk_low", "n3", "n3 has 9 MiB", "enlarge n3"),
