@@ -4,6 +4,7 @@ import (
 	"io/fs"
 	"path"
 	"regexp"
+	"strings"
 )
 
 // manualDir is the directory in which Concord's Linux packages install the manual.
@@ -13,14 +14,15 @@ var relativeLink = regexp.MustCompile(`\]\(([^)#:\s]+)[#)]`)
 
 // linkedFiles returns the named files and all files that their links lead to. The files keep their
 // relative paths, so that the links work in the installed manual. Go source and test data are
-// omitted.
+// omitted. So are linked directories outside deploy, in which tests leave their files.
 func linkedFiles(repository fs.FS, names ...string) (all []document, err error) {
 	seen := map[string]bool{}
 	add := func(name string, entry fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
-		if entry.IsDir() && entry.Name() == "testdata" {
+		hasExamples := strings.HasPrefix(name+"/", "deploy/") && entry.Name() != "testdata"
+		if entry.IsDir() && !hasExamples {
 			return fs.SkipDir
 		}
 		if entry.IsDir() || seen[name] || path.Ext(name) == ".go" {

@@ -9,10 +9,11 @@ import (
 func TestLinkedFiles(t *testing.T) {
 	repository := fstest.MapFS{
 		"README.md":              {Data: []byte("[a](docs/a.md#top) [web](https://example.com/b.md) [here](#top)")},
-		"docs/a.md":              {Data: []byte("[back](../README.md) [directory](../deploy)")},
+		"docs/a.md":              {Data: []byte("[back](../README.md) [directory](../deploy) [tests](../test)")},
 		"deploy/a.conf":          {},
 		"deploy/a.go":            {},
 		"deploy/testdata/a.conf": {},
+		"test/node_modules/a.md": {Data: []byte("[broken](missing.md)")},
 		"unlinked.md":            {Data: []byte("[broken](missing.md)")},
 	}
 	files, err := linkedFiles(repository, "README.md")
