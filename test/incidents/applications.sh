@@ -298,11 +298,12 @@ incident_check_502() {
 incident_check_ssh_port() {
 	CONCORD=python3 launch 4 -c '
 import contextlib, socket
-server = socket.create_server(("", 2379))
+server = socket.create_server(("", 2379), reuse_port=True)
 while True:
     with contextlib.suppress(OSError), server.accept()[0] as connection:
         connection.recv(4096)
         connection.send(b"SSH-2.0-mock\r\n")'
+	await prints :2379 on 4 ss -ltn
 	register_at 10.0.0.4
 	details 'malformed HTTP response "SSH-2.0'
 	expect 'service shop.*instances down' 'shows the reasons' restore_shop SSH-2.0
