@@ -39,9 +39,9 @@ incident_conflict_after_restore() {
 }
 incident_systemd_conflict_after_restore() {
 	local rename='mv /var/lib/concord/test /var/lib/concord-old'
-	inside 1 'concord backup create /root/backup'
+	inside 1 'concord backup create /run/backup'
 	for i in 1 2 3; do inside $i 'systemctl stop concord'; done
-	inside 1 "$rename; concord init --start --cluster test --restore /root/backup"
+	inside 1 "$rename; concord init --start --cluster test --restore /run/backup"
 	export CONCORD_ENDPOINTS=10.0.0.1:2379
 	await c put restored 1
 	restart_service 2
