@@ -18,6 +18,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/layout/revokedkey"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/vfs"
@@ -214,7 +215,7 @@ func TestOpenDataAfterRotation(t *testing.T) {
 // than the backup.
 func TestOpenDirectoryWithAllSections(t *testing.T) {
 	t.Parallel()
-	for version, commit := range map[string]string{"0.4.0": "bdbc6257", "0.5.0": "f068fbe3"} {
+	for version, commit := range map[string]string{"0.4.0": "bdbc6257", "0.5.0": "f068fbe3", "0.6.0": "72494a3f"} {
 		t.Run(version, func(t *testing.T) {
 			t.Parallel()
 			checkArchiveWithAllSections(t, commit)
@@ -273,6 +274,20 @@ func TestReleasedEndRecord(t *testing.T) {
 	checkErr(t, "remove the end record", os.Remove(filepath.Join(dir, "end")), nil)
 	_, err = wal.Verify(vfs.OS(), dir)
 	checkErr(t, "verify without the end record", err, nil)
+}
+
+// TestReleasedRevocationRecords checks that this version finds the record of a root token that
+// version 0.6.0 has revoked. Without it, a restore could bring the token back.
+func TestReleasedRevocationRecords(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	extract(t, filepath.Join("testdata", "72494a3f.tar.gz"), dir)
+	n := open(t, filepath.Join(dir, "d"), func(c *Config) {
+		addr := loopback.For(t)
+		c.Name, c.PeerAddr, c.Peers = "n1", addr, map[string]string{"n1": addr}
+	})
+	former := kv.TokenID{0xa3, 0x90, 0xfc, 0x07, 0x53, 0x5b, 0x13, 0xcb}
+	checkValue(t, n, revokedkey.Of(former), "")
 }
 
 // checkAllSections checks the newest snapshot in dir without a member, in which credentials would

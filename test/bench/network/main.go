@@ -2,7 +2,7 @@
 // prints the figures of docs/contributing/benchmarks.md. Every member is a process, and the stores
 // run in alternating rounds.
 //
-//	go run ./network -concord ../../bin/concord -releases f068fbe3
+//	go run ./network -concord ../../bin/concord -releases 72494a3f
 //	go run ./network -concord ../../bin/concord -zookeeper
 //	go run ./network -concord ../../bin/concord -sustained 20m
 package main
