@@ -35,6 +35,8 @@ isolate() {
 		cp $setting . && mount --bind "${setting##*/}" $setting
 	done
 	echo "nameserver $address" >resolv.conf
+	# On Ubuntu, /etc/resolv.conf is a link into /run, whose files are hidden now.
+	[ -e /etc/resolv.conf ] || install -D /dev/null "$(realpath -m /etc/resolv.conf)"
 	mount --bind resolv.conf /etc/resolv.conf
 	mount --bind /dev/null /dev/kmsg
 	mount --make-rshared /
