@@ -40,6 +40,26 @@ func expectKeys[T any](t *testing.T, keys string, defaults, want T) {
 	}
 }
 
+// expectDecoded is like expectKeys, but starts no binding. The compiler copies the code of a
+// binding for each type, which takes 20 seconds for the 200 types of [TestBindAllKinds].
+func expectDecoded[T any](t *testing.T, key, text string, defaults, want T) {
+	t.Helper()
+	if got, err := config.DecodeFields("", defaults, viewOf(key, text)); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("%s=%q as %T: got %+v, %v; want %+v", key, text, want, got, err, want)
+	}
+}
+
+func expectUndecodable[T any](t *testing.T, key, text string) {
+	t.Helper()
+	if got, err := config.DecodeFields("", *new(T), viewOf(key, text)); err == nil || kv.CodeOf(err) != kv.InvalidArgument {
+		t.Errorf("%s=%q as %T: got %+v, %v; want an invalid argument", key, text, got, got, err)
+	}
+}
+
+func viewOf(key, text string) *config.View {
+	return &config.View{Keys: map[string]kv.KeyValue{key: {Key: []byte(key), Value: []byte(text)}}}
+}
+
 func expectInvalid[T any](t *testing.T, keys string) {
 	t.Helper()
 	if got, err := bindKeys(t, keys, *new(T)); err == nil || kv.CodeOf(err) != kv.InvalidArgument {
@@ -62,21 +82,21 @@ type typeCase struct {
 func accepts[T any](text string, want T, rejected ...string) typeCase {
 	return typeCase{reflect.TypeFor[T]().Kind(), func(t *testing.T) {
 		expectKeys(t, "v="+text, field[T]{}, field[T]{want})
-		expectKeys(t, "v="+text, field[*T]{}, field[*T]{&want})
-		expectKeys(t, "v/v="+text, field[field[T]]{}, field[field[T]]{field[T]{want}})
-		expectKeys(t, "v/v="+text, field[*field[T]]{}, field[*field[T]]{&field[T]{want}})
-		expectKeys(t, "v/a="+text, field[map[string]T]{}, field[map[string]T]{map[string]T{"a": want}})
-		expectKeys(t, "v/7/v="+text, field[map[int]*field[T]]{}, field[map[int]*field[T]]{map[int]*field[T]{7: {want}}})
-		expectKeys(t, "v="+text, struct{ *Embedded[T] }{}, struct{ *Embedded[T] }{&Embedded[T]{want}})
+		expectDecoded(t, "v", text, field[*T]{}, field[*T]{&want})
+		expectDecoded(t, "v/v", text, field[field[T]]{}, field[field[T]]{field[T]{want}})
+		expectDecoded(t, "v/v", text, field[*field[T]]{}, field[*field[T]]{&field[T]{want}})
+		expectDecoded(t, "v/a", text, field[map[string]T]{}, field[map[string]T]{map[string]T{"a": want}})
+		expectDecoded(t, "v/7/v", text, field[map[int]*field[T]]{}, field[map[int]*field[T]]{map[int]*field[T]{7: {want}}})
+		expectDecoded(t, "v", text, struct{ *Embedded[T] }{}, struct{ *Embedded[T] }{&Embedded[T]{want}})
 		for _, text := range rejected {
 			expectInvalid[field[T]](t, "v="+text)
 			if text == "" { // null
-				expectKeys(t, "v=", field[*T]{&want}, field[*T]{})
+				expectDecoded(t, "v", "", field[*T]{&want}, field[*T]{})
 			} else {
-				expectInvalid[field[*T]](t, "v="+text)
+				expectUndecodable[field[*T]](t, "v", text)
 			}
-			expectInvalid[field[*field[T]]](t, "v/v="+text)
-			expectInvalid[field[map[string]T]](t, "v/a="+text)
+			expectUndecodable[field[*field[T]]](t, "v/v", text)
+			expectUndecodable[field[map[string]T]](t, "v/a", text)
 		}
 	}}
 }
