@@ -38,10 +38,8 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	err := w.Prepare(ctx)
-	for _, kind := range strings.Split(*kinds, ",") {
-		if err == nil {
-			err = testFileSystem(ctx, &w, kind)
-		}
+	if err == nil {
+		err = testFileSystems(ctx, &w, strings.Split(*kinds, ","))
 	}
 	if err = errors.Join(err, w.Remove()); err != nil {
 		fmt.Fprintln(os.Stderr, "disks:", err)
@@ -49,12 +47,34 @@ func main() {
 	}
 }
 
+// errNoMount means that this machine cannot create or mount a file system.
+var errNoMount = errors.New("cannot mount it")
+
+// testFileSystems skips the file systems that this machine lacks, and fails if it lacks all.
+func testFileSystems(ctx context.Context, w *cluster.Workspace, kinds []string) error {
+	tested := 0
+	for _, kind := range kinds {
+		err := testFileSystem(ctx, w, kind)
+		switch {
+		case errors.Is(err, errNoMount):
+			fmt.Printf("%s: SKIPPED: %v\n", kind, err)
+		case err != nil:
+			return err
+		default:
+			tested++
+		}
+	}
+	if tested == 0 {
+		return errors.New("no file system was tested; mounting needs root")
+	}
+	return nil
+}
+
 func testFileSystem(ctx context.Context, w *cluster.Workspace, kind string) (err error) {
 	dir, remove, err := mount(kind, filepath.Join(w.Dir, kind))
 	defer func() { err = errors.Join(err, remove()) }()
 	if err != nil {
-		fmt.Printf("%s: SKIPPED: %v\n", kind, err)
-		return nil
+		return fmt.Errorf("%w: %w", errNoMount, err)
 	}
 	t := &test{kind: kind, dir: dir}
 	t.member.Program, t.member.LogFile = w.Program, filepath.Join(w.Dir, kind+".log")

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"regexp"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -78,16 +80,31 @@ func (b *badClients) fillKeys(ctx context.Context) error {
 	return group.Wait()
 }
 
-// readAtOnce calls f concurrently for each of n clients, and prints the results.
-func (b *badClients) readAtOnce(ctx context.Context, n int, f func(ctx context.Context) (size int64, status string, err error)) error {
+// The statuses that a step can expect, of gRPC or of HTTP.
+var (
+	served           = regexp.MustCompile(`^(0|200)$`)
+	invalid          = regexp.MustCompile(`^(3|400) `)
+	servedOrTooLarge = regexp.MustCompile(`^(0|200)$|^(8|429) .*too large for the memory limit`)
+)
+
+// A read sends one request. It returns the size and the status of the response.
+type read func(ctx context.Context) (size int64, status string, err error)
+
+// readAtOnce calls f concurrently for each of n clients, and prints the results. A full queue may
+// refuse some clients. But at least one needs the status want, or the step has tested nothing.
+func (b *badClients) readAtOnce(ctx context.Context, n int, want *regexp.Regexp, f read) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	results := make(chan string, n)
+	var hasWanted atomic.Bool
 	for range n {
 		go func() {
 			size, status, err := f(ctx)
 			if err != nil {
 				status = err.Error()
+			}
+			if want.MatchString(status) {
+				hasWanted.Store(true)
 			}
 			results <- fmt.Sprintf("%d MiB, status %s", size>>20, status)
 		}()
@@ -104,13 +121,16 @@ func (b *badClients) readAtOnce(ctx context.Context, n int, f func(ctx context.C
 	for r, n := range count {
 		fmt.Printf("  %d clients received %s\n", n, r)
 	}
+	if !hasWanted.Load() {
+		return fmt.Errorf("no client has received a status that matches %s", want)
+	}
 	return nil
 }
 
 // readRanges reads all keys with many clients at once.
 func (b *badClients) readRanges(ctx context.Context) error {
 	all := &pb.RangeRequest{Key: []byte("big/"), RangeEnd: []byte("big0")}
-	return b.readAtOnce(ctx, b.readers, func(ctx context.Context) (int64, string, error) {
+	return b.readAtOnce(ctx, b.readers, served, func(ctx context.Context) (int64, string, error) {
 		return call(ctx, b.ClientAddr, "/etcdserverpb.KV/Range", all)
 	})
 }
@@ -122,14 +142,14 @@ func (b *badClients) readTransactions(ctx context.Context) error {
 	for range 20 {
 		txn.Success = append(txn.Success, r)
 	}
-	return b.readAtOnce(ctx, b.readers/2, func(ctx context.Context) (int64, string, error) {
+	return b.readAtOnce(ctx, b.readers/2, servedOrTooLarge, func(ctx context.Context) (int64, string, error) {
 		return call(ctx, b.ClientAddr, "/etcdserverpb.KV/Txn", txn)
 	})
 }
 
 // readSnapshots requests snapshots in the format of etcd.
 func (b *badClients) readSnapshots(ctx context.Context) error {
-	return b.readAtOnce(ctx, b.readers/4, func(ctx context.Context) (int64, string, error) {
+	return b.readAtOnce(ctx, b.readers/4, served, func(ctx context.Context) (int64, string, error) {
 		return call(ctx, b.ClientAddr, "/etcdserverpb.Maintenance/Snapshot", &pb.SnapshotRequest{})
 	})
 }
@@ -195,7 +215,7 @@ func (b *badClients) listLeases(ctx context.Context) error {
 	if err := group.Wait(); err != nil {
 		return err
 	}
-	return b.readAtOnce(ctx, b.readers, func(ctx context.Context) (int64, string, error) {
+	return b.readAtOnce(ctx, b.readers, served, func(ctx context.Context) (int64, string, error) {
 		return call(ctx, b.ClientAddr, "/etcdserverpb.Lease/LeaseLeases", &pb.LeaseLeasesRequest{})
 	})
 }

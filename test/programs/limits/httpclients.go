@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"regexp"
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -69,13 +70,19 @@ func (b *badClients) request(ctx context.Context, method, path, body string) (si
 }
 
 // requestAtOnce sends the same HTTP request with n clients at once.
-func (b *badClients) requestAtOnce(ctx context.Context, n int, method, path, body string) error {
-	return b.readAtOnce(ctx, n, func(ctx context.Context) (int64, string, error) { return b.request(ctx, method, path, body) })
+func (b *badClients) requestAtOnce(ctx context.Context, n int, want *regexp.Regexp, method, path, body string) error {
+	return b.readAtOnce(ctx, n, want, func(ctx context.Context) (int64, string, error) { return b.request(ctx, method, path, body) })
 }
 
-// readGateway reads all keys through the JSON gateway.
+// readGateway reads all keys through the JSON gateway, and then a part that fits into a small
+// member.
 func (b *badClients) readGateway(ctx context.Context) error {
-	return b.requestAtOnce(ctx, b.readers/2, http.MethodPost, "/v3/kv/range", `{"key": "YmlnLw==", "range_end": "YmlnMA=="}`) // big/ to big0
+	const all = `{"key": "YmlnLw==", "range_end": "YmlnMA=="}` // big/ to big0
+	const part = `{"key": "YmlnLw==", "range_end": "YmlnMA==", "limit": 100}`
+	return errors.Join(
+		b.requestAtOnce(ctx, b.readers/2, servedOrTooLarge, http.MethodPost, "/v3/kv/range", all),
+		b.requestAtOnce(ctx, b.readers/2, served, http.MethodPost, "/v3/kv/range", part),
+	)
 }
 
 // readAsJSON requests values as JSON. The values contain only the byte 0x00, which JSON encodes as
@@ -85,10 +92,10 @@ func (b *badClients) readAsJSON(ctx context.Context) error {
 		return err
 	}
 	return errors.Join(
-		b.requestAtOnce(ctx, b.readers/4, http.MethodGet, "/v1/keys/zeros", ""),
-		b.requestAtOnce(ctx, b.readers/4, http.MethodGet, "/v1/keys?prefix=zeros", ""),
-		b.requestAtOnce(ctx, b.readers/10, http.MethodGet, "/v1/keys?prefix=big/", ""),
-		b.requestAtOnce(ctx, 4, http.MethodPost, "/v1/txn", `{"then": [{"get_prefix": "big/"}]}`),
+		b.requestAtOnce(ctx, b.readers/4, served, http.MethodGet, "/v1/keys/zeros", ""),
+		b.requestAtOnce(ctx, b.readers/4, served, http.MethodGet, "/v1/keys?prefix=zeros", ""),
+		b.requestAtOnce(ctx, b.readers/10, served, http.MethodGet, "/v1/keys?prefix=big/", ""),
+		b.requestAtOnce(ctx, 4, served, http.MethodPost, "/v1/txn", `{"then": [{"get_prefix": "big/"}]}`),
 	)
 }
 
@@ -101,11 +108,11 @@ func (b *badClients) sendManyOperations(ctx context.Context) error {
 		txn.Compare = append(txn.Compare, &pb.Compare{})
 	}
 	return errors.Join(
-		b.requestAtOnce(ctx, 2, http.MethodPost, "/v1/txn", `{"then": `+empty(1<<20)+`}`),
-		b.requestAtOnce(ctx, b.readers, http.MethodPost, "/v1/txn", `{"then": `+empty(80_000)+`}`),
-		b.requestAtOnce(ctx, b.readers, http.MethodPost, "/v1/txn", `{"then": `+empty(9_000)+`, "else": `+empty(9_000)+`}`),
-		b.requestAtOnce(ctx, b.readers, http.MethodPost, "/v3/kv/txn", `{"compare": `+empty(80_000)+`}`),
-		b.readAtOnce(ctx, b.readers, func(ctx context.Context) (int64, string, error) {
+		b.requestAtOnce(ctx, 2, invalid, http.MethodPost, "/v1/txn", `{"then": `+empty(1<<20)+`}`),
+		b.requestAtOnce(ctx, b.readers, invalid, http.MethodPost, "/v1/txn", `{"then": `+empty(80_000)+`}`),
+		b.requestAtOnce(ctx, b.readers, invalid, http.MethodPost, "/v1/txn", `{"then": `+empty(9_000)+`, "else": `+empty(9_000)+`}`),
+		b.requestAtOnce(ctx, b.readers, invalid, http.MethodPost, "/v3/kv/txn", `{"compare": `+empty(80_000)+`}`),
+		b.readAtOnce(ctx, b.readers, invalid, func(ctx context.Context) (int64, string, error) {
 			return call(ctx, b.ClientAddr, "/etcdserverpb.KV/Txn", txn)
 		}),
 	)
@@ -134,9 +141,9 @@ func (b *badClients) evaluateConditions(ctx context.Context) error {
 	}
 	const where = "len(a) == len(value.a) + 1"
 	return errors.Join(
-		b.requestAtOnce(ctx, b.readers/5, http.MethodGet, "/v1/keys?prefix=objects&where="+url.QueryEscape(where), ""),
-		b.requestAtOnce(ctx, 4, http.MethodGet, "/v1/keys?prefix=fields/&where="+url.QueryEscape("last == 1"), ""),
-		b.readAtOnce(ctx, b.readers/5, func(ctx context.Context) (int64, string, error) {
+		b.requestAtOnce(ctx, b.readers/5, served, http.MethodGet, "/v1/keys?prefix=objects&where="+url.QueryEscape(where), ""),
+		b.requestAtOnce(ctx, 4, served, http.MethodGet, "/v1/keys?prefix=fields/&where="+url.QueryEscape("last == 1"), ""),
+		b.readAtOnce(ctx, b.readers/5, served, func(ctx context.Context) (int64, string, error) {
 			c, err := client.New(client.Config{Endpoints: []string{b.ClientAddr}, Timeout: timeout})
 			if err != nil {
 				return 0, "", err
@@ -160,7 +167,7 @@ func (b *badClients) patchValues(ctx context.Context) error {
 		return err
 	}
 	return errors.Join(
-		b.requestAtOnce(ctx, b.readers, http.MethodPatch, "/v1/keys/patch/fields", `{"last":1}`),
-		b.requestAtOnce(ctx, 2, http.MethodPatch, "/v1/keys/patch/nested", nested(`{"b":1}`)),
+		b.requestAtOnce(ctx, b.readers, served, http.MethodPatch, "/v1/keys/patch/fields", `{"last":1}`),
+		b.requestAtOnce(ctx, 2, served, http.MethodPatch, "/v1/keys/patch/nested", nested(`{"b":1}`)),
 	)
 }

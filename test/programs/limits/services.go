@@ -23,7 +23,7 @@ func (b *badClients) readServices(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := b.requestAtOnce(ctx, b.readers, http.MethodGet, "/v1/services/web", ""); err != nil {
+	if err := b.requestAtOnce(ctx, b.readers, served, http.MethodGet, "/v1/services/web", ""); err != nil {
 		return err
 	}
 	err := b.sendUnread(b.streams, func(i int) (method, path, body string) {

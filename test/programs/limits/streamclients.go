@@ -175,7 +175,7 @@ func (b *badClients) waitForLock(ctx context.Context) error {
 	if err := cluster.Pause(ctx, settleTime); err != nil {
 		return err
 	}
-	return errors.Join(b.writeAsNewClient(ctx), b.requestAtOnce(ctx, b.readers, "GET", "/v1/locks", ""))
+	return errors.Join(b.writeAsNewClient(ctx), b.requestAtOnce(ctx, b.readers, served, "GET", "/v1/locks", ""))
 }
 
 // blockManyWatches opens many watches of one key on one stream. The client stops reading, and then
