@@ -21,7 +21,7 @@ test-long: ## also run the long tests
 	go -C test/programs test -count=1 ./...
 
 race: ## run all tests except the simulator with the race detector
-	RACE_TAGS=long RACE_SKIP='^$$' .ci/run race commandrace
+	RACE_PACKAGES=./... RACE_TAGS=long RACE_SKIP='^$$' .ci/run race commandrace
 
 lint: ## check formatting, go vet, staticcheck and the rules of this project
 	.ci/run fmt vet staticcheck
@@ -45,10 +45,10 @@ packages: ## create programs, deb and rpm packages, images, libraries and checks
 	go -C tools build -o "$(CURDIR)/bin/packages" ./packages
 	bin/packages $(if $(PLATFORMS),-platforms $(PLATFORMS))
 
-ci: ## run all checks for a change
+ci: ## run the checks for a change
 	.ci/run
 
-nightly: ## run all other checks with new seeds, or only PARTS; SHORT=true shortens the campaigns
+nightly: ## run all other checks with new seeds, or only PARTS; SHORT=true shortens the campaigns, and MINUTES runs the next piece
 	.ci/nightly $(PARTS)
 
 REACH ?= false
@@ -70,8 +70,9 @@ incidents: build ## cause incidents, check the first finding of concord doctor, 
 	go build -o bin/fakes3 ./test/harness/fakes3/serve
 	CONCORD=bin/concord test/incidents/run
 
-# The last release. Further commits can follow after commas.
-RELEASES ?= f068fbe3
+LAST_RELEASE = 72494a3f
+# Further commits can follow after commas.
+RELEASES ?= $(LAST_RELEASE)
 bench-release: NETWORK = -rounds 7
 bench-release: ## compare the working tree with RELEASES (the last release) and with etcd, using etcd's benchmark tool (downloads etcd)
 	go build -ldflags='-s -w' -o bin/concord-stripped ./cmd/concord

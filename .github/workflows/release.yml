@@ -11,8 +11,11 @@ jobs:
   test:
     uses: ./.github/workflows/test.yml
 
+  nightly:
+    uses: ./.github/workflows/nightly.yml
+
   packages:
-    needs: test
+    needs: [test, nightly]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:

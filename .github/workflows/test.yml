@@ -19,9 +19,8 @@ jobs:
           - tests
           - race
           - search
-          - compat chaos upgrade services
-          - manual packages
-          - kubernetes alerts console sdk
+          - compat chaos upgrade
+          - manual alerts console sdk
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:

@@ -1,6 +1,7 @@
 package lint
 
 import (
+	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -12,7 +13,7 @@ import (
 // stepOfSuite names the step of .ci/run that has the checks of a suite.
 var stepOfSuite = map[string]string{
 	"test": "tests", "test-long": "tests", "rotation": "tests", "secrets": "tests", "command-rights": "tests", "lint": "staticcheck",
-	"sdk": "sdk", "openapi": "compat", "upgrade": "upgrade", "telemetry": "alerts",
+	"sdk": "sdk", "openapi": "compat", "telemetry": "alerts",
 }
 
 // coveredBy names the suite that runs the same checks.
@@ -114,6 +115,43 @@ func TestEveryTestProgramRuns(t *testing.T) {
 			if !isCalled && name != "surface" { // its test runs it
 				t.Errorf("no suite and no script in .ci runs %s", file)
 			}
+		}
+	}
+}
+
+// The step vet must name each build tag of the project, or its files could rot unnoticed.
+func TestEveryBuildTagIsChecked(t *testing.T) {
+	systems := strings.Fields("aix darwin freebsd linux solaris unix windows")
+	checked := strings.Split(strings.Join(findWords(`local module tags=(\S+)`, readFiles(t, ".ci/run")), ","), ",")
+	err := filepath.WalkDir(root, func(name string, entry fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		if entry.IsDir() && slices.Contains([]string{".git", "bin", "node_modules", "testdata"}, entry.Name()) {
+			return fs.SkipDir
+		}
+		if filepath.Ext(name) != ".go" {
+			return nil
+		}
+		source, err := os.ReadFile(name)
+		header, _, _ := strings.Cut(string(source), "\npackage ")
+		for _, tag := range findWords(`(\w+)`, strings.Join(findWords(`(?m)^//go:build (.*)`, header), " ")) {
+			if !slices.Contains(systems, tag) && !slices.Contains(checked, tag) {
+				t.Errorf("%s has the build tag %s, which the step vet of .ci/run omits", name, tag)
+			}
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestReleaseNeedsBothTiers(t *testing.T) {
+	workflow := readFiles(t, ".github/workflows/release.yml")
+	for _, want := range []string{"uses: ./.github/workflows/test.yml", "uses: ./.github/workflows/nightly.yml", "needs: [test, nightly]"} {
+		if !strings.Contains(workflow, want) {
+			t.Errorf("release.yml lacks %q", want)
 		}
 	}
 }

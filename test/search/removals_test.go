@@ -1,5 +1,3 @@
-//go:build netns
-
 package search
 
 import (
@@ -13,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 var removalPattern = flag.String("search.removals", "", "regular expression for the removals that TestRemovals runs")
@@ -159,9 +159,11 @@ func buildWithOverlay(t *testing.T, files map[string]string) string {
 
 // TestRemovals is the program behind 'make campaign SUITE=search-removals'. The file has a build
 // tag, so that a rename in the product does not fail the quick tests.
+// Without -search.removals, this test checks only that each removal fits the code.
 func TestRemovals(t *testing.T) {
+	need.Long(t)
 	files := editedFiles(t)
-	if t.Failed() {
+	if t.Failed() || *removalPattern == "" {
 		return
 	}
 	selected, err := regexp.Compile(*removalPattern)

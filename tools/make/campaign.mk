@@ -33,13 +33,13 @@ search-coverage: ## like 'make search' from seed START (1), and print the share 
 
 REMOVALS ?= .
 search-removals: ## remove the corrections of known faults one at a time, and print how many scenarios find each; REMOVALS selects some
-	go test -tags netns ./test/search -run '^TestRemovals$$' -count=1 -v -timeout 0 -search.removals='$(REMOVALS)' \
+	go test -tags long ./test/search -run '^TestRemovals$$' -count=1 -v -timeout 0 -search.removals='$(REMOVALS)' \
 		-search.start=$(START) -search.seeds=$(SEEDS) -search.time=$(TIME) -search.with='$(WITH)' -search.without='$(WITHOUT)'
 
 MUTANTS ?= 300
-mutation: ## give MUTANTS (300) conditions of the core a fixed value, with seed SEED (1), and print how many the tests notice; continues bin/mutants.txt
+mutation: ## give MUTANTS (300) conditions of the core a fixed value, with seed SEED (1), and fail if the tests notice too few; continues bin/mutants.txt
 	go -C tools build -o "$(CURDIR)/bin/mutate" ./mutate
-	bin/mutate -n $(MUTANTS) -seed $(SEED) \
+	bin/mutate -n $(MUTANTS) -seed $(SEED) -rate 0.76 \
 		-wider 'internal/replica/core internal/replica test/simulator internal/member internal/backup server' \
 		internal/replica internal/replica/core internal/replica/detector internal/storage/wal internal/storage/start internal/state/machine
 
@@ -86,8 +86,8 @@ deployments: ## under load, replace three copies of an embedding program DEPLOYM
 rotation: ## change the cluster secret of three members twice while clients write; no write may fail
 	go test -tags long ./cmd/concord -run '^TestRotation$$' -count=1 -v -timeout 30m
 
-upgrade: ## upgrade a cluster from each released commit member by member while clients write
-	go -C test/programs run ./upgrade -sick
+upgrade: ## upgrade a cluster from each released commit member by member while clients write, and with sick members
+	go -C test/programs run ./upgrade
 
 FORMATIONS ?= 20
 bootstrap: ## form FORMATIONS (20) clusters of processes in network namespaces, lose a disk and change all addresses, with seed SEED (1); needs root and iproute2

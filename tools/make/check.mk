@@ -13,7 +13,8 @@ security: ## run govulncheck and gosec (downloads both); .ci/gosec.txt lists the
 	.ci/security
 
 # Fuzz tests of the decoders that process unauthenticated input; see docs/reference/security.md.
-UNAUTHENTICATED = ./server:FuzzMethods ./server:FuzzHTTP ./server:FuzzConnection ./internal/api/gate:FuzzJWT ./internal/api/etcdapi:FuzzExtensions \
+UNAUTHENTICATED = ./server:FuzzMethods ./server:FuzzHTTP ./server:FuzzConnection ./internal/server/grpcwire:FuzzGunzip \
+	./internal/api/gate:FuzzJWT ./internal/api/etcdapi:FuzzExtensions \
 	./internal/setup/invitation:FuzzParse ./kv:FuzzParseSecretToken ./internal/api/httpapi/adminapi:FuzzRead ./internal/api/httpapi/adminapi:FuzzToken ./internal/member:FuzzPeerRequest ./internal/cluster/transport:FuzzFrames ./internal/cluster/transport:FuzzHandshake ./internal/cluster/transport:FuzzEndpoint \
 	./internal/api/httpapi/keysapi:FuzzMergeJSON ./internal/api/httpapi/keysapi:FuzzETags ./internal/api/dnsapi:FuzzRespond ./internal/api/etcdapi/kvstream:FuzzPlainPut \
 	./internal/cluster/bootstrap:FuzzMessage ./internal/replica/core:FuzzReceive ./internal/replica/core:FuzzPayload \
@@ -47,6 +48,9 @@ telemetry: ## check and test the alert rules (installs Debian's prometheus, whic
 kubernetes: ## check the Helm chart, and run its manual on a real Kubernetes, with random failures and seed SEED (1); needs root
 	go -C test/kubernetes test -count=1
 	SEED=$(SEED) test/kubernetes/run
+
+packages-repeat: ## build the packages twice, compare them, and install them on simulated machines (needs root and Debian)
+	.ci/run packages
 
 packages-test: ## run the packages and the image on new Debian systems with systemd (needs root; debootstrap downloads Debian)
 	$(MAKE) packages

@@ -5,7 +5,7 @@
 //	mutate [flags] DIRECTORY...
 //
 // It appends each result to a file, and skips the mutants that this file lists. Delete a line to
-// try its mutant again.
+// try its mutant again. It fails if the tests notice clearly fewer mutants than -rate expects.
 package main
 
 import (
@@ -15,6 +15,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"math"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -45,6 +46,7 @@ type campaign struct {
 	wider            []string
 	limit            time.Duration
 	jobs             int
+	rate             float64
 	// surveys returns the tests of each directory. Only the first call does the work.
 	surveys map[string]func() ([]*test, error)
 }
@@ -59,8 +61,9 @@ func main() {
 	flag.StringVar(&c.workDir, "dir", "bin/mutants", "directory for the overlay and the test programs")
 	flag.DurationVar(&c.limit, "limit", time.Minute, "time for the tests of a mutant's package, and again for the wider tests")
 	flag.IntVar(&c.jobs, "jobs", runtime.NumCPU(), "number of mutants that run at the same time")
+	flag.Float64Var(&c.rate, "rate", 0, "share of all mutants that the tests are known to notice, from 0 to 1")
 	flag.Parse()
-	if flag.NArg() == 0 || *n < 1 || c.jobs < 1 {
+	if flag.NArg() == 0 || *n < 1 || c.jobs < 1 || c.rate < 0 || c.rate > 1 {
 		log.Fatal("usage: mutate [flags] DIRECTORY...")
 	}
 	c.wider = strings.Fields(*wider)
@@ -105,7 +108,7 @@ func (c *campaign) run(mutants []mutant) error {
 	if err := group.Wait(); err != nil {
 		return err
 	}
-	return c.printSummary(mutants)
+	return c.judge(mutants)
 }
 
 func (c *campaign) prepare(ctx context.Context, mutants []mutant) (err error) {
@@ -138,7 +141,8 @@ func (c *campaign) outcomes() (map[string]string, error) {
 	return outcomes, err
 }
 
-func (c *campaign) printSummary(mutants []mutant) error {
+// judge prints the score, and returns an error if it is too low.
+func (c *campaign) judge(mutants []mutant) error {
 	outcomes, err := c.outcomes()
 	if err != nil {
 		return err
@@ -147,9 +151,19 @@ func (c *campaign) printSummary(mutants []mutant) error {
 	for _, m := range mutants {
 		counts[outcomes[m.id]]++
 	}
-	fmt.Printf("the tests notice %d of %d mutants, %d of them by a timeout; see %s\n",
-		counts[failed]+counts[timedOut], len(mutants), counts[timedOut], c.results)
+	noticed := counts[failed] + counts[timedOut]
+	fmt.Printf("the tests notice %d of %d mutants, %d of them by a timeout; see %s\n", noticed, len(mutants), counts[timedOut], c.results)
+	if least := leastScore(len(mutants), c.rate); noticed < least {
+		return fmt.Errorf("the tests must notice at least %d mutants; add tests for the survivors", least)
+	}
 	return nil
+}
+
+// leastScore returns how many of n random mutants the tests must notice. It is three standard
+// deviations below the expected number, so that an unlucky sample rarely fails.
+func leastScore(n int, rate float64) int {
+	expected := float64(n) * rate
+	return int(math.Ceil(expected - 3*math.Sqrt(expected*(1-rate))))
 }
 
 // try returns the outcome of m, and the test that has noticed it, or else the number of tests.

@@ -1,8 +1,11 @@
 package main
 
 import (
+	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"testing/fstest"
 	"time"
@@ -31,5 +34,27 @@ func TestCampaignFindsTheUntestedOperand(t *testing.T) {
 	survivors := slices.DeleteFunc(mutants, func(m mutant) bool { return outcomes[m.id] == failed })
 	if err != nil || len(survivors) != 1 || survivors[0].condition() != "a" {
 		t.Errorf("the survivors are %v (error: %v), want only the operand a", survivors, err)
+	}
+}
+
+func TestLowScoreFails(t *testing.T) {
+	for noticed, wantError := range map[int]bool{100: false, 64: false, 63: true, 0: true} {
+		var mutants []mutant
+		var lines strings.Builder
+		for i := range 100 {
+			outcome := survived
+			if i < noticed {
+				outcome = failed
+			}
+			mutants = append(mutants, mutant{id: fmt.Sprint(i)})
+			fmt.Fprintln(&lines, i, outcome, "witness")
+		}
+		c := campaign{results: filepath.Join(t.TempDir(), "results.txt"), rate: 0.76}
+		if err := os.WriteFile(c.results, []byte(lines.String()), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if err := c.judge(mutants); (err != nil) != wantError {
+			t.Errorf("%d of 100 noticed: error %v, want an error: %v", noticed, err, wantError)
+		}
 	}
 }

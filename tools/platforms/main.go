@@ -3,7 +3,7 @@
 //
 // Usage, in the directory of a module:
 //
-//	platforms [-tests] GOOS/GOARCH...
+//	platforms [-tests] [-tags TAG,...] GOOS/GOARCH...
 package main
 
 import (
@@ -22,6 +22,7 @@ import (
 
 func main() {
 	tests := flag.Bool("tests", false, "also check the test files")
+	tags := flag.String("tags", "", "build tags, with commas")
 	flag.Parse()
 	dir, err := os.Getwd()
 	if err != nil {
@@ -29,7 +30,7 @@ func main() {
 	}
 	status := 0
 	for _, platform := range flag.Args() {
-		problems, err := check(dir, platform, *tests)
+		problems, err := check(dir, platform, *tags, *tests)
 		if err != nil {
 			problems = append(problems, err.Error())
 		}
@@ -42,16 +43,17 @@ func main() {
 }
 
 // check returns the errors of the packages in and below the absolute path dir.
-func check(dir, platform string, tests bool) (problems []string, err error) {
+func check(dir, platform, tags string, tests bool) (problems []string, err error) {
 	system, arch, ok := strings.Cut(platform, "/")
 	if !ok {
 		return nil, fmt.Errorf("invalid platform %q: must be GOOS/GOARCH, for example darwin/arm64", platform)
 	}
 	loaded, err := packages.Load(&packages.Config{
-		Mode:  packages.NeedName | packages.NeedImports | packages.NeedDeps | packages.NeedTypes | packages.NeedTypesSizes,
-		Dir:   dir,
-		Env:   append(os.Environ(), "GOOS="+system, "GOARCH="+arch, "CGO_ENABLED=0"),
-		Tests: tests,
+		Mode:       packages.NeedName | packages.NeedImports | packages.NeedDeps | packages.NeedTypes | packages.NeedTypesSizes,
+		Dir:        dir,
+		Env:        append(os.Environ(), "GOOS="+system, "GOARCH="+arch, "CGO_ENABLED=0"),
+		Tests:      tests,
+		BuildFlags: []string{"-tags=" + tags},
 		ParseFile: func(files *token.FileSet, name string, source []byte) (*ast.File, error) {
 			file, err := parser.ParseFile(files, name, source, parser.SkipObjectResolution)
 			if err == nil && !strings.HasPrefix(name, dir+string(filepath.Separator)) {

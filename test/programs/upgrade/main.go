@@ -9,8 +9,8 @@
 // versions, and a fourth opens backups and profiles. For version 0.4.0 and later, the second test
 // upgrades, downgrades and upgrades again instead, with clean stops and kills.
 //
-// With -sick, it also upgrades from version 0.5.0 and later, and downgrades, while one member is
-// quarantined or paused at its memory limit.
+// From version 0.5.0 and later, it also upgrades and downgrades while one member is quarantined or
+// paused at its memory limit.
 //
 //	go -C test/programs run ./upgrade
 package main
@@ -35,14 +35,20 @@ import (
 // timeout limits each wait for the cluster.
 const timeout = time.Minute
 
+// These lists name the old releases, so that each new release gets all tests.
+var (
+	beforeVersion4 = []string{"97e1580", "a1e7b4b0", "0d2ee2be", "44bcdec4"}
+	beforeVersion5 = slices.Concat(beforeVersion4, []string{"bdbc6257"})
+)
+
 // upgradeTest contains the state of the upgrade test. Each member of its cluster runs either the
 // old or the new version of Concord.
 type upgradeTest struct {
 	cluster.Workspace // contains the new program
 	released          string
 	hasHistory        bool   // the released program has feature level 2
-	withRoundTrip     bool   // the released program is in roundTripReleases
-	withSick          bool   // the flag -sick is set, and the released program is in sickReleases
+	withRoundTrip     bool   // the released program is version 0.4.0 or later
+	withSick          bool   // the released program is version 0.5.0 or later
 	name              string // of the current cluster
 	*cluster.Cluster         // the current cluster
 }
@@ -52,7 +58,6 @@ func main() {
 	t.AddFlags()
 	release := flag.String("release", "*", "released commit, or a pattern for the commits in surface/released")
 	flag.StringVar(&t.released, "released-binary", "", "program of the released version (default: build it from the commit)")
-	flag.BoolVar(&t.withSick, "sick", false, "also test with a quarantined member, and with one at its memory limit")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
@@ -88,8 +93,8 @@ func (t *upgradeTest) run(ctx context.Context, release string) error {
 		if err != nil {
 			return err
 		}
-		one.withRoundTrip = slices.Contains(roundTripReleases, commit)
-		one.withSick = t.withSick && slices.Contains(sickReleases, commit)
+		one.withRoundTrip = !slices.Contains(beforeVersion4, commit)
+		one.withSick = !slices.Contains(beforeVersion5, commit)
 		one.hasHistory = strings.Contains(string(surface), "\ncommand concord undo\n")
 		if err := one.test(ctx); err != nil {
 			return fmt.Errorf("%w (data and logs are in %s)", err, one.Dir)

@@ -14,12 +14,6 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// roundTripReleases contains the commits of the released versions that roundTrip tests.
-var roundTripReleases = []string{"bdbc6257", "f068fbe3"}
-
-// sickReleases contains the commits of the released versions that testSickMembers tests.
-var sickReleases = []string{"f068fbe3"}
-
 // writePause slows down the writing clients in the longest upgrade test. Under full load, that test
 // takes minutes on a busy machine.
 const writePause = 40 * time.Millisecond
