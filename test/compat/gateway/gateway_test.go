@@ -7,6 +7,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/concord-kv/concord/test/compat/servers"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 // Base64 encodings of "a", "b", "z", "lock", "el" and other values.
@@ -328,8 +331,21 @@ func TestPages(t *testing.T) {
 	p.compareChecks("/readyz?verbose")
 	p.compareChecks("/readyz?verbose&exclude=data_corruption")
 	p.compareVars()
-	p.metrics()
 	t.Logf("%d requests", p.count)
+}
+
+// Only a member with peers has their metrics. etcd keeps these in global variables, so even its
+// single member can show those of an earlier test.
+func TestMetrics(t *testing.T) {
+	p := &pair{t: t, bases: [...]string{
+		"http://" + servers.Etcd(t, 1).Endpoints[0], "http://" + servers.Concord(t, 3).Endpoints[0],
+	}}
+	p.send(0, request{method: http.MethodPost, path: "/v3/cluster/member/add", body: `{"peerURLs":["http://127.0.0.1:1"],"isLearner":true}`})
+	poll.Until(t, "etcd fails to reach its learner", func() bool {
+		_, text := p.send(0, request{method: http.MethodGet, path: "/metrics"})
+		return strings.Contains(string(text), "etcd_network_peer_sent_failures_total")
+	})
+	p.metrics()
 }
 
 // compareChecks compares lists of health checks, whose order is random in etcd. Concord may
