@@ -275,7 +275,7 @@ func TestJobContextEndsBeforeTheJobMoves(t *testing.T) {
 }
 
 func TestLockOfJobEndsBeforeTheJobMoves(t *testing.T) {
-	moves := map[string]func(*Job, context.Context) error{"return": (*Job).Return, "interrupt": (*Job).Interrupt}
+	moves := map[string]func(*Job, context.Context) error{"return": (*Job).Return, "interrupt": (*Job).Interrupt, "done": (*Job).Done}
 	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
 		for name, move := range moves {
 			for attempts := range 2 {

@@ -1,15 +1,18 @@
+import asyncio
 import multiprocessing
 import tempfile
 import threading
 import warnings
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 from unittest import mock
 
 from support import ADDRESS, LONG, Case, Relay, command, some, until
 
 import concord
-from concord._transport import now
+from concord._transport import Transport, now
+from concord._wire import Request
 
 
 class Failures(Case):
@@ -26,6 +29,22 @@ class Failures(Case):
         with some(queue.claim()):
             relay.loses_responses = True
         self.assertIsNone(queue.claim(wait=0))
+
+    def test_job_is_not_held_while_its_result_is_sent(self) -> None:
+        async def delay_result(transport: Transport, request: Request, **options: Any) -> Any:
+            if request.method in ("PATCH", "DELETE"):
+                held.append(job.held)
+                await asyncio.sleep(6)  # the renewals must continue
+            return await send(transport, request, **options)
+
+        send, queue = Transport.send, self.client.queue(self.name, ttl=4, retry_delay=0)
+        held: list[bool] = []
+        queue.add("")
+        for report in (concord.Job.fail, concord.Job.done):
+            job = some(queue.claim())
+            with mock.patch.object(Transport, "send", delay_result):
+                report(job)
+        self.assertEqual(held, [False, False])
 
     def test_write_is_not_repeated_with_another_token(self) -> None:
         def create_token(name: str) -> None:

@@ -42,7 +42,9 @@ export class Keeper {
   /** The owner has ended the lease before its loss. */
   released = false;
 
-  readonly #ended = new Scope();
+  /** Ends with the ownership, which is never later than the end of the renewals. */
+  readonly #held = new Scope();
+  readonly #renewing = new Scope();
   #ttlMs: number;
   #renewedAt = 0;
   #closing: Promise<void> | undefined;
@@ -68,17 +70,25 @@ export class Keeper {
   /** The getter reads the clock, so the signal is also correct while the event loop is blocked. */
   get signal(): AbortSignal {
     this.#checkDeadline();
-    return this.#ended.signal;
+    return this.#held.signal;
   }
 
   withLease(request: Request): Request {
     return withQuery(request, { lease: this.id });
   }
 
-  /** Like `close`, but at the request of the owner, for whom this is no loss. */
-  release(): Promise<void> {
+  /**
+   * Ends the ownership at the request of the owner, for whom this is no loss. The renewals continue
+   * until `close`.
+   */
+  stopHolding(): void {
     this.released ||= !this.signal.aborted;
-    this.#end('it was released');
+    this.#held.abort(this.#lostError('it was released'));
+  }
+
+  /** Like `close`, but at the request of the owner. */
+  release(): Promise<void> {
+    this.stopHolding();
     return this.close();
   }
 
@@ -101,18 +111,30 @@ export class Keeper {
 
   #end(cause: string): void {
     if (this.delivered && (cause === expired || this.#remainingMs <= 0)) this.undo = undefined;
-    this.#ended.abort(new LostError(`${this.what} is lost: ${cause}`, { reason: 'LOCK_LOST' }));
+    const error = this.#lostError(cause);
+    this.#held.abort(error);
+    this.#renewing.abort(error);
+  }
+
+  #lostError(cause: string): LostError {
+    return new LostError(`${this.what} is lost: ${cause}`, { reason: 'LOCK_LOST' });
+  }
+
+  #isRenewing(): boolean {
+    this.#checkDeadline();
+    return !this.#renewing.signal.aborted;
   }
 
   async #renew(): Promise<void> {
     const resumeCheck = setInterval(() => this.#checkDeadline(), resumeCheckMs);
-    while (!this.signal.aborted) {
+    const { signal } = this.#renewing;
+    while (this.#isRenewing()) {
       const deadline = setTimeout(() => this.#end(expired), this.#remainingMs);
       try {
-        await sleep(this.#renewedAt + this.#ttlMs / 4 - leaseNow(), this.signal);
-        const limits = { signal: this.signal, timeoutMs: Infinity, patienceMs: this.#patienceMs };
+        await sleep(this.#renewedAt + this.#ttlMs / 4 - leaseNow(), signal);
+        const limits = { signal, timeoutMs: Infinity, patienceMs: this.#patienceMs };
         const { sentAt } = await this.transport.send(this.renewal, limits);
-        if (!this.signal.aborted) this.#renewedAt = sentAt;
+        if (this.#isRenewing()) this.#renewedAt = sentAt;
       } catch (error) {
         this.#end(toError(error).message);
       }

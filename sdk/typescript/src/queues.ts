@@ -82,6 +82,7 @@ export class Job extends Lock {
 
   async #report(request: Omit<Request, 'path'>): Promise<void> {
     const { keeper } = this;
+    keeper.stopHolding(); // another worker can receive the job before the response arrives
     // If the client closes meanwhile, it must store the result before it revokes the lease.
     keeper.undo = keeper.withLease({ ...request, path: keeper.renewal.path, once: true });
     try {

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import os from 'node:os';
 import { after, test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { ConcordError, unavailable } from '../src/errors.js';
 import { Transport } from '../src/transport.js';
 import { address, command, keys, open, relayed, until } from './support.js';
@@ -23,6 +24,23 @@ test('a job with a lost response is done', async (t) => {
   relay.losesResponses = true;
   await job?.done();
   assert.equal(await queue.claim({ waitMs: 0 }), undefined);
+});
+
+test('a job is not held while its result is sent', async (t) => {
+  const queue = direct.queue(t.name, { ttlMs: 4000, retryDelayMs: 0 });
+  await queue.add('');
+  const send = Reflect.get(Transport.prototype, 'send');
+  t.mock.method(Transport.prototype, 'send', async function (this: Transport, ...args: Parameters<typeof send>) {
+    if (['PATCH', 'DELETE'].includes(args[0].method)) await sleep(6000); // the renewals must continue
+    return send.apply(this, args);
+  });
+  for (const report of ['fail', 'done'] as const) {
+    const job = await queue.claim();
+    const sending = job?.[report]();
+    const held = job?.held;
+    await sending;
+    assert.equal(held, false, report);
+  }
 });
 
 test('a call tries each member, although other calls fail', async ({ signal }) => {

@@ -57,17 +57,21 @@ class Keeper(Resource):
     @property
     def remaining(self) -> float:
         """The seconds until the deadline. It reads the clock, so it is also correct while the event loop is blocked."""
-        return 0.0 if self.ended.is_set() else max(0.0, self._renewed_at + _TRUSTED_SHARE * self._ttl - now())
+        return 0.0 if self.ended.is_set() else self._lease_remaining
 
     def lost_error(self) -> LostError:
         return LostError(f"{self.what} is lost: {self._cause or 'it was not renewed in time'}", reason="LOCK_LOST")
 
-    async def release(self) -> None:
-        """Like close, but at the request of the owner, for whom this is no loss."""
+    def stop_holding(self) -> None:
+        """End the ownership at the request of the owner, for whom this is no loss. The renewals continue until ``close``."""
         self.on_loss = None
         if self.remaining:
             self.released = True
             self._end("it was released")
+
+    async def release(self) -> None:
+        """Like close, but at the request of the owner."""
+        self.stop_holding()
         await self.close()
 
     async def close(self) -> None:
@@ -75,6 +79,10 @@ class Keeper(Resource):
         self._task.cancel()
         self._closing = self._closing or asyncio.create_task(self._clean_up())
         await asyncio.shield(self._closing)
+
+    @property
+    def _lease_remaining(self) -> float:
+        return max(0.0, self._renewed_at + _TRUSTED_SHARE * self._ttl - now())
 
     @property
     def _patience(self) -> float:
@@ -91,7 +99,7 @@ class Keeper(Resource):
 
     def _check_deadline(self) -> None:
         """End the lease soon after a suspension of the machine, during which the timers of the event loop stop."""
-        if self.remaining:
+        if self._lease_remaining and not self._task.done():
             asyncio.get_running_loop().call_later(_RESUME_CHECK_SECONDS, self._check_deadline)
         else:
             self._task.cancel()
@@ -101,9 +109,9 @@ class Keeper(Resource):
         try:
             while True:
                 await asyncio.sleep(self._renewed_at + self._ttl / 4 - now())
-                async with asyncio.timeout(self.remaining):
-                    _, sent = await self.transport.send(self.renewal, timeout=self.remaining, patience=self._patience)
-                if not self.remaining:  # a late response must not revive the lease
+                async with asyncio.timeout(self._lease_remaining):
+                    _, sent = await self.transport.send(self.renewal, timeout=self._lease_remaining, patience=self._patience)
+                if not self._lease_remaining:  # a late response must not revive the lease
                     return
                 self._renewed_at = sent
         except (TimeoutError, UnavailableError):

@@ -61,7 +61,7 @@ class AsyncJob(AsyncLock, JobContent):
 
     async def _report(self, request: Request) -> None:
         keeper = self._keeper
-        keeper.on_loss = None  # the request ends the lease, which a concurrent renewal can observe
+        keeper.stop_holding()  # another worker can receive the job before the response arrives
         keeper.undo = with_lease(request, keeper)  # a stop must store the result before it revokes the lease
         try:
             await keeper.transport.send(keeper.undo)
