@@ -43,6 +43,8 @@ type result struct {
 	// evaluated lists the properties or list items that some subschema may have checked. The JSON
 	// Schema keywords unevaluatedProperties and unevaluatedItems need this list.
 	evaluated []*value
+	// misread lists the keys for which this result assumes the other reading; see guess.go.
+	misread []*value
 }
 
 func (r *result) failed() bool { return len(r.failures) > 0 }
@@ -57,6 +59,8 @@ type checker struct {
 	// the store, the two cases look the same, because an empty map has no keys.
 	assumeEmptyMaps bool
 	selectors       map[string]*value // see selectorsOf
+	// triesOther is true while the checker looks for keys whose type was guessed wrongly.
+	triesOther bool
 }
 
 func (s *Schema) newChecker(steps int) *checker { return &checker{budget: budget{steps}, schema: s} }
@@ -123,7 +127,8 @@ func (t *visit) failAt(v *value, rule, expected string) {
 
 // include adds a result that must also be valid.
 func (t *visit) include(r result) {
-	t.spend(len(r.failures) + len(r.evaluated))
+	t.spend(len(r.failures) + len(r.evaluated) + len(r.misread))
+	t.misread = append(t.misread, r.misread...)
 	t.failures, t.evaluated = append(t.failures, r.failures...), append(t.evaluated, r.evaluated...)
 	t.certain = t.certain && r.certain
 }
@@ -139,8 +144,9 @@ func (t *visit) checkCombinations() {
 	t.checkAlternatives("oneOf", t.n.oneOf)
 	if t.n.not != nil && !t.done() {
 		r := t.test(t.n.not)
-		t.certain = t.certain && r.failed()
-		if r.certain {
+		misread := len(r.misread) > 0 // the subschema does not match the current readings
+		t.certain = t.certain && (r.failed() || misread)
+		if r.certain && !misread {
 			t.fail("not", `a value that does not match the schema in "not"`)
 		}
 	}
@@ -159,6 +165,10 @@ func (t *visit) checkCondition() {
 		t.include(t.check(t.n.otherwise, t.v, t.certain))
 		return
 	}
+	if len(r.misread) > 0 {
+		t.checkMisreadCondition(r)
+		return
+	}
 	t.include(r)
 	if r.certain {
 		t.include(t.check(t.n.then, t.v, t.certain))
@@ -172,6 +182,7 @@ func (t *visit) checkAlternatives(keyword string, alternatives []*node) {
 		return
 	}
 	var failures []failure
+	var ifMisread []result // of the alternatives that match only with other readings
 	possible, certain, onlyOne := 0, 0, keyword == "oneOf"
 	for _, n := range t.selected(alternatives) {
 		r := t.check(n, t.v, t.certain || onlyOne)
@@ -179,11 +190,19 @@ func (t *visit) checkAlternatives(keyword string, alternatives []*node) {
 			failures = append(failures, r.failures[0])
 			continue
 		}
+		if len(r.misread) > 0 {
+			ifMisread = append(ifMisread, r)
+			continue
+		}
 		possible++
 		if r.certain {
 			certain++
 		}
 		t.include(result{certain: true, evaluated: r.evaluated})
+	}
+	if possible == 0 && len(ifMisread) > 0 {
+		t.include(ifMisread[0])
+		return
 	}
 	t.certain = t.certain && certain > 0 && (!onlyOne || possible == 1)
 	if possible == 0 {

@@ -11,7 +11,7 @@ func (t *visit) checkChild(n *node, child *value) {
 	if n == nil || child.kind == absent || t.done() {
 		return
 	}
-	r := t.check(n, child, t.certain)
+	r := t.checkReadings(n, child)
 	r.evaluated = nil
 	if t.schema.unevaluated {
 		r.evaluated = []*value{child}

@@ -127,14 +127,29 @@ func (c *compiler) members(v *value) []*value {
 	return v.children
 }
 
-// knownKeywords lists the JSON Schema keywords that this package recognizes. It includes purely
-// descriptive keywords, such as "title".
-const knownKeywords = " $schema $id id $ref $defs definitions $anchor $dynamicRef $dynamicAnchor $recursiveRef $recursiveAnchor " +
-	"type enum const allOf anyOf oneOf not if then else minimum maximum exclusiveMinimum exclusiveMaximum multipleOf " +
+// ruleKeywords lists the JSON Schema keywords that restrict a value, except for references and
+// "format".
+const ruleKeywords = " type enum const allOf anyOf oneOf not if then else minimum maximum exclusiveMinimum exclusiveMaximum multipleOf " +
 	"minLength maxLength pattern properties patternProperties additionalProperties unevaluatedProperties propertyNames required " +
 	"minProperties maxProperties dependencies dependentRequired dependentSchemas items prefixItems additionalItems " +
-	"unevaluatedItems contains minContains maxContains minItems maxItems uniqueItems " +
+	"unevaluatedItems contains minContains maxContains minItems maxItems uniqueItems "
+
+// otherKeywords lists the keywords for references, and purely descriptive ones such as "title".
+const otherKeywords = " $schema $id id $ref $defs definitions $anchor $dynamicRef $dynamicAnchor $recursiveRef $recursiveAnchor " +
 	"$comment title description default examples deprecated readOnly writeOnly "
+
+// noteIfIgnored adds a keyword without effect to [Schema.Ignored]. refOnly is true if a "$ref"
+// beside the keyword disables all rules.
+func (c *compiler) noteIfIgnored(keyword *value, refOnly bool) {
+	isRule := strings.Contains(ruleKeywords, " "+keyword.name+" ") || c.format(keyword) != nil
+	isOther := strings.Contains(otherKeywords, " "+keyword.name+" ") || strings.HasPrefix(keyword.name, "x-")
+	switch {
+	case isRule && refOnly:
+		c.schema.ignored = append(c.schema.ignored, keyword.name+" beside $ref")
+	case !isRule && !isOther:
+		c.schema.ignored = append(c.schema.ignored, c.ignoredName(keyword))
+	}
+}
 
 // node compiles the JSON subschema v. The last argument is the schema keyword under which v
 // appears, such as "items".
@@ -158,9 +173,7 @@ func (c *compiler) node(v *value, base *url.URL, keyword string) *node {
 		if c.stopped() {
 			break
 		}
-		if !strings.Contains(knownKeywords, " "+member.name+" ") && !strings.HasPrefix(member.name, "x-") && c.format(member) == nil {
-			c.schema.ignored = append(c.schema.ignored, c.ignoredName(member))
-		}
+		c.noteIfIgnored(member, refOnly)
 		c.referenceKeyword(n, member, base)
 		if !refOnly {
 			c.combinationKeyword(n, member, base)

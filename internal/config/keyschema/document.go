@@ -58,9 +58,9 @@ func (s *Schema) CheckKey(k Key) *Violation {
 // type.
 func (s *Schema) CheckAll(d Document) []Violation {
 	all := s.newChecker(maxAllSteps + stepsPerKey*(len(d.Keys)+len(d.EmptyMaps)))
-	root, out := all.assemble(d)
+	root, _, out := all.assemble(d)
 	all.assumeEmptyMaps = !d.Complete
-	for _, f := range all.check(s.root, root, false).failures {
+	for _, f := range all.checkDocument(root) {
 		name := strings.Join(f.at.key().path(), "/")
 		if !all.spend(maxText + len(name)) {
 			break
@@ -81,29 +81,25 @@ func (s *Schema) CheckAll(d Document) []Violation {
 func (s *Schema) Types(d Document) map[string]Type {
 	types := map[string]Type{}
 	all := s.newChecker(maxAllSteps + stepsPerKey*len(d.Keys))
-	selectors := all.selectorsOf(d)
-	for _, name := range slices.Sorted(maps.Keys(d.Keys)) {
-		one := s.newChecker(maxKeySteps)
-		one.selectors = selectors
-		path, v, _ := one.resolve(d.Keys[name]) // an invalid key has no type
+	root, values, _ := all.assemble(d)
+	all.assumeEmptyMaps = !d.Complete
+	all.checkDocument(root)
+	for name, v := range values { // the order has no effect
+		isEmpty := v.kind == exact && len(d.Keys[name].Value) == 0 // an invalid key has another kind
 		switch {
-		case v == nil:
 		case v.jsonType() == "string":
 			types[name] = Text
-		case len(d.Keys[name].Value) == 0 && one.probe(path, scalar("")) != nil:
+		case isEmpty && s.newChecker(maxSteps).probe(v.path(), scalar("")) != nil:
 			types[name] = Null
-		}
-		if !all.spend(maxKeySteps - one.steps) {
-			break
 		}
 	}
 	return types
 }
 
-// assemble combines the document's keys into one JSON tree. It also returns the schema violations
-// of the individual keys.
-func (c *checker) assemble(d Document) (root *value, out []Violation) {
-	root = &value{kind: allKeys}
+// assemble combines the document's keys into one JSON tree. It also returns the value of each key in
+// this tree, and the schema violations of the individual keys.
+func (c *checker) assemble(d Document) (root *value, values map[string]*value, out []Violation) {
+	root, values = &value{kind: allKeys}, map[string]*value{}
 	selectors := c.selectorsOf(d)
 	for _, name := range slices.Sorted(maps.Keys(d.Keys)) {
 		one := c.schema.newChecker(maxKeySteps)
@@ -118,7 +114,7 @@ func (c *checker) assemble(d Document) (root *value, out []Violation) {
 			out, v = append(out, *violation), &value{kind: unknown}
 		}
 		if path != nil {
-			root.insert(path, v)
+			values[name] = root.insert(path, v)
 		}
 		if !c.spend(maxKeySteps - one.steps) {
 			break
@@ -129,7 +125,7 @@ func (c *checker) assemble(d Document) (root *value, out []Violation) {
 		root.insertEmptyMap(k.realPath(located))
 	}
 	root.collectData()
-	return root, out
+	return root, values, out
 }
 
 // resolve checks one key against the schema. It returns the key's JSON path, and either its parsed
@@ -206,8 +202,12 @@ func (c *checker) hasOtherRules(located, path []string) bool {
 }
 
 // read parses a key's value as the first JSON type that the schema allows at the given path. For
-// example, the text 1 can be a number or a string.
+// example, the text 1 can be a number or a string. The result is a guess if it has another reading.
 func (c *checker) read(path []string, k Key) (_ *value, best *failure) {
+	canBeText := k.Type != List && k.Type != Null
+	if canBeText && c.isTextLikeJSON(path, string(k.Value)) {
+		k.Type = Text
+	}
 	readings := c.readings(string(k.Value))
 	var lenient *value // the number that the text means without the strict rules
 	if k.Type != Text {
@@ -221,7 +221,7 @@ func (c *checker) read(path []string, k Key) (_ *value, best *failure) {
 				all = all[:1]
 			}
 		}
-		if k.Type != List && k.Type != Null {
+		if canBeText {
 			// Try the value as a string last.
 			all = append(all, all[0])
 		} else if len(all) == 1 {
@@ -229,18 +229,28 @@ func (c *checker) read(path []string, k Key) (_ *value, best *failure) {
 		}
 		readings = slices.Values(all[1:])
 	}
-	binding, tried := k.Type == Literal || c.schema.strict && k.Type != Text, false
+	binding := k.Type == Literal || c.schema.strict && k.Type != Text
+	var tried *value // a reading that has an allowed type, but breaks another rule
 	for v := range readings {
-		// Do not fall back to a string if the value already had an allowed type, but broke another
-		// rule. For example, with a maximum of 10, the number 11 must not pass as the string "11".
-		if binding && tried && v.jsonType() == "string" {
+		// Do not fall back to a string after such a reading. For example, with a maximum of 10, the
+		// number 11 must not pass as the string "11".
+		if binding && tried != nil && v.jsonType() == "string" {
+			if k.Type == Other && c.probe(path, v) == nil {
+				tried.other = v
+				return tried, nil // the whole document shows whether other keys allow only text here
+			}
 			break
 		}
 		f := c.probe(path, v)
 		if f == nil {
+			if canBeText && k.Type != Text && v.jsonType() != "string" {
+				v.other = plainText(string(k.Value))
+			}
 			return v, nil
 		}
-		tried = tried || !f.otherType || f.at != v
+		if !f.otherType || f.at != v {
+			tried = v
+		}
 		if best == nil || !f.wrongType(v) {
 			best = f
 		}
@@ -250,6 +260,17 @@ func (c *checker) read(path []string, k Key) (_ *value, best *failure) {
 		best.expected += " in plain decimal notation, such as 10000 for 10_000 or 0.5 for .5"
 	}
 	return nil, best
+}
+
+// isTextLikeJSON reports whether text starts like a list or map, at a path that accepts it only as
+// text. It is then not parsed, because a large value would exceed the limits of the check.
+func (c *checker) isTextLikeJSON(path []string, text string) bool {
+	empty := containerLike(text)
+	if empty == nil {
+		return false
+	}
+	f := c.probe(path, empty)
+	return f != nil && f.at == empty && f.otherType && c.probe(path, plainText(text)) == nil
 }
 
 // child returns the value with this name in the map v. If there is no such value, it adds an empty
@@ -271,18 +292,24 @@ func (v *value) hasValueAbove(path []string) bool {
 	return false
 }
 
-// insert adds the value of a key to the tree v. The caller must insert parents first: "a" before
-// "a/b".
-func (v *value) insert(path []string, leaf *value) {
+// insert adds the value of a key to the tree v, and returns its node. The caller must insert
+// parents first: "a" before "a/b".
+func (v *value) insert(path []string, leaf *value) *value {
 	for _, name := range path {
 		// v is a parent of the inserted key, so it must become a map. Discard its old content,
 		// unless it is a map already.
 		if v.byName == nil {
 			v.children = nil
 		}
-		v.kind, v.data, v.asNumber = allKeys, nil, nil
+		v.kind, v.data, v.asNumber, v.other = allKeys, nil, nil, nil
 		v = v.child(name)
 	}
+	v.replace(leaf)
+	return v
+}
+
+// replace gives v the content of leaf. v keeps its place in the tree.
+func (v *value) replace(leaf *value) {
 	leaf.name, leaf.parent = v.name, v.parent
 	*v = *leaf
 	for _, child := range v.children {
@@ -306,6 +333,7 @@ func (v *value) collectData() {
 		return
 	}
 	data := map[string]any{}
+	v.cost = 0
 	for _, child := range v.children {
 		child.collectData()
 		if child.hasData() {

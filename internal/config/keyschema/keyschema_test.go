@@ -152,6 +152,16 @@ func TestDrafts(t *testing.T) {
 	}
 }
 
+func TestRulesBesideReferenceAreListed(t *testing.T) {
+	for draft, want := range map[string][]string{"draft-07": {"maximum beside $ref", "typo"}, "draft/2020-12": {"typo"}} {
+		s := mustCompile(t, `{"$schema": "http://json-schema.org/`+draft+`/schema#", "definitions": {"b": {"type": "integer"}},
+			"properties": {"a": {"$ref": "#/definitions/b", "maximum": 10, "title": "A", "typo": 1}}}`)
+		if got := s.Ignored(); !slices.Equal(got, want) {
+			t.Errorf("%s: got %q, want %q", draft, got, want)
+		}
+	}
+}
+
 func TestCompileErrors(t *testing.T) {
 	for _, c := range [][2]string{
 		{`{`, "invalid JSON"},

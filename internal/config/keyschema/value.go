@@ -27,7 +27,9 @@ const (
 type value struct {
 	// asNumber is this value's text parsed as a number, or nil if the text is not a number.
 	asNumber *value
-	kind     kind
+	// other is the second reading of a key whose type is a guess, or nil; see guess.go.
+	other *value
+	kind  kind
 	// notInteger is true if the number must not match the schema type "integer". With
 	// [kv.Schema.Strict], this applies to numbers written like 1e3 or 1.0, which applications
 	// cannot parse as integers.
@@ -114,14 +116,10 @@ func (v *value) jsonType() string {
 // string "1" or the number 1.
 func (b *budget) readings(text string) iter.Seq[*value] {
 	return func(yield func(*value) bool) {
-		plain := scalar(text)
-		if n, ok := decimal(strings.TrimRight(text, "\r\n")); ok {
-			plain.asNumber = scalar(n)
-		}
-		if !yield(plain) {
+		if !yield(plainText(text)) {
 			return
 		}
-		if start := strings.TrimSpace(text); strings.HasPrefix(start, "[") || strings.HasPrefix(start, "{") {
+		if containerLike(text) != nil {
 			if v, err := b.parse(text); err == nil {
 				yield(v)
 			}
@@ -133,6 +131,25 @@ func (b *budget) readings(text string) iter.Seq[*value] {
 			}
 		}
 	}
+}
+
+func plainText(text string) *value {
+	plain := scalar(text)
+	if n, ok := decimal(strings.TrimRight(text, "\r\n")); ok {
+		plain.asNumber = scalar(n)
+	}
+	return plain
+}
+
+// containerLike returns an empty list or map if text starts like one in JSON, and otherwise nil.
+func containerLike(text string) *value {
+	switch start := strings.TrimSpace(text); {
+	case strings.HasPrefix(start, "["):
+		return scalar([]any{})
+	case strings.HasPrefix(start, "{"):
+		return scalar(map[string]any{})
+	}
+	return nil
 }
 
 // literals parses an unquoted YAML, JSON or TOML value as null, a boolean or a number. There can be
