@@ -27,6 +27,7 @@
 //	CONCORD_DATA_DIR          default data/dev/CLUSTER/NAME, or /var/lib/concord/CLUSTER/NAME for prod
 //	CONCORD_CLIENT_ADDR       address for clients and the console; default 127.0.0.1:2379
 //	CONCORD_PEER_ADDR         address for the other copies; default :2380
+//	CONCORD_DNS_ADDR          address of the DNS server for services, or off; default 127.0.0.1:8600
 //	CONCORD_TLS_AUTHORITY     directory from 'concord tls ca'; clients then use TLS
 //	CONCORD_ROOT_TOKEN_FILE   for prod: file with the first token
 //	CONCORD_LOG_LEVEL         debug, info (default), warn or error
@@ -38,6 +39,9 @@
 // With prod, network clients need a token. Without CONCORD_ROOT_TOKEN_FILE, one copy creates the
 // first token, and writes it to the file root.token in its data directory. Calls on the
 // [concord.Node] never need a token.
+//
+// The DNS server needs no token, also with prod. If its port is in use, for example by another copy
+// or by Consul, the member logs a warning and runs without it.
 //
 // # The process belongs to the program
 //
