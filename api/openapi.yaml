@@ -1760,6 +1760,7 @@ paths:
       summary: Store the request body as the value of a key.
       parameters:
         - {$ref: "#/components/parameters/ttl"}
+        - {$ref: "#/components/parameters/expires"}
         - {$ref: "#/components/parameters/lease"}
         - {$ref: "#/components/parameters/IfMatch"}
         - {$ref: "#/components/parameters/IfNoneMatch"}
@@ -1781,7 +1782,7 @@ paths:
       description: |
         Fields of the patch replace those of the value, and null removes a field. If the key
         does not exist, the patch is merged into an empty object. Concurrent patches lose no
-        changes. The key retains its lease and its TTL, unless the request sets one of them.
+        changes. The key retains its lease and its expiry time, unless the request sets ttl or lease.
         Other patch formats, such as JSON Patch, receive the status 415.
       parameters:
         - {$ref: "#/components/parameters/ttl"}
@@ -1856,6 +1857,7 @@ paths:
       parameters:
         - {$ref: "#/components/parameters/key"}
         - {$ref: "#/components/parameters/ttl"}
+        - {$ref: "#/components/parameters/expires"}
         - {$ref: "#/components/parameters/lease"}
         - {$ref: "#/components/parameters/IfMatch"}
         - {$ref: "#/components/parameters/IfNoneMatch"}
@@ -1992,6 +1994,7 @@ components:
     rev: {name: rev, in: query, schema: {type: integer, format: int64, minimum: 0}, description: "Read at this revision; 0 means the latest. If it is compacted, the read uses the history, and the header Concord-History-Gap names each range of revisions in which keys with a lease or TTL can be missing."}
     at: {name: at, in: query, schema: {type: string}, description: "Read the state at this time: a duration before now, as in 90s, or a time, as in 2026-01-31T12:00:00Z. Without the history, the state can be a few seconds older."}
     ttl: {name: ttl, in: query, schema: {type: string}, description: "Delete the key after this time, as in 30s, unless it is written again."}
+    expires: {name: expires, in: query, schema: {type: integer, format: int64, minimum: 1}, description: "Delete the key at this cluster time, which is the field expires of a read. The request also needs ttl with the time that remains, which applies below feature level 5."}
     lease: {name: lease, in: query, schema: {type: string}, description: Attach the key to the lease with this hexadecimal ID.}
     AcceptJSON: {name: Accept, in: header, required: true, schema: {type: string, enum: [application/json]}, description: "Without this header, the response is the raw value."}
     ValueType: {name: Content-Type, in: header, required: true, schema: {type: string, enum: [application/vnd.concord.value+json]}, description: "Without this header, the body is stored as it is."}
@@ -2058,6 +2061,7 @@ components:
       unevaluatedProperties: false
       properties:
         revision: {type: integer, format: int64, description: The revision of the store.}
+        expires: {type: integer, format: int64, description: "The cluster time at which the key expires, in milliseconds. It is missing if the key has no TTL, or if a member is too old for the parameter expires."}
     KeyList:
       description: The response to a request for several keys.
       type: object

@@ -207,6 +207,8 @@ type Client struct {
 	server  atomic.Int32                // serverKind
 	ids     requestIDs
 	running sync.WaitGroup
+	// acceptsExpires is true if the last response has said that all members accept [kv.Op.Expires].
+	acceptsExpires atomic.Bool
 
 	// listMu guards refreshed. It must also be held to replace the endpoint list, [Client.all].
 	listMu    sync.Mutex

@@ -23,6 +23,7 @@ func appendPut(b []byte, op *kv.Op, id kv.RequestID) []byte {
 	b = appendBool(b, 1000, true)
 	if op.TTL > 0 {
 		b = extension.AppendInteger(b, 1001, milliseconds(op.TTL))
+		b = extension.AppendInteger(b, 1002, uint64(op.Expires))
 	}
 	if !id.IsZero() {
 		b = extension.AppendBytes(b, 1010, id.Client[:])
@@ -62,7 +63,8 @@ func appendBool(b []byte, number protowire.Number, value bool) []byte {
 // RangeResponse.kvs and PutResponse.prev_kv have the same protobuf field number.
 type keysResponse struct {
 	kv.RangeResult
-	cluster uint64
+	cluster        uint64
+	acceptsExpires bool
 }
 
 // decode decodes the protobuf message b into r, and returns false if b is malformed. It copies the
@@ -107,6 +109,8 @@ func (r *keysResponse) decodeHeader(b []byte) bool {
 			r.Revision = kv.Revision(f.Integer)
 		case extension.IntegerField + 1001:
 			r.Time = kv.Time(f.Integer)
+		case extension.IntegerField + 1002:
+			r.acceptsExpires = f.Integer != 0
 		}
 	}
 	return true

@@ -46,7 +46,7 @@ func TestCombinedRequestsEqualUnaryRequests(t *testing.T) {
 
 func FuzzKeysResponse(f *testing.F) {
 	header := &pb.ResponseHeader{ClusterId: 1, MemberId: 2, Revision: 3, RaftTerm: 4}
-	extension.Set(header, &extension.ResponseHeader{TimeMs: proto.Uint64(5)})
+	extension.Set(header, &extension.ResponseHeader{TimeMs: proto.Uint64(5), AcceptsExpires: true})
 	key := &mvccpb.KeyValue{Key: []byte("k"), Value: []byte("v"), CreateRevision: 6, ModRevision: 7, Version: 8, Lease: -9}
 	extension.Set(key, &extension.KeyValue{ExpiresMs: 10})
 	for _, m := range []proto.Message{
@@ -67,7 +67,9 @@ func FuzzKeysResponse(f *testing.F) {
 		}
 		clear(buffer)
 		err := proto.Unmarshal(data, &m)
-		want := keysResponse{toRange(&kv.Range{KeysOnly: keysOnly}, &m, new(Client).header(m.Header)), m.Header.GetClusterId()}
+		var c Client
+		result := toRange(&kv.Range{KeysOnly: keysOnly}, &m, c.header(m.Header))
+		want := keysResponse{result, m.Header.GetClusterId(), c.acceptsExpires.Load()}
 		if err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%x is decoded as %+v, want %+v (error %v)", data, got, want, err)
 		}

@@ -43,6 +43,7 @@ func fromPut(op *kv.Op, ext *extension.WriteRequest) *pb.PutRequest {
 			ext = new(extension.WriteRequest)
 		}
 		ext.TtlMs = proto.Uint64(milliseconds(op.TTL))
+		ext.ExpiresMs = uint64(op.Expires)
 	}
 	if ext != nil {
 		extension.Set(r, ext)
@@ -111,20 +112,25 @@ func fromCompare(c *kv.Compare) *pb.Compare {
 // header converts the header of a response. It also detects whether the server is Concord.
 func (c *Client) header(p *pb.ResponseHeader) kv.Header {
 	h := kv.Header{Revision: kv.Revision(p.GetRevision())}
-	kind := etcdServer
+	kind, acceptsExpires := etcdServer, false
 	if p != nil {
-		if x, _ := extension.Get[extension.ResponseHeader](p); x != nil && x.TimeMs != nil {
+		x, _ := extension.Get[extension.ResponseHeader](p)
+		if x != nil && x.TimeMs != nil {
 			h.Time = kv.Time(*x.TimeMs)
 			kind = concordServer
 		}
+		acceptsExpires = x.GetAcceptsExpires()
 	}
-	c.observeServer(kind, p.GetClusterId())
+	c.observeServer(kind, p.GetClusterId(), acceptsExpires)
 	return h
 }
 
 // observeServer records what a response reveals about its server: whether it is Concord or etcd,
-// and its cluster ID.
-func (c *Client) observeServer(kind serverKind, cluster uint64) {
+// its cluster ID, and whether all members accept [kv.Op.Expires].
+func (c *Client) observeServer(kind serverKind, cluster uint64, acceptsExpires bool) {
+	if c.acceptsExpires.Load() != acceptsExpires { // before the kind, after which a put can be sent
+		c.acceptsExpires.Store(acceptsExpires)
+	}
 	if c.server.Load() != int32(kind) {
 		c.server.Store(int32(kind))
 	}

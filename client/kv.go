@@ -12,6 +12,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/keys/clusterclock"
 	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/kv"
@@ -57,7 +58,7 @@ func (c *Client) combineKeys(
 ) (resp keysResponse, err error) {
 	err = conn.combine(ctx, kind, encode, func(b []byte) bool { return resp.decode(b, keysOnly) }, opts)
 	if err == nil {
-		c.observeServer(concordServer, resp.cluster)
+		c.observeServer(concordServer, resp.cluster, resp.acceptsExpires)
 	}
 	return resp, err
 }
@@ -71,6 +72,9 @@ func (c *Client) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	if hasTTL(&t) {
 		if err := c.requireConcord(ctx, "a TTL on a key"); err != nil {
 			return kv.TxnResult{}, err
+		}
+		if !c.acceptsExpires.Load() { // an older member would ignore the field
+			clusterclock.RemoveExpires(&t, 0)
 		}
 	}
 	again := retryOnConcord

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/keys/clusterclock"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
@@ -17,12 +18,14 @@ import (
 // again, so it can call change several times. If the key does not exist, change receives the zero
 // value, and Update creates the key.
 //
-// Update retains fields of a JSON object that T does not have, and also the lease and the TTL of
-// the key. If change returns an error, Update writes nothing and returns this error. Update also
-// writes nothing if change does not modify the value. It returns the revision of the key.
+// Update retains fields of a JSON object that T does not have, and also the lease and the expiry
+// time of the key; see [kv.Op.Expires]. If change returns an error, Update writes nothing and
+// returns this error. Update also writes nothing if change does not modify the value. It returns
+// the revision of the key.
 func Update[T any](ctx context.Context, s kv.KV, key string, change func(*T) error) (kv.Revision, error) {
 	pause := retry.Backoff{First: time.Millisecond, Max: 100 * time.Millisecond}
 	for {
+		sent := time.Now()
 		res, err := s.Range(ctx, kv.Range{Key: []byte(key)})
 		if err != nil {
 			return 0, err
@@ -36,9 +39,7 @@ func Update[T any](ctx context.Context, s kv.KV, key string, change func(*T) err
 			return current.ModRevision, err
 		}
 		put := kv.Op{Kind: kv.OpPut, Key: []byte(key), Value: value, IgnoreLease: current.Lease != 0}
-		if current.Expires != 0 {
-			put.TTL = max(time.Millisecond, current.Expires.Sub(res.Time))
-		}
+		clusterclock.Reading{Cluster: res.Time, Local: sent}.SetExpiry(&put, current.Expires)
 		done, err := s.Txn(ctx, kv.Txn{
 			Compare: []kv.Compare{{Key: []byte(key), Target: kv.CompareMod, Number: int64(current.ModRevision)}},
 			Success: []kv.Op{put},

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/concord-kv/concord/internal/keys/clusterclock"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -19,17 +20,25 @@ import (
 type Counter struct {
 	store kv.KV
 	key   []byte
+	ttl   time.Duration // of a key that Add creates
 
 	// mu serializes the calls of Add in this process, so that their transactions do not conflict.
 	mu sync.Mutex
 	// This field caches the stored counter, so that Add usually needs only one request.
 	last kv.KeyValue
-	// expires is last.Expires by the clock of this process.
-	expires time.Time
+	// clock is the reading from the request that has filled last.
+	clock clusterclock.Reading
 }
 
 // NewCounter returns the counter with the given name.
 func NewCounter(s kv.KV, name string) *Counter { return &Counter{store: s, key: []byte(name)} }
+
+// NewCounterWithTTL returns a counter that starts again at 0 when the TTL has passed, for example
+// to limit a rate. The TTL begins when [Counter.Add] creates the key, and later calls do not extend
+// it. An existing key keeps its own lifetime. A TTL of 0 means none; etcd supports no other.
+func NewCounterWithTTL(s kv.KV, name string, ttl time.Duration) *Counter {
+	return &Counter{store: s, key: []byte(name), ttl: ttl}
+}
 
 // Value returns the current number.
 func (c *Counter) Value(ctx context.Context) (int64, error) {
@@ -55,8 +64,9 @@ func (c *Counter) parse(k *kv.KeyValue) (int64, error) {
 // Add adds delta and returns the new number. If the error matches [kv.ErrUnavailable], the counter
 // may or may not have been changed.
 //
-// The key keeps its lease and its remaining TTL; a slow call can shift the expiry by its own
-// duration. If the key does not exist, for example after its expiry, Add creates it with neither.
+// The key keeps its lease and its expiry time; see [kv.Op.Expires]. If the key does not exist, for
+// example after its expiry, Add creates it. The new key is permanent, unless the counter comes from
+// [NewCounterWithTTL].
 func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -77,10 +87,12 @@ func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 		}
 		value := strconv.AppendInt(nil, n+delta, 10)
 		put := kv.Op{Kind: kv.OpPut, Key: c.key, Value: value, IgnoreLease: c.last.Lease != 0}
-		sent := time.Now()
-		if c.last.Expires != 0 {
-			put.TTL = max(time.Millisecond, c.expires.Sub(sent).Round(time.Millisecond))
+		creates := c.last.ModRevision == 0
+		if creates {
+			put.TTL = c.ttl
 		}
+		c.clock.SetExpiry(&put, c.last.Expires)
+		sent := time.Now()
 		res, err := c.store.Txn(ctx, kv.Txn{
 			Compare: []kv.Compare{{Key: c.key, Target: kv.CompareMod, Number: int64(c.last.ModRevision)}},
 			Success: []kv.Op{put},
@@ -92,14 +104,16 @@ func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 		case res.Succeeded:
 			c.last.Value = value
 			c.last.ModRevision = res.Revision
+			if creates && c.ttl > 0 {
+				c.last.Expires = res.Time.Add(c.ttl)
+				c.clock = clusterclock.Reading{Cluster: res.Time, Local: sent}
+			}
 			return n + delta, nil
 		}
 		c.last = kv.KeyValue{}
 		if found := res.Ops[0].Range.KVs; len(found) > 0 {
 			c.last = found[0]
-			// Count from the request. Otherwise each call would add its latency to the TTL, and a
-			// busy counter would never expire.
-			c.expires = sent.Add(c.last.Expires.Sub(res.Time))
+			c.clock = clusterclock.Reading{Cluster: res.Time, Local: sent}
 		}
 	}
 }

@@ -19,7 +19,7 @@
 //   - [NewDoubleBarrier] makes a fixed number of processes wait for each other, before and after
 //     their work.
 //   - [NewCounter] creates a counter that several processes can increase, for example for unique
-//     IDs.
+//     IDs. A counter from [NewCounterWithTTL] starts again after each window, as a rate limit needs.
 //
 // While the store is full, Lead and Register log the error and try again. When the member or the
 // client is closed, the contexts of its locks and leases end, and waiting calls return an error.

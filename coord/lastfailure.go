@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/concord-kv/concord/internal/keys/clusterclock"
 	"github.com/concord-kv/concord/internal/layout/queuekey"
 	"github.com/concord-kv/concord/kv"
 )
@@ -41,12 +42,14 @@ func (j *Job) keepFailure(ctx context.Context, next, reason string) []kv.Op {
 		return nil
 	default:
 		// There is no new failure, so carry over the reason of the previous one.
+		sent := time.Now()
 		res, err := j.queue.store.Range(ctx, kv.Range{Key: earlier})
 		if err != nil || len(res.KVs) == 0 { // the job must move even without its earlier failure
 			return nil
 		}
 		put.Value = res.KVs[0].Value
-		put.TTL = max(timeLeft(&res.KVs[0], res.Header), time.Millisecond) // the remaining TTL encodes the time of the failure
+		clock := clusterclock.Reading{Cluster: res.Time, Local: sent}
+		clock.SetExpiry(&put, res.KVs[0].Expires) // the expiry time encodes the time of the failure
 	}
 	return []kv.Op{put}
 }

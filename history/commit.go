@@ -153,8 +153,8 @@ func (p *Plan) write(ctx context.Context, batch []Change) (kv.Revision, error) {
 	for i, c := range batch {
 		t.Compare[i] = unchanged(c.Key, modRevision(c.Old))
 		t.Success[i] = c.op()
-		if c.New != nil && c.New.Expires != 0 {
-			t.Success[i].TTL = max(c.New.Expires.Sub(p.now)-time.Since(p.clockRead), time.Millisecond)
+		if c.New != nil {
+			p.clock.SetExpiry(&t.Success[i], c.New.Expires)
 		}
 	}
 	p.exempt.Apply(t.Success)

@@ -80,8 +80,8 @@ func modRevision(k *kv.KeyValue) kv.Revision {
 	return k.ModRevision
 }
 
-// sameExpiry is the tolerance for comparing expiry times. A restored key cannot get its exact old
-// expiry time, because a put accepts only a TTL.
+// sameExpiry is the tolerance for comparing expiry times. Below feature level 5, a restored key
+// cannot get its exact old expiry time.
 const sameExpiry = 2 * time.Second
 
 // equal reports whether two states of a key have the same value, the same lease and about the same

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/keys/clusterclock"
 	"github.com/concord-kv/concord/internal/keys/schemaplan"
 	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/kv"
@@ -141,10 +142,8 @@ type Plan struct {
 	exclude []string
 	memory  budget
 	leases  map[kv.LeaseID]bool // whether the lease exists
-	// These are readings of the cluster's clock and the local clock, taken at the same moment. Both
-	// are zero unless the undo involves a key with a TTL.
-	now       kv.Time
-	clockRead time.Time
+	// clock is zero unless the undo involves a key with a TTL.
+	clock clusterclock.Reading
 	// changedRecords contains the records of 'concord apply' that the selected revisions changed.
 	changedRecords [][]byte
 	// recordUndos is nil until its first use.
@@ -312,18 +311,19 @@ func (p *Plan) ended(ctx context.Context, k *kv.KeyValue) (Reason, error) {
 	if k.Lease != 0 && !p.leases[k.Lease] {
 		return LeaseEnded, nil
 	}
-	if k.Expires != 0 && p.clockRead.IsZero() {
+	if k.Expires != 0 && p.clock.Local.IsZero() {
 		// Get the cluster's current time by sending a write that changes nothing. A read would
 		// return the time of the last log entry, which can be hours old.
+		sent := time.Now()
 		res, err := p.store.Txn(ctx, kv.Txn{
 			Compare: []kv.Compare{{Key: k.Key, Target: kv.CompareMod, Relation: kv.Less}}, Success: []kv.Op{{Kind: kv.OpDelete, Key: k.Key}},
 		})
 		if err != nil {
 			return "", fmt.Errorf("check the TTL of %s: %w", quote(k.Key), err)
 		}
-		p.now, p.clockRead = res.Time, time.Now()
+		p.clock = clusterclock.Reading{Cluster: res.Time, Local: sent}
 	}
-	if k.Expires != 0 && k.Expires <= p.now {
+	if k.Expires != 0 && k.Expires <= p.clock.Cluster {
 		return TTLEnded, nil
 	}
 	return "", nil

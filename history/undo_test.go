@@ -334,7 +334,7 @@ func TestLeasesAndTTLs(t *testing.T) {
 	after, err := kv.GetKeys(f.ctx, f, 0, "p/lease0", "p/ttl0")
 	f.check(err)
 	f.equal(after.KVs[0].Lease, before.KVs[0].Lease)
-	if moved := after.KVs[1].Expires.Sub(before.KVs[3].Expires); moved.Abs() > time.Minute {
+	if moved := after.KVs[1].Expires.Sub(before.KVs[3].Expires); moved != 0 {
 		t.Errorf("the expiry has moved by %v", moved)
 	}
 }

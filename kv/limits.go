@@ -148,6 +148,10 @@ func checkPut(op *Op) error {
 		return ErrInvalidTTL
 	case op.TTL > MaxTTL:
 		return ErrTTLTooLarge
+	case op.Expires < 0:
+		return Errorf(InvalidArgument, "invalid expiry time %d: must not be negative: %w", op.Expires, ErrInvalidTTL)
+	case op.Expires > 0 && op.TTL == 0:
+		return Errorf(InvalidArgument, "a put with an expiry time also needs the remaining TTL: %w", ErrInvalidTTL)
 	}
 	return nil
 }

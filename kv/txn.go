@@ -100,6 +100,13 @@ type Op struct {
 	Value []byte
 	Lease LeaseID
 	TTL   time.Duration
+	// Expires, if not 0, is the cluster time at which the key of a put expires. With the value of
+	// [KeyValue.Expires], an update does not postpone the expiry. If the time has passed, the store
+	// writes the key and then deletes it.
+	//
+	// The put also needs a TTL, which should be the time that remains. Clusters below feature level
+	// 5 store only a TTL, so the expiry can move by the duration of the request.
+	Expires Time
 	// PrevKV requests the replaced or deleted keys, which [OpResult.Prev] then contains.
 	PrevKV bool
 	// IgnoreValue and IgnoreLease retain the current value or lease of the key. If

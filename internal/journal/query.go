@@ -316,7 +316,7 @@ func (q *query) copyChange(r *reader, b *block, at *machine.Mark, c *change) (kv
 	q.changes++
 	out := kv.KeyChange{Key: bytes.Clone(c.key), Omitted: omission(q.purges, at.Revision, c)}
 	if c.now.Expires != 0 {
-		out.TTL = c.now.Expires.Sub(at.Time)
+		out.TTL = max(c.now.Expires, at.Time+1).Sub(at.Time) // a put can keep a time that has just passed
 	}
 	deleted := c.now.Version == 0
 	ttlEnded := c.prev.Expires != 0 && c.prev.Expires <= at.Time

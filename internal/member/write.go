@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/concord-kv/concord/internal/keys/clusterclock"
 	"github.com/concord-kv/concord/internal/layout/requestid"
 	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/internal/member/events"
@@ -24,7 +25,11 @@ func (n *Node) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	}
 	var res kv.TxnResult
 	if err == nil {
-		res, err = n.runTxn(ctx, c, &t, size)
+		if clusterclock.HasExpires(&t) && n.machine.ClusterLevel() < machine.Level5 {
+			res, err = n.runTxnWithTTLs(ctx, c, t, size)
+		} else {
+			res, err = n.runTxn(ctx, c, &t, size)
+		}
 		if err != nil {
 			n.doctor.SampleTxn(ctx, &t, nil)
 			n.events.TxnFailed(ctx, &t, err)

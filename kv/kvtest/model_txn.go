@@ -205,6 +205,9 @@ func (tx *modelTxn) put(op *kv.Op) (prev []kv.KeyValue) {
 	if op.TTL > 0 {
 		k.Expires = tx.m.now.Add(op.TTL)
 	}
+	if op.Expires != 0 {
+		k.Expires = min(op.Expires, tx.m.now.Add(kv.MaxTTL))
+	}
 	ev := kv.Event{Type: kv.PutEvent}
 	if existed {
 		k.CreateRevision, k.Version = old.CreateRevision, old.Version+1

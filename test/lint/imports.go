@@ -40,7 +40,7 @@ var mayImport = map[string]string{
 	"internal/backup": helpers + "kv observe internal/backup/... internal/journal internal/replica internal/replica/core " +
 		"internal/state/... internal/layout/... internal/storage/...",
 	"internal/member": helpers + "kv observe internal/layout/... internal/member/... internal/cluster/... " +
-		"internal/keys/wiring internal/journal internal/replica internal/state/... internal/storage/...",
+		"internal/keys/clusterclock internal/keys/wiring internal/journal internal/replica internal/state/... internal/storage/...",
 	"internal/member/leader": "kv internal/replica internal/state/machine internal/sys/attempts internal/sys/backoff internal/sys/bounds",
 	"internal/member/writepath": "kv observe internal/member/events internal/member/leader/consistency internal/replica " +
 		"internal/state/machine internal/storage/memberfile internal/storage/wal",

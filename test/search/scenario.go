@@ -125,7 +125,7 @@ func drawScenario(seed uint64, selected selection) scenario {
 		seed:          seed,
 		founders:      pick(rng, 1, 2, 2, 3, 3, 3, 3, 3, 3, 5),
 		latecomers:    pick(rng, 0, 0, 0, 1, 1, 2),
-		level:         pick[uint32](rng, 1, 2, 3, 4, 4, 4),
+		level:         pick[uint32](rng, 1, 2, 3, 4, 5, 5),
 		snapshotBytes: pick[int64](rng, 0, 2<<10, 16<<10),
 		deadAfter:     pick(rng, 0, 3*time.Second, 6*time.Second),
 		leaderReads:   pick(rng, false, true),

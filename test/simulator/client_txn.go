@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -52,6 +53,9 @@ func (c *client) newTxn(a action) (*kv.Txn, []registerInput) {
 		}
 	case actTTL:
 		t.Success[0].TTL = c.sim.clientRand.between(time.Millisecond, 3*time.Second)
+		if c.sim.model.level >= machine.Level5 { // keep the expiry time, if the key has one
+			t.Success[0].Expires = c.sim.model.keys[key].Expires
+		}
 	case actNoChange:
 		as = nil
 		t.Success = []kv.Op{read, {Kind: kv.OpDelete, Key: []byte("never/there")}}

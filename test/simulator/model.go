@@ -244,7 +244,7 @@ func (txn *modelTxn) put(op *kv.Op, res *kv.OpResult) error {
 		}
 	}
 	if op.TTL > 0 {
-		next.Expires = txn.model.now.Add(op.TTL)
+		next.Expires = cmp.Or(op.Expires, txn.model.now.Add(op.TTL))
 	}
 	if op.Lease != 0 && txn.model.leases[op.Lease] == nil {
 		return kv.ErrLeaseNotFound

@@ -3,6 +3,7 @@ package simulator
 import (
 	"time"
 
+	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -116,7 +117,9 @@ func (m *model) expire(s *simulation, e *expiry) {
 	}
 	var keys []string
 	for _, x := range e.keys {
-		if item, ok := m.keys[string(x.Key)]; ok && item.ModRevision == x.ModRevision && item.Expires != 0 && item.Expires <= m.now {
+		item := m.keys[string(x.Key)]
+		selected := item.ModRevision == x.ModRevision || m.level >= machine.Level5
+		if selected && item.Expires != 0 && item.Expires <= m.now {
 			keys = append(keys, string(x.Key))
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/api/grpcwrap"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/keys/clusterclock"
 	"github.com/concord-kv/concord/internal/keys/filter"
 	"github.com/concord-kv/concord/internal/sys/panics"
 	"github.com/concord-kv/concord/kv"
@@ -153,7 +154,7 @@ func (a *API) fillHeader(p *pb.ResponseHeader, h kv.Header, wanted bool) {
 	p.ClusterId, p.MemberId, p.RaftTerm = uint64(cluster), uint64(member), uint64(term)
 	p.Revision = int64(h.Revision)
 	if wanted {
-		extension.Set(p, &extension.ResponseHeader{TimeMs: proto.Uint64(uint64(h.Time))})
+		extension.Set(p, &extension.ResponseHeader{TimeMs: proto.Uint64(uint64(h.Time)), AcceptsExpires: clusterclock.Accepted(&a.caps)})
 	}
 }
 

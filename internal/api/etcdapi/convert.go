@@ -76,6 +76,7 @@ var ascending = map[pb.RangeRequest_SortTarget]func(a, b kv.KeyValue) int{
 func setPut(op *kv.Op, r *pb.PutRequest, x *extension.WriteRequest) {
 	op.Kind, op.Key, op.Value, op.Lease, op.TTL = kv.OpPut, r.Key, r.Value, kv.LeaseID(r.Lease), ttlOf(x)
 	op.PrevKV, op.IgnoreValue, op.IgnoreLease = r.PrevKv, r.IgnoreValue, r.IgnoreLease
+	op.Expires = kv.Time(min(x.GetExpiresMs(), math.MaxInt64))
 }
 
 func toDelete(r *pb.DeleteRangeRequest) kv.Op {

@@ -220,6 +220,10 @@ type WriteRequest struct {
 	// ttl_ms is the lifetime of the key or lease. A key without it does not
 	// expire. For leases it replaces TTL, and etcd's minimum does not apply.
 	TtlMs *uint64 `protobuf:"varint,1001,opt,name=ttl_ms,json=ttlMs,proto3,oneof" json:"ttl_ms,omitempty"`
+	// expires_ms is the time at which the key of a put expires. The put also
+	// needs ttl_ms, which applies below feature level 5. Send the field only
+	// after a response with accepts_expires.
+	ExpiresMs uint64 `protobuf:"varint,1002,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
 	// client and sequence identify the request, so that a repeated request is
 	// executed only once. client has 16 random bytes.
 	Client        []byte `protobuf:"bytes,1010,opt,name=client,proto3" json:"client,omitempty"`
@@ -268,6 +272,13 @@ func (x *WriteRequest) GetWanted() bool {
 func (x *WriteRequest) GetTtlMs() uint64 {
 	if x != nil && x.TtlMs != nil {
 		return *x.TtlMs
+	}
+	return 0
+}
+
+func (x *WriteRequest) GetExpiresMs() uint64 {
+	if x != nil {
+		return x.ExpiresMs
 	}
 	return 0
 }
@@ -343,9 +354,11 @@ type ResponseHeader struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// time_ms is the cluster time of the state in the response. It is always
 	// present, so that clients recognize a Concord server.
-	TimeMs        *uint64 `protobuf:"varint,1001,opt,name=time_ms,json=timeMs,proto3,oneof" json:"time_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	TimeMs *uint64 `protobuf:"varint,1001,opt,name=time_ms,json=timeMs,proto3,oneof" json:"time_ms,omitempty"`
+	// accepts_expires is true if all members know the field expires_ms of a put.
+	AcceptsExpires bool `protobuf:"varint,1002,opt,name=accepts_expires,json=acceptsExpires,proto3" json:"accepts_expires,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ResponseHeader) Reset() {
@@ -383,6 +396,13 @@ func (x *ResponseHeader) GetTimeMs() uint64 {
 		return *x.TimeMs
 	}
 	return 0
+}
+
+func (x *ResponseHeader) GetAcceptsExpires() bool {
+	if x != nil {
+		return x.AcceptsExpires
+	}
+	return false
 }
 
 type RangeResponse struct {
@@ -754,18 +774,21 @@ const file_concord_proto_rawDesc = "" +
 	"\x06wanted\x18\xe8\a \x01(\bR\x06wanted\x12\x15\n" +
 	"\x05where\x18\xe9\a \x01(\tR\x05where\x12\x19\n" +
 	"\achanged\x18\xea\a \x01(\bR\achanged\x12\x1c\n" +
-	"\tomit_prev\x18\xeb\a \x01(\bR\bomitPrev\"\x85\x01\n" +
+	"\tomit_prev\x18\xeb\a \x01(\bR\bomitPrev\"\xa5\x01\n" +
 	"\fWriteRequest\x12\x17\n" +
 	"\x06wanted\x18\xe8\a \x01(\bR\x06wanted\x12\x1b\n" +
-	"\x06ttl_ms\x18\xe9\a \x01(\x04H\x00R\x05ttlMs\x88\x01\x01\x12\x17\n" +
+	"\x06ttl_ms\x18\xe9\a \x01(\x04H\x00R\x05ttlMs\x88\x01\x01\x12\x1e\n" +
+	"\n" +
+	"expires_ms\x18\xea\a \x01(\x04R\texpiresMs\x12\x17\n" +
 	"\x06client\x18\xf2\a \x01(\fR\x06client\x12\x1b\n" +
 	"\bsequence\x18\xf3\a \x01(\x04R\bsequenceB\t\n" +
 	"\a_ttl_ms\"C\n" +
 	"\x0fSnapshotRequest\x12\x17\n" +
 	"\x06wanted\x18\xe8\a \x01(\bR\x06wanted\x12\x17\n" +
-	"\x06format\x18\xe9\a \x01(\x04R\x06format\";\n" +
+	"\x06format\x18\xe9\a \x01(\x04R\x06format\"e\n" +
 	"\x0eResponseHeader\x12\x1d\n" +
-	"\atime_ms\x18\xe9\a \x01(\x04H\x00R\x06timeMs\x88\x01\x01B\n" +
+	"\atime_ms\x18\xe9\a \x01(\x04H\x00R\x06timeMs\x88\x01\x01\x12(\n" +
+	"\x0faccepts_expires\x18\xea\a \x01(\bR\x0eacceptsExpiresB\n" +
 	"\n" +
 	"\b_time_ms\"w\n" +
 	"\rRangeResponse\x12\x1b\n" +

@@ -19,6 +19,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/config/configfile"
 	"github.com/concord-kv/concord/internal/input/usererr"
+	"github.com/concord-kv/concord/internal/keys/clusterclock"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/internal/text/textfile"
 	"github.com/concord-kv/concord/kv"
@@ -31,7 +32,7 @@ or notepad on Windows.
 If another client has changed the key in the meantime, the command writes nothing and the
 exit code is 4. The command also writes nothing if the old value is a JSON or YAML document
 and the new value is not. In both cases, it saves your text in a file and prints the path.
-The key retains its lease or TTL.`
+The key retains its lease and its expiry time.`
 
 // NewEditCommand returns the command 'concord edit'.
 func NewEditCommand(std cmdutil.Streams) *cobra.Command {
@@ -83,9 +84,7 @@ func runEdit(ctx context.Context, env *cmdutil.Env, s kv.Store, key string) erro
 		Compare: []kv.Compare{{Key: []byte(key), Target: kv.CompareMod, Relation: kv.Equal, Number: int64(old.ModRevision)}},
 		Success: []kv.Op{{Kind: kv.OpPut, Key: []byte(key), Value: []byte(value), Lease: old.Lease}},
 	}
-	if old.Expires != 0 {
-		t.Success[0].TTL = max(time.Millisecond, old.Expires.Sub(header.Time)-time.Since(read))
-	}
+	clusterclock.Reading{Cluster: header.Time, Local: read}.SetExpiry(&t.Success[0], old.Expires)
 	env.WarnOfViolations(context.WithoutCancel(ctx), s, t.Success)
 	res, err := s.Txn(context.WithoutCancel(ctx), t) // Ctrl-C in the editor does not discard the text
 	if err == nil && !res.Succeeded {

@@ -231,7 +231,7 @@ func checkKey(key []byte) error {
 func (m *Machine) put(tx *mvcc.Tx, op *kv.Op) mvcc.Record {
 	value := op.Value
 	id := op.Lease
-	expires := kv.Time(0)
+	expires := expiryOf(op, m.applied.time)
 	if op.IgnoreValue || op.IgnoreLease {
 		old, _ := tx.Get(op.Key)
 		if op.IgnoreValue {
@@ -241,9 +241,6 @@ func (m *Machine) put(tx *mvcc.Tx, op *kv.Op) mvcc.Record {
 			id = old.Lease
 		}
 	}
-	if op.TTL > 0 {
-		expires = m.applied.time.Add(op.TTL)
-	}
 	record, prev := tx.Put(op.Key, value, id, expires)
 	m.notePut(op.Key)
 	hasQuota := m.updateQuotaUse(op.Key, weightOf(&prev), weightOf(&record))
@@ -252,6 +249,17 @@ func (m *Machine) put(tx *mvcc.Tx, op *kv.Op) mvcc.Record {
 	m.applied.writtenBytes += int64(len(op.Key)+len(value)) + recordOverhead
 	m.applied.hash.put(op.Key, value, &record.KeyValue)
 	return prev
+}
+
+// expiryOf returns when the key of a put expires, or 0 if it does not.
+func expiryOf(put *kv.Op, now kv.Time) kv.Time {
+	switch {
+	case put.TTL <= 0:
+		return 0
+	case put.Expires != 0:
+		return min(put.Expires, now.Add(kv.MaxTTL))
+	}
+	return now.Add(put.TTL)
 }
 
 // updateLeaseTable records the new lease and expiry time of a key whose old version is prev.

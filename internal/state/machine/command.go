@@ -15,7 +15,7 @@ import (
 //	branches = n compare… n op… n op…
 //	compare  = target relation withEnd (1 byte each) key [end] (value | zigzag number)
 //	op       = kind (1 byte) rest
-//	  put    = bits (1 byte) key (value | offset length) [zigzag lease] [ttl]
+//	  put    = bits (1 byte) key (value | offset length) [zigzag lease] [ttl] [expires]
 //	  delete = bits key [end]
 //	  range  = bits key [end] then a zigzag number for each of the other bits that is set
 //	  txn    = branches
@@ -99,6 +99,7 @@ const (
 	bitTTL
 	bitEnd
 	bitUploaded // the value is part of an upload
+	bitExpires  // needs feature level 5
 )
 
 // Bits of range operations.

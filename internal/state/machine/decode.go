@@ -212,7 +212,7 @@ func (d *decoder) op(op *kv.Op, depth int) {
 
 func (d *decoder) put(op *kv.Op) {
 	bits := d.byte()
-	if bits&bitEnd != 0 || bits >= bitUploaded<<1 {
+	if bits&bitEnd != 0 {
 		d.fail(errUnknown)
 	}
 	op.Kind = kv.OpPut
@@ -231,6 +231,17 @@ func (d *decoder) put(op *kv.Op) {
 	if bits&bitTTL != 0 {
 		op.TTL = d.ttl()
 	}
+	if bits&bitExpires != 0 {
+		op.Expires = d.expires()
+	}
+}
+
+func (d *decoder) expires() kv.Time {
+	t := kv.Time(d.uint())
+	if t <= 0 {
+		d.fail(errUnknown)
+	}
+	return t
 }
 
 func (d *decoder) uploadedValue() []byte {

@@ -14,7 +14,8 @@ import (
 // [kv.Limits].
 
 // EncodeTxn encodes a command that runs the transaction t. The result of the command is a
-// *kv.TxnResult or an error.
+// *kv.TxnResult or an error. Below [Level5], t must not contain [kv.Op.Expires]: a member with an
+// older program would stop at the command.
 func EncodeTxn(dst []byte, t *kv.Txn) []byte {
 	unconditional := len(t.Compare) == 0 && len(t.Failure) == 0
 	singlePut := unconditional && len(t.Success) == 1 && t.Success[0].Kind == kv.OpPut
@@ -71,7 +72,7 @@ type ExpiredKey struct {
 
 // EncodeExpire encodes a command that removes expired leases and expired keys with a TTL. Only the
 // leader of the given term may propose the command: Apply ignores the command in another term.
-// Apply also ignores leases and keys that changed after the leader listed them.
+// Apply also ignores leases and keys that were renewed after the leader listed them.
 func EncodeExpire(dst []byte, term kv.Term, leases []ExpiredLease, keys []ExpiredKey) []byte {
 	dst = binary.AppendUvarint(append(dst, byte(kindExpire), 0), uint64(term))
 	dst = binary.AppendUvarint(dst, uint64(len(leases)))
@@ -164,6 +165,9 @@ func appendPut(dst []byte, op *kv.Op, u *uploadedValues) []byte {
 	if uploaded {
 		bits |= bitUploaded
 	}
+	if op.Expires != 0 {
+		bits |= bitExpires
+	}
 	dst = appendBytes(append(dst, bits), op.Key)
 	if uploaded {
 		dst = binary.AppendUvarint(dst, uint64(u.offset))
@@ -177,6 +181,9 @@ func appendPut(dst []byte, op *kv.Op, u *uploadedValues) []byte {
 	}
 	if op.TTL > 0 {
 		dst = binary.AppendUvarint(dst, milliseconds(op.TTL))
+	}
+	if op.Expires != 0 {
+		dst = binary.AppendUvarint(dst, uint64(op.Expires))
 	}
 	return dst
 }

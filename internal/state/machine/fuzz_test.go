@@ -47,6 +47,7 @@ func FuzzCommand(f *testing.F) {
 		m.Apply(Position{2, 1, 1, 0}, [][]byte{
 			EncodeGrant(nil, 3, time.Second),
 			encodeOps(kv.Op{Kind: kv.OpPut, Key: []byte("k01"), Value: []byte("v"), Lease: 3, TTL: time.Second}),
+			encodeOps(kv.Op{Kind: kv.OpPut, Key: []byte("k01"), TTL: time.Second, Expires: 500}),
 		}, nil)
 		before := m.header().Revision
 		results := make([]any, 1)

@@ -154,15 +154,16 @@ func (m *Machine) runExpire(d *decoder) any {
 	return m.headerResult()
 }
 
-// expireKeys deletes the listed keys whose TTL has ended. It skips a key that was written again
-// after the leader listed it.
+// expireKeys deletes the listed keys whose TTL has ended. Below feature level 5, it skips a key
+// that was written again after the leader listed it. From that level on, such a write can keep the
+// expiry time, and a key that is written all the time would be skipped forever.
 func (m *Machine) expireKeys(keys []ExpiredKey) {
 	m.keysToDelete = m.keysToDelete[:0]
 	tx := m.store.Begin()
 	for _, k := range keys {
 		r, ok := tx.Get(k.Key)
-		unchanged := ok && r.ModRevision == k.ModRevision
-		if unchanged && hasExpired(&r.KeyValue, m.applied.time) {
+		skipped := r.ModRevision != k.ModRevision && m.ClusterLevel() < Level5
+		if ok && !skipped && hasExpired(&r.KeyValue, m.applied.time) {
 			m.keysToDelete = append(m.keysToDelete, k.Key)
 		}
 	}

@@ -15,7 +15,11 @@ import (
 // ProgramLevel is the highest feature level that this program supports. All commands and formats
 // that one release introduces share one level. When you add a command, enter its level in
 // kindLevels.
-const ProgramLevel = Level4
+const ProgramLevel = Level5
+
+// Level5 is feature level 5. From this level on, a put can contain [kv.Op.Expires]. Snapshots keep
+// format version 8.
+const Level5 = 5
 
 // Level4 is feature level 4. A cluster at this level writes snapshots in format version 8.
 const Level4 = 4

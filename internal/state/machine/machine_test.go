@@ -171,6 +171,7 @@ func TestInvalidCommandPanics(t *testing.T) {
 		"truncated":                  put[:len(put)-1],
 		"trailing byte":              append(bytes.Clone(put), 0),
 		"put of an uploaded value":   {byte(kindPut), 0, bitUploaded, 1, 'k', 0, 1},
+		"expiry time 0":              {byte(kindPut), 0, bitTTL | bitExpires, 1, 'k', 0, 1, 0},
 		"grant without TTL":          {byte(kindGrant), 0, 2},
 		"setting without value":      {byte(kindSettings), 0, settingAutopilot},
 		"unknown member op":          append([]byte{byte(kindMembers), 0}, EncodeMembers(nil, MemberChange{Op: 9})...),

@@ -69,6 +69,9 @@ func (g *generator) newerCommand(m *Machine) []byte {
 	case 16:
 		return EncodeAlarm(nil, kv.Alarm{Type: kv.AlarmNoSpace}, g.IntN(8) == 0)
 	}
+	if m.ClusterLevel() >= Level5 && on {
+		return encodeOps(kv.Op{Kind: kv.OpPut, Key: g.key(), TTL: time.Second, Expires: m.header().Time + kv.Time(g.IntN(2000)-500)})
+	}
 	t := g.validTxn()
 	t.ID = kv.RequestID{Client: [16]byte{byte(g.IntN(60))}, Seq: requestid.Fingerprint([]byte{byte(n)})}
 	return EncodeTxn(nil, &t)
@@ -95,7 +98,8 @@ func TestRestoredMemberEqualsRunningMemberAtAllLevels(t *testing.T) {
 			}
 			g.revision = running.Status().Revision
 			commands := [][]byte{g.withRandomCaller(g.command(1)), g.newerCommand(running), g.withRandomCaller(g.command(1))}
-			if running.CheckProposable(commands[1]) != nil {
+			const lastRaise = 2000 // level 5 has no kind of command whose rejection would raise it
+			if running.CheckProposable(commands[1]) != nil || i == lastRaise {
 				commands[1] = EncodeSettings(nil, SettingsChange{Level: new(uint32(1 + i/400))})
 			}
 			var results [2][]any

@@ -39,7 +39,7 @@ import (
 //	credentials, secret keys, trust                        optional since format version 8; see package auth and secret_keys.go
 //
 // A cluster writes the newest format that the programs of its level can read: version 5 at level 1,
-// 6 at level 2, 7 at level 3, and 8 at level 4.
+// 6 at level 2, 7 at level 3, and 8 from level 4 on.
 //
 // Everything before the keys is logical state in a defined order. Therefore, members at the
 // same index write the same bytes.

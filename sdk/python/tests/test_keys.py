@@ -1,9 +1,12 @@
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 from support import LONG, Case, command, some, until
 
 import concord
 from concord import Condition, Delete, Get, Put
+from concord._background import run
+from concord._keys import Reading
 
 
 class Keys(Case):
@@ -16,6 +19,25 @@ class Keys(Case):
                     for entry in (some(self.client.get(key)), watch.next(LONG).changes[0], result.results[1].entries[0]):
                         self.assertEqual((entry.key, entry.value), (key, value))
             self.assertEqual([self.client.delete(key), self.client.delete(key), self.client.get(key)], [True, False, None])
+
+    def test_update_keeps_the_expiry_time(self) -> None:
+        def expires() -> int | None:
+            return run(self.client._async._read(self.name)).expires
+
+        def change(_: concord.Entry | None) -> str:
+            time.sleep(0.02)
+            return "changed"
+
+        with self.client.lease(ttl=LONG) as lease:
+            self.client.put(self.name, "", ttl=3600, lease=lease.id)
+            before = some(expires())
+            self.client.update(self.name, change)
+            self.assertEqual((expires(), some(self.client.get(self.name)).lease), (before, lease.id))
+
+    def test_update_with_older_members_subtracts_its_duration(self) -> None:
+        entry = concord.Entry("key", b"", 2, 2, 1, None, ttl=3)
+        self.assertEqual(Reading(entry, None, sent_at=10).lifetime(11), {"lease": None, "expires": None, "ttl": "2000ms"})
+        self.assertEqual(Reading(entry, None, sent_at=10).lifetime(20)["ttl"], "1ms")
 
     def test_conditions(self) -> None:
         revision = self.client.put(self.name, "1", if_revision=0)

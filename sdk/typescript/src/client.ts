@@ -60,7 +60,7 @@ export class Client implements AsyncDisposable {
 
   /** Returns a key, or undefined if it does not exist. The read is linearizable. */
   async get(key: Bytes, options: Abortable = {}): Promise<Entry | undefined> {
-    const body = await this.#read<Schemas['SingleKey']>('/v1/keys', { key: toBuffer(key) }, options).catch(ignoreMissing);
+    const body = await this.#readKey(key, options);
     return body && new Entry(body);
   }
 
@@ -78,10 +78,8 @@ export class Client implements AsyncDisposable {
   }
 
   /** Writes a key, and returns the new revision. */
-  async put(key: Bytes, value: Bytes, { ttlMs, lease, ...options }: PutOptions = {}): Promise<number> {
-    if (lease && typeof lease === 'object') throw new TypeError('lease must be the ID of a lease, as in { lease: lease.id }');
-    const query = { key: toBuffer(key), ttl: duration(ttlMs), lease };
-    return (await this.#write<Schemas['Revision']>({ method: 'PUT', path: '/v1/keys', query, body: toBuffer(value) }, options)).revision;
+  async put(key: Bytes, value: Bytes, options: PutOptions = {}): Promise<number> {
+    return this.#put(key, value, options);
   }
 
   /** Deletes a key, and reports whether it existed. */
@@ -96,15 +94,19 @@ export class Client implements AsyncDisposable {
 
   /**
    * Replaces a value with the result of `change`, and returns that result. The key keeps its lease
-   * and its TTL. If another client writes the key in the meantime, `change` is called again with
-   * the new entry.
+   * and its expiry time. If another client writes the key in the meantime, `change` is called again
+   * with the new entry.
    */
   async update<V extends Bytes>(key: Bytes, change: (old: Entry | undefined) => V | Promise<V>, options: WriteOptions = {}): Promise<V> {
     for (let pauseMs = 4; ; pauseMs = Math.min(2 * pauseMs, 250)) {
-      const old = await this.get(key, { signal: options.signal });
-      const value = await change(old);
+      const sentAt = performance.now();
+      const old = await this.#readKey(key, { signal: options.signal });
+      const value = await change(old && new Entry(old));
+      // Members state `expires` only if all of them accept it. The TTL applies below feature level 5.
+      const ttlMs = old?.ttl_ms && Math.max(old.ttl_ms - (performance.now() - sentAt), 1);
+      const expires = 'ttlMs' in options ? undefined : old?.expires;
       try {
-        await this.put(key, value, { lease: old?.lease, ttlMs: old?.ttlMs, ...options, ifRevision: old?.modRevision ?? 0 });
+        await this.#put(key, value, { lease: old?.lease, ttlMs, ...options, ifRevision: old?.mod_revision ?? 0 }, expires);
         return value;
       } catch (error) {
         if (!(error instanceof ConditionFailedError)) throw error;
@@ -251,6 +253,16 @@ export class Client implements AsyncDisposable {
   #read<T>(path: string, query: Query, { signal, ...rest }: Abortable): Promise<T> {
     rejectUnknown(rest);
     return this.#transport.call({ method: 'GET', path, query }, signal);
+  }
+
+  #readKey(key: Bytes, options: Abortable): Promise<Schemas['SingleKey'] | undefined> {
+    return this.#read<Schemas['SingleKey']>('/v1/keys', { key: toBuffer(key) }, options).catch(ignoreMissing);
+  }
+
+  async #put(key: Bytes, value: Bytes, { ttlMs, lease, ...options }: PutOptions, expires?: number): Promise<number> {
+    if (lease && typeof lease === 'object') throw new TypeError('lease must be the ID of a lease, as in { lease: lease.id }');
+    const query = { key: toBuffer(key), ttl: duration(ttlMs), expires, lease };
+    return (await this.#write<Schemas['Revision']>({ method: 'PUT', path: '/v1/keys', query, body: toBuffer(value) }, options)).revision;
   }
 
   #write<T>(request: Request, { signal, ...conditions }: DeleteOptions): Promise<T> {

@@ -1530,7 +1530,7 @@ export interface paths {
          * Merge JSON into the value of a key (RFC 7396).
          * @description Fields of the patch replace those of the value, and null removes a field. If the key
          *     does not exist, the patch is merged into an empty object. Concurrent patches lose no
-         *     changes. The key retains its lease and its TTL, unless the request sets one of them.
+         *     changes. The key retains its lease and its expiry time, unless the request sets ttl or lease.
          *     Other patch formats, such as JSON Patch, receive the status 415.
          */
         patch: operations["patchKeysByKey"];
@@ -1619,6 +1619,11 @@ export interface components {
              * @description The revision of the store.
              */
             revision: number;
+            /**
+             * Format: int64
+             * @description The cluster time at which the key expires, in milliseconds. It is missing if the key has no TTL, or if a member is too old for the parameter expires.
+             */
+            expires?: number;
         } & components["schemas"]["Key"];
         /** @description The response to a request for several keys. */
         KeyList: {
@@ -4007,6 +4012,8 @@ export interface components {
         at: string;
         /** @description Delete the key after this time, as in 30s, unless it is written again. */
         ttl: string;
+        /** @description Delete the key at this cluster time, which is the field expires of a read. The request also needs ttl with the time that remains, which applies below feature level 5. */
+        expires: number;
         /** @description Attach the key to the lease with this hexadecimal ID. */
         lease: string;
         /** @description Without this header, the response is the raw value. */
@@ -7250,6 +7257,8 @@ export interface operations {
             query?: {
                 /** @description Delete the key after this time, as in 30s, unless it is written again. */
                 ttl?: components["parameters"]["ttl"];
+                /** @description Delete the key at this cluster time, which is the field expires of a read. The request also needs ttl with the time that remains, which applies below feature level 5. */
+                expires?: components["parameters"]["expires"];
                 /** @description Attach the key to the lease with this hexadecimal ID. */
                 lease?: components["parameters"]["lease"];
                 /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
@@ -7442,6 +7451,8 @@ export interface operations {
                 key?: components["parameters"]["key"];
                 /** @description Delete the key after this time, as in 30s, unless it is written again. */
                 ttl?: components["parameters"]["ttl"];
+                /** @description Delete the key at this cluster time, which is the field expires of a read. The request also needs ttl with the time that remains, which applies below feature level 5. */
+                expires?: components["parameters"]["expires"];
                 /** @description Attach the key to the lease with this hexadecimal ID. */
                 lease?: components["parameters"]["lease"];
                 /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */

@@ -1,6 +1,8 @@
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { ConcordError, ConditionFailedError, PositionLostError } from '../src/index.js';
+import { Transport } from '../src/transport.js';
 import { command, open, until } from './support.js';
 
 const client = open({ onError: () => undefined });
@@ -55,6 +57,17 @@ test('pages have one revision', async ({ name }) => {
 test('concurrent updates', async ({ name }) => {
   await Promise.all(Array.from({ length: 20 }, () => client.update(name, (old) => String(Number(old?.text ?? 0) + 1))));
   assert.equal((await client.get(name))?.json(), 20);
+});
+
+test('an update keeps the expiry time', async (t) => {
+  await client.put(t.name, '', { ttlMs: 3_600_000 });
+  const call = t.mock.method(Transport.prototype, 'call');
+  for (let i = 0; i < 2; i++) await client.update(t.name, () => sleep(20, 'changed'));
+  const puts = call.mock.calls.map((c) => c.arguments[0]).filter((request) => request.method === 'PUT');
+  const [first, second] = puts.map((request) => request.query);
+  assert(first?.expires);
+  assert.equal(second?.expires, first.expires);
+  assert(parseInt(String(first.ttl)) < 3_600_000, 'the TTL for older clusters must exclude the duration of the update');
 });
 
 test('watch positions', async ({ name: key }) => {

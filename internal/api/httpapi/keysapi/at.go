@@ -11,6 +11,7 @@ import (
 	"github.com/concord-kv/concord/history"
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/keys/clusterclock"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -113,18 +114,13 @@ const clockInterval = time.Second
 // clock tells the current time on the cluster's replicated clock. The timestamp of the last log
 // entry would not do: in an idle cluster, it can be hours old.
 type clock struct {
-	last atomic.Pointer[clockReading]
-}
-
-type clockReading struct {
-	cluster kv.Time
-	local   time.Time
+	last atomic.Pointer[clusterclock.Reading]
 }
 
 // now returns the cluster time. If the cached time is too old, it commits a no-op transaction.
 func (c *clock) now(ctx context.Context, s kv.KV) (kv.Time, error) {
-	if r := c.last.Load(); r != nil && time.Since(r.local) < clockInterval {
-		return r.cluster + kv.Time(time.Since(r.local).Milliseconds()), nil
+	if r := c.last.Load(); r != nil && time.Since(r.Local) < clockInterval {
+		return r.Cluster + kv.Time(time.Since(r.Local).Milliseconds()), nil
 	}
 	// Reading the cluster's clock takes a write transaction that changes nothing. Run it in an
 	// anonymous context, so that the client needs no write permission.
@@ -139,6 +135,6 @@ func (c *clock) now(ctx context.Context, s kv.KV) (kv.Time, error) {
 	if err != nil {
 		return 0, kv.Errorf(kv.CodeOf(err), "get the cluster time for the parameter \"at\": %w", err)
 	}
-	c.last.Store(&clockReading{res.Time, time.Now()})
+	c.last.Store(&clusterclock.Reading{Cluster: res.Time, Local: time.Now()})
 	return res.Time, nil
 }

@@ -8,9 +8,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/keys/clusterclock"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -157,15 +159,17 @@ func (c *conditions) write(w http.ResponseWriter, r *httpapi.Request, op kv.Op) 
 		}
 		return res, err
 	}
-	return c.update(w, r, read, op, func(*kv.Op, *kv.KeyValue, kv.Time) error { return nil })
+	return c.update(w, r, read, op, func(*kv.Op, *kv.KeyValue, clusterclock.Reading) error { return nil })
 }
 
 // update does a read-modify-write of one key, if the request's preconditions hold. prepare
 // completes a copy of the requested operation from the key's current state. After a conflict with
 // another client, update starts again with a new copy.
 func (c *conditions) update(
-	w http.ResponseWriter, r *httpapi.Request, read kv.Range, requested kv.Op, prepare func(*kv.Op, *kv.KeyValue, kv.Time) error,
+	w http.ResponseWriter, r *httpapi.Request, read kv.Range, requested kv.Op,
+	prepare func(*kv.Op, *kv.KeyValue, clusterclock.Reading) error,
 ) (kv.TxnResult, error) {
+	sent := time.Now()
 	now, err := r.Store.Range(r.Context(), read)
 	for err == nil {
 		op := requested
@@ -173,7 +177,7 @@ func (c *conditions) update(
 		if !c.allow(k) {
 			return storedResult(r, op, conditionFailed(w, op.Key, k))
 		}
-		if err := prepare(&op, k, now.Time); err != nil {
+		if err := prepare(&op, k, clusterclock.Reading{Cluster: now.Time, Local: sent}); err != nil {
 			return storedResult(r, op, err)
 		}
 		t := kv.Txn{Compare: unchanged(op.Key, k), Success: []kv.Op{op}, Failure: []kv.Op{{Kind: kv.OpRange, Range: &read}}}
@@ -183,9 +187,11 @@ func (c *conditions) update(
 			// for every retry. Errors are not saved.
 			t.Failure = []kv.Op{{Kind: kv.OpPut, Key: op.Key, Lease: missingLease()}}
 		}
+		sent = time.Now()
 		res, failed := r.Store.Txn(r.Context(), t)
 		switch {
 		case errors.Is(failed, kv.ErrLeaseNotFound):
+			sent = time.Now()
 			if now, err = r.Store.Range(r.Context(), read); err == nil && op.Lease != 0 && modRevision(firstKey(&now)) == modRevision(k) {
 				err = failed // no conflict: the lease of op is missing
 			}

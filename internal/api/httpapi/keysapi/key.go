@@ -12,6 +12,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/keys/clusterclock"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -63,13 +64,15 @@ func (a *api) get(w http.ResponseWriter, r *httpapi.Request) error {
 	asJSON := httpapi.Accepts(r.Header, "application/json")
 	if asJSON && len(k.Value) > httpapi.PartBytes {
 		send := httpapi.JSONParts(w)
-		send(appendRevision(sendFields(send, []byte{'{'}, k, res.Time, true), res.Revision))
+		out := sendFields(send, []byte{'{'}, k, res.Time, true)
+		send(appendRevision(a.appendExpires(out, k), res.Revision))
 		return nil
 	}
 	body := k.Value
 	if asJSON {
 		h["Content-Type"] = jsonType
-		body = appendRevision(appendFields([]byte{'{'}, k, res.Time, true), res.Revision)
+		body = appendFields([]byte{'{'}, k, res.Time, true)
+		body = appendRevision(a.appendExpires(body, k), res.Revision)
 	} else {
 		h["Content-Type"] = contentType(k.Value)
 		h["X-Content-Type-Options"] = noSniff
@@ -77,6 +80,15 @@ func (a *api) get(w http.ResponseWriter, r *httpapi.Request) error {
 	h["Content-Length"] = []string{strconv.Itoa(len(body))}
 	_, _ = w.Write(body) // the client may have closed the connection
 	return nil
+}
+
+// appendExpires appends the expiry time of k, but only if all members accept it as a parameter. A
+// client can then pass it on without knowing their versions.
+func (a *api) appendExpires(out []byte, k *kv.KeyValue) []byte {
+	if k.Expires == 0 || !clusterclock.Accepted(&a.Capabilities) {
+		return out
+	}
+	return appendNumber(out, "expires", int64(k.Expires))
 }
 
 func notFound(key []byte) error {
@@ -151,7 +163,10 @@ func (a *api) createdAt(key []byte, rev kv.Revision) bool {
 }
 
 func putOp(r *httpapi.Request, key []byte) (op kv.Op, err error) {
-	op = kv.Op{Kind: kv.OpPut, Key: key, TTL: r.Params.Duration("ttl")}
+	op = kv.Op{Kind: kv.OpPut, Key: key, TTL: r.Params.Duration("ttl"), Expires: kv.Time(r.Params.Positive("expires"))}
+	if op.Expires != 0 {
+		r.Params.Require("ttl", "30s")
+	}
 	if text := r.Params.Text("lease"); text != "" {
 		if op.Lease, err = parseLease(text); err != nil {
 			return op, err

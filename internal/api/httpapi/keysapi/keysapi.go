@@ -46,7 +46,7 @@ func Routes(cfg Config) []httpapi.Route {
 	var all []httpapi.Route
 	for _, r := range []httpapi.Route{
 		{Method: http.MethodGet, Serve: a.withHistory(a.get), Params: []string{"rev", "at", "consistency"}},
-		{Method: http.MethodPut, Serve: a.put, Params: []string{"ttl", "lease"}, Body: body, BodyFollowsSetting: true},
+		{Method: http.MethodPut, Serve: a.put, Params: []string{"ttl", "expires", "lease"}, Body: body, BodyFollowsSetting: true},
 		{
 			Method: http.MethodPatch, Serve: a.patch, Params: []string{"ttl", "lease"},
 			Body: min(body, maxPatch), BodyFollowsSetting: body < maxPatch,

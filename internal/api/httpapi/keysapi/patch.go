@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
-	"time"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/keys/clusterclock"
 	"github.com/concord-kv/concord/internal/text/strictjson"
 	"github.com/concord-kv/concord/kv"
 )
@@ -42,11 +42,11 @@ func (a *api) patch(w http.ResponseWriter, r *httpapi.Request) error {
 	if err != nil {
 		return err
 	}
-	res, err := conditions.update(w, r, kv.Range{Key: key}, op, func(attempt *kv.Op, k *kv.KeyValue, now kv.Time) error {
+	res, err := conditions.update(w, r, kv.Range{Key: key}, op, func(attempt *kv.Op, k *kv.KeyValue, clock clusterclock.Reading) error {
 		if err := r.Store.Reserve(mergeMemory(k, change)); err != nil {
 			return err
 		}
-		return merged(attempt, &r.Params, k, now, change)
+		return merged(attempt, &r.Params, k, clock, change)
 	})
 	if err == nil {
 		writeRevision(w, a.createdAt(key, res.Revision), res.Revision)
@@ -87,7 +87,7 @@ func mergeMemory(k *kv.KeyValue, change []byte) int64 {
 }
 
 // merged applies a JSON merge patch to the key's current value, and stores the result in op.Value.
-func merged(op *kv.Op, p *httpapi.Params, k *kv.KeyValue, now kv.Time, change []byte) (err error) {
+func merged(op *kv.Op, p *httpapi.Params, k *kv.KeyValue, clock clusterclock.Reading, change []byte) (err error) {
 	var old []byte
 	if k != nil {
 		old = bytes.TrimPrefix(k.Value, []byte("\uFEFF"))
@@ -95,12 +95,9 @@ func merged(op *kv.Op, p *httpapi.Params, k *kv.KeyValue, now kv.Time, change []
 			return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the value of the key %s is not JSON; nothing was done", shown(k.Key)),
 				"replace the value with PUT")
 		}
-		// The key keeps its lease and its remaining TTL.
 		if !p.Has("ttl") && !p.Has("lease") {
-			op.Lease, op.TTL = k.Lease, 0
-			if k.Expires != 0 {
-				op.TTL = max(time.Millisecond, k.Expires.Sub(now))
-			}
+			op.Lease = k.Lease
+			clock.SetExpiry(op, k.Expires)
 		}
 	}
 	op.Value, err = mergeJSON(old, change, 0)

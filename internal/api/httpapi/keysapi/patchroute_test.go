@@ -2,6 +2,7 @@ package keysapi_test
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -37,6 +38,40 @@ func TestPatch(t *testing.T) {
 	})
 	if k, err := m.node.Get(t.Context(), "d", kv.Strong); err != nil || k.Expires == 0 {
 		t.Errorf("got %+v and %v, want a key that retains its TTL", k, err)
+	}
+}
+
+// A patch, and a put with the expiry time of a read, do not postpone the expiry.
+func TestUpdatesKeepExpiry(t *testing.T) {
+	m := start(t)
+	created, err := m.node.Put(t.Context(), "a", "{}", kv.WithTTL(time.Hour))
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := created.Time.Add(time.Hour)
+	r, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, m.base+"/v1/keys/a", nil) // the URL is valid
+	r.Header.Set("Accept", "application/json")
+	resp, err := m.http.Do(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	var read struct{ Expires kv.Time }
+	if err := json.NewDecoder(resp.Body).Decode(&read); err != nil || read.Expires != want {
+		t.Errorf("the read states the expiry time %d (error %v), want %d", read.Expires, err, want)
+	}
+	for _, c := range []call{
+		{"PATCH /v1/keys/a", "", `{"x":1}`, 200, `{"revision":3}` + "\n", "3"},
+		{"PATCH /v1/keys/a", "Idempotency-Key: a-request-with-an-id", `{"x":2}`, 200, `{"revision":4}` + "\n", "4"},
+		{fmt.Sprint("PUT /v1/keys/a?ttl=5h&expires=", want), "", "{}", 200, `{"revision":5}` + "\n", "5"},
+		{"PUT /v1/keys/a?expires=1", "", "{}", 400, "ttl is missing", ""},
+		{"PUT /v1/keys/a?ttl=1s&expires=0", "", "{}", 400, "positive number", ""},
+	} {
+		time.Sleep(2 * time.Millisecond) // the cluster time must advance
+		m.run([]call{c})
+		if k, err := m.node.Get(t.Context(), "a", kv.Strong); err != nil || k.Expires != want {
+			t.Errorf("after %v, the key expires at %d (error %v), want %d", c, k.Expires, err, want)
+		}
 	}
 }
 

@@ -12,8 +12,10 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/concord-kv/concord/internal/config/configfile"
+	"github.com/concord-kv/concord/internal/keys/clusterclock"
 	"github.com/concord-kv/concord/internal/layout/applyrecord"
 	"github.com/concord-kv/concord/internal/layout/schemakey"
 	"github.com/concord-kv/concord/kv"
@@ -73,7 +75,7 @@ type Plan struct {
 	SchemaLacksKey bool
 
 	adopt bool
-	now   kv.Time // the cluster time at which New read the keys
+	clock clusterclock.Reading // from the request with which New read the keys
 	// before maps each key to its state in the store before the plan runs, or to nil for a new key.
 	// It covers the configuration's keys and the keys to prune.
 	before   map[string]*kv.KeyValue
@@ -104,11 +106,13 @@ func New(ctx context.Context, s kv.KV, r Request) (*Plan, error) {
 	} else if err != nil {
 		return nil, fmt.Errorf("read the list of keys that the configuration has created, in the key %q: %w", record.key, err)
 	}
+	sent := time.Now()
 	current, err := kv.GetKeys(ctx, s, 0, keys...)
 	if err != nil {
 		return nil, err
 	}
-	p.revision, p.now, p.before = current.Revision, current.Time, map[string]*kv.KeyValue{}
+	p.revision, p.before = current.Revision, map[string]*kv.KeyValue{}
+	p.clock = clusterclock.Reading{Cluster: current.Time, Local: sent}
 	wanted := make(map[string]bool, len(keys))
 	for i, key := range keys {
 		wanted[key], p.before[key] = true, current.KVs[i]

@@ -6,7 +6,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/concord-kv/concord/internal/layout/applyrecord"
 	"github.com/concord-kv/concord/internal/layout/schemakey"
@@ -87,7 +86,7 @@ func (p *Plan) Revert(ctx context.Context, s kv.KV, written kv.Revision) (kv.Rev
 		op, old := kv.Op{Kind: kv.OpPut, Key: []byte(c.Key), Value: c.Old}, p.before[c.Key]
 		switch {
 		case old != nil && old.Expires != 0:
-			op.TTL = max(old.Expires.Sub(p.now), time.Millisecond)
+			p.clock.SetExpiry(&op, old.Expires)
 		case old != nil:
 			op.Lease = old.Lease
 		case c.Old != nil:

@@ -276,8 +276,8 @@ class Client:
         """Replace a value with the result of ``change``, which runs again after a conflict. See AsyncClient.update."""
         conflicts = 0
         while True:
-            old = self.get(key)
-            value = change(old)
+            old = run(self._async._read(key))
+            value = change(old.entry)
             if run(self._async._replace(key, old, value, fence, conflicts)):
                 return value
             conflicts += 1

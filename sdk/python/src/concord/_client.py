@@ -13,7 +13,7 @@ from . import _keys
 from ._config import ConfigKeys, parse_nested
 from ._errors import ClosedError, ConcordError, ConditionFailedError, LockHeldError, is_orderly_stop
 from ._keeper import Keeper, acquire
-from ._keys import Condition, Entry, Fence, Operation, OperationResult, TxnResult, write_headers
+from ._keys import Condition, Entry, Fence, Operation, OperationResult, Reading, TxnResult, write_headers
 from ._live import AsyncLive
 from ._locks import AsyncLeadership, AsyncLease, AsyncLock, Leader, decode_leader
 from ._queues import AsyncQueue
@@ -23,7 +23,7 @@ from ._services import AsyncRegistration, Instance, decode_instances, tag_list
 from ._settings import Options, Settings, resolve
 from ._stream import Stream
 from ._threads import in_thread
-from ._transport import Transport, log
+from ._transport import Transport, log, now
 from ._watch import AsyncWatch
 from ._wire import Request, Value, duration, route, seconds, to_bytes, without_none
 
@@ -77,8 +77,7 @@ class AsyncClient(Resource):
 
     async def get(self, key: str) -> Entry | None:
         """Return a key, or None if it does not exist. The read is linearizable."""
-        body = await self._call_for_key(Request("GET", "/v1/keys", {"key": to_bytes(key)}))
-        return Entry(**_keys.entry_fields(body)) if body else None
+        return (await self._read(key)).entry
 
     async def scan(self, prefix: str) -> AsyncIterator[Entry]:
         """Yield the keys that start with ``prefix``, in order. They are read in pages, all at the same revision."""
@@ -106,9 +105,7 @@ class AsyncClient(Resource):
         """
         if not isinstance(lease, str | None):
             raise TypeError("lease must be the ID of a lease, as in lease=lease.id")
-        query = {"key": to_bytes(key), "ttl": duration(ttl), "lease": lease}
-        body = await self._call(Request("PUT", "/v1/keys", query, to_bytes(value), write_headers(fence, if_revision), once=True))
-        return int(body["revision"])
+        return await self._put(key, value, {"ttl": duration(ttl), "lease": lease}, write_headers(fence, if_revision))
 
     async def delete(self, key: str, *, if_revision: int | None = None, fence: Fence | None = None) -> bool:
         """Delete a key, and report whether it existed. ``put`` describes the options."""
@@ -122,14 +119,14 @@ class AsyncClient(Resource):
         return int(body["deleted"])
 
     async def update(self, key: str, change: Callable[[Entry | None], V | Awaitable[V]], *, fence: Fence | None = None) -> V:
-        """Replace a value with the result of ``change``, and return that result. The key keeps its lease and its TTL.
+        """Replace a value with the result of ``change``, and return that result. The key keeps its lease and its expiry time.
 
         If another client writes the key in the meantime, ``change`` is called again with the new entry.
         """
         conflicts = 0
         while True:
-            old = await self.get(key)
-            result = change(old)
+            old = await self._read(key)
+            result = change(old.entry)
             value: V = await result if inspect.isawaitable(result) else result
             if await self._replace(key, old, value, fence, conflicts):
                 return value
@@ -326,11 +323,22 @@ class AsyncClient(Resource):
                 raise
             return None
 
-    async def _replace(self, key: str, old: Entry | None, value: Value, fence: Fence | None, conflicts: int) -> bool:
+    async def _read(self, key: str) -> Reading:
+        sent_at = now()
+        body = await self._call_for_key(Request("GET", "/v1/keys", {"key": to_bytes(key)}))
+        if not body:
+            return Reading(None, None, sent_at)
+        return Reading(Entry(**_keys.entry_fields(body)), body.get("expires"), sent_at)
+
+    async def _put(self, key: str, value: Value, lifetime: Mapping[str, Any], headers: dict[str, str]) -> int:
+        body = await self._call(Request("PUT", "/v1/keys", {"key": to_bytes(key), **lifetime}, to_bytes(value), headers, once=True))
+        return int(body["revision"])
+
+    async def _replace(self, key: str, old: Reading, value: Value, fence: Fence | None, conflicts: int) -> bool:
         """Write the key if it is unchanged. Otherwise, return False after a pause that grows with the earlier conflicts."""
-        revision, lease, ttl = (old.mod_revision, old.lease, old.ttl) if old else (0, None, None)
+        revision = old.entry.mod_revision if old.entry else 0
         try:
-            await self.put(key, value, if_revision=revision, lease=lease, ttl=ttl, fence=fence)
+            await self._put(key, value, old.lifetime(now()), write_headers(fence, revision))
         except ConditionFailedError:
             await asyncio.sleep(random.uniform(0, 0.004 * 2 ** min(conflicts, 6)))
             return False

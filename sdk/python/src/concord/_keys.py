@@ -41,6 +41,26 @@ class Entry:
 
 
 @dataclass(frozen=True)
+class Reading:
+    """The state of a key, with the times that an update needs."""
+
+    entry: Entry | None
+    expires: int | None
+    """The cluster time of the expiry. Members state it only if all of them accept it in a put."""
+    sent_at: float
+    """When the request was sent, by the clock of this process."""
+
+    def lifetime(self, now: float) -> dict[str, Any]:
+        """Return the parameters with which a put keeps the lease and the expiry time. The TTL applies below feature level 5."""
+        if self.entry is None:
+            return {}
+        if self.entry.ttl is None:
+            return {"lease": self.entry.lease}
+        left = max(self.entry.ttl - (now - self.sent_at), 0.001)
+        return {"lease": self.entry.lease, "expires": self.expires, "ttl": duration(left)}
+
+
+@dataclass(frozen=True)
 class Condition:
     """True if the key has all the given properties. The revisions and the version of a missing key are 0."""
 
