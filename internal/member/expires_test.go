@@ -42,7 +42,7 @@ func TestExpiryTimeByLevel(t *testing.T) {
 }
 
 // TestOpenDirectoryOfLevel5 opens a data directory whose log has a put with an expiry time. That
-// put has changed the key "patched". One transaction has created it and "control" with the same TTL.
+// put has changed the key "patched". One transaction has created it and "control" with one TTL.
 func TestOpenDirectoryOfLevel5(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

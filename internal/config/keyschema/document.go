@@ -96,8 +96,8 @@ func (s *Schema) Types(d Document) map[string]Type {
 	return types
 }
 
-// assemble combines the document's keys into one JSON tree. It also returns the value of each key in
-// this tree, and the schema violations of the individual keys.
+// assemble combines the document's keys into one JSON tree. It also returns the value of each key
+// in this tree, and the schema violations of the individual keys.
 func (c *checker) assemble(d Document) (root *value, values map[string]*value, out []Violation) {
 	root, values = &value{kind: allKeys}, map[string]*value{}
 	selectors := c.selectorsOf(d)

@@ -4,8 +4,8 @@ import "slices"
 
 // The store keeps no types, so [checker.read] must guess whether 1.2 is a number or text. It sees
 // only one key, but other keys can select a rule that needs the other reading. The check of the
-// whole document therefore corrects its guesses. The verdict always comes from an ordinary check, in
-// which each key has one type.
+// whole document therefore corrects its guesses. The verdict always comes from an ordinary check,
+// in which each key has one type.
 
 // maxCorrections limits the rounds of corrections. A corrected key can select other rules, and
 // rules that contradict each other would swap the readings of a key forever.
@@ -28,8 +28,8 @@ func (c *checker) checkDocument(root *value) []failure {
 	return failures
 }
 
-// correctGuesses swaps the readings of the keys for which the schema needs the other one. It reports
-// whether there was such a key.
+// correctGuesses swaps the readings of the keys for which the schema needs the other one. It
+// reports whether there was such a key.
 func (c *checker) correctGuesses(root *value) bool {
 	c.triesOther = true
 	misread := c.check(c.schema.root, root, false).misread

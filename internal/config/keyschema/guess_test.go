@@ -103,7 +103,7 @@ func TestOtherKeysSelectTheType(t *testing.T) {
 	}
 }
 
-// 'schema ls' checks stored keys also for a schema that is not strict, and 'dump' needs their types.
+// 'schema ls' also checks the keys of a schema that is not strict, and 'dump' needs their types.
 func TestStoredKeysGetTheSelectedType(t *testing.T) {
 	d := stored("tls=true v=1.2")
 	for _, s := range []*Schema{mustCompile(t, tlsVersion), mustCompileStrict(t, tlsVersion)} {

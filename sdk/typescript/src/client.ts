@@ -102,7 +102,7 @@ export class Client implements AsyncDisposable {
       const sentAt = performance.now();
       const old = await this.#readKey(key, { signal: options.signal });
       const value = await change(old && new Entry(old));
-      // Members state `expires` only if all of them accept it. The TTL applies below feature level 5.
+      // Members state `expires` only if all of them accept it. Otherwise the TTL applies.
       const ttlMs = old?.ttl_ms && Math.max(old.ttl_ms - (performance.now() - sentAt), 1);
       const expires = 'ttlMs' in options ? undefined : old?.expires;
       try {
