@@ -392,11 +392,13 @@ func testSuspension(c *invocation, p programCommand) {
 // testHandledSignals checks that signals which a program handles end neither the command nor the
 // workers.
 func testHandledSignals(c *invocation, p programCommand) {
-	signals := []syscall.Signal{syscall.SIGPIPE, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM, syscall.SIGWINCH}
+	signals := []syscall.Signal{
+		syscall.SIGPIPE, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM, syscall.SIGWINCH, syscall.SIGABRT, syscall.SIGPWR,
+	}
 	if p.reloads {
 		signals = append(signals, syscall.SIGHUP)
 	}
-	c.cmd.Env = append(c.cmd.Env, "TRAPS=USR1 USR2 ALRM WINCH HUP")
+	c.cmd.Env = append(c.cmd.Env, "TRAPS=USR1 USR2 ALRM WINCH ABRT PWR HUP")
 	c.startJob()
 	for _, s := range signals {
 		c.signal(s)

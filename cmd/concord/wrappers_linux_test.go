@@ -8,7 +8,9 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
+	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/sys/childprocess/processtest"
 	"github.com/concord-kv/concord/kv"
@@ -186,6 +188,16 @@ var nestingEvents = map[string]func(*nesting){
 			n.wantResult(137, 1, "")
 		}
 	},
+	helperEvent: func(n *nesting) {
+		helper := n.awaitProcess("helper")
+		n.exitWith(7)
+		if n.names("queue") != nil {
+			n.wantResult(0, 1, "dead")
+		} else {
+			n.wantResult(7, 1, "")
+		}
+		n.wantEnded(true, helper)
+	},
 	"crash of the outer command": func(n *nesting) {
 		n.signal(syscall.SIGKILL)
 		processtest.AwaitEnd(n.t, n.program)
@@ -195,9 +207,17 @@ var nestingEvents = map[string]func(*nesting){
 	},
 }
 
+// helperEvent is the event whose program begins with helperScript.
+const helperEvent = "failure beside a helper"
+
+// helperScript starts a background process that does not end by itself, such as tail -f.
+const helperScript = `sleep 1000 & echo "helper $!.";`
+
 // isDistinct is false for a case that would only repeat another one.
 func isDistinct(outer, inner, event string) bool {
 	switch {
+	case event == helperEvent: // the other commands wait for the helper
+		return inner == "run" || inner == "service" || inner == "elect"
 	case event == "crash of the outer command":
 		return outer == "run" // TestProgramSignals kills the other commands
 	case outer == "run" || inner == "run":
@@ -216,11 +236,15 @@ func TestWrappersCompose(t *testing.T) {
 					continue
 				}
 				t.Run(outer+"/"+inner+"/"+event, func(t *testing.T) {
-					if event != "change" {
+					quick := event == "change" || event == helperEvent && outer == "elect"
+					if !quick {
 						need.Long(t)
 					}
 					t.Parallel()
 					n := server.nest(t, outer, inner)
+					if event == helperEvent {
+						n.cmd.Env = append(n.cmd.Env, "FIRST="+helperScript)
+					}
 					n.begin()
 					test(n)
 				})
@@ -276,6 +300,56 @@ var restartCases = map[string]struct {
 		n.wantResult(0, 2, "waiting")
 		n.awaitOutput("returns to the queue, because its program has received a stop signal; with --finish-job")
 	}},
+	"lost lock sends one SIGTERM": {outer: "lock", inner: "service --drain 100ms", first: "trap 'echo got TERM' TERM;" + idleScript,
+		test: func(n *nesting) {
+			n.breakLock()
+			n.awaitOutput("got TERM")
+			processtest.Await(n.t, "the deregistration", func() bool { return !n.listed(n.name + "-inner") })
+			n.pause()
+			if got := strings.Count(n.output.Output(), "got TERM"); got != 1 {
+				n.t.Errorf("the program has received SIGTERM %d times; want 1", got)
+			}
+		}},
+	"change after SIGQUIT": {outer: "run", inner: "lock", first: "ulimit -c 0; trap 'echo stopping; read x < result; exit 0' QUIT;" + idleScript,
+		test: func(n *nesting) {
+			n.signal(syscall.SIGQUIT)
+			n.awaitOutput("stopping")
+			n.change()
+			n.awaitOutput("changes are ignored")
+			n.exitWith(0)
+			n.wantResult(0, 1, "")
+		}},
+	"fatal change beside a helper": {outer: "elect", inner: "run --report web", first: helperScript + "[ $KEY = old ] || exit 1",
+		test: func(n *nesting) { n.wantFatalChange(1) }},
+	"fatal change with exit code 0": {outer: "elect", inner: "run --report web", first: helperScript + "[ $KEY = old ] || exit 0",
+		test: func(n *nesting) { n.wantFatalChange(0) }},
+	"report ends before a slow helper": {outer: "elect", inner: "run --report web", first: "(trap '' TERM; " + workerScript + ")",
+		test: func(n *nesting) {
+			n.awaitReport(func(r kv.ConfigReader) bool { return r.ID != "" })
+			n.exitWith(7)
+			n.awaitReport(func(r kv.ConfigReader) bool { return r.ID == "" || r.Ended })
+			n.wantEnded(false, n.cmd.Process.Pid)
+			n.check(os.Remove(n.result.Name()))
+			n.wantResult(7, 1, "")
+		}},
+	"report ends with the program": {outer: "lock", inner: "run --report web", first: workerScript, test: func(n *nesting) {
+		n.awaitReport(func(r kv.ConfigReader) bool { return r.ID != "" })
+		n.exitWith(0)
+		n.awaitReport(func(r kv.ConfigReader) bool { return r.ID == "" })
+		outlastsProgram(n)
+	}},
+	"instance ends with the program": {outer: "elect", inner: "service", first: workerScript, test: func(n *nesting) {
+		n.exitWith(0)
+		processtest.Await(n.t, "the deregistration", func() bool { return !n.listed(n.name + "-inner") })
+		outlastsProgram(n)
+	}},
+	"daemon survives exit code 0": {outer: "elect", inner: "run", first: `setsid -f sh -c 'echo "daemon $$."; exec sleep 1000'`,
+		test: func(n *nesting) {
+			daemon := n.awaitProcess("daemon")
+			n.exitWith(0)
+			n.wantResult(0, 1, "")
+			n.wantEnded(false, daemon)
+		}},
 	"lock waits for a worker of run":      {outer: "lock", inner: "run", first: workerScript, test: outlastsProgram},
 	"job waits for a worker of a service": {outer: "queue", inner: "service", first: workerScript, test: outlastsProgram},
 	"finished run is skipped": {outer: "run", inner: "lock", first: "concord lock ${CONCORD_LOCK%/*}-setup --once-per 1h -- true || exit",
@@ -316,6 +390,27 @@ var restartCases = map[string]struct {
 		}},
 }
 
+// awaitReport waits until the report of the inner command is accepted. A missing report is zero.
+func (n *nesting) awaitReport(accept func(kv.ConfigReader) bool) {
+	n.t.Helper()
+	c, err := client.New(client.Config{Endpoints: []string{n.server.addr}, Timeout: time.Minute})
+	n.check(err)
+	defer c.Close()
+	processtest.Await(n.t, "the report", func() bool {
+		readers, err := c.Readers(n.t.Context(), n.name+"-inner.settings/")
+		n.check(err)
+		return accept(append(readers, kv.ConfigReader{})[0])
+	})
+}
+
+// wantFatalChange checks that a change which ends the program is rejected, and ends the commands.
+func (n *nesting) wantFatalChange(code int) {
+	n.change()
+	n.awaitReport(func(r kv.ConfigReader) bool { return r.Rejected > r.Revision })
+	n.wantResult(code, 1, "")
+	n.awaitOutput(fmt.Sprint("with exit code ", code))
+}
+
 // workerScript starts a background process, which ends when the file result is deleted.
 const workerScript = `while [ -e result ]; do sleep 0.05; done &`
 
@@ -331,8 +426,8 @@ const idleScript = `echo "program $$. input mail."; while :; do sleep 0.05; done
 
 // pause gives the commands time for a wrong reaction, for which no test can wait. The time is that
 // of a new process, so it grows with the load of the machine.
-func (n *nesting) pause() {
-	other := n.server.command(n.t, "lock NAME -- sleep 0.2")
+func (c *invocation) pause() {
+	other := c.server.command(c.t, "lock NAME -- sleep 0.2")
 	other.start()
 	other.wantEnd(0)
 }

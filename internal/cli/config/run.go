@@ -23,6 +23,7 @@ import (
 	"github.com/concord-kv/concord/internal/config/reload"
 	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/keymirror"
+	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/kv"
@@ -49,6 +50,8 @@ below 'concord lock --once-per'; it only logs the change.
 
 With --files and --signal, the files are symbolic links, and the command replaces all of
 them in one atomic step. The link DIR/.current refers to a directory whose files never change.
+
+If the program fails, the command also stops the processes that it has started.
 
 The command returns the exit code of the program. Additional exit codes:
   1    the values fail --check at the start, or the program was stopped and cannot be restarted
@@ -164,6 +167,7 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 		fmt.Fprintln(env.Err, "note: the instance of the service stays listed while its program restarts; "+
 			"to drain it first, write 'concord run' before 'concord service run'")
 	}
+	defer childprocess.IgnoreReloads()()
 	return env.WithClient(ctx, func(ctx context.Context, s *client.Client) (err error) {
 		r := runner{
 			std: env.Streams, runOptions: o, keys: keymirror.NewTracker(s), program: program, reload: signal, signals: make(chan os.Signal, 1),

@@ -37,10 +37,13 @@ const (
 )
 
 func (r *runner) setLoop(l *reload.Loop) {
-	r.loop, l.Update, l.Spread, l.Settle, l.OneAtATime = l, r.update, r.randomDelay, cmp.Or(r.settle, defaultSettle), r.settle > 0
+	r.loop, l.Update, l.Spread, l.Settle = l, r.update, r.randomDelay, cmp.Or(r.settle, defaultSettle)
+	// The first --signal waits too: it would kill a program that has not yet installed its handler.
+	l.OneAtATime = r.settle > 0 || r.signal != ""
 	l.Reporter.Update(func(state *kv.ConfigReader) { state.Prefixes = r.prefixes })
 	l.Good = func(s *keymirror.Snapshot) {
 		r.previous, r.mayUseCache = r.entries, false
+		l.OneAtATime = r.settle > 0
 		if s != nil {
 			r.cache.Save(s)
 		}
@@ -89,7 +92,7 @@ func (r *runner) runOnce(ctx context.Context, env []string) (again bool, _ error
 	entries := r.entries
 	status, failure, err := r.supervise(ctx, env)
 	switch {
-	case ctx.Err() != nil || status.KeyPressed:
+	case ctx.Err() != nil || status.StopRequested:
 	case errors.Is(err, syscall.E2BIG):
 		if err = r.returnToOld(ctx, errors.New("the values are too large for environment variables; use --files")); err == nil {
 			return true, nil
@@ -104,29 +107,18 @@ func (r *runner) runOnce(ctx context.Context, env []string) (again bool, _ error
 			r.previous, r.mayUseCache = entries, false
 		}
 		return true, nil
-	case failure != nil:
-		return true, r.restartWithOld(ctx, failure)
-	case status.Code == 0 && r.loop.Settling() && !r.wasChanged: // a job that has finished
-		failure = r.loop.CheckReady(ctx)
-		if failure != nil {
-			return true, r.restartWithOld(ctx, failure)
-		}
-	case r.loop.Settling():
-		failure = fmt.Errorf("the program has failed with exit code %d", status.Code)
-		if status.Code == 0 {
-			failure = errors.New("the program has ended just after the change, with exit code 0")
-		}
-		r.loop.Reject(failure.Error())
-		if r.settle > 0 && r.restartWithOld(ctx, failure) == nil {
+	case failure.notReady:
+		return true, r.restartWithOld(ctx, failure.err)
+	case failure.err != nil && r.settle > 0:
+		if r.restartWithOld(ctx, failure.err) == nil {
 			return true, nil
 		}
 		r.loop.Reporter.Close(true)
+	case failure.err != nil && r.wasChanged:
+		r.loop.Print(failure.err.Error())
 	}
 	if err != nil && ctx.Err() == nil {
 		fmt.Fprintf(r.std.Err, "concord: start %s: %v\n", r.program[0], err)
-	}
-	if status.KeyPressed { // close the reporter now, because Raise below ends this process
-		r.loop.Reporter.Close(false)
 	}
 	status.Raise()
 	if status.Code == 0 {
@@ -135,19 +127,52 @@ func (r *runner) runOnce(ctx context.Context, env []string) (again bool, _ error
 	return false, clierr.Exit(status.Code)
 }
 
+// valueFailure says why the values of a program have not become good. It is zero if they have not
+// failed.
+type valueFailure struct {
+	err      error
+	notReady bool // err comes from --ready; otherwise the program has ended too early
+}
+
 // supervise runs the child process, and follows configuration changes in the meantime. It stops the
 // child if a change requires a restart, or if the child does not become ready.
-func (r *runner) supervise(ctx context.Context, env []string) (_ childprocess.Status, notReady, _ error) {
+func (r *runner) supervise(ctx context.Context, env []string) (_ childprocess.Status, failure valueFailure, _ error) {
 	running, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
+	// The loop ends with the program, because a background process cannot show that values are good.
+	alive, setExited := context.WithCancel(running)
+	defer setExited()
 	watching, endWatch := context.WithCancel(ctx)
+	defer endWatch()
 	var follower sync.WaitGroup
 	follow := func() {
 		r.loop.Started()
-		notReady = r.loop.Run(watching)
-		if notReady != nil || r.restarts {
+		if err := r.loop.Run(watching); err != nil {
+			failure = valueFailure{err: err, notReady: true}
+		}
+		if failure.err != nil || r.restarts {
+			stop()
+			return
+		}
+		r.reportIgnoredChange(alive)
+	}
+	o := childprocess.Options{Grace: r.grace, Interrupted: ctx, Supervised: true, Signals: r.signals}
+	o.OnStart = func() { follower.Go(follow) }
+	o.OnExit = func() {
+		setExited()
+		endWatch()
+	}
+	o.OnResult = func(status childprocess.Status) {
+		follower.Wait()
+		failure = r.recordEnd(ctx, status, failure)
+		if failure.err != nil {
 			stop()
 		}
+	}
+	if r.settle > 0 || r.report != "" {
+		// With BeforeStop, Ctrl-C reaches this process. Otherwise it would look like a failure of
+		// the values if the program handles it.
+		o.BeforeStop = endWatch
 	}
 	cmd := exec.Command(r.program[0], r.program[1:]...)
 	cmd.Env = slices.Concat(os.Environ(), r.profile, env)
@@ -157,13 +182,50 @@ func (r *runner) supervise(ctx context.Context, env []string) (_ childprocess.St
 	if mayRestart {
 		r.starts.Prepare(cmd)
 	}
-	status, err := childprocess.Run(running, cmd, childprocess.Options{
-		Grace: r.grace, Interrupted: ctx, Reloads: true, Signals: r.signals, OnStart: func() { follower.Go(follow) },
-		CleanAfterFailure: r.settle > 0, WholeGroup: childprocess.IsBelowLock(),
-	})
-	endWatch()
-	follower.Wait()
-	return status, notReady, err
+	status, err := childprocess.Run(running, cmd, o)
+	return status, failure, err
+}
+
+// reportIgnoredChange prints a line if a key changes while the program still runs after a stop
+// signal. Some programs never stop: Java only prints its threads at SIGQUIT.
+func (r *runner) reportIgnoredChange(alive context.Context) {
+	select {
+	case <-alive.Done():
+	case <-r.loop.Changed:
+		if alive.Err() == nil {
+			r.loop.Print("changes are ignored, because the program has received a stop signal")
+		} else {
+			r.keys.SetChanged() // for the next start of the program
+		}
+	}
+}
+
+// recordEnd decides what the end of the program says about its values, and withdraws the report
+// unless the program may start again. failure is the result of the loop.
+func (r *runner) recordEnd(ctx context.Context, status childprocess.Status, failure valueFailure) valueFailure {
+	switch {
+	case ctx.Err() != nil || status.StopRequested:
+		r.loop.Reporter.Close(false)
+		return valueFailure{}
+	case r.restarts || failure.err != nil:
+		return failure
+	case !r.loop.Settling():
+	case status.Code != 0:
+		failure.err = fmt.Errorf("the program has failed with exit code %d", status.Code)
+	case r.wasChanged:
+		failure.err = errors.New("the program has ended just after the change, with exit code 0")
+	default: // a job that has finished
+		failure.err = r.loop.CheckReady(ctx)
+		failure.notReady = failure.err != nil
+	}
+	if failure.err != nil {
+		r.loop.Reject(failure.err.Error())
+	}
+	mayRollBack := failure.err != nil && r.settle > 0
+	if !mayRollBack {
+		r.loop.Reporter.Close(failure.err != nil || status.Code != 0)
+	}
+	return failure
 }
 
 // restartWithOld is like returnToOld, for a program that has run.

@@ -28,7 +28,9 @@ the leader fails or loses its connection to the cluster, the next machine become
 leader. A machine that has lost the leadership stops its program and waits again. If the
 program has begun to read a pipe or a file as its standard input, the command exits with 4 instead.
 
-When the program ends, the command resigns and returns the exit code of the program.
+When the program ends, the command resigns and returns the exit code of the program. After a
+failure, it first stops the processes that the program has started. After exit code 0, it waits
+for those in the program's process group. A waiting machine ignores SIGHUP, the reload signal.
 See 'concord lock --help' for the environment variables and the exit codes.
 
 An election is a lock whose holder publishes a value, so 'concord lock ls' also lists
@@ -77,6 +79,9 @@ func NewElectCommand(std cmdutil.Streams) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if len(program) > 0 { // a reload goes to all machines, and must not end those that wait
+			defer childprocess.IgnoreReloads()()
+		}
 		childprocess.Prepare()
 		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
 			if err := checkConnection(ctx, c, name); err != nil {
@@ -109,7 +114,7 @@ func lead(
 			return clierr.Exit(exitInterrupted)
 		}
 		if err == nil {
-			h := &holder{env: env, client: c, what: what, lock: l, options: &opts.programOptions}
+			h := &holder{env: env, client: c, what: what, lock: l, options: &opts.programOptions, supervises: true}
 			if len(program) == 0 {
 				result := electResult{lockResult{name, l.Key(), int64(l.Token()), l.Lease().ID().String()}, opts.value}
 				return h.untilInterrupted(ctx, result, l.Key())

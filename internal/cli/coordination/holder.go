@@ -59,6 +59,8 @@ type holder struct {
 	options *programOptions
 	kept    string // for messages; default "the lock is held"
 	quiet   bool   // a skipped run is not reported
+	// supervises is true if a failure of the program also ends its background processes.
+	supervises bool
 	// notStarted, if not nil, is called before the release of the lock if the program was not
 	// started.
 	notStarted func()
@@ -70,7 +72,8 @@ type holder struct {
 // run runs the program, and releases the lock after the whole process group of the program has
 // ended. It returns an error that wraps [coord.ErrLost] if the lock was lost.
 func (h *holder) run(ctx context.Context, cmd *exec.Cmd) error {
-	status, err := h.runCommand(cmd, childprocess.Options{Interrupted: ctx, Reloads: true})
+	defer childprocess.IgnoreReloads()()
+	status, err := h.runCommand(cmd, childprocess.Options{Interrupted: ctx, Supervised: h.supervises})
 	if err != nil && h.notStarted != nil {
 		h.notStarted()
 	}

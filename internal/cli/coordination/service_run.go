@@ -36,8 +36,9 @@ The command forwards signals to the program. After SIGINT, SIGTERM or SIGQUIT, t
 deregisters the instance, so that clients send no new requests to a program that stops. It then
 waits until the program and the processes that it started have ended.
 
-If the program fails without such a signal, the instance stays listed as down for an hour, with
-the exit code and the end of the program's standard error.
+The instance is also deregistered as soon as the program ends. If the program fails without such
+a signal, the command stops the processes that it started. The instance then stays listed as down
+for an hour, with the exit code and the end of the program's standard error.
 
 The environment of the program contains CONCORD_SERVICE, CONCORD_SERVICE_ID,
 CONCORD_SERVICE_ADDRESS and CONCORD_SERVICE_PORT.
@@ -79,6 +80,7 @@ func newServiceRunCommand(std cmdutil.Streams) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		defer childprocess.IgnoreReloads()()
 		return env.WithClient(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			s := &serviceProcess{profile: env.ProfileVariables(), std: std, client: c, requested: in, ttl: time.Duration(opts.ttl)}
 			s.noPortCheck = noPortCheck
@@ -185,8 +187,8 @@ func (s *serviceProcess) run(ctx context.Context, program []string, drain time.D
 	if err != nil {
 		return err
 	}
-	// Run the child process with a context that outlives ctx. SIGHUP can cancel ctx, but for many
-	// programs it means "reload", not "stop".
+	// Run the child process with a context that outlives ctx, because a signal must not
+	// terminate it before the deregistration.
 	running, fail := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer fail(nil)
 	registering, stop := context.WithCancel(running)
@@ -213,23 +215,16 @@ func (s *serviceProcess) run(ctx context.Context, program []string, drain time.D
 			time.Sleep(drain)
 		}
 	})
-	stopRequested := false
-	o := childprocess.Options{Interrupted: ctx, OnStopping: withdraw, BeforeStop: func() {
-		stopRequested = true
-		withdraw()
-	}}
-	if childprocess.IsBelowLock() {
-		o.WholeGroup = true
-		o.CleanAfterFailure = true // otherwise a remaining process would keep a crashed server registered
-	}
-	status, err := childprocess.Run(running, cmd, o)
+	status, err := childprocess.Run(running, cmd, childprocess.Options{
+		Interrupted: ctx, Supervised: true, BeforeStop: withdraw, OnStopping: withdraw, OnExit: stop,
+	})
 	deregister()
 	errorOutput := endCapture()
 	if failed := context.Cause(running); failed != nil {
 		return fmt.Errorf("register %s: %w", s.requested.Service, failed)
 	}
 	interruptedStart := err != nil && ctx.Err() != nil
-	planned := stopRequested || status.KeyPressed || interruptedStart
+	planned := status.StopRequested || interruptedStart
 	if status.Code != 0 && !planned {
 		s.reportCrash(ctx, status.Code, errorOutput)
 	}

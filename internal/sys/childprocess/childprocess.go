@@ -9,8 +9,6 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
-	"slices"
-	"strings"
 	"syscall"
 	"time"
 )
@@ -31,12 +29,22 @@ type Options struct {
 	// program has exited normally. Without it, these background processes keep running after Run
 	// has returned.
 	WholeGroup bool
-	// CleanAfterFailure makes Run terminate the descendants of the child process if the child has
-	// failed. They could otherwise still occupy network ports when the next child starts.
-	CleanAfterFailure bool
+	// Supervised means that only the program itself does the work, so that its background
+	// processes cannot replace it. If the program fails, Run terminates its descendants. They would
+	// otherwise keep a lock, or occupy the ports of the next program.
+	//
+	// After exit code 0, Run waits for the process group as long as an outer command, such as
+	// concord lock, waits for this process. That command does not know the group.
+	Supervised bool
 	// OnStart, if not nil, is called in the goroutine of Run after the program has started. It must
 	// not block.
 	OnStart func()
+	// OnExit, if not nil, is called as soon as the program has ended, even if its descendants still
+	// run. It must not block.
+	OnExit func()
+	// OnResult, if not nil, is called after OnExit, as soon as Run can tell a failure from a
+	// requested stop. It may cancel the context of Run, to terminate the descendants.
+	OnResult func(Status)
 	// OnRemaining is called if the child has exited, but other processes of its group still run a
 	// second later. The default writes a line to the child's standard error.
 	OnRemaining func()
@@ -57,10 +65,6 @@ type Options struct {
 	//
 	// Set BeforeStop too, or Ctrl-C can go directly to the child.
 	Finish func()
-	// Reloads means that the child process handles SIGHUP and SIGQUIT itself, for example to reload
-	// its configuration. While the child runs, these signals do not cancel the context that
-	// [NotifyContext] returns.
-	Reloads bool
 	// Signals is an optional channel. Run sends each signal from it to the program, but not to the
 	// program's children.
 	Signals <-chan os.Signal
@@ -80,6 +84,9 @@ type Status struct {
 	// StopForwarded is true if Run has forwarded SIGINT, SIGTERM, SIGQUIT or SIGHUP to the program
 	// or to the rest of its process group. The code 0 then does not show that the work is complete.
 	StopForwarded bool
+	// StopRequested is true if the user has asked the program to end, with SIGINT, SIGTERM, SIGQUIT
+	// or a key, or by closing the terminal. Its end is then no failure, whatever the code is.
+	StopRequested bool
 
 	keyboard syscall.Signal // SIGINT or SIGQUIT if a key of the terminal ended the program; otherwise 0
 	direct   bool           // whether only the program's process group received that signal
@@ -149,11 +156,17 @@ func startStatus(err error) Status {
 // was started.
 func interruptedStatus() Status { return Status{Code: 128 + int(syscall.SIGINT)} }
 
-// markerPrefix begins the name of a variable that each program with a deadline receives.
-const markerPrefix = "LOCK_GUARD_"
+// notifyExit calls OnExit, if it is set.
+func (o *Options) notifyExit() {
+	if o.OnExit != nil {
+		o.OnExit()
+	}
+}
 
-// IsBelowLock reports whether a command such as concord lock has started this process. That command
-// does not know the process group of a nested program, so [Options.WholeGroup] must wait for it.
-func IsBelowLock() bool {
-	return slices.ContainsFunc(os.Environ(), func(entry string) bool { return strings.HasPrefix(entry, markerPrefix) })
+// notifyResult calls OnResult, if it is set, but only once.
+func (o *Options) notifyResult(status Status) {
+	if o.OnResult != nil {
+		o.OnResult(status)
+		o.OnResult = nil
+	}
 }

@@ -64,9 +64,8 @@ func exitIfOutputBlocks(ctx context.Context, s syscall.Signal) {
 		}
 		n, err := unix.Poll([]unix.PollFd{{Fd: 1, Events: unix.POLLOUT}, {Fd: 2, Events: unix.POLLOUT}}, 0)
 		// Count the output as blocked only if no child process is running, because this process
-		// must not exit before its child. A running child makes TryLock fail.
-		if err == nil && n < 2 && running.TryLock() {
-			running.Unlock()
+		// must not exit before its child.
+		if err == nil && n < 2 && !programRuns() {
 			blocked++
 		} else {
 			blocked = 0

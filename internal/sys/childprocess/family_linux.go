@@ -21,13 +21,13 @@ var inheritedChildren = sync.OnceValue(reapChildren)
 // before the program starts, and excludes the existing descendants, such as the daemons of an
 // earlier program.
 //
-// An orphan does not show which process has started it. If other processes can also leave orphans
-// to this process, only the process group and the environment entry f.marker identify the family.
-// The exception is PID 1 with a guarded program: all orphans then count as part of the family,
-// because no process may outlive a lock.
-func (f *family) adoptOrphans(guarded bool) {
+// An orphan does not show which process has started it. If inherited children can also leave
+// orphans to this process, only the process group and the environment entry f.marker identify the
+// family. PID 1 also receives the orphans of 'docker exec'. It counts them as family, because it
+// cannot tell them from a daemon that has replaced its environment, as nginx does.
+func (f *family) adoptOrphans() {
 	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) // without it, only the orphans in the group are found
-	if inheritedChildren() || os.Getpid() == 1 && !guarded {
+	if inheritedChildren() {
 		return
 	}
 	f.unrelated = map[int]bool{}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -150,6 +151,28 @@ func TestForeignDaemon(t *testing.T) {
 	if processtest.Ended(daemon) || !processtest.Ended(worker) {
 		t.Errorf("ended: foreign daemon %v, worker %v; want false, true", processtest.Ended(daemon), processtest.Ended(worker))
 	}
+}
+
+// The first process of a container stops a daemon too, even one that has cleared its environment.
+func TestDaemonOfFirstProcess(t *testing.T) {
+	need.Root(t)
+	container := []string{"unshare", "--pid", "--fork", "--kill-child", "--mount-proc"}
+	need.That(t, exec.Command(container[0], append(container[1:], "true")...).Run() == nil, "a PID namespace")
+	r := newRunner(t, `setsid -f env -i sh -c "$DAEMON"; read x; kill -TERM $PPID; exec sleep 1000`,
+		`DAEMON=trap 'echo stopped; exit' TERM; echo ready; while :; do sleep 0.01; done`)
+	r.Path, r.Args = "/usr/bin/env", slices.Concat([]string{"env"}, container, r.Args)
+	r.start()
+	readLine(t, r.out, "ready")
+	r.in.Close()
+	readLine(t, r.out, "stopped")
+	r.awaitExit(143)
+}
+
+func TestForwardRealTimeSignal(t *testing.T) {
+	r := newRunner(t, `trap "exit 7" 40; sleep 1000 & echo $!; wait`).start()
+	r.readPID()
+	r.signal(40)
+	r.awaitExit(7)
 }
 
 // TestDaemonOfInnerRun checks that the guard of an outer Run finds a daemon that an inner Run has

@@ -4,7 +4,7 @@ package childprocess
 
 // On this system, only the processes in the program's process group count as its descendants.
 
-func (f *family) adoptOrphans(bool)          {}
+func (f *family) adoptOrphans()              {}
 func (f *family) startTimes() map[int]string { return nil }
 func (f *family) others() []int              { return nil }
 func (f *family) hidesSuspension() bool      { return false }

@@ -3,7 +3,6 @@
 package childprocess
 
 import (
-	"crypto/rand"
 	"encoding/binary"
 	"errors"
 	"math"
@@ -71,12 +70,6 @@ func RunGuard() {
 	}
 	guardAvailable.Store(true)
 }
-
-// newMarker returns an environment variable (NAME=VALUE) by which a child process and its
-// descendants can be found on Linux, even as orphans.
-//
-// The name is random, so that a nested 'concord lock' does not overwrite it.
-func newMarker() string { return markerPrefix + rand.Text() + "=1" }
 
 // startGuard starts a [guard]: a helper process that kills the child process if this process dies
 // or is suspended. It returns nil if the guard cannot start, for example because /proc is missing.

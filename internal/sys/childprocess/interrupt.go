@@ -4,7 +4,6 @@ import (
 	"context"
 	"os"
 	"os/signal"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -32,11 +31,11 @@ type interruption struct {
 	//   - A send on "idle" blocks while a signal is being handled.
 	//   - "canceled" is closed once ctx and all its child contexts are canceled.
 	idle, canceled chan struct{}
-	// This channel receives SIGHUP and SIGQUIT, unless the process ignores these signals. It
-	// receives nothing while [ReleaseHangup] is in effect, or while a child process runs with
-	// [Options.Reloads].
-	optional        chan os.Signal
-	optionalSignals []os.Signal
+	// These channels receive SIGHUP and SIGQUIT, unless the process ignores these signals, or
+	// [ReleaseHangup] is in effect.
+	hangup, quit chan os.Signal
+	// ignoresReloads is true while [IgnoreReloads] decides which SIGHUP reaches the channel hangup.
+	ignoresReloads atomic.Bool
 }
 
 // NotifyContext returns a context that ends at SIGINT, SIGTERM, SIGHUP or SIGQUIT. While no child
@@ -49,8 +48,8 @@ func NotifyContext(parent context.Context) (ctx context.Context, stop func()) {
 	active, stop := context.WithCancel(parent)
 	ctx, cancel := context.WithCancel(active)
 	i := &interruption{
-		ctx: ctx, always: make(chan os.Signal, 1), optional: make(chan os.Signal, 1), idle: make(chan struct{}), canceled: make(chan struct{}),
-		optionalSignals: slices.DeleteFunc([]os.Signal{syscall.SIGHUP, syscall.SIGQUIT}, signal.Ignored), // nohup ignores SIGHUP
+		ctx: ctx, always: make(chan os.Signal, 1), hangup: make(chan os.Signal, 1), quit: make(chan os.Signal, 1),
+		idle: make(chan struct{}), canceled: make(chan struct{}),
 	}
 	signal.Notify(i.always, syscall.SIGINT, syscall.SIGTERM)
 	i.notifyOptional()
@@ -71,7 +70,7 @@ func NotifyContext(parent context.Context) (ctx context.Context, stop func()) {
 			time.AfterFunc(time.Second, func() { signal.Stop(repeated) })
 		}
 		signal.Stop(i.always)
-		signal.Stop(i.optional)
+		i.stopOptional()
 		exitIfOutputBlocks(active, s.(syscall.Signal))
 	}()
 	return ctx, stop
@@ -84,7 +83,9 @@ func (i *interruption) await(ctx context.Context) os.Signal {
 		select {
 		case s := <-i.always:
 			return s
-		case s := <-i.optional:
+		case s := <-i.hangup:
+			return s
+		case s := <-i.quit:
 			return s
 		case <-ctx.Done():
 			return syscall.Signal(0)
@@ -99,7 +100,7 @@ func (o *Options) interrupted() bool {
 	// Wait until pending signals have been handled.
 	if i := command.Load(); i != nil {
 		idle := i.idle
-		if len(i.always)+len(i.optional) > 0 {
+		if len(i.always)+len(i.hangup)+len(i.quit) > 0 {
 			idle = nil
 		}
 		select {
@@ -111,8 +112,18 @@ func (o *Options) interrupted() bool {
 }
 
 func (i *interruption) notifyOptional() {
-	if i.ctx.Err() == nil && len(i.optionalSignals) > 0 { // an empty list would select all signals
-		signal.Notify(i.optional, i.optionalSignals...)
+	i.notify(i.hangup, syscall.SIGHUP)
+	i.notify(i.quit, syscall.SIGQUIT)
+}
+
+func (i *interruption) stopOptional() {
+	signal.Stop(i.hangup)
+	signal.Stop(i.quit)
+}
+
+func (i *interruption) notify(c chan<- os.Signal, s os.Signal) {
+	if i.ctx.Err() == nil && !signal.Ignored(s) { // nohup ignores SIGHUP
+		signal.Notify(c, s)
 	}
 }
 
@@ -123,7 +134,7 @@ func ReleaseHangup() (restore func()) {
 	if i == nil {
 		return func() {}
 	}
-	signal.Stop(i.optional)
+	i.stopOptional()
 	return i.notifyOptional
 }
 

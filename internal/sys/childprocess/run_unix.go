@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -43,8 +44,9 @@ type process struct {
 	Options
 	family
 	cmd      *exec.Cmd
-	terminal *terminal // nil if this process has no controlling terminal
-	guard    *guard    // nil if it could not start
+	terminal *terminal      // nil if this process has no controlling terminal
+	guard    *guard         // nil if it could not start
+	notice   net.PacketConn // see announceTermination; can be nil
 
 	signals  chan os.Signal
 	children chan os.Signal   // SIGCHLD
@@ -104,7 +106,7 @@ func run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
 		return Status{Code: 126}, context.Cause(ctx)
 	}
 	if command.Load() != nil {
-		p.adoptOrphans(o.Deadline != nil)
+		p.adoptOrphans()
 		reapBetweenPrograms()
 	}
 	if o.Deadline != nil {
@@ -122,6 +124,7 @@ func run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
 	if o.OnStart != nil {
 		o.OnStart()
 	}
+	defer p.closeNotice()
 	p.wait(ctx)
 	killReason := p.killReason()
 	p.cmd.WaitDelay = outputTime
@@ -277,6 +280,7 @@ func reapChildren() (remaining bool) {
 
 func (p *process) setEnded(status syscall.WaitStatus) {
 	p.ended, p.endedAt, p.foreground = true, time.Now(), false
+	p.notifyExit()
 	p.status.Code = status.ExitStatus()
 	if status.Signaled() {
 		s := status.Signal()
@@ -293,12 +297,12 @@ func (p *process) setEnded(status syscall.WaitStatus) {
 	if p.sent[reported] || p.status.keyboard != 0 || hungUp {
 		p.setStopping()
 	}
+	if p.status.KeyPressed || p.status.keyboard != 0 || hungUp && reported == syscall.SIGHUP {
+		p.status.StopRequested = true
+	}
 	p.terminal.reclaim()
-	switch {
-	case p.stopping():
+	if p.stopping() {
 		p.terminateGroup() // the group may take as long as it needs
-	case failed && p.CleanAfterFailure:
-		p.cancel()
 	}
 }
 
@@ -322,23 +326,28 @@ const lastSignal = 31
 // still wait for descendants, finished schedules the next check.
 func (p *process) finished(ctx context.Context) bool {
 	p.collect(ctx)
-	if ctx.Err() != nil {
+	signaled := p.status.Code > 128 && p.status.Code <= 128+lastSignal
+	awaitsSignal := signaled && !p.stopping() && time.Since(p.endedAt) < signalWait
+	if !awaitsSignal {
+		p.notifyResult(p.status)
+	}
+	failed := p.status.Code != 0 && !p.stopping() && !awaitsSignal
+	if ctx.Err() != nil || failed && p.Supervised {
 		p.cancel()
 	}
 	if p.sparesOthers && p.groupEnded() {
 		p.terminateOthers()
 	}
-	signaled := p.status.Code > 128 && p.status.Code <= 128+lastSignal
-	awaitsSignal := signaled && !p.stopping() && time.Since(p.endedAt) < signalWait
-	awaitsGroup := (p.WholeGroup || p.stopping()) && p.kill == nil && !p.groupEnded()
+	wholeGroup := p.WholeGroup || p.Supervised && outerCommandRuns()
+	awaitsGroup := (wholeGroup || p.stopping()) && p.kill == nil && !p.groupEnded()
 	if p.kill == nil && !awaitsSignal && !awaitsGroup {
-		endsDescendants := p.stopping() || p.WholeGroup && signaled
+		endsDescendants := p.stopping() || wholeGroup && signaled
 		if !endsDescendants {
 			return true // a normal exit
 		}
 		p.terminate()
 	}
-	if p.kill != nil && p.allEnded() {
+	if p.kill != nil && !awaitsSignal && p.allEnded() {
 		return true
 	}
 	lingers := time.Since(p.endedAt) >= remainingTime && time.Since(p.stoppingSince) >= remainingTime
@@ -367,10 +376,12 @@ func (p *process) report(write func()) {
 // cancel ends the program although the user has not asked for that. The process group goes first,
 // so that a supervisor can stop its own children in order. A deadline leaves no time for this.
 func (p *process) cancel() {
-	p.beginTermination()
-	if p.Deadline != nil {
-		p.terminateOthers()
+	if p.Deadline == nil {
+		p.beginTermination()
+		return
 	}
+	p.announceTermination()
+	p.terminate()
 }
 
 // terminate sends SIGTERM to the program and all its descendants, and later SIGKILL.
@@ -406,7 +417,9 @@ func (p *process) terminateOthers() {
 	}
 	p.sparesOthers = false
 	others := p.others()
-	signalEach(others, syscall.SIGTERM)
+	if !outerCommandTerminates() {
+		signalEach(others, syscall.SIGTERM)
+	}
 	signalEach(others, syscall.SIGCONT)
 }
 
@@ -414,8 +427,7 @@ func (p *process) terminateOthers() {
 // shutdown at a second signal.
 func (p *process) terminateGroup() {
 	if !p.sent[syscall.SIGTERM] {
-		p.sent[syscall.SIGTERM] = true
-		p.signalGroup(syscall.SIGTERM)
+		p.sendToGroup(syscall.SIGTERM)
 	}
 	p.signalGroup(syscall.SIGCONT) // a suspended process does not receive SIGTERM
 }

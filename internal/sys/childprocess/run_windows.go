@@ -2,6 +2,7 @@ package childprocess
 
 import (
 	"context"
+	"errors"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -48,7 +49,10 @@ func run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
 	stop := context.AfterFunc(ctx, func() { _ = windows.TerminateJobObject(job, 1) })
 	defer stop()
 	_ = cmd.Wait() // ProcessState contains the exit code
-	return Status{Code: cmd.ProcessState.ExitCode()}, nil
+	status := Status{Code: cmd.ProcessState.ExitCode(), StopRequested: len(signals) > 0}
+	o.notifyExit()
+	o.notifyResult(status)
+	return status, nil
 }
 
 func runHelper(ctx context.Context, cmd *exec.Cmd) (Status, error) { return run(ctx, cmd, Options{}) }
@@ -96,3 +100,9 @@ func exitBy(s syscall.Signal) { os.Exit(128 + int(s)) }
 
 // exitIfOutputBlocks does nothing on Windows, which cannot poll a pipe to detect blocked output.
 func exitIfOutputBlocks(context.Context, syscall.Signal) {}
+
+// IgnoreReloads does nothing, because Windows has no SIGHUP.
+func IgnoreReloads() (restore func()) { return func() {} }
+
+// StartRelay fails on Windows, where no process outlives its program.
+func StartRelay(_, _ *os.File) error { return errors.ErrUnsupported }

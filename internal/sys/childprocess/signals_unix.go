@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/signal"
 	"slices"
+	"sync"
 	"syscall"
 	"time"
 )
@@ -14,33 +15,28 @@ import (
 var (
 	// endSignals are the signals that end a Go program by default. Run catches them, so that this
 	// process does not die before its child. It forwards all of them except SIGPIPE.
-	endSignals = []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGPIPE}
+	endSignals = []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGABRT, syscall.SIGPIPE}
 	// quietSignals have no effect on a Go program by default.
-	quietSignals = []os.Signal{syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM, syscall.SIGWINCH, syscall.SIGCONT}
+	quietSignals = append(systemSignals(), syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM, syscall.SIGWINCH, syscall.SIGCONT)
 	// suspendSignals suspend a process by default.
 	suspendSignals = []os.Signal{syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU}
 )
 
 // prepareSignals speeds up Run by installing some signal handlers permanently. Installing or
 // removing a handler costs two OS thread switches.
-func prepareSignals() {
+var prepareSignals = sync.OnceFunc(func() {
 	// Go ignores these signals by default, so a permanent handler does no harm.
 	signal.Notify(make(chan os.Signal, 1), append(slices.Clone(quietSignals), syscall.SIGCHLD)...)
-}
+})
 
 func (p *process) catchSignals() {
+	prepareSignals()
 	signal.Notify(p.signals, slices.DeleteFunc(slices.Concat(endSignals, quietSignals), signal.Ignored)...)
 	signal.Notify(p.children, syscall.SIGCHLD)
 	catchSuspension(p.signals)
-	if i := command.Load(); i != nil && p.Reloads {
-		signal.Stop(i.optional)
-	}
 }
 
 func (p *process) releaseSignals() {
-	if i := command.Load(); i != nil && p.Reloads {
-		i.notifyOptional()
-	}
 	releaseSuspension()
 	signal.Stop(p.signals)
 	signal.Stop(p.children)
@@ -66,6 +62,7 @@ func (p *process) forward(ctx context.Context, s syscall.Signal) {
 		if s == syscall.SIGTERM && time.Since(p.finishingSince) < repeatedSignal {
 			return
 		}
+		p.status.StopRequested = true
 		if p.BeforeStop != nil {
 			p.BeforeStop()
 		}
@@ -110,11 +107,18 @@ func (p *process) forwardEnd(s syscall.Signal) {
 	if s != syscall.SIGHUP { // a program may continue without its terminal
 		p.setStopping()
 	}
-	p.sent[s] = true
-	p.signalGroup(s)
+	p.sendToGroup(s)
 	if p.halted {
 		p.halted = false
 		p.signalGroup(syscall.SIGCONT) // a suspended process does not receive the signal
+	}
+}
+
+// sendToGroup sends s to the process group, unless an outer command does so.
+func (p *process) sendToGroup(s syscall.Signal) {
+	p.sent[s] = true
+	if s != syscall.SIGTERM || !outerCommandTerminates() {
+		p.signalGroup(s)
 	}
 }
 
