@@ -95,8 +95,13 @@ func Run(ctx context.Context, args []string, std cmdutil.Streams) int {
 }
 
 func execute(ctx context.Context, root *cobra.Command, args []string) int {
-	if cmd, _, err := root.Find(args); err == nil && cmdutil.Has(cmd, cmdutil.TwoLevelFlags) {
-		args = keys.ResolveLevelFlag(args)
+	if cmd, rest, err := root.Find(args); err == nil {
+		if err := checkCommandName(cmd, rest); err != nil {
+			return clierr.Report(root.ErrOrStderr(), err)
+		}
+		if cmdutil.Has(cmd, cmdutil.TwoLevelFlags) {
+			args = keys.ResolveLevelFlag(args)
+		}
 	}
 	root.SetArgs(args)
 	cmd, err := root.ExecuteContextC(ctx)

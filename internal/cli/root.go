@@ -28,15 +28,7 @@ import (
 //go:generate go test -run TestReference . -update
 
 const rootHelp = `Concord is a strongly consistent key-value store for coordination,
-configuration and service discovery. It supports the etcd v3 API.
-
-  concord dev                     run a temporary cluster on this machine
-  concord init --start            start a cluster with TLS and authentication
-  concord serve                   run one member of a cluster
-  concord put greeting hello      write a key
-  concord get greeting            read a key
-  concord watch --prefix svc/     print changes as they happen
-  concord manual                  list the pages of the manual`
+configuration and service discovery. It supports the etcd v3 API.`
 
 // NewRootCommand returns the command concord with all its subcommands.
 func NewRootCommand(std cmdutil.Streams) *cobra.Command { return newRootFor(nil, std) }
@@ -46,11 +38,12 @@ func NewRootCommand(std cmdutil.Streams) *cobra.Command { return newRootFor(nil,
 func newRootFor(args []string, std cmdutil.Streams) *cobra.Command {
 	root := cmdutil.NewGroup("concord", "A strongly consistent key-value store", rootHelp)
 	root.SilenceErrors, root.SilenceUsage, root.Version = true, true, concord.Version
+	root.Example = "  concord dev\n  concord put greeting hello\n  concord get greeting\n  concord watch --prefix svc/" // for the man page
 	root.SetIn(std.In)
 	root.SetOut(std.Out)
 	root.SetErr(std.Err)
 	root.SetFlagErrorFunc(flagError)
-	root.SetUsageFunc(cmdutil.UsageFunc(root.UsageFunc()))
+	root.SetUsageFunc(withFirstPage(cmdutil.UsageFunc(root.UsageFunc())))
 	root.SetGlobalNormalizationFunc(flagvalue.NormalizeFlagName)
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		if cmd.Flags().Lookup("endpoints") != nil {
@@ -122,6 +115,7 @@ func addCommands(root *cobra.Command, args []string, std cmdutil.Streams) {
 	}
 	root.AddCommand(newManualCommand(std), newVersionCommand(std), newCommandTreeCommand(std), cluster.NewDefragCommand(std))
 	root.AddCommand(cmdutil.HelpTopics()...)
+	root.AddCommand(newCommandsTopic())
 }
 
 func newClusterCommand(std cmdutil.Streams) *cobra.Command {

@@ -36,11 +36,7 @@ func checkArgs(cmd *cobra.Command) {
 // secrets.
 func argumentError(cmd *cobra.Command, args []string, err error) error {
 	if cmd.HasAvailableSubCommands() {
-		hint := "'" + cmd.CommandPath() + " --help' lists the commands."
-		if similar := similarCommands(cmd, args[0]); len(similar) > 0 {
-			hint = "Did you mean '" + strings.Join(similar, "' or '") + "'?"
-		}
-		return usererr.Usage(err, hint)
+		return unknownCommand(cmd, args)
 	}
 	names := strings.Fields(cmd.Use)[1:]
 	required := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return strings.HasPrefix(name, "[") })
@@ -69,8 +65,7 @@ func rejectUnknownTopics(root *cobra.Command) {
 			cmd.Args = func(_ *cobra.Command, args []string) error {
 				topic, rest, err := root.Find(args)
 				if err == nil && len(rest) > 0 {
-					hint := "'" + topic.CommandPath() + " --help' lists the commands."
-					err = usererr.Usage(fmt.Errorf("unknown command %q for %q", rest[0], topic.CommandPath()), hint)
+					err = unknownCommand(topic, rest)
 				}
 				return err
 			}
@@ -126,25 +121,6 @@ func similarFlags(cmd *cobra.Command, name string) (similar []string) {
 			similar = append(similar, "--"+f.Name)
 		}
 	})
-	return similar[:min(len(similar), maxSuggestions)]
-}
-
-// similarCommands suggests what the user may have meant by an unknown subcommand of cmd.
-func similarCommands(cmd *cobra.Command, name string) (similar []string) {
-	hasSynonym := func(sub *cobra.Command) bool { return slices.Contains(sub.SuggestFor, name) }
-	// If the typed name is a known synonym of a command, do not guess from its spelling.
-	isSynonym := slices.ContainsFunc(cmd.Commands(), hasSynonym)
-	for _, sub := range cmd.Commands() {
-		part := strings.HasPrefix(sub.Name(), name) || strings.HasPrefix(name, sub.Name())
-		if sub.IsAvailableCommand() && (hasSynonym(sub) || !isSynonym && (part || isSimilar(sub.Name(), name))) {
-			similar = append(similar, sub.CommandPath())
-		}
-		for _, deeper := range sub.Commands() {
-			if deeper.Name() == name && !isSynonym {
-				similar = append(similar, deeper.CommandPath())
-			}
-		}
-	}
 	return similar[:min(len(similar), maxSuggestions)]
 }
 

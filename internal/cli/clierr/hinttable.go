@@ -36,6 +36,7 @@ const (
 		"'concord login --refresh --profile PROFILE --endpoints ADDRESS'."
 	credentialsHint = "Specify a user with this permission (--user or CONCORD_USER) or an access token (--token or CONCORD_TOKEN). " +
 		"'concord can' checks permissions."
+	permissionHint         = "Use a token or a user with this permission. 'concord can' checks permissions."
 	credentialsProfileHint = "'concord can' checks the permissions of the profile. For other credentials, add --profile PROFILE " +
 		"and --token-file FILE or --user NAME, or save another profile with 'concord login'."
 )
@@ -43,8 +44,9 @@ const (
 // hints lists the hints in the order of their priority: the first one that matches an error is
 // used.
 var hints = []hint{
-	// Keep this entry first. A PermissionDenied error can wrap a cause that has its own hint, such
+	// Keep these entries first. A PermissionDenied error can wrap a cause that has its own hint, such
 	// as an unknown user. Whatever the cause is, the right advice is to use other credentials.
+	{is: kv.ErrPermissionDenied, code: kv.PermissionDenied, text: permissionHint, profile: credentialsProfileHint},
 	{code: kv.PermissionDenied, text: credentialsHint, profile: credentialsProfileHint},
 
 	// Errors of the store.

@@ -112,6 +112,7 @@ func (env *Env) ClientConfig() (cfg client.Config, err error) {
 		env.followProfile(&cfg)
 		return cfg, err
 	}
+	env.noteIgnoredProfiles()
 	if cfg, err = env.baseConfig(splitEndpoints(env.Endpoints)); err != nil {
 		return cfg, err
 	}

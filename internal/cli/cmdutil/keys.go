@@ -24,11 +24,13 @@ type RangeFlags struct {
 	To              string
 
 	Flags *pflag.FlagSet // of the command
+
+	command *cobra.Command
 }
 
 // AddFlags adds --prefix, --from-key and --to to cmd.
 func (f *RangeFlags) AddFlags(cmd *cobra.Command) {
-	f.Flags = cmd.Flags()
+	f.command, f.Flags = cmd, cmd.Flags()
 	f.Flags.BoolVar(&f.Prefix, "prefix", false, "select all keys that start with KEY")
 	f.Flags.BoolVar(&f.FromKey, "from-key", false, "select KEY and all keys after it")
 	f.Flags.StringVar(&f.To, "to", "", "select all keys from KEY up to this key, which is not included")
@@ -56,7 +58,12 @@ func (f *RangeFlags) Range(args []string) (key, end []byte, err error) {
 	if to != "" {
 		end = []byte(to)
 	}
-	return KeyRange([]byte(args[0]), end, f.Prefix, f.FromKey)
+	key, end, err = KeyRange([]byte(args[0]), end, f.Prefix, f.FromKey)
+	if err == nil && len(args) == 2 { // as in etcdctl; users of other tools expect a second key
+		fmt.Fprintf(f.command.ErrOrStderr(), "note: %[2]s is the end of a range, not a second key: this selects all keys from %[1]s "+
+			"up to, but without, %[2]s; write --to if you mean that\n", output.Printable([]byte(args[0])), output.Printable(end))
+	}
+	return key, end, err
 }
 
 // RangeToDelete is like [RangeFlags.Range], but rejects an empty prefix unless the user gave --all.
@@ -182,4 +189,13 @@ func RangeText(key, end []byte) string {
 		return output.Printable(key) + "*"
 	}
 	return output.Printable(key) + " up to " + output.Printable(end)
+}
+
+// NameDeniedRead adds the range from key to end to err, if the caller may not read it. It returns
+// other errors unchanged.
+func NameDeniedRead(err error, key, end []byte) error {
+	if errors.Is(err, kv.ErrPermissionDenied) {
+		return fmt.Errorf("read %s: %w", RangeText(key, end), err)
+	}
+	return err
 }

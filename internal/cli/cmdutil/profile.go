@@ -14,6 +14,7 @@ import (
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/internal/sys/envvar"
+	"github.com/concord-kv/concord/internal/text/quote"
 )
 
 // These flags and variables describe a connection. If one of them is set, a command does not use
@@ -38,6 +39,7 @@ func ClientVariables() []string {
 type profileChoice struct {
 	flag     string
 	selected bool
+	noted    bool // see noteIgnoredProfiles
 	loaded   *profile.Profile
 	err      error
 }
@@ -132,6 +134,35 @@ func (env *Env) profileName() (string, error) {
 		return "", nil
 	}
 	return profile.Default()
+}
+
+// noteIgnoredProfiles prints a note if credentials or TLS settings have turned off the saved
+// profiles, and nothing else names a cluster. The user probably expects the cluster of a profile.
+func (env *Env) noteIgnoredProfiles() {
+	namesCluster := env.HasEndpointsFlag() || os.Getenv(envvar.Endpoints) != ""
+	if env.command == nil || namesCluster || env.profile.noted {
+		return
+	}
+	env.profile.noted = true
+	cause := ConnectionVariable()
+	if i := slices.IndexFunc(securityFlags, env.flags.Changed); i >= 0 {
+		cause = "--" + securityFlags[i]
+	}
+	names := profile.Names()
+	if cause == "" || len(names) == 0 {
+		return
+	}
+	ignored, choice := "the profile "+names[0], quote.Shell(names[0])
+	if len(names) > 1 {
+		ignored, choice = "the profiles "+strings.Join(names, ", "), "NAME"
+	}
+	next := "add --profile " + choice
+	isVariable := !strings.HasPrefix(cause, "--")
+	if isVariable && os.Getenv(cause) != "" { // --profile would also ignore the variable
+		next += ", and replace the variable with a flag"
+	}
+	fmt.Fprintf(env.Err, "note: because of %s, the command ignores %s and connects to %s; for the cluster of a profile, %s\n",
+		cause, ignored, env.Endpoints, next)
 }
 
 // selectProfile is a hook that selects the profile before cmd runs. It ignores an error, because

@@ -54,6 +54,47 @@ func TestProfileAndChildVariables(t *testing.T) {
 	}
 }
 
+func TestIgnoredProfileIsNamed(t *testing.T) {
+	dir := t.TempDir()
+	saved := profile.Profile{Path: filepath.Join(dir, "prod.json"), ClusterID: "1", Endpoints: []string{"prod:1"}}
+	if err := saved.Save(); err != nil {
+		t.Fatal(err)
+	}
+	const ignored = ", the command ignores the profile prod and connects to " + flagvalue.DefaultEndpoint +
+		"; for the cluster of a profile, add --profile prod"
+	for _, c := range []struct{ variable, flags, note string }{
+		{"", "--token secret", "note: because of --token" + ignored + "\n"},
+		{"CONCORD_TOKEN=secret", "", "note: because of CONCORD_TOKEN" + ignored + ", and replace the variable with a flag\n"},
+		{"", "", ""},
+		{"", "--token secret --profile prod", ""},
+		{"", "--token secret --endpoints a:1", ""},
+		{"CONCORD_ENDPOINTS=a:1", "--token secret", ""},
+		{"CONCORD_PROFILE_DIR=" + t.TempDir(), "--token secret", ""},
+	} {
+		name, value, hasVariable := strings.Cut(c.variable, "=")
+		t.Run(name+c.flags, func(t *testing.T) {
+			t.Setenv(envvar.ProfileDir, dir)
+			if hasVariable {
+				t.Setenv(name, value)
+			}
+			var notes strings.Builder
+			env, cmd := NewEnv(Streams{Err: &notes}), &cobra.Command{}
+			env.AddConnectionFlags(cmd)
+			if err := cmd.ParseFlags(strings.Fields(c.flags)); err != nil {
+				t.Fatal(err)
+			}
+			for range 2 { // a command can connect several times
+				if _, err := env.ClientConfig(); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if notes.String() != c.note {
+				t.Errorf("got %q, want %q", &notes, c.note)
+			}
+		})
+	}
+}
+
 // brokenMembers records which addresses a client dials. Its listeners close each connection, so the
 // client tries all its endpoints.
 type brokenMembers struct {

@@ -30,7 +30,7 @@ func CheckConnection(ctx context.Context, s kv.KV, key []byte) error {
 	if errors.Is(err, kv.ErrRateLimited) {
 		return nil
 	}
-	return err
+	return NameDeniedRead(err, key, nil)
 }
 
 // CheckQuorum tests for a quorum with a linearizable read of key, which the caller must be

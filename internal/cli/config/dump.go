@@ -23,7 +23,8 @@ import (
 )
 
 const dumpHelp = `Write keys to files. 'concord apply' can restore exactly the same keys and values from these
-files. The names of the files, and the keys in the files, do not contain the prefix.
+files. The names of the files, and the keys in the files, do not contain the prefix. The files
+are not meant for other programs; for those, use 'concord run' or 'concord template'.
 
 With DIR, each key is a file in this directory, which must be new or empty. Without DIR,
 the command prints one file in the format of --output. If a format cannot store a key or
@@ -176,6 +177,9 @@ func dumpEntries(ctx context.Context, printer *cmdutil.Printer, s *cmdutil.State
 		return lossError(err)
 	}
 	fmt.Fprintf(printer.Err, "OK, %s in %s, revision %d\n", output.Count(len(entries), "file"), dir, r.Revision)
+	if len(r.Prefix) == 0 { // in get and ls, the argument would be the key
+		fmt.Fprintf(printer.Err, "note: the directory %s contains all keys; --prefix selects some of them\n", dir)
+	}
 	return nil
 }
 

@@ -60,7 +60,11 @@ func newServiceListCommand(std cmdutil.Streams) *cobra.Command {
 				services[0], err = service.Lookup(ctx, s, args[0], level)
 			}
 			if err != nil {
-				return err
+				prefix := []byte(service.Prefix)
+				if len(args) == 1 {
+					prefix = append(prefix, args[0]+"/"...)
+				}
+				return cmdutil.NameDeniedRead(err, prefix, kv.Prefix(prefix))
 			}
 			return printServices(&env.Printer, services, &opts, len(args) == 1)
 		})

@@ -43,6 +43,7 @@ func NewBlameCommand(std cmdutil.Streams) *cobra.Command {
 			}
 			printReserved(env.Err, all.Hidden)
 			if len(all.Keys) == 0 {
+				env.NoteNoKeys(r.Key, r.End)
 				return usererr.WithHint(fmt.Errorf("%s: %w", cmdutil.RangeText(r.Key, r.End), kv.ErrKeyNotFound),
 					"--prefix selects all keys that start with KEY. 'concord history' also lists deleted keys.")
 			}

@@ -108,6 +108,9 @@ func runDiff(ctx context.Context, env *cmdutil.Env, o *diffOptions, args []strin
 		if err != nil {
 			return err
 		}
+		if len(d.Changes) == 0 {
+			env.NoteIfNoKeys(ctx, c, r.Key, r.End)
+		}
 		env.LoadSecretKeys(ctx, c)
 		return printDiff(&env.Printer, o, &d)
 	})

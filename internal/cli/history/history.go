@@ -177,6 +177,9 @@ func (l *recordList) print(ctx context.Context, q kv.HistoryQuery, text func(r *
 		if found, err = l.read(ctx, c, q, &all, emit); err != nil {
 			return err
 		}
+		if found.records == 0 {
+			l.env.NoteIfNoKeys(ctx, c, q.Key, q.End)
+		}
 		return flush()
 	})
 	if l.beforeNotes != nil {

@@ -31,6 +31,7 @@ func NewDelCommand(std cmdutil.Streams) *cobra.Command {
 		Use: "del KEY", Short: "Delete a key, or several keys", SuggestFor: []string{"delete", "remove", "rm"},
 		Long: "Delete a key, or several keys, and print the number of deleted keys. If no key was\n" +
 			"deleted, the exit code is 3.\n\n" +
+			"As in etcdctl, a second argument has the meaning of --to. It is not a second key.\n" +
 			"On a terminal, the command displays the first keys and asks before it deletes several.",
 		Example: "  concord del greeting\n  concord del --prefix svc/old/\n  concord del svc/a --to svc/f",
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -68,6 +69,9 @@ func runDel(ctx context.Context, env *cmdutil.Env, opts *delOptions, args []stri
 		ctx = keyclass.Intervention(ctx, "deletion of reserved keys")
 	}
 	return runWrite(ctx, env, &opts.lock, "delete", kv.Txn{Compare: compare, Success: []kv.Op{op}}, func(res kv.TxnResult) error {
+		if res.Ops[0].Deleted == 0 {
+			env.NoteNoKeys(op.Key, op.End)
+		}
 		return printDel(&env.Printer, res)
 	})
 }

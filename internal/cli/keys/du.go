@@ -39,7 +39,10 @@ func NewDiskUsageCommand(std cmdutil.Streams) *cobra.Command {
 		if err := cmdutil.CheckKey("prefix", prefix); err != nil {
 			return err
 		}
-		return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error { return runUsage(ctx, &env.Printer, s, prefix) })
+		return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {
+			env.NoteIfNoKeys(ctx, s, []byte(prefix), kv.Prefix([]byte(prefix)))
+			return runUsage(ctx, &env.Printer, s, prefix)
+		})
 	})
 }
 

@@ -81,6 +81,9 @@ func find(ctx context.Context, env *cmdutil.Env, r kv.Range, where string) error
 		if err := printFound(&env.Printer, &res, &r); err != nil {
 			return err
 		}
+		if res.Scanned == 0 {
+			env.NoteNoKeys(r.Key, r.End)
+		}
 		if res.Hint != "" {
 			fmt.Fprintf(env.Err, "%s\n", res.Hint)
 		}

@@ -42,7 +42,8 @@ func NewGetCommand(std cmdutil.Streams) *cobra.Command {
 	var list bool
 	cmd := &cobra.Command{
 		Use: "get KEY", Short: "Print a key, or several keys", SuggestFor: []string{"read", "cat"},
-		Long: "Print the value of a key, or several keys. If KEY does not exist, the exit code is 3.",
+		Long: "Print the value of a key, or several keys. If KEY does not exist, the exit code is 3.\n\n" +
+			"As in etcdctl, a second argument has the meaning of --to. For a list of keys, use --keys.",
 		Example: "  concord get greeting\n  concord get --prefix svc/ -o json\n  concord get svc/a --to svc/f\n" +
 			"  concord get --keys db/host db/port db/user\n" +
 			"  concord get greeting --rev 7\n  concord get greeting --at 5m\n  concord get logo -o raw > logo.png",
@@ -121,11 +122,14 @@ func printRange(ctx context.Context, env *cmdutil.Env, r kv.Range, single bool) 
 	return env.WithState(ctx, &r.Revision, func(ctx context.Context, s *cmdutil.State) error {
 		res, err := s.Range(ctx, r)
 		if err != nil {
-			return err
+			return cmdutil.NameDeniedRead(err, r.Key, r.End)
 		}
 		err = printRangeResult(&env.Printer, r, res, single)
 		if errors.Is(err, kv.ErrKeyNotFound) {
-			return suggestPrefix(ctx, env.Streams, s, r, err)
+			err = suggestPrefix(ctx, env.Streams, s, r, err)
+		}
+		if _, explained := usererr.Hint(err); res.Count == 0 && !explained {
+			env.NoteNoKeys(r.Key, r.End)
 		}
 		return err
 	})

@@ -68,7 +68,7 @@ func NewListCommand(std cmdutil.Streams) *cobra.Command {
 			return usererr.Usagef("--tree cannot be combined with --output and --limit")
 		case tree:
 			return env.WithState(ctx, &r.Revision, func(ctx context.Context, s *cmdutil.State) error {
-				return printTree(ctx, std, s, prefix, r.Revision)
+				return printTree(ctx, env, s, prefix, r.Revision)
 			})
 		case !formatSet:
 			env.Format = "table"
@@ -114,7 +114,7 @@ func listRange(ctx context.Context, env *cmdutil.Env, r kv.Range, prefix []byte)
 	return env.WithState(ctx, &r.Revision, func(ctx context.Context, s *cmdutil.State) error {
 		hidden, err := s.Range(ctx, kv.Range{Key: reserved, End: kv.Prefix(reserved), CountOnly: true, Revision: r.Revision, Level: r.Level})
 		if err != nil {
-			return err
+			return cmdutil.NameDeniedRead(err, r.Key, r.End)
 		}
 		limit := r.Limit
 		if hidden.Count > 0 && r.Revision == 0 {
@@ -125,7 +125,7 @@ func listRange(ctx context.Context, env *cmdutil.Env, r kv.Range, prefix []byte)
 		}
 		res, err := s.Range(ctx, r)
 		if err != nil {
-			return err
+			return cmdutil.NameDeniedRead(err, r.Key, r.End)
 		}
 		res.Count -= hidden.Count
 		res.KVs = cmdutil.WithoutReserved(res.KVs, prefix)
@@ -154,7 +154,10 @@ func listLevel(ctx context.Context, env *cmdutil.Env, r kv.Range, prefix []byte)
 		request.Revision = r.Revision
 		res, err := s.Children(ctx, request)
 		if err != nil {
-			return err
+			return cmdutil.NameDeniedRead(err, r.Key, r.End)
+		}
+		if len(res.Children) == 0 {
+			env.NoteNoKeys(r.Key, r.End)
 		}
 		if !bytes.HasPrefix(prefix, []byte(kv.ReservedPrefix)) {
 			res.Children = slices.DeleteFunc(res.Children, func(c kv.Child) bool { return string(c.Key) == kv.ReservedPrefix })
@@ -196,7 +199,7 @@ func printChildren(printer *cmdutil.Printer, res kv.ChildrenResult) error {
 	return output.PrintTable(printer.Out, []string{"KEY", "KEYS"}, rows)
 }
 
-func printTree(ctx context.Context, std cmdutil.Streams, s kv.KV, prefix []byte, revision kv.Revision) error {
+func printTree(ctx context.Context, env *cmdutil.Env, s kv.KV, prefix []byte, revision kv.Revision) error {
 	r := cmdutil.NewPrefixReader(s, prefix, revision)
 	r.KeysOnly = true
 	var keys []string
@@ -212,9 +215,12 @@ func printTree(ctx context.Context, std cmdutil.Streams, s kv.KV, prefix []byte,
 			keys = append(keys, string(res.KVs[i].Key))
 		}
 	}
+	if len(keys) == 0 {
+		env.NoteNoKeys(prefix, kv.Prefix(prefix))
+	}
 	var b strings.Builder
 	writeTree(&b, keys, len(prefix), "")
-	_, err := io.WriteString(std.Out, b.String())
+	_, err := io.WriteString(env.Out, b.String())
 	return err
 }
 

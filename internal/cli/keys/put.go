@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -15,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/withlock"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/internal/input/usererr"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -59,6 +62,7 @@ func runPut(ctx context.Context, env *cmdutil.Env, opts putOptions, args []strin
 	op := kv.Op{Kind: kv.OpPut, Key: []byte(args[0]), TTL: time.Duration(opts.ttl), Lease: kv.LeaseID(opts.lease), PrevKV: opts.prev}
 	if len(args) == 2 && args[1] != "-" {
 		op.Value = []byte(args[1])
+		noteFileName(env.Err, args[1])
 	} else {
 		value, err := readValue(env.Streams)
 		if err != nil {
@@ -83,6 +87,18 @@ func runPut(ctx context.Context, env *cmdutil.Env, opts putOptions, args []strin
 		err = fmt.Errorf("lease %s: %w", op.Lease, err)
 	}
 	return err
+}
+
+// noteFileName prints a note if value has the form @FILE, with which Consul and curl read a file.
+func noteFileName(w io.Writer, value string) {
+	path, marked := strings.CutPrefix(value, "@")
+	if !marked {
+		return
+	}
+	if info, err := os.Stat(path); err == nil && !info.IsDir() {
+		fmt.Fprintf(w, "note: the value is the text %s; to store the content of the file, write < %s instead\n",
+			output.Printable([]byte(value)), quote.Shell(quote.OneLine(path)))
+	}
 }
 
 func readValue(std cmdutil.Streams) ([]byte, error) {

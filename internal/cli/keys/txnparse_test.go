@@ -1,6 +1,7 @@
 package keys
 
 import (
+	"io"
 	"strconv"
 	"strings"
 	"testing"
@@ -26,7 +27,7 @@ del "" --prefix --all
 get --prefix p
 
 get k
-`)
+`, io.Discard)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -84,7 +85,7 @@ func TestParseTxnErrors(t *testing.T) {
 		"mod(“k”) = 0\n\nget k": "typographic quote “",
 		"c(k) = 0\n\n\nput k v": `line 3: after a second blank line, "put k v" would run only if the comparisons are false`,
 	} {
-		_, err := parseTxn(text)
+		_, err := parseTxn(text, io.Discard)
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("transaction %q: error %v, want %q", text, err, want)
 		}
@@ -92,7 +93,7 @@ func TestParseTxnErrors(t *testing.T) {
 }
 
 func TestParseTxnEmptyBlock(t *testing.T) {
-	got, err := parseTxn("mod(\"–k\") = 0\n\n# nothing\n\nput -- –k –v\nput k “v”\n")
+	got, err := parseTxn("mod(\"–k\") = 0\n\n# nothing\n\nput -- –k –v\nput k “v”\n", io.Discard)
 	want := kv.Txn{
 		Compare: []kv.Compare{{Key: []byte("–k"), Target: kv.CompareMod, Relation: kv.Equal}},
 		Failure: []kv.Op{{Kind: kv.OpPut, Key: []byte("–k"), Value: []byte("–v")}, {Kind: kv.OpPut, Key: []byte("k"), Value: []byte("“v”")}},
@@ -110,7 +111,7 @@ func FuzzParseTxn(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		txn, err := parseTxn(text)
+		txn, err := parseTxn(text, io.Discard)
 		if err != nil {
 			if strings.TrimSpace(err.Error()) == "" {
 				t.Errorf("transaction %q: empty error text", text)

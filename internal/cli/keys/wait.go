@@ -64,6 +64,7 @@ func runWait(ctx context.Context, env *cmdutil.Env, opts *waitOptions, key []byt
 		if err := cmdutil.CheckConnection(ctx, c, key); err != nil {
 			return err
 		}
+		env.NoteIfNoKeys(ctx, c, key, nil)
 		defer cmdutil.ReportOutages(ctx, env.Err, c, key)()
 		waiting := ctx
 		if limit > 0 {

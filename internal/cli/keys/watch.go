@@ -90,6 +90,7 @@ func followChanges(ctx context.Context, env *cmdutil.Env, opts *watchOptions, c 
 	if err := cmdutil.CheckConnection(ctx, c, w.Key); err != nil {
 		return err
 	}
+	env.NoteIfNoKeys(ctx, c, w.Key, w.End)
 	defer cmdutil.ReportOutages(ctx, env.Err, c, w.Key)()
 	if !opts.initial && opts.revision == 0 { // this watch would miss the changes while it waits for its start
 		ctx = retry.Unpaced(ctx)

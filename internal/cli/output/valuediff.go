@@ -45,7 +45,8 @@ func ValueDiff(key string, before, after []byte) string {
 	var b strings.Builder
 	b.WriteString(head + "\n")
 	for _, line := range lines {
-		b.WriteString("    " + ReplaceUnprintable(strings.TrimSuffix(line, "\n")) + "\n")
+		line = strings.ReplaceAll(strings.TrimSuffix(line, "\n"), "\r", "^M") // as git shows it
+		b.WriteString("    " + ReplaceUnprintable(line) + "\n")
 	}
 	return b.String()
 }

@@ -35,3 +35,10 @@ func TestValueDiff(t *testing.T) {
 		t.Errorf("a long text: got %s", got)
 	}
 }
+
+func TestValueDiffShowsCarriageReturn(t *testing.T) {
+	got := ValueDiff("k", []byte("a\nb\n"), []byte("a\r\nb\n"))
+	if want := "    +a^M\n"; !strings.Contains(got, want) {
+		t.Errorf("got %q, want the line %q", got, want)
+	}
+}

@@ -186,6 +186,7 @@ func (s *Splitter) detectProtocol(ctx context.Context, c *conn, from *listener) 
 	if encrypted {
 		t := tls.Server(c.Conn, from.tls)
 		if err := t.HandshakeContext(ctx); err != nil {
+			answerPlainHTTP(err)
 			return err
 		}
 		s.distrust.retried(raw.RemoteAddr())
