@@ -205,6 +205,8 @@ func (e *endpoint) callHTTP(ctx context.Context, method, path string, body []byt
 		return nil, true, unavailable(e.label()+": "+dialReason(err).Error(), errNoAnswer, classify(err))
 	case err != nil:
 		return nil, false, unavailable(e.label()+": "+dialReason(err).Error(), errNotSent, classify(err))
+	case resp.Header.Get(wire.TLSRequiredHeader) != "":
+		return nil, false, unavailable(e.label()+": "+ErrTLSRequired.Error(), errNotSent, ErrTLSRequired)
 	case resp.StatusCode != http.StatusOK && resp.StatusCode != http.StatusCreated:
 		return nil, true, decodeHTTPError(e.address, text, resp.StatusCode)
 	}

@@ -120,7 +120,7 @@ var keepData = strings.Split("alarm,auth,quota,schema,backup dump,backup ls,back
 	"can,check,cluster add,cluster autopilot,cluster discover,cluster leave,"+
 	"cluster members,cluster move-leader,cluster promote,cluster reads,cluster remove,cluster status,compact,completion,defrag,dns,du,find,"+
 	"get,help,logout,lease grant,lease keep-alive,lease ls,lease ttl,lock ls,log-level,ls,role,service disable,service enable,service ls,"+
-	"service watch,issuer,token,top,user,version,wait,watch,__commands,connection,exit-codes,cluster retention,cluster level,cluster leases,cluster secret-keys,cluster demote,"+
+	"service watch,issuer,token,top,user,version,wait,watch,__commands,commands,connection,exit-codes,cluster retention,cluster level,cluster leases,cluster secret-keys,cluster demote,"+
 	"audit,blame,cluster history,cluster invite,diff,history,join,profile export,profile ls,profile show,purge,queue add,queue ls,"+
 	"cluster rotate-keys,cluster token,readers,doctor,pod,"+ // test/kubernetes checks the generations of a pod
 	"manual,serve,dev,etcd", ",") // the script straydata.txtar tests the data directory of a member

@@ -343,6 +343,14 @@ var restartCases = map[string]struct {
 		processtest.Await(n.t, "the deregistration", func() bool { return !n.listed(n.name + "-inner") })
 		outlastsProgram(n)
 	}},
+	"reload spares the group of a leader": {outer: "elect", inner: "run", first: workerScript, test: func(n *nesting) {
+		n.exitWith(0)
+		n.awaitOutput("processes that it started are still running")
+		n.signal(syscall.SIGHUP)
+		n.pause()
+		n.wantEnded(false, n.cmd.Process.Pid)
+		outlastsProgram(n)
+	}},
 	"daemon survives exit code 0": {outer: "elect", inner: "run", first: `setsid -f sh -c 'echo "daemon $$."; exec sleep 1000'`,
 		test: func(n *nesting) {
 			daemon := n.awaitProcess("daemon")

@@ -36,6 +36,7 @@ const (
 		"'concord login --refresh --profile PROFILE --endpoints ADDRESS'."
 	credentialsHint = "Specify a user with this permission (--user or CONCORD_USER) or an access token (--token or CONCORD_TOKEN). " +
 		"'concord can' checks permissions."
+	loginHint              = "For a cluster of 'concord init --start', run 'concord login', or use sudo on a member."
 	permissionHint         = "Use a token or a user with this permission. 'concord can' checks permissions."
 	credentialsProfileHint = "'concord can' checks the permissions of the profile. For other credentials, add --profile PROFILE " +
 		"and --token-file FILE or --user NAME, or save another profile with 'concord login'."
@@ -44,8 +45,8 @@ const (
 // hints lists the hints in the order of their priority: the first one that matches an error is
 // used.
 var hints = []hint{
-	// Keep these entries first. A PermissionDenied error can wrap a cause that has its own hint, such
-	// as an unknown user. Whatever the cause is, the right advice is to use other credentials.
+	// Keep these entries first. A PermissionDenied error can wrap a cause that has its own hint,
+	// such as an unknown user. Whatever the cause is, the right advice is to use other credentials.
 	{is: kv.ErrPermissionDenied, code: kv.PermissionDenied, text: permissionHint, profile: credentialsProfileHint},
 	{code: kv.PermissionDenied, text: credentialsHint, profile: credentialsProfileHint},
 
@@ -158,14 +159,15 @@ var hints = []hint{
 		"or specify the expected name with --tls-server-name."},
 	{is: client.ErrNoTLS, text: "The server at this address does not use TLS. Write http:// or no scheme in --endpoints, " +
 		"and omit the flags that start with --tls."},
-	{is: client.ErrTLSRequired, text: "The server at this address requires TLS. Specify the authority of its certificate with --tls-ca."},
+	{is: client.ErrTLSRequired, text: "The server at this address requires TLS. Specify the authority of its certificate with --tls-ca. " +
+		loginHint},
 	{is: client.ErrOnlyHTTP2, text: "The server at this address, for example a proxy, accepts only gRPC. " +
 		"This command also needs HTTP/1.1: configure the proxy, or use the address of a member."},
 	{is: client.ErrNoHandshake, text: "The server at this address accepts connections, but does not respond. " +
 		"It may be suspended or overloaded, or not be a member. " + statusHint},
 	{is: client.ErrOtherProtocol, text: "The server at this address is not a client port of Concord or etcd, requires TLS, " +
 		"or has too many connections. " +
-		"Check --endpoints. For a cluster of 'concord init --start', run 'concord login', or use sudo on a member."},
+		"Check --endpoints. " + loginHint},
 	{is: client.ErrNoLogin, text: "Check the JWT source, and try again. 'concord doctor' shows whether the members reach the issuer."},
 	{is: client.ErrStarting, text: startingHint, profile: startingHint},
 	{is: client.ErrNoResponse, text: noResponseHint, profile: noResponseHint},

@@ -139,7 +139,7 @@ type valueFailure struct {
 func (r *runner) supervise(ctx context.Context, env []string) (_ childprocess.Status, failure valueFailure, _ error) {
 	running, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
-	// The loop ends with the program, because a background process cannot show that values are good.
+	// The loop ends with the program, because a background process does not prove values good.
 	alive, setExited := context.WithCancel(running)
 	defer setExited()
 	watching, endWatch := context.WithCancel(ctx)

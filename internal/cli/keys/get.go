@@ -2,6 +2,7 @@
 package keys
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -125,11 +126,13 @@ func printRange(ctx context.Context, env *cmdutil.Env, r kv.Range, single bool) 
 			return cmdutil.NameDeniedRead(err, r.Key, r.End)
 		}
 		err = printRangeResult(&env.Printer, r, res, single)
-		if errors.Is(err, kv.ErrKeyNotFound) {
-			err = suggestPrefix(ctx, env.Streams, s, r, err)
-		}
-		if _, explained := usererr.Hint(err); res.Count == 0 && !explained {
+		notFound := errors.Is(err, kv.ErrKeyNotFound)
+		looksBelow := notFound && bytes.HasSuffix(r.Key, []byte("/")) // suggestPrefix then knows more than the note
+		if res.Count == 0 && !looksBelow {
 			env.NoteNoKeys(r.Key, r.End)
+		}
+		if notFound {
+			return suggestPrefix(ctx, env.Streams, s, r, err)
 		}
 		return err
 	})

@@ -171,9 +171,9 @@ func (o *ssoOptions) logIn(ctx context.Context, env *cmdutil.Env, cfg client.Con
 		openBrowser(address)
 		return awaitBrowser(ctx, listener, state)
 	})
-	// ErrUnavailable can also mean that TLS is required: a member with TLS closes a connection
-	// without TLS, and its TLS alert does not always reach the client.
-	mayNeedTLS := errors.Is(err, client.ErrOtherProtocol) || errors.Is(err, kv.ErrUnavailable)
+	// ErrUnavailable can also mean that TLS is required: a proxy or an old member closes a
+	// connection without TLS, and its TLS alert does not always reach the client.
+	mayNeedTLS := errors.Is(err, client.ErrTLSRequired) || errors.Is(err, client.ErrOtherProtocol) || errors.Is(err, kv.ErrUnavailable)
 	switch {
 	case kv.CodeOf(err) == kv.InvalidArgument:
 		return login, usererr.WithHint(err, "Specify it with --issuer.")

@@ -5,12 +5,13 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/server/grpcwire"
 )
 
 // tlsRequired has the form of an error of the HTTP API, so that the libraries can show it too.
 const tlsRequired = `{"code":"unavailable","message":"this port requires TLS",` +
-	`"next":"write https:// instead of http://","reason":"OTHER","outcome":"none"}` + "\n"
+	`"next":"connect with https://","reason":"OTHER","outcome":"none"}` + "\n"
 
 // answerPlainHTTP tells a client that the port requires TLS, if err shows that it has sent an HTTP
 // request instead of a handshake. Other protocols, such as gRPC, could not read the answer.
@@ -23,6 +24,7 @@ func answerPlainHTTP(err error) {
 	if foreignProtocol(first) != nil || string(first) == grpcwire.Preface {
 		return
 	}
-	const response = "HTTP/1.1 400 Bad Request\r\nContent-Type: application/json\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%s"
-	_, _ = fmt.Fprintf(header.Conn, response, len(tlsRequired), tlsRequired) // the connection is closed in any case
+	// The error does not matter, because the connection is closed in any case.
+	_, _ = fmt.Fprintf(header.Conn, "HTTP/1.1 400 Bad Request\r\n%s: true\r\nContent-Type: application/json\r\n"+
+		"Content-Length: %d\r\nConnection: close\r\n\r\n%s", wire.TLSRequiredHeader, len(tlsRequired), tlsRequired)
 }

@@ -29,7 +29,7 @@ func inheritedMarkers() []string {
 }
 
 // outerCommandRuns reports whether a command with a deadline has started this process, and still
-// runs. The marker alone does not show this, because a daemon keeps it after the end of the command.
+// runs. The marker alone does not show this, because a daemon keeps it after that command.
 func outerCommandRuns() bool {
 	return slices.ContainsFunc(inheritedMarkers(), func(marker string) bool {
 		_, value, _ := strings.Cut(marker, "=")

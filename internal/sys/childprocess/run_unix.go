@@ -297,7 +297,8 @@ func (p *process) setEnded(status syscall.WaitStatus) {
 	if p.sent[reported] || p.status.keyboard != 0 || hungUp {
 		p.setStopping()
 	}
-	if p.status.KeyPressed || p.status.keyboard != 0 || hungUp && reported == syscall.SIGHUP {
+	endedByTerminal := p.status.KeyPressed || p.status.keyboard != 0 || hungUp && reported == syscall.SIGHUP
+	if endedByTerminal {
 		p.status.StopRequested = true
 	}
 	p.terminal.reclaim()
@@ -327,12 +328,14 @@ const lastSignal = 31
 func (p *process) finished(ctx context.Context) bool {
 	p.collect(ctx)
 	signaled := p.status.Code > 128 && p.status.Code <= 128+lastSignal
-	awaitsSignal := signaled && !p.stopping() && time.Since(p.endedAt) < signalWait
+	endIsExplained := p.stopping() || ctx.Err() != nil || p.kill != nil
+	awaitsSignal := signaled && !endIsExplained && time.Since(p.endedAt) < signalWait
 	if !awaitsSignal {
 		p.notifyResult(p.status)
 	}
-	failed := p.status.Code != 0 && !p.stopping() && !awaitsSignal
-	if ctx.Err() != nil || failed && p.Supervised {
+	failed := p.status.Code != 0 && !p.stopping() && !p.status.StopRequested && !awaitsSignal
+	canceled := ctx.Err() != nil && !awaitsSignal // OnResult must come first, and can cancel ctx
+	if canceled || failed && p.Supervised {
 		p.cancel()
 	}
 	if p.sparesOthers && p.groupEnded() {
@@ -347,7 +350,7 @@ func (p *process) finished(ctx context.Context) bool {
 		}
 		p.terminate()
 	}
-	if p.kill != nil && !awaitsSignal && p.allEnded() {
+	if p.kill != nil && p.allEnded() {
 		return true
 	}
 	lingers := time.Since(p.endedAt) >= remainingTime && time.Since(p.stoppingSince) >= remainingTime

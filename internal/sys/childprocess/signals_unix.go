@@ -74,7 +74,8 @@ func (p *process) forward(ctx context.Context, s syscall.Signal) {
 		}
 		p.forwardEnd(s)
 	default:
-		if s == syscall.SIGHUP && (p.ended || p.terminal.isClosed()) {
+		endsRemaining := p.ended && !p.Supervised // a reload must not end the group of a leader
+		if s == syscall.SIGHUP && (endsRemaining || p.terminal.isClosed()) {
 			p.forwardEnd(s)
 			return
 		}
