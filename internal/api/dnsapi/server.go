@@ -43,7 +43,7 @@ type Server struct {
 	// Safe for concurrent use.
 	limiter     *limiter
 	indexes     indexCache
-	conns       connections
+	conns       *connections
 	delayed     chan struct{} // a semaphore, see maxDelayed
 	initialized atomic.Bool   // Source.Initialized has returned true
 	nextRefusal atomic.Int64  // a duration since started; see refusalInterval
@@ -79,7 +79,7 @@ func Listen(cfg Config, src Source) (*Server, error) {
 func newServer(cfg Config, src Source) *Server {
 	cfg = cfg.withDefaults()
 	return &Server{
-		cfg: cfg, src: src, started: time.Now(), limiter: newLimiter(cfg.Rate),
+		cfg: cfg, src: src, started: time.Now(), limiter: newLimiter(cfg.Rate), conns: newConnections(),
 		delayed: make(chan struct{}, maxDelayed), nextLog: make(map[string]time.Duration),
 	}
 }

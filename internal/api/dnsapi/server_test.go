@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -224,6 +225,41 @@ func TestNewConnectionReplacesTheLongestIdleConnection(t *testing.T) {
 	}
 	wantAnswer(t, conns[2])
 	wantAnswer(t, dial(t, "udp", s.Addr()))
+}
+
+// The first clients are slow to send their queries, while many more connect.
+func TestCrowdOfConnectionsIsAnswered(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newTestServer(newTestSource())
+		var running sync.WaitGroup
+		for range 4 * maxConnections {
+			client, server := net.Pipe()
+			running.Go(func() {
+				defer client.Close()
+				time.Sleep(queryGrace / 2)
+				if _, err := exchange(&dns.Conn{Conn: client}); err != nil {
+					t.Errorf("a query has no response: %v", err)
+				}
+			})
+			s.conns.add(t.Context(), server)
+			running.Go(func() { s.serveConnection(t.Context(), server, netip.Addr{}) })
+		}
+		running.Wait()
+	})
+}
+
+func TestBusyConnectionsDoNotBlockOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		conns, began := newConnections(), time.Now()
+		for range maxConnections + 1 {
+			conn, _ := net.Pipe()
+			conns.add(t.Context(), conn)
+			conns.markBusy(conn, idleTimeout)
+		}
+		if time.Since(began) != maxAcceptDelay || len(conns.idleFrom) != maxConnections {
+			t.Errorf("got %d connections after %v, want %d after %v", len(conns.idleFrom), time.Since(began), maxConnections, maxAcceptDelay)
+		}
+	})
 }
 
 func TestIncompleteQueryTimesOut(t *testing.T) {

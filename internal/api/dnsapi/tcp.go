@@ -6,7 +6,6 @@ import (
 	"io"
 	"net"
 	"net/netip"
-	"slices"
 	"sync"
 	"time"
 )
@@ -17,46 +16,90 @@ const (
 	maxConnections = 128
 	// idleTimeout limits the time to receive one query and to send its response (RFC 7766, 6.2.3).
 	idleTimeout = 10 * time.Second
+	// queryGrace is how long a connection may wait for a query before it counts as idle. A query can
+	// be on its way after the handshake, and after the response to the previous one.
+	queryGrace = 500 * time.Millisecond
+	// maxAcceptDelay is how long a new connection waits if none ends or becomes idle. It then
+	// replaces a busy one, so that clients that never pause cannot block all others.
+	maxAcceptDelay = 2 * time.Second
 )
 
 // connections contains the open TCP connections.
 type connections struct {
+	ended chan struct{} // receives a signal when a connection has ended
+
 	mu sync.Mutex
-	// open lists the connections, ordered by the time of their last query, oldest first.
-	open []net.Conn
+	// idleFrom contains the time from which each open connection counts as idle.
+	idleFrom map[net.Conn]time.Time
 }
 
-// add adds a connection. At the limit, add closes the connection that was idle for the longest
-// time, so that idle clients cannot block other clients.
-func (c *connections) add(conn net.Conn) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if len(c.open) == maxConnections {
-		_ = c.open[0].Close()
-		c.open = slices.Delete(c.open, 0, 1)
+func newConnections() *connections {
+	return &connections{ended: make(chan struct{}, 1), idleFrom: map[net.Conn]time.Time{}}
+}
+
+// add adds a connection. At the limit, it waits until a connection ends or is idle, while further
+// clients wait in the queue of the operating system.
+func (c *connections) add(ctx context.Context, conn net.Conn) {
+	latest := time.Now().Add(maxAcceptDelay)
+	for {
+		wait := c.tryAdd(conn, latest)
+		if wait == 0 {
+			return
+		}
+		select {
+		case <-c.ended:
+		case <-time.After(min(wait, queryGrace)): // a response can make a connection idle earlier
+		case <-ctx.Done():
+			latest = time.Now()
+		}
 	}
-	c.open = append(c.open, conn)
 }
 
-func (c *connections) markUsed(conn net.Conn) {
+// tryAdd adds conn and returns 0, or returns the time until it can replace another connection.
+func (c *connections) tryAdd(conn net.Conn, latest time.Time) (wait time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if i := slices.Index(c.open, conn); i >= 0 {
-		c.open = append(slices.Delete(c.open, i, i+1), conn)
+	if len(c.idleFrom) == maxConnections {
+		var idlest net.Conn
+		for other, from := range c.idleFrom {
+			if idlest == nil || from.Before(c.idleFrom[idlest]) {
+				idlest = other
+			}
+		}
+		if wait := min(time.Until(c.idleFrom[idlest]), time.Until(latest)); wait > 0 {
+			return wait
+		}
+		_ = idlest.Close()
+		delete(c.idleFrom, idlest)
+	}
+	c.idleFrom[conn] = time.Now().Add(queryGrace)
+	return 0
+}
+
+// markBusy records that conn is not idle for the duration d.
+func (c *connections) markBusy(conn net.Conn, d time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if _, isOpen := c.idleFrom[conn]; isOpen {
+		c.idleFrom[conn] = time.Now().Add(d)
 	}
 }
 
 func (c *connections) close(conn net.Conn) {
-	c.mu.Lock()
-	c.open = slices.DeleteFunc(c.open, func(other net.Conn) bool { return other == conn })
-	c.mu.Unlock()
 	_ = conn.Close() // the method add may already have closed the connection
+	c.mu.Lock()
+	delete(c.idleFrom, conn)
+	c.mu.Unlock()
+	select {
+	case c.ended <- struct{}{}:
+	default: // a signal is pending
+	}
 }
 
 func (c *connections) closeAll() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, conn := range c.open {
+	for conn := range c.idleFrom {
 		_ = conn.Close()
 	}
 }
@@ -76,7 +119,7 @@ func (s *Server) serveTCP(ctx context.Context) {
 			_ = conn.Close()
 			continue
 		}
-		s.conns.add(conn)
+		s.conns.add(ctx, conn)
 		wg.Go(func() { s.serveConnection(ctx, conn, client.AddrPort().Addr()) })
 	}
 }
@@ -92,6 +135,7 @@ func (s *Server) serveConnection(ctx context.Context, conn net.Conn, client neti
 	respond := func(packet []byte) {
 		responding.Lock()
 		defer responding.Unlock()
+		defer s.conns.markBusy(conn, queryGrace)
 		response := s.respond(client, packet, nil, overTCP)
 		if response == nil {
 			_ = conn.Close() // ends the next read
@@ -111,7 +155,7 @@ func (s *Server) serveConnection(ctx context.Context, conn net.Conn, client neti
 		if _, err := io.ReadFull(conn, packet); err != nil {
 			return
 		}
-		s.conns.markUsed(conn)
+		s.conns.markBusy(conn, idleTimeout)
 		if s.mustDelay(packet, overTCP) {
 			s.delay(ctx, &delayed, packet, respond)
 		} else {
