@@ -85,6 +85,7 @@ type Node struct {
 	events       *events.Events
 	counters     *stats.Counters
 	passwords    *password.Hasher
+	queues       clientQueues
 
 	memberFile struct { // member.json
 		mu   sync.Mutex
@@ -134,7 +135,7 @@ func newNode(cfg Config) *Node {
 		events:       events.New(cfg.Logger, cfg.Observers, cfg.SlowRequests),
 		wildcards:    newWildcards(cfg.Hooks),
 		memoryScarce: make(chan struct{}, 1),
-		counters:     new(stats.Counters), passwords: password.NewHasher(),
+		counters:     new(stats.Counters), passwords: password.NewHasher(cfg.MemoryLimit), queues: newClientQueues(cfg.MemoryLimit),
 		conflicts: conflicts{changed: make(chan struct{}, 1), others: map[uint64]foreignCluster{}},
 	}
 }

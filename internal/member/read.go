@@ -37,6 +37,13 @@ func (n *Node) readRange(ctx context.Context, r *kv.Range) (kv.RangeResult, erro
 	if err := n.path.DataBarrier(ctx, r.Level); err != nil {
 		return kv.RangeResult{}, err
 	}
+	queued, err := n.awaitRead(ctx, r)
+	if err != nil {
+		return kv.RangeResult{}, err
+	}
+	if queued {
+		defer n.endRead()
+	}
 	view := n.machine.ViewAs(n.Caller(ctx))
 	defer view.Close()
 	return view.Range(r)
@@ -79,6 +86,13 @@ func (n *Node) get(ctx context.Context, key string, level kv.ReadLevel) (kv.KeyV
 func (n *Node) readTxn(ctx context.Context, t *kv.Txn) (kv.TxnResult, error) {
 	if err := n.path.DataBarrier(ctx, txnLevel(t)); err != nil {
 		return kv.TxnResult{}, err
+	}
+	queued, err := n.awaitRead(ctx, appendRanges(nil, t)...)
+	if err != nil {
+		return kv.TxnResult{}, err
+	}
+	if queued {
+		defer n.endRead()
 	}
 	view := n.machine.ViewAs(n.Caller(ctx))
 	defer view.Close()

@@ -111,6 +111,13 @@ func (n *Node) writeTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int
 	if err != nil {
 		return kv.TxnResult{}, err
 	}
+	queued, err := n.awaitWrite(ctx, size)
+	if err != nil {
+		return kv.TxnResult{}, err
+	}
+	if queued {
+		defer n.endWrite(size)
+	}
 	result, err := n.path.Propose(ctx, writepath.Options{Call: c, Except: writepath.ConflictChecked}, func(dst []byte) []byte {
 		return check.Append(machine.EncodeTxn(dst, t))
 	})

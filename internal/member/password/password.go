@@ -15,6 +15,7 @@ import (
 	"golang.org/x/crypto/argon2"
 	"golang.org/x/crypto/bcrypt"
 
+	"github.com/concord-kv/concord/internal/sys/workqueue"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -40,35 +41,46 @@ const (
 // useless: 1000 hashes take about half a minute on one CPU, and clients time out before that.
 const maxPending = 1000
 
+// memoryShare limits the hashes in progress to 1/memoryShare of the member's memory limit.
+const memoryShare = 8
+
 // Hasher computes hashes. It limits the number of concurrent computations, because each one needs
 // 19 MiB of memory and 30 ms of CPU time.
 type Hasher struct {
-	slots   chan struct{}
+	slots   int64 // each is one CPU and argonMemory
+	queue   *workqueue.Queue
 	pending atomic.Int64
 }
 
-// NewHasher returns a Hasher that uses at most half of the CPUs.
-func NewHasher() *Hasher { return newHasher(max(1, runtime.GOMAXPROCS(0)/2)) }
+// NewHasher returns a Hasher that uses at most half of the CPUs, and a share of memoryLimit bytes.
+// A limit of 0 means none.
+func NewHasher(memoryLimit int64) *Hasher {
+	slots := int64(runtime.GOMAXPROCS(0) / 2)
+	if memoryLimit > 0 {
+		slots = min(slots, memoryLimit/memoryShare/(argonMemory<<10))
+	}
+	return newHasher(max(1, slots))
+}
 
-func newHasher(parallel int) *Hasher { return &Hasher{slots: make(chan struct{}, parallel)} }
+func newHasher(slots int64) *Hasher { return &Hasher{slots: slots, queue: workqueue.New(slots)} }
 
 // Pending returns the number of hashes that are being computed or wait to be computed.
 func (h *Hasher) Pending() int64 { return h.pending.Load() }
 
-// withSlot runs f within the limit of concurrent hash computations. It returns [kv.ErrOverloaded]
-// if too many calls are waiting.
-func (h *Hasher) withSlot(ctx context.Context, f func()) error {
+// withSlots runs f, which needs the given memory in KiB, within the limit of concurrent hash
+// computations. A hash that needs more than all slots runs alone. withSlots returns
+// [kv.ErrOverloaded] if too many calls are waiting.
+func (h *Hasher) withSlots(ctx context.Context, memory uint32, f func()) error {
 	defer h.pending.Add(-1)
 	pending := h.pending.Add(1)
-	if pending > maxPending+int64(cap(h.slots)) {
+	if pending > maxPending+h.slots {
 		return kv.ErrOverloaded
 	}
-	select {
-	case h.slots <- struct{}{}:
-	case <-ctx.Done():
-		return ctx.Err()
+	slots := max(1, (int64(memory)+argonMemory-1)/argonMemory)
+	if err := h.queue.Enter(ctx, slots); err != nil {
+		return err
 	}
-	defer func() { <-h.slots }()
+	defer h.queue.Leave(slots)
 	f()
 	return nil
 }
@@ -80,7 +92,7 @@ func (h *Hasher) Hash(ctx context.Context, password string) (hash string, err er
 	}
 	salt := make([]byte, argonSalt)
 	_, _ = rand.Read(salt) // never returns an error
-	err = h.withSlot(ctx, func() {
+	err = h.withSlots(ctx, argonMemory, func() {
 		key := argon2.IDKey([]byte(password), salt, argonPasses, argonMemory, argonThreads, argonKey)
 		hash = fmt.Sprintf("$argon2id$v=%d$m=%d,t=%d,p=%d$%s$%s", argon2.Version, argonMemory, argonPasses, argonThreads,
 			base64.RawStdEncoding.EncodeToString(salt), base64.RawStdEncoding.EncodeToString(key))
@@ -95,17 +107,17 @@ func (h *Hasher) Check(ctx context.Context, hash, password string) (match bool, 
 	if len(password) > kv.MaxPassword {
 		return false, nil
 	}
-	err = h.withSlot(ctx, func() {
-		if strings.HasPrefix(hash, "$2") {
-			match = bcrypt.CompareHashAndPassword([]byte(hash), []byte(password)) == nil
-			return
+	if strings.HasPrefix(hash, "$2") {
+		err = h.withSlots(ctx, 0, func() { match = bcrypt.CompareHashAndPassword([]byte(hash), []byte(password)) == nil })
+		return match, err
+	}
+	p, valid := parseArgon(hash)
+	if !valid {
+		p = argonHash{
+			memory: argonMemory, passes: argonPasses, threads: argonThreads, salt: make([]byte, argonSalt), key: make([]byte, argonKey),
 		}
-		p, valid := parseArgon(hash)
-		if !valid {
-			p = argonHash{
-				memory: argonMemory, passes: argonPasses, threads: argonThreads, salt: make([]byte, argonSalt), key: make([]byte, argonKey),
-			}
-		}
+	}
+	err = h.withSlots(ctx, p.memory, func() {
 		key := argon2.IDKey([]byte(password), p.salt, p.passes, p.memory, p.threads, uint32(len(p.key)))
 		match = subtle.ConstantTimeCompare(key, p.key) == 1 && valid
 	})

@@ -14,7 +14,7 @@ import (
 // free their place.
 func TestPendingLimit(t *testing.T) {
 	h := newHasher(1)
-	h.slots <- struct{}{} // the only slot is in use
+	h.queue.TryEnter(1) // the only slot is in use
 	h.pending.Add(1)
 	ctx, cancel := context.WithCancel(t.Context())
 	var waiting sync.WaitGroup
@@ -36,14 +36,42 @@ func TestPendingLimit(t *testing.T) {
 	}
 	cancel()
 	waiting.Wait()
-	<-h.slots
+	h.queue.Leave(1)
 	if _, err := h.Check(t.Context(), "", "x"); err != nil {
 		t.Errorf("check after the others were canceled: %v", err)
 	}
 }
 
+func TestSlotsFollowTheMemoryLimit(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(64))
+	for limit, want := range map[int64]int64{0: 32, 64 << 20: 1, 768 << 20: 5, 64 << 30: 32} {
+		if got := NewHasher(limit).slots; got != want {
+			t.Errorf("limit of %d MiB: %d slots, want %d", limit>>20, got, want)
+		}
+	}
+}
+
+func TestLargeHashTakesSeveralSlots(t *testing.T) {
+	h := newHasher(4)
+	for memory, want := range map[uint32]int64{0: 3, argonMemory: 3, argonMemory + 1: 2, maxArgonMemory: 0} {
+		err := h.withSlots(t.Context(), memory, func() {
+			var free int64
+			for h.queue.TryEnter(1) {
+				free++
+			}
+			h.queue.Leave(free)
+			if free != want {
+				t.Errorf("a hash of %d KiB leaves %d slots, want %d", memory, free, want)
+			}
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 func TestHashAndCheck(t *testing.T) {
-	h := NewHasher()
+	h := NewHasher(0)
 	hash, err := h.Hash(t.Context(), "secret")
 	if err != nil {
 		t.Fatal(err)

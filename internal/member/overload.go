@@ -1,0 +1,123 @@
+package member
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"runtime"
+	"slices"
+
+	"github.com/concord-kv/concord/internal/member/writepath"
+	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/sys/workqueue"
+	"github.com/concord-kv/concord/kv"
+)
+
+// The long reads and the writes of a server's clients wait in queues, so that heartbeats and lease
+// renewals never wait behind all of them. Calls of the member and of an embedding program do not.
+const (
+	// longReadsPerCore limits the reads that compete with Raft for the CPU. It is above 1, so that a
+	// few very long reads do not block all others.
+	longReadsPerCore = 4
+	// A read is long if it visits more than shortRead keys.
+	shortRead = 256
+
+	// The writes on their way through the log may have 1/writeShare of the memory limit, within these
+	// bounds in bytes. Each counts with writeOverhead more than its size.
+	writeShare                   = 64
+	minWriteBytes, maxWriteBytes = 4 << 20, 32 << 20
+	writeOverhead                = 1 << 10
+)
+
+type clientQueues struct{ longReads, writes *workqueue.Queue }
+
+// newClientQueues returns the queues for a memory limit in bytes; 0 means no limit.
+func newClientQueues(memoryLimit int64) clientQueues {
+	writeBytes := int64(math.MaxInt64)
+	if memoryLimit > 0 {
+		writeBytes = min(max(memoryLimit/writeShare, minWriteBytes), maxWriteBytes)
+	}
+	return clientQueues{longReads: workqueue.New(int64(longReadsPerCore * runtime.GOMAXPROCS(0))), writes: workqueue.New(writeBytes)}
+}
+
+// waitError returns the error of a call whose context has ended in a queue. It equals that of a call
+// that waits for the log.
+func waitError(ctx context.Context) error {
+	return writepath.MapError(fmt.Errorf("%w: %w", replica.ErrTimeout, context.Cause(ctx)))
+}
+
+// awaitWrite waits until a write of size bytes may be proposed. If queued is true, the caller must
+// call endWrite.
+func (n *Node) awaitWrite(ctx context.Context, size int64) (queued bool, err error) {
+	if kv.CallerOf(ctx) == nil {
+		return false, nil
+	}
+	if err := n.queues.writes.Enter(ctx, size+writeOverhead); err != nil {
+		return false, waitError(ctx)
+	}
+	return true, nil
+}
+
+func (n *Node) endWrite(size int64) { n.queues.writes.Leave(size + writeOverhead) }
+
+// awaitRead waits until the ranges may be read. It follows the barrier of the read, and precedes its
+// view, which would keep old revisions in memory. If queued is true, the caller must call endRead.
+func (n *Node) awaitRead(ctx context.Context, ranges ...*kv.Range) (queued bool, err error) {
+	if kv.CallerOf(ctx) == nil || !slices.ContainsFunc(ranges, canBeLong) {
+		return false, nil
+	}
+	if n.queues.longReads.TryEnter(1) {
+		return true, nil
+	}
+	if n.keysToVisit(ranges) <= shortRead {
+		return false, nil
+	}
+	if err := n.queues.longReads.Enter(ctx, 1); err != nil {
+		return false, waitError(ctx)
+	}
+	// The data may have been found to be wrong during the wait.
+	if err := n.path.DataBarrier(ctx, kv.Eventual); err != nil {
+		n.endRead()
+		return false, err
+	}
+	return true, nil
+}
+
+func (n *Node) endRead() { n.queues.longReads.Leave(1) }
+
+// canBeLong reports whether r visits more than shortRead keys if its range has so many.
+func canBeLong(r *kv.Range) bool {
+	isSorted := r.Sort.By != kv.SortByKey || r.Sort.Order == kv.Descending
+	isFiltered := r.MinMod|r.MaxMod|r.MinCreate|r.MaxCreate != 0
+	endsEarly := r.CountOnly || r.Limit > 0 && r.Limit <= shortRead
+	return len(r.End) > 0 && (isSorted || isFiltered || !endsEarly)
+}
+
+// keysToVisit estimates the work of the ranges from the current counts of the tree, until it exceeds
+// shortRead.
+func (n *Node) keysToVisit(ranges []*kv.Range) (keys int64) {
+	view := n.machine.View()
+	defer view.Close()
+	for _, r := range ranges {
+		if keys <= shortRead && canBeLong(r) {
+			counted, _ := view.Range(&kv.Range{Key: r.Key, End: r.End, CountOnly: true}) // the read itself reports an error
+			keys += counted.Count
+		}
+	}
+	return keys
+}
+
+// appendRanges appends the reads of both branches of t.
+func appendRanges(ranges []*kv.Range, t *kv.Txn) []*kv.Range {
+	for _, ops := range [...][]kv.Op{t.Success, t.Failure} {
+		for i := range ops {
+			switch ops[i].Kind {
+			case kv.OpRange:
+				ranges = append(ranges, ops[i].Range)
+			case kv.OpTxn:
+				ranges = appendRanges(ranges, ops[i].Txn)
+			}
+		}
+	}
+	return ranges
+}

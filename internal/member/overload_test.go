@@ -1,0 +1,62 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/concord-kv/concord/internal/sys/workqueue"
+	"github.com/concord-kv/concord/kv"
+)
+
+func TestOnlyLongReadsAndWritesOfClientsWait(t *testing.T) {
+	n := openReady(t)
+	var fill kv.Txn
+	for i := range shortRead + 1 {
+		fill.Success = append(fill.Success, kv.Op{Kind: kv.OpPut, Key: fmt.Appendf(nil, "k/%03d", i)})
+	}
+	_, err := n.Txn(t.Context(), fill)
+	checkErr(t, "fill", err, nil)
+	lease, err := n.Grant(t.Context(), kv.Grant{TTL: time.Hour})
+	checkErr(t, "grant", err, nil)
+	n.queues = clientQueues{longReads: workqueue.New(1), writes: workqueue.New(1)}
+	n.queues.longReads.TryEnter(1)
+	n.queues.writes.TryEnter(1)
+
+	read := func(r kv.Range) func(context.Context) error {
+		return func(ctx context.Context) error { _, err := n.Range(ctx, r); return err }
+	}
+	txn := func(ops ...kv.Op) func(context.Context) error {
+		return func(ctx context.Context) error { _, err := n.Txn(ctx, kv.Txn{Success: ops}); return err }
+	}
+	key, end := []byte("k/"), []byte("k0")
+	for _, c := range []struct {
+		name  string
+		call  func(context.Context) error
+		waits bool
+	}{
+		{"one key", read(kv.Range{Key: key}), false},
+		{"small range", read(kv.Range{Key: key, End: []byte("k/100")}), false},
+		{"small page", read(kv.Range{Key: key, End: end, Limit: shortRead}), false},
+		{"count", read(kv.Range{Key: key, End: end, CountOnly: true}), false},
+		{"renewal", func(ctx context.Context) error { _, err := n.KeepAlive(ctx, lease.ID); return err }, false},
+		{"list", read(kv.Range{Key: key, End: end}), true},
+		{"newest key", read(kv.Range{Key: key, End: end, Limit: 1, Sort: kv.Sort{By: kv.SortByMod}}), true},
+		{"list in a transaction", txn(kv.Op{Kind: kv.OpRange, Range: &kv.Range{Key: key, End: end}}), true},
+		{"put", txn(kv.Op{Kind: kv.OpPut, Key: []byte("other")}), true},
+	} {
+		checkErr(t, c.name+" of the program", c.call(t.Context()), nil)
+		timeout := time.Minute
+		if c.waits {
+			timeout = 50 * time.Millisecond
+		}
+		ctx, cancel := context.WithTimeout(kv.WithCaller(t.Context(), kv.Caller{}), timeout)
+		err := c.call(ctx)
+		cancel()
+		if waited := errors.Is(err, context.DeadlineExceeded); waited != c.waits || !waited && err != nil {
+			t.Errorf("%s of a client: got %v, want waiting = %v", c.name, err, c.waits)
+		}
+	}
+}
