@@ -220,8 +220,8 @@ type ClientLimits struct {
 	// Compressed gRPC requests above 16 KiB have a third limit of this size, and wait for it.
 	InFlightBytes int64
 	// ArrivingBytes limits the memory of partly received messages, for all clients together;
-	// default InFlightBytes. Above the limit, the server closes connections. Those with large, slow
-	// messages go first, ranked by buffered bytes times age.
+	// default InFlightBytes. Above the limit, the server refuses stalled requests, and then the
+	// newest ones. It closes a connection only if it cannot refuse a request by itself.
 	ArrivingBytes int64
 	// Rate is the number of requests per second that one caller may make on average; default
 	// unlimited. Burst is the number of requests that it may make at once; default Rate. Above the

@@ -1,16 +1,21 @@
 package server
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"runtime"
+	"strings"
+	"sync/atomic"
 	"testing"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/net/http2"
+	"golang.org/x/net/http2/hpack"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
@@ -18,6 +23,7 @@ import (
 	"github.com/concord-kv/concord/internal/server/grpcwire/http2test"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
+	"github.com/concord-kv/concord/observe"
 	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
@@ -100,11 +106,13 @@ func TestIncompleteMemoryMatchesHeap(t *testing.T) {
 }
 
 // TestIncompleteLimit opens many connections that send most of a message.
-// The server must close them, but serve clients that send complete messages.
+// The server must end their requests, but serve clients that send complete messages.
 func TestIncompleteLimit(t *testing.T) {
 	t.Parallel()
 	const limit = 4 << 20
 	s, connect := startLimited(t, limit)
+	var ended atomic.Int64
+	s.limits.Report = func(observe.Limit) { ended.Add(1) }
 	conn, err := grpc.NewClient(s.Addrs()[0].String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	must(t, err)
 	defer conn.Close()
@@ -115,7 +123,6 @@ func TestIncompleteLimit(t *testing.T) {
 		}
 	}
 	put(512 << 10)
-	cut := make(chan struct{}, 64)
 	data := make([]byte, 16<<10)
 	sendGRPC := func(c net.Conn) {
 		a := http2test.NewClient(t, c)
@@ -130,7 +137,7 @@ func TestIncompleteLimit(t *testing.T) {
 	}
 	for i := range 64 {
 		c := connect()
-		go func() { _, _ = io.Copy(io.Discard, c); cut <- struct{}{} }()
+		go func() { _, _ = io.Copy(io.Discard, c) }()
 		if i%2 == 0 {
 			sendGRPC(c)
 		} else {
@@ -140,13 +147,50 @@ func TestIncompleteLimit(t *testing.T) {
 			put(4 << 10) // less than the incomplete messages
 		}
 	}
-	for range 64 - 2*limit/(224<<10) { // connections within the limit may stay open
-		select {
-		case <-cut:
-		case <-time.After(time.Minute):
-			t.Fatal("the server did not close the connections above the limit in a minute")
-		}
-	}
+	poll.Until(t, "end the requests above the limit", func() bool { return ended.Load() >= 64-2*limit/(224<<10) })
 	poll.Until(t, "fall below the limit", func() bool { return s.limits.Usage().IncompleteBytes <= limit })
 	put(4 << 10)
+}
+
+// TestRefusedRequestKeepsItsConnection sends requests that exceed the limit before they are complete.
+func TestRefusedRequestKeepsItsConnection(t *testing.T) {
+	t.Parallel()
+	s, connect := startLimited(t, 64<<10)
+	c := connect()
+	responses := bufio.NewReader(c)
+	body := `{"key":"YQ==","value":"` + strings.Repeat("A", 200<<10) + `"}`
+	for _, r := range []struct {
+		route, body string
+		want        int
+	}{{"PUT /v1/keys/a", body, 429}, {"POST /v3/kv/put", body, 429}, {"GET /v1/keys/a", "", 404}} {
+		_, err := fmt.Fprintf(c, "%s HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s", r.route, len(r.body), r.body)
+		must(t, err)
+		resp, err := http.ReadResponse(responses, nil)
+		must(t, err)
+		must(t, resp.Body.Close())
+		if resp.StatusCode != r.want {
+			t.Errorf("%s: got %s, want %d", r.route, resp.Status, r.want)
+		}
+	}
+
+	c = connect()
+	client, frames := http2test.NewClient(t, c), http2.NewFramer(nil, c)
+	frames.ReadMetaHeaders = hpack.NewDecoder(4096, nil)
+	for _, stream := range []uint32{1, 3} {
+		must(t, client.OpenStream(stream))
+		must(t, client.WriteData(stream, false, http2test.LengthPrefix(200<<10)))
+		for range 5 {
+			must(t, client.WriteData(stream, false, make([]byte, 16<<10)))
+		}
+		var status *http2.MetaHeadersFrame
+		for status == nil {
+			frame, err := frames.ReadFrame()
+			must(t, err)
+			status, _ = frame.(*http2.MetaHeadersFrame)
+		}
+		if got := fmt.Sprint(status.Fields); !strings.Contains(got, "too many requests") {
+			t.Errorf("stream %d: got %s, want a refusal", stream, got)
+		}
+	}
+	poll.Until(t, "release the memory", func() bool { return s.limits.Usage().IncompleteBytes == 0 })
 }

@@ -1,6 +1,7 @@
 package server_test
 
 import (
+	"crypto/rand"
 	"fmt"
 	"net"
 	"sync"
@@ -86,48 +87,66 @@ func TestNumbersOfWrongPasswords(t *testing.T) {
 	virtual.Run(t, func(t *testing.T) {
 		there, elsewhere, here := startLogins(t)
 		for i := 1; i <= 10; i++ {
-			if delay := there.expect(0, "wrong", wrongPassword); (delay > 0) != (i > 5) {
+			if delay := here.expect(0, guess(), wrongPassword); (delay > 0) != (i > 5) {
 				t.Errorf("attempt %d: got a delay of %v, want one only after 5 attempts", i, delay)
 			}
+		}
+		time.Sleep(15*time.Minute - time.Second/2)
+		for _, want := range []time.Duration{time.Second, 0} { // the first delay passes the 15 min
+			if delay := here.expect(0, rightPassword, loggedIn); delay != want {
+				t.Errorf("got a delay of %v, want %v", delay, want)
+			}
+		}
+		for range 10 {
+			there.expect(0, guess(), wrongPassword)
 		}
 		for _, seconds := range []time.Duration{1, 2, 4, 8, 16, 32, 60, 60} {
 			time.Sleep(seconds*time.Second - time.Millisecond)
 			there.expect(0, rightPassword, passwordUnchecked)
 			time.Sleep(time.Millisecond)
-			there.expect(0, "wrong", wrongPassword)
+			there.expect(0, guess(), wrongPassword)
 		}
 		if delay := there.expect(1, rightPassword, loggedIn) + elsewhere.expect(0, rightPassword, loggedIn); delay != 0 {
 			t.Errorf("another user, or another address: got a delay of %v, want none", delay)
 		}
-		time.Sleep(15*time.Minute - time.Second/2)
-		for _, want := range []time.Duration{time.Second, 0} { // the first delay passes the 15 min
-			if delay := there.expect(0, rightPassword, loggedIn); delay != want {
-				t.Errorf("got a delay of %v, want %v", delay, want)
-			}
-		}
+		time.Sleep(15*time.Minute + time.Second)
 		for user := range 8 + 10 {
-			there.expect(user, "wrong", wrongPassword)
-			here.expect(19, "wrong", wrongPassword)
+			there.expect(user, guess(), wrongPassword)
 		}
-		there.expect(18, "wrong", wrongPassword) // the rejection has ended during the last delay
 		there.expect(8, rightPassword, passwordUnchecked)
 		there.expect(7, rightPassword, loggedIn)
+		for range 18 {
+			here.expect(19, guess(), wrongPassword)
+		}
+	})
+}
+
+// guess returns a new wrong password.
+func guess() string { return rand.Text() }
+
+func TestOutdatedPasswordDoesNotBlockTheRightOne(t *testing.T) {
+	virtual.Run(t, func(t *testing.T) {
+		there, _, _ := startLogins(t)
+		for range 20 {
+			there.expect(0, "outdated", wrongPassword)
+			there.expect(0, rightPassword, loggedIn)
+		}
 	})
 }
 
 func TestNumbersOfParallelLogins(t *testing.T) {
 	for _, c := range []struct {
-		password string
+		password func() string
 		result   codes.Code
 		want     int64
-	}{{rightPassword, loggedIn, 60}, {"wrong", wrongPassword, 10}} {
-		virtual.Subtest(t, c.password, func(t *testing.T) {
+	}{{func() string { return rightPassword }, loggedIn, 60}, {guess, wrongPassword, 10}} {
+		virtual.Subtest(t, c.result.String(), func(t *testing.T) {
 			there, _, _ := startLogins(t)
 			var checked atomic.Int64
 			var running sync.WaitGroup
 			for range 60 {
 				running.Go(func() {
-					if there.try(0, c.password) == c.result {
+					if there.try(0, c.password()) == c.result {
 						checked.Add(1)
 					}
 				})

@@ -31,17 +31,16 @@ func (s *kvServer) find(ctx context.Context, r *pb.RangeRequest, x *extension.Re
 	if err != nil {
 		return nil, toStatus(err)
 	}
-	releasePage, err := s.callerLimits.ReserveResult(ctx, OriginOf(ctx), pager.MaxBytes, true)
-	if err != nil {
-		return nil, toStatus(err)
-	}
-	defer releasePage()
 	memory := s.resultMemory(ctx)
-	q.Reserve = memory.Grow
-	res, err := filter.Find(ctx, s.store.Store, q, where)
+	q.Reserve = func(matches int64) error { return memory.Grow(pager.MaxBytes + matches) } // with the page that is being searched
+	res, err := readResult(&memory, func() (filter.Result, error) {
+		if err := q.Reserve(0); err != nil {
+			return filter.Result{}, err
+		}
+		return filter.Find(ctx, s.store.Store, q, where)
+	})
 	if err != nil {
-		memory.Release()
-		return nil, toStatus(err)
+		return nil, err
 	}
 	wanted := x.GetWanted()
 	resp := &pb.RangeResponse{Header: s.header(res.Header, wanted), Kvs: fromKVs(res.KVs, wanted), More: res.More, Count: res.Count}

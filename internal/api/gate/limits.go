@@ -1,21 +1,26 @@
 package gate
 
-import "context"
+import (
+	"context"
+	"math"
+)
 
 // CallerLimits limits the logins, watches and results of each client. All
 // methods are safe for concurrent use.
 type CallerLimits interface {
 	// StartLogin is called before a password is checked. It may delay or reject the
 	// login. The gate then calls done exactly once, with false if the password was wrong.
-	// Other logins can wait for that call.
-	StartLogin(ctx context.Context, from Origin, user string) (done func(right bool), err error)
+	// Other logins can wait for that call. The password serves only to recognize a repetition.
+	StartLogin(ctx context.Context, from Origin, user, password string) (done func(right bool), err error)
 	// AddWatch is called before a watch starts. The API calls remove when the watch has
 	// ended.
 	AddWatch(ctx context.Context, c Client) (remove func(), err error)
 	// ReserveResult reserves memory for the result of a read. It returns [kv.ErrOverloaded] if
 	// there is too little memory now and wait is false. The API calls release after the response
-	// was sent.
+	// was sent; see [StreamMemory.AfterDelivery].
 	ReserveResult(ctx context.Context, from Origin, bytes int64, wait bool) (release func(), err error)
+	// LargestResult returns the most bytes that ReserveResult accepts now.
+	LargestResult(from Origin) int64
 	// Failed records an error that affects only a part of a request, such as one watch of a stream.
 	Failed(Client, error)
 	// StreamMemory returns the memory limiter for the watches of one stream.
@@ -39,7 +44,7 @@ type StreamMemory interface {
 // NoLimits is a CallerLimits without limits.
 type NoLimits struct{}
 
-func (NoLimits) StartLogin(context.Context, Origin, string) (func(bool), error) {
+func (NoLimits) StartLogin(context.Context, Origin, string, string) (func(bool), error) {
 	return func(bool) {}, nil
 }
 
@@ -48,6 +53,8 @@ func (NoLimits) AddWatch(context.Context, Client) (func(), error) { return func(
 func (NoLimits) ReserveResult(context.Context, Origin, int64, bool) (func(), error) {
 	return func() {}, nil
 }
+
+func (NoLimits) LargestResult(Origin) int64 { return math.MaxInt64 }
 
 func (NoLimits) Failed(Client, error) {}
 

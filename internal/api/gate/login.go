@@ -49,7 +49,7 @@ func (g *Gate) Login(ctx context.Context, from Origin, user, password string) (t
 
 // checkPassword checks a password within the limits on attempts.
 func (g *Gate) checkPassword(ctx context.Context, from Origin, user, password string) (authRevision uint64, err error) {
-	done, err := g.cfg.CallerLimits.StartLogin(ctx, from, user)
+	done, err := g.cfg.CallerLimits.StartLogin(ctx, from, user, password)
 	if err != nil {
 		return 0, err
 	}

@@ -23,9 +23,8 @@ type ResultMemory struct {
 
 	needed, reserved int64
 	release          func() // nil if nothing is reserved
-	// holdsOther is true if the request also holds memory that Release does not free. The request
-	// must then not wait for more memory, because that could deadlock.
-	holdsOther bool
+	// onWait, if not nil, is called before each wait for memory, and its result afterwards.
+	onWait func() (done func())
 }
 
 // ResultMemory returns an empty memory reservation for the result of one store call. If the call
@@ -59,42 +58,64 @@ func (m *ResultMemory) Reserve(bytes int64) error {
 	return nil
 }
 
+// Grow is like Reserve for a result whose size is not known in advance. total is its size so far.
+// A read that must be repeated gets twice as much, so that its attempts cost at most twice its work.
+func (m *ResultMemory) Grow(total int64) error {
+	if total <= max(m.reserved, UnreservedBytes) {
+		return nil
+	}
+	most := m.limits.LargestResult(m.from)
+	most = max(total, most-most/readMargin)
+	err := m.Reserve(min(total+total/4, most)) // few reservations for a growing result
+	m.needed = min(2*total, most)
+	return err
+}
+
 // Read runs a store read, and reserves memory for its result. The callback performs the read, and
-// must pass m.Reserve to the store. If too little memory is free, Read waits and then repeats the
-// callback.
-//
-// If the request already holds other memory, waiting could deadlock. Read then returns
-// [kv.ErrOverloaded].
+// must pass m.Reserve or m.Grow to the store. If too little memory is free, Read releases all
+// memory, waits and repeats the callback. Calls that waited with memory could block each other.
 func Read[R any](m *ResultMemory, read func() (R, error)) (R, error) {
 	for {
 		res, err := read()
 		if err == nil {
 			return res, nil
 		}
-		// For a request from the JSON gateway, Release frees no memory until the response is sent.
-		// Set holdsOther, so that the request does not wait for more memory while it holds some,
-		// which could deadlock.
-		if m.release != nil && m.from.Interface == Gateway {
-			m.holdsOther = true
-		}
 		m.Release()
 		if !errors.Is(err, errReserve) {
 			return res, err
 		}
-		// Reserve a little more memory than needed, because the result can be larger when the loop
-		// repeats the read.
-		size := m.needed + m.needed/64
-		if m.release, err = m.limits.ReserveResult(m.ctx, m.from, size, !m.holdsOther); err != nil {
+		if err := m.waitForNeeded(); err != nil {
 			return res, err
 		}
-		m.reserved = size
 	}
 }
 
-// ReleaseFunc returns a function that releases the reserved memory, or nil if nothing is reserved.
-// Unlike m, the function does not keep the request's context in memory. Call either the returned
-// function or Release, but not both.
-func (m *ResultMemory) ReleaseFunc() func() { return m.release }
+// A repeated read reserves 1/readMargin more than it needed, because its result can have grown.
+const readMargin = 64
+
+// waitForNeeded waits for the memory that the last attempt has lacked. m must be empty.
+func (m *ResultMemory) waitForNeeded() (err error) {
+	if m.onWait != nil {
+		defer m.onWait()()
+	}
+	size := m.needed + m.needed/readMargin
+	if m.release, err = m.limits.ReserveResult(m.ctx, m.from, size, true); err != nil {
+		return err
+	}
+	m.reserved = size
+	return nil
+}
+
+// ReleaseFunc returns the function to call when gRPC has sent the result, or nil if nothing is
+// reserved. Unlike m, the function does not keep the request's context in memory. Call either the
+// returned function or Release, but not both.
+func (m *ResultMemory) ReleaseFunc() func() {
+	if m.release == nil || m.from.Interface != Gateway {
+		return m.release
+	}
+	release, client := m.release, m.limits.StreamMemory(m.from)
+	return func() { client.AfterDelivery(release) }
+}
 
 // Release releases the memory.
 func (m *ResultMemory) Release() {
@@ -102,24 +123,4 @@ func (m *ResultMemory) Release() {
 		m.release()
 	}
 	m.release, m.reserved = nil, 0
-}
-
-// Grow reserves memory for a result whose size is not known in advance. total is its size so far.
-// If there is not enough memory, Grow returns an error. It does not wait: two calls that both wait
-// for more memory, and hold some already, could block each other forever.
-func (m *ResultMemory) Grow(total int64) error {
-	if total <= max(m.reserved, UnreservedBytes) {
-		return nil
-	}
-	more := max(total-m.reserved, m.reserved) // at least twice as much as before
-	release, err := m.limits.ReserveResult(m.ctx, m.from, more, false)
-	if err != nil {
-		return err
-	}
-	if earlier := m.release; earlier != nil {
-		latest := release
-		release = func() { latest(); earlier() }
-	}
-	m.release, m.reserved = release, m.reserved+more
-	return nil
 }

@@ -1,7 +1,6 @@
 package gate
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,8 +18,11 @@ type RequestStore struct {
 	memory   ResultMemory
 	memoryMu sync.Mutex // keeps a watch from releasing memory during another call
 
-	collected int64 // bytes that Reserve has reserved
-	releases  []func()
+	// The memory covers the sum of these two sizes.
+	lastResult int64 // of the last store call
+	collected  int64 // see Reserve
+	// repeats is true if Collect has waited for the memory of the whole request.
+	repeats bool
 }
 
 // RequestStore returns the store for a request. ctx and the context of each call must contain the
@@ -37,13 +39,40 @@ func (g *Gate) RequestStore(ctx context.Context, from Origin) *RequestStore {
 // Release.
 func (s *RequestStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 	if own := r.Reserve; own == nil {
-		r.Reserve = s.memory.Reserve
+		r.Reserve = s.reserveResult
 	} else {
-		r.Reserve = func(bytes int64) error { return cmp.Or(own(bytes), s.memory.Reserve(bytes)) }
+		r.Reserve = func(bytes int64) error {
+			if err := own(bytes); err != nil {
+				return err
+			}
+			return s.reserveResult(bytes)
+		}
 	}
+	return callWithMemory(s, func() (kv.RangeResult, error) { return s.Store.Range(ctx, r) })
+}
+
+// OnWait sets a function that is called before each wait for memory. Its result is called afterwards.
+func (s *RequestStore) OnWait(f func() (done func())) { s.memory.onWait = f }
+
+// keepsMemory reports whether the memory covers more than the result of the last call.
+func (s *RequestStore) keepsMemory() bool { return s.collected > UnreservedBytes || s.repeats }
+
+func (s *RequestStore) reserveResult(bytes int64) error {
+	s.lastResult = bytes
+	if s.keepsMemory() {
+		return s.memory.Grow(s.collected + bytes)
+	}
+	return s.memory.Reserve(bytes)
+}
+
+func callWithMemory[R any](s *RequestStore, call func() (R, error)) (R, error) {
 	s.memoryMu.Lock()
 	defer s.memoryMu.Unlock()
-	return Read(&s.memory, func() (kv.RangeResult, error) { return s.Store.Range(ctx, r) })
+	if !s.keepsMemory() {
+		return Read(&s.memory, call)
+	}
+	res, err := call()
+	return res, s.explainShortage(err)
 }
 
 // Txn implements [kv.KV]. The memory for the result is reserved until the next call or until
@@ -57,10 +86,8 @@ func (s *RequestStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) 
 		return kv.TxnResult{}, err
 	}
 	defer s.gate.EndWrite(int(size))
-	t.Reserve = s.memory.Reserve
-	s.memoryMu.Lock()
-	defer s.memoryMu.Unlock()
-	return Read(&s.memory, func() (kv.TxnResult, error) { return s.Store.Txn(ctx, t) })
+	t.Reserve = s.reserveResult
+	return callWithMemory(s, func() (kv.TxnResult, error) { return s.Store.Txn(ctx, t) })
 }
 
 // Watch starts a watch. It first releases the memory reserved for the result of the previous call
@@ -73,7 +100,10 @@ func (s *RequestStore) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[k
 func (s *RequestStore) releaseLastResult() {
 	s.memoryMu.Lock()
 	defer s.memoryMu.Unlock()
-	s.memory.Release()
+	s.lastResult = 0
+	if !s.keepsMemory() {
+		s.memory.Release()
+	}
 }
 
 // Feed starts a watch that delivers its events to a handler; see [kv.CallbackWatcher]. ctx must
@@ -83,36 +113,48 @@ func (s *RequestStore) Feed(ctx context.Context, w kv.WatchRequest, to kv.WatchH
 	return s.gate.Feed(ctx, w, to)
 }
 
-// Reserve reserves memory for the results of several store calls. bytes is their total
-// size. If there is not enough memory, Reserve fails. It does not wait, because requests that
-// already hold memory could block each other forever.
+// Reserve reserves memory for the results of several store calls. bytes is their total size. It
+// does not wait, because requests that already hold memory could block each other forever. Call it
+// within [RequestStore.Collect], which handles a lack of memory.
 func (s *RequestStore) Reserve(bytes int64) error {
-	if bytes <= max(s.collected, UnreservedBytes) {
+	s.collected = max(s.collected, bytes)
+	if s.collected <= UnreservedBytes {
 		return nil
 	}
-	step := max(bytes-s.collected, s.collected/4) // few reservations for a growing result
-	release, err := s.memory.limits.ReserveResult(s.memory.ctx, s.memory.from, step, false)
-	// If the memory cannot be reserved, advise the user to select fewer keys. A retry alone may not
-	// help, because this request itself may have used up the memory.
-	if errors.Is(err, kv.ErrOverloaded) {
-		return kv.WithNextStep(err, fmt.Sprintf("the request needs at least %d KiB for keys and values, and this memory is not free; "+
-			"if it fails again, select fewer keys or raise --memory-limit", bytes>>10))
-	}
-	if err != nil {
+	return s.explainShortage(s.memory.Grow(s.collected + s.lastResult))
+}
+
+// errShortage means that a request holds memory, and needs more than is free.
+var errShortage = fmt.Errorf("%w", kv.ErrOverloaded)
+
+func (s *RequestStore) explainShortage(err error) error {
+	if !errors.Is(err, errReserve) {
 		return err
 	}
-	s.collected += step
-	s.memory.holdsOther = true
-	s.releases = append(s.releases, release)
-	return nil
+	return kv.WithNextStep(errShortage, fmt.Sprintf("the request needs at least %d KiB for keys and values, and this memory is not free; "+
+		"if it fails again, select fewer keys or raise --memory-limit", (s.collected+s.lastResult)>>10))
+}
+
+// Collect is like [Read] for a function that keeps the results of several calls. The function must
+// be repeatable, and must drop these results when it fails.
+func (s *RequestStore) Collect(read func() error) error {
+	for {
+		err := read()
+		if !errors.Is(err, errShortage) {
+			return err
+		}
+		s.Release()
+		if err := s.memory.waitForNeeded(); err != nil {
+			return err
+		}
+		s.repeats = true
+	}
 }
 
 // Release ends all memory reservations that s has made for the results of its calls.
 func (s *RequestStore) Release() {
-	s.releaseLastResult()
-	for _, release := range s.releases {
-		release()
-	}
-	s.collected, s.releases = 0, nil
-	s.memory.holdsOther = false
+	s.memoryMu.Lock()
+	defer s.memoryMu.Unlock()
+	s.memory.Release()
+	s.lastResult, s.collected, s.repeats = 0, 0, false
 }

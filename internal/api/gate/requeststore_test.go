@@ -23,33 +23,46 @@ func TestReserveNamesTheLackOfMemory(t *testing.T) {
 	}
 }
 
-// scarceLimits has memory for one reservation, and fails the test if a call waits.
+// scarceLimits has memory only for calls that wait, and fails the test if such a call holds memory.
 type scarceLimits struct {
 	NoLimits
-	t    *testing.T
-	used bool
+	t           *testing.T
+	held, waits int64
 }
 
-func (l *scarceLimits) ReserveResult(_ context.Context, _ Origin, _ int64, wait bool) (func(), error) {
-	if wait {
-		l.t.Error("a request waits for memory while it holds a reservation")
-	}
-	if l.used {
+func (l *scarceLimits) ReserveResult(_ context.Context, _ Origin, bytes int64, wait bool) (func(), error) {
+	if !wait {
 		return nil, kv.ErrOverloaded
 	}
-	l.used = true
-	return func() {}, nil
+	if l.held > 0 {
+		l.t.Error("a request waits for memory while it holds a reservation")
+	}
+	l.waits++
+	l.held += bytes
+	return func() { l.held -= bytes }, nil
 }
 
 func TestRequestWithMemoryDoesNotWaitForMore(t *testing.T) {
-	collecting := &RequestStore{memory: ResultMemory{limits: &scarceLimits{t: t}, ctx: t.Context()}}
-	gateway := &ResultMemory{limits: &scarceLimits{t: t}, ctx: t.Context(), from: Origin{Interface: Gateway}}
-	if err := errors.Join(collecting.Reserve(1<<20), gateway.Reserve(1<<20)); err != nil {
-		t.Fatal(err)
+	const page, total = 100 << 10, 10 << 20
+	limits := &scarceLimits{t: t}
+	s := &RequestStore{memory: ResultMemory{limits: limits, ctx: t.Context()}}
+	err := s.Collect(func() (err error) {
+		for size := int64(page); err == nil && size <= total; size += page {
+			if _, err = callWithMemory(s, func() (any, error) { return nil, s.reserveResult(page) }); err == nil {
+				err = s.Reserve(size)
+			}
+		}
+		return err
+	})
+	if err != nil || limits.held < total || limits.waits > 8 {
+		t.Errorf("got %v with %d bytes after %d waits, want at least %d bytes after at most 8", err, limits.held, limits.waits, total)
 	}
-	for _, m := range []*ResultMemory{&collecting.memory, gateway} {
-		if _, err := Read(m, func() (any, error) { return nil, m.Reserve(2 << 20) }); !errors.Is(err, kv.ErrOverloaded) {
-			t.Errorf("got error %v, want %v", err, kv.ErrOverloaded)
+	s.Release()
+
+	gateway := &ResultMemory{limits: limits, ctx: t.Context(), from: Origin{Interface: Gateway}}
+	for _, size := range []int64{page, total} {
+		if _, err := Read(gateway, func() (any, error) { return nil, gateway.Reserve(size) }); err != nil {
+			t.Errorf("a result of %d bytes for the gateway: %v", size, err)
 		}
 	}
 }

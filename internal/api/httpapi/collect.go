@@ -11,6 +11,19 @@ import (
 // bytes that the handler keeps.
 const bytesPerKey, copiesOfText = 1 << 10, 4
 
+// Collect calls read with a new [CallTimeout]. If read fails because [Store.Reserve] has found too
+// little memory, Collect waits for this memory and calls read again.
+func (r *Request) Collect(ctx context.Context, read func(context.Context) error) error {
+	defer r.PauseTimeout()()
+	outer, inner := r.timeout, newCallTimeout(ctx)
+	r.timeout = inner
+	defer func() {
+		inner.stop()
+		r.timeout = outer
+	}()
+	return r.Store.Collect(func() error { return read(inner) })
+}
+
 // Collecting wraps a store so that each read reserves memory for its result. It is for HTTP
 // handlers that collect the results of several reads.
 //

@@ -39,7 +39,7 @@ func (r *Request) ReadJSON(into any) error {
 }
 
 func (r *Request) reserveElements(n int) (err error) {
-	defer r.restartTimeout()
+	defer r.PauseTimeout()()
 	r.releaseElements, err = r.Member.Elements.ReserveElements(r.Request.Context(), n)
 	return err
 }

@@ -33,7 +33,7 @@ var consulPaths = []string{"/v1/kv", "/v1/session", "/v1/catalog", "/v1/health",
 const (
 	// defaultBody is the maximum size in bytes of a request body, unless [Route.Body] is set.
 	defaultBody = 64 << 10
-	// CallTimeout is the timeout of a request after its body has arrived. Event streams have none.
+	// CallTimeout is the timeout of a request; see [Request.PauseTimeout]. Event streams have none.
 	CallTimeout = 10 * time.Second
 )
 
@@ -95,8 +95,11 @@ type Store interface {
 	kv.Store
 	kv.CallbackWatcher
 	// Reserve reserves memory for an HTTP handler that keeps the results of several Store calls at
-	// once. bytes is the total size of these results.
+	// once. bytes is the total size of these results. Unless the route is a GET without events,
+	// call it within Collect.
 	Reserve(bytes int64) error
+	// Collect calls read. If Reserve has found too little memory, it waits and calls read again.
+	Collect(read func() error) error
 	// Release releases the memory that is reserved for the results of previous calls. These
 	// results must not be used any more.
 	Release()
@@ -145,26 +148,13 @@ type Request struct {
 	streams   *Streams
 	fixedBody bool // no setting changes the limit of the body
 
-	untimed         context.Context // ctx without CallTimeout; nil if the request has no timeout
-	stopTimeout     context.CancelFunc
+	timeout         *callTimeout // nil if the request has no timeout
 	releaseElements func()
 }
 
-// restartTimeout replaces the context of the request. The time to receive a body has its own
-// limit, and the wait for memory has none.
-func (r *Request) restartTimeout() {
-	if r.untimed == nil {
-		return
-	}
-	if r.stopTimeout != nil {
-		r.stopTimeout()
-	}
-	r.ctx, r.stopTimeout = context.WithTimeout(r.untimed, CallTimeout)
-}
-
 func (r *Request) end() {
-	if r.stopTimeout != nil {
-		r.stopTimeout()
+	if r.timeout != nil {
+		r.timeout.stop()
 	}
 	if r.releaseElements != nil {
 		r.releaseElements()
@@ -181,19 +171,19 @@ func NewRequest(ctx context.Context, r *http.Request, store Store, streams *Stre
 // context has a deadline, unless the route serves event streams.
 func (r *Request) Context() context.Context { return r.ctx }
 
-// ReadBody returns the request body. It ends the context that [Request.Context] has returned
-// before.
+// ReadBody returns the request body.
 func (r *Request) ReadBody() ([]byte, error) {
 	if r.ContentLength == 0 {
 		return nil, nil
 	}
+	restart := r.PauseTimeout()
 	body, err := requestbody.Read(r.Body, r.ContentLength)
-	r.restartTimeout()
+	restart()
 	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLarge):
 		return nil, r.errTooLarge(tooLarge.Limit)
-	case errors.Is(err, kv.ErrNoMemory):
+	case errors.Is(err, kv.ErrNoMemory), errors.Is(err, kv.ErrOverloaded):
 		return nil, err
 	case err != nil:
 		return nil, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the request body is incomplete: %w; nothing was done", err),
@@ -259,8 +249,8 @@ func (route *Route) serve(w http.ResponseWriter, r *Request) (err error) {
 	}
 	defer r.end()
 	if !route.Events {
-		r.untimed = r.ctx
-		r.restartTimeout()
+		r.timeout = newCallTimeout(r.ctx)
+		r.ctx = r.timeout
 	}
 	if r.Body != nil && r.Body != http.NoBody {
 		limit := route.Body
@@ -275,6 +265,9 @@ func (route *Route) serve(w http.ResponseWriter, r *Request) (err error) {
 		if err := route.rejectBody(r); err != nil {
 			return err
 		}
+	}
+	if route.Method == http.MethodGet && !route.Events && r.Store != nil {
+		return r.Store.Collect(func() error { return route.Serve(w, r) })
 	}
 	return route.Serve(w, r)
 }

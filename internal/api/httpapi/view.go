@@ -50,7 +50,7 @@ func (r *Request) StreamView(w http.ResponseWriter, v View) error {
 	}
 	r.Member.KeepLogin(ctx, r.Request)
 	var sent [sha256.Size]byte
-	err = v.follow(ctx, r.Store, func(data []byte) error {
+	err = v.follow(ctx, r, func(data []byte) error {
 		if !stream.started() {
 			if err := stream.Start(w); err != nil {
 				return err
@@ -77,10 +77,16 @@ const restFactor = 4
 
 // follow sends the result of v.Read now, and again whenever keys under v.Prefix change. It runs
 // until an error occurs.
-func (v *View) follow(ctx context.Context, s Store, send func([]byte) error) error {
+func (v *View) follow(ctx context.Context, r *Request, send func([]byte) error) error {
+	s := r.Store
 	for {
 		began := time.Now()
-		data, rev, err := v.read(ctx, s)
+		var data []byte
+		var rev kv.Revision
+		err := r.Collect(ctx, func(ctx context.Context) (err error) {
+			data, rev, err = v.read(ctx, s)
+			return err
+		})
 		rested := time.Now().Add(min(time.Second, restFactor*time.Since(began)))
 		if err == nil {
 			err = send(data)
@@ -101,8 +107,6 @@ func (v *View) follow(ctx context.Context, s Store, send func([]byte) error) err
 // read returns the result of v.Read, and a revision. The result reflects at least all changes up to
 // this revision.
 func (v *View) read(ctx context.Context, s kv.KV) ([]byte, kv.Revision, error) {
-	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
-	defer cancel()
 	res, err := s.Range(ctx, kv.Range{Key: []byte(v.Prefix), KeysOnly: true, Level: kv.Eventual})
 	if err != nil {
 		return nil, 0, err

@@ -25,15 +25,22 @@ func (m *messageCounts) wake() {
 	}
 }
 
-// nextMessage is called before the handler receives a request. It waits for the length prefix, and
-// returns the size of the message. It returns 0 if the message has arrived, or never will.
-func (i *Parser) nextMessage(ctx context.Context, stream uint32) (size int64, err error) {
+// announcement describes a message that has not arrived completely.
+type announcement struct {
+	size     int64
+	arriving *limits.Source // nil if the message cannot be refused by itself
+}
+
+// nextMessage is called before the handler receives a request. It waits for the length prefix. The
+// result is empty if the message has arrived, or never will. See [pendingCall] for sequential.
+func (i *Parser) nextMessage(ctx context.Context, stream uint32, sequential bool) (announcement, error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	c := i.calls[stream]
 	if c == nil {
-		return 0, nil
+		return announcement{}, nil
 	}
+	c.sequential = sequential
 	c.messages.asked++
 	if c.messages.arrived >= c.messages.asked {
 		c.queues.requests.remove(1)
@@ -41,26 +48,30 @@ func (i *Parser) nextMessage(ctx context.Context, stream uint32) (size int64, er
 	}
 	for ; c != nil && !c.complete && c.messages.arrived < c.messages.asked; c = i.calls[stream] {
 		if c.messages.announced == c.messages.asked {
-			return c.messageBytes, nil
+			return announcement{size: c.messageBytes, arriving: c.arriving}, nil
 		}
 		if err := i.waitUnlocked(ctx, c); err != nil {
-			return 0, err
+			return announcement{}, err
 		}
 	}
-	return 0, nil
+	return announcement{}, nil
 }
 
 // endGrace is how long a finished call waits until its client ends the stream. Before that end,
 // gRPC would reset the stream after the status, which some proxies report as a failure.
 const endGrace = time.Second
 
-// awaitEnd reports whether the client has ended a stream after the one request that the handler
-// has received.
+// awaitEnd is called when the handler of a call with one request has returned. It reports whether
+// the client has ended the stream after that request.
 func (i *Parser) awaitEnd(ctx context.Context, stream uint32) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	c := i.calls[stream]
-	if c != nil && !c.complete {
+	if c == nil {
+		return false
+	}
+	c.responded = true
+	if !c.complete {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, endGrace)
 		defer cancel()
@@ -102,7 +113,9 @@ func (i *Parser) setReservation(stream uint32, r *limits.Reservation) {
 	defer i.mu.Unlock()
 	if c := i.calls[stream]; c != nil && c.messages.arrived < c.messages.asked {
 		c.reservation = r
-		i.charge(c, -c.memory)
+		i.discharge(c)
 		i.source.Count(i.memory)
+	} else {
+		r.Transferred()
 	}
 }

@@ -106,7 +106,9 @@ type Parser struct {
 	mu     sync.Mutex              // guards the fields below
 	calls  map[uint32]*pendingCall // calls in progress, by stream ID
 	spare  *pendingCall            // an ended call, for reuse
-	memory int64
+	memory int64                   // of the incomplete messages that have no source of their own
+	full   bool                    // a request has exceeded the limit for incomplete messages
+	closed bool
 	// current is the call whose DATA frame is being read, or nil if this call has ended.
 	current *pendingCall
 	// padding is the length of the frame's padding. It is -1 until the Pad Length has been read.
@@ -120,6 +122,11 @@ type pendingCall struct {
 	messageSize uint32
 	prefixRead  int                 // bytes of the message prefix
 	reservation *limits.Reservation // of the current message, or nil
+	// arriving counts the current message if the server can refuse it by itself. Otherwise it is nil.
+	arriving *limits.Source
+	// sequential is true if the handler responds to each request before it receives the next.
+	sequential bool
+	responded  bool // the handler of a call with one request has returned
 
 	messageBytes int64 // size of the current message
 	queues       callQueues
@@ -129,10 +136,24 @@ type pendingCall struct {
 // NewParser returns the parser for a connection from which [Preface] has already been read. The
 // caller passes all further data to OnRead and OnWrite, and calls Close at the end.
 func (in *Internals) NewParser(account *limits.Account) *Parser {
-	return &Parser{
+	i := &Parser{
 		internals: in, account: account, source: account.NewSource(),
 		fromClient: frameReader{payloadLeft: prefaceRest}, calls: map[uint32]*pendingCall{},
 	}
+	account.TrackUnsent(i.hasUnsent)
+	return i
+}
+
+// hasUnsent reports whether gRPC holds a response. Without the IDs of the streams, it assumes so.
+func (i *Parser) hasUnsent() bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	for _, c := range i.calls {
+		if c.responded || c.queues.responses.length > 0 {
+			return true
+		}
+	}
+	return !i.internals.countsQueues()
 }
 
 // OnRead reads the HTTP/2 frames that the client sent. Only one goroutine may call OnRead.
@@ -151,7 +172,8 @@ func (i *Parser) OnRead(b []byte) {
 			i.frameEnd()
 		}
 	}
-	full, holds := i.source.Count(i.memory), i.memory > 0
+	full, holds := i.source.Count(i.memory) || i.full, i.memory > 0
+	i.full = false
 	i.mu.Unlock()
 	if holds && !i.registered {
 		i.registered = true
@@ -198,7 +220,7 @@ func (i *Parser) frameEnd() {
 		i.endCall(i.fromClient.streamID())
 	case i.fromClient.endsStream() && (kind == frameData || kind == frameHeaders):
 		if c := i.calls[i.fromClient.streamID()]; c != nil {
-			i.charge(c, -c.memory)
+			i.discharge(c)
 			c.complete = true
 			c.messages.wake()
 			if kind == frameHeaders { // a request without a body, such as GET, is no gRPC call
@@ -210,12 +232,40 @@ func (i *Parser) frameEnd() {
 
 func (i *Parser) charge(c *pendingCall, n int64) {
 	c.memory += n
-	i.memory += n
+	if c.arriving == nil {
+		i.memory += n
+	} else if c.arriving.Count(c.memory) {
+		i.full = true
+	}
+}
+
+// discharge stops counting the current message of c as an incomplete one.
+func (i *Parser) discharge(c *pendingCall) {
+	if c.arriving == nil {
+		i.memory -= c.memory
+	} else {
+		c.arriving.Release()
+	}
+	c.memory, c.arriving = 0, nil
+}
+
+// separate counts the announced message of c by itself, if the server can refuse it. A refusal ends
+// the stream and promises that nothing was done, so no earlier request of the stream may be running.
+func (i *Parser) separate(c *pendingCall) {
+	isOnlyRequest := c.messages.arrived == 0 || c.sequential
+	if c.messageBytes <= limits.SmallMessage || !isOnlyRequest || i.closed || !i.internals.countsQueues() {
+		return
+	}
+	memory := c.memory
+	i.discharge(c)
+	i.source.Count(i.memory)
+	c.arriving = i.account.NewRequest()
+	i.charge(c, memory)
 }
 
 func (i *Parser) endCall(stream uint32) {
 	if c := i.calls[stream]; c != nil {
-		i.memory -= c.memory
+		i.discharge(c)
 		if c.queues.counted != 0 {
 			i.account.AddQueued(-c.queues.counted)
 		}
@@ -249,18 +299,19 @@ func (i *Parser) payload(piece []byte) {
 			}
 			c.messageLeft, c.prefixRead, c.messageSize = int64(c.messageSize), 0, 0
 			c.messageBytes = c.messageLeft
+			i.separate(c)
 			c.messages.announced++
 			c.messages.wake()
 		} else {
 			n := min(c.messageLeft, int64(len(piece)))
 			c.messageLeft -= n
 			piece = piece[n:]
-			if c.messageBytes > StreamWindow {
+			if c.reservation != nil {
 				i.account.ReceivedLarge(n)
 			}
 		}
 		if c.messageLeft == 0 { // the message is complete
-			i.charge(c, -c.memory)
+			i.discharge(c)
 			i.requestArrived(c)
 			if c.reservation != nil {
 				c.reservation.Transferred()
@@ -304,4 +355,12 @@ func (i *Parser) OnWrite(b []byte) {
 }
 
 // Close stops counting the incomplete messages when the connection has ended.
-func (i *Parser) Close() { i.source.Release() }
+func (i *Parser) Close() {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.closed = true
+	for _, c := range i.calls {
+		i.discharge(c)
+	}
+	i.source.Release()
+}

@@ -8,12 +8,14 @@ import (
 	"sync"
 	"sync/atomic"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/status"
 
+	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/internal/api/etcdapi/kvstream"
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/server/limits"
@@ -50,7 +52,11 @@ func (r receiverRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	wrapped := grpc.ServiceDesc{ServiceName: desc.ServiceName, HandlerType: desc.HandlerType, Metadata: desc.Metadata}
 	for _, m := range desc.Methods {
 		mayHold := !limits.WaitsForOthers(desc.ServiceName, m.MethodName)
-		wrapped.Streams = append(wrapped.Streams, r.wrap(asStream(m), mayHold))
+		stream := asStream(m)
+		if desc.ServiceName == pb.KV_ServiceDesc.ServiceName {
+			stream.Handler = r.limitKeyCalls(stream.Handler)
+		}
+		wrapped.Streams = append(wrapped.Streams, r.wrap(stream, mayHold))
 	}
 	for _, m := range desc.Streams {
 		// Combined can wait for its client with a request in hand, and counts that request itself.
@@ -70,11 +76,21 @@ func asStream(m grpc.MethodDesc) grpc.StreamDesc {
 	}}
 }
 
+func (r *Receiver) limitKeyCalls(handle grpc.StreamHandler) grpc.StreamHandler {
+	return func(srv any, stream grpc.ServerStream) error {
+		if err := r.Limits.BeginKeyCall(); err != nil {
+			return err
+		}
+		defer r.Limits.EndKeyCall()
+		return handle(srv, stream)
+	}
+}
+
 func (r *Receiver) wrap(m grpc.StreamDesc, mayHold bool) grpc.StreamDesc {
 	handle, single := m.Handler, !m.ClientStreams
 	m.ClientStreams = true
 	m.Handler = func(srv any, stream grpc.ServerStream) (err error) {
-		c := &call{ServerStream: stream, receiver: r, single: single, mayHold: mayHold}
+		c := &call{ServerStream: stream, receiver: r, single: single, sequential: mayHold, mayHold: mayHold}
 		if c.gzip, err = usesGzip(stream.Context()); err != nil {
 			return err
 		}
@@ -114,11 +130,12 @@ func usesGzip(ctx context.Context) (bool, error) {
 type call struct {
 	// Set at the start, then read only.
 	grpc.ServerStream
-	receiver *Receiver
-	parser   *Parser // nil if the sizes of messages are unknown
-	id       uint32
-	gzip     bool
-	single   bool // the method has exactly one request
+	receiver   *Receiver
+	parser     *Parser // nil if the sizes of messages are unknown
+	id         uint32
+	gzip       bool
+	single     bool // the method has exactly one request
+	sequential bool // see [pendingCall]
 
 	hasRequest atomic.Bool // the handler has received that one request
 
@@ -133,15 +150,15 @@ type call struct {
 // RecvMsg decodes the next request into v. Its errors have the codes that gRPC uses.
 func (c *call) RecvMsg(v any) error {
 	c.releaseMemory()
-	release, err := c.admitNext()
+	release, arriving, err := c.admitNext()
 	if err != nil {
 		return err
 	}
 	if release != nil {
 		defer c.hold(release) // not before, or the response to an earlier request could release it
 	}
-	if c.gzip {
-		err = c.receiveGzip(v)
+	if c.gzip || arriving != nil {
+		err = c.receiveAndDecode(v, arriving)
 	} else {
 		err = c.ServerStream.RecvMsg(v)
 	}
@@ -155,42 +172,67 @@ func (c *call) RecvMsg(v any) error {
 }
 
 // admitNext waits until the next message may be received. Until then, flow control stops the
-// client after [StreamWindow] bytes. release is nil if the message needs no reservation.
-func (c *call) admitNext() (release func(), err error) {
+// client after [StreamWindow] bytes. release is nil if the message needs no reservation. arriving is
+// not nil if the server can still refuse the message.
+func (c *call) admitNext() (release func(), arriving *limits.Source, err error) {
 	if c.parser == nil {
-		return nil, nil
+		return nil, nil, nil
 	}
 	ctx, r := c.Context(), c.receiver
-	size, err := c.parser.nextMessage(ctx, c.id)
-	if err != nil || size <= StreamWindow {
-		return nil, err
+	next, err := c.parser.nextMessage(ctx, c.id, c.sequential)
+	if err != nil || next.size <= StreamWindow {
+		return nil, next.arriving, err
 	}
 	if err := r.CheckCaller(ctx); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	if size > r.MaxBytes {
-		return nil, nil // gRPC refuses it by its prefix
+	if next.size > r.MaxBytes {
+		return nil, nil, nil // gRPC refuses it by its prefix
 	}
-	reservation, err := r.Limits.ReserveMessage(ctx, c.parser.account, size)
+	reservation, err := r.Limits.ReserveMessage(ctx, c.parser.account, next.size, next.arriving)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	c.parser.setReservation(c.id, reservation)
-	return func() { r.Limits.Requests.Release(reservation) }, nil
+	return func() { r.Limits.Requests.Release(reservation) }, nil, nil
 }
 
-func (c *call) receiveGzip(v any) error {
-	ctx, r := c.Context(), c.receiver
-	var message kvstream.EncodedMessage
-	defer message.Free()
-	if err := c.ServerStream.RecvMsg(&message); err != nil {
+// receiveEncoded waits until the next message has arrived or is refused. arriving may be nil.
+func (c *call) receiveEncoded(arriving *limits.Source) (*kvstream.EncodedMessage, error) {
+	message := new(kvstream.EncodedMessage)
+	if arriving == nil {
+		return message, c.ServerStream.RecvMsg(message)
+	}
+	// Only the end of the call interrupts RecvMsg, so this goroutine can outlive the handler.
+	received := make(chan error, 1)
+	c.receiver.Limits.Go(func() { received <- c.ServerStream.RecvMsg(message) })
+	select {
+	case err := <-received:
+		return message, err
+	case <-arriving.Refused():
+		return nil, etcdapi.StatusOf(c.receiver.Limits.RefuseArrival())
+	}
+}
+
+func (c *call) receiveAndDecode(v any, arriving *limits.Source) error {
+	message, err := c.receiveEncoded(arriving)
+	if err != nil {
 		return err
 	}
+	defer message.Free()
+	if c.gzip {
+		return c.decodeGzip(message, v)
+	}
+	return c.receiver.decode(message.Data, v)
+}
+
+func (c *call) decodeGzip(message *kvstream.EncodedMessage, v any) error {
+	ctx, r := c.Context(), c.receiver
 	joined := message.Data.MaterializeToBuffer(mem.NopBufferPool{})
 	defer joined.Free()
 	compressed := joined.ReadOnlyData()
 	if !isGzip(compressed) { // a client decides for each message whether it compresses it
-		return r.decode(joined, v)
+		return r.decode(mem.BufferSlice{joined}, v)
 	}
 	size := declaredSize(compressed)
 	if size > r.MaxBytes {
@@ -210,11 +252,11 @@ func (c *call) receiveGzip(v any) error {
 	if err != nil {
 		return status.Errorf(codes.Internal, "grpc: failed to decompress the received message: %v", err)
 	}
-	return r.decode(mem.SliceBuffer(data), v)
+	return r.decode(mem.BufferSlice{mem.SliceBuffer(data)}, v)
 }
 
-func (r *Receiver) decode(data mem.Buffer, v any) error {
-	if err := r.Codec.Unmarshal(mem.BufferSlice{data}, v); err != nil {
+func (r *Receiver) decode(data mem.BufferSlice, v any) error {
+	if err := r.Codec.Unmarshal(data, v); err != nil {
 		return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
 	}
 	return nil

@@ -1,6 +1,7 @@
 package limits
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -38,12 +39,14 @@ type Account struct {
 	owner   atomic.Pointer[caller]
 	usage   connUsage
 	aborted atomic.Bool // closed because of a limit
-	// largeBytes is the number of bytes that the client has sent for large requests.
+	// largeBytes is the number of bytes that the client has sent for admitted large requests.
 	largeBytes atomic.Int64
 	// headerBytes is the size of the header of the current HTTP/1 request.
 	headerBytes atomic.Int64
-	// writes is the number of completed writes to the client.
-	writes atomic.Int64
+	// written is the number of bytes in completed writes to the client.
+	written atomic.Int64
+	// hasUnsent is nil, or reports whether gRPC holds responses that flow control delays.
+	hasUnsent atomic.Pointer[func() bool]
 	// lastWrite is the value of [Limits.clock] after the latest write before the client left.
 	lastWrite atomic.Int64
 	hasLeft   atomic.Bool
@@ -125,7 +128,7 @@ func (c *Account) Release() {
 	l := c.limits
 	c.forget()
 	l.open.remove(c)
-	l.Results.releaseConn(c) // must follow l.open.remove; see ReserveResult
+	l.Results.releaseConn(c)
 	c.afterResponse.run(true)
 	l.addresses.release(c.address)
 	l.connections.Add(-1)
@@ -146,7 +149,7 @@ func (c *Account) Write(w io.Writer, p []byte) (n int, err error) {
 		c.limits.slowReaders.begin(&c.pendingWrite)
 		wrote, err = w.Write(part[:min(len(part), maxWrite)])
 		c.pendingWrite.end()
-		c.writes.Add(1)
+		c.written.Add(int64(wrote))
 		if !c.hasLeft.Load() {
 			c.lastWrite.Store(int64(c.limits.clock()))
 		}
@@ -156,6 +159,22 @@ func (c *Account) Write(w io.Writer, p []byte) (n int, err error) {
 		}
 	}
 	return n, err
+}
+
+// traffic returns a counter that grows while data flows. It prefers the operating system's counter,
+// because one write can block for many seconds although the client reads.
+func (c *Account) traffic() int64 { return cmp.Or(socketTraffic(c.conn), c.written.Load()) }
+
+// TrackUnsent sets the function that reports whether responses wait in the queues of gRPC.
+func (c *Account) TrackUnsent(hasUnsent func() bool) { c.hasUnsent.Store(&hasUnsent) }
+
+// isSending reports whether the server waits until the client reads.
+func (c *Account) isSending() bool {
+	if c.pendingWrite.since.Load() != 0 {
+		return true
+	}
+	hasUnsent := c.hasUnsent.Load()
+	return hasUnsent != nil && (*hasUnsent)()
 }
 
 // ProtocolAdvice is the remedy for a request over the wrong version of HTTP.
@@ -184,7 +203,7 @@ func (c *Account) SetCalls(n int, started bool) { c.usage.setCalls(n, started) }
 func (c *Account) AddQueued(bytes int64) { c.table.addUsed(c, bytes) }
 
 // ReceivedLarge adds the given number to the count of bytes that this client has sent in large
-// requests.
+// requests with a reservation.
 func (c *Account) ReceivedLarge(bytes int64) { c.largeBytes.Add(bytes) }
 
 // ReceivedHTTP records that the client has sent bytes on an HTTP/1 connection.

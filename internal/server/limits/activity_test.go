@@ -148,9 +148,9 @@ func TestLoginThatTimesOutInItsDelayIsAFinding(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := New(Options{})
 		from := gate.Origin{Addr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)}}
-		for range 30 {
+		for i := range 30 {
 			ctx, cancel := context.WithTimeout(t.Context(), maxDelay/2)
-			if done, err := l.StartLogin(ctx, from, "web"); err == nil {
+			if done, err := l.StartLogin(ctx, from, "web", fmt.Sprint(i)); err == nil {
 				done(false)
 			}
 			cancel()
@@ -167,7 +167,7 @@ func TestCorrectedPasswordWorksWithinTwoSeconds(t *testing.T) {
 		l := New(Options{})
 		for failures := range 30 {
 			began := time.Now()
-			done, err := l.StartLogin(t.Context(), gate.Origin{Addr: &net.TCPAddr{IP: net.IPv6loopback}}, "web")
+			done, err := l.StartLogin(t.Context(), gate.Origin{Addr: &net.TCPAddr{IP: net.IPv6loopback}}, "web", "secret")
 			if took := time.Since(began) + hashTime; err != nil || took >= 2*time.Second {
 				t.Fatalf("after %d failures, a login takes %v (%v)", failures, took, err)
 			}

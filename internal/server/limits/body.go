@@ -67,13 +67,24 @@ func (l *Limits) LimitBody(w http.ResponseWriter, r *http.Request, maxBytes int6
 	if maxBytes > 0 {
 		body = http.MaxBytesReader(w, body, maxBytes)
 	}
-	held := l.incomplete.newBody(body, func() { _ = c.SetReadDeadline(time.Unix(1, 0)) })
-	held.large = large
-	if account := l.open.get(gate.ConnOfRequest(r.Context())); account != nil {
+	account := l.open.get(gate.ConnOfRequest(r.Context()))
+	held := &countedBody{ReadCloser: body, limits: l, source: l.incomplete.newRequest(account), large: large}
+	held.source.closeSource = func() { _ = c.SetReadDeadline(time.Unix(1, 0)) }
+	if large != nil {
+		large.arriving = held.source
+	}
+	if account != nil {
 		held.onEnd = func(bytes int64) { account.countUntil(r.Context(), bytes) }
 	}
 	r.Body = held
-	return held.source.Release
+	return func() {
+		wasRefused := held.source.currentState() == sourceRefused
+		held.source.Release()
+		if wasRefused && large == nil {
+			// net/http would close the connection, and a client that still sends could miss the response.
+			_, _ = io.Copy(io.Discard, body)
+		}
+	}
 }
 
 // LimitStreamBody limits the memory for partly received messages in a streamed request body. It
@@ -81,7 +92,65 @@ func (l *Limits) LimitBody(w http.ResponseWriter, r *http.Request, maxBytes int6
 //
 // The callback abort must end the request. Call the returned function when the request has ended.
 func (l *Limits) LimitStreamBody(r *http.Request, abort func()) (release func()) {
-	held := l.incomplete.newBody(r.Body, abort)
+	held := &countedBody{ReadCloser: r.Body, limits: l, source: &Source{limit: l.incomplete, closeSource: abort}}
 	r.Body = held
 	return held.source.Release
+}
+
+// countedBody wraps an HTTP/1 request body. It counts the received bytes of the current message,
+// which stay in memory until the message is complete.
+type countedBody struct {
+	io.ReadCloser
+	limits *Limits
+	source *Source
+	read   int64 // bytes of the current message
+	added  bool
+	large  *largeBody // the same body if it can be large, otherwise nil
+	// onEnd, if not nil, takes over the memory of a body that has arrived without a reservation.
+	onEnd func(bytes int64)
+}
+
+// jsonBufferFactor estimates how many bytes of memory each received byte of JSON needs. It is 2
+// because the JSON decoder grows its buffer by doubling.
+const jsonBufferFactor = 2
+
+var errIncompleteLimit = errors.New("request canceled: incomplete client requests use too much memory; try again")
+
+// Read implements [io.Reader], and counts the bytes towards the memory limit for partly received
+// messages. Messages of up to SmallMessage bytes are exempt, because they are no larger than the
+// connection's own buffers.
+func (b *countedBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	b.read += int64(n)
+	switch {
+	case b.large != nil && b.large.memory != nil: // other memory is reserved for the request
+		b.source.set(0)
+	case err != nil:
+		if b.onEnd != nil && b.read > SmallMessage {
+			b.onEnd(jsonBufferFactor * b.read)
+		}
+		b.MessageComplete()
+	case b.read > SmallMessage:
+		if !b.added {
+			b.added = true
+			b.source.Register()
+		}
+		b.source.set(jsonBufferFactor * b.read)
+		switch b.source.currentState() {
+		case sourceRefused:
+			return n, b.limits.RefuseArrival()
+		case sourceEnded:
+			return n, errIncompleteLimit
+		}
+	}
+	return n, err
+}
+
+// MessageComplete marks the end of a message in the request body. The bytes read so far no longer
+// count towards the memory limit for incomplete messages.
+func (b *countedBody) MessageComplete() {
+	b.read = 0
+	if b.added {
+		b.source.set(0)
+	}
 }

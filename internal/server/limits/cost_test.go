@@ -26,7 +26,7 @@ func TestSlowLoginsCountWithoutTheirPenalty(t *testing.T) {
 		l := New(Options{Doctor: &slow})
 		logIn := func(user string, took time.Duration, right bool) {
 			for range 15 {
-				done, err := l.StartLogin(t.Context(), gate.Origin{Addr: &net.TCPAddr{IP: net.IPv6loopback}}, user)
+				done, err := l.StartLogin(t.Context(), gate.Origin{Addr: &net.TCPAddr{IP: net.IPv6loopback}}, user, "secret")
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -1,14 +1,13 @@
 package limits
 
 import (
-	"errors"
-	"io"
+	"context"
 	"sync"
 	"sync/atomic"
 	"time"
 )
 
-// incompleteLimit limits the total memory of partly received client messages; see closeLargest.
+// incompleteLimit limits the total memory of partly received client messages; see makeRoom.
 // Per-user limits cannot do this, because the user is unknown until the whole message has arrived.
 type incompleteLimit struct {
 	// Set by newIncompleteLimit, then read only.
@@ -23,34 +22,75 @@ type incompleteLimit struct {
 	sources map[*Source]struct{} // all sources that have had incomplete messages
 }
 
-// minAge is added to the age of each partly received message. When memory is short, the client with
-// the highest product of buffered bytes and age is disconnected. Without minAge, that product would
-// be 0 for a huge new message. Keep it small, so that stalled clients go first.
-const minAge = 10 * time.Millisecond
+const (
+	// minAge is added to the age of each partly received message. When memory is short, the client
+	// with the highest product of buffered bytes and age is disconnected. Without minAge, that
+	// product would be 0 for a huge new message. Keep it small, so that stalled clients go first.
+	minAge = 10 * time.Millisecond
+	// minSilence is the shortest pause after which a request can count as stalled.
+	minSilence = time.Second
+)
 
 func newIncompleteLimit(most int64, tell func(cut uint64)) *incompleteLimit {
 	return &incompleteLimit{max: most, epoch: time.Now(), onClose: tell, sources: map[*Source]struct{}{}}
 }
 
-// Source counts the bytes of partly received messages, for one gRPC connection or one HTTP/1
-// request body.
+func (l *incompleteLimit) now() int64 { return int64(time.Since(l.epoch)) }
+
+// isCrowded reports whether the remaining memory must be left to requests that need not wait.
+func (l *incompleteLimit) isCrowded() bool { return l.max > 0 && l.total.Load() > l.max-l.max/4 }
+
+// Source counts the bytes of partly received messages. It is either one request that the server can
+// refuse by itself, or the other messages of a gRPC connection or of a streamed HTTP body.
 type Source struct {
-	limit       *incompleteLimit
-	closeSource func() // closes the source; called at most once
+	limit *incompleteLimit
+	// closeSource closes the connection, and is called at most once. If it is nil, the request is
+	// refused instead.
+	closeSource func()
+	// The next fields are nil unless the source is one request. account may be nil even then.
+	refused context.Context
+	refuse  context.CancelFunc
+	account *Account
 
 	mu      sync.Mutex
-	ended   bool // closed by the limit, or released
+	state   sourceState
 	counted int64
 	size    atomic.Int64 // a copy of counted
-	// since is the time at which the first buffered byte arrived, in nanoseconds after limit.epoch.
-	since atomic.Int64
+	// since and grewAt are the times at which the first and the last buffered byte arrived, in
+	// nanoseconds after limit.epoch.
+	since, grewAt atomic.Int64
+	heldBack      atomic.Bool // the server lets the request wait for memory
 }
+
+type sourceState int
+
+const (
+	sourceArriving sourceState = iota
+	sourceRefused              // its bytes count for the connection until the handler has dropped them
+	sourceEnded                // closed by the limit, or released
+)
 
 // NewSource returns a [Source] that counts the memory of the partly received gRPC messages on this
 // connection.
 func (c *Account) NewSource() *Source {
 	return &Source{limit: c.limits.incomplete, closeSource: c.pendingWrite.abort}
 }
+
+// NewRequest returns a registered [Source] for one gRPC request. See [Source.Refused].
+func (c *Account) NewRequest() *Source {
+	a := c.limits.incomplete.newRequest(c)
+	a.Register()
+	return a
+}
+
+func (l *incompleteLimit) newRequest(from *Account) *Source {
+	a := &Source{limit: l, account: from}
+	a.refused, a.refuse = context.WithCancel(context.Background())
+	return a
+}
+
+// Refused is closed when the handler must drop the request and return [kv.ErrOverloaded].
+func (a *Source) Refused() <-chan struct{} { return a.refused.Done() }
 
 // Count records that n bytes of incomplete messages are now buffered. It returns true if the memory
 // limit for such messages is exceeded. The caller must then release its own locks and call Enforce.
@@ -65,9 +105,8 @@ func (a *Source) Count(n int64) (full bool) {
 func (a *Source) Register() { a.limit.add(a) }
 
 // Enforce applies the server-wide memory limit for partly received messages. While the limit is
-// exceeded, it closes connections and requests. It may close this Source's connection or request
-// too.
-func (a *Source) Enforce() { a.limit.closeLargest() }
+// exceeded, it refuses requests or closes connections, which may include this Source.
+func (a *Source) Enforce() { a.limit.makeRoom() }
 
 func (a *Source) set(n int64) {
 	if a.Count(n) {
@@ -76,136 +115,135 @@ func (a *Source) set(n int64) {
 }
 
 // setLocked sets the number of buffered bytes to n. The caller holds a.mu. The result is true if
-// the limit is exceeded. In this case, the caller must unlock a.mu and then call closeLargest.
+// the limit is exceeded. In this case, the caller must unlock a.mu and then call makeRoom.
 func (a *Source) setLocked(n int64) (full bool) {
 	change := n - a.counted
-	if change == 0 || a.ended || a.limit.max == 0 {
+	if change == 0 || a.state == sourceEnded || a.limit.max == 0 {
 		return false
 	}
 	if a.counted == 0 {
-		a.since.Store(int64(time.Since(a.limit.epoch)))
+		a.since.Store(a.limit.now())
+	}
+	if change > 0 && a.isRequest() {
+		a.grewAt.Store(a.limit.now())
 	}
 	a.counted = n
 	a.size.Store(n)
-	return a.limit.total.Add(change) > a.limit.max && change > 0
+	if a.state == sourceArriving {
+		return a.limit.total.Add(change) > a.limit.max && change > 0
+	}
+	if a.account != nil {
+		a.account.AddQueued(change)
+	}
+	return false
 }
 
 // Release stops counting this connection or request body towards the memory limit for partly
 // received messages. This applies both to the bytes that are already buffered and to those that
 // arrive later.
 func (a *Source) Release() {
-	a.mu.Lock()
-	a.setLocked(0)
-	a.ended = true
-	a.mu.Unlock()
+	a.enter(sourceEnded)
 	a.limit.mu.Lock()
 	delete(a.limit.sources, a)
 	a.limit.mu.Unlock()
 }
 
+// enter moves the source to a later state, and its bytes to the counter of that state.
+func (a *Source) enter(state sourceState) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	buffered := a.counted
+	a.setLocked(0)
+	a.state = max(a.state, state)
+	a.setLocked(buffered)
+}
+
+func (a *Source) currentState() sourceState {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.state
+}
+
+func (a *Source) isRequest() bool { return a.refuse != nil }
+
+// isStalled reports whether the client of a request has been silent for longer than it has sent. A
+// fixed time would also hit the oldest requests on a congested link, so that none would finish.
+func (a *Source) isStalled(now int64) bool {
+	if a.heldBack.Load() {
+		return false
+	}
+	active := time.Duration(a.grewAt.Load() - a.since.Load())
+	silent := time.Duration(now - a.grewAt.Load())
+	return silent >= max(active, minSilence) || active+silent > maxPause
+}
+
 func (l *incompleteLimit) add(a *Source) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if !a.ended {
+	if a.currentState() == sourceArriving {
 		l.sources[a] = struct{}{}
 	}
 }
 
-// closeLargest frees the memory of partly received messages until their total is within the limit.
-// It does so by closing connections and requests. Those with the highest cost go first, where cost
-// = buffered bytes * age.
-func (l *incompleteLimit) closeLargest() {
-	var late []*Source
+// makeRoom ends partly received messages until their total is within the limit.
+func (l *incompleteLimit) makeRoom() {
+	var closing []*Source
 	l.mu.Lock()
-	now := int64(time.Since(l.epoch) + minAge)
 	for l.total.Load() > l.max {
-		var worst *Source
-		var most float64
-		for a := range l.sources {
-			if cost := float64(a.size.Load()) * float64(now-a.since.Load()); cost > most {
-				worst, most = a, cost
-			}
-		}
-		if worst == nil {
+		a, isAtFault := l.choose()
+		if a == nil {
 			break // the remaining sources are already ending
 		}
-		delete(l.sources, worst)
-		worst.mu.Lock()
-		worst.setLocked(0)
-		worst.ended = true
-		worst.mu.Unlock()
-		late = append(late, worst)
+		delete(l.sources, a)
+		if isAtFault && a.closeSource != nil {
+			a.enter(sourceEnded)
+			closing = append(closing, a)
+		} else {
+			a.enter(sourceRefused)
+			a.refuse()
+		}
 	}
 	l.mu.Unlock()
-	for _, a := range late {
+	for _, a := range closing {
 		a.closeSource()
 		l.onClose(l.closed.Add(1))
 	}
 }
 
-// countedBody wraps an HTTP/1 request body. It counts the received bytes of the current message,
-// which stay in memory until the message is complete.
-type countedBody struct {
-	io.ReadCloser
-	source Source
-	read   int64 // bytes of the current message
-	added  bool
-	large  *largeBody // the same body if it can be large, otherwise nil
-	// onEnd, if not nil, takes over the memory of a body that has arrived without a reservation.
-	onEnd func(bytes int64)
-}
-
-// jsonBufferFactor estimates how many bytes of memory each received byte of JSON needs. It is 2
-// because the JSON decoder grows its buffer by doubling.
-const jsonBufferFactor = 2
-
-var errIncompleteLimit = errors.New("request canceled: incomplete client requests use too much memory; try again")
-
-// newBody wraps a request body to count its buffered bytes. closeSource must abort the request.
-func (l *incompleteLimit) newBody(from io.ReadCloser, closeSource func()) *countedBody {
-	return &countedBody{ReadCloser: from, source: Source{limit: l, closeSource: closeSource}}
-}
-
-// Read implements [io.Reader], and counts the bytes towards the memory limit for partly received
-// messages. Messages of up to SmallMessage bytes are exempt, because they are no larger than the
-// connection's own buffers.
-func (b *countedBody) Read(p []byte) (int, error) {
-	n, err := b.ReadCloser.Read(p)
-	b.read += int64(n)
+// choose returns the source to end next. The caller holds l.mu. The order is:
+//   - the costliest connection, if messages that cannot be refused use most of the memory
+//   - the costliest stalled request
+//   - the newest request, whose client is not at fault
+func (l *incompleteLimit) choose() (_ *Source, isAtFault bool) {
+	now := l.now()
+	var connection, stalled, newest *Source
+	var ofConnections int64
+	for a := range l.sources {
+		switch size := a.size.Load(); {
+		case size == 0:
+		case !a.isRequest():
+			ofConnections += size
+			connection = costlier(connection, a, now)
+		case a.isStalled(now):
+			stalled = costlier(stalled, a, now)
+		case newest == nil || a.since.Load() > newest.since.Load():
+			newest = a
+		}
+	}
 	switch {
-	case b.large != nil && b.large.memory != nil: // other memory is reserved for the request
-		b.source.set(0)
-	case err != nil:
-		if b.onEnd != nil && b.read > SmallMessage {
-			b.onEnd(jsonBufferFactor * b.read)
-		}
-		b.MessageComplete()
-	case b.read > SmallMessage:
-		if !b.added {
-			b.added = true
-			b.source.Register()
-		}
-		b.source.set(jsonBufferFactor * b.read)
-		if b.source.hasEnded() {
-			return n, errIncompleteLimit
-		}
+	case ofConnections > l.max/2:
+		return connection, true
+	case stalled != nil:
+		return stalled, true
 	}
-	return n, err
+	return newest, false
 }
 
-// MessageComplete marks the end of a message in the request body. The bytes read so far no longer
-// count towards the memory limit for incomplete messages.
-func (b *countedBody) MessageComplete() {
-	b.read = 0
-	if b.added {
-		b.source.set(0)
+// costlier returns the source with the higher product of buffered bytes and age. a may be nil.
+func costlier(a, b *Source, now int64) *Source {
+	cost := func(s *Source) float64 { return float64(s.size.Load()) * float64(now+int64(minAge)-s.since.Load()) }
+	if a == nil || cost(b) > cost(a) {
+		return b
 	}
-}
-
-func (a *Source) hasEnded() bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.ended
+	return a
 }

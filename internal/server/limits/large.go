@@ -1,6 +1,7 @@
 package limits
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net/http"
@@ -41,14 +42,56 @@ func (l *Limits) checkSize(size, copies int64) error {
 	return kv.WithNextStep(err, "send smaller requests, or raise --memory-limit")
 }
 
+// reserveRequest waits until there is memory for a large request. If arriving is not nil, the first
+// part of the request uses memory meanwhile, and the limit for such parts can refuse the request.
+func (l *Limits) reserveRequest(ctx context.Context, from *Account, size int64, arriving *Source) (r *Reservation, err error) {
+	r = l.Requests.TryReserve(from, size)
+	switch {
+	case r != nil:
+	case arriving == nil:
+		r, err = l.Requests.Reserve(ctx, from, size)
+	default:
+		r, err = l.reserveUnlessRefused(ctx, from, size, arriving)
+	}
+	if err != nil {
+		return nil, err
+	}
+	r.uploading.Store(true)
+	return r, nil
+}
+
+func (l *Limits) reserveUnlessRefused(ctx context.Context, from *Account, size int64, arriving *Source) (*Reservation, error) {
+	if l.incomplete.isCrowded() {
+		return nil, l.RefuseArrival()
+	}
+	arriving.heldBack.Store(true)
+	waiting, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(arriving.refused, cancel)()
+	r, err := l.Requests.Reserve(waiting, from, size)
+	if err != nil && ctx.Err() == nil {
+		return nil, l.RefuseArrival()
+	}
+	return r, err
+}
+
+// RefuseArrival reports that a request has found no memory in which it could arrive or wait. It
+// returns the error for the client.
+func (l *Limits) RefuseArrival() error {
+	l.limitReached("arriving", l.cfg.ArrivingBytes)
+	return kv.ErrOverloaded
+}
+
 // largeBody is the body of an HTTP request. Before it reads more than LargeMessage bytes, it waits
 // until there is memory for the complete request.
 type largeBody struct {
 	io.ReadCloser
 	limits  *Limits
-	pool    *Pool
 	request *http.Request
 	control *http.ResponseController
+	// arriving is nil until [Limits.LimitBody] is called, which happens only for routes that check
+	// the caller before they read a large body.
+	arriving *Source
 
 	read    int64
 	checked int64 // the largest size that checkSize has accepted
@@ -65,7 +108,7 @@ func (l *Limits) DelayLargeBodies(next http.Handler, isStream func(*http.Request
 			next.ServeHTTP(w, r)
 			return
 		}
-		b := &largeBody{limits: l, ReadCloser: r.Body, pool: l.Requests, request: r, control: http.NewResponseController(w)}
+		b := &largeBody{limits: l, ReadCloser: r.Body, request: r, control: http.NewResponseController(w)}
 		defer b.release()
 		r.Body = b
 		next.ServeHTTP(w, r)
@@ -79,7 +122,9 @@ func (b *largeBody) Read(p []byte) (int, error) {
 		}
 		b.checked = size
 	}
-	if b.read >= LargeMessage && b.memory == nil {
+	// A request that waits before its first byte holds no memory, so it is never refused.
+	announcesLarge := b.arriving != nil && b.request.ContentLength > LargeMessage
+	if b.memory == nil && (announcesLarge || b.read >= LargeMessage) {
 		if err := b.wait(); err != nil {
 			return 0, err
 		}
@@ -94,7 +139,7 @@ func (b *largeBody) Read(p []byte) (int, error) {
 			c.largeBytes.Add(int64(n))
 		}
 		if err != nil {
-			b.memory.transferred.Store(true)
+			b.memory.Transferred()
 		}
 	}
 	return n, err
@@ -103,23 +148,24 @@ func (b *largeBody) Read(p []byte) (int, error) {
 // wait blocks until it has reserved memory for the request. If the request has no Content-Length,
 // its size is unknown, so wait reserves the whole pool.
 func (b *largeBody) wait() (err error) {
-	size := b.pool.max
+	size := b.limits.Requests.max
 	if b.request.ContentLength > 0 {
 		size = requestCopiesJSON * b.request.ContentLength
 	}
 	c := b.limits.open.get(gate.ConnOfRequest(b.request.Context()))
-	start := time.Now()
-	b.memory = b.pool.TryReserve(c, size)
-	if b.memory == nil {
-		b.memory, err = b.pool.Reserve(b.request.Context(), c, size)
-		b.waited += time.Since(start)
-		_ = b.control.SetReadDeadline(time.Now().Add(bodyGrace)) // the old deadline may have passed
+	arriving := b.arriving
+	if b.read == 0 {
+		arriving = nil
 	}
+	start := time.Now()
+	b.memory, err = b.limits.reserveRequest(b.request.Context(), c, size, arriving)
+	b.waited += time.Since(start)
+	_ = b.control.SetReadDeadline(time.Now().Add(bodyGrace)) // the old deadline may have passed
 	return err
 }
 
 func (b *largeBody) release() {
 	if b.memory != nil {
-		b.pool.Release(b.memory)
+		b.limits.Requests.Release(b.memory)
 	}
 }

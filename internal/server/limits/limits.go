@@ -88,6 +88,7 @@ type Limits struct {
 	episodes            episodes
 	streamHandlers      sync.WaitGroup
 	connections         atomic.Int64
+	keyCalls            atomic.Int64 // see BeginKeyCall
 	rejectedConnections atomic.Uint64
 }
 
@@ -107,7 +108,6 @@ func New(o Options) *Limits {
 	}
 	l.addresses.max, l.open.onShed = l.cfg.Connections, l.callerShed
 	l.incomplete = newIncompleteLimit(l.cfg.ArrivingBytes, l.connectionClosed)
-	l.Requests.StallGrace = stallGrace
 	l.callers = newCallerRegistry(l.judgeHabits)
 	l.roles = map[string]string{}
 	l.episodes.all = map[[3]string]*episode{}
@@ -189,8 +189,8 @@ func (l *Limits) connectionClosed(n uint64) {
 	}
 }
 
-func (l *Limits) StartLogin(ctx context.Context, from gate.Origin, user string) (done func(right bool), err error) {
-	finish, err := l.logins.attempt(ctx, user, addressOfPeer(from.Addr))
+func (l *Limits) StartLogin(ctx context.Context, from gate.Origin, user, password string) (done func(right bool), err error) {
+	finish, err := l.logins.attempt(ctx, user, password, addressOfPeer(from.Addr))
 	if err != nil {
 		l.limitReached("logins", freeFailuresPerAddress)
 		l.noteFailedLogin(from, user)

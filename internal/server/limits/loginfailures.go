@@ -20,8 +20,11 @@ const (
 	// an outdated password affects only its user. All further names count as one name, which limits
 	// guessing across names.
 	namesPerAddress = 8
-	// freeFailuresPerUser is the number of failures of one name at one address, after which its
-	// logins are delayed there. The time doubles with each further failure.
+	// rememberedFailures is the number of different wrong passwords whose repetitions an address
+	// recognizes.
+	rememberedFailures = 64
+	// freeFailuresPerUser is the number of failures of one name on this machine, after which its
+	// logins are delayed here. The time doubles with each further failure.
 	freeFailuresPerUser = 5
 	minDelay            = 50 * time.Millisecond
 	maxDelay            = time.Second // etcdctl gives a login 2 s, also with the corrected password
@@ -68,6 +71,25 @@ type addressFailures struct {
 	names   []nameFailures // at most namesPerAddress
 	further failures       // of all other names
 	all     failures
+	tried   []fingerprint // the latest is last
+}
+
+// fingerprint is a keyed hash of a user name and a wrong password.
+type fingerprint uint64
+
+// remember records a wrong password, and reports whether it was already known.
+func (a *addressFailures) remember(tried fingerprint, now time.Duration) (known bool) {
+	if a.all.at(now).count == 0 {
+		a.tried = nil
+	}
+	at := slices.Index(a.tried, tried)
+	if at >= 0 {
+		a.tried = slices.Delete(a.tried, at, at+1)
+	} else if len(a.tried) == rememberedFailures {
+		a.tried = slices.Delete(a.tried, 0, 1)
+	}
+	a.tried = append(a.tried, tried)
+	return at >= 0
 }
 
 type nameFailures struct {

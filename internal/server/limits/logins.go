@@ -2,6 +2,11 @@ package limits
 
 import (
 	"context"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
 	"hash/maphash"
 	"sync"
 	"time"
@@ -21,10 +26,12 @@ const (
 // as could all fail without a penalty. Further attempts wait for their results, so parallel wrong
 // passwords have the same limit as sequential ones, and parallel right ones all succeed.
 //
-// Addresses of this machine can be delayed, but are never rejected.
+// A wrong password that an address repeats is no new guess, so an outdated program locks out nobody.
+// Addresses of this machine are delayed instead of rejected.
 type loginLimiter struct {
 	epoch   time.Time
 	seed    maphash.Seed // for the hashes of names
+	key     []byte       // for the fingerprints of passwords; it exists only in this process
 	delayed chan struct{}
 
 	mu      sync.Mutex
@@ -52,7 +59,8 @@ type loginSource struct {
 
 func newLoginLimiter() *loginLimiter {
 	return &loginLimiter{
-		epoch: time.Now(), seed: maphash.MakeSeed(), delayed: make(chan struct{}, maxDelayedLogins), sources: map[sourceKey]*loginSource{},
+		epoch: time.Now(), seed: maphash.MakeSeed(), key: []byte(rand.Text()),
+		delayed: make(chan struct{}, maxDelayedLogins), sources: map[sourceKey]*loginSource{},
 	}
 }
 
@@ -60,14 +68,13 @@ func (l *loginLimiter) now() time.Duration { return time.Since(l.epoch) }
 
 // attempt admits, delays or rejects a login. If the login is admitted, the caller must check the
 // password, and call done exactly once with the result. user is empty for a browser login.
-func (l *loginLimiter) attempt(ctx context.Context, user string, from address) (done func(right bool), err error) {
+func (l *loginLimiter) attempt(ctx context.Context, user, password string, from address) (done func(right bool), err error) {
 	name := maphash.String(l.seed, user)
 	s, failed := l.enter(sourceKey{address: from, browser: user == ""}, name)
-	if !from.isLocal() {
-		err = failed.rejection(l.now())
-	}
-	if err == nil {
+	if from.isLocal() {
 		err = l.delay(ctx, failed)
+	} else {
+		err = failed.rejection(l.now())
 	}
 	if err == nil {
 		err = l.start(ctx, s, name)
@@ -77,9 +84,18 @@ func (l *loginLimiter) attempt(ctx context.Context, user string, from address) (
 		return nil, err
 	}
 	return func(right bool) {
-		l.finish(s, name, right)
+		if !right {
+			l.countFailure(s, name, l.fingerprintOf(user, password))
+		}
+		l.finish(s)
 		l.leave(s)
 	}, nil
+}
+
+func (l *loginLimiter) fingerprintOf(user, password string) fingerprint {
+	mac := hmac.New(sha256.New, l.key)
+	fmt.Fprintf(mac, "%d:%s%s", len(user), user, password)
+	return fingerprint(binary.BigEndian.Uint64(mac.Sum(nil)))
 }
 
 // enter returns the state of an address, which is in use until leave, and its failures of a name.
@@ -176,12 +192,20 @@ func (l *loginLimiter) tryStart(s *loginSource, name uint64) (started bool, err 
 	return true, nil
 }
 
-func (l *loginLimiter) finish(s *loginSource, name uint64, right bool) {
+// countFailure counts a failed login, unless it repeats an earlier one. A browser login has no
+// password, so each of its failures counts.
+func (l *loginLimiter) countFailure(s *loginSource, name uint64, tried fingerprint) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !right {
+	isRepetition := s.failures.remember(tried, l.now())
+	if s.from.browser || !isRepetition {
 		s.failures.add(name, l.now())
 	}
+}
+
+func (l *loginLimiter) finish(s *loginSource) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	s.running--
 	select {
 	case s.ended <- struct{}{}:

@@ -2,8 +2,10 @@ package limits
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -16,8 +18,13 @@ import (
 // hashTime is the duration of the check of a password in these tests.
 const hashTime = 100 * time.Millisecond
 
+// tryLogin tries a password that no earlier login has used.
 func tryLogin(ctx context.Context, l *loginLimiter, user, from string, right bool) error {
-	done, err := l.attempt(ctx, user, parseAddress(from))
+	return tryPassword(ctx, l, user, rand.Text(), from, right)
+}
+
+func tryPassword(ctx context.Context, l *loginLimiter, user, password, from string, right bool) error {
+	done, err := l.attempt(ctx, user, password, parseAddress(from))
 	if err == nil {
 		time.Sleep(hashTime)
 		done(right)
@@ -82,13 +89,47 @@ func TestOutdatedPasswordsLockOutNobodyElse(t *testing.T) {
 	})
 }
 
+func TestRepeatedPasswordIsNoGuess(t *testing.T) {
+	for _, from := range []string{"10.0.0.1", "127.0.0.1"} {
+		synctest.Test(t, func(t *testing.T) {
+			l := newLoginLimiter()
+			for round := range 2000 {
+				_ = tryPassword(t.Context(), l, "app", fmt.Sprint("old", round%3), from, false)
+				began := time.Now()
+				if err := tryPassword(t.Context(), l, "app", "new", from, true); err != nil || time.Since(began) != hashTime {
+					t.Fatalf("round %d from %s: got %v after %v, want no penalty", round, from, err, time.Since(began))
+				}
+				time.Sleep(time.Second)
+			}
+		})
+	}
+}
+
+func TestRepetitionsPermitNoMoreGuesses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, user := range []string{"app", ""} { // a browser login has no password
+			l := newLoginLimiter()
+			guesses := 0
+			for guesses < 100 && tryPassword(t.Context(), l, user, strings.Repeat(user, guesses), "10.0.0.1", false) == nil {
+				guesses++
+				if user != "" {
+					_ = tryPassword(t.Context(), l, user, "", "10.0.0.1", false)
+				}
+			}
+			if guesses != freeFailuresPerAddress {
+				t.Errorf("user %q: %d guesses were checked, want %d", user, guesses, freeFailuresPerAddress)
+			}
+		}
+	})
+}
+
 func TestFailuresElsewhereAndHungIssuersDelayNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLoginLimiter()
 		_ = tryLogin(t.Context(), l, "ann", "10.0.0.1", false)
 		for range freeFailuresPerAddress {
 			_ = tryLogin(t.Context(), l, "ann", "10.0.0.2", false)
-			done, err := l.attempt(t.Context(), "", parseAddress("10.0.0.1"))
+			done, err := l.attempt(t.Context(), "", "", parseAddress("10.0.0.1"))
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -77,7 +77,7 @@ func (l *Limits) closeSlowTransfers() {
 	now := time.Now()
 	for _, c := range slices.Concat(l.Results.slowConns(now), l.Requests.slowConns(now), l.elements.slowConns(now)) {
 		if l.open.abort(c) {
-			l.limitReached("slow reader", minTransferRate)
+			l.limitReached("slow reader", minProgress)
 			l.log.Warn("closed a connection: the client transfers a large request or result too slowly while other calls wait for memory",
 				"caller", c.callerName(), "remote", c.conn.RemoteAddr())
 		}

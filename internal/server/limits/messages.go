@@ -4,15 +4,35 @@ import (
 	"context"
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
+	"github.com/concord-kv/concord/kv"
 )
 
+// keyCallShare limits the gRPC calls that read or write keys to 1/keyCallShare of the clients' memory.
+const keyCallShare = 2
+
+// BeginKeyCall admits a unary gRPC call that reads or writes keys. One connection can carry
+// thousands of them. Without this limit, they would use up the clients' memory, and the server would
+// close the connection with its watches and leases. After a success, the caller must call EndKeyCall.
+func (l *Limits) BeginKeyCall() error {
+	most := l.open.budget.Load() / keyCallShare / CallMemory
+	if acquire(&l.keyCalls, most) {
+		return nil
+	}
+	l.limitReached("waiting", most)
+	return etcdapi.StatusOf(kv.ErrOverloaded)
+}
+
+// EndKeyCall ends a call that [Limits.BeginKeyCall] has admitted.
+func (l *Limits) EndKeyCall() { l.keyCalls.Add(-1) }
+
 // ReserveMessage waits until there is memory to receive and decode a gRPC request of size bytes.
-// The caller returns the reservation to [Limits.Requests].
-func (l *Limits) ReserveMessage(ctx context.Context, from *Account, size int64) (*Reservation, error) {
+// The caller returns the reservation to [Limits.Requests]. arriving counts the first part of the
+// request, and is nil if the request cannot be refused by itself.
+func (l *Limits) ReserveMessage(ctx context.Context, from *Account, size int64, arriving *Source) (*Reservation, error) {
 	if err := l.checkSize(size, peakCopies); err != nil {
 		return nil, etcdapi.StatusOf(err)
 	}
-	r, err := l.Requests.Reserve(ctx, from, RequestCopies*size)
+	r, err := l.reserveRequest(ctx, from, RequestCopies*size, arriving)
 	if err != nil {
 		return nil, etcdapi.StatusOf(err)
 	}

@@ -7,28 +7,21 @@ import (
 	"time"
 
 	"golang.org/x/sync/semaphore"
-)
 
-// While other calls wait for memory, a client has a time limit to transfer its request or result.
-// The limit is transferGrace, plus one second for every minTransferRate bytes. After this time, the
-// server closes the connection.
-const (
-	transferGrace   = 10 * time.Second
-	minTransferRate = 4 << 20
-	// While other calls wait for memory, the server closes a connection whose large request or
-	// result makes no progress for the duration stallGrace.
-	stallGrace = 2 * time.Second
+	"github.com/concord-kv/concord/internal/sys/workqueue"
 )
 
 // Pool is a memory budget that large requests or results share. Each client address has a
-// FIFO queue for its calls that wait for memory. The pool serves these queues round robin. A call
+// queue for its calls that wait for memory. The pool serves these queues round robin. A call
 // that needs more memory than the pool has waits until it can reserve the whole pool.
 type Pool struct {
 	// max is the size of the pool in bytes; 0 means no limit. max and free are set only once.
 	max  int64
 	free *semaphore.Weighted
-	// StallGrace is how long a client may pause during a request, or 0 for no limit. It must not
-	// change while the pool is in use.
+	// next is held by the one call that waits for free.
+	next *workqueue.Queue
+	// StallGrace is the interval over which the pool measures its throughput. It must not change
+	// while the pool is in use.
 	StallGrace time.Duration
 
 	used    atomic.Int64 // reserved bytes
@@ -37,16 +30,20 @@ type Pool struct {
 	// unknown. It can fall below the pool's size when the member is short of memory.
 	largest atomic.Int64
 
+	throughput throughput
+
 	mu   sync.Mutex
 	held map[*Reservation]struct{}
 	// turns contains the waiting calls, in one queue per client address.
 	turns map[uint64]*turn
+	// waiters counts the waiting calls of each connection.
+	waiters map[*Account]int
 }
 
 // A turn makes the calls from one client address take turns to request memory from the pool. Only
 // the first call competes for memory; the others wait behind it.
 type turn struct {
-	first *semaphore.Weighted
+	first *workqueue.Queue
 	calls int // guarded by the mutex of the pool
 }
 
@@ -56,19 +53,17 @@ type Reservation struct {
 	size  int64
 	share int64 // the amount acquired from Pool.free; see Pool.shareOf
 	since time.Time
-	// transferred is true after the whole request has arrived.
-	transferred atomic.Bool
-
-	// Only slowConns uses the fields below.
-	received   int64     // last observed value of conn.largeBytes
-	receivedAt time.Time // when received last changed
-	blockedAt  time.Time // when slowConns first saw that the current write is blocked, or zero
-	writes     int64     // value of conn.writes at blockedAt, which identifies the write
+	// uploading is true while the call waits for the rest of its request.
+	uploading atomic.Bool
+	seen      bool // by slowConns, which alone uses this field
 }
 
 // NewPool returns a pool with the given size in bytes; 0 means no limit.
 func NewPool(most int64) *Pool {
-	return &Pool{max: most, free: semaphore.NewWeighted(most), held: map[*Reservation]struct{}{}, turns: map[uint64]*turn{}}
+	return &Pool{
+		max: most, free: semaphore.NewWeighted(most), next: workqueue.New(1), StallGrace: stallGrace,
+		held: map[*Reservation]struct{}{}, turns: map[uint64]*turn{}, waiters: map[*Account]int{},
+	}
 }
 
 // Size returns the size of the pool in bytes.
@@ -82,7 +77,7 @@ func (p *Pool) Waiting() int64 { return p.waiting.Load() }
 
 // Transferred records that the whole request has arrived. After this call, the client can no longer
 // count as too slow in sending it.
-func (r *Reservation) Transferred() { r.transferred.Store(true) }
+func (r *Reservation) Transferred() { r.uploading.Store(false) }
 
 // shareOf returns how much of the pool a reservation of the given size takes.
 func (p *Pool) shareOf(size int64) int64 {
@@ -108,16 +103,16 @@ func (p *Pool) TryReserve(c *Account, size int64) *Reservation {
 func (p *Pool) Reserve(ctx context.Context, c *Account, size int64) (*Reservation, error) {
 	p.waiting.Add(1)
 	defer p.waiting.Add(-1)
-	var address uint64
-	if c != nil {
-		address = c.address
-	}
-	first, leave := p.joinQueue(address)
+	first, leave := p.joinQueue(c)
 	defer leave()
-	if err := first.Acquire(ctx, 1); err != nil {
+	if err := first.Enter(ctx, 1); err != nil {
 		return nil, err
 	}
-	defer first.Release(1)
+	defer first.Leave(1)
+	if err := p.next.Enter(ctx, 1); err != nil {
+		return nil, err
+	}
+	defer p.next.Leave(1)
 	share := p.shareOf(size)
 	if err := p.free.Acquire(ctx, share); err != nil {
 		return nil, err
@@ -125,20 +120,29 @@ func (p *Pool) Reserve(ctx context.Context, c *Account, size int64) (*Reservatio
 	return p.add(c, size, share), nil
 }
 
-// joinQueue returns the semaphore on which the calls from one client address take turns to request
+// joinQueue returns the queue in which the calls from one client address take turns to request
 // memory. Call leave() when you no longer need it.
-func (p *Pool) joinQueue(address uint64) (first *semaphore.Weighted, leave func()) {
+func (p *Pool) joinQueue(c *Account) (first *workqueue.Queue, leave func()) {
+	var address uint64
+	if c != nil {
+		address = c.address
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.waiters[c]++
 	t := p.turns[address]
 	if t == nil {
-		t = &turn{first: semaphore.NewWeighted(1)}
+		t = &turn{first: workqueue.New(1)}
 		p.turns[address] = t
 	}
 	t.calls++
 	return t.first, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
+		p.waiters[c]--
+		if p.waiters[c] == 0 {
+			delete(p.waiters, c)
+		}
 		t.calls--
 		if t.calls == 0 {
 			delete(p.turns, address)
@@ -147,11 +151,7 @@ func (p *Pool) joinQueue(address uint64) (first *semaphore.Weighted, leave func(
 }
 
 func (p *Pool) add(c *Account, size, share int64) *Reservation {
-	now := time.Now()
-	r := &Reservation{conn: c, size: size, share: share, since: now, receivedAt: now}
-	if c != nil {
-		r.received = c.largeBytes.Load()
-	}
+	r := &Reservation{conn: c, size: size, share: share, since: time.Now()}
 	p.used.Add(size)
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -165,10 +165,14 @@ func (p *Pool) Release(r *Reservation) {
 	_, held := p.held[r]
 	delete(p.held, r)
 	p.mu.Unlock()
-	if held {
-		p.used.Add(-r.size)
-		p.free.Release(r.share)
+	if !held {
+		return
 	}
+	if r.conn == nil || !r.conn.aborted.Load() {
+		p.throughput.completed.Add(r.size)
+	}
+	p.used.Add(-r.size)
+	p.free.Release(r.share)
 }
 
 // releaseConn releases the memory of all calls of the connection c, when c or its HTTP request
@@ -191,46 +195,4 @@ func (p *Pool) list() (all []*Reservation) {
 		all = append(all, r)
 	}
 	return all
-}
-
-// slowConns returns the connections whose clients transfer their data too slowly, while other calls
-// wait for memory. Only one goroutine may call slowConns.
-func (p *Pool) slowConns(now time.Time) (slow []*Account) {
-	if p.waiting.Load() == 0 {
-		return nil
-	}
-	for _, r := range p.list() {
-		if r.conn == nil {
-			continue
-		}
-		late := now.Sub(r.since) > transferGrace+time.Duration(r.size)*time.Second/minTransferRate
-		transfersSlowly := !r.transferred.Load() && (late || p.isStalled(r, now))
-		if r.isBlocked(now) || transfersSlowly {
-			slow = append(slow, r.conn)
-		}
-	}
-	return slow
-}
-
-// isStalled reports whether the client of r has stopped uploading its large requests for longer
-// than p.StallGrace.
-func (p *Pool) isStalled(r *Reservation, now time.Time) bool {
-	if n := r.conn.largeBytes.Load(); n != r.received {
-		r.received, r.receivedAt = n, now
-	}
-	return p.StallGrace > 0 && now.Sub(r.receivedAt) > p.StallGrace
-}
-
-// isBlocked reports whether one write to the client of r has been blocked for longer than
-// stallGrace.
-func (r *Reservation) isBlocked(now time.Time) bool {
-	switch n := r.conn.writes.Load(); {
-	case r.conn.pendingWrite.since.Load() == 0:
-		r.blockedAt = time.Time{}
-	case r.blockedAt.IsZero() || n != r.writes:
-		r.writes, r.blockedAt = n, now
-	default:
-		return now.Sub(r.blockedAt) > stallGrace
-	}
-	return false
 }

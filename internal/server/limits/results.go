@@ -3,6 +3,7 @@ package limits
 import (
 	"cmp"
 	"context"
+	"math"
 	"sync"
 
 	"github.com/concord-kv/concord/internal/api/gate"
@@ -39,14 +40,19 @@ func (l *Limits) ReserveResult(ctx context.Context, from gate.Origin, bytes int6
 	if l.Results.max == 0 {
 		return func() {}, nil
 	}
-	m := l.memoryOf(from)
-	release, err = m.reserve(ctx, bytes, wait, "read fewer keys per request, for example with a limit, or raise --memory-limit")
-	// The JSON gateway needs the reserved memory until it has sent the HTTP response. So return a
-	// release function that does nothing; Pool.releaseConn frees the memory later.
-	if err == nil && m.gateway && m.conn != nil && l.open.contains(m.conn) {
-		return func() {}, nil
+	const next = "read fewer keys per request, for example with a limit, or raise --memory-limit"
+	return l.memoryOf(from).reserve(ctx, bytes, wait, next)
+}
+
+func (l *Limits) LargestResult(from gate.Origin) int64 {
+	return cmp.Or(l.Results.largest.Load(), l.Results.max, math.MaxInt64) / l.memoryOf(from).copies()
+}
+
+func (m clientMemory) copies() int64 {
+	if m.gateway {
+		return resultCopiesJSON
 	}
-	return release, err
+	return resultCopies
 }
 
 func (m clientMemory) ReserveEvents(ctx context.Context, bytes int64) (release func(), err error) {
@@ -60,10 +66,7 @@ func (m clientMemory) ReserveEvents(ctx context.Context, bytes int64) (release f
 // memory limit, it returns an error with the text "next", which tells the client what to do next.
 func (m clientMemory) reserve(ctx context.Context, bytes int64, wait bool, next string) (release func(), err error) {
 	p := m.limits.Results
-	size := bytes * resultCopies
-	if m.gateway {
-		size = bytes * resultCopiesJSON
-	}
+	size := bytes * m.copies()
 	if size > cmp.Or(p.largest.Load(), p.max) {
 		m.limits.limitReached("results", p.max)
 		return nil, kv.WithNextStep(

@@ -156,6 +156,7 @@ func (p *Router) serveREST(route *httpapi.Route, w http.ResponseWriter, r *http.
 	store := p.gate.RequestStore(ctx, httpOrigin(r))
 	defer store.Release()
 	request := httpapi.NewRequest(ctx, r, store, p.streams)
+	store.OnWait(request.PauseTimeout)
 	request.Name, request.Member = name, p.member
 	return route.Handle(w, request, func(err error) { p.Failed(r, err) })
 }

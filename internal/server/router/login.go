@@ -16,7 +16,7 @@ func (p *Router) authRoutes() []httpapi.Route {
 		Capabilities: p.gate.Config().Capabilities, CookieName: p.cookieName, Revoke: p.gate.Logout,
 		OIDC: p.gate.Config().OIDC, Exchange: p.gate.Exchange,
 		Admit: func(r *httpapi.Request) (func(bool), error) {
-			return p.limits.StartLogin(r.Context(), httpOrigin(r.Request), "") // the user is not known yet, so all count as one
+			return p.limits.StartLogin(r.Context(), httpOrigin(r.Request), "", "") // the user is not known yet, so all count as one
 		},
 		Login: func(r *httpapi.Request, user, password string) (string, error) {
 			token, _, err := p.gate.Login(r.Context(), httpOrigin(r.Request), user, password)

@@ -22,6 +22,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/sys/panics"
 	"github.com/concord-kv/concord/internal/text/strictjson"
+	"github.com/concord-kv/concord/kv"
 )
 
 type bodyKind int
@@ -91,6 +92,9 @@ func (b *messageBody) decode(m proto.Message, types extension.JSONTypes) error {
 		read = b.only
 	}
 	text, err := read()
+	if errors.Is(err, kv.ErrOverloaded) {
+		b.cancel(refusal{wire.ToStatus(err)})
+	}
 	if err != nil {
 		return err
 	}

@@ -277,6 +277,10 @@ var errUnknownRoute = &wiring.Refusal{
 func (g *Gateway) writeError(
 	ctx context.Context, mux *runtime.ServeMux, out runtime.Marshaler, w http.ResponseWriter, r *http.Request, err error,
 ) {
+	// grpc-gateway reports each error of a decoder as an invalid argument.
+	if refused, ok := errors.AsType[refusal](context.Cause(r.Context())); ok {
+		err = refused.error
+	}
 	md, _ := runtime.ServerMetadataFromContext(ctx)
 	reachedMethod := len(md.HeaderMD)+len(md.TrailerMD) > 0
 	s := status.Convert(err)

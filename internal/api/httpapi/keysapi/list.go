@@ -59,7 +59,7 @@ func (a *api) getOrList(w http.ResponseWriter, r *httpapi.Request) error {
 		return err
 	}
 	l.setRange()
-	out := &listWriter{w: w, list: &l}
+	out := &listWriter{w: w, request: r, list: &l}
 	switch {
 	case l.where != "" && len(l.delimiter) > 0:
 		err := kv.Errorf(kv.InvalidArgument, "the parameters \"where\" and \"delimiter\" cannot be combined")
@@ -155,8 +155,9 @@ func (l *list) levels(out *listWriter) error {
 // listWriter streams a list of keys as JSON. The HTTP status is sent with the first part of the
 // body, so a client can detect a later error only by the incomplete JSON.
 type listWriter struct {
-	w    http.ResponseWriter
-	list *list
+	w       http.ResponseWriter
+	request *httpapi.Request
+	list    *list
 
 	buf   []byte
 	items int64
@@ -231,6 +232,7 @@ func (o *listWriter) send(part []byte) {
 		o.w.Header()["Content-Type"] = jsonType
 		o.w.Header()["Cache-Control"] = []string{"no-store"}
 	}
+	defer o.request.PauseTimeout()()
 	_, err := o.w.Write(part)
 	o.failed = err != nil
 }

@@ -42,11 +42,16 @@ func (a *api) patch(w http.ResponseWriter, r *httpapi.Request) error {
 	if err != nil {
 		return err
 	}
-	res, err := conditions.update(w, r, kv.Range{Key: key}, op, func(attempt *kv.Op, k *kv.KeyValue, now kv.Time) error {
+	merge := func(attempt *kv.Op, k *kv.KeyValue, now kv.Time) error {
 		if err := r.Store.Reserve(mergeMemory(k, change)); err != nil {
 			return err
 		}
 		return merged(attempt, &r.Params, k, now, change)
+	}
+	var res kv.TxnResult
+	err = r.Store.Collect(func() (err error) {
+		res, err = conditions.update(w, r, kv.Range{Key: key}, op, merge)
+		return err
 	})
 	if err == nil {
 		writeRevision(w, a.createdAt(key, res.Revision), res.Revision)

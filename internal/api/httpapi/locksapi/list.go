@@ -39,13 +39,13 @@ func get(w http.ResponseWriter, r *httpapi.Request, _ *wire.None) error {
 	if stream {
 		return r.StreamView(w, httpapi.View{Prefix: r.Name + "/", Read: read})
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), httpapi.CallTimeout)
-	defer cancel()
-	text, err := read(ctx)
-	if err == nil {
-		httpapi.WriteJSONText(w, http.StatusOK, text)
-	}
-	return err
+	return r.Collect(r.Context(), func(ctx context.Context) error {
+		text, err := read(ctx)
+		if err == nil {
+			httpapi.WriteJSONText(w, http.StatusOK, text)
+		}
+		return err
+	})
 }
 
 func clients(ctx context.Context, s httpapi.Store, prefix string, selected func(*coord.LockInfo) bool) (wire.Locks, error) {

@@ -68,11 +68,26 @@ func (w *idleWorkers) claim(r *httpapi.Request, _ *wire.None) (out wire.Claim, _
 	if err != nil {
 		return out, httpapi.Lost(err)
 	}
-	lease, err := r.Store.KeepAlive(ctx, worker.Lease)
 	if j == nil {
+		_, err := r.Store.KeepAlive(ctx, worker.Lease)
 		return out, httpapi.Lost(err)
 	}
-	if err = cmp.Or(err, r.Store.Reserve(jsonCopies*int64(len(j.Data)))); err != nil {
+	var lease kv.LeaseResult
+	// The job is claimed, so the response waits for its memory even beyond the time of the request.
+	err = r.Collect(context.WithoutCancel(ctx), func(ctx context.Context) (err error) {
+		if j == nil {
+			if j, err = worker.Job(ctx, r.Name, opts...); err != nil {
+				return err
+			}
+		}
+		if err := r.Store.Reserve(jsonCopies * int64(len(j.Data))); err != nil {
+			j = nil // its data must not stay in memory during the wait
+			return err
+		}
+		lease, err = r.Store.KeepAlive(ctx, worker.Lease)
+		return err
+	})
+	if err != nil {
 		return out, wire.WithOutcome(httpapi.Lost(err), wire.OutcomeUnknown)
 	}
 	key, token := j.Lock().Key(), j.Lock().Token()

@@ -115,13 +115,13 @@ func list(w http.ResponseWriter, r *httpapi.Request, _ *wire.None) error {
 	} else if stream {
 		return watchAll(w, r, q)
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), httpapi.CallTimeout)
-	defer cancel()
-	all, err := q.list(ctx, r.Store)
-	if err == nil {
-		respond(w, q.format, wire.EncodeServices(q.format, all, false), all...)
-	}
-	return err
+	return r.Collect(r.Context(), func(ctx context.Context) error {
+		all, err := q.list(ctx, r.Store)
+		if err == nil {
+			respond(w, q.format, wire.EncodeServices(q.format, all, false), all...)
+		}
+		return err
+	})
 }
 
 func (q *query) list(ctx context.Context, s httpapi.Store) ([]service.Service, error) {
@@ -147,15 +147,15 @@ func (a *api) get(w http.ResponseWriter, r *httpapi.Request, _ *wire.None) error
 	} else if stream {
 		return a.watch(w, r, name, q)
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), httpapi.CallTimeout)
-	defer cancel()
-	s, err := service.Lookup(ctx, httpapi.Collecting(r.Store, instanceText), name, q.level)
-	if err != nil {
-		return err
-	}
-	s = q.selected(s)
-	respond(w, q.format, wire.EncodeServices(q.format, []service.Service{s}, true), s)
-	return nil
+	return r.Collect(r.Context(), func(ctx context.Context) error {
+		s, err := service.Lookup(ctx, httpapi.Collecting(r.Store, instanceText), name, q.level)
+		if err != nil {
+			return err
+		}
+		s = q.selected(s)
+		respond(w, q.format, wire.EncodeServices(q.format, []service.Service{s}, true), s)
+		return nil
+	})
 }
 
 func respond(w http.ResponseWriter, format string, body []byte, services ...service.Service) {

@@ -1,0 +1,5 @@
+//go:build !linux
+
+package limits
+
+func socketTraffic(Conn) int64 { return 0 }

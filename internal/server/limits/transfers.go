@@ -1,0 +1,172 @@
+package limits
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+// While calls wait for the memory of a pool, the server closes connections that keep this memory
+// without using it. The speed of one connection proves nothing, because many clients can share a
+// link. The server therefore judges the throughput of the whole pool.
+const (
+	// The throughput of a pool is low if it has not moved minProgress bytes within stallGrace. The
+	// server then closes the slowest connection, once per stallGrace.
+	stallGrace  = 2 * time.Second
+	minProgress = 512 << 10
+	// stoppedGrace is how long a connection may move nothing while the throughput is low.
+	stoppedGrace = 5 * time.Second
+	// maxPause is how long a connection may move nothing at any throughput. It exceeds the pauses of
+	// TCP on a congested link.
+	maxPause = time.Minute
+)
+
+// throughput measures the transfers of one pool.
+type throughput struct {
+	// completed is the size of the reservations that have ended by themselves since the last check.
+	completed atomic.Int64
+
+	// Owned by the caller of Pool.slowConns.
+	began     time.Time // of the current interval
+	moved     int64     // bytes in the current interval
+	transfers map[*Account]*transfer
+}
+
+// holding sums up the reservations of one connection in one pool.
+type holding struct {
+	size, added int64 // of all reservations, and of those that are new since the last check
+	oldest      time.Time
+	uploading   bool
+}
+
+// transfer is the progress of a connection that holds memory of a pool.
+type transfer struct {
+	uploaded, traffic int64 // the counters of the connection at the last check
+	// credit is how much more traffic counts as progress. Without this limit, small calls would
+	// hide a result on the same connection that the client never reads.
+	credit int64
+	moved  int64 // bytes in the current interval
+	// waitingSince is when the member began to wait for the client. It is zero while the member
+	// itself works on the calls.
+	waitingSince time.Time
+	movedAt      time.Time
+}
+
+// slowConns returns the connections to close, so that waiting calls receive memory. One goroutine
+// must call it several times per p.StallGrace.
+func (p *Pool) slowConns(now time.Time) (slow []*Account) {
+	t := &p.throughput
+	t.measure(p.holdings(), now)
+	if t.moved >= minProgress {
+		t.restart(now)
+	}
+	if now.Sub(t.began) < p.StallGrace {
+		return p.pausedFor(maxPause, now)
+	}
+	slow = p.pausedFor(stoppedGrace, now)
+	if len(slow) == 0 {
+		slow = p.slowest(now)
+	}
+	if len(slow) > 0 {
+		t.restart(now)
+	}
+	return slow
+}
+
+// delaysOthers reports whether a call of another connection than c waits for memory.
+func (p *Pool) delaysOthers(c *Account) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.waiters) > 1 || len(p.waiters) == 1 && p.waiters[c] == 0
+}
+
+// holdings returns the reservations by connection, and marks them as seen.
+func (p *Pool) holdings() map[*Account]holding {
+	all := map[*Account]holding{}
+	for _, r := range p.list() {
+		if r.conn == nil {
+			continue
+		}
+		h := all[r.conn]
+		h.size += r.size
+		if !r.seen {
+			r.seen = true
+			h.added += r.size
+		}
+		if h.oldest.IsZero() || r.since.Before(h.oldest) {
+			h.oldest = r.since
+		}
+		h.uploading = h.uploading || r.uploading.Load()
+		all[r.conn] = h
+	}
+	return all
+}
+
+func (t *throughput) measure(holdings map[*Account]holding, now time.Time) {
+	t.moved += t.completed.Swap(0)
+	current := make(map[*Account]*transfer, len(holdings))
+	for c, h := range holdings {
+		tr := t.transfers[c]
+		if tr == nil {
+			tr = &transfer{uploaded: c.largeBytes.Load(), traffic: c.traffic()}
+		}
+		t.moved += tr.update(c, h, now)
+		current[c] = tr
+	}
+	t.transfers = current
+}
+
+// update returns the progress since the last check, in bytes.
+func (tr *transfer) update(c *Account, h holding, now time.Time) (moved int64) {
+	uploaded, traffic := c.largeBytes.Load(), c.traffic()
+	tr.credit = min(tr.credit+h.added, h.size)
+	credited := min(max(traffic-tr.traffic, 0), tr.credit)
+	tr.credit -= credited
+	moved = max(uploaded-tr.uploaded, credited) // the traffic can include the upload
+	tr.uploaded, tr.traffic = uploaded, traffic
+	tr.moved += moved
+
+	// No call needs its memory for maxPause without a transfer, so such a call waits for another client.
+	waitsForClient := h.uploading || c.isSending() || now.Sub(h.oldest) > maxPause
+	if !waitsForClient {
+		tr.waitingSince = time.Time{}
+	} else if tr.waitingSince.IsZero() {
+		tr.waitingSince, tr.movedAt = now, now
+	}
+	if moved > 0 {
+		tr.movedAt = now
+	}
+	return moved
+}
+
+func (t *throughput) restart(now time.Time) {
+	t.began, t.moved = now, 0
+	for _, tr := range t.transfers {
+		tr.moved = 0
+	}
+}
+
+func (tr *transfer) hasWaited(d time.Duration, now time.Time) bool {
+	return !tr.waitingSince.IsZero() && now.Sub(tr.waitingSince) >= d
+}
+
+// pausedFor returns the connections whose clients have moved nothing for the duration d.
+func (p *Pool) pausedFor(d time.Duration, now time.Time) (paused []*Account) {
+	for c, tr := range p.throughput.transfers {
+		if tr.hasWaited(d, now) && now.Sub(tr.movedAt) >= d && p.delaysOthers(c) {
+			paused = append(paused, c)
+		}
+	}
+	return paused
+}
+
+// slowest returns the slowest connection for which the member has waited a whole interval, if any.
+func (p *Pool) slowest(now time.Time) (slowest []*Account) {
+	var least int64
+	for c, tr := range p.throughput.transfers {
+		isSlower := slowest == nil || tr.moved < least
+		if isSlower && tr.hasWaited(p.StallGrace, now) && p.delaysOthers(c) {
+			slowest, least = []*Account{c}, tr.moved
+		}
+	}
+	return slowest
+}
