@@ -42,14 +42,21 @@ type request struct {
 	how   delivery
 }
 
-func TestCostlyClients(t *testing.T) {
+func TestCostlyClients(t *testing.T) { testCostlyClients(t, 0) }
+
+// The memory of a member must follow its limit, not the cores of its machine.
+func TestCostlyClientsOnManyCores(t *testing.T) { testCostlyClients(t, 64) }
+
+// testCostlyClients runs members with this value of GOMAXPROCS; 0 means that of the machine.
+func testCostlyClients(t *testing.T, cores int) {
 	need.That(t, runtime.GOOS == "linux", "Linux")
-	if *program == "" {
-		*program = cluster.ConcordFor(t)
+	concord := *program
+	if concord == "" {
+		concord = cluster.ConcordFor(t)
 	}
 	for i, k := range kinds {
 		t.Run(k.name, func(t *testing.T) {
-			m := startMember(t)
+			m := startMember(t, concord, cores)
 			random := rand.New(rand.NewPCG(*seed, uint64(i)))
 			targets := slices.DeleteFunc(m.targets(), func(to target) bool { return to.isGRPC() != k.grpc })
 			m.sweep(random, k, targets)

@@ -39,6 +39,7 @@ var kinds = []kind{
 	{"elements in UTF-16", false, inUTF16(elements(1_000_000)), 12, []string{"POST /v1/txn"}},
 	{"nested JSON", false, nestedJSON, 600, []string{"PATCH /v1/keys/own/a", "POST /v3/kv/txn", "PUT /v1/cluster/schemas"}},
 	{"nested filter", false, nestedFilter, 60, []string{"GET /v1/keys"}},
+	{"passwords", false, text(`{"name":"nobody","password":"wrong"}`), 90, []string{"POST /v3/auth/authenticate"}},
 
 	{"medium message", true, padded(250 << 10), 300, []string{"/etcdserverpb.KV/Put", "/v3lockpb.Lock/Lock"}},
 	{"large message", true, padded(30 << 20), 24, []string{"/etcdserverpb.KV/Put", "/etcdserverpb.Lease/LeaseKeepAlive"}},

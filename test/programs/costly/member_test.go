@@ -43,11 +43,11 @@ func (m *member) must(err error) {
 	}
 }
 
-func startMember(t *testing.T) *member {
+func startMember(t *testing.T, concord string, cores int) *member {
 	dir := t.TempDir()
 	command := func(args ...string) *exec.Cmd {
-		cmd := exec.Command(*program, args...)
-		cmd.Env = []string{"HOME=" + dir, "CONCORD_PROFILE_DIR=" + dir}
+		cmd := exec.Command(concord, args...)
+		cmd.Env = []string{"HOME=" + dir, "CONCORD_PROFILE_DIR=" + dir, fmt.Sprint("GOMAXPROCS=", cores)}
 		return cmd
 	}
 	data := filepath.Join(dir, "data")

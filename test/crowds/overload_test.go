@@ -1,0 +1,179 @@
+package crowds
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+)
+
+const (
+	// callTimeout is the time after which a client of an overload gives up a call, and repeats it.
+	callTimeout = 2 * time.Second
+	// fewClients is enough clients to keep a member busy. Writes need moreCallers to fill their batches.
+	fewClients, moreCallers = 16, 64
+	leaseTTL   = 5 * time.Second
+)
+
+// TestOverload offers a member three times the calls that it can serve. The calls cost the member far
+// more than their clients, because both share the machine.
+func TestOverload(t *testing.T) {
+	all := products(t)
+	for _, load := range []struct {
+		prepare func(*server)
+		call    call
+	}{
+		{filled(1000, 1000), named("lists", lists("k/", 1e6)[0])},
+		{filled(20_000, 10), overGRPC("searches", pb.KV_Range_FullMethodName, &pb.RangeRequest{
+			Key: []byte("k/"), RangeEnd: []byte("k0"), Limit: 1, SortTarget: pb.RangeRequest_MOD, SortOrder: pb.RangeRequest_DESCEND,
+		}, new(pb.RangeResponse), 10)},
+		{filled(0, 0), named("writes", puts(4000)[0])},
+	} {
+		for _, p := range all {
+			t.Run(load.call.name+"/"+p.name, func(t *testing.T) {
+				s := p.start(t, 3, 0)
+				s.leadFirst()
+				load.prepare(s)
+				s.overload(load.call)
+			})
+		}
+	}
+}
+
+func named(name string, c call) call {
+	c.name = name
+	return c
+}
+
+func (s *server) status() *pb.StatusResponse {
+	status, err := pb.NewMaintenanceClient(s.admin.grpc()).Status(s.t.Context(), new(pb.StatusRequest))
+	s.must(err)
+	return status
+}
+
+// leadFirst makes the member that the clients use the leader.
+func (s *server) leadFirst() {
+	// Only the leader accepts the request, so it is sent to each member.
+	for i := 0; s.status().Leader != s.status().Header.MemberId; i++ {
+		if i == 100 {
+			s.t.Fatal("the first member does not become the leader")
+		}
+		conn := s.newClient(nil).connect(s.Members[i%len(s.Members)].ClientAddr)
+		_, _ = pb.NewMaintenanceClient(conn).MoveLeader(s.t.Context(), &pb.MoveLeaderRequest{TargetID: s.status().Header.MemberId})
+	}
+}
+
+func (s *server) overload(c call) {
+	usual, long := 2*time.Second, 3*callTimeout
+	if *full {
+		usual, long = 5*time.Second, 15*callTimeout
+	}
+	clients := make([]*client, fewClients)
+	for i := range clients {
+		clients[i] = s.newClient(nil)
+	}
+	term := s.status().RaftTerm
+	stopRenewing := s.renewLeases(clients)
+	before := offer(s.t.Context(), clients, c, fewClients, 0, usual)
+	best := max(before.rate, offer(s.t.Context(), clients, c, moreCallers, 0, usual).rate)
+	// Each of these callers sends at least one call per callTimeout.
+	callers := int(3 * best * callTimeout.Seconds())
+	during := offer(s.t.Context(), clients, c, callers, callTimeout, long)
+	after := offer(s.t.Context(), clients, c, fewClients, 0, usual)
+	lost := stopRenewing()
+
+	best = max(best, after.rate)
+	s.t.Logf("best %.0f/s; with %d callers %.0f/s (%.0f %%); median latency %v before, %v after; peak memory %d MiB",
+		best, callers, during.rate, 100*during.rate/best, before.median, after.median, s.checkMemory())
+	if now := s.status().RaftTerm; now != term {
+		s.fault("the term has changed from %d to %d", term, now)
+	}
+	lost.report(s)
+	// The throughput depends on the other load of the machine, so only a collapse fails the test.
+	if during.rate < best/4 {
+		s.fault("the throughput has fallen below a quarter")
+	}
+	if after.rate == 0 || after.median > 5*before.median {
+		s.fault("the latency has not returned to normal")
+	}
+}
+
+type throughput struct {
+	rate   float64 // successful calls per second
+	median time.Duration
+}
+
+// offer lets callers repeat a call without a pause, on the connections of the clients. The callers
+// start during warmUp, and the measurement lasts for the duration d after it.
+func offer(ctx context.Context, clients []*client, c call, callers int, warmUp, d time.Duration) throughput {
+	from := time.Now().Add(warmUp)
+	ctx, cancel := context.WithTimeout(ctx, warmUp+d)
+	defer cancel()
+	var running sync.WaitGroup
+	var mu sync.Mutex
+	var latencies []time.Duration
+	for i := range callers {
+		running.Go(func() {
+			time.Sleep(warmUp * time.Duration(i) / time.Duration(callers)) // or all would give up together
+			for ctx.Err() == nil {
+				began := time.Now()
+				attempt, cancel := context.WithTimeout(ctx, callTimeout)
+				err := c.send(attempt, clients[i%len(clients)])
+				cancel()
+				if err == nil && time.Now().After(from) {
+					mu.Lock()
+					latencies = append(latencies, time.Since(began))
+					mu.Unlock()
+				}
+			}
+		})
+	}
+	running.Wait()
+	if len(latencies) == 0 {
+		return throughput{}
+	}
+	slices.Sort(latencies)
+	return throughput{rate: float64(len(latencies)) / d.Seconds(), median: latencies[len(latencies)/2].Round(100 * time.Microsecond)}
+}
+
+// renewLeases gives each client a lease, and renews it on the connection that also carries its load.
+func (s *server) renewLeases(clients []*client) (stop func() *failures) {
+	var running sync.WaitGroup
+	var stopped atomic.Bool
+	lost := new(failures)
+	for _, c := range clients {
+		leases := pb.NewLeaseClient(c.grpc())
+		lease, err := leases.LeaseGrant(s.t.Context(), &pb.LeaseGrantRequest{TTL: int64(leaseTTL.Seconds())})
+		s.must(err)
+		stream, err := leases.LeaseKeepAlive(s.t.Context())
+		s.must(err)
+		running.Go(func() {
+			for range time.Tick(leaseTTL / 3) {
+				isLast := stopped.Load()
+				if err := renew(stream, lease.ID); err != nil || isLast {
+					lost.add("renewal", err)
+					return
+				}
+			}
+		})
+	}
+	return func() *failures {
+		stopped.Store(true)
+		running.Wait()
+		return lost
+	}
+}
+
+func renew(stream pb.Lease_LeaseKeepAliveClient, id int64) error {
+	_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: id}) // Recv returns the cause of a failure
+	renewed, err := stream.Recv()
+	if err == nil && renewed.TTL <= 0 {
+		return fmt.Errorf("the lease %x has expired", id)
+	}
+	return err
+}
