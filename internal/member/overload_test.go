@@ -5,13 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/concord-kv/concord/internal/sys/workqueue"
 	"github.com/concord-kv/concord/kv"
 )
 
-func TestOnlyLongReadsAndWritesOfClientsWait(t *testing.T) {
+func TestOnlyLongReadsAndWritesOfClientsWait(t *testing.T) { synctest.Test(t, testClientQueues) }
+
+func testClientQueues(t *testing.T) {
 	n := openReady(t)
 	var fill kv.Txn
 	for i := range shortRead + 1 {

@@ -78,8 +78,10 @@ const patience = 3 * time.Minute
 func (w workload) run(t *testing.T, p product, calls []call) {
 	var shared *link
 	if w.rate > 0 {
-		t.Parallel() // such a workload mostly waits
 		shared = &link{rate: w.rate}
+	}
+	if mostlyWaits := w.rate > 0 && w.rate <= 4<<20; mostlyWaits {
+		t.Parallel()
 	}
 	s := p.start(t, 1, w.cores)
 	if w.prepare != nil {

@@ -18,7 +18,7 @@ const (
 	idleTimeout = 10 * time.Second
 	// queryGrace is how long a connection may wait for a query before it counts as idle. A query can
 	// be on its way after the handshake, and after the response to the previous one.
-	queryGrace = 500 * time.Millisecond
+	queryGrace = time.Second
 	// maxAcceptDelay is how long a new connection waits if none ends or becomes idle. It then
 	// replaces a busy one, so that clients that never pause cannot block all others.
 	maxAcceptDelay = 2 * time.Second
@@ -72,7 +72,7 @@ func (c *connections) tryAdd(conn net.Conn, latest time.Time) (wait time.Duratio
 		_ = idlest.Close()
 		delete(c.idleFrom, idlest)
 	}
-	c.idleFrom[conn] = time.Now().Add(queryGrace)
+	c.idleFrom[conn] = time.Now().Add(idleTimeout) // until its goroutine runs
 	return 0
 }
 
@@ -147,6 +147,7 @@ func (s *Server) serveConnection(ctx context.Context, conn net.Conn, client neti
 		}
 	}
 	length := make([]byte, 2)
+	s.conns.markBusy(conn, queryGrace)
 	for conn.SetDeadline(time.Now().Add(idleTimeout)) == nil {
 		if _, err := io.ReadFull(conn, length); err != nil {
 			return
