@@ -34,6 +34,67 @@ test('the login page, each view and each dialog name the cluster', async (t) => 
   await see(page, 'Healthy');
 });
 
+test('an open login page and an accepted certificate are no problem', async (t) => {
+  const cluster = await Cluster.init();
+  t.after(() => cluster.stop());
+  const concord = (command) => cluster.shell(`concord ${command} --profile "$HOME/n1"`);
+  const token = await eventually(() => concord('token create --role root'));
+  const page = await openPage(t, 'about:blank', { otherOrigins: [cluster.url, 'null'] });
+  await assert.rejects(page.goto(cluster.url), /ERR_CERT_AUTHORITY_INVALID/);
+  await page.locator('#details-button').click();
+  await page.locator('#proceed-link').click();
+  const field = page.getByLabel('Token', { exact: true });
+  await field.and(page.locator(':focus')).waitFor();
+  const requests = [];
+  page.on('request', (request) => request.url().includes('/v1/') && requests.push(request.url()));
+  await page.waitForTimeout(12_000); // only time can show that nothing polls
+  assert.deepEqual(requests, []);
+
+  await page.keyboard.type(token.trim());
+  await click(page, 'Log in');
+  for (const view of ['Keys', 'History', 'Services', 'Queues', 'Locks', 'Overview']) {
+    await visit(page, `#/${view.toLowerCase()}`);
+    await page.reload();
+    await eventually(async () => assert.equal(await page.title(), `prod · ${view} · Concord`));
+  }
+  await see(page.locator('.verdict'), 'Healthy');
+  assert.doesNotMatch(await concord('doctor --since 5m'), /refused/);
+  assert.match(await eventually(() => concord('doctor')), /^no problem found/m);
+});
+
+test('a finding is one line until a click, and an info appears only on request', async (t) => {
+  const cluster = await startCluster(t);
+  const page = await openPage(t, cluster.url);
+  const findings = [
+    { kind: 'refusals', severity: 'warning', headline: "the origin 'concord undo 1' is refused", evidence: 'seen at n1',
+      step: 'see the callers', command: 'concord top --callers' },
+    { kind: 'deletion', severity: 'info', problem: 'web has deleted 100 keys', next: 'undo it' },
+  ];
+  await page.route('**/cluster/diagnosis*', (route) => route.fulfill({ json: { findings } }));
+  await page.reload();
+  const list = page.locator('.findings');
+  await see(page.locator('.verdict'), 'Needs attention');
+  assert.match(await list.innerText(), /^warning\s+the origin 'concord undo 1' is refused\s+1 finding for information\s+Show$/);
+  await list.getByRole('button', { name: /warning/ }).click();
+  await see(list, 'seen at n1');
+  assert.deepEqual(await list.locator('code').allTextContents(), ['concord top --callers']);
+  await click(list, 'Show');
+  await see(list, 'web has deleted 100 keys');
+  findings.shift();
+  await see(page.locator('.verdict'), 'Healthy');
+});
+
+test('an undo that deletes keys says so', async (t) => {
+  const cluster = await startCluster(t);
+  const { revision } = await cluster.put('a', '1');
+  const page = await openPage(t, `${cluster.url}/ui/#/history`);
+  await click(page, `Undo revision ${revision}`);
+  await see(dialog(page), 'will be deleted');
+  await see(dialog(page).locator('button.danger'), 'Delete 1 key');
+  await confirm(page, 'Delete 1 key');
+  await see(page, 'Deleted 1 key');
+});
+
 test('failing services and dead letters are on the first screen', async (t) => {
   const cluster = await startCluster(t);
   await cluster.enableAuth();

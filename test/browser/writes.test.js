@@ -30,7 +30,7 @@ test('no dialog changes a key that has the same revision in a new cluster', asyn
   const dialogs = {
     'Replace value': ['keys?key=p/a', 'Upload', 'file'], 'Delete key': ['keys?key=p/a', 'Delete'],
     'Import keys': ['keys', 'Import', '{"key":"p/a","value":"file"}'], 'Delete keys': ['keys?prefix=p/', 'Delete prefix'],
-    'Restore 1 key': ['history', `Undo revision ${revision}`],
+    'Delete 1 key': ['history', `Undo revision ${revision}`],
   };
   const pages = [];
   for (const [verb, [address, button, file]] of Object.entries(dialogs)) {

@@ -27,7 +27,8 @@ interface Reader { kind: string; name: string; access: Permission['access']; rol
 
 interface Status {
   cluster_id: string; asked: string; leader: string; term: number;
-  health: { summary: string; next: string; notes: string[]; voters: number; voters_up: number; survives: number; unknown?: boolean; serving: boolean };
+  health: { summary: string; next: string; notes: string[]; info_notes?: number;
+    voters: number; voters_up: number; survives: number; unknown?: boolean; serving: boolean };
   alarms: Alarm[];
   members: Member[];
   zones?: { summary: string; list: { name: string; critical: boolean }[] };

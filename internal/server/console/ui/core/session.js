@@ -48,9 +48,13 @@ export function verdict({ health, alarms }, outage) {
   if (outage) return { tone: 'bad', word: 'Unknown' };
   if (!health.serving) return { tone: 'bad', word: 'Unavailable' };
   if (health.unknown) return { tone: 'warn', word: 'Unknown' };
-  const flawed = health.voters_up < health.voters || health.notes.length > 0 || alarms.length > 0;
+  const hasWarnings = health.notes.length > (health.info_notes ?? 0);
+  const flawed = health.voters_up < health.voters || hasWarnings || alarms.length > 0;
   return flawed ? { tone: 'warn', word: 'Needs attention' } : { tone: 'good', word: 'Healthy' };
 }
+
+/** Tells the tabs that wait for a login about one. A channel does not receive its own messages. */
+const [logins, loginSender] = [new BroadcastChannel('concord-login'), new BroadcastChannel('concord-login')];
 
 const circumstances = () => JSON.stringify([self.value, status.value?.cluster_id, consistency(), !outage.value, loginNeeded.value]);
 
@@ -94,9 +98,11 @@ export async function refreshCluster() {
   try {
     const signal = AbortSignal.timeout(timeoutMillis);
     if (!loginPage.value || loginNeeded.value || outage.value) await readLoginPage(signal);
-    const [caller, cluster, known] = await Promise.all([
-      get('auth/self', {}, signal), get('cluster/status', {}, signal), identity.value ?? readIdentity(signal),
-      certificate.value ?? readCertificate(signal).catch(() => {}),
+    if (certificate.value === undefined) await readCertificate(signal).catch(() => {});
+    // Ask this route first. Without a login, refusals of the others would count as a problem.
+    const caller = await get('auth/self', {}, signal);
+    const [cluster, known] = await Promise.all([
+      get('cluster/status', {}, signal), identity.value ?? readIdentity(signal),
       // An older member has no rules. After another error, the last rules remain.
       get('cluster/secret-keys', {}, signal).then(({ expression }) => markSecretKeys(expression), () => {}),
     ]);
@@ -107,6 +113,7 @@ export async function refreshCluster() {
     if (JSON.stringify(caller) !== JSON.stringify(self.value)) self.set(caller);
     status.set(cluster);
     outage.set(undefined);
+    if (!before || loginNeeded.value) loginSender.postMessage('');
     if (loginNeeded.value) loginNeeded.set(false); // also after a login in another tab
   } catch (error) {
     outage.set(statusOf(error) === 401 ? undefined : error);
@@ -114,12 +121,21 @@ export async function refreshCluster() {
   if (before && before !== circumstances()) epoch.set(epoch.value + 1);
 }
 
-/** Polls the status as long as the page is open. These requests also renew a login token. */
+/** Waits for a login in this or another tab, or until the user returns to this one. */
+function untilLoginIsLikely() {
+  const listeners = new AbortController();
+  return new Promise((resolve) => {
+    logins.addEventListener('message', resolve, listeners);
+    document.addEventListener('visibilitychange', resolve, listeners);
+  }).then(() => listeners.abort());
+}
+
+/** Polls the status while the user is logged in. These requests also renew a login token. */
 export async function followCluster() {
   for (;;) {
     await refreshCluster();
     await sleep(pollMillis);
-    for (let i = 0; i < 4 && loginNeeded.value; i++) await sleep(pollMillis); // less often until a login
+    if (loginNeeded.value && !outage.value) await untilLoginIsLikely();
     await untilVisible();
   }
 }

@@ -1,4 +1,4 @@
-import { html, useState } from '../lib/preact.js';
+import { html, useLayoutEffect, useRef, useState } from '../lib/preact.js';
 import { useAction } from '../core/query.js';
 import { certificate, logIn, loginPage } from '../core/session.js';
 import { ssoProblem, startSSO } from '../core/sso.js';
@@ -23,6 +23,8 @@ function LoginForm({ onClose, keepsPage }) {
   const [user, setUser] = useState('');
   const [secret, setSecret] = useState('');
   const action = useAction('Log in');
+  const form = useRef(/** @type {HTMLFormElement | null} */ (null));
+  useLayoutEffect(() => form.current?.querySelector('input')?.focus(), []);
   /** @param {Event} event */
   function onSubmit(event) {
     event.preventDefault();
@@ -38,7 +40,7 @@ function LoginForm({ onClose, keepsPage }) {
   const choice = (name, token) => html`
     <button type="button" aria-pressed=${withToken === token} onClick=${() => { setWithToken(token); setSecret(''); }}>${name}</button>`;
   return html`
-    <form class="stack" onSubmit=${onSubmit}>
+    <form ref=${form} class="stack" onSubmit=${onSubmit}>
       ${keepsPage
         ? issuers.length > 0 && html`<a href="./" target="_blank">Log in with ${issuers.join(' or ')} in a new tab</a>`
         : issuers.map((name) => html`

@@ -28,9 +28,11 @@ const reasons = {
   unchecked: 'its service instance would have no health check; register the instance again',
 };
 
-/** @param {{change: KeyChange}} props */
-export const Kind = ({ change: { change, expired } }) =>
-  html`<${Badge} tone=${expired ? 'warn' : kinds[change][1]}>${expired ? 'expired' : kinds[change][0]}<//>`;
+/** @param {{change: KeyChange, planned?: boolean}} props A planned change has not been made. */
+export function Kind({ change: { change, expired }, planned }) {
+  const [word, tone] = expired ? ['expired', 'warn'] : kinds[change];
+  return html`<${Badge} tone=${tone}>${planned ? `will be ${word}` : word}<//>`;
+}
 
 /** @param {{change: KeyChange}} props */
 export const Traits = ({ change }) =>
@@ -91,17 +93,17 @@ function RecordedDiff({ change, rev }) {
 }
 
 /**
- * @param {{change: KeyChange, rev?: number, expanded?: boolean, links?: boolean}} props With rev,
- *   the change has no values yet.
+ * @param {{change: KeyChange, rev?: number, expanded?: boolean, links?: boolean,
+ *   planned?: boolean}} props With rev, the change has no values yet.
  */
-export function Change({ change, rev, expanded = false, links }) {
+export function Change({ change, rev, expanded = false, links, planned }) {
   const [open, setOpen] = useState(expanded);
   const key = field(change, 'key');
   return html`
     <div class="change">
       <div class="change-head">
         <button type="button" class="disclosure" aria-expanded=${open} onClick=${() => setOpen(!open)}>
-          <${Icon} name="chevron" /><${Kind} change=${change} /><span class="mono">${show(key)}</span>
+          <${Icon} name="chevron" /><${Kind} change=${change} planned=${planned} /><span class="mono">${show(key)}</span>
         </button>
         <${ServiceEvent} change=${change} rev=${rev} /><${Traits} change=${change} />
         ${links && html`<a href=${link('keys', { key, tab: 'history' })} aria-label="Versions of ${show(key)}">Versions</a>`}
@@ -112,11 +114,11 @@ export function Change({ change, rev, expanded = false, links }) {
 
 /**
  * Lists changes that contain their values, and opens the first ones.
- * @param {{changes: KeyChange[], total?: number, links?: boolean}} props
+ * @param {{changes: KeyChange[], total?: number, links?: boolean, planned?: boolean}} props
  */
-export const ChangeList = ({ changes, total = changes.length, links }) => changes.length > 0 && html`
+export const ChangeList = ({ changes, total = changes.length, links, planned }) => changes.length > 0 && html`
   <div>
-    ${changes.map((change, i) => html`<${Change} key=${field(change, 'key')} change=${change} expanded=${i < 3} links=${links} />`)}
+    ${changes.map((change, i) => html`<${Change} key=${field(change, 'key')} expanded=${i < 3} ...${{ change, links, planned }} />`)}
     ${total > changes.length && html`<p class="muted">and ${count(total - changes.length, 'more key')}</p>`}
   </div>`;
 

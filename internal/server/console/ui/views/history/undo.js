@@ -11,6 +11,20 @@ import { ChangeList, Gaps, LoadedHistory, Omitted } from './changes.js';
 import { selectionOf } from './data.js';
 
 /**
+ * Names the effect of a plan. A long plan lists only its first changes.
+ * @param {UndoPlan | undefined} plan
+ */
+function effectOf(plan) {
+  const { changes = [], keys = 0 } = plan ?? {};
+  const deleted = changes.filter(({ change }) => change === 'delete').length;
+  const [all, others] = [count(keys, 'key'), count(keys - deleted, 'key')];
+  if (changes.length < keys) return { verb: `Change or delete ${all}`, done: `Changed or deleted ${all}`, danger: true };
+  if (deleted === 0) return { verb: `Restore ${all}`, done: `Restored ${all}`, danger: false };
+  if (deleted === keys) return { verb: `Delete ${all}`, done: `Deleted ${all}`, danger: true };
+  return { verb: `Restore ${others}, delete ${deleted}`, done: `Restored ${others}, deleted ${deleted}`, danger: true };
+}
+
+/**
  * Reverts the change at a revision, or restores the state at rev, for the keys in scope. It makes
  * only the changes of its preview.
  * @param {{scope: Scope, revision?: number, rev?: number, onClose: () => void}} props
@@ -28,7 +42,7 @@ export function Undo({ scope, revision, rev, onClose }) {
     try {
       /** @type {UndoPlan} */
       const done = await call('POST', 'history/undo', { json: plan?.request });
-      toast(done.warning ?? `Restored ${count(done.keys, 'key')}${done.skipped_keys > 0 ? `, skipped ${done.skipped_keys}` : ''}`);
+      toast(done.warning ?? `${effectOf(done).done}${done.skipped_keys > 0 ? `, skipped ${done.skipped_keys}` : ''}`);
     } catch (error) {
       query.reload();
       const conflict = error instanceof ApiError && error.reason === 'UNDO_CONFLICT';
@@ -48,7 +62,7 @@ export function Undo({ scope, revision, rev, onClose }) {
       <${Notice} tone="info">The keys already have this state.<//>`}
     ${p.transactions > 1 && html`<${Notice} tone="warn">This needs ${p.transactions} transactions; clients can see a part of it.<//>`}
     ${p.cautions?.map((text) => html`<${Notice} tone="warn">${sentence(text)}<//>`)}
-    <${ChangeList} changes=${p.changes} total=${p.keys} />
+    <${ChangeList} changes=${p.changes} total=${p.keys} planned />
     ${p.skipped_keys > 0 && html`
       <div><p>${count(p.skipped_keys, 'key')} cannot be restored:</p><${Omitted} keys=${p.skipped} total=${p.skipped_keys} /></div>`}
     <${Gaps} gaps=${p.gaps} />
@@ -63,9 +77,9 @@ export function Undo({ scope, revision, rev, onClose }) {
   };
   return html`
     <${Confirm} title=${revision ? `Undo revision ${revision}` : `Restore revision ${rev}`}
-      verb="Restore ${count(plan?.keys ?? 0, 'key')}" wide
+      verb=${effectOf(plan).verb} danger=${effectOf(plan).danger} wide
       disabled=${!plan?.keys || Boolean(plan.refusal)} ...${{ run, onClose, equivalent }}>
-      <p>This restores ${keys} to the state <strong>${revision ? `before revision ${revision}` : `after revision ${rev}`}</strong>.
+      <p>This returns ${keys} to the state <strong>${revision ? `before revision ${revision}` : `after revision ${rev}`}</strong>.
         You can undo it again.</p>
       <${LoadedHistory} query=${query}>${preview}<//>
     <//>`;

@@ -1,4 +1,4 @@
-// One key, with tabs for its value, its history and its readers.
+// One key, with tabs for its value, its history and the callers that may read it.
 
 import { html, useState } from '../../lib/preact.js';
 import { get } from '../../core/api.js';
@@ -28,7 +28,7 @@ import { keysLink } from './links.js';
 import { Upload, Value } from './value.js';
 
 /** @param {{name: Bytes}} props */
-function Readers({ name }) {
+function Access({ name }) {
   const query = useQuery(async (signal) => (await get('auth/readers', { key: name }, signal)).readers, [name], { every: 5000 });
   /** @type {import('../../parts/layout.js').Column<Reader>[]} */
   const columns = [
@@ -93,11 +93,11 @@ export function KeyPane({ name, params: { rev, tab = 'value', edit, from, to } }
   const unsaved = useStore(drafts).has(name);
   const isText = Boolean(editable(entry?.value));
   const editing = !rev && (unsaved || (edit !== undefined && changes && isText));
-  const tabs = [['value', 'Value'], ['history', 'History'], ...managesAuth() ? [['access', 'Readers']] : []]
+  const tabs = [['value', 'Value'], ['history', 'History'], ...managesAuth() ? [['access', 'Access']] : []]
     .map(([id, label]) => ({ name: label, href: keysLink({ key: name, tab: id !== 'value' && id }), current: id === tab }));
   const content = () => {
     if (tab === 'history') return html`<${Versions} name=${name} picked=${{ from, to }} />`;
-    if (tab === 'access') return html`<${Readers} name=${name} />`;
+    if (tab === 'access') return html`<${Access} name=${name} />`;
     if (editing) return html`<${Problem} error=${query.error} /><${Editor} ...${{ name, entry, onSaved }} />`;
     return html`<${Loaded} query=${query}>
       ${() => (entry ? html`<${Value} ...${{ name, entry }} />` : html`<${Missing} name=${name} past=${rev} />`)}<//>`;

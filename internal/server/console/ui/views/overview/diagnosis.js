@@ -2,31 +2,93 @@
 
 import { html, useState } from '../../lib/preact.js';
 import { get } from '../../core/api.js';
-import { dateTime } from '../../core/format.js';
+import { count, dateTime, sentence } from '../../core/format.js';
 import { useQuery } from '../../core/query.js';
 import { readsTelemetry } from '../../core/rights.js';
+import { Command } from '../../parts/copy.js';
+import { Icon } from '../../parts/icon.js';
 import { Card, Table } from '../../parts/layout.js';
-import { Advice } from '../../parts/notices.js';
+import { Badge } from '../../parts/notices.js';
 
-/** @typedef {{kind: string, severity: string, problem: string, next: string}} Finding */
+/**
+ * A member of 0.6.0 sends none of the optional fields that follow symptom.
+ * @typedef {{kind: string, severity: string, subject: string, problem: string, next: string,
+ *   detail?: string, symptom?: boolean, cause?: string, headline?: string, evidence?: string,
+ *   step?: string, command?: string}} Finding
+ */
+/** @typedef {Finding & {symptoms: Finding[]}} Problem */
 /** @typedef {{time_ms: number, member: string, text: string, position: number}} ClusterEvent */
 
 const listed = 200;
 
+/** The kinds that the cards of the overview show. */
+const onCards = ['service', 'queue', 'quota'];
+
 /**
- * Returns the findings that neither the status nor the cards of the workloads show.
- * @param {Status | null | undefined} cluster
+ * Returns the problems with their symptoms, or undefined while the diagnosis is unknown.
+ * @returns {Problem[] | undefined}
  */
-export function useFindings(cluster) {
+export function useProblems() {
   const read = (/** @type {AbortSignal} */ signal) => (readsTelemetry() ? get('cluster/diagnosis', {}, signal) : Promise.resolve({}));
-  /** @type {Finding[]} */
-  const all = useQuery(read, [], { every: 5000 }).data?.findings ?? [];
-  const elsewhere = ['service', 'queue', 'quota', 'leader', 'no_majority', 'member_down', 'member_fault', 'member_failed', 'link'];
-  return all.filter(({ kind, problem }) => !elsewhere.includes(kind) && !cluster?.health.notes.some((note) => note.startsWith(problem)));
+  const { data, error } = useQuery(read, [], { every: 5000 });
+  if (error || !data?.findings) return undefined;
+  /** @type {Problem[]} */
+  const problems = [];
+  for (const finding of /** @type {Finding[]} */ (data.findings)) {
+    if (finding.symptom) problems.at(-1)?.symptoms.push(finding);
+    else problems.push({ ...finding, symptoms: [] });
+  }
+  return problems.filter(({ kind }) => !onCards.includes(kind));
 }
 
-/** @param {{findings: Finding[]}} props */
-export const Findings = ({ findings }) => findings.map(({ problem, next }) => html`<p><${Advice} text="${problem}; ${next}" /></p>`);
+/** @param {Finding} finding */
+export const needsAction = ({ severity }) => severity !== 'info';
+
+/** @type {Record<string, Tone | undefined>} */
+const tones = { critical: 'bad', warning: 'warn' };
+
+/** @param {string} [text] */
+const linesOf = (text) => (text ? text.split('\n') : []);
+
+/**
+ * Shows one line, and the rest after a click. The texts can quote a client, so only the field
+ * command appears as a command.
+ * @param {{problem: Problem}} props
+ */
+function ProblemLine({ problem: { severity, headline, problem, evidence, detail, step, next, command, symptoms } }) {
+  const [open, setOpen] = useState(false);
+  return html`
+    <li class="finding">
+      <button type="button" class="disclosure" aria-expanded=${open} onClick=${() => setOpen(!open)}>
+        <${Icon} name="chevron" /><${Badge} tone=${tones[severity]}>${severity}<//>
+        <span class="finding-text">${headline ?? problem}</span>
+      </button>
+      ${open && html`
+        <dl>
+          ${evidence && html`<dt>Evidence</dt>${linesOf(evidence).map((line) => html`<dd>${line}</dd>`)}`}
+          ${detail && html`<dt>Detail</dt><dd>${detail}</dd>`}
+          ${symptoms.length > 0 && html`<dt>Symptoms</dt>${symptoms.map((s) => html`<dd>${s.headline ?? s.problem}</dd>`)}`}
+          <dt>Next step</dt><dd>${sentence(step ?? next)}</dd>
+          ${linesOf(command).map((line) => html`<dd><${Command} line=${line} /></dd>`)}
+        </dl>`}
+    </li>`;
+}
+
+/** @param {{problems: Problem[]}} props */
+export function Problems({ problems }) {
+  const [withInfo, setWithInfo] = useState(false);
+  const infos = problems.filter((p) => !needsAction(p)).length;
+  const shown = withInfo ? problems : problems.filter(needsAction);
+  return problems.length > 0 && html`
+    <ul class="findings">
+      ${shown.map((p) => html`<${ProblemLine} key=${JSON.stringify([p.kind, p.subject, p.cause])} problem=${p} />`)}
+      ${infos > 0 && html`
+        <li class="muted small">
+          ${count(infos, 'finding')} for information${' '}
+          <button type="button" class="small" onClick=${() => setWithInfo(!withInfo)}>${withInfo ? 'Hide' : 'Show'}</button>
+        </li>`}
+    </ul>`;
+}
 
 /** @type {import('../../parts/layout.js').Column<ClusterEvent>[]} */
 const columns = [

@@ -11,7 +11,7 @@ import { Icon } from '../../parts/icon.js';
 import { Page } from '../../parts/layout.js';
 import { Advice, Notice } from '../../parts/notices.js';
 import { Charts } from './charts.js';
-import { Events, Findings, useFindings } from './diagnosis.js';
+import { Events, needsAction, Problems, useProblems } from './diagnosis.js';
 import { ClearAlarm, labelOf, Members } from './members.js';
 import { Quotas } from './quotas.js';
 import { headlineOf, useWorkloads, WorkloadCard } from './workloads.js';
@@ -22,24 +22,26 @@ function Verdict({ cluster, workloads }) {
   const error = useStore(outage);
   const own = verdict(cluster, error);
   const onlyWorkloads = own.tone === 'good' && failures !== '';
-  const findings = useFindings(cluster);
-  const other = failures || (findings.some(({ severity }) => severity !== 'info') && 'Needs attention');
+  const problems = useProblems();
+  const other = failures || (problems?.some(needsAction) && 'Needs attention');
   const otherTone = workloads.some((workload) => workload.outage) ? 'bad' : 'warn';
   const { tone, word } = own.tone === 'good' && other ? { tone: otherTone, word: other } : own;
   const { summary, next, notes, serving, voters, voters_up: up } = cluster.health;
-  // Each note has its own next step, which is more urgent than the advice to add voters.
-  const secondary = onlyWorkloads || (serving && up === voters && notes.length > 0);
+  // Findings and notes have their own next steps, which precede the advice to add voters.
+  const secondary = onlyWorkloads || (serving && problems?.some(needsAction)) || (serving && up === voters && notes.length > 0);
+  // The findings include the notes, except for the cautions in an outage.
+  const showsNotes = !problems || !serving;
   return html`
     <div class="verdict ${tone}" role="status">
       <span class="verdict-icon"><${Icon} name=${tone} /></span>
       <div>
         <h2>${word}</h2>
         <p>${error ? `Last status: ${summary}` : onlyWorkloads ? `The cluster itself works: ${summary}` : sentence(summary)}</p>
-        ${notes.map((note) => html`<p><${Advice} text=${note} /></p>`)}
-        <${Findings} findings=${findings} />
+        ${showsNotes && notes.map((note) => html`<p>${sentence(note)}</p>`)}
         ${next && !secondary && html`<p class="next"><strong>Next step</strong> <${Advice} text=${next} /></p>`}
       </div>
-    </div>`;
+    </div>
+    <${Problems} problems=${problems ?? []} />`;
 }
 
 /** @param {{name: string, value: Children, detail: Children}} props */
