@@ -2113,6 +2113,7 @@ components:
         summary: {type: string, description: 'For example: 3 of 3 voters, survives 1 failure.'}
         next: {type: string, description: The next step; may be empty.}
         notes: {type: array, items: {type: string}, description: Other problems.}
+        info_notes: {type: integer, description: How many of the notes need no action.}
         voters: {type: integer}
         voters_up: {type: integer}
         survives: {type: integer, description: The number of voters that may fail; -1 without a leader.}
@@ -3595,6 +3596,12 @@ components:
         symptom: {type: boolean, description: Its probable cause is the last finding before it that is no symptom.}
         key: {type: string, description: 'The prefix of a service, queue or quota.'}
         detail: {type: string, description: Evidence that can contain names and the text of a program; only for root.}
+        member: {type: string, description: The member that has the problem.}
+        cause: {type: string, description: 'A constant that refines the kind, such as failed_start.'}
+        evidence: {type: string, description: 'Further measurements, one per line.'}
+        command: {type: string, description: 'The shell commands for the end of the next step, one per line.'}
+        headline: {type: string, description: The problem without the evidence.}
+        step: {type: string, description: The next step without the commands.}
     ClusterEvent:
       type: object
       required: [time_ms, member, text]

@@ -11,6 +11,11 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/diagnosis"
+	"github.com/concord-kv/concord/internal/diagnosis/cause"
+	"github.com/concord-kv/concord/internal/diagnosis/kinds"
+	"github.com/concord-kv/concord/internal/diagnosis/released"
+	"github.com/concord-kv/concord/internal/diagnosis/sentence"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -33,6 +38,7 @@ func (c *Client) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (kv.Diagno
 	if err != nil {
 		return d, sinceVersion(err, "0.4.0")
 	}
+	d.Findings = released.Read(d.Findings)
 	own := clockFindings(date, sent, time.Now())
 	if d.Serving && len(d.Missing) == 0 { // otherwise a finding explains the silent endpoints
 		own = append(own, endpointFindings(views)...)
@@ -44,6 +50,7 @@ func (c *Client) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (kv.Diagno
 		d.Findings = insertFinding(d.Findings, f)
 	}
 	c.askAbsentMembers(ctx, d.Findings, best.status, views)
+	d.Findings = released.Write(d.Findings)
 	return d, nil
 }
 
@@ -51,7 +58,7 @@ func (c *Client) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (kv.Diagno
 // precedes refused clients, because it shows that the endpoint is at fault.
 func insertFinding(all []kv.Finding, own kv.Finding) []kv.Finding {
 	i := slices.IndexFunc(all, func(f kv.Finding) bool {
-		isEffect := f.Kind == "refusals" && own.Severity == kv.SeverityWarning
+		isEffect := f.Kind == kinds.Refusals && own.Severity == kv.SeverityWarning
 		isMinor := f.Ended != 0 || f.Severity == kv.SeverityInfo || isEffect
 		return isMinor && !f.Symptom
 	})
@@ -73,11 +80,8 @@ func clockFindings(date string, sent, received time.Time) []kv.Finding {
 	if err != nil || offset < tolerance {
 		return nil
 	}
-	return []kv.Finding{{
-		Kind: "caller_clock", Severity: kv.SeverityInfo,
-		Problem: fmt.Sprintf("the clock of the answering member is %s %s that of this client", kv.FormatDuration(offset), direction),
-		Next:    "synchronize the clocks of the members and of this machine with NTP",
-	}}
+	problem := fmt.Sprintf("the clock of the answering member is %s %s that of this client", kv.FormatDuration(offset), direction)
+	return []kv.Finding{kv.NewFinding(kinds.CallerClock, "", problem, "synchronize the clocks of the members and of this machine with NTP")}
 }
 
 // askAbsentMembers completes the findings about members that answer this client, but not the member
@@ -96,7 +100,7 @@ func (c *Client) askAbsentMembers(ctx context.Context, findings []kv.Finding, st
 			continue
 		}
 		own, _ := send(c.onlyAt(ctx, views[view].endpoint), c, &wire.GetDiagnosis, wire.None{}) // the status remains after an error
-		explainAbsence(&findings[i], m.Name, views[view].status, own.Findings)
+		explainAbsence(&findings[i], m.Name, views[view].status, released.Read(own.Findings))
 	}
 }
 
@@ -105,11 +109,11 @@ func (c *Client) askAbsentMembers(ctx context.Context, findings []kv.Finding, st
 func dropFailedStart(findings []kv.Finding, m wire.MemberStatus) {
 	for i := range findings {
 		f := &findings[i]
-		isFailedStart := f.Kind == "member_failed" && strings.Contains(f.Problem, "cannot start: ")
-		if isFailedStart && f.Subject == m.Name && f.Ended == 0 {
-			f.Kind = "member_down"
+		if f.Cause == cause.FailedStart && f.Member == m.Name && f.Ended == 0 {
+			f.Kind = kinds.MemberDown
+			f.Cause = cause.Isolated
 			f.Problem = m.Name + " does not respond to the other members"
-			f.Next = "check the link of " + m.Name
+			diagnosis.Advise(f, "check the link of "+m.Name)
 		}
 	}
 }
@@ -125,12 +129,14 @@ func explainOtherProcess(findings []kv.Finding, status wire.Status, v endpointVi
 	process, reason := "the process at "+v.endpoint.label(), startingReason(v.err)
 	switch {
 	case reason != "" && i < 0:
-		return []kv.Finding{kv.NewFinding("endpoint", v.endpoint.address, process+" is still starting: "+reason, "wait, or correct this cause")}
+		f := kv.NewFinding(kinds.Endpoint, v.endpoint.address, process+" is still starting: "+reason, "wait, or correct this cause")
+		f.Severity = kv.SeverityWarning
+		return []kv.Finding{f}
 	case reason != "":
 		reason, _, _ = strings.Cut(reason, "; ") // its advice does not know the state of the cluster
-		findings[i].Problem += "; " + process + " is still starting: " + reason
+		diagnosis.AddEvidence(&findings[i], "%s is still starting: %s", process, reason)
 	case i >= 0 && v.err == nil && v.status.Cluster != status.Cluster:
-		findings[i].Problem += "; " + process + " serves as another cluster"
+		diagnosis.AddEvidence(&findings[i], "%s serves as another cluster", process)
 	}
 	return nil
 }
@@ -139,58 +145,57 @@ func reportsAbsence(f kv.Finding, member string) bool {
 	if f.Ended != 0 || f.Symptom {
 		return false
 	}
-	kinds := []string{"member_down", "member_fault", "no_report", "unresponsive", "peer_port", "other_secret"}
-	isAboutMember := f.Subject == member && slices.Contains(kinds, f.Kind)
-	return isAboutMember || f.Kind == "no_majority"
+	isAboutMember := f.Member == member && kinds.Has(f.Kind, kinds.Silent)
+	return isAboutMember || f.Kind == kinds.NoMajority
 }
 
 // explainAbsence adds what an absent member says about itself: its status, and its own findings.
 func explainAbsence(f *kv.Finding, member string, status wire.Status, own []kv.Finding) {
-	lacksPeers := func(o kv.Finding) bool {
-		return o.Ended == 0 && strings.Contains(o.Problem, "was started without their addresses")
-	}
-	cause := slices.IndexFunc(own, func(o kv.Finding) bool {
-		subject, _, _ := strings.Cut(o.Subject, ":") // a file can follow the name
-		canIsolate := slices.Contains([]string{"address", "certificate_expired", "descriptors", "system_limit", "peer_port"}, o.Kind)
-		isCause := canIsolate || lacksPeers(o)
-		return isCause && subject == member && o.Ended == 0
+	reason := slices.IndexFunc(own, func(o kv.Finding) bool {
+		isolates := kinds.Has(o.Kind, kinds.Isolates) && f.Kind != kinds.NoMajority
+		return (isolates || o.Cause == cause.NoPeers) && o.Member == member && o.Ended == 0
 	})
 	var unreached []string
+	causes := []string{f.Cause}
 	for _, m := range status.Members {
 		if m.Error != "" && !m.Learner {
 			unreached = append(unreached, fmt.Sprintf("%s (%.200s)", m.Name, strings.ReplaceAll(m.Error, "\n", "; ")))
+			causes = append(causes, cause.OfConnection(m.Error, m.Name).Cause)
 		}
 	}
-	runs := "; " + member + " runs and answers this client"
+	runs := member + " runs and answers this client"
 	switch {
-	case f.Kind == "no_majority" && !slices.ContainsFunc(own, lacksPeers):
-		const links = "check the routes, firewalls and peer certificates between the members that run; "
-		f.Problem += runs
-		if len(unreached) > 0 && !strings.Contains(f.Next, links) { // one example keeps the message short
-			f.Problem += ", but cannot reach " + unreached[0]
-			f.Next = strings.Replace(f.Next, "otherwise ", links+"otherwise ", 1)
+	case reason >= 0:
+		diagnosis.AddEvidence(f, "%s: %s", runs, sentence.Problem(own[reason].Problem, own[reason].Evidence))
+		if own[reason].Kind != f.Kind {
+			diagnosis.Advise(f, own[reason].Next, own[reason].Command)
 		}
-	case cause >= 0:
-		f.Problem += runs + ": " + own[cause].Problem
-		if own[cause].Kind != f.Kind {
-			f.Next = own[cause].Next + "; otherwise " + f.Next
+	case f.Kind == kinds.NoMajority && len(unreached) > 0:
+		diagnosis.AddEvidence(f, "%s, but cannot reach %s", runs, unreached[0])
+		if f.Cause == cause.CutOff {
+			diagnosis.Advise(f, "check the routes, firewalls and peer certificates between the members that run")
 		}
-	case f.Kind == "member_down" && len(unreached) > 0:
-		f.Problem += runs + ", but cannot reach " + strings.Join(unreached, " or ")
-		f.Next = isolationAdvice(member, f.Problem)
+	case f.Kind == kinds.NoMajority:
+		diagnosis.AddEvidence(f, "%s", runs)
+	case f.Kind == kinds.MemberDown && len(unreached) > 0:
+		diagnosis.AddEvidence(f, "%s, but cannot reach %s", runs, strings.Join(unreached, " or "))
+		diagnosis.Advise(f, isolationAdvice(member, causes))
+	}
+	if f.Kind == kinds.MemberDown {
+		f.Cause = cause.Isolated
 	}
 }
 
-// isolationAdvice returns the advice for a running member. evidence has the errors of both sides.
-func isolationAdvice(member, evidence string) string {
+// isolationAdvice returns the advice for a running member. causes has those of both sides.
+func isolationAdvice(member string, causes []string) string {
 	network := "check the routes ('ip route get'), the firewall and the link of " + member + " to the other members; " +
 		"also check their firewalls, any tunnel or IPsec policy, and that no other machine has its address"
 	switch {
-	case strings.Contains(evidence, "certificate"), strings.Contains(evidence, "TLS"), strings.Contains(evidence, "another secret"):
+	case slices.Contains(causes, cause.Credentials):
 		return "compare the peer certificate, the peer CA file, the secret and the clock of " + member + " with those of the others; " +
 			"if they are right, check what answers at the peer addresses, and " + network
-	case strings.Contains(evidence, "lookup "):
+	case slices.Contains(causes, cause.Lookup):
 		return "correct the DNS record or the name server in the error; otherwise " + network
 	}
-	return network + ", unless the errors name another cause"
+	return network
 }

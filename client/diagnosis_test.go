@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/diagnosis/released"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -155,7 +156,7 @@ func TestDiagnosisKeepsWhatAnotherEndpointSays(t *testing.T) {
 }
 
 func TestMemberWithoutPeersKeepsItsCause(t *testing.T) {
-	own := kv.NewFinding("leader", "n3", "this member was started without their addresses", "add --peers")
+	own := released.Read([]kv.Finding{{Kind: "leader", Subject: "n3", Problem: "it was started without their addresses", Next: "add --peers"}})[0]
 	for _, kind := range []string{"member_down", "no_majority"} {
 		f := kv.NewFinding(kind, "n3", "silent", "start it")
 		explainAbsence(&f, "n3", wire.Status{}, []kv.Finding{own})

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/diagnosis"
+	"github.com/concord-kv/concord/internal/diagnosis/kinds"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -91,14 +93,15 @@ func endpointFindings(views []endpointView) (found []kv.Finding) {
 	}
 	working := views[i]
 	for _, v := range views {
-		f := kv.Finding{Kind: "endpoint", Subject: v.endpoint.address}
+		f := kv.NewFinding(kinds.Endpoint, v.endpoint.address, "", "")
 		switch label := v.endpoint.label(); {
 		case startingReason(v.err) != "": // see explainOtherProcess
 			continue
 		case v.err != nil:
 			reason := strings.TrimPrefix(v.err.Error(), noneReached+label+": ")
-			f.Problem = fmt.Sprintf("all members run, but this client cannot use the endpoint %s: %s", label, reason)
-			f.Problem += describeUnlisted(v.endpoint.target, working.status)
+			f.Problem = fmt.Sprintf("all members run, but this client cannot use the endpoint %s", label)
+			diagnosis.AddEvidence(&f, "%s", reason)
+			explainUnlisted(&f, v.endpoint.target, working.status)
 			f.Severity, f.Next = judgeEndpoint(v.err)
 		case v.status.Cluster != working.status.Cluster:
 			f.Severity = kv.SeverityWarning
@@ -116,21 +119,20 @@ func advertises(m wire.MemberStatus, addr string) bool {
 	return slices.ContainsFunc(m.ClientAddrs, func(listed string) bool { return listed == addr || strings.HasSuffix(listed, "//"+addr) })
 }
 
-// describeUnlisted returns the addresses of the voters if no member advertises addr, or else "".
-func describeUnlisted(addr string, s wire.Status) string {
+// explainUnlisted adds the addresses of the voters if no member advertises addr.
+func explainUnlisted(f *kv.Finding, addr string, s wire.Status) {
 	var voters []string
 	for _, m := range s.Members {
 		if advertises(m, addr) {
-			return ""
+			return
 		}
 		if !m.Learner && len(m.ClientAddrs) > 0 {
 			voters = append(voters, m.Name+" is at "+m.ClientAddrs[0])
 		}
 	}
-	if len(voters) == 0 {
-		return ""
+	if len(voters) > 0 {
+		diagnosis.AddEvidence(f, "no member advertises this address: %s", strings.Join(voters, ", "))
 	}
-	return "; no member advertises this address: " + strings.Join(voters, ", ")
 }
 
 // judgeEndpoint rates the error of one endpoint while another one works. A server that answers

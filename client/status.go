@@ -28,6 +28,7 @@ type ClusterStatus = wire.Status
 //   - Summary string: For example: 3 of 3 voters, survives 1 failure.
 //   - Next string: The next step; may be empty.
 //   - Notes []string: Other problems.
+//   - InfoNotes int: How many of the notes need no action.
 //   - Voters int
 //   - VotersUp int
 //   - Survives int: The number of voters that may fail; -1 without a leader.

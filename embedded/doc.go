@@ -45,8 +45,9 @@
 // systemd. [Run] resolves relative paths once, at its start.
 //
 // The setting memory-limit (default 75% of the available memory) applies to the whole process,
-// including the heap of the program. If OTEL_EXPORTER_OTLP_ENDPOINT is set, the member sends its
-// traces and metrics there.
+// including the heap of the program. Near this limit, the member forces up to two garbage
+// collections per second. If OTEL_EXPORTER_OTLP_ENDPOINT is set, the member sends its traces and
+// metrics there.
 //
 // Serve the pages of your program with your own [net/http.ServeMux]. Dependencies of this package
 // add /debug/vars, /debug/requests and /debug/events to the default mux. These pages need no token,

@@ -5,6 +5,9 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/concord-kv/concord/internal/diagnosis/kinds"
+	"github.com/concord-kv/concord/internal/diagnosis/sentence"
 )
 
 // Finding is a problem that a member has detected, as 'concord doctor' reports it. Times are in
@@ -26,54 +29,62 @@ type Finding struct {
 	// Detail is evidence that can name any key or user, or repeat the text of a program. Only root
 	// receives it, and only while the problem lasts.
 	Detail string `json:"detail,omitempty" doc:"Evidence that can contain names and the text of a program; only for root."`
+	// Member is the name of the member that has the problem, or empty.
+	Member string `json:"member,omitempty" doc:"The member that has the problem."`
+	// Cause tells findings of one kind apart, or is empty. A release can add causes.
+	Cause string `json:"cause,omitempty" doc:"A constant that refines the kind, such as failed_start."`
+	// Evidence and Command have one item per line. The commands carry out the last clause of Next.
+	Evidence string `json:"evidence,omitempty" doc:"Further measurements, one per line."`
+	Command  string `json:"command,omitempty" doc:"The shell commands for the end of the next step, one per line."`
+	// If Headline is set, Problem includes the evidence, and Next the commands. Headline and Step
+	// are the same texts without them. Members of 0.6.0 send neither.
+	Headline string `json:"headline,omitempty" doc:"The problem without the evidence."`
+	Step     string `json:"step,omitempty" doc:"The next step without the commands."`
 }
 
 // The values of [Finding.Severity].
 const (
-	SeverityCritical = "critical"
-	SeverityWarning  = "warning"
-	SeverityInfo     = "info"
+	SeverityCritical = kinds.Critical
+	SeverityWarning  = kinds.Warning
+	SeverityInfo     = kinds.Info
 )
 
-// findingKinds lists the kinds of problems that a diagnosis can report, the most severe first. The
-// words "critical", "warning" and "info" are separators: each gives the severity of the kinds
-// before it. Within one severity, a cause is listed before its effects.
-var findingKinds = strings.Fields(`
-	lost_writes data_mismatch cluster_conflict address_taken other_secret certificate_expired address no_majority member_failed damaged
-	disk_space disk_writes memory descriptors alarm peer_port unresponsive member_fault member_down crash pause link leader critical
-	panic restarts clock reload certificate system_limit cpu resolver client_port disk_latency slow_link
-	large_reads token_expired issuer join refusals throttled watch_lag
-	dns service queue configuration backups quota memory_low disk_low history gossip_port keys duplicate_name healed learner behind
-	no_report task exporter discovery elections slow_requests settings voters client_errors failed_requests abandoned_requests warning
-	lost_backups deletion expired_leases conflicts waiting cut_streams load
-	unused_address uncertified_address empty_start stranger copy versions token_expiring service_gone dns_port stray_requests
-	schema missing_keys backups_off zones info`)
-
-// rankOf returns the sort position of a [Finding.Kind]; the most severe kinds come first. A newer
-// member can report unknown kinds, which rank as warnings.
-func rankOf(kind string) int {
-	if i := slices.Index(findingKinds, kind); i >= 0 {
-		return i
-	}
-	return slices.Index(findingKinds, SeverityWarning)
-}
+func rankOf(kind string) int { return kinds.Of(kind).Rank }
 
 // NewFinding returns a finding with the severity of its kind.
 func NewFinding(kind, subject, problem, next string) Finding {
-	rest := findingKinds[rankOf(kind):]
-	i := slices.IndexFunc(rest, func(s string) bool { return s == SeverityCritical || s == SeverityWarning || s == SeverityInfo })
-	return Finding{Kind: kind, Severity: rest[i], Subject: subject, Problem: problem, Next: next}
+	f := Finding{Kind: kind, Severity: kinds.Of(kind).Severity, Subject: subject, Problem: problem, Next: next}
+	if kinds.Has(kind, kinds.OfMember) {
+		f.Member = subject
+	}
+	return f
 }
 
-// String returns the problem and the next step.
-func (f Finding) String() string { return strings.TrimSuffix(f.Problem+"; "+f.Next, "; ") }
+// String returns the problem with its evidence, and the next step with its commands, on one line.
+func (f Finding) String() string {
+	f = withSentences([]Finding{f})[0]
+	return strings.TrimSuffix(f.Problem+"; "+f.Next, "; ")
+}
+
+// withSentences includes the evidence in Problem, and the commands in Next.
+func withSentences(all []Finding) []Finding {
+	for i := range all {
+		f := &all[i]
+		if f.Headline == "" {
+			f.Headline, f.Step = f.Problem, f.Next
+			f.Problem = sentence.Problem(f.Headline, f.Evidence)
+			f.Next = sentence.Next(f.Step, f.Command)
+		}
+	}
+	return all
+}
 
 // MergeFindings combines the findings that have the same Kind and Subject into one, and sorts the
 // result with the most severe first. Of two findings of the same kind, the one that more members
-// have reported comes first.
+// have reported comes first. The errors of a client remain one finding for each [Finding.Cause].
 func MergeFindings(all []Finding) (merged []Finding) {
-	index, reports := map[[2]string]int{}, map[[2]string]int{}
-	id := func(f Finding) [2]string { return [2]string{f.Kind, f.Subject} }
+	index, reports := map[kinds.ID]int{}, map[kinds.ID]int{}
+	id := func(f Finding) kinds.ID { return kinds.IDOf(f.Kind, f.Subject, f.Cause) }
 	for _, f := range all {
 		reports[id(f)]++
 		if reports[id(f)] == 1 {
@@ -90,8 +101,9 @@ func MergeFindings(all []Finding) (merged []Finding) {
 	// Sort likely causes directly before their effects. For example, a member's crash is listed
 	// just before the finding that this member is down.
 	rank := func(f Finding) int {
-		for _, effect := range []string{"unresponsive", "member_fault", "member_down"} {
-			if (f.Kind == "crash" || f.Kind == "pause" || f.Kind == "slow_link") && reports[[2]string{effect, f.Subject}] > 0 {
+		isPassing := f.Kind == kinds.Crash || f.Kind == kinds.Pause || f.Kind == kinds.SlowLink
+		for _, effect := range []string{kinds.Unresponsive, kinds.MemberFault, kinds.MemberDown} {
+			if isPassing && reports[kinds.IDOf(effect, f.Subject, "")] > 0 {
 				return 2*rankOf(effect) - 1
 			}
 		}

@@ -1,59 +1,92 @@
 package kv
 
-import "strings"
+import (
+	"fmt"
+	"slices"
+	"strings"
 
-var damageWords = []string{"is damaged", "has lost acknowledged entries"}
+	"github.com/concord-kv/concord/internal/diagnosis/cause"
+	"github.com/concord-kv/concord/internal/diagnosis/sentence"
+	"github.com/concord-kv/concord/internal/text/quote"
+)
 
-// failureRemedies identifies the cause in [MemberOverview.Failure] by its words. The first matching
-// entry applies.
-var failureRemedies = []struct {
-	words  []string
-	remedy string
-}{
-	{[]string{"input/output error", "structure needs cleaning"}, diskRemedy},
-	{[]string{"read-only file system"}, "make the mount writable (its options, ReadWritePaths); after disk errors, first " + diskRemedy},
-	{[]string{"has locked its data directory", "data directory is in use"}, "stop the other process that uses the data directory"},
-	{[]string{"address already in use"}, "free the port ('ss -ltnp' shows its process) or correct the address"},
-	{[]string{"bind: permission denied"}, "use a port above 1023, or give the process the capability CAP_NET_BIND_SERVICE"},
-	{[]string{"permission denied"}, "correct the owner or the permissions, or the sandbox (ProtectHome, ReadWritePaths, SELinux)"},
-	{[]string{"other users can access"}, "correct the owner or the permissions"},
-	{[]string{"quota exceeded"}, "raise the disk quota"},
-	{[]string{"no space left"}, "free disk space outside the data directory"},
-	{[]string{"unsupported format version", "has data format", "supports at most level"}, "install the newest version that a member ran"},
-	{damageWords, "check the disk and that the right volume is mounted"},
-	{[]string{"its setting"}, "correct the setting or its file"},
-	{[]string{"operation not permitted"}, "remove what forbids this, such as an immutable file ('lsattr') or a filter of system calls"},
-	{[]string{"its command line"}, "correct its command line (doctor on its machine shows the argument)"},
-	{[]string{"stale file handle", "transport endpoint is not connected"}, "mount the volume of the data directory again"},
-	{[]string{"deleted, moved or replaced"}, "check the mounts ('findmnt'), put the data directory back if it still exists"},
-	{[]string{"no locks available"}, "enable locks on this file system, or move the whole data directory to a local disk"},
-	{[]string{"file too large"}, "raise the limit on the size of files (ulimit -f, LimitFSIZE)"},
+// step is advice, with the command for its last clause, if there is one.
+type step struct{ text, command string }
+
+func (s step) String() string { return sentence.Next(s.text, s.command) }
+
+// orRemove returns a remedy for an absent member, with its removal as the last resort.
+func orRemove(remedy string, m *MemberOverview) step {
+	return step{text: remedy + "; if the machine is gone for good, remove it", command: quote.Command("concord cluster remove", m.Label())}
 }
 
-const diskRemedy = "repair the disk or the file system of NAME (see the kernel's log)"
+// memoryAdvice follows the measurement, because the program that embeds a member can use its
+// memory.
+func (m *MemberOverview) memoryAdvice() step {
+	if m.Report.MemoryBytes < m.Report.MemoryUsed/4 {
+		return step{text: "the data is not the cause, so check the rest of the process, or raise the limit"}
+	}
+	return step{text: "give it more memory and raise its limit, or delete keys from the largest prefixes", command: "concord du"}
+}
 
 // restartAdvice returns the steps that make m run again. NAME stands for the member.
-func (m *MemberOverview) restartAdvice(hasMajority bool) string {
+func (m *MemberOverview) restartAdvice(hasMajority bool) step {
 	if m.Failure == "" {
-		return "start NAME again"
+		return step{text: "start NAME again"}
 	}
-	remedy := "remove this cause"
-	for _, r := range failureRemedies {
-		if containsAny(m.Failure, r.words) {
-			remedy = r.remedy
-			break
-		}
-	}
+	remedy, isDamaged := cause.RemedyFor(m.Failure)
 	next := remedy + ", and start NAME again"
-	switch isDamaged := containsAny(m.Failure, damageWords); {
+	switch {
 	case isDamaged && !hasMajority:
 		next += ", but keep the damaged data unless a majority serves"
 	case isDamaged && strings.Contains(m.Failure, "--rejoin"): // 'concord etcd' lacks this flag
 		next += "; if the damage remains, start it with --rejoin"
-	case remedy == diskRemedy && hasMajority:
-		next += "; " + removalAdvice(m)
+	case remedy == cause.DiskRemedy && hasMajority:
+		return orRemove(next, m)
 	case strings.Contains(m.Failure, "…"):
 		next += "; doctor on its machine, or its log, shows the hidden values"
 	}
-	return next
+	return step{text: next}
+}
+
+func repairAdvice(failed []*MemberOverview, hasMajority bool) step {
+	m := failed[0]
+	isCause := func(c Condition) bool {
+		return c.Name == "disk_writes" || c.Name == "disk_space" || c.Name == "memory" && !c.Minor
+	}
+	if m.Report != nil {
+		i := slices.IndexFunc(m.Report.Wrong, isCause)
+		if i >= 0 && m.Report.Wrong[i].Name == "memory" {
+			advice := m.memoryAdvice()
+			return step{text: m.Label() + ": " + advice.text, command: advice.command}
+		}
+		if i >= 0 {
+			return step{text: m.Label() + ": " + m.Report.Wrong[i].Next}
+		}
+	}
+	switch {
+	case m.startedEmpty():
+		return step{text: "check the volume of " + m.Label() + "; it joins as a new member, and copies the data"}
+	case m.Failure != "":
+		restart := m.restartAdvice(hasMajority)
+		return step{text: strings.ReplaceAll(restart.text, "NAME", m.Label()), command: restart.command}
+	case strings.Contains(m.Fault, "quarantined"):
+		return step{text: "keep the data directory of " + m.Label() + ", and see the finding about its data"}
+	case strings.Contains(m.Fault, "memory limit"):
+		return step{text: "give " + m.Label() + " more memory and raise its limit, or delete keys"}
+	case strings.Contains(m.Fault, "does not respond") && m.Up():
+		return step{text: "check whether the process of " + m.Label() + " is paused, and its link to the leader"}
+	case strings.Contains(m.Fault, "link"):
+		return step{text: "check the network interfaces, the bandwidth, the firewall and the MTU between the leader and " + m.Label()}
+	case m.Report != nil && strings.HasSuffix(m.Fault, " the leader"): // a member reports the faults of its disk itself
+		return step{text: "check the link of " + m.Label() + " for lost packets and congestion; it reports no fault of its disk"}
+	case m.Up():
+		return step{text: fmt.Sprintf("check the disk of %s, and that the other members can connect to %s", m.Label(), join(m.PeerAddrs, "or"))}
+	}
+	stopped := slices.DeleteFunc(slices.Clone(failed), (*MemberOverview).Up) // a member without enough memory may not start again
+	return orRemove(startAdvice(join(names(stopped), "and")), m)
+}
+
+func startAdvice(members string) string {
+	return "start " + members + " again; if that fails, run doctor on its machine as its user (root for the service), or read its log"
 }

@@ -6,9 +6,12 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/concord-kv/concord/internal/diagnosis/cause"
+	"github.com/concord-kv/concord/internal/diagnosis/kinds"
 )
 
-const linkAdvice = "check the firewall and the MTU between the peer addresses of these members"
+const linkAdvice = "check the firewall and the MTU between the peer addresses of these members, and their routes ('ip route get')"
 
 // maxClockOffset is how far the clocks of two members may differ before a problem is reported.
 // Clocks that use NTP differ far less. Certificate checks fail only at a far larger difference.
@@ -16,8 +19,15 @@ const maxClockOffset = 5 * time.Second
 
 type findings []Finding
 
-func (all *findings) add(kind, subject, next, format string, args ...any) {
+// add returns the new finding, which is valid until the next call.
+func (all *findings) add(kind, subject, next, format string, args ...any) *Finding {
 	*all = append(*all, NewFinding(kind, subject, fmt.Sprintf(format, args...), next))
+	return &(*all)[len(*all)-1]
+}
+
+func (f *Finding) advise(s step) {
+	f.Next = s.text
+	f.Command = s.command
 }
 
 func (all *findings) find(kind string) *Finding {
@@ -27,79 +37,110 @@ func (all *findings) find(kind string) *Finding {
 	return nil
 }
 
-// addEvidence adds the reason why m is unreachable to its finding of the given kind.
-func (all *findings) addEvidence(kind string, m *MemberOverview) {
-	for i := range *all {
-		if f := &(*all)[i]; f.Kind == kind && f.Subject == m.Label() {
-			f.Problem += m.evidence()
-			f.Next = cmp.Or(m.connectionFault().next, f.Next)
-		}
-	}
-}
-
 // Findings returns the problems in o, the worst first. [Overview.Health] describes the same
 // problems.
-func (o *Overview) Findings() []Finding {
+func (o *Overview) Findings() []Finding { return withSentences(o.findings()) }
+
+func (o *Overview) findings() []Finding {
 	all, h := o.details(), o.Health()
 	switch asked := o.label(o.Asked); {
 	case h.Unknown && o.Commits && o.Asked != o.Leader:
 		// The queried member did not get the leader's status, so the state of the other members is
 		// unknown. Report a connection problem, and not a lost majority.
-		all.add("link", asked, "ask another member; if it gets a report, check the link of "+asked+
+		all.add(kinds.Link, asked, "ask another member; if it gets a report, check the link of "+asked+
 			", and otherwise the open files and the load of the leader",
 			"%s gets no report from the leader %s, although it hears it", asked, o.label(o.Leader))
 		return MergeFindings(all)
 	case h.Up <= h.Voters/2 && !o.Commits:
-		next := h.Next
-		hearsOthers := slices.ContainsFunc(o.Members, func(m MemberOverview) bool {
-			hasReported := m.Report != nil || m.LostData || m.Failure != ""
-			return m.ID != o.Asked && hasReported
-		})
-		evidence, remedy := o.unreachableVoters()
-		if remedy != "" && all.find("cluster_conflict") == nil {
-			next = remedy + "; otherwise " + next
-		} else if !hearsOthers {
-			next = "if they run, check the link of " + asked + "; otherwise " + next
-		}
-		all.add("no_majority", "", next, "as seen from %s, %s%s", asked, h.Summary, evidence)
+		o.addLostMajority(&all, &h)
 		return MergeFindings(all)
 	case !h.Serving() || h.Unknown:
-		all.add("leader", "", h.Next, "%s", h.Summary)
+		all.add(kinds.Leader, "", h.Next, "%s", h.Summary)
 	}
 	for i := range o.Members {
 		m := &o.Members[i]
-		if m.Learner && !m.Up() && m.Failure == "" {
-			all.addEvidence("learner", m)
+		explained := slices.ContainsFunc(all, func(f Finding) bool {
+			return f.Subject == m.Label() && rankOf(f.Kind) < rankOf(kinds.MemberFault)
+		})
+		if !m.Learner && !m.votes() && !explained {
+			all.addAbsentVoter(m, h.Serving())
 		}
-		explained := slices.ContainsFunc(all, func(f Finding) bool { return f.Subject == m.Label() && rankOf(f.Kind) < rankOf("member_fault") })
-		if m.Learner || m.votes() || explained {
-			continue
-		}
-		kind, evidence := "member_down", m.evidence()
-		if m.Failure != "" || m.startedEmpty() {
-			kind, evidence = "member_failed", ""
-		} else if m.Up() && m.isStarting() {
-			kind = "member_fault"
-		} else if m.Up() {
-			kind, evidence = "member_fault", ""
-		}
-		next := repairAdvice([]*MemberOverview{m}, h.Serving())
-		if remedy := m.connectionFault().next; kind == "member_fault" && m.isStarting() {
-			next = remedy
-		} else if kind == "member_down" && remedy != "" {
-			next = remedy + "; " + removalAdvice(m)
-		} else if kind == "member_down" && !strings.Contains(m.requestError(), "refused") {
-			next = "check the machine and the link of " + m.Label() + ", and run doctor there; " + removalAdvice(m)
-		}
-		if kind == "member_down" && all.find("cluster_conflict") != nil {
-			next = conflictFirst
-		}
-		all.add(kind, m.Label(), next, "%s %s%s", m.Label(), silence(m), evidence)
 	}
 	if links := o.brokenLinks(false); len(links) > 0 {
-		all.add("link", "", linkAdvice, "%s", strings.Join(links, "; "))
+		all.add(kinds.Link, "", linkAdvice, "%s", strings.Join(links, "; "))
 	}
 	return MergeFindings(all)
+}
+
+func (o *Overview) addLostMajority(all *findings, h *Health) {
+	asked, hasConflict := o.label(o.Asked), all.find(kinds.ClusterConflict) != nil
+	hearsOthers := slices.ContainsFunc(o.Members, func(m MemberOverview) bool {
+		hasReported := m.Report != nil || m.LostData || m.Failure != ""
+		return m.ID != o.Asked && hasReported
+	})
+	evidence, remedy := o.unreachableVoters()
+	f := all.add(kinds.NoMajority, "", h.Next, "as seen from %s, %s", asked, h.Summary)
+	f.Evidence = evidence
+	switch {
+	case hasConflict:
+	case remedy != "":
+		f.Next = remedy + "; otherwise " + h.Next
+	case !hearsOthers:
+		f.Cause = cause.CutOff
+		f.Next = "if they run, check the link of " + asked + "; otherwise " + h.Next
+	}
+}
+
+func (all *findings) addAbsentVoter(m *MemberOverview, hasMajority bool) {
+	kind := kinds.MemberDown
+	if m.Failure != "" || m.startedEmpty() {
+		kind = kinds.MemberFailed
+	} else if m.Up() {
+		kind = kinds.MemberFault
+	}
+	hasConflict, fault := all.find(kinds.ClusterConflict) != nil, m.connectionFault()
+	f := all.add(kind, m.Label(), "", "%s %s", m.Label(), silence(m))
+	f.advise(repairAdvice([]*MemberOverview{m}, hasMajority))
+	switch {
+	case strings.HasPrefix(m.Failure, cause.FailedStartPrefix):
+		f.Cause = cause.FailedStart
+	case kind == kinds.MemberFault && m.isStarting():
+		m.explain(f)
+		f.advise(step{text: fault.Next})
+	case kind == kinds.MemberDown:
+		m.explain(f)
+		if hasConflict {
+			f.advise(step{text: conflictFirst})
+		} else if fault.Cause == cause.Refused { // the machine is there, so a removal does not apply
+			f.advise(step{text: startAdvice(m.Label())})
+		} else {
+			f.advise(orRemove(cmp.Or(fault.Next, "check the machine and the link of "+m.Label()+", and run doctor there"), m))
+		}
+	}
+}
+
+func (all *findings) addAbsentLearner(m *MemberOverview) {
+	f := all.add(kinds.Learner, m.Label(), "", "learner %s %s", m.Label(), silence(m))
+	f.advise(repairAdvice([]*MemberOverview{m}, false))
+	if m.Up() || m.Failure != "" {
+		return
+	}
+	m.explain(f)
+	if remedy := m.connectionFault().Next; remedy != "" {
+		f.advise(step{text: remedy})
+	}
+}
+
+func (all *findings) addFullMemory(m *MemberOverview) {
+	format := "the memory limit of %s is reached, so writes that add data are rejected"
+	if m.Learner {
+		format = "the memory limit of learner %s is reached, so it is not ready and gets no vote"
+	} else if m.isPaused() {
+		format = "the memory limit of %s is reached, so it does not work until it has room, and a spare can replace it"
+	}
+	f := all.add(kinds.Memory, m.Label(), "", format, m.Label())
+	f.Evidence = fmt.Sprintf("the data uses %d MiB, and the whole process %d MiB", m.Report.MemoryBytes>>20, m.Report.MemoryUsed>>20)
+	f.advise(m.memoryAdvice())
 }
 
 // details returns the problems of the cluster that the summary of [Overview.Health] does not
@@ -107,17 +148,17 @@ func (o *Overview) Findings() []Finding {
 func (o *Overview) details() findings {
 	all := slices.Concat(o.dataFindings(), o.keyFindings(), o.clockFindings())
 	if links := o.brokenLinks(true); len(links) > 0 {
-		all.add("learner", "", linkAdvice, "%s", strings.Join(links, "; "))
+		all.add(kinds.Learner, "", linkAdvice, "%s", strings.Join(links, "; "))
 	}
 	var running []*MemberOverview
 	for i := range o.Members {
 		m := &o.Members[i]
-		all = append(all, m.Findings()...)
+		all = append(all, m.findings()...)
 		if m.Report == nil {
 			continue
 		}
 		if i > 0 && o.Members[i-1].Name == m.Name && o.Members[i-1].Report != nil {
-			all.add("duplicate_name", m.Name, "restart one of them with another name", "two running members have the name %s", m.Name)
+			all.add(kinds.DuplicateName, m.Name, "restart one of them with another name", "two running members have the name %s", m.Name)
 		}
 		running = append(running, m)
 	}
@@ -125,35 +166,37 @@ func (o *Overview) details() findings {
 		for i, v := range versions {
 			versions[i] += " (" + strings.Join(users[v], ", ") + ")"
 		}
-		all.add("versions", "", "upgrade the older ones", "the members run versions %s", join(versions, "and"))
+		all.add(kinds.Versions, "", "upgrade the older ones", "the members run versions %s", join(versions, "and"))
 	}
 	// Drop the findings that call a member unreachable if that member is connected now. They are
 	// outdated.
 	return MergeFindings(slices.DeleteFunc(all, func(f Finding) bool {
 		hasReturned := func(m MemberOverview) bool { return m.Name == f.Subject && m.Connected }
-		return (f.Kind == "peer_port" || f.Kind == "unresponsive") && slices.ContainsFunc(o.Members, hasReturned)
+		return (f.Kind == kinds.PeerPort || f.Kind == kinds.Unresponsive) && slices.ContainsFunc(o.Members, hasReturned)
 	}))
 }
 
 // Findings returns the problems that need no comparison with other members.
-func (m *MemberOverview) Findings() []Finding {
+func (m *MemberOverview) Findings() []Finding { return withSentences(m.findings()) }
+
+func (m *MemberOverview) findings() []Finding {
 	var all findings
 	name, r := m.Label(), m.Report
 	switch {
 	case r == nil && strings.Contains(m.requestError(), "x509: certificate has expired"):
-		all.add("certificate_expired", name, "replace the peer certificate of "+name+" or its authority, unless a clock is wrong",
+		all.add(kinds.CertificateExpired, name, "replace the peer certificate of "+name+" or its authority, unless a clock is wrong",
 			"new connections to %s fail: %s", name, strings.ReplaceAll(m.Err, "\n", "; "))
 	case r == nil && strings.Contains(m.requestError(), "same peer TLS settings"):
-		all.add("other_secret", name, "use the same peer TLS settings on all members",
+		all.add(kinds.OtherSecret, name, "use the same peer TLS settings on all members",
 			"%s has its own peer certificate, but another member derives its certificate from the cluster secret", name)
 	case r == nil && m.Connected && m.Failure == "" && !(m.Learner && m.isStarting()):
-		const next = "check its load, its open files, its link for lost packets, and that its peer port accepts new connections"
-		all.add("no_report", name, cmp.Or(m.connectionFault().next, next),
-			"%s is connected but does not respond: %s", name, strings.ReplaceAll(m.Err, "\n", "; "))
+		next := "check the load and the open files of " + name + ", its link for lost packets, " +
+			"and that its peer port accepts new connections; if the address is wrong, correct --peer-advertise of " + name
+		m.explain(all.add(kinds.NoReport, name, cmp.Or(m.connectionFault().Next, next), "%s is connected but does not respond", name))
 	case r != nil && r.Copy != nil:
-		all.add("copy", name, "", "%s is %v", name, r.Copy)
+		all.add(kinds.Copy, name, "", "%s is %v", name, r.Copy)
 	case m.Learner && (r == nil || m.Unacknowledged):
-		all.add("learner", name, repairAdvice([]*MemberOverview{m}, false), "learner %s %s", name, silence(m))
+		all.addAbsentLearner(m)
 	}
 	if r == nil {
 		return all
@@ -161,26 +204,13 @@ func (m *MemberOverview) Findings() []Finding {
 	// Report a full disk, unless the member has sent its own "disk_space" condition. That condition
 	// is more precise, because DiskFull is also set if there are too many open files.
 	if r.DiskFull && !m.hasCondition("disk_space") {
-		all.add("disk_space", name, "free disk space", "the disk of %s is full, so it rejects puts", name)
+		all.add(kinds.DiskSpace, name, "free disk space", "the disk of %s is full, so it rejects puts", name)
 	}
 	if r.DiskStalled && !r.DiskFull {
-		all.add("disk_writes", name, "find the cause or replace the disk", "the disk of %s does not finish its writes", name)
+		all.add(kinds.DiskWrites, name, "find the cause or replace the disk", "the disk of %s does not finish its writes", name)
 	}
-	next := "give it more memory and raise its limit, or delete keys"
-	if r.MemoryBytes < r.MemoryUsed/4 {
-		next = fmt.Sprintf("the keys use only %d of %d MiB, so check the rest of the process, or raise the limit",
-			r.MemoryBytes>>20, r.MemoryUsed>>20)
-	}
-	paused := m.isPaused()
-	if paused {
-		next = "give it more memory and raise its limit, or delete keys; it returns by itself when the data fits"
-	}
-	if r.MemoryFull && m.Learner {
-		all.add("memory", name, next, "the memory limit of learner %s is reached, so it is not ready and gets no vote", name)
-	} else if paused {
-		all.add("memory", name, next, "the memory limit of %s is reached, so it does not work, and a spare can replace it", name)
-	} else if r.MemoryFull {
-		all.add("memory", name, next, "the memory limit of %s is reached, so writes that add data are rejected", name)
+	if r.MemoryFull {
+		all.addFullMemory(m)
 	}
 	for _, c := range r.Wrong {
 		subject := name
@@ -193,8 +223,8 @@ func (m *MemberOverview) Findings() []Finding {
 	}
 	// The leader decides whether a member keeps up. This finding only adds the measured lag.
 	const precision = 100 * time.Millisecond
-	if !paused && m.Unacknowledged && m.Behind > precision {
-		all.add("behind", name, "check its CPU, disk and link", "%s is %d entries (%v) behind the leader",
+	if !m.isPaused() && m.Unacknowledged && m.Behind > precision {
+		all.add(kinds.Behind, name, "check its CPU, disk and link", "%s is %d entries (%v) behind the leader",
 			name, m.Lag, m.Behind.Round(precision))
 	}
 	return append(all, r.Findings...)
@@ -202,6 +232,7 @@ func (m *MemberOverview) Findings() []Finding {
 
 func (o *Overview) dataFindings() (all findings) {
 	const rejoin = "start it with 'concord serve --rejoin', or with 'rejoin: true' in its settings file"
+	const clearAlarm = "concord alarm clear"
 	// Lost writes also cause a data mismatch between members. Do not report that mismatch as a
 	// second problem.
 	lostWrites := slices.ContainsFunc(o.Members, func(m MemberOverview) bool { return m.hasCondition("lost_writes") })
@@ -211,24 +242,24 @@ func (o *Overview) dataFindings() (all findings) {
 			subject = o.label(a.Member)
 		}
 		if a == (Alarm{Type: AlarmCorrupt}) {
-			all.add("alarm", fmt.Sprint(a.Type, " of ", subject), "start the voters that are down; if the alarm remains, restore a backup, "+
+			all.add(kinds.Alarm, fmt.Sprint(a.Type, " of ", subject), "start the voters that are down; if the alarm remains, restore a backup, "+
 				"or stop all members and run 'concord cluster recover' for the one whose data you trust",
 				"alarm %v was raised for %s: no majority of the voters has the same data", a.Type, subject)
 		} else if a.Type == AlarmNoSpace {
-			all.add("alarm", fmt.Sprint(a.Type, " of ", subject), "the data has reached the storage quota: raise the quota, "+
-				"or delete keys and compact the history; then clear the alarm with 'concord alarm clear'",
-				"alarm %v was raised for %s", a.Type, subject)
+			all.add(kinds.Alarm, fmt.Sprint(a.Type, " of ", subject), "the data has reached the storage quota: raise the quota, "+
+				"or delete keys and compact the history; then clear the alarm",
+				"alarm %v was raised for %s", a.Type, subject).Command = clearAlarm
 		} else if a.Type != AlarmDataMismatch {
-			all.add("alarm", fmt.Sprint(a.Type, " of ", subject), "remove the cause, then clear the alarm with 'concord alarm clear'",
-				"alarm %v was raised for %s", a.Type, subject)
+			all.add(kinds.Alarm, fmt.Sprint(a.Type, " of ", subject), "remove the cause, then clear the alarm",
+				"alarm %v was raised for %s", a.Type, subject).Command = clearAlarm
 		} else if !lostWrites {
-			all.add("data_mismatch", subject, "if another voter has returned to an old copy of its disk, only this member has the writes "+
+			all.add(kinds.DataMismatch, subject, "if another voter has returned to an old copy of its disk, only this member has the writes "+
 				"since then, so copy its data directory; then stop it and "+rejoin,
 				"%s is quarantined because its data differs from that of a majority", subject)
 		}
 	}
 	if a, b := o.differing(); a != nil && !lostWrites {
-		all.add("data_mismatch", "", "stop the member with the wrong data and "+rejoin,
+		all.add(kinds.DataMismatch, "", "stop the member with the wrong data and "+rejoin,
 			"the data of %s and %s differs after entry %d", a.Label(), b.Label(), a.Report.Applied)
 	}
 	return all
@@ -246,7 +277,7 @@ func (o *Overview) clockFindings() (all findings) {
 			direction = "behind"
 		}
 		if offset.Abs() > maxClockOffset {
-			all.add("clock", m.Label(), "synchronize the clocks with NTP", "the clock of %s is %s %s that of %s",
+			all.add(kinds.Clock, m.Label(), "synchronize the clocks with NTP", "the clock of %s is %s %s that of %s",
 				m.Label(), FormatDuration(offset.Abs().Round(time.Second)), direction, median.Label())
 		}
 	}

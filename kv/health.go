@@ -7,6 +7,9 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/concord-kv/concord/internal/diagnosis/kinds"
+	"github.com/concord-kv/concord/internal/text/quote"
 )
 
 // Health summarizes an [Overview] for operators.
@@ -16,6 +19,8 @@ type Health struct {
 	Summary, Next string
 	// Notes describes further problems.
 	Notes []string
+	// InfoNotes is the number of notes that need no action, such as that about different versions.
+	InfoNotes int
 	// Voters is the number of voters, Up the number of voters that are up.
 	Voters, Up int
 	// Survives is the number of voters that can still fail without an interruption of the
@@ -34,10 +39,13 @@ func (o *Overview) Health() Health {
 	h := Health{Survives: -1, Unknown: o.Unconfirmed}
 	details := o.details()
 	for _, f := range details {
+		if f.Severity == SeverityInfo {
+			h.InfoNotes++
+		}
 		switch f.Kind {
-		case "leader": // the summary describes it
-		case "address": // its advice becomes h.Next
-			h.Notes = append(h.Notes, f.Problem)
+		case kinds.Leader: // the summary describes it
+		case kinds.Address: // its advice becomes h.Next
+			h.Notes = append(h.Notes, quote.Text(f.Problem))
 		default:
 			h.Notes = append(h.Notes, f.String())
 		}
@@ -85,16 +93,18 @@ func (o *Overview) Health() Health {
 	default:
 		o.describeTolerance(&h, silent)
 	}
-	if i := slices.IndexFunc(details, func(f Finding) bool { return f.Kind == "peer_port" || f.Kind == "unresponsive" }); i >= 0 &&
+	if i := slices.IndexFunc(details, func(f Finding) bool { return f.Kind == kinds.PeerPort || f.Kind == kinds.Unresponsive }); i >= 0 &&
 		len(silent) > 0 && silent[0].Label() == details[i].Subject {
 		h.Next = details[i].Next // the silent member is running, so the advice of its finding applies instead
 	}
-	if moved := details.find("address"); moved != nil {
+	if moved := details.find(kinds.Address); moved != nil {
 		h.Next = moved.Next
 	}
-	if h.Serving() && len(silent) > 0 && details.find("cluster_conflict") != nil {
+	if h.Serving() && len(silent) > 0 && details.find(kinds.ClusterConflict) != nil {
 		h.Next = conflictFirst
 	}
+	h.Summary = quote.Text(h.Summary)
+	h.Next = quote.Text(h.Next)
 	return h
 }
 
@@ -114,7 +124,7 @@ func (o *Overview) describeTolerance(h *Health, failed []*MemberOverview) {
 	causes := o.brokenLinks(false)
 	switch {
 	case len(failed) > 0:
-		causes, h.Next = append([]string{absence(failed)}, causes...), repairAdvice(failed, true)
+		causes, h.Next = append([]string{absence(failed)}, causes...), repairAdvice(failed, true).String()
 	case len(causes) > 0:
 		h.Next = linkAdvice
 	case h.Voters < 3:
@@ -149,55 +159,20 @@ func majorityAdvice(silent []*MemberOverview, voters int) string {
 	running := slices.IndexFunc(silent, func(m *MemberOverview) bool { return m.Report != nil })
 	switch {
 	case running >= 0 && majorityIsLost:
-		return repairAdvice(silent[running:], false) + "; if the data of a majority is lost, " + recovery
+		return repairAdvice(silent[running:], false).String() + "; if the data of a majority is lost, " + recovery
 	case running >= 0 && silent[running].isPaused() && len(stopped) > 0: // no delete could commit
 		return "start " + join(names(stopped), "or") + " again, or give " + silent[running].Label() + " more memory and raise its limit"
 	case running >= 0:
-		return repairAdvice(silent[running:], false)
+		return repairAdvice(silent[running:], false).String()
 	case majorityIsLost:
 		return "check the mount and the setting data-dir of the members without data, and restart them; only if their data is gone, " +
 			recovery + "; both can lose acknowledged writes"
 	}
-	steps, affected := groupNames(mayReturn, func(m *MemberOverview) string { return m.restartAdvice(false) })
-	for i, step := range steps {
-		steps[i] = strings.ReplaceAll(step, "NAME", join(affected[step], "or"))
+	steps, affected := groupNames(mayReturn, func(m *MemberOverview) string { return m.restartAdvice(false).text })
+	for i, text := range steps {
+		steps[i] = strings.ReplaceAll(text, "NAME", join(affected[text], "or"))
 	}
 	return strings.Join(steps, "; or ") + "; if the data of a majority is lost, 'concord cluster recover' lists what can be restored"
-}
-
-func repairAdvice(failed []*MemberOverview, hasMajority bool) string {
-	m := failed[0]
-	isCause := func(c Condition) bool {
-		return c.Name == "disk_writes" || c.Name == "disk_space" || c.Name == "memory" && !c.Minor
-	}
-	if m.Report != nil {
-		if i := slices.IndexFunc(m.Report.Wrong, isCause); i >= 0 {
-			return m.Label() + ": " + m.Report.Wrong[i].Next
-		}
-	}
-	switch {
-	case m.startedEmpty():
-		return "check the volume of " + m.Label() + "; it joins as a new member, and copies the data"
-	case m.Failure != "":
-		return strings.ReplaceAll(m.restartAdvice(hasMajority), "NAME", m.Label())
-	case strings.Contains(m.Fault, "quarantined"):
-		return "keep the data directory of " + m.Label() + ", and see the finding about its data"
-	case strings.Contains(m.Fault, "memory limit"):
-		return "give " + m.Label() + " more memory and raise its limit, or delete keys"
-	case strings.Contains(m.Fault, "does not respond") && m.Up():
-		return "check whether the process of " + m.Label() + " is paused, and its link to the leader"
-	case strings.Contains(m.Fault, "link"):
-		return "check the network interfaces, the bandwidth, the firewall and the MTU between the leader and " + m.Label()
-	case m.Up():
-		return fmt.Sprintf("check the disk of %s, and that the other members can connect to %s", m.Label(), join(m.PeerAddrs, "or"))
-	}
-	stopped := slices.DeleteFunc(slices.Clone(failed), (*MemberOverview).Up) // a member without enough memory may not start again
-	return "start " + join(names(stopped), "and") + " again; if that fails, run doctor on its machine " +
-		"as its user (root for the service), or read its log; " + removalAdvice(m)
-}
-
-func removalAdvice(m *MemberOverview) string {
-	return "if the machine is gone for good, run 'concord cluster remove " + m.Label() + "'"
 }
 
 func (m *MemberOverview) hasCondition(name string) bool {

@@ -108,14 +108,14 @@ func TestHealth(t *testing.T) {
 	}{
 		{[]string{"n1", "n2", "n3"}, 1, "3 of 3 voters, survives 1 failure", "", 1, ""},
 		{[]string{"n1", "n2", "n3", "n4", "n5"}, 1, "5 of 5 voters, survives 2 failures", "", 2, ""},
-		{[]string{"n1", "n2", "n3!"}, 1, "2 of 3 voters, survives 0 failures: n3 has not responded for 2m5s", "start n3 again; if that fails, run doctor on its machine as its user (root for the service), or read its log; if the machine is gone for good, run 'concord cluster remove n3'", 0, ""},
-		{[]string{"n1", "n2", "n3~"}, 1, "3 of 3 voters, survives 1 failure", "", 1, "n3 is connected but does not respond: timeout; check its load, its open files, its link for lost packets, and that its peer port accepts new connections"},
+		{[]string{"n1", "n2", "n3!"}, 1, "2 of 3 voters, survives 0 failures: n3 has not responded for 2m5s", "start n3 again; if that fails, run doctor on its machine as its user (root for the service), or read its log; if the machine is gone for good, remove it: 'concord cluster remove n3'", 0, ""},
+		{[]string{"n1", "n2", "n3~"}, 1, "3 of 3 voters, survives 1 failure", "", 1, "n3 is connected but does not respond; timeout; check the load and the open files of n3, its link for lost packets, and that its peer port accepts new connections; if the address is wrong, correct --peer-advertise of n3"},
 		{[]string{"n1", "n2!", "n3!"}, 0, "no majority: 1 of 3 voters responds and 2 are needed: n2 has not responded for 2m5s and n3 has not responded for 2m5s", "start n2 or n3 again;", -1, replacedCaution},
 		{[]string{"n1", "n2!", "n3!"}, 1, "no majority: 1 of 3", "start n2 or n3 again;", -1, replacedCaution},
 		{[]string{"n1", "n2", "n3!"}, 0, "no leader: 2 of 3 voters respond, and an election is under way", "retry in a few seconds", -1, ""},
 		{[]string{"n1"}, 1, "1 of 1 voters, survives 0 failures", "with 2 more voters the cluster survives a failure", 0, ""},
 		{[]string{"n1", "n2"}, 1, "2 of 2 voters, survives 0 failures", "with 1 more voter", 0, ""},
-		{[]string{"n1", "n2?!", "n3", "n4"}, 1, "3 of 3 voters, survives 1 failure", "", 1, "learner n2 has not responded for 2m5s; start n2 again; if that fails, run doctor on its machine as its user (root for the service), or read its log; if the machine is gone for good, run 'concord cluster remove n2'"},
+		{[]string{"n1", "n2?!", "n3", "n4"}, 1, "3 of 3 voters, survives 1 failure", "", 1, "learner n2 has not responded for 2m5s; connection refused; start n2 again; if that fails, run doctor on its machine as its user (root for the service), or read its log; if the machine is gone for good, remove it: 'concord cluster remove n2'"},
 	} {
 		t.Run(strings.Join(c.members, " "), func(t *testing.T) {
 			o := overviewOf(c.members...)

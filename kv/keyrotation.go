@@ -3,6 +3,8 @@ package kv
 import (
 	"slices"
 	"strings"
+
+	"github.com/concord-kv/concord/internal/diagnosis/kinds"
 )
 
 // KeyRotation requests the next step of a key rotation. A rotation replaces the cluster secret, the
@@ -92,15 +94,16 @@ func (r *KeyReport) describe() string {
 // keyFindings reports members whose cryptographic keys differ, members that could not restart, and
 // an incomplete [KeyRotation].
 func (o *Overview) keyFindings() (all findings) {
-	var kinds []string
+	var sets []string
 	holders := map[string][]string{}
 	var pending, transition, twoAuthorities bool
 	for i := range o.Members {
 		m := &o.Members[i]
 		if m.OtherSecret {
-			all.add("other_secret", m.Label(),
+			all.add(kinds.OtherSecret, m.Label(),
 				"compare their settings cluster and secret-file; if one has missed a replacement of the keys, stop it, "+
-					"and run 'concord join' on its machine with a new token",
+					"and run 'concord join' on its machine with a new token; "+
+					"if 'concord init' has made it a second cluster, save its data and move its directory away before the join",
 				"%s and %s have different cluster secrets or cluster names", o.label(o.Asked), m.Label())
 		}
 		if m.Report == nil || m.Report.KeyIDs == nil {
@@ -108,31 +111,32 @@ func (o *Overview) keyFindings() (all findings) {
 		}
 		keys := m.Report.KeyIDs
 		if keys.Problem != "" {
-			all.add("keys", m.Label(), o.keyFileAdvice(), "%s cannot restart with its key files: %s", m.Label(), keys.Problem)
+			all.add(kinds.Keys, m.Label(), o.keyFileAdvice(), "%s cannot restart with its key files: %s", m.Label(), keys.Problem)
 		}
 		pending, transition = pending || keys.Pending && !keys.Transition, transition || keys.Transition
 		twoAuthorities = twoAuthorities || len(keys.Authorities) > 1
-		kind := keys.describe()
-		if !slices.Contains(kinds, kind) {
-			kinds = append(kinds, kind)
+		set := keys.describe()
+		if !slices.Contains(sets, set) {
+			sets = append(sets, set)
 		}
-		holders[kind] = append(holders[kind], m.Label())
+		holders[set] = append(holders[set], m.Label())
 	}
-	if len(kinds) > 1 {
-		for i, kind := range kinds {
-			kinds[i] = kind + " on " + join(holders[kind], "and")
+	if len(sets) > 1 {
+		for i, set := range sets {
+			sets[i] = set + " on " + join(holders[set], "and")
 		}
-		all.add("keys", "members", "", "the members differ in their keys: %s", strings.Join(kinds, "; "))
+		all.add(kinds.Keys, "members", "", "the members differ in their keys: %s", strings.Join(sets, "; ")).Member = ""
 	}
+	const rotate = "concord cluster rotate-keys"
 	switch {
 	case pending:
-		all.add("keys", "", "run 'concord cluster rotate-keys' to continue it", "the replacement of the keys is incomplete")
+		all.add(kinds.Keys, "", "continue it", "the replacement of the keys is incomplete").Command = rotate
 	case transition:
-		all.add("keys", "", "when all clients trust the new one, run 'concord cluster rotate-keys --finish'",
-			"the old certificate authority is still in use")
+		all.add(kinds.Keys, "", "when all clients trust the new one, finish the replacement",
+			"the old certificate authority is still in use").Command = rotate + " --finish"
 	case twoAuthorities: // no replacement is in progress, because a restore has interrupted it
-		all.add("keys", "", "complete it, or start a new one with 'concord cluster rotate-keys'",
-			"the members have several certificate authorities, so a replacement of the keys is incomplete")
+		all.add(kinds.Keys, "", "complete it, or start a new one",
+			"the members have several certificate authorities, so a replacement of the keys is incomplete").Command = rotate
 	}
 	return all
 }

@@ -5,54 +5,10 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/concord-kv/concord/internal/diagnosis/cause"
+	"github.com/concord-kv/concord/internal/text/quote"
 )
-
-// connectionFault is a reason why a request to a member has failed. [MemberOverview.Err] is a text
-// that can come from another version, so its words identify the reason.
-type connectionFault struct {
-	words []string
-	cause string
-	// next is empty if a stopped member or machine explains the fault. NAME stands for the member.
-	next string
-}
-
-// The first matching entry applies.
-var connectionFaults = []connectionFault{
-	{
-		words: []string{"does not use TLS between members", "does not use the peer protocol", "invalid handshake message"},
-		cause: "another program or protocol answers at its peer address",
-		next: "stop the other program on this port ('ss -ltnp'), and start NAME again; " +
-			"if NAME itself listens there, give it the secret or certificates of the others",
-	},
-	{
-		words: []string{"belongs to member", "belongs to cluster", "belongs to another", "belongs to a recovered"},
-		cause: "another member or cluster answers at its peer address",
-		next:  "start NAME with its own data directory, and with an address that no other process uses",
-	},
-	{
-		words: []string{"is no peer port"}, cause: "another TLS server answers at its peer address",
-		next: "let the peer address of NAME, and any port mapping or proxy for it, lead to its peer port",
-	},
-	{words: []string{"another secret"}, cause: "another secret or cluster name", next: "compare the settings cluster and secret-file of NAME"},
-	{
-		words: []string{"rejected the certificate of this member"}, cause: "it rejects the certificate of the member that asks",
-		next: "check the peer CA file and the clock of NAME, and the peer certificates of the others",
-	},
-	{words: []string{"x509: ", "certificate"}, cause: "a certificate is rejected", next: "check the peer certificate and the clock of NAME"},
-	{words: []string{"of the peer protocol"}, cause: "an incompatible version", next: "run the same version on NAME as on the others"},
-	{
-		words: []string{"lookup "}, cause: "its name does not resolve",
-		next: "check that NAME runs, its DNS record, and the resolver of the others",
-	},
-	{words: []string{"is starting"}, cause: "it is starting", next: "wait for NAME; if it takes long, check its disk and read its log"},
-	{words: []string{"refused"}, cause: "connection refused"},
-	{words: []string{"no route", "unreachable"}, cause: "no route"},
-	{words: []string{"no response", "timeout", "timed out"}, cause: "timeout"},
-	{
-		words: []string{"EOF", "connection reset"}, cause: "its peer address accepts connections and closes them",
-		next: "check that NAME runs, its open files, and whether a proxy or another program holds its port ('ss -ltnp')",
-	},
-}
 
 // noteSeparator precedes what a member has said about its own absence in [MemberOverview.Err].
 const noteSeparator = "; note: "
@@ -63,25 +19,14 @@ func (m *MemberOverview) requestError() string {
 	return text
 }
 
-func (m *MemberOverview) isStarting() bool { return strings.Contains(m.requestError(), "is starting") }
+func (m *MemberOverview) isStarting() bool { return m.connectionFault().Cause == cause.Starting }
 
-func containsAny(text string, parts []string) bool {
-	return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(text, part) })
-}
-
-// connectionFault returns why m has sent no report. The cause is never empty if m.Err is set.
-func (m *MemberOverview) connectionFault() connectionFault {
+// connectionFault returns why m has sent no report. Its text is never empty if m.Err is set.
+func (m *MemberOverview) connectionFault() cause.Fault {
 	if m.hasStrayLoopback() {
-		next := "restart " + m.Label() + " with a peer address of its network"
-		return connectionFault{cause: "it advertises a loopback address", next: next}
+		return cause.Fault{Text: "it advertises a loopback address", Next: "restart " + m.Label() + " with a peer address of its network"}
 	}
-	for _, fault := range connectionFaults {
-		if containsAny(m.requestError(), fault.words) {
-			fault.next = strings.ReplaceAll(fault.next, "NAME", m.Label())
-			return fault
-		}
-	}
-	return connectionFault{cause: strings.ReplaceAll(m.requestError(), "\n", "; ")}
+	return cause.OfConnection(m.requestError(), m.Label())
 }
 
 // hasStrayLoopback reports whether a member on another machine has an additional loopback address,
@@ -93,21 +38,19 @@ func (m *MemberOverview) hasStrayLoopback() bool {
 	return slices.ContainsFunc(lines, isMisdirected) && len(slices.DeleteFunc(lines, isLoopback)) > 0
 }
 
-// evidence returns the error of the request to m in parentheses, or "".
-func (m *MemberOverview) evidence() string {
-	if m.Err == "" {
-		return ""
+// explain gives f the error of the request to m as its evidence, and the cause in that error.
+func (m *MemberOverview) explain(f *Finding) {
+	fault := m.connectionFault()
+	f.Cause = fault.Cause
+	f.Evidence = strings.ReplaceAll(m.Err, "\n", "; ")
+	if fault.Next != "" && m.Err != "" {
+		f.Evidence = fault.Text + ": " + f.Evidence
 	}
-	text := strings.ReplaceAll(m.Err, "\n", "; ")
-	if fault := m.connectionFault(); fault.next != "" {
-		text = fault.cause + ": " + text
-	}
-	return " (" + text + ")"
 }
 
 // briefEvidence omits the addresses in m.Err, so that members with the same fault share one text.
 func (m *MemberOverview) briefEvidence() string {
-	text := m.connectionFault().cause
+	text := m.connectionFault().Text
 	if _, reason, ok := strings.Cut(m.requestError(), "x509: "); ok {
 		reason, _, _ = strings.Cut(reason, "\n")
 		text += fmt.Sprintf(": x509: %.150s", reason)
@@ -115,22 +58,19 @@ func (m *MemberOverview) briefEvidence() string {
 	return text + strings.TrimPrefix(m.Err, m.requestError())
 }
 
-// unreachableVoters returns why voters are unreachable, in parentheses. It also returns advice if
-// it would not help to start them.
+// unreachableVoters returns why voters are unreachable, one cause per line. It also returns advice
+// if it would not help to start them.
 func (o *Overview) unreachableVoters() (evidence, next string) {
 	var unreachable []*MemberOverview
 	for i := range o.Members {
 		if m := &o.Members[i]; !m.Learner && m.Err != "" && !m.LostData && m.Failure == "" {
 			unreachable = append(unreachable, m)
-			next = cmp.Or(next, m.connectionFault().next)
+			next = cmp.Or(next, m.connectionFault().Next)
 		}
 	}
 	causes, affected := groupNames(unreachable, (*MemberOverview).briefEvidence)
-	for i, cause := range causes {
-		causes[i] = join(affected[cause], "and") + ": " + cause
+	for i, text := range causes {
+		causes[i] = join(affected[text], "and") + ": " + quote.Text(text)
 	}
-	if len(causes) == 0 {
-		return "", ""
-	}
-	return " (" + strings.Join(causes, "; ") + ")", next
+	return strings.Join(causes, "\n"), next
 }

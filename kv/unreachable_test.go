@@ -40,9 +40,9 @@ func TestAdviceFollowsTheFault(t *testing.T) {
 
 func TestLostMajorityKeepsTheEvidence(t *testing.T) {
 	for err, want := range map[string]string{
-		"handshake: tls: x509: unknown authority\ndial tcp: timeout": "(n2 and n3: a certificate is rejected: x509: unknown authority)",
-		"dial tcp: connection refused; note: a certificate is gone":  "(n2 and n3: connection refused; note: a certificate is gone)",
-		"connection refused; note: x509: certificate has expired":    "(n2 and n3: connection refused; note: x509: certificate has expired)",
+		"handshake: tls: x509: unknown authority\ndial tcp: timeout": "; n2 and n3: a certificate is rejected: x509: unknown authority",
+		"dial tcp: connection refused; note: a certificate is gone":  "; n2 and n3: connection refused; note: a certificate is gone",
+		"connection refused; note: x509: certificate has expired":    "; n2 and n3: connection refused; note: x509: certificate has expired",
 	} {
 		o := overviewOf("n1", "n2!", "n3!")
 		o.Members[1].Err, o.Members[2].Err = err, err

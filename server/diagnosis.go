@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/api/workloads"
-	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/diagnosis"
+	"github.com/concord-kv/concord/internal/diagnosis/workloads"
 	"github.com/concord-kv/concord/internal/server/conn"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/kv"
@@ -24,7 +24,7 @@ func (s *Server) attach() {
 	if m.Wiring.Doctor != nil {
 		m.Wiring.Doctor.ObserveActivity(s.limits)
 		examiner := &workloads.Examiner{Leases: m.Store, Cluster: m.Cluster}
-		m.Wiring.Doctor.Attach(wiring.Examinations{
+		m.Wiring.Doctor.Attach(diagnosis.Examinations{
 			Own: s.findings, Cluster: wire.SettingFindings, Data: examiner.Examine,
 			Metrics: s.metrics.WriteText, Log: s.cfg.Logger, Refused: s.limits.Refused, ListenAddrs: s.listenAddrs,
 		})

@@ -22,7 +22,8 @@ import (
 	"github.com/concord-kv/concord/internal/api/etcdapi/lockpb"
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/api/grpcwrap"
-	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/diagnosis"
+	"github.com/concord-kv/concord/internal/diagnosis/kinds"
 	"github.com/concord-kv/concord/internal/server/conn"
 	"github.com/concord-kv/concord/internal/server/grpcwire"
 	"github.com/concord-kv/concord/internal/server/pages"
@@ -98,8 +99,8 @@ func (s *Server) refuseUnknownMethod(_ any, stream grpc.ServerStream) error {
 	service, method := path.Split(name)
 	service = strings.Trim(service, "/")
 	if service != extension.KVStream { // clients try it, and work without it
-		s.limits.Failed(etcdapi.ClientOf(stream.Context()), &wiring.Refusal{
-			Reason: "UNKNOWN_METHOD", Kind: wiring.StrayRequests,
+		s.limits.Failed(etcdapi.ClientOf(stream.Context()), &diagnosis.Refusal{
+			Reason: "UNKNOWN_METHOD", Kind: kinds.StrayRequests,
 			Cause: fmt.Sprintf("the member does not serve the gRPC method %.100q", name),
 			Next:  "if the program does not work, correct its address or its proxy; health checks use /grpc.health.v1.Health/Check",
 		})

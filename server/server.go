@@ -43,7 +43,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/authapi"
 	"github.com/concord-kv/concord/internal/api/oidc"
-	"github.com/concord-kv/concord/internal/api/workloads"
+	"github.com/concord-kv/concord/internal/diagnosis/workloads"
 	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/server/conn"
 	"github.com/concord-kv/concord/internal/server/grpcwire"

@@ -13,6 +13,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/daemon/process"
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/layout/revokedkey"
 	"github.com/concord-kv/concord/internal/member/keyhost"
@@ -62,7 +63,7 @@ func (f *authBootstrap) run(ctx context.Context) {
 		done, err := f.step(ctx)
 		if done {
 			if err != nil && ctx.Err() == nil {
-				f.log.Error("cannot add the token in --root-token-file", "file", f.file, "error", err)
+				f.log.Error(logged.RootTokenUnstored, "file", f.file, "error", err)
 			}
 			return
 		}
@@ -159,9 +160,9 @@ func (f *authBootstrap) addIfNew(ctx context.Context, id kv.TokenID) error {
 	case !errors.Is(err, kv.ErrInvalidAuthToken):
 		return err // nil if another member has just added the token
 	case revoked:
-		f.log.Warn("the token in --root-token-file was revoked and remains invalid; replace it, or remove the flag", "file", f.file, "token", id)
+		f.log.Warn(logged.RootTokenRevoked, "file", f.file, "token", id)
 	default:
-		f.log.Warn("the token in --root-token-file has expired or was revoked; replace it, or remove the flag", "file", f.file, "token", id)
+		f.log.Warn(logged.RootTokenExpired, "file", f.file, "token", id)
 	}
 	return nil
 }

@@ -17,7 +17,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/daemon/process"
-	"github.com/concord-kv/concord/internal/daemon/startnote"
+	"github.com/concord-kv/concord/internal/diagnosis/startnote"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/setup/profile"
@@ -34,7 +34,7 @@ func (s Settings) ReportFailedStart(ctx context.Context, err error) {
 		if hasOthers {
 			name = s.usualName()
 		}
-		startnote.Write(name, s.usualDataDir(), s.publicCause(err))
+		startnote.Write(name, s.usualDataDir(), s.ClientAddr, s.publicCause(err))
 	}
 	if !hasOthers || member.WasReported(err) {
 		return

@@ -7,6 +7,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/daemon/process"
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 	"github.com/concord-kv/concord/internal/layout/revokedkey"
 	"github.com/concord-kv/concord/internal/member/keyhost"
 	"github.com/concord-kv/concord/internal/sys/wakeup"
@@ -91,6 +92,6 @@ func (r *revocations) reportFailure(ctx context.Context, key string, err error) 
 		return
 	}
 	r.warned = true
-	r.log.Warn("cannot record the revocation of a root token again; remove revoked tokens from --root-token-file on all members",
+	r.log.Warn(logged.RevocationLost,
 		"key", key, "error", err)
 }

@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 	"github.com/concord-kv/concord/internal/state/machine"
 )
 
@@ -52,7 +53,7 @@ func (j *Journal) load(id uint64) {
 	j.unusedRemoved = false
 	names, err := j.fs.ReadDir(j.dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		j.report("cannot list the files of the journal", err)
+		j.report(logged.JournalUnlisted, err)
 	}
 	var found [machine.SeriesCount][]*segment
 	for _, name := range names {
@@ -64,7 +65,7 @@ func (j *Journal) load(id uint64) {
 		s, err := j.loadSegment(name, id, series)
 		switch {
 		case err != nil:
-			j.report("cannot read a file of the journal", err)
+			j.report(logged.JournalUnreadable, err)
 		case s.empty():
 			j.remove(name)
 		default:
@@ -107,7 +108,7 @@ func (j *Journal) adopt(series machine.Series, list []*segment) {
 		// recreates the lost records.
 		parts, err := j.rewrite(seg, 0, math.MaxUint64, nil)
 		if err != nil {
-			j.report("cannot repair a file of the journal", err)
+			j.report(logged.JournalUnrepaired, err)
 			parts = []*segment{seg}
 		} else {
 			j.remove(seg.name)

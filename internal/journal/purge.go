@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -47,7 +48,7 @@ func (j *Journal) Purge(ctx context.Context) {
 		err = j.finishPurge(s.History)
 	}
 	if err != nil && ctx.Err() == nil && !errors.Is(err, kv.ErrHistoryDisabled) {
-		j.report("cannot remove purged values from the journal; trying again", err)
+		j.report(logged.JournalUnpurged, err)
 	}
 }
 

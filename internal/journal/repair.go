@@ -3,6 +3,8 @@ package journal
 import (
 	"errors"
 	"slices"
+
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 )
 
 // repair rewrites a damaged history file, keeping only the records that can still be read.
@@ -20,7 +22,7 @@ func (j *Journal) repairLocked(damage *damageError) error {
 	if old == nil {
 		return nil // the file was replaced or has expired
 	}
-	j.report("a file of the journal is damaged; keeping its readable records", damage)
+	j.report(logged.JournalDamaged, damage)
 	var parts []*segment
 	s, err := j.loadSegment(old.name, old.id, old.series)
 	if err == nil && !s.empty() {
@@ -55,7 +57,7 @@ func (j *Journal) Verify() {
 		err = j.repairLocked(damage)
 	}
 	if err != nil {
-		j.report("cannot verify a file of the journal", err)
+		j.report(logged.JournalUnverified, err)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"strings"
 
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -151,7 +152,7 @@ func (j *Journal) Shrink(size int64, which kv.Series) bool {
 		if !j.remove(seg.name) {
 			return false
 		}
-		j.warn("removing the oldest history, because the disk is nearly full", "series", seg.series, "revision", seg.last.Revision)
+		j.warn(logged.HistoryShortened, "series", seg.series, "revision", seg.last.Revision)
 		oldest.segments = oldest.segments[1:]
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"github.com/concord-kv/concord/internal/cluster/discovery"
-	"github.com/concord-kv/concord/internal/member/doctor"
+	"github.com/concord-kv/concord/internal/diagnosis/doctor"
 	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/kv"
 )

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/discovery"
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/kv"
@@ -145,7 +146,7 @@ func (d *peerDiscovery) ForeignFound(p discovery.ForeignProcess) {
 	if p.Reason == discovery.OtherSecret {
 		level = slog.LevelWarn
 	}
-	d.log.Log(context.Background(), level, "ignored a process that does not belong to this cluster",
+	d.log.Log(context.Background(), level, logged.Stranger,
 		"its-cluster", p.Cluster, "reason", p.Reason, "address", p.Addr, "source", p.Source)
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 	"github.com/concord-kv/concord/internal/sys/posix"
 	"github.com/concord-kv/concord/internal/sys/wakeup"
 	"github.com/concord-kv/concord/observe"
@@ -44,7 +45,7 @@ func (n *Node) logAllocationError() {
 		n.log.Error("the process has too many open files; writes that increase the data are rejected until it closes some", "error", err)
 		return
 	}
-	n.log.Error("the disk of the data directory is full; writes that increase the data are rejected until it has space",
+	n.log.Error(logged.DiskFull,
 		"dir", n.cfg.Dir, "error", err)
 }
 

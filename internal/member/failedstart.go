@@ -10,7 +10,8 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/concord-kv/concord/internal/member/doctor"
+	"github.com/concord-kv/concord/internal/diagnosis/cause"
+	"github.com/concord-kv/concord/internal/diagnosis/doctor"
 	"github.com/concord-kv/concord/internal/member/lifecycle"
 	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/member/peercall"
@@ -38,13 +39,13 @@ func reportOpenError(ctx context.Context, cfg Config, err error) error {
 
 // ReportFailedStart tells the voters from the member's last run why it cannot start. If the data
 // directory does not name them, it tells the members in cfg. Everyone who may read the status of
-// the cluster can read cause.
+// the cluster can read reason.
 //
 // cfg needs only the data directory and the credentials for other members. The function opens no
 // port and changes no file, because the other settings may be wrong.
-func ReportFailedStart(ctx context.Context, cfg Config, cause string) {
+func ReportFailedStart(ctx context.Context, cfg Config, reason string) {
 	addrs := doctor.LastPeerAddrs(cfg.Dir)
-	request := lifecycle.FailureRequest{Cause: "cannot start: " + cause}
+	request := lifecycle.FailureRequest{Cause: cause.FailedStartPrefix + reason}
 	if len(addrs.Voters) == 0 && cfg.Hooks.Dial == nil { // no doctor runs in a simulated network
 		addrs = cfg.namedAddrs()
 		request.Name = cfg.Name

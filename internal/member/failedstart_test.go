@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/concord-kv/concord/internal/member/doctor"
+	"github.com/concord-kv/concord/internal/diagnosis/doctor"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/poll"
 )

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/concord-kv/concord/internal/diagnosis/doctor"
 	"github.com/concord-kv/concord/internal/member/contacts"
-	"github.com/concord-kv/concord/internal/member/doctor"
 	"github.com/concord-kv/concord/internal/member/journaling"
 	"github.com/concord-kv/concord/internal/member/keyhost"
 	"github.com/concord-kv/concord/internal/member/leader/consistency"

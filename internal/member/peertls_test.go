@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/concord-kv/concord/internal/member/doctor"
+	"github.com/concord-kv/concord/internal/diagnosis/doctor"
 	"github.com/concord-kv/concord/internal/member/peertls"
 	"github.com/concord-kv/concord/test/harness/certstest"
 )

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/concord-kv/concord/internal/member/doctor"
+	"github.com/concord-kv/concord/internal/diagnosis/doctor"
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/member/reports"
 	"github.com/concord-kv/concord/kv"

@@ -22,7 +22,7 @@ func (n *Node) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 	c := n.events.Begin(ctx, new(events.Call), observe.OpRange)
 	res, err := n.readRange(ctx, &r)
 	n.doctor.SampleRange(ctx, &r, res.KVs)
-	n.events.RangeDone(ctx, &r, len(res.KVs), err)
+	n.events.NoteDenial(ctx, "read", r.Key, r.End, err)
 	if c != nil {
 		c.SetRange(&r, len(res.KVs), res.Revision)
 		n.events.End(ctx, c, err)

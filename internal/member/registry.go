@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"net"
 
-	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/diagnosis"
 	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/sys/attempts"
 	"github.com/concord-kv/concord/kv"
@@ -93,4 +93,4 @@ func (h RegistryHost) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, er
 }
 
 // Refused counts a refusal of the DNS server for 'concord doctor'.
-func (h RegistryHost) Refused(client net.Addr, r *wiring.Refusal) { h.record.Refused(client, r) }
+func (h RegistryHost) Refused(client net.Addr, r *diagnosis.Refusal) { h.record.Refused(client, r) }

@@ -21,9 +21,10 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/dnsapi"
+	"github.com/concord-kv/concord/internal/diagnosis"
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/keys/retry"
-	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/internal/sys/attempts"
 	"github.com/concord-kv/concord/kv"
@@ -48,7 +49,7 @@ type Member interface {
 	Logger() *slog.Logger
 	Attempts() *attempts.Tracker
 	// Refused counts a refusal of the DNS server for 'concord doctor'.
-	Refused(client net.Addr, r *wiring.Refusal)
+	Refused(client net.Addr, r *diagnosis.Refusal)
 	Limits() kv.Limits
 	// LocalMembers returns the member list without a request to other members.
 	LocalMembers() []kv.Member
@@ -120,7 +121,7 @@ func Start(m Member, cfg Config) (_ *Registry, err error) {
 		dns.Logger = r.log
 		dns.Refused = m.Refused
 		if r.dns, err = cfg.listenDNS(dns, dnsSource{r.mirror}); dnsapi.IsPortInUse(err) {
-			r.log.Warn("the DNS port is in use, so this member runs without a DNS server", "address", dns.Addr)
+			r.log.Warn(logged.DNSPortInUse, "address", dns.Addr)
 		} else if err != nil {
 			return nil, err
 		} else {
@@ -155,7 +156,7 @@ func (r *Registry) startDNS(ctx context.Context) {
 		for end := time.Now().Add(catchUpTime); !r.mirror.loaded.Load() && time.Now().Before(end) && retry.Sleep(ctx, time.Millisecond); {
 		}
 		if err := r.dns.Run(ctx); err != nil && ctx.Err() == nil {
-			r.log.Error("the DNS server has failed; restart the member to start a new DNS server", "error", err)
+			r.log.Error(logged.DNSFailed, "error", err)
 		}
 	})
 }
@@ -211,7 +212,7 @@ func (r *Registry) follow(ctx context.Context) {
 	// Disable progress notifications, because they would wake up an idle member. They only help to
 	// resume a broken watch, and this local watch is never resumed.
 	keys.Watch.Progress = 0
-	for logged := false; ; logged = true {
+	for wasLogged := false; ; wasLogged = true {
 		first := true
 		for view, err := range keymirror.Views(ctx, r.member, servicekey.Root, keys) {
 			attempts.Record(ctx, "the reading of the service registry", err)
@@ -221,7 +222,7 @@ func (r *Registry) follow(ctx context.Context) {
 				continue
 			}
 			r.mirror.loaded.Store(false)
-			if !logged && !errors.Is(err, kv.ErrClosed) {
+			if !wasLogged && !errors.Is(err, kv.ErrClosed) {
 				r.log.Error("cannot read the service registry; retrying", "error", err)
 			}
 		}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 	"github.com/concord-kv/concord/internal/replica/core"
 )
 
@@ -174,7 +175,7 @@ func (r *Replica) reportRejected(m core.Rejected) {
 	}
 	r.rejected.unlogged++
 	if last := r.rejected.loggedAt; last == 0 || r.core.Now()-last >= int64(time.Second) {
-		r.cfg.Logger.Warn("dropped invalid messages", "peer", strconv.FormatUint(m.From, 16), "error", m.Err, "messages", r.rejected.unlogged)
+		r.cfg.Logger.Warn(logged.InvalidMessages, "peer", strconv.FormatUint(m.From, 16), "error", m.Err, "messages", r.rejected.unlogged)
 		r.rejected = rejectedMessages{loggedAt: max(r.core.Now(), 1)}
 	}
 }

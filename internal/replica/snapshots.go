@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 	"github.com/concord-kv/concord/internal/replica/core"
 )
 
@@ -154,7 +155,7 @@ func (r *Replica) createSnapshot(info SnapshotInfo, hash uint64, write func(io.W
 // runs before a new snapshot is written, so that the disk never contains more than two snapshots.
 func (r *Replica) removeOldSnapshots(index uint64) {
 	if err := r.removeOldFiles(index); err != nil {
-		r.cfg.Logger.Warn("cannot remove old snapshots", "error", err)
+		r.cfg.Logger.Warn(logged.OldSnapshots, "error", err)
 	}
 }
 

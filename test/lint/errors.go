@@ -1,6 +1,7 @@
 package lint
 
 import (
+	"bytes"
 	"go/ast"
 	"go/token"
 	"regexp"
@@ -20,7 +21,7 @@ var libraryErrors = []string{
 	"internal/server/conn/handshake.go",        // crypto/tls
 	"internal/server/conn/split.go",            // crypto/tls
 	"internal/sys/tlserr/tlserr.go",            // crypto/tls
-	"internal/server/limits/causes.go",         // gRPC
+	"internal/diagnosis/clients/causes.go",     // gRPC
 	"service/check.go",                         // encoding/json
 }
 
@@ -95,8 +96,7 @@ var embedded = strings.Fields(`. kv client config coord history service server i
 // statusReports lists the functions that describe the cluster status to operators. They are exempt
 // from the rule that error messages must not suggest a concord command.
 var statusReports = []string{
-	"kv.Health", "kv.keyFindings", "kv.dataFindings", "kv.removalAdvice", "kv.majorityAdvice", "internal/member/doctor.voterAdvice",
-	"kv.keyFileAdvice", "internal/api/wire.newerBackups", "internal/member/doctor.refineAdvice",
+	"kv.Health", "kv.keyFindings", "kv.dataFindings", "kv.majorityAdvice", "kv.keyFileAdvice", "internal/api/wire.newerBackups",
 }
 
 // checkCommandAdvice reports string literals that mention a concord command in the packages that
@@ -113,6 +113,35 @@ func checkCommandAdvice(t *tree) (out []finding) {
 			function, ok := n.(*ast.FuncDecl)
 			return !ok || !slices.Contains(statusReports, f.dir+"."+function.Name.Name)
 		})
+	}
+	return out
+}
+
+// checkSentences reports code that searches or extends the sentence of a finding. Only the adapter
+// for earlier releases may do that.
+func checkSentences(t *tree) (out []finding) {
+	isSentence := func(e ast.Expr) bool {
+		field, ok := e.(*ast.SelectorExpr)
+		return ok && slices.Contains([]string{"Problem", "FirstProblem", "Evidence", "Next"}, field.Sel.Name)
+	}
+	for _, f := range t.files {
+		hasFindings := inDirectory(f.dir, "internal/diagnosis") || bytes.Contains(f.source, []byte("Finding"))
+		if f.test || !hasFindings || inDirectory(f.dir, "test") || f.dir == "internal/diagnosis/released" {
+			continue
+		}
+		for n := range ast.Preorder(f.syntax) {
+			switch n := n.(type) {
+			case *ast.CallExpr:
+				function, ok := n.Fun.(*ast.SelectorExpr)
+				if ok && searchFunction.MatchString(function.Sel.Name) && len(n.Args) > 0 && isSentence(n.Args[0]) {
+					out = append(out, t.at(f, n, "decide by the kind, the member or the cause of a finding, not by its words"))
+				}
+			case *ast.AssignStmt:
+				if n.Tok == token.ADD_ASSIGN && isSentence(n.Lhs[0]) && f.dir != "internal/diagnosis" && f.path != "kv/health.go" {
+					out = append(out, t.at(f, n, "do not extend the sentence of a finding; use diagnosis.AddEvidence or diagnosis.Advise"))
+				}
+			}
+		}
 	}
 	return out
 }

@@ -10,7 +10,11 @@ import (
 
 // helpers lists the utility packages, which know nothing about keys or members. All packages except
 // the state machine and the shared types may import them.
-const helpers = "internal/sys/... internal/text/... "
+const helpers = "internal/sys/... internal/text/... " + findings
+
+// findings lists the packages with which any code describes a problem for 'concord doctor'.
+const findings = "internal/diagnosis internal/diagnosis/kinds internal/diagnosis/cause internal/diagnosis/logged " +
+	"internal/diagnosis/sentence "
 
 // anyStore lists the packages that work with any [kv.Store], and so do not depend on the
 // implementation of a member.
@@ -24,7 +28,7 @@ var mayImport = map[string]string{
 	// Shared types and helpers.
 	"observe":         "",
 	"docs":            "",
-	"kv":              "kv observe",
+	"kv":              "kv observe internal/diagnosis/kinds internal/diagnosis/cause internal/diagnosis/sentence internal/text/quote",
 	"internal/layout": "kv internal/layout/...",
 	"internal/text":   "internal/text/...",
 	"internal/sys":    "kv internal/sys/... internal/storage/vfs",
@@ -40,7 +44,7 @@ var mayImport = map[string]string{
 	"internal/backup": helpers + "kv observe internal/backup/... internal/journal internal/replica internal/replica/core " +
 		"internal/state/... internal/layout/... internal/storage/...",
 	"internal/member": helpers + "kv observe internal/layout/... internal/member/... internal/cluster/... " +
-		"internal/keys/wiring internal/journal internal/replica internal/state/... internal/storage/...",
+		"internal/keys/wiring internal/journal internal/replica internal/state/... internal/storage/... internal/diagnosis/doctor",
 	"internal/member/leader": "kv internal/replica internal/state/machine internal/sys/attempts internal/sys/backoff internal/sys/bounds",
 	"internal/member/writepath": "kv observe internal/member/events internal/member/leader/consistency internal/replica " +
 		"internal/state/machine internal/storage/memberfile internal/storage/wal",
@@ -52,6 +56,14 @@ var mayImport = map[string]string{
 	"internal/replica/core": "internal/cluster/channel internal/replica/detector internal/storage/raftlog internal/sys/backoff " +
 		"internal/sys/bounds",
 	"internal/replica/detector": "internal/sys/backoff",
+
+	// The diagnosis. Package kv imports kinds, cause and sentence, so they cannot import kv.
+	"internal/diagnosis": helpers + "kv",
+	"internal/diagnosis/doctor": helpers + "kv internal/diagnosis/ranking internal/diagnosis/released internal/cluster/... " +
+		"internal/keys/wiring internal/layout/... internal/member/... internal/state/... internal/storage/...",
+	"internal/diagnosis/clients":   anyStore + "internal/api/wire",
+	"internal/diagnosis/workloads": anyStore + "coord service",
+	"internal/diagnosis/startnote": helpers + "internal/backup",
 
 	// Above kv: features for any store.
 	"internal/keys":           anyStore,
@@ -73,11 +85,12 @@ var mayImport = map[string]string{
 	"internal/api/httpapi": anyStore + "coord history service internal/api/httpapi internal/api/wire " +
 		"internal/api/oidc internal/api/requestbody internal/setup/certs internal/setup/invitation",
 	"client": anyStore + "internal/api/extension internal/api/wire internal/setup/certs internal/setup/jwtsource " +
-		"internal/setup/profile",
+		"internal/setup/profile internal/diagnosis/released",
 	"internal/telemetry": helpers + "kv observe internal/telemetry/... internal/api/grpcwrap",
 	"internal/server": anyStore + "observe api internal/api/... internal/server/... internal/setup/certs internal/state/auth " +
-		"internal/telemetry/metrics",
-	"server": anyStore + "internal/api/... internal/server/... internal/setup/certs internal/telemetry/metrics",
+		"internal/telemetry/metrics internal/diagnosis/clients",
+	"server": anyStore + "internal/api/... internal/server/... internal/setup/certs internal/telemetry/metrics " +
+		"internal/diagnosis/workloads",
 
 	// Allowed imports of the top-level packages, which combine a member with its APIs. CLI commands
 	// may use the HTTP API only through package client.
@@ -92,10 +105,11 @@ var mayImport = map[string]string{
 	"internal/input": helpers + "kv internal/input/... internal/config/keyfiles",
 	"internal/daemon": helpers + ". kv client schema server internal/daemon/... internal/input/... internal/backup/... internal/setup/... " +
 		"internal/cluster/discovery internal/config/configfile internal/layout/revokedkey internal/member internal/member/backups " +
-		"internal/member/keyhost internal/member/peercall internal/server/pages internal/telemetry/tracing",
+		"internal/member/keyhost internal/member/peercall internal/server/pages internal/telemetry/tracing internal/diagnosis/startnote",
 	"internal/cli": anyStore + ". client coord docs history schema service server internal/cli/... internal/config/... " +
 		"internal/setup/... internal/api/dnsapi internal/api/wire internal/backup/... internal/cluster/discovery internal/cluster/secret " +
-		"internal/daemon/... internal/input/... internal/member internal/registry/target internal/storage/vfs internal/telemetry/tracing",
+		"internal/daemon/... internal/input/... internal/member internal/registry/target internal/storage/vfs internal/telemetry/tracing " +
+		"internal/diagnosis/released internal/diagnosis/startnote",
 	"cmd/concord": "internal/cli",
 }
 

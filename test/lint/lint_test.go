@@ -70,6 +70,7 @@ func TestErrors(t *testing.T) {
 	tr := loadRoot(t)
 	report(t, checkErrorTexts(tr))
 	report(t, checkCommandAdvice(tr))
+	report(t, checkSentences(tr))
 }
 
 func TestDocs(t *testing.T) {

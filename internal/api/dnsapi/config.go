@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/diagnosis"
 )
 
 const (
@@ -62,7 +62,7 @@ type Config struct {
 	// Logger receives the errors of the server; nil discards them.
 	Logger *slog.Logger
 	// Refused receives a sample of the queries that the server refuses or fails. It may be nil.
-	Refused func(client net.Addr, r *wiring.Refusal)
+	Refused func(client net.Addr, r *diagnosis.Refusal)
 }
 
 // Check returns an error with one sentence for each invalid value.

@@ -8,7 +8,8 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/diagnosis"
+	"github.com/concord-kv/concord/internal/diagnosis/kinds"
 )
 
 // refusalInterval is the minimum time between two calls of [Config.Refused], so that a flood of
@@ -20,7 +21,7 @@ func (s *Server) countRefusal(client netip.Addr, question, reason, cause, next s
 	if s.cfg.Refused == nil || int64(now) < due || !s.nextRefusal.CompareAndSwap(due, int64(now+refusalInterval)) {
 		return
 	}
-	r := &wiring.Refusal{Reason: "DNS_" + reason, What: "DNS queries", Cause: cause, Next: next, Kind: wiring.StrayRequests}
+	r := &diagnosis.Refusal{Reason: "DNS_" + reason, What: "DNS queries", Cause: cause, Next: next, Kind: kinds.StrayRequests}
 	if question != "" {
 		r.Detail = "it asks for " + question
 	}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/diagnosis"
 )
 
 func TestEmptyAnswerCountsOnlyForUnknownTag(t *testing.T) {
@@ -15,7 +15,7 @@ func TestEmptyAnswerCountsOnlyForUnknownTag(t *testing.T) {
 		"v2.web": false, "v6.web": false, "2.web": false, "_web._tcp": false, "down": false, "v3.down": false,
 	} {
 		s, got := newTestServer(newTestSource()), false
-		s.cfg.Refused = func(net.Addr, *wiring.Refusal) { got = true }
+		s.cfg.Refused = func(net.Addr, *diagnosis.Refusal) { got = true }
 		ask(t, s, newQuery(name+".service.concord", dns.TypeA, 0), overUDP)
 		if got != want {
 			t.Errorf("%s: counted: %v, want %v", name, got, want)

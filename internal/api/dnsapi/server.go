@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/sys/panics"
 	"github.com/concord-kv/concord/internal/sys/posix"
@@ -141,7 +142,7 @@ func (s *Server) pauseAfter(ctx context.Context, err error) {
 	if ctx.Err() != nil {
 		return
 	}
-	s.warn("DNS server cannot receive queries", "error", err)
+	s.warn(logged.DNSUnreadable, "error", err)
 	retry.Sleep(ctx, retryDelay)
 }
 

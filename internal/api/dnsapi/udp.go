@@ -10,6 +10,8 @@ import (
 
 	"golang.org/x/net/ipv4"
 	"golang.org/x/net/ipv6"
+
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 )
 
 // udpSocket sends each response from the address at which its query arrived. Clients discard
@@ -112,6 +114,6 @@ func (s *Server) admitUDP(client netip.Addr) (via delivery, admitted bool) {
 	if verdict == send {
 		return overUDP, true
 	}
-	s.warn("DNS client network exceeds the response rate limit", "client", client.Unmap(), "rate", s.cfg.Rate)
+	s.warn(logged.DNSRate, "client", client.Unmap(), "rate", s.cfg.Rate)
 	return overLimit, verdict == slip
 }

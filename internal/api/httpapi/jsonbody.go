@@ -9,7 +9,7 @@ import (
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 
-	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/diagnosis"
 	"github.com/concord-kv/concord/internal/text/strictjson"
 	"github.com/concord-kv/concord/internal/text/textfile"
 	"github.com/concord-kv/concord/kv"
@@ -77,7 +77,7 @@ func invalidBody(err error) error {
 		return nil
 	}
 	invalid := kv.Errorf(kv.InvalidArgument, "invalid request body: %v", err)
-	return wiring.WithPublicCause(invalid, "their body is not valid JSON, or has an unknown field or a wrong type", "")
+	return diagnosis.WithPublicCause(invalid, "their body is not valid JSON, or has an unknown field or a wrong type", "")
 }
 
 // toUTF8 removes surrounding white space and a byte-order mark. It converts UTF-16 with a

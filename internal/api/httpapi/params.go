@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/diagnosis"
 	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/internal/text/spelling"
 	"github.com/concord-kv/concord/kv"
@@ -34,7 +34,7 @@ func parseParams(query string, route *Route) (p Params, err error) {
 	}
 	for name := range p.values { // the order does not matter: each unknown name is an error
 		if !slices.Contains(route.Params, name) {
-			return p, wiring.WithPublicCause(unknownParam(name, route), "they have an unknown query parameter", "")
+			return p, diagnosis.WithPublicCause(unknownParam(name, route), "they have an unknown query parameter", "")
 		}
 	}
 	return p, nil
@@ -182,7 +182,7 @@ func (p *Params) Exclude(name string, others ...string) {
 
 func (p *Params) invalid(name, text, next string) {
 	err := kv.Errorf(kv.InvalidArgument, "invalid value %q of the parameter %s; nothing was done", shorten(text), name)
-	p.fail(wiring.WithPublicCause(err, "the parameter "+name+" has an invalid value", ""), next)
+	p.fail(diagnosis.WithPublicCause(err, "the parameter "+name+" has an invalid value", ""), next)
 }
 
 func (p *Params) fail(err error, next string) {

@@ -16,6 +16,7 @@ import (
 	gooidc "github.com/coreos/go-oidc/v3/oidc"
 	"golang.org/x/oauth2"
 
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/internal/sys/httpcall"
 	"github.com/concord-kv/concord/kv"
@@ -156,7 +157,7 @@ func (s *Service) redeem(ctx context.Context, i trust.Issuer, config *oauth2.Con
 		err = fmt.Errorf("status %d", e.Response.StatusCode) // omit the response body, which can contain the client secret
 	}
 	if err != nil {
-		s.log.Warn("cannot finish a login with a browser", "issuer", i.Name, "error", err)
+		s.log.Warn(logged.BrowserLogin, "issuer", i.Name, "error", err)
 		// Fetch the issuer's signing keys to test whether the issuer is reachable. If it is not,
 		// [Service.Findings] will report that.
 		s.nextFetch(i)

@@ -14,6 +14,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 	"golang.org/x/time/rate"
 
+	"github.com/concord-kv/concord/internal/diagnosis/kinds"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/kv"
@@ -190,7 +191,7 @@ func (s *Service) Status(i trust.Issuer) (keys int, problem error) {
 func (s *Service) Findings(member string) (found []kv.Finding) {
 	for _, i := range s.store.Issuers() {
 		if _, problem := s.Status(i); problem != nil {
-			found = append(found, kv.NewFinding("issuer", i.Name+" at "+member,
+			found = append(found, kv.NewFinding(kinds.Issuer, i.Name+" at "+member,
 				fmt.Sprintf("%s cannot read the keys of the issuer %s: %v", member, i.Name, problem),
 				"check that the issuer runs, is reachable, and lets the member read its keys; "+
 					"if its keys have moved or its CA has changed, set the issuer again (--issuer-ca); logins use the stored keys"))
@@ -198,9 +199,12 @@ func (s *Service) Findings(member string) (found []kv.Finding) {
 				found[len(found)-1].Detail = "its response: " + refusal.body
 			}
 		} else if s.hasRejectedSecret(i) {
-			found = append(found, kv.NewFinding("issuer", i.Name+" at "+member,
+			found = append(found, kv.NewFinding(kinds.Issuer, i.Name+" at "+member,
 				fmt.Sprintf("logins at %s fail, because the issuer %s rejects its client ID or secret", member, i.Name), checkSecret))
 		}
+	}
+	for i := range found {
+		found[i].Member = member
 	}
 	return found
 }

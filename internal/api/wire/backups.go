@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/diagnosis/kinds"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -160,9 +162,10 @@ func newerBackups(o *kv.Overview) (all []kv.Finding) {
 		b := m.Report.Figures.Backups.Newer
 		problem := fmt.Sprintf("the backups %s have changes until %s UTC that this cluster lacks, so writes may be lost",
 			b.Branch, b.Until.UTC().Format(time.DateTime))
-		next := fmt.Sprintf("read them with 'concord backup dump %s --cluster-id %s', and see 'concord manual guides/repair'",
-			b.Destination, b.Branch)
-		all = append(all, kv.NewFinding("lost_writes", "backups "+b.Branch, problem, next))
+		f := kv.NewFinding(kinds.LostWrites, "backups "+b.Branch, problem, "see 'concord manual guides/repair', and read them")
+		f.Member = ""
+		f.Command = quote.Command("concord backup dump", b.Destination) + " --cluster-id " + quote.Text(quote.Shell(b.Branch))
+		all = append(all, f)
 	}
 	return kv.MergeFindings(all)
 }

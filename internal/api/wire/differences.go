@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/concord-kv/concord/internal/diagnosis/kinds"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -35,7 +36,7 @@ func differences(o *kv.Overview) (all []kv.Finding) {
 		}
 		if len(parts) > 1 {
 			problem := fmt.Sprintf("the setting %s differs: %s", name, strings.Join(parts, ", "))
-			all = append(all, kv.NewFinding("settings", name, problem, "give all members the same value"))
+			all = append(all, kv.NewFinding(kinds.Settings, name, problem, "give all members the same value"))
 		}
 	}
 	return all

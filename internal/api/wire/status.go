@@ -31,14 +31,15 @@ type Status struct {
 
 // Health summarizes a Status.
 type Health struct {
-	Summary  string   `json:"summary" doc:"For example: 3 of 3 voters, survives 1 failure."`
-	Next     string   `json:"next" doc:"The next step; may be empty."`
-	Notes    []string `json:"notes" doc:"Other problems."`
-	Voters   int      `json:"voters"`
-	VotersUp int      `json:"voters_up"`
-	Survives int      `json:"survives" doc:"The number of voters that may fail; -1 without a leader."`
-	Unknown  bool     `json:"unknown,omitempty" doc:"True if no working leader has reported its voters; survives is then at most 0."`
-	Serving  bool     `json:"serving" doc:"Whether the cluster serves writes and linearizable reads."`
+	Summary   string   `json:"summary" doc:"For example: 3 of 3 voters, survives 1 failure."`
+	Next      string   `json:"next" doc:"The next step; may be empty."`
+	Notes     []string `json:"notes" doc:"Other problems."`
+	InfoNotes int      `json:"info_notes,omitempty" doc:"How many of the notes need no action."`
+	Voters    int      `json:"voters"`
+	VotersUp  int      `json:"voters_up"`
+	Survives  int      `json:"survives" doc:"The number of voters that may fail; -1 without a leader."`
+	Unknown   bool     `json:"unknown,omitempty" doc:"True if no working leader has reported its voters; survives is then at most 0."`
+	Serving   bool     `json:"serving" doc:"Whether the cluster serves writes and linearizable reads."`
 }
 
 // Alarm is an active alarm.
@@ -122,13 +123,16 @@ func FromOverview(o *kv.Overview) Status {
 	s := Status{
 		Cluster: o.Cluster.String(), Asked: o.Asked.String(), Leader: fromID(o.Leader), Term: uint64(o.Term),
 		Health: Health{
-			Summary: h.Summary, Next: h.Next, Notes: append([]string{}, h.Notes...),
+			Summary: h.Summary, Next: h.Next, Notes: append([]string{}, h.Notes...), InfoNotes: h.InfoNotes,
 			Voters: h.Voters, VotersUp: h.Up, Survives: h.Survives, Unknown: h.Unknown, Serving: h.Serving(),
 		},
 		Alarms: []Alarm{}, Members: []MemberStatus{}, Backups: fromBackups(o, time.Now()), Zones: fromZones(o),
 	}
 	for _, f := range SettingFindings(o) {
 		s.Health.Notes = append(s.Health.Notes, f.String())
+		if f.Severity == kv.SeverityInfo {
+			s.Health.InfoNotes++
+		}
 	}
 	for _, a := range o.Alarms {
 		s.Alarms = append(s.Alarms, Alarm{Member: a.Member.String(), Type: a.Type.String()})

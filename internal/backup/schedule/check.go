@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/backup/series"
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 	"github.com/concord-kv/concord/internal/sys/backoff"
 )
 
@@ -143,12 +144,12 @@ func (t *term) check(ctx context.Context) error {
 func (t *term) defect(s *series.Series) error {
 	name := t.verified.Name()
 	if !slices.ContainsFunc(s.Fulls, func(o series.Object) bool { return o.Verified && o.Name() == name }) {
-		return fmt.Errorf("%v has lost the full backup %s or its checksum", t.Store, name)
+		return fmt.Errorf("%v %s full backup %s or its checksum", t.Store, logged.LostFiles, name)
 	}
 	base, _ := s.NewestVerified()
 	chain := s.Chain(base)
 	if end := chain[len(chain)-1]; end.Last < t.uploaded.Last {
-		return fmt.Errorf("%v has lost the log entries after index %d", t.Store, end.Last)
+		return fmt.Errorf("%v %s log entries after index %d", t.Store, logged.LostFiles, end.Last)
 	}
 	sizes := make(map[string]int64, len(chain))
 	for _, o := range chain {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/backup/series"
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 )
 
 // inspectionState is the state of the inspection, a slow background task of the leader. The
@@ -131,6 +132,6 @@ func (t *term) reportBlockedDeletion() {
 	unknown := t.peers.unknown()
 	othersMayBeStarting := time.Since(t.peers.started) < t.maxPause()
 	if len(unknown) > 0 && !othersMayBeStarting {
-		t.Logger.Warn("no backup is deleted while the retention of a member is unknown", "members", strings.Join(unknown, ", "))
+		t.Logger.Warn(logged.RetentionUnknown, "members", strings.Join(unknown, ", "))
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -71,7 +72,7 @@ func (r *report) result(t task, err error) {
 // incomplete logs why the stored backups are not sufficient to restore the current state, and
 // records this cause for the member's status.
 func (r *report) incomplete(cause error) {
-	r.log.Warn("the destination cannot restore the current state; creating a full backup", "cause", cause)
+	r.log.Warn(logged.BackupsUnusable, "cause", cause)
 	r.failures[restoring] = cause.Error() + "; the leader creates a new full backup"
 }
 

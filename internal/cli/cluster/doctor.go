@@ -21,7 +21,9 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
-	"github.com/concord-kv/concord/internal/daemon/startnote"
+	"github.com/concord-kv/concord/internal/diagnosis/released"
+	"github.com/concord-kv/concord/internal/diagnosis/sentence"
+	"github.com/concord-kv/concord/internal/diagnosis/startnote"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 	"github.com/concord-kv/concord/internal/text/duration"
@@ -31,6 +33,7 @@ import (
 
 const doctorHelp = `Print the problems of the cluster, each with its evidence, a next step and its symptoms. The worst
 current problem is first. The command works without a leader, and needs the role concord:telemetry.
+Findings of the severity info need no action, and appear only with --all and in JSON.
 
 The exit code is 0 without a current problem above the severity info, 1 with one, and 5 if
 no leader works. With --events, --slow, --keys or --archive, problems do not
@@ -38,8 +41,8 @@ change the exit code.`
 
 type doctorOptions struct {
 	kv.DiagnosisRequest
-	events, slow bool
-	archive      string
+	all, events, slow bool
+	archive           string
 }
 
 // NewDoctorCommand returns the command 'concord doctor'.
@@ -53,6 +56,7 @@ func NewDoctorCommand(std cmdutil.Streams) *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.Var(duration.Flag(&o.Since, 0), "since", "include what has ended within this time (default: 1d for --events and --slow)")
+	f.BoolVar(&o.all, "all", false, "also print the findings of the severity info")
 	f.BoolVar(&o.events, "events", false, "print the events of all members, such as elections and crashes")
 	f.BoolVar(&o.slow, "slow", false, "print the last slow requests")
 	f.BoolVar(&o.Keys, "keys", false, "sample the requests for three seconds, and print the most used keys")
@@ -76,20 +80,25 @@ func (o *doctorOptions) run(ctx context.Context, env *cmdutil.Env) error {
 	} else if o.events || o.slow {
 		o.Since = cmp.Or(o.Since, day)
 	}
+	var endpoints []string
 	d, err := cmdutil.Call(ctx, env, func(c *client.Client, ctx context.Context) (kv.Diagnosis, error) {
+		endpoints = c.Endpoints()
 		return c.Diagnose(ctx, o.DiagnosisRequest)
 	})
-	addFailedStart(d.Findings, startnote.Latest())
+	d.Findings = released.Read(d.Findings)
+	note := startnote.Latest()
+	addFailedStart(absenceOf(d.Findings, note.Member), note)
 	showsFindings := !o.Files && !o.events && !o.slow && !o.Keys
 	if showsFindings { // an archive must have no details
 		addLocalEvidence(ctx, d.Findings)
 	}
+	d.Findings = released.Write(d.Findings)
 	switch {
 	case errors.Is(err, client.ErrUnreachable), errors.Is(err, client.ErrNoResponse), errors.Is(err, client.ErrNoHandshake):
 		if showsFindings && env.Format != "json" {
-			return explainUnreachable(ctx, err, env.Out)
+			return explainUnreachable(ctx, err, endpoints, env.Out)
 		}
-		return explainUnreachable(ctx, err, io.Discard)
+		return explainUnreachable(ctx, err, endpoints, io.Discard)
 	case err != nil:
 		return err
 	case o.Files:
@@ -103,7 +112,7 @@ func (o *doctorOptions) run(ctx context.Context, env *cmdutil.Env) error {
 		err = o.print(env.Out, &d)
 	}
 	for _, missing := range d.Missing {
-		fmt.Fprintln(env.Err, "could not ask", quote.OneLine(missing))
+		fmt.Fprintln(env.Err, "could not ask", quote.Text(missing))
 	}
 	switch {
 	case err != nil || !showsFindings:
@@ -123,7 +132,7 @@ func (o *doctorOptions) print(w io.Writer, d *kv.Diagnosis) error {
 	add := func(cells ...any) {
 		row := make([]string, len(cells))
 		for i, cell := range cells {
-			row[i] = quote.OneLine(fmt.Sprint(cell))
+			row[i] = quote.Text(fmt.Sprint(cell))
 		}
 		rows = append(rows, row)
 	}
@@ -145,7 +154,7 @@ func (o *doctorOptions) print(w io.Writer, d *kv.Diagnosis) error {
 			add(k.Requests, k.Bytes, k.Operation, k.Caller, k.Address, key)
 		}
 	default:
-		return printFindings(w, d)
+		return printFindings(w, d, o.all)
 	}
 	return output.PrintTable(w, rows[0], rows[1:])
 }
@@ -176,36 +185,44 @@ func describeTimes(f kv.Finding) string {
 // accepts writes and revoked tokens.
 const replacedCaution = "start no member that a recovery or restore has replaced"
 
-func printFindings(w io.Writer, d *kv.Diagnosis) error {
-	for i, f := range foldFindings(d.Findings) {
-		if f.Symptom {
-			fmt.Fprintf(w, "  symptom: %s\n", quote.OneLine(f.Problem))
-			if times := describeTimes(f.Finding); times != "" {
-				fmt.Fprintf(w, "    %s\n", times)
-			}
+// printFindings prints the findings of the severity info only if all is true.
+func printFindings(w io.Writer, d *kv.Diagnosis, all bool) error {
+	line := func(format, text string) {
+		if text != "" {
+			fmt.Fprintf(w, format+"\n", quote.Text(text))
+		}
+	}
+	verdict, hidden := "no problem found", 0
+	for i, f := range released.Read(d.Findings) {
+		if f.Severity != kv.SeverityInfo {
+			verdict = "now"
+		} else if !all {
+			hidden++
 			continue
 		}
-		fmt.Fprintf(w, "%s: %s\n", f.Severity, quote.OneLine(f.Problem))
-		if times := describeTimes(f.Finding); times != "" {
-			fmt.Fprintf(w, "  %s\n", times)
+		if f.Symptom {
+			line("  symptom: %s", sentence.Problem(f.Problem, f.Evidence))
+			line("    %s", describeTimes(f))
+			continue
 		}
-		if f.Detail != "" {
-			fmt.Fprintf(w, "  detail: %s\n", quote.OneLine(f.Detail))
+		line("%s", f.Severity+": "+f.Problem)
+		for _, evidence := range sentence.Lines(f.Evidence) {
+			line("  evidence: %s", evidence)
 		}
+		line("  %s", describeTimes(f))
+		line("  detail: %s", f.Detail)
 		if i == 0 && !d.Serving {
-			fmt.Fprintf(w, "  caution: %s\n", replacedCaution)
+			line("  caution: %s", replacedCaution)
 		}
-		fmt.Fprintf(w, "  next: %s\n", quote.OneLine(f.Next))
-		for _, other := range f.likewise {
-			line := quote.OneLine(nameIn(other.Subject)) + ": " + describeTimes(other)
-			fmt.Fprintf(w, "  likewise %s\n", strings.TrimSuffix(line, ": "))
+		line("  next: %s", f.Next)
+		for _, command := range sentence.Lines(f.Command) {
+			line("    %s", command)
 		}
 	}
-	verdict := "now"
-	if len(d.Findings) == 0 {
-		verdict = "no problem found"
+	if hidden > 0 {
+		line("not shown: %s of the severity info (see --all)", output.Count(hidden, "finding"))
 	}
-	_, err := fmt.Fprintf(w, "%s: %s\n", verdict, quote.OneLine(d.Summary))
+	_, err := fmt.Fprintf(w, "%s: %s\n", verdict, quote.Text(d.Summary))
 	return err
 }
 
@@ -224,7 +241,7 @@ func writeArchive(w io.Writer, d kv.Diagnosis) (err error) {
 		})
 	}
 	d.Files = nil
-	add("findings.txt", func(w io.Writer) error { return printFindings(w, &d) })
+	add("findings.txt", func(w io.Writer) error { return printFindings(w, &d, true) })
 	add("diagnosis.json", func(w io.Writer) error { return output.PrintJSON(w, d) })
 	return cmp.Or(err, archive.Close())
 }

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/concord-kv/concord/internal/diagnosis/kinds"
+	"github.com/concord-kv/concord/internal/diagnosis/released"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -13,31 +15,25 @@ func TestSymptomsArePrintedBelowTheirCause(t *testing.T) {
 	err := printFindings(&out, &kv.Diagnosis{Summary: "fine", Serving: true, Findings: []kv.Finding{
 		{Severity: "critical", Problem: "crashed", Next: "read the log", Began: 1000, Ended: 90_000, Count: 5},
 		{Severity: "critical", Problem: "absent", Next: "check the link", Began: 1000, Ended: 80_000, Count: 2, Millis: 46_000, Symptom: true},
-	}})
+	}}, false)
 	want := `^critical: crashed\n  ended: .*; 5 times\n  next: read the log\n  symptom: absent\n    ended: .*; 2 times, 46s in total\nnow: fine\n$`
 	if err != nil || !regexp.MustCompile(want).MatchString(out.String()) {
 		t.Errorf("got the error %v and:\n%s", err, &out)
 	}
 }
 
-func TestOnlyEqualFindingsAreFolded(t *testing.T) {
-	var out strings.Builder
-	err := printFindings(&out, &kv.Diagnosis{Summary: "fine", Serving: true, Findings: []kv.Finding{
-		kv.NewFinding("disk_low", "n1", "n1 has 9 MiB", "enlarge n1"),
-		kv.NewFinding("disk_low", "n2", "n2 has 1 MiB", "enlarge n2"),
-		kv.NewFinding("disk_low", "n3", "n3 has 9 MiB", "enlarge n3"),
-		kv.NewFinding("disk_low", "n4", "n4 has 9 MiB", "wait"),
-	}})
-	want := `warning: n1 has 9 MiB
-  next: enlarge n1
-  likewise n3
-warning: n2 has 1 MiB
-  next: enlarge n2
-warning: n4 has 9 MiB
-  next: wait
-now: fine
-`
-	if err != nil || out.String() != want {
-		t.Errorf("got the error %v and:\n%s", err, &out)
+func TestInfoIsPrintedOnlyOnRequest(t *testing.T) {
+	f := kv.NewFinding(kinds.Deletion, "web", "web has deleted keys", "restore them")
+	f.Evidence, f.Command = "one\ntwo \x1b[8m", "concord undo 7"
+	for all, want := range map[bool]string{
+		false: "not shown: 1 finding of the severity info (see --all)\nno problem found: fine\n",
+		true: "info: web has deleted keys\n  evidence: one\n  evidence: two \\x1b[8m\n  next: restore them\n    concord undo 7\n" +
+			"no problem found: fine\n",
+	} {
+		var out strings.Builder
+		err := printFindings(&out, &kv.Diagnosis{Summary: "fine", Serving: true, Findings: released.Write([]kv.Finding{f})}, all)
+		if err != nil || out.String() != want {
+			t.Errorf("got the error %v and:\n%s\nwant:\n%s", err, &out, want)
+		}
 	}
 }

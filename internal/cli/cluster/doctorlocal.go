@@ -9,7 +9,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/internal/daemon/startnote"
+	"github.com/concord-kv/concord/internal/diagnosis"
+	"github.com/concord-kv/concord/internal/diagnosis/cause"
+	"github.com/concord-kv/concord/internal/diagnosis/kinds"
+	"github.com/concord-kv/concord/internal/diagnosis/sentence"
+	"github.com/concord-kv/concord/internal/diagnosis/startnote"
 	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
@@ -22,27 +26,16 @@ const (
 		"if the addresses have changed, use --endpoints, or 'concord login --refresh --endpoints ADDRESS'"
 )
 
-// describeFailedStart returns an addition to a message about absent members, or "".
-func describeFailedStart(n startnote.Note) string {
-	age := time.Since(n.Time).Round(time.Second)
-	if n.Cause == "" || age > startnote.MaxAge {
-		return ""
-	}
-	name := cmp.Or(n.Member, "a member")
-	return quote.OneLine(fmt.Sprintf("; on this machine, %s failed to start %s ago: %s", name, kv.FormatDuration(age), n.Cause))
-}
-
 // absenceOf returns the first current finding that a stopped member can explain, or nil. An empty
 // name stands for any member.
 func absenceOf(findings []kv.Finding, member string) *kv.Finding {
-	isConflict := func(f kv.Finding) bool { return f.Kind == "cluster_conflict" && f.Ended == 0 }
+	isConflict := func(f kv.Finding) bool { return f.Kind == kinds.ClusterConflict && f.Ended == 0 }
 	if slices.ContainsFunc(findings, isConflict) {
 		return nil // local evidence advises a start, which could revive the wrong cluster
 	}
 	for i, f := range findings {
-		isAbsent := slices.Contains([]string{"member_down", "member_failed", "learner", "crash", "restarts", "unresponsive", "peer_port"}, f.Kind)
-		isAboutMember := isAbsent && cmp.Or(member, f.Subject) == f.Subject
-		canExplain := isAboutMember || f.Kind == "no_majority"
+		isAboutMember := kinds.Has(f.Kind, kinds.Local) && cmp.Or(member, f.Member) == f.Member
+		canExplain := isAboutMember || f.Kind == kinds.NoMajority
 		if f.Ended == 0 && canExplain {
 			return &findings[i]
 		}
@@ -50,16 +43,15 @@ func absenceOf(findings []kv.Finding, member string) *kv.Finding {
 	return nil
 }
 
-// addFailedStart adds a failed start on this machine to the first finding that it can explain.
-func addFailedStart(findings []kv.Finding, n startnote.Note) {
-	f, text := absenceOf(findings, n.Member), describeFailedStart(n)
-	if f == nil || text == "" {
+// addFailedStart adds a failed start on this machine to f, which can be nil.
+func addFailedStart(f *kv.Finding, n startnote.Note) {
+	age := time.Since(n.Time).Round(time.Second)
+	if f == nil || f.Cause == cause.FailedStart || n.Cause == "" || age > startnote.MaxAge {
 		return
 	}
-	if isReported := strings.Contains(f.Problem, "cannot start: "); !isReported {
-		f.Problem += text
-		f.Next = failedStartAdvice + "; otherwise " + f.Next
-	}
+	f.Cause = cause.FailedStart
+	diagnosis.AddEvidence(f, "on this machine, %s failed to start %s ago: %s", cmp.Or(n.Member, "a member"), kv.FormatDuration(age), n.Cause)
+	diagnosis.Advise(f, failedStartAdvice)
 }
 
 // addLocalEvidence adds what this machine knows to the first finding that it can explain.
@@ -72,32 +64,33 @@ func addLocalEvidence(ctx context.Context, findings []kv.Finding) {
 
 func addEvidence(f *kv.Finding, e startnote.Evidence) {
 	if e.State != "" {
-		f.Problem += "; on this machine, " + e.State
+		diagnosis.AddEvidence(f, "on this machine, %s", e.State)
 	}
-	hasCause := f.Kind == "member_failed" || strings.HasPrefix(f.Next, failedStartAdvice)
-	if e.Next != "" && hasCause {
-		f.Next += "; for the start, " + e.Next
-	} else if e.Next != "" {
-		f.Next = e.Next + "; if that does not help, " + f.Next
-	}
+	condition := ""
 	if len(e.Details) > 0 {
 		f.Detail = "on this machine, " + strings.Join(e.Details, "; ")
-		if !hasCause {
-			f.Next = "if the detail shows a cause, remove it; " + f.Next
-		}
+		condition = "if the detail shows a cause, remove it; "
+	}
+	switch hasCause := f.Kind == kinds.MemberFailed || f.Cause == cause.FailedStart; {
+	case hasCause: // its advice ends with the start, unless it has a command
+		f.Command = cmp.Or(f.Command, strings.Join(e.Commands, "\n"))
+	case e.Next != "":
+		diagnosis.Advise(f, condition+e.Next, e.Commands...)
+	case f.Cause == cause.Refused && f.Kind == kinds.MemberDown && condition != "":
+		diagnosis.Advise(f, condition+"start "+f.Member+" again")
 	}
 }
 
 // explainUnreachable adds what this machine knows to the error that no member responds. A detail
 // can contain values, so it goes to details and is no part of the error.
-func explainUnreachable(ctx context.Context, err error, details io.Writer) error {
-	f := kv.Finding{Problem: describeFailedStart(startnote.Latest()), Next: unreachableAdvice}
-	if f.Problem != "" {
-		f.Next = failedStartAdvice + "; otherwise " + f.Next
+func explainUnreachable(ctx context.Context, err error, endpoints []string, details io.Writer) error {
+	f := kv.Finding{Next: unreachableAdvice}
+	if note := startnote.Latest(); note.Cause != "" && note.MayServe(ctx, endpoints) {
+		addFailedStart(&f, note)
 	}
 	addEvidence(&f, startnote.Examine(ctx, func(string) bool { return true }))
 	if f.Detail != "" {
-		fmt.Fprintln(details, "detail:", quote.OneLine(f.Detail))
+		fmt.Fprintln(details, "detail:", quote.Text(f.Detail))
 	}
-	return kv.WithNextStep(fmt.Errorf("%w%s", err, quote.OneLine(f.Problem)), replacedCaution+"; "+f.Next)
+	return kv.WithNextStep(fmt.Errorf("%w%s", err, sentence.Problem("", f.Evidence)), replacedCaution+"; "+sentence.Next(f.Next, f.Command))
 }

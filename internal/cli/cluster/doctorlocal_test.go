@@ -1,11 +1,13 @@
 package cluster
 
 import (
+	"io"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/concord-kv/concord/internal/daemon/startnote"
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/diagnosis/startnote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -14,11 +16,11 @@ func TestFailedStartExplainsOnlyItsMember(t *testing.T) {
 		t.Setenv(variable, t.TempDir())
 	}
 	explains := func(n startnote.Note, member string) bool {
-		findings := []kv.Finding{{Kind: "member_down", Subject: member}}
-		addFailedStart(findings, n)
-		return strings.Contains(findings[0].Problem, "no secret")
+		findings := []kv.Finding{{Kind: "member_down", Member: member}}
+		addFailedStart(absenceOf(findings, n.Member), n)
+		return strings.Contains(findings[0].Evidence, "no secret")
 	}
-	startnote.Write("n3", t.TempDir(), "no secret")
+	startnote.Write("n3", t.TempDir(), "", "no secret")
 	startnote.Succeed("n2")
 	note := startnote.Latest()
 	if !explains(note, "n3") || explains(note, "n2") {
@@ -35,8 +37,8 @@ func TestFailedStartExplainsOnlyItsMember(t *testing.T) {
 }
 
 func TestNoStartIsAdvisedDuringAConflict(t *testing.T) {
-	findings := []kv.Finding{{Kind: "cluster_conflict"}, {Kind: "member_down", Subject: "n3", Next: "select the data"}}
-	addFailedStart(findings, startnote.Note{Member: "n3", Cause: "no secret", Time: time.Now()})
+	findings := []kv.Finding{{Kind: "cluster_conflict"}, {Kind: "member_down", Member: "n3", Next: "select the data"}}
+	addFailedStart(absenceOf(findings, "n3"), startnote.Note{Member: "n3", Cause: "no secret", Time: time.Now()})
 	if next := findings[1].Next; next != "select the data" {
 		t.Errorf("got %q", next)
 	}
@@ -47,12 +49,25 @@ func TestCautionPrecedesTheAdviceInAnOutage(t *testing.T) {
 	for serving, want := range map[bool]int{false: 1, true: 0} {
 		d.Serving = serving
 		var out strings.Builder
-		if err := printFindings(&out, &d); err != nil {
+		if err := printFindings(&out, &d, false); err != nil {
 			t.Fatal(err)
 		}
 		before, after, _ := strings.Cut(out.String(), "next: ")
 		if strings.Count(before, replacedCaution) != want || strings.Contains(after, replacedCaution) {
 			t.Errorf("serving %v: want %d cautions, before the first advice:\n%s", serving, want, &out)
+		}
+	}
+}
+
+func TestFailedStartExplainsOnlyItsCluster(t *testing.T) {
+	for _, variable := range []string{"HOME", "XDG_CACHE_HOME", "LocalAppData"} {
+		t.Setenv(variable, t.TempDir())
+	}
+	startnote.Write("", t.TempDir(), "0.0.0.0:2379", "a typo")
+	for endpoint, want := range map[string]bool{"https://127.0.0.1:2379": true, "127.0.0.1:3379": false, "192.0.2.1:2379": false} {
+		err := explainUnreachable(t.Context(), client.ErrUnreachable, []string{endpoint}, io.Discard)
+		if strings.Contains(err.Error(), "a typo") != want {
+			t.Errorf("for %s: got %v", endpoint, err)
 		}
 	}
 }

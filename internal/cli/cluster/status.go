@@ -63,16 +63,16 @@ func printStatus(printer *cmdutil.Printer, s *client.ClusterStatus, upgrade bool
 	case "jsonl":
 		return output.PrintJSONLines(printer.Out, s.Members)
 	case "value":
-		_, err := fmt.Fprintln(printer.Out, s.Health.Summary)
+		_, err := fmt.Fprintln(printer.Out, quote.Text(s.Health.Summary))
 		return err
 	}
-	fmt.Fprintln(printer.Out, s.Health.Summary)
+	fmt.Fprintln(printer.Out, quote.Text(s.Health.Summary))
 	printZones(printer.Out, s.Zones)
 	for _, note := range s.Health.Notes {
-		fmt.Fprintf(printer.Out, "  %s\n", note)
+		fmt.Fprintf(printer.Out, "  %s\n", quote.Text(note))
 	}
 	if s.Health.Next != "" {
-		fmt.Fprintf(printer.Out, "  next: %s\n", s.Health.Next)
+		fmt.Fprintf(printer.Out, "  next: %s\n", quote.Text(s.Health.Next))
 	}
 	fmt.Fprintln(printer.Out)
 	rows, members := make([][]string, len(s.Members)), make([]client.MemberInfo, len(s.Members))

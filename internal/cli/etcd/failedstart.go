@@ -11,7 +11,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/daemon"
-	"github.com/concord-kv/concord/internal/daemon/startnote"
+	"github.com/concord-kv/concord/internal/diagnosis/startnote"
 	"github.com/concord-kv/concord/internal/member"
 )
 
@@ -19,7 +19,7 @@ import (
 // if the data directory names none.
 func (v etcdValues) reportFailedStart(ctx context.Context, members map[string]string, err error) {
 	if ctx.Err() == nil {
-		startnote.Write(v.text("name"), v.text("data-dir"), v.publicCause(err))
+		startnote.Write(v.text("name"), v.text("data-dir"), "", v.publicCause(err))
 	}
 	if member.WasReported(err) {
 		return

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 	"github.com/concord-kv/concord/internal/sys/backoff"
 	"github.com/concord-kv/concord/internal/sys/posix"
 )
@@ -32,7 +33,7 @@ func (t *Transport) accept(ctx context.Context) error {
 			return fmt.Errorf("accept peer connections: %w", err)
 		case err != nil: // no file descriptors, or the connection was closed immediately
 			wait = backoff.Next(wait, 5*time.Millisecond, time.Second)
-			t.cfg.Logger.Warn("cannot accept a peer connection", "error", err)
+			t.cfg.Logger.Warn(logged.AcceptPeer, "error", err)
 			sleep(ctx, wait)
 			continue
 		}

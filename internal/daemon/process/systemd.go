@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 	"github.com/concord-kv/concord/internal/server/pages"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/internal/sys/redact"
@@ -151,10 +152,10 @@ func (s *Systemd) handleReload(log *slog.Logger) {
 		s.notify("RELOADING=1", fmt.Sprintf("MONOTONIC_USEC=%d", MonotonicTime().Microseconds()))
 	}
 	if err := s.Reload(); err != nil {
-		log.Error("received SIGHUP, but some files are invalid; the member continues with their previous content",
+		log.Error(logged.HangupInvalid,
 			"error", err, "cause", redact.Message(err))
 	} else {
-		log.Info("received SIGHUP and loaded the log level, certificates and secrets again; other settings require a restart")
+		log.Info(logged.HangupReloaded)
 	}
 	if s.started {
 		s.notify("READY=1")

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"time"
 
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 	"github.com/concord-kv/concord/internal/layout/revokedkey"
 	"github.com/concord-kv/concord/internal/state/auth"
 	"github.com/concord-kv/concord/internal/state/machine"
@@ -115,7 +116,7 @@ func (a *Access) recordRevocation(ctx context.Context, id kv.TokenID) error {
 	}
 	// Log the error instead of returning it. Revoking a token must be possible even if the disk or
 	// the memory is full.
-	a.host.Log.Warn("cannot record the revocation of a root token; remove the token from --root-token-file on all members",
+	a.host.Log.Warn(logged.RevocationUnstored,
 		"token", id, "error", err)
 	return ctx.Err()
 }

@@ -5,7 +5,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/diagnosis"
 	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/kv"
 )
@@ -13,47 +13,28 @@ import (
 // benchPrefix begins the keys of a benchmark, which deletes them at its end.
 const benchPrefix = "_concord/bench/"
 
-// ObserveActivity sets the receiver of conflicts, deletions and expired leases.
-func (e *Events) ObserveActivity(a wiring.Activity) { e.activity.Store(&a) }
+// ObserveActivity sets the receiver of denials, deletions and expired leases.
+func (e *Events) ObserveActivity(a diagnosis.Activity) { e.activity.Store(&a) }
 
 // actorOf returns the client of a request, and the receiver of its activity. The receiver is nil
 // for the member's own requests.
-func (e *Events) actorOf(ctx context.Context, key, end []byte) (wiring.Actor, wiring.Activity) {
+func (e *Events) actorOf(ctx context.Context, key, end []byte) (diagnosis.Actor, diagnosis.Activity) {
 	activity, caller := e.activity.Load(), kv.CallerOf(ctx)
 	if activity == nil || caller == nil {
-		return wiring.Actor{}, nil
+		return diagnosis.Actor{}, nil
 	}
-	return wiring.Actor{Name: trust.Account(trust.AuthorName(caller)), Address: addressOf(ctx), Key: key, End: end}, *activity
+	return diagnosis.Actor{Name: trust.Account(trust.AuthorName(caller)), Address: addressOf(ctx), Key: key, End: end}, *activity
 }
 
-// TxnDone reports the conflict or the deletions of a client's transaction.
+// TxnDone reports the deletions of a client's transaction, if they are many.
 func (e *Events) TxnDone(ctx context.Context, t *kv.Txn, res *kv.TxnResult) {
-	isConflict := !res.Succeeded && !onlyReads(t.Success) && onlyReads(t.Failure)
 	deleted := deletedKeys(t, res)
-	if !isConflict && deleted == 0 {
+	if deleted < diagnosis.ManyKeys {
 		return
 	}
 	_, key, end := firstOperation(t)
-	switch by, activity := e.actorOf(ctx, key, end); {
-	case activity == nil:
-	case isConflict:
-		activity.Conflict(by)
-	default:
+	if by, activity := e.actorOf(ctx, key, end); activity != nil {
 		activity.Deleted(by, deleted, res.Revision)
-	}
-}
-
-// RangeDone reports a client's read of values that was denied or has found nothing.
-func (e *Events) RangeDone(ctx context.Context, r *kv.Range, found int, err error) {
-	if err != nil {
-		e.NoteDenial(ctx, "read", r.Key, r.End, err)
-		return
-	}
-	if found > 0 || r.CountOnly || r.KeysOnly || bytes.HasSuffix(r.Key, []byte("health")) { // the probe of etcdctl and Kubernetes
-		return
-	}
-	if by, activity := e.actorOf(ctx, r.Key, r.End); activity != nil {
-		activity.Missed(by)
 	}
 }
 
@@ -113,8 +94,8 @@ func deletedKeys(t *kv.Txn, res *kv.TxnResult) (keys int64) {
 	return keys
 }
 
-// reportExpired reports the leases of an applied entry if their expiry has deleted keys. Only the
-// leader does so, because a follower may be applying old entries.
+// reportExpired reports the leases of an applied entry if their expiry has deleted many keys. Only
+// the leader does so, because a follower may be applying old entries.
 func (m *observedMachine) reportExpired(e appliedEntry) {
 	activity := m.events.activity.Load()
 	if len(e.expiring) == 0 || activity == nil || m.events.role() != kv.LeaderRole.String() {
@@ -123,7 +104,7 @@ func (m *observedMachine) reportExpired(e appliedEntry) {
 	deleted := e.keys - m.state.Status().Keys
 	reported := map[string]bool{}
 	for _, l := range e.expiring { // any order will do
-		if deleted > 0 && !reported[l.Creator] && !m.state.HasLease(l.ID) {
+		if deleted >= diagnosis.ManyKeys && !reported[l.Creator] && !m.state.HasLease(l.ID) {
 			reported[l.Creator] = true
 			(*activity).Expired(l.Creator, l.TTL, deleted)
 		}

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/diagnosis"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
@@ -26,7 +26,7 @@ type Events struct {
 	raft   raftState
 	slow   slowLog
 	// activity is nil until [Events.ObserveActivity].
-	activity atomic.Pointer[wiring.Activity]
+	activity atomic.Pointer[diagnosis.Activity]
 	// Times records when recent entries were written to the log and committed. It is allocated
 	// separately, so that its frequent updates do not invalidate the CPU cache lines of the other
 	// fields.

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 	"github.com/concord-kv/concord/internal/member/stats"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
@@ -158,7 +159,7 @@ func (c *checker) isDetached() bool {
 		if abandoned {
 			wasDamaged := c.damaged.Swap(true)
 			if !wasDamaged {
-				h.Log.Error("a log file was deleted; replacing it with a snapshot of the memory", "dir", dir)
+				h.Log.Error(logged.LogDeleted, "dir", dir)
 			}
 		}
 		detached = !abandoned && h.WAL.Detached(dir)
@@ -189,7 +190,7 @@ func (c *checker) sampleFiles() {
 	c.checkIdentity()
 	wasDamaged := c.damaged.Swap(true)
 	if !wasDamaged {
-		h.Log.Error("a file was deleted or overwritten; replacing it from the memory", "dir", h.Dir)
+		h.Log.Error(logged.FileDeleted, "dir", h.Dir)
 	}
 }
 
@@ -197,13 +198,13 @@ func (c *checker) sampleFiles() {
 // Raft log. Otherwise a member with a hung or full disk would appear healthy until the next write
 // of a client.
 func (c *checker) probeDisk(ctx context.Context) error {
-	var logged uint64 // the last index of the log at the previous check
+	var loggedIndex uint64 // the last index of the log at the previous check
 	for idle := 0; sleep(ctx, c.unit); idle++ {
 		size, free := stats.DiskSpace(c.host.Dir)
 		c.full.Store(size > 0 && free < minFree)
 		s := c.host.Replica.Status()
-		if s.LastIndex != logged && !c.unwritable.Load() {
-			logged = s.LastIndex
+		if s.LastIndex != loggedIndex && !c.unwritable.Load() {
+			loggedIndex = s.LastIndex
 			idle = 0
 		}
 		isDue := idle%probeInterval == 1
@@ -216,7 +217,7 @@ func (c *checker) probeDisk(ctx context.Context) error {
 		c.probeStart.Store(nil)
 		wasUnwritable := c.unwritable.Swap(err != nil)
 		if err != nil && !wasUnwritable {
-			c.host.Log.Error("cannot write to the data directory", "error", err)
+			c.host.Log.Error(logged.Unwritable, "error", err)
 		}
 	}
 	return nil
@@ -252,7 +253,7 @@ func (c *checker) checkFiles(ctx context.Context) error {
 		}
 		c.checkIdentity()
 		if damage := c.findDamage(read); damage != nil {
-			h.Log.Error("damaged data found on the disk; replacing it with a snapshot of the memory", "error", damage)
+			h.Log.Error(logged.DataDamaged, "error", damage)
 			c.damaged.Store(true)
 		}
 		pause = time.Duration(read.bytes/averageRate) * time.Second
@@ -266,7 +267,7 @@ func (c *checker) checkIdentity() {
 	_, damaged := errors.AsType[*memberfile.CorruptError](err)
 	if damaged || errors.Is(err, os.ErrNotExist) {
 		saveErr := c.host.SaveIdentity()
-		c.host.Log.Error("writing the damaged or missing file "+memberfile.Name+" again", "error", saveErr)
+		c.host.Log.Error(logged.IdentityDamaged, "error", saveErr)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 	"github.com/concord-kv/concord/internal/layout/schemakey"
 	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/internal/state/machine"
@@ -212,7 +213,7 @@ func (h *Host) warn(ctx context.Context, v *kv.Violation) {
 	now := time.Now().Unix()
 	previous := h.loggedAt.Swap(now)
 	if previous != now {
-		h.Log.Warn("a write violates a schema that only warns", "violation", v.String(), "user", trust.AuthorName(h.Caller(ctx)))
+		h.Log.Warn(logged.SchemaViolated, "violation", v.String(), "user", trust.AuthorName(h.Caller(ctx)))
 	}
 }
 

@@ -37,6 +37,8 @@ type conn struct {
 	pipeline pipelineGuard
 	// isForeign is true if the connection was already counted for its unknown protocol.
 	isForeign bool
+	// onClose is nil until a TLS handshake has succeeded.
+	onClose func()
 }
 
 // Read returns the peeked bytes first.
@@ -48,9 +50,6 @@ func (c *conn) Read(p []byte) (int, error) {
 	}
 	c.pipeline.stop()
 	n, err := c.Conn.Read(p)
-	if err != nil {
-		c.account.ReadFailed(err)
-	}
 	if c.parser == nil {
 		c.pipeline.afterRead(p, n)
 		c.account.ReceivedHTTP(int64(n))
@@ -81,6 +80,9 @@ func (c *conn) Close() error {
 		}
 		c.pipeline.stop()
 		c.account.Release()
+		if c.onClose != nil {
+			c.onClose()
+		}
 	})
 	return c.Conn.Close()
 }

@@ -2,21 +2,19 @@ package conn
 
 import (
 	"errors"
+	"fmt"
 	"net"
 	"sync"
-	"time"
+
+	"github.com/concord-kv/concord/internal/diagnosis"
+	"github.com/concord-kv/concord/internal/diagnosis/kinds"
 )
 
-// retryTime is how long a client has to retry a TLS handshake that it has aborted. If the retry
-// succeeds in time, the aborted handshake is not reported.
-const retryTime = time.Second
-
-// distrust tracks TLS handshakes that clients have aborted, so that 'concord doctor' reports them
-// only if no retry succeeds. Browsers routinely abort and retry when the user has accepted an
-// untrusted certificate.
+// distrust counts the open TLS connections of each host. A browser whose user has accepted an
+// untrusted certificate keeps aborting handshakes while its other connections work.
 type distrust struct {
-	mu      sync.Mutex
-	retries map[string]*bool // by IP address: whether a handshake has succeeded after the aborted one
+	mu   sync.Mutex
+	open map[string]int // by IP address
 }
 
 // isAlertOfClient reports whether the client has aborted the handshake. Package tls has no type for
@@ -26,43 +24,50 @@ func isAlertOfClient(err error) bool {
 	return ok && op.Op == "remote error"
 }
 
-// recordUnlessRetried calls record() to report an aborted TLS handshake, after waiting retryTime in
-// the background. If the same host completes a handshake meanwhile, the abort was harmless and is
-// not reported.
-func (d *distrust) recordUnlessRetried(remote net.Addr, record func()) {
+// add changes the number of open connections of a host, and returns it.
+func (d *distrust) add(remote net.Addr, change int) int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.retries == nil {
-		d.retries = map[string]*bool{}
+	if d.open == nil {
+		d.open = map[string]int{}
 	}
 	host := hostOf(remote)
-	retried := d.retries[host]
-	if retried == nil {
-		retried = new(bool)
-		d.retries[host] = retried
+	d.open[host] += change
+	count := d.open[host]
+	if count == 0 {
+		delete(d.open, host)
 	}
-	time.AfterFunc(retryTime, func() {
-		d.mu.Lock()
-		refused := !*retried
-		if d.retries[host] == retried {
-			delete(d.retries, host)
-		}
-		d.mu.Unlock()
-		if refused {
-			record()
-		}
-	})
+	return count
 }
 
-// retried notes a successful handshake.
-func (d *distrust) retried(remote net.Addr) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	host := hostOf(remote)
-	if retried := d.retries[host]; retried != nil {
-		*retried = true
-		delete(d.retries, host)
+// abortedReason is the reason of the refusal for a handshake that the client has aborted.
+const abortedReason = "ABORTED_HANDSHAKE"
+
+// handshakeSucceeded withdraws the aborted handshakes of a host. Call closed when the connection
+// ends.
+func (s *Splitter) handshakeSucceeded(remote net.Addr) (closed func()) {
+	open := s.distrust.add(remote, 1)
+	if open == 1 {
+		s.cfg.Limits.Withdraw(remote, abortedReason)
 	}
+	return func() { s.distrust.add(remote, -1) }
+}
+
+// handshakeFailed counts a TLS error for 'concord doctor'.
+func (s *Splitter) handshakeFailed(remote net.Addr, err error) {
+	cause, next := explainHandshake(err)
+	r := &diagnosis.Refusal{
+		Reason: "CONNECTION", What: "connections", Kind: kinds.Refusals, Cause: fmt.Sprintf("%s (%.280v)", cause, err), Next: next,
+	}
+	switch {
+	case isHelloCheck(err):
+		r.Kind = kinds.StrayRequests
+	case isAlertOfClient(err) && s.distrust.add(remote, 0) > 0:
+		return
+	case isAlertOfClient(err):
+		r.Reason = abortedReason
+	}
+	s.cfg.Limits.Refused(remote, r)
 }
 
 func hostOf(a net.Addr) string {

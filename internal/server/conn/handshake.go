@@ -5,7 +5,8 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/diagnosis"
+	"github.com/concord-kv/concord/internal/diagnosis/kinds"
 	"github.com/concord-kv/concord/internal/sys/tlserr"
 )
 
@@ -20,7 +21,7 @@ func explainHandshake(err error) (cause, next string) {
 	case says("concord-peer"): // its ALPN protocol
 		return "it is a member, and connects to the client port", peerAdvice
 	case isPlain:
-		return "it does not use TLS", "let this client connect with https://, and give it the CA certificate of the cluster"
+		return "it does not use TLS", "let this client connect with https://"
 	case errors.As(err, new(*tls.CertificateVerificationError)), says("didn't provide a certificate"):
 		return "it has no valid client certificate",
 			"give this client a current certificate from a CA that the members trust, with the key usage clientAuth " +
@@ -34,7 +35,7 @@ func explainHandshake(err error) (cause, next string) {
 		return "it takes the member's certificate for expired", "check the clock of this client, and the member's certificate"
 	case isAlertOfClient(err) && says("certificate"), says("bad record MAC"): // OpenSSL does not encrypt this alert
 		return "it does not trust the member's certificate",
-			"give this client the CA certificate of the cluster; " +
+			"if it is a program, give it the CA certificate of the cluster, but never give that to a browser; " +
 				"if it has it, let it use a name or address that the member's certificate contains, " +
 				"or give the member a certificate of that CA for the name or address that the client uses; " +
 				"if an intermediate CA has issued it, append the intermediate certificate to the member's certificate file"
@@ -42,25 +43,29 @@ func explainHandshake(err error) (cause, next string) {
 	return "the TLS handshake fails", "check the TLS settings and the certificates of this client"
 }
 
+// isHelloCheck recognizes the greeting of SSL 3, which only health checks such as HAProxy's
+// ssl-hello-chk still send.
+func isHelloCheck(err error) bool { return strings.HasSuffix(err.Error(), "unsupported versions: []") }
+
 const peerAdvice = "give it the peer port in its setting join or peers"
 
 // These refusals describe connections that never get as far as a request.
 var (
-	tlsClient = &wiring.Refusal{
-		Reason: "CONNECTION", What: "connections", Kind: wiring.Refusals,
+	tlsClient = &diagnosis.Refusal{
+		Reason: "CONNECTION", What: "connections", Kind: kinds.Refusals,
 		Cause: "it uses TLS, but this port does not",
 		Next:  "let this client connect with http://, or give the member a certificate; if it is a new member, " + peerAdvice,
 	}
-	proxyClient = &wiring.Refusal{
-		Reason: "CONNECTION", What: "connections", Kind: wiring.Refusals,
+	proxyClient = &diagnosis.Refusal{
+		Reason: "CONNECTION", What: "connections", Kind: kinds.Refusals,
 		Cause: "it sends the header of the PROXY protocol", Next: "turn the PROXY protocol off in this load balancer",
 	}
-	foreignClient = &wiring.Refusal{
-		Reason: "PROTOCOL", What: "connections", Kind: wiring.StrayRequests,
+	foreignClient = &diagnosis.Refusal{
+		Reason: "PROTOCOL", What: "connections", Kind: kinds.StrayRequests,
 		Cause: "it uses neither HTTP nor gRPC", Next: "check the address and the protocol of this client",
 	}
-	silentClient = &wiring.Refusal{
-		Reason: "SILENT", What: "connections", Kind: wiring.StrayRequests,
+	silentClient = &diagnosis.Refusal{
+		Reason: "SILENT", What: "connections", Kind: kinds.StrayRequests,
 		Cause: "it connects, but no handshake or request arrives in time",
 		Next:  "check whether this client leaks connections, and check its link for lost packets and the MTU",
 	}
@@ -68,7 +73,7 @@ var (
 
 // foreignProtocol examines the first four bytes of a connection. It returns nil if they can begin
 // an HTTP method.
-func foreignProtocol(first []byte) *wiring.Refusal {
+func foreignProtocol(first []byte) *diagnosis.Refusal {
 	switch {
 	case first[0] == tlsHandshake:
 		return tlsClient

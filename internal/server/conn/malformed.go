@@ -3,7 +3,8 @@ package conn
 import (
 	"bytes"
 
-	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/diagnosis"
+	"github.com/concord-kv/concord/internal/diagnosis/kinds"
 )
 
 // ownErrorHeaders follows the status line if net/http refuses a request without calling a handler.
@@ -12,7 +13,7 @@ const ownErrorHeaders = "Content-Type: text/plain; charset=utf-8\r\nConnection: 
 
 // refusalIn returns the reason if response is such a refusal, and otherwise nil. net/http reports
 // it in no other way.
-func refusalIn(response []byte) *wiring.Refusal {
+func refusalIn(response []byte) *diagnosis.Refusal {
 	response, isStart := bytes.CutPrefix(response, []byte("HTTP/1.1 "))
 	if !isStart {
 		return nil
@@ -21,10 +22,10 @@ func refusalIn(response []byte) *wiring.Refusal {
 	if !bytes.HasPrefix(headers, []byte(ownErrorHeaders)) {
 		return nil
 	}
-	r := &wiring.Refusal{Reason: "MALFORMED", Kind: wiring.StrayRequests, Next: "correct the requests of this client, proxy or health check"}
+	r := &diagnosis.Refusal{Reason: "MALFORMED", Kind: kinds.StrayRequests, Next: "correct the requests of this client, proxy or health check"}
 	switch {
 	case bytes.HasPrefix(status, []byte("431")):
-		r.Kind = wiring.ClientErrors
+		r.Kind = kinds.ClientErrors
 		r.Cause = "their HTTP headers are larger than 64 KiB"
 		r.Next = "let this client or its proxy send smaller headers, such as fewer cookies"
 	case bytes.Contains(status, []byte("Host")):

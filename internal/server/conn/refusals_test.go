@@ -5,14 +5,17 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/concord-kv/concord/internal/setup/certs"
+	"github.com/concord-kv/concord/kv"
 )
 
 func TestConnectionsWithoutARequestAreFindings(t *testing.T) {
@@ -60,4 +63,26 @@ func TestRevokedCertificateIsAFinding(t *testing.T) {
 	if got := fmt.Sprint(s.cfg.Limits.Findings()); !strings.Contains(got, `"web": certificate 7 was revoked`) {
 		t.Errorf("got %s", got)
 	}
+}
+
+func TestHarmlessHandshakesAreNoWarning(t *testing.T) {
+	browser := &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1)}
+	aborted := &net.OpError{Op: "remote error", Err: errors.New("tls: unknown certificate")}
+	s := NewSplitter(testConfig(nil), &net.TCPAddr{})
+	fail := func(when string, err error, want int) {
+		t.Helper()
+		for range 50 {
+			s.logRejection(browser, err)
+		}
+		found := slices.DeleteFunc(s.cfg.Limits.Findings(), func(f kv.Finding) bool { return f.Severity == kv.SeverityInfo })
+		if len(found) != want {
+			t.Errorf("%s: got %v, want %d warnings", when, found, want)
+		}
+	}
+	fail("a check of a load balancer", errors.New("tls: client offered only unsupported versions: []"), 0)
+	fail("without any success", aborted, 1)
+	closed := s.handshakeSucceeded(browser)
+	fail("while a connection works", aborted, 0)
+	closed()
+	fail("after its end", aborted, 1)
 }

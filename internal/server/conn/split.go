@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/server/grpcwire"
 	"github.com/concord-kv/concord/internal/server/limits"
@@ -91,7 +92,7 @@ func (s *Splitter) Accept(ctx context.Context, l net.Listener) error {
 			// The process probably has no free file descriptors. Retry after a pause, as net/http
 			// does.
 			pause = backoff.Next(pause, 5*time.Millisecond, time.Second)
-			s.cfg.Logger.Warn("cannot accept a connection", "err", err, "retry", pause)
+			s.cfg.Logger.Warn(logged.AcceptClient, "err", err, "retry", pause)
 			retry.Sleep(ctx, pause)
 		default:
 			return err
@@ -149,15 +150,7 @@ func (s *Splitter) logRejection(remote net.Addr, err error) {
 		if leaf := tlserr.RejectedCertificate(err); leaf != nil {
 			err = fmt.Errorf("the certificate %.64q: %w", leaf.Subject.CommonName, err)
 		}
-		record := func() {
-			cause, next := explainHandshake(err)
-			s.cfg.Limits.RefusedConnection(remote, fmt.Sprintf("%s (%.280v)", cause, err), next)
-		}
-		if isAlertOfClient(err) {
-			s.distrust.recordUnlessRetried(remote, record)
-		} else {
-			record()
-		}
+		s.handshakeFailed(remote, err)
 		// Warn only about the 1st, 2nd, 4th, 8th, … TLS error.
 		if n := s.rejected.Add(1); n&(n-1) == 0 {
 			level = slog.LevelWarn
@@ -188,7 +181,7 @@ func (s *Splitter) detectProtocol(ctx context.Context, c *conn, from *listener) 
 		if err := t.HandshakeContext(ctx); err != nil {
 			return err
 		}
-		s.distrust.retried(raw.RemoteAddr())
+		c.onClose = s.handshakeSucceeded(raw.RemoteAddr())
 		state := t.ConnectionState()
 		c.Conn, c.tls = t, &state
 	}

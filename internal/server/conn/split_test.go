@@ -156,7 +156,7 @@ func TestRetriedHandshakeIsNoRefusal(t *testing.T) {
 					}
 					go io.Copy(io.Discard, client) // the session ticket
 				}
-				time.Sleep(retryTime)
+				time.Sleep(time.Second)
 				_ = client.Close()
 			}
 			s.Wait()

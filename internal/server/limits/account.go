@@ -2,15 +2,14 @@ package limits
 
 import (
 	"context"
-	"errors"
 	"io"
 	"net"
-	"os"
 	"sync/atomic"
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/gate"
-	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/diagnosis"
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 )
 
 // Conn is a client connection. If it also implements [syscall.Conn], Limits uses the number of its
@@ -44,9 +43,6 @@ type Account struct {
 	headerBytes atomic.Int64
 	// writes is the number of completed writes to the client.
 	writes atomic.Int64
-	// lastWrite is the value of [Limits.clock] after the latest write before the client left.
-	lastWrite atomic.Int64
-	hasLeft   atomic.Bool
 	// afterResponse contains functions to call after the JSON gateway has sent a response. They
 	// release the memory of this response.
 	afterResponse deferredCalls
@@ -76,7 +72,7 @@ func (l *Limits) Admit(c Conn) *Account {
 const (
 	causeConnections = "too many connections"
 	causeAddress     = "too many connections of this address"
-	causeDescriptors = "too few file descriptors"
+	causeDescriptors = logged.TooFewDescriptors
 	causeMemory      = "clients use too much memory"
 )
 
@@ -147,9 +143,6 @@ func (c *Account) Write(w io.Writer, p []byte) (n int, err error) {
 		wrote, err = w.Write(part[:min(len(part), maxWrite)])
 		c.pendingWrite.end()
 		c.writes.Add(1)
-		if !c.hasLeft.Load() {
-			c.lastWrite.Store(int64(c.limits.clock()))
-		}
 		n += wrote
 		if len(p) == 0 {
 			break
@@ -167,14 +160,7 @@ func (c *Account) Refused(cause, next string) {
 }
 
 // RefusedRequest counts a request of this connection that has reached no handler.
-func (c *Account) RefusedRequest(r *wiring.Refusal) { c.limits.Refused(c.conn.RemoteAddr(), r) }
-
-// ReadFailed records whether the other side has ended the connection.
-func (c *Account) ReadFailed(err error) {
-	if !errors.Is(err, os.ErrDeadlineExceeded) && !errors.Is(err, net.ErrClosed) {
-		c.hasLeft.Store(true)
-	}
-}
+func (c *Account) RefusedRequest(r *diagnosis.Refusal) { c.limits.Refused(c.conn.RemoteAddr(), r) }
 
 // SetCalls sets the number of gRPC calls in progress. started is true if a call has just started.
 func (c *Account) SetCalls(n int, started bool) { c.usage.setCalls(n, started) }

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/internal/diagnosis"
 	"github.com/concord-kv/concord/internal/keys/retry"
-	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -67,11 +67,7 @@ func (l *Limits) admitRequest(ctx context.Context, s sender) (wait time.Duration
 		if s.lastDelay.due() && l.mayLog() {
 			l.log.Warn("delayed a request: the token has reached its rate", "caller", s.name, "rate", s.class.rate(own.Rate))
 		}
-		l.episodes.add("throttled", s.name, "", 0, func(e *episode) bool {
-			e.Problem = fmt.Sprintf("%d requests of %s were delayed by its rate of %d per second", e.count, s.describe(), own.Rate)
-			e.Next = "reduce its requests, or raise the rate with 'concord token set'"
-			return e.lasts()
-		})
+		l.observer.Throttled(s.identity(), own.Rate)
 		retry.Sleep(ctx, wait)
 		return 0, ctx.Err()
 	}
@@ -105,7 +101,7 @@ func (l *Limits) memoryError(kind *kv.Error, problem string) error {
 	l.limitReached("memory", budget)
 	message := fmt.Sprintf("the member's memory for all clients (%d MiB) %s", budget>>20, problem)
 	const next = "close watches and streams, or raise --memory-limit"
-	return wiring.WithPublicCause(kv.WithNextStep(&kv.Error{Code: kind.Code, Message: message, Err: kind}, next), message, next)
+	return diagnosis.WithPublicCause(kv.WithNextStep(&kv.Error{Code: kind.Code, Message: message, Err: kind}, next), message, next)
 }
 
 // addStream counts a new stream for the caller s. It returns an error if the caller has reached its
@@ -131,9 +127,7 @@ func (l *Limits) OpenEvents(ctx context.Context, client gate.Client) (release fu
 		s.streams.Add(-1)
 		return nil, err
 	}
-	ended := l.timeStream(s)
 	return func() {
-		ended()
 		remove()
 		s.streams.Add(-1)
 	}, nil
@@ -161,11 +155,7 @@ func (l *Limits) addWatch(s sender, conn gate.ConnID) (remove func(), err error)
 		return nil, kv.ErrTooManyWatches
 	}
 	l.open.addWatches(c, 1)
-	habits := &s.habits
-	habits[hoarding].Add(1)
 	return func() {
-		habits[hoarding].Add(-1)
-		habits[rewatching].Add(1)
 		count.Add(-1)
 		l.open.addWatches(c, -1)
 	}, nil

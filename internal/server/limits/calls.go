@@ -78,9 +78,6 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 			bytes := dataBytes(response)
 			l.charge(s, method, l.clock()-began, bytes)
 			l.checkReceiveLimit(ctx, s, bytes)
-			if err != nil && ctx.Err() != nil {
-				l.countAbandoned(s, l.clock()-began)
-			}
 		}
 		if err != nil && !isProbe {
 			l.failedCall(ctx, method, client, err)
@@ -130,9 +127,6 @@ func (l *Limits) openStream(name string, serve func(grpc.ServerStream) error, st
 		return etcdapi.StatusOf(l.reject(s, err))
 	}
 	defer s.streams.Add(-1)
-	if s.class == watchClass {
-		defer l.timeStream(s)()
-	}
 	if err = l.serveStream(stream.Context(), name, serve, l.LimitQueues(stream), s); err != nil {
 		l.failedCall(stream.Context(), path.Base(name), client, err)
 	}

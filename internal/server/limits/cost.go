@@ -17,16 +17,11 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/internal/diagnosis/clients"
 	"github.com/concord-kv/concord/kv"
 )
 
-const (
-	// A response is large if it has at least largeResponse bytes. Concord's clients stay below this
-	// size when they paginate. A caller is reported as a problem once its recent large responses
-	// add up to largeTotal bytes.
-	largeResponse, largeTotal = 6 << 20, 20 << 20
-	maxAddresses              = 4
-)
+const maxAddresses = 4
 
 // cost contains the usage statistics of one caller: the total duration and size of its requests,
 // its recent addresses, and counts of refused requests.
@@ -45,9 +40,6 @@ type cost struct {
 // requests that the client has sent so far.
 func (s sender) noteOrigin(requests int64) {
 	slot := &s.origins[s.from.Conn%maxAddresses]
-	if newest := s.newestConn.Load(); uint64(s.from.Conn) > newest && s.newestConn.CompareAndSwap(newest, uint64(s.from.Conn)) {
-		s.habits[reconnecting].Add(1)
-	}
 	// Update the client's address in the usage statistics only occasionally, to avoid an atomic
 	// write on every request.
 	if known := slot.Load(); known == nil || known.Conn < s.from.Conn || requests%1021 == 0 {
@@ -56,14 +48,6 @@ func (s sender) noteOrigin(requests int64) {
 }
 
 func (s sender) address() string { return addressOfPeer(s.from.Addr).String() }
-
-// describe returns the caller with its address.
-func (s sender) describe() string {
-	if strings.HasPrefix(s.name, addressPrefix) {
-		return "a client at " + s.address()
-	}
-	return s.name + " at " + s.address()
-}
 
 // report returns the resource usage of one client. Pass the latest periodic measurement, or nil if
 // there is none.
@@ -101,12 +85,7 @@ func (l *Limits) checkReceiveLimit(ctx context.Context, s sender, bytes int64) {
 	if software := metadata.ValueFromIncomingContext(ctx, "user-agent"); len(software) > 0 && strings.HasPrefix(software[0], "grpc-go/") {
 		return // the Go clients of etcd and Concord have no limit
 	}
-	l.episodes.add(kindLoad, s.name, "receive limit", 0, func(e *episode) bool {
-		e.Problem = fmt.Sprintf("%s keeps asking for large responses of %d KiB, and gRPC clients accept only 4 MiB by default",
-			s.describe(), bytes>>10)
-		e.Next = "if the program fails, let it read in pages, or raise its receive limit"
-		return e.persists()
-	})
+	l.observer.ExceededDefaultLimit(s.identity(), bytes)
 }
 
 // charge adds the duration and the bytes of a request to the usage statistics of its caller, and
@@ -117,13 +96,8 @@ func (l *Limits) charge(s sender, method string, took time.Duration, bytes int64
 	if bytes > 0 {
 		s.bytes.Add(bytes)
 	}
-	if bytes >= largeResponse {
-		l.episodes.add("large_reads", s.name, "", bytes, func(e *episode) bool {
-			e.Problem = fmt.Sprintf("%s has read %d MiB in %d large responses; the last one took %v",
-				s.describe(), e.sum>>20, e.count, took.Round(time.Millisecond))
-			e.Next = "let it read in pages or use a watch; 'concord doctor --keys' shows the keys"
-			return e.sum >= largeTotal
-		})
+	if bytes >= clients.LargeResponse {
+		l.observer.ReadMuch(s.identity(), bytes, took)
 	}
 	if l.slowAfter == 0 || took < l.slowAfter {
 		return
@@ -131,13 +105,7 @@ func (l *Limits) charge(s sender, method string, took time.Duration, bytes int64
 	l.opts.Doctor.RecordSlow(kv.SlowRequest{
 		Time: time.Now().UnixMilli(), Caller: s.name, Address: s.address(), Method: method, Millis: took.Milliseconds(), Bytes: bytes,
 	})
-	l.episodes.add("slow_requests", "", "", 0, func(e *episode) bool {
-		// Report only the number of slow requests, not who sent them. A different client may have
-		// caused the load that made them slow.
-		e.Problem = fmt.Sprintf("%d requests took more than %v", e.count, l.slowAfter)
-		e.Next = "'concord top --callers' shows who causes the load, and 'concord doctor --slow' the requests"
-		return e.count >= 5 && e.last.Sub(e.first) > l.slowAfter
-	})
+	l.observer.Slow(l.slowAfter)
 	if s.lastSlow.due() && l.mayLog() {
 		l.log.Warn("slow response", "caller", s.name, "remote", s.address(), "method", method, "took", took, "bytes", bytes)
 	}
@@ -201,22 +169,13 @@ func (l *Limits) MeterHTTP(next http.Handler, w http.ResponseWriter, r *http.Req
 	s := l.recognize(c)
 	s.bytes.Add(min(max(0, r.ContentLength), math.MaxInt32))
 	l.charge(s, fmt.Sprintf("%.7s %s", r.Method, meteredPaths[i]), cmp.Or(m.took, time.Since(m.began)), m.bytes)
-	if m.hasFailed && r.Context().Err() != nil {
-		l.countAbandoned(s, time.Since(m.began))
-	}
 }
 
 type meteredWriter struct {
 	http.ResponseWriter
-	began     time.Time
-	took      time.Duration
-	bytes     int64
-	hasFailed bool
-}
-
-func (w *meteredWriter) WriteHeader(status int) {
-	w.hasFailed = status >= http.StatusInternalServerError // a lower status, such as 404, is an answer
-	w.ResponseWriter.WriteHeader(status)
+	began time.Time
+	took  time.Duration
+	bytes int64
 }
 
 func (w *meteredWriter) Write(p []byte) (int, error) {

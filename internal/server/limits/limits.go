@@ -14,6 +14,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/internal/diagnosis/clients"
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
@@ -80,12 +82,11 @@ type Limits struct {
 	logins      *loginLimiter
 	incomplete  *incompleteLimit
 	open        *connTable
-	elements    *Pool             // for the operations of JSON transactions
-	roles       map[string]string // by operation; see NoteRight
+	elements    *Pool // for the operations of JSON transactions
+	observer    *clients.Observer
 
 	// Safe for concurrent use.
 	addresses           keyedCounter
-	episodes            episodes
 	streamHandlers      sync.WaitGroup
 	connections         atomic.Int64
 	rejectedConnections atomic.Uint64
@@ -108,10 +109,8 @@ func New(o Options) *Limits {
 	l.addresses.max, l.open.onShed = l.cfg.Connections, l.callerShed
 	l.incomplete = newIncompleteLimit(l.cfg.ArrivingBytes, l.connectionClosed)
 	l.Requests.StallGrace = stallGrace
-	l.callers = newCallerRegistry(l.judgeHabits)
-	l.roles = map[string]string{}
-	l.episodes.all = map[[3]string]*episode{}
-	l.episodes.used = map[string]int{}
+	l.callers = newCallerRegistry()
+	l.observer = clients.New(o.Doctor, clients.Limits{Rate: l.cfg.Rate, Watches: l.cfg.Watches, Streams: l.cfg.Streams})
 	if o.Doctor != nil {
 		l.slowAfter = o.Doctor.SlowAfter()
 	}
@@ -173,7 +172,7 @@ func (l *Limits) connectionRejected(c Conn, cause string, limit int64) {
 // its limit for connections or memory, it closes connections of the client that uses the most.
 func (l *Limits) callerShed(s *callerShare, cause string, closed int) {
 	if who := s.largest.owner.Load(); who == nil || who.lastShed.due() {
-		l.log.Warn("closed connections of the caller that uses the most", "cause", cause, "caller", s.largest.callerName(),
+		l.log.Warn(logged.CallerShed, "cause", cause, "caller", s.largest.callerName(),
 			"closed", closed, "connections", len(s.conns), "bytes", s.bytes,
 			"remote", s.conns[0].conn.RemoteAddr(), "setting", limitOfCause[cause])
 	}
@@ -185,7 +184,7 @@ func (l *Limits) callerShed(s *callerShare, cause string, closed int) {
 func (l *Limits) connectionClosed(n uint64) {
 	l.limitReached("arriving", l.cfg.ArrivingBytes)
 	if n&(n-1) == 0 {
-		l.log.Warn("closed a connection: incomplete client messages use too much memory", "closed", n, "limit", l.cfg.ArrivingBytes)
+		l.log.Warn(logged.IncompleteMessages, "closed", n, "limit", l.cfg.ArrivingBytes)
 	}
 }
 
@@ -195,7 +194,7 @@ func (l *Limits) StartLogin(ctx context.Context, from gate.Origin, user string) 
 		l.limitReached("logins", freeFailuresPerAddress)
 		l.noteFailedLogin(from, user)
 		if ctx.Err() != nil { // the end of a wait is otherwise no error
-			refusal := delayedLogin
+			refusal := clients.DelayedLogin
 			refusal.Detail = take(&l.anonymous(from).failedLogin)
 			l.Failed(gate.Client{Origin: from}, &refusal)
 		}
@@ -211,7 +210,6 @@ func (l *Limits) StartLogin(ctx context.Context, from gate.Origin, user string) 
 		// The password of an abandoned login may have been wrong.
 		if right && !isBrowser && ctx.Err() == nil {
 			s := l.recognize(gate.Client{Origin: from})
-			s.habits[loggingIn].Add(1)
 			l.charge(s, "Authenticate", l.clock()-began, 0)
 		}
 	}, nil

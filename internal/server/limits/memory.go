@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 	"github.com/concord-kv/concord/internal/sys/resources"
 	"github.com/concord-kv/concord/internal/sys/wakeup"
 	"github.com/concord-kv/concord/kv"
@@ -58,7 +59,7 @@ func (l *Limits) limitClientMemory() bool {
 	}
 	if n := l.open.limitMemory(budget); n > 0 {
 		l.limitReached("memory", budget)
-		l.log.Warn("closed client connections: clients use too much memory", "closed", n, "limit", budget)
+		l.log.Warn(logged.ClientMemory, "closed", n, "limit", budget)
 	}
 	l.Results.largest.Store(memory.Limit/singleShare + max(0, memory.Limit-memory.Used))
 	return true
@@ -78,7 +79,7 @@ func (l *Limits) closeSlowTransfers() {
 	for _, c := range slices.Concat(l.Results.slowConns(now), l.Requests.slowConns(now), l.elements.slowConns(now)) {
 		if l.open.abort(c) {
 			l.limitReached("slow reader", minTransferRate)
-			l.log.Warn("closed a connection: the client transfers a large request or result too slowly while other calls wait for memory",
+			l.log.Warn(logged.SlowTransfer,
 				"caller", c.callerName(), "remote", c.conn.RemoteAddr())
 		}
 	}

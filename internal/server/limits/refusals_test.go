@@ -96,6 +96,7 @@ func TestFindingFollowsThePausesOfItsClient(t *testing.T) {
 }
 
 func TestOccasionalErrorsHideNoRefusal(t *testing.T) {
+	const maxEpisodes = 256
 	synctest.Test(t, func(t *testing.T) {
 		l := New(Options{})
 		host := func(i int) gate.Client {

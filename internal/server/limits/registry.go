@@ -42,11 +42,8 @@ type caller struct {
 	lastRejection, lastDelay, lastShed   logTime
 
 	cost
-	habits   [habitCount]atomic.Int64           // since the last measurement
-	examples [habitCount]atomic.Pointer[string] // the keys of one request since then
 	// These fields explain a request until its refusal is counted. The error must not do that.
 	denial, failedLogin atomic.Pointer[string]
-	newestConn          atomic.Uint64
 
 	// Guarded by callerRegistry.mu.
 	measured kv.CallerUsage // the totals and rates at the last measurement
@@ -75,12 +72,10 @@ type callerRegistry struct {
 	byKey    map[uint64]*caller
 	tokens   map[uint64]verifiedToken // by the hash of a login token or access token
 	measured time.Time
-	// onMeasured is called for each caller, with mu locked.
-	onMeasured func(c *caller, passed time.Duration)
 }
 
-func newCallerRegistry(onMeasured func(*caller, time.Duration)) *callerRegistry {
-	return &callerRegistry{byKey: map[uint64]*caller{}, tokens: map[uint64]verifiedToken{}, measured: time.Now(), onMeasured: onMeasured}
+func newCallerRegistry() *callerRegistry {
+	return &callerRegistry{byKey: map[uint64]*caller{}, tokens: map[uint64]verifiedToken{}, measured: time.Now()}
 }
 
 // get returns the caller with the given key. If there is none, it adds one, and only then calls
@@ -163,7 +158,6 @@ func (r *callerRegistry) measure(now time.Time) {
 			Rejected: rejected, RejectedRate: float64(rejected-c.measured.Rejected) / passed.Seconds(),
 			Cost: c.measure(c.measured.Cost, passed),
 		}
-		r.onMeasured(c, passed)
 		c.inactive += passed
 		if c.measured.RequestRate > 0 || c.hasStreams() {
 			c.inactive = 0

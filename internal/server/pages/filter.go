@@ -13,7 +13,8 @@ import (
 	"github.com/concord-kv/concord/internal/api/etcdapi/gateway"
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/diagnosis"
+	"github.com/concord-kv/concord/internal/diagnosis/kinds"
 	"github.com/concord-kv/concord/internal/server/conn"
 	"github.com/concord-kv/concord/internal/server/router"
 	"github.com/concord-kv/concord/kv"
@@ -58,8 +59,8 @@ func (a *requestFilter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	state, serving := conn.Describe(r)
 	healthOnly := serving == conn.OnlyHealth
 	if healthOnly && !isHealthPage(r.URL.Path) {
-		a.cfg.Failed(r, &wiring.Refusal{
-			Reason: "ONLY_HEALTH", Cause: "this port serves only health and metrics", Kind: wiring.StrayRequests,
+		a.cfg.Failed(r, &diagnosis.Refusal{
+			Reason: "ONLY_HEALTH", Cause: "this port serves only health and metrics", Kind: kinds.StrayRequests,
 			Next: "if this client needs the API, give it the client address of the member",
 		})
 		http.NotFound(w, r)
@@ -108,7 +109,7 @@ func (a *requestFilter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (a *requestFilter) count(r *http.Request, reason, cause, next string) {
-	a.cfg.Failed(r, &wiring.Refusal{Reason: reason, Cause: cause, Next: next, Kind: wiring.ClientErrors})
+	a.cfg.Failed(r, &diagnosis.Refusal{Reason: reason, Cause: cause, Next: next, Kind: kinds.ClientErrors})
 }
 
 func (a *requestFilter) countOrigin(r *http.Request) {

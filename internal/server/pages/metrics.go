@@ -9,7 +9,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/concord-kv/concord/internal/api/grpcwrap"
-	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/diagnosis"
+	"github.com/concord-kv/concord/internal/diagnosis/kinds"
 	"github.com/concord-kv/concord/internal/server/grpcwire"
 	"github.com/concord-kv/concord/internal/server/router"
 	"github.com/concord-kv/concord/internal/sys/stack"
@@ -35,10 +36,11 @@ func AddMetrics(routes *router.Router, m *metrics.Metrics) {
 }
 
 // restrictedScrape is for a scraper that misses metrics without getting an error.
-var restrictedScrape = &wiring.Refusal{
-	Reason: "RESTRICTED_METRICS", What: "full scrapes", Kind: wiring.StrayRequests,
-	Cause: "it gets only the public metrics, because its token is invalid or lacks the role " + kv.TelemetryRole,
-	Next:  "give the scraper a token with this role: 'concord token create --role " + kv.TelemetryRole + "'",
+var restrictedScrape = &diagnosis.Refusal{
+	Reason: "RESTRICTED_METRICS", What: "full scrapes", Kind: kinds.StrayRequests,
+	Cause:   "it gets only the public metrics, because its token is invalid or lacks the role " + kv.TelemetryRole,
+	Next:    "give the scraper a token with this role",
+	Command: "concord token create --role " + kv.TelemetryRole,
 }
 
 // CountCalls returns a registrar that registers services with g and counts all calls to them,

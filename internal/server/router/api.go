@@ -17,7 +17,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/httpapi/locksapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/queuesapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/servicesapi"
-	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/diagnosis"
 	"github.com/concord-kv/concord/internal/server/limits"
 	"github.com/concord-kv/concord/internal/telemetry/metrics"
 	"github.com/concord-kv/concord/kv"
@@ -193,7 +193,7 @@ func (p *Router) authorizeREST(route *httpapi.Route, r *http.Request) (context.C
 // errUnknownCaller means that the caller has valid credentials, but its user does not exist. It
 // must not match [kv.ErrUserNotFound], whose HTTP status 404 would wrongly suggest that the
 // requested resource is missing.
-var errUnknownCaller = wiring.WithPublicCause(kv.WithNextStep(
+var errUnknownCaller = diagnosis.WithPublicCause(kv.WithNextStep(
 	kv.Errorf(kv.PermissionDenied, "the caller is authenticated with a name that does not belong to a user: %w", kv.ErrPermissionDenied),
 	"add the user, or use a token"),
 	"no user has the name in its certificate or token", "add this user, or give the program a token")

@@ -6,7 +6,8 @@ import (
 	"strings"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
-	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/diagnosis"
+	"github.com/concord-kv/concord/internal/diagnosis/kinds"
 )
 
 // Failed counts the error of a request for 'concord doctor'.
@@ -20,8 +21,8 @@ func (p *Router) streamFailed(r *httpapi.Request) func(error) {
 
 // countUnknownRoute repeats the path only in the detail, because it can contain a key.
 func (p *Router) countUnknownRoute(r *http.Request) {
-	refusal := &wiring.Refusal{
-		Reason: "UNKNOWN_ROUTE", Cause: "the member does not serve their HTTP method or path", Kind: wiring.StrayRequests,
+	refusal := &diagnosis.Refusal{
+		Reason: "UNKNOWN_ROUTE", Cause: "the member does not serve their HTTP method or path", Kind: kinds.StrayRequests,
 		Next: "if the program does not work, correct its method, its URL or its proxy; " +
 			"health checks use /readyz, and /v1/openapi.yaml lists the routes",
 		Detail: fmt.Sprintf("it sends %.20s %.200q", r.Method, r.URL.Path),
@@ -30,11 +31,11 @@ func (p *Router) countUnknownRoute(r *http.Request) {
 	case r.Method == http.MethodOptions, path == "/favicon.ico":
 		return
 	case strings.HasPrefix(path, "/v2/"):
-		refusal.Kind = wiring.ClientErrors
+		refusal.Kind = kinds.ClientErrors
 		refusal.Cause = "they use version 2 of etcd's API, which Concord does not serve"
 		refusal.Next = "let the program use version 3"
 	case httpapi.IsConsulPath(path):
-		refusal.Kind = wiring.ClientErrors
+		refusal.Kind = kinds.ClientErrors
 		refusal.Cause = "they use Consul's API, which Concord does not serve"
 		refusal.Next = "let the program use etcd's API, or the routes in /v1/openapi.yaml"
 	}

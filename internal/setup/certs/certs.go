@@ -18,6 +18,7 @@ import (
 	"time"
 	"weak"
 
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 	"github.com/concord-kv/concord/internal/sys/resolver"
 	"github.com/concord-kv/concord/internal/text/textfile"
 )
@@ -170,7 +171,7 @@ func (s *Source) reload() *credentials {
 			s.versions = versions
 		}
 		if err.Error() != s.lastError {
-			s.log.Error("cannot load the changed certificates; continuing with the previous ones",
+			s.log.Error(logged.CertsInvalid,
 				"cert", cmp.Or(s.files.Cert, s.files.Authority), "error", err)
 		}
 		s.lastError = err.Error()
@@ -178,7 +179,7 @@ func (s *Source) reload() *credentials {
 	}
 	s.versions, s.lastError = versions, ""
 	s.current = loaded
-	s.log.Info("certificates reloaded", "cert", cmp.Or(s.files.Cert, s.files.Authority), "ca", s.files.CA)
+	s.log.Info(logged.CertsReloaded, "cert", cmp.Or(s.files.Cert, s.files.Authority), "ca", s.files.CA)
 	return loaded
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 	"weak"
 
+	"github.com/concord-kv/concord/internal/diagnosis/kinds"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -104,22 +105,24 @@ func ChainOf(pair *tls.Certificate) []*x509.Certificate {
 // Findings for different certificates have different identifiers, so that one does not hide
 // another.
 func (e *Expiry) Finding(member string, now time.Time) kv.Finding {
-	kind, what, verb, next := "certificate", "certificate", "expires", "replace it; the member needs no restart"
+	kind, what, verb, next := kinds.Certificate, "certificate", "expires", "replace it; the member needs no restart"
 	if e.IsCA {
 		what = "certificate authority"
 	}
 	if now.After(e.NotAfter) {
-		kind, verb = "certificate_expired", "has expired"
+		kind, verb = kinds.CertificateExpired, "has expired"
 	}
 	subject := fmt.Sprintf("%s:%s:%s", member, e.Place, e.Subject.CommonName)
 	if e.Own {
 		subject, next = e.Subject.CommonName, authorityAdvice(now.After(e.NotAfter))
 	} else if e.Spare {
-		kind, next = "certificate", "replace the certificates that it has signed, and remove it from the file"
+		kind, next = kinds.Certificate, "replace the certificates that it has signed, and remove it from the file"
 	}
 	problem := fmt.Sprintf("a %s %s on %s: %q, which %s has in %s",
 		what, verb, e.NotAfter.UTC().Format(time.RFC3339), e.Subject.CommonName, member, e.Place)
-	return kv.NewFinding(kind, subject, problem, next)
+	f := kv.NewFinding(kind, subject, problem, next)
+	f.Member = member
+	return f
 }
 
 // authorityAdvice says how to replace the authority with which the members sign their certificates.

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/diagnosis/kinds"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -28,10 +29,10 @@ func (f *Fitness) Findings(self kv.Member, leaves []*x509.Certificate, now time.
 	const replace = "replace it; the member needs no restart"
 	for _, c := range leaves {
 		if now.Before(c.NotBefore) {
-			add("certificate", "is not valid before "+c.NotBefore.UTC().Format(time.RFC3339), "unless a clock is wrong, "+replace)
+			add(kinds.Certificate, "is not valid before "+c.NotBefore.UTC().Format(time.RFC3339), "unless a clock is wrong, "+replace)
 		}
 		if !permitsServers(c) {
-			add("certificate", "lacks the extended key usage serverAuth", replace)
+			add(kinds.Certificate, "lacks the extended key usage serverAuth", replace)
 		}
 	}
 	hosts := secureHosts(self.ClientAddrs)
@@ -41,9 +42,9 @@ func (f *Fitness) Findings(self kv.Member, leaves []*x509.Certificate, now time.
 	switch {
 	case len(missing) == 0:
 	case slices.ContainsFunc(missing, func(host string) bool { return f.certified[host] }):
-		add("certificate", "no longer contains its address "+list, next)
+		add(kinds.Certificate, "no longer contains its address "+list, next)
 	case len(missing) == len(hosts): // all clients may expect another name, so this is no warning
-		add("uncertified_address", "does not contain its address "+list, "if clients use this address, "+next)
+		add(kinds.UncertifiedAddress, "does not contain its address "+list, "if clients use this address, "+next)
 	}
 	return found
 }

@@ -28,6 +28,8 @@ import (
 	"go.opentelemetry.io/otel/sdk/resource"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/trace"
+
+	"github.com/concord-kv/concord/internal/diagnosis/logged"
 )
 
 // DefaultSample is the default of Config.Sample: 1 % of the requests.
@@ -179,7 +181,7 @@ func (c Config) resource(ctx context.Context) (*resource.Resource, error) {
 
 // LogExportErrors sends the errors of all OpenTelemetry exporters in this process to log.
 func LogExportErrors(log *slog.Logger) {
-	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { log.Warn("failed to export traces or metrics", "error", err) }))
+	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { log.Warn(logged.ExportFailed, "error", err) }))
 }
 
 func (c Config) traceExporter(ctx context.Context) (sdktrace.SpanExporter, error) {

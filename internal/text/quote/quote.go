@@ -4,6 +4,7 @@ package quote
 import (
 	"strconv"
 	"strings"
+	"unicode/utf8"
 )
 
 // OneLine returns a key or name for output with one item per line. It quotes text with line breaks:
@@ -27,4 +28,29 @@ func Shell(word string) string {
 		return word
 	}
 	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+}
+
+// Text returns foreign text for a person to read. It replaces each character that is not printable
+// by its escape in Go, so that the text can neither control a terminal nor begin another line.
+func Text(text string) string {
+	var b strings.Builder
+	for text != "" {
+		r, size := utf8.DecodeRuneInString(text)
+		character := text[:size]
+		if r == utf8.RuneError || !strconv.IsPrint(r) {
+			character = strings.Trim(strconv.Quote(character), `"`)
+		}
+		b.WriteString(character)
+		text = text[size:]
+	}
+	return b.String()
+}
+
+// Command returns a command line that ends with a foreign name. Neither a shell nor the command can
+// take the name for anything but one argument.
+func Command(command, name string) string {
+	if strings.HasPrefix(name, "-") {
+		command += " --"
+	}
+	return command + " " + Text(Shell(name))
 }

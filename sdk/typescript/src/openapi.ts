@@ -1684,6 +1684,8 @@ export interface components {
             next: string;
             /** @description Other problems. */
             notes: string[];
+            /** @description How many of the notes need no action. */
+            info_notes?: number;
             voters: number;
             voters_up: number;
             /** @description The number of voters that may fail; -1 without a leader. */
@@ -3768,6 +3770,18 @@ export interface components {
             key?: string;
             /** @description Evidence that can contain names and the text of a program; only for root. */
             detail?: string;
+            /** @description The member that has the problem. */
+            member?: string;
+            /** @description A constant that refines the kind, such as failed_start. */
+            cause?: string;
+            /** @description Further measurements, one per line. */
+            evidence?: string;
+            /** @description The shell commands for the end of the next step, one per line. */
+            command?: string;
+            /** @description The problem without the evidence. */
+            headline?: string;
+            /** @description The next step without the commands. */
+            step?: string;
         };
         ClusterEvent: {
             /**

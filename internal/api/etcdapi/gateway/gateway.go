@@ -31,7 +31,8 @@ import (
 	"github.com/concord-kv/concord/internal/api/etcdapi/lockpb"
 	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/diagnosis"
+	"github.com/concord-kv/concord/internal/diagnosis/kinds"
 )
 
 const (
@@ -260,16 +261,16 @@ func (g *Gateway) refuse(w http.ResponseWriter, r *http.Request, err error) {
 	runtime.HTTPError(r.Context(), g.mux, out, w, r, err)
 }
 
-var errMalformed = &wiring.Refusal{
-	Reason: "MALFORMED", Cause: "the JSON gateway cannot decode their body", Kind: wiring.ClientErrors,
+var errMalformed = &diagnosis.Refusal{
+	Reason: "MALFORMED", Cause: "the JSON gateway cannot decode their body", Kind: kinds.ClientErrors,
 	Next: "correct the program: it must POST valid JSON within the size limit, with keys and values in base64",
 }
 
 // invalidField matches an error of protojson up to the value that it quotes.
 var invalidField = regexp.MustCompile(`^proto:.(syntax error )?\(line \d+:\d+\)(: invalid value for \w+ field \w+)?`)
 
-var errUnknownRoute = &wiring.Refusal{
-	Reason: "UNKNOWN_ROUTE", Cause: "the JSON gateway does not serve their HTTP method or path", Kind: wiring.StrayRequests,
+var errUnknownRoute = &diagnosis.Refusal{
+	Reason: "UNKNOWN_ROUTE", Cause: "the JSON gateway does not serve their HTTP method or path", Kind: kinds.StrayRequests,
 	Next: "if the program does not work, correct its URL, and let it use POST",
 }
 

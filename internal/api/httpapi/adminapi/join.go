@@ -13,6 +13,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/diagnosis"
 	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/setup/invitation"
@@ -83,7 +84,7 @@ func (c *JoinConfig) join(r *httpapi.Request, body *wire.JoinRequest) (out wire.
 	defer func() {
 		if code := kv.CodeOf(err); code == kv.Unauthenticated || code == kv.FailedPrecondition || code == kv.Exists {
 			// These errors contain only times, and the names and addresses of members.
-			err = wiring.WithPublicCause(err, fmt.Sprintf("%.250v", err), kv.NextStep(err))
+			err = diagnosis.WithPublicCause(err, fmt.Sprintf("%.250v", err), kv.NextStep(err))
 		}
 	}()
 	ctx := kv.WithoutCaller(r.Context())
