@@ -2,7 +2,7 @@
 # The incidents of the script run that follow a change to a deployment. systemd.sh has the machines.
 # shellcheck disable=SC2154 # systemd.sh sets settings
 
-finds_stopped_service() { finds 'n3 .*SIGTERM' 'run doctor on its machine'; }
+finds_stopped_service() { finds member_down:n3 'n3 .*SIGTERM' 'run doctor on its machine'; }
 
 # Doctor names the signal and the state of the service, but not the other unit.
 incident_systemd_unit_conflict() {
@@ -10,7 +10,7 @@ incident_systemd_unit_conflict() {
 		inside 3 'cat >/etc/systemd/system/etcd.service'
 	sleep 2 && inside 3 'systemctl daemon-reload; systemctl start etcd'
 	finds_stopped_service
-	locally finds 'n3 .*concord.service is inactive' 'systemctl restart concord'
+	locally finds member_down:n3 'n3 .*concord.service is inactive' 'systemctl restart concord'
 	follow_systemctl && recovers
 }
 incident_systemd_post_hook_fails() {
@@ -18,7 +18,7 @@ incident_systemd_post_hook_fails() {
 	sleep 2 && restart_service 3
 	finds_stopped_service
 	locally details 'Control process exited.*override.conf sets ExecStartPost'
-	locally finds 'n3 .*concord.service is' 'if the detail shows a cause, remove it'
+	locally finds 'member_down|restarts:n3' 'n3 .*concord.service is' 'if the detail shows a cause, remove it'
 	override 3 && restart_service 3
 	recovers || recovers # frequent starts remain a finding for three minutes
 }
@@ -28,13 +28,13 @@ incident_systemd_wrapper_backgrounds() {
 	sleep 2 && restart_service 3
 	finds_stopped_service
 	locally details 'override.conf sets ExecStart'
-	locally finds 'n3 .*Result=protocol' 'if the detail shows a cause, remove it.*systemctl restart concord'
+	locally finds 'member_down|restarts:n3' 'n3 .*Result=protocol' 'if the detail shows a cause, remove it.*systemctl restart concord'
 	override 3 && follow_systemctl && recovers
 }
 incident_systemd_data_in_home() {
 	sleep 2 && inside 3 "systemctl stop concord; mv /var/lib/concord/test/n3 /home/concord; sed -i /^data-dir:/d $settings"
 	add_settings 3 'data-dir: /home/concord' && restart_service 3
-	finds 'n3 has failed .*/home/concord: permission denied' 'ProtectHome.*start n3 again'
+	finds member_failed:n3 'n3 has failed .*/home/concord: permission denied' 'ProtectHome.*start n3 again'
 	override 3 ProtectHome=read-only ReadWritePaths=/home/concord && restart_service 3 && recovers
 }
 
@@ -42,14 +42,14 @@ incident_systemd_data_in_home() {
 incident_systemd_packaged_settings() {
 	inside 3 "mv $settings $settings.dpkg-old; install -m 644 /dist/concord.yaml $settings"
 	sleep 2 && restart_service 3
-	finds 'n3 .*its settings file now has another value for cluster.*restore the previous file' 'start n3 again'
+	finds member_down:n3 'n3 .*its settings file now has another value for cluster.*restore the previous file' 'start n3 again'
 	inside 3 "mv $settings.dpkg-old $settings" && restart_service 3 && recovers
 }
 incident_systemd_env_comment() {
 	inside 3 'echo "CONCORD_LOG_LEVEL=warn # less noise" >/etc/default/concord'
 	override 3 EnvironmentFile=/etc/default/concord
 	sleep 2 && restart_service 3
-	finds 'n3 has failed .*log-level: invalid value' 'correct the setting or its file.*doctor on its machine'
+	finds member_failed:n3 'n3 has failed .*log-level: invalid value' 'correct the setting or its file.*doctor on its machine'
 	locally details 'invalid value "warn # less noise".*EnvironmentFile=/etc/default/concord'
 	inside 3 'echo CONCORD_LOG_LEVEL=warn >/etc/default/concord' && restart_service 3 && recovers
 }
@@ -57,13 +57,13 @@ incident_systemd_env_comment() {
 # A bond selects the link of a connection by a hash of its ports.
 incident_systemd_bond_dead_leg() {
 	drop 3 'ip saddr 10.0.0.0/30 meta l4proto { tcp, udp } jhash th sport . th dport mod 2 seed 1 == 0'
-	finds 'n3.*the port is open, and the network loses packets' 'each link of a bond'
+	finds 'client_port|gossip_port:n3' 'n3.*the port is open, and the network loses packets' 'each link of a bond'
 	unblock 3 && recovers
 }
 incident_systemd_ipsec_no_sa() {
 	on 3 ip xfrm policy add dir out dst 10.0.0.0/30 tmpl proto esp mode transport
 	on 3 ip xfrm policy add dir in src 10.0.0.0/30 tmpl proto esp mode transport
-	finds 'n3 runs and answers this client, but cannot reach n1' 'tunnel or IPsec'
+	finds "$silent:n3" 'n3 runs and answers this client, but cannot reach n1' 'tunnel or IPsec'
 	on 3 ip xfrm policy flush && recovers
 }
 incident_systemd_fail2ban() {
@@ -71,7 +71,7 @@ incident_systemd_fail2ban() {
 		on $i nft 'add table ip t; add chain ip t in { type filter hook input priority 0; }'
 		on $i nft add rule ip t in ip saddr 10.0.0.3 meta l4proto tcp reject
 	done
-	finds 'n3 runs and answers this client, but cannot reach n1' 'their firewalls'
+	finds "$silent:n3" 'n3 runs and answers this client, but cannot reach n1' 'their firewalls'
 	unblock 1 && unblock 2 && recovers
 }
 
@@ -82,12 +82,12 @@ incident_systemd_groups_joined() {
 	sign_groups && workload
 	sign '{"groups":"web,staff"}' && keep workload
 	details 'groups is "web,staff"'
-	expect '10.0.0.4.*no rule of the issuer ci matches' 'concord can - read KEY' separate_groups
+	expect refusals '10.0.0.4.*no rule of the issuer ci matches' 'concord can - read KEY' separate_groups
 	workload
 }
 incident_systemd_token_is_path() {
 	echo /run/secrets/concord-token >web && keep call_service /v1/keys/app/a -X PUT -d 1
-	expect '10.0.0.4.*does not have the form' 'a new token' renew web
+	expect refusals '10.0.0.4.*does not have the form' 'a new token' renew web
 	call_service /v1/keys/app/a -X PUT -d 1
 }
 
@@ -102,7 +102,7 @@ incident_systemd_watch_all_keys() {
 	keep call_service /v1/keys/app/a
 	keep watch_range AA== AA==
 	details 'may not watch'
-	expect 'token:web.*a permission is missing' "'concord can' the permission" narrow_watch
+	expect refusals 'token:web.*a permission is missing' 'grant the permission' narrow_watch
 }
 
 # put_numbered CLIENT OFFSET writes with a request ID whose counter grows from OFFSET.
@@ -112,7 +112,7 @@ incident_systemd_request_id_reused() {
 	token web && put_numbered $shared 100000
 	keep put_numbered $shared 100000
 	keep put_numbered $shared 0
-	expect 'token:web.*the request ID is older' 'correct the program' corrected put_numbered $own 0
+	expect client_errors 'token:web.*the request ID is older' 'correct the program' corrected put_numbered $own 0
 }
 
 resolves_shop() { [ "$(on 4 dig +short +tries=1 -p 8600 @10.0.0.1 "shop.service.$1.concord")" = 10.0.0.4 ]; }
@@ -121,10 +121,11 @@ incident_systemd_dns_datacenter() {
 	register_shop && await resolves_shop dc1
 	keep resolves_shop fra1
 	details 'shop.service.fra1.concord'
-	finds 'DNS queries.*10.0.0.4.*datacenter is unknown' '--dns-datacenter'
+	finds stray_requests 'DNS queries.*10.0.0.4.*datacenter is unknown' '--dns-datacenter'
 	prints shop follow 'service ls'
 	for i in 1 2 3; do add_settings $i 'dns-datacenter: fra1' && inside $i 'systemctl restart concord'; done
-	await resolves_shop fra1 && recovers
+	await resolves_shop fra1
+	recovers
 }
 repair_reload() { prints 'has not ended' follow readers && echo 'cp result live' >reload && await grep new live; }
 incident_systemd_reload_hangs() {
@@ -132,7 +133,7 @@ incident_systemd_reload_hangs() {
 	await grep old live
 	echo 'exec sleep 600' >reload && c put app/mode new
 	details 'the command of --reload has not ended'
-	expect '"web" could not apply its configuration' 'the program and its files' repair_reload
+	expect configuration '"web" could not apply its configuration' 'the program and its files' repair_reload
 }
 
 configure_systemd_backup_dir_mode() {
@@ -141,7 +142,7 @@ configure_systemd_backup_dir_mode() {
 incident_systemd_backup_dir_mode() {
 	c backup schedule /dist/backups && await prints kept c backup dump /run/dist/backups
 	chmod 600 /run/dist/backups && c put late 1
-	expect 'backups fail.*permission denied' 'let the user of the members read and write it' chmod 700 /run/dist/backups
+	expect backups 'backups fail.*permission denied' 'let the user of the members read and write it' chmod 700 /run/dist/backups
 	await prints '"late"' c backup dump /run/dist/backups
 }
 dump_bucket() { c backup dump s3://backups/prod --s3-endpoint http://10.0.0.4:2379 --s3-region us-east-1 --s3-credentials credentials; }
@@ -154,7 +155,7 @@ incident_systemd_s3_archived() {
 	c backup schedule s3://backups/prod && await prints kept dump_bucket
 	message='The storage class forbids reads.' refuse_s3 403 InvalidObjectState 'if { method GET } { path_sub /full/ }'
 	c cluster move-leader n2 && c put late 1
-	expect 'backups fail: read.*storage class.*InvalidObjectState' 'remove the cause in the error' serve_s3
+	expect backups 'backups fail: read.*storage class.*InvalidObjectState' 'remove the cause in the error' serve_s3
 	await prints '"late"' dump_bucket
 }
 
@@ -168,7 +169,9 @@ prepare_intermediate_not_ca() { prepare_glued_chain; }
 incident_intermediate_not_ca() {
 	certify middle ca basicConstraints=CA:FALSE && install_chain
 	CONCORD_ENDPOINTS+=,10.0.0.3:2379
-	await first '10.0.0.3.*parent certificate cannot sign.*"middle".*a current certificate.*its intermediate certificates' >found
-	certify_middle && install_chain && await https 3 && recovers
+	await first endpoint '10.0.0.3.*parent certificate cannot sign.*"middle".*a current certificate.*its intermediate certificates' >found
+	certify_middle && install_chain
+	await https 3
+	recovers
 }
 incident_fuse_died() { fails_to_write ENOTCONN 'transport endpoint is not connected' 'mount the volume'; }

@@ -1,5 +1,6 @@
 # shellcheck shell=bash
 # The incidents of the script run that concern names, addresses, load balancers and S3.
+# shellcheck disable=SC2154 # the script run sets silent
 
 # publish NUMBER... replaces the DNS records. The last digit of an address is that of its machine.
 publish() {
@@ -27,44 +28,44 @@ add_bridge() { on 3 ip link add docker0 up multicast off type bridge && on 3 ip 
 prepare_deleted_record() { use_host_names; }
 incident_deleted_record() {
 	publish 1 2 && stop 3 && start 3
-	finds 'n3.corp.test.*no such host' 'DNS record'
+	finds "$silent|resolver" 'n3.corp.test.*no such host' 'DNS record'
 	publish 1 2 3 && recovers
 }
 prepare_stale_record() { use_host_names; }
 incident_stale_record() {
 	stop 3 && on 3 ip addr flush dev eth0 && on 3 ip addr add 10.0.0.23/24 dev eth0 && start 3
-	finds 'n3 .*leads to 10.0.0.3, but it connects from 10.0.0.23' 'update its DNS record'
+	finds "$silent:n3" 'n3 .*leads to 10.0.0.3, but it connects from 10.0.0.23' 'update its DNS record'
 	publish 1 2 23 && recovers
 }
 incident_advertised_bridge() {
 	add_bridge 172.17.0.1/16 && stop 3 && start 3 --peer-advertise 172.17.0.1:2380
-	finds 'n3.*172.17.0.1' '--peer-advertise of n3'
+	finds "$silent|unused_address:n3" 'n3.*172.17.0.1' '--peer-advertise of n3'
 	restart 3 && recovers
 }
 incident_loopback_peer_port() {
 	stop 3 && start 3 --peer-addr 127.0.1.1:2380 --peer-advertise 10.0.0.3:2380
 	CONCORD_ENDPOINTS+=,10.0.0.3:2379
-	finds 'n3 listens at 127.0.1.1:2380' 'let it listen at its peer address'
+	finds "$silent|address:n3" 'n3 listens at 127.0.1.1:2380' 'let it listen at its peer address'
 	restart 3 && recovers
 }
 incident_overlapping_route() {
 	CONCORD_ENDPOINTS+=,10.0.0.3:2379
 	add_bridge 10.0.0.14/28
-	finds 'n3.*answers this client' routes
+	finds "$silent:n3" 'n3.*answers this client' routes
 	on 3 ip link del docker0 && recovers
 }
 incident_same_name() {
 	start 4 --name n3
-	expect 'two running members have the name n3' 'another name' restart 4
+	expect duplicate_name:n3 'two running members have the name n3' 'another name' restart 4
 }
 incident_read_only_disk() {
 	sleep 2 && stop 3 && mount -o remount,ro n3 && start 3
-	finds 'n3 has failed.*read-only file system' 'the file system of n3'
+	finds member_failed:n3 'n3 has failed.*read-only file system' 'the file system of n3'
 	mount -o remount,rw n3 && start 3 && recovers
 }
 incident_proxy_header() {
 	balance 'server n1 10.0.0.1:2379 send-proxy' && keep balanced /v1/keys/kept
-	expect '10.0.0.4.*PROXY protocol' 'turn the PROXY protocol off' balance 'server n1 10.0.0.1:2379'
+	expect refusals '10.0.0.4.*PROXY protocol' 'turn the PROXY protocol off' balance 'server n1 10.0.0.1:2379'
 	balanced /v1/keys/kept
 }
 open_watches() { for _ in {1..25}; do balanced '/v1/watch?prefix=app/' & done; }
@@ -72,7 +73,7 @@ prepare_shared_address() { flags+=(--max-connections-per-address 20); }
 incident_shared_address() {
 	balance 'server n1 10.0.0.1:2379' && open_watches
 	keep balanced /v1/keys/kept # a single burst of refusals is no finding
-	finds '10.0.0.4.*max-connections-per-address' 'raise.* limit'
+	finds refusals '10.0.0.4.*max-connections-per-address' 'raise.* limit'
 	for i in 1 2 3; do restart $i --max-connections-per-address 100; done
 	open_watches && balanced /v1/keys/kept && recovers
 }
@@ -97,16 +98,18 @@ refuse_s3() {
 prepare_replaced_access_key() { use_s3; }
 incident_replaced_access_key() {
 	refuse_s3 403 InvalidAccessKeyId 'unless { hdr_sub(authorization) NEWKEY }'
-	expect 'backups rejects the credentials' 'correct the S3 credentials' access_key NEWKEY
+	expect backups 'backups rejects the credentials' 'correct the S3 credentials' access_key NEWKEY
 }
 prepare_deleted_bucket() { use_s3; }
-incident_deleted_bucket() { refuse_s3 404 NoSuchBucket && expect 'bucket of the backups does not exist' 'create it' serve_s3; }
+incident_deleted_bucket() { refuse_s3 404 NoSuchBucket && expect backups 'bucket of the backups does not exist' 'create it' serve_s3; }
 prepare_bucket_policy() { use_s3; }
-incident_bucket_policy() { refuse_s3 403 AccessDenied 'if METH_PUT' && expect 'backups.*AccessDenied' 'policy of the bucket' serve_s3; }
+incident_bucket_policy() {
+	refuse_s3 403 AccessDenied 'if METH_PUT' && expect backups 'backups.*AccessDenied' 'policy of the bucket' serve_s3
+}
 prepare_s3_no_list() { use_s3; }
 incident_s3_no_list() {
 	refuse_s3 403 AccessDenied 'if { url_param(list-type) -m found }' && c cluster move-leader n2
-	expect 'backups fail: list s3://backups/prod.*AccessDenied' 'policy of the bucket' serve_s3
+	expect backups 'backups fail: list s3://backups/prod.*AccessDenied' 'policy of the bucket' serve_s3
 }
 prepare_s3_no_delete() {
 	use_s3
@@ -115,18 +118,18 @@ prepare_s3_no_delete() {
 incident_s3_no_delete() {
 	refuse_s3 403 AccessDenied 'if METH_DELETE'
 	sleep 100 # the first backup expires after two minutes
-	expect 'backups fail: delete the expired object.*AccessDenied' 'policy of the bucket' serve_s3
+	expect backups 'backups fail: delete the expired object.*AccessDenied' 'policy of the bucket' serve_s3
 }
 prepare_s3_certificate() { use_s3 && flags+=(--backup-s3-endpoint https://10.0.0.100:9000 --backup-s3-ca ca.pem); }
 incident_s3_certificate() {
 	authority other && restart 1 --backup-s3-ca other.pem && c cluster move-leader n1
-	finds 'reject the certificate of the storage' 'its CA with backup-s3-ca'
+	finds backups 'reject the certificate of the storage' 'its CA with backup-s3-ca'
 	restart 1 && recovers
 }
 prepare_bucket_region() { use_s3; }
 incident_bucket_region() {
 	refuse_s3 400 AuthorizationHeaderMalformed 'unless { hdr_sub(authorization) eu-west-1 }'
-	finds 'bucket of the backups is in another region' 'correct backup-s3-region'
+	finds backups 'bucket of the backups is in another region' 'correct backup-s3-region'
 	for i in 1 2 3; do restart $i --backup-s3-region eu-west-1; done
 	recovers
 }
@@ -134,35 +137,37 @@ prepare_egress_proxy() { prepare_s3_certificate; }
 incident_egress_proxy() {
 	balance 'mode http' 'http-request deny'
 	NO_PROXY=none no_proxy=none HTTPS_PROXY=http://10.0.0.4:2379 restart 1 && c cluster move-leader n1
-	finds 'an HTTP proxy blocks the backups' 'the storage in NO_PROXY'
+	finds backups 'an HTTP proxy blocks the backups' 'the storage in NO_PROXY'
 	NO_PROXY=10.0.0.100 HTTPS_PROXY=http://10.0.0.4:2379 restart 1 && recovers
 }
 prepare_silent_resolver() { use_host_names; }
 incident_silent_resolver() {
 	kill -STOP "$(cat dnsmasq.pid)" && stop 3 && start 3
-	finds 'n3.*lookup' 'name servers|resolver'
+	finds "$silent|resolver" 'n3.*lookup' 'name servers|resolver'
 	kill -CONT "$(cat dnsmasq.pid)" && recovers
 }
 prepare_upload_limit() { use_s3; }
-incident_upload_limit() { refuse_s3 413 EntityTooLarge 'if METH_PUT' && expect 'refuses large uploads' 'raise the limit' serve_s3; }
+incident_upload_limit() { refuse_s3 413 EntityTooLarge 'if METH_PUT' && expect backups 'refuses large uploads' 'raise the limit' serve_s3; }
 prepare_storage_clock() { use_s3; }
-incident_storage_clock() { refuse_s3 403 RequestTimeTooSkewed && expect 'clock of the storage' 'synchronize the clocks' serve_s3; }
+incident_storage_clock() { refuse_s3 403 RequestTimeTooSkewed && expect backups 'clock of the storage' 'synchronize the clocks' serve_s3; }
 prepare_s3_file_missing() { use_s3; }
 incident_s3_file_missing() {
-	restart 3 --backup-s3-credentials n3/credentials && await c cluster move-leader n3 && keep c put k v
-	finds 'backup.*credentials for S3.*no such file' 'check the backup settings'
+	restart 3 --backup-s3-credentials n3/credentials
+	await c cluster move-leader n3
+	keep c put k v
+	finds backups 'backup.*credentials for S3.*no such file' 'check the backup settings'
 	cp credentials n3 && recovers
 }
 prepare_s3_signature() { use_s3; }
 incident_s3_signature() {
 	refuse_s3 403 SignatureDoesNotMatch
-	expect 'backups rejects the signature' 'let no proxy change the headers' serve_s3
+	expect backups 'backups rejects the signature' 'let no proxy change the headers' serve_s3
 }
 session_token() { access_key KEY && echo "aws_session_token = $1" >>credentials; }
 prepare_s3_session() { use_s3 && session_token old; }
 incident_s3_session() {
 	refuse_s3 400 ExpiredToken 'unless { hdr(x-amz-security-token) new }'
-	expect 'backups rejects the credentials.*ExpiredToken' 'correct the S3 credentials' session_token new
+	expect backups 'backups rejects the credentials.*ExpiredToken' 'correct the S3 credentials' session_token new
 }
 
 # add_sidecar sends the peer connections from and to n3 through an HTTP proxy on its machine.
@@ -177,27 +182,29 @@ add_sidecar() {
 incident_mesh_sidecar() {
 	CONCORD_ENDPOINTS+=,10.0.0.3:2379
 	stop 3 && add_sidecar && start 3
-	finds 'n3.*another program.*answers this client' 'the firewall and the link of n3'
+	finds "$silent:n3" 'n3.*another program.*answers this client' 'the firewall and the link of n3'
 	unblock 3 && recovers
 }
 prepare_s3_console() { use_s3; }
 incident_s3_console() {
 	serve_s3 'http-request return status 200 content-type text/html string <html></html>' && keep c put k v
-	finds 'storage of the backups does not answer like S3' 'lead to the S3 API'
+	finds backups 'storage of the backups does not answer like S3' 'lead to the S3 API'
 	serve_s3 && await c doctor
 }
 prepare_s3_quota() { use_s3; }
-incident_s3_quota() { refuse_s3 403 QuotaExceeded 'if METH_PUT' && expect 'backups is full.*QuotaExceeded' 'enlarge it' serve_s3; }
+incident_s3_quota() { refuse_s3 403 QuotaExceeded 'if METH_PUT' && expect backups 'backups is full.*QuotaExceeded' 'enlarge it' serve_s3; }
 prepare_s3_kms() { use_s3; }
-incident_s3_kms() { refuse_s3 400 KMS.DisabledException 'if METH_PUT' && expect 'backups.*KMS.DisabledException' writable serve_s3; }
+incident_s3_kms() {
+	refuse_s3 400 KMS.DisabledException 'if METH_PUT' && expect backups 'backups.*KMS.DisabledException' writable serve_s3
+}
 prepare_s3_slowdown() { use_s3; }
-incident_s3_slowdown() { refuse_s3 503 SlowDown 'if METH_PUT' && expect 'backups.*SlowDown' writable serve_s3; }
+incident_s3_slowdown() { refuse_s3 503 SlowDown 'if METH_PUT' && expect backups 'backups.*SlowDown' writable serve_s3; }
 prepare_s3_profile() { use_s3; }
 incident_s3_profile() {
 	sed -i s/default/backup/ credentials
 	for i in 3 2 1; do restart $i; done
 	keep c put k v
-	finds 'backup.*the section .default.' 'check the backup settings'
+	finds backups 'backup.*the section .default.' 'check the backup settings'
 	sed -i s/backup/default/ credentials && recovers
 }
 prepare_object_lock() { use_s3; }
@@ -211,20 +218,20 @@ incident_object_lock() {
 incident_advertised_vip() {
 	balance 'bind :2380' 'server n1 10.0.0.1:2380' 'server n2 10.0.0.2:2380'
 	stop 3 && set_address 3 13 && start 3 --peer-advertise 10.0.0.4:2380
-	finds 'n3 runs.*10.0.0.4:2380 is member' 'leads to another member.*--peer-advertise of n3'
+	finds "$silent:n3" 'n3 runs.*10.0.0.4:2380 is member' 'leads to another member.*--peer-advertise of n3'
 	restart 3 --peer-advertise 10.0.0.13:2380 && recovers
 }
 
 prepare_s3_path_style() { use_s3; }
 incident_s3_path_style() {
 	message='Use virtual hosted style.' refuse_s3 403 SecondLevelDomainForbidden 'if { path_beg /backups }'
-	expect 'demands virtual-hosted addresses' 'allow path-style requests' serve_s3
+	expect backups 'demands virtual-hosted addresses' 'allow path-style requests' serve_s3
 }
 
 prepare_s3_redirect() { use_s3; }
 incident_s3_redirect() {
 	serve_s3 'http-request redirect prefix https://10.0.0.100:9000 code 308' && keep c put k v
-	finds 'redirects to https://10.0.0.100:9000' 'set backup-s3-endpoint'
+	finds backups 'redirects to https://10.0.0.100:9000' 'set backup-s3-endpoint'
 	for i in 3 2 1; do restart $i --backup-s3-endpoint https://10.0.0.100:9000 --backup-s3-ca ca.pem; done
 	c put late 1
 	await prints '"late"' c backup dump s3://backups/prod \
@@ -234,17 +241,17 @@ incident_s3_redirect() {
 prepare_s3_disk_full() { use_s3; }
 incident_s3_disk_full() {
 	refuse_s3 507 XMinioStorageFull 'if METH_PUT'
-	expect 'backups is full.*XMinioStorageFull' 'enlarge it' serve_s3
+	expect backups 'backups is full.*XMinioStorageFull' 'enlarge it' serve_s3
 }
 prepare_s3_account_off() { use_s3; }
 incident_s3_account_off() {
 	refuse_s3 403 AllAccessDisabled
-	expect 'backup.*AllAccessDisabled' 'remove the cause in the error' serve_s3
+	expect backups 'backup.*AllAccessDisabled' 'remove the cause in the error' serve_s3
 }
 prepare_s3_waf() { use_s3; }
 incident_s3_waf() {
 	serve_s3 'http-request return status 403 content-type text/html string <html>Rejected</html> if METH_PUT' && keep c put k v
-	expect 'a proxy or firewall seems to block the backups.*403 without an S3 error' 'let it pass the requests' serve_s3
+	expect backups 'a proxy or firewall seems to block the backups.*403 without an S3 error' 'let it pass the requests' serve_s3
 }
 
 # Doctor shows the wrong address, but not the name. The file is only a possible cause in its advice.
@@ -253,13 +260,13 @@ incident_hosts_override() {
 	printf '%s\n' '127.0.0.1 localhost' '10.0.0.51 n1.corp.test' '10.0.0.52 n2.corp.test' >hosts
 	wrap overridden unshare --mount sh -c "'mount --bind hosts /etc/hosts && exec \"\$@\"'" -
 	stop 3 && CONCORD=./overridden start 3
-	finds 'n3 can connect to no other.*10.0.0.5[12], but it connects from' '/etc/hosts of n3'
+	finds peer_port:n3 'n3 can connect to no other.*10.0.0.5[12], but it connects from' '/etc/hosts of n3'
 	echo '127.0.0.1 localhost' >hosts && recovers
 }
 incident_proxy_strips_auth() {
 	local proxy=('mode http' 'server n1 10.0.0.1:2379')
 	balance "${proxy[@]}" 'http-request del-header Authorization' && keep balanced /v1/keys/kept
 	# Doctor names the missing credentials. The proxy is only a possible cause in its advice.
-	expect '10.0.0.4.*no credentials' 'let no proxy drop the header Authorization' balance "${proxy[@]}"
+	expect refusals '10.0.0.4.*no credentials' 'let no proxy drop the header Authorization' balance "${proxy[@]}"
 	balanced /v1/keys/kept
 }

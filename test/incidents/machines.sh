@@ -7,7 +7,7 @@ fails_to_write() {
 	local calls=pwrite64,pwritev,fallocate
 	CONCORD=strace launch 4 -f -o /dev/null -e trace=$calls -e "inject=$calls:error=$1" -p "${pids[3]}"
 	keep c put k v
-	finds "n3 has failed .*$2" "$3.*, and start n3 again"
+	finds member_failed:n3 "n3 has failed .*$2" "$3.*, and start n3 again"
 	wait "${pids[3]}" || true
 	touch repaired && start 3 && recovers
 }
@@ -16,7 +16,7 @@ incident_fs_corrupt() { fails_to_write EUCLEAN 'structure needs cleaning' 'repai
 incident_address_space() {
 	prlimit --pid "${pids[3]}" --core=0 --as=$(($(awk '/VmSize/ { print $2 }' "/proc/${pids[3]}/status") * 1024 + 10000000))
 	fill 90
-	finds 'n3 has failed .*(out of|allocate) memory' 'remove this cause, and start n3 again'
+	finds member_failed:n3 'n3 has failed .*(out of|allocate) memory' 'remove this cause, and start n3 again'
 	wait "${pids[3]}" || true
 	start 3 && recovers
 }
@@ -39,7 +39,7 @@ incident_chmod_recursive() {
 	wrap unprivileged setpriv --bounding-set -dac_override,-dac_read_search
 	CONCORD=./unprivileged restart 3
 	chmod -R 600 n3/data
-	expect 'n3.*data directory.*permission denied' 'the permissions of the data directory' chmod -R u+X n3/data
+	expect disk_writes:n3 'n3.*data directory.*permission denied' 'the permissions of the data directory' chmod -R u+X n3/data
 }
 
 # Doctor names the full disk, but not the deleted file or the process that holds it open.
@@ -47,5 +47,5 @@ incident_deleted_open_log() {
 	CONCORD='sleep' launch 4 300 9>n3/app.log
 	prints 'No space left' env LC_ALL=C cp /dev/zero n3/app.log
 	rm n3/app.log
-	expect 'n3.*(is full|no space)' 'free.* space' stop 4
+	expect disk_space:n3 'n3.*(is full|no space)' 'free.* space' stop 4
 }

@@ -8,13 +8,13 @@ incident_wrong_directory() { remedy='remove this cause' fails_to_start 'not a di
 incident_installed_unparsable_settings() {
 	sleep 2 && stop 3 && cd n3/member && sed -i '1i log-level: a: b' concord.yaml || return
 	prints 'settings file' on 3 "$CONCORD" serve --config concord.yaml
-	finds 'n3 has failed .*cannot parse its settings file' 'correct the setting'
+	finds member_failed:n3 'n3 has failed .*cannot parse its settings file' 'correct the setting'
 	sed -i 1d concord.yaml && launch 3 serve --config concord.yaml && recovers
 }
 incident_duplicate_setting() {
 	printf '%s\n' 'client-addr: :2379' 'client-addr: 10.0.0.3:2379' >n3.yaml
 	sleep 2 && stop 3 && start 3 --config n3.yaml
-	finds 'n3 has failed .*line 2, setting client-addr: set twice' 'correct the setting.*start n3 again'
+	finds member_failed:n3 'n3 has failed .*line 2, setting client-addr: set twice' 'correct the setting.*start n3 again'
 	sed -i 2d n3.yaml && start 3 --config n3.yaml && recovers
 }
 incident_locked_directory() {
@@ -22,23 +22,23 @@ incident_locked_directory() {
 	prints 'in use' on 3 "$CONCORD" serve --cluster test --no-multicast --secret-file secret --data-dir n3/data --client-addr 127.0.0.1:1
 	is_healthy
 	stop 3 KILL
-	first 'n3 .*connection refused' # the second process has left no cause
+	first member_down:n3 'n3 .*connection refused' # the second process has left no cause
 	flock -F n3/data/LOCK sleep 300 &
 	local holder=$!
 	sleep 1 && start 3
-	finds 'n3 has failed .*data directory is in use' 'stop the other process'
+	finds member_failed:n3 'n3 has failed .*data directory is in use' 'stop the other process'
 	kill $holder && start 3 && recovers
 }
-incident_stop_signal() { stop 3 && expect 'n3 .*stopped cleanly after a signal' 'start n3 again' start 3; }
+incident_stop_signal() { stop 3 && expect member_down:n3 'n3 .*stopped cleanly after a signal' 'start n3 again' start 3; }
 incident_deleted_secret() {
 	cp secret own && restart 3 --secret-file own
 	rm own && stop 3 && start 3 --secret-file own
-	finds 'n3 .*may prevent its start.*secret-file: .*no such file' 'start n3 again'
+	finds member_down:n3 'n3 .*may prevent its start.*secret-file: .*no such file' 'start n3 again'
 	cp secret own && start 3 --secret-file own && recovers
 }
 incident_majority_cannot_start() {
 	sleep 2 && stop 2 && stop 3 && start 3 --snapshot-count 5
-	await first 'no majority.*unknown name.*n2: connection refused.*stopped cleanly' >found
+	await first no_majority 'no majority.*unknown name.*n2: connection refused.*stopped cleanly' >found
 	grep 'next: start n2 again; or correct the setting.*start n3 again' output
 	start 3 && await c put k v
 	start 2 && recovers
@@ -49,18 +49,18 @@ incident_installed_taken_port() {
 	local holder=${pids[3]}
 	await curl -sf http://10.0.0.3:2379
 	join_cluster 3
-	finds 'n3 has failed .*address already in use' 'free the port'
+	finds member_failed:n3 'n3 has failed .*address already in use' 'free the port'
 	kill "$holder" && join_cluster 3 && recovers
 }
 incident_hung_start() {
 	sleep 2 && stop 3 && mount_disk n4 && mv n3/data n4 && fsfreeze -f n4
 	start 3 --data-dir n4/data
-	finds 'n3 has failed .*file system .* has not responded' 'remove this cause'
+	finds member_failed:n3 'n3 has failed .*file system .* has not responded' 'remove this cause'
 	fsfreeze -u n4 && recovers
 }
 incident_new_member_fails() {
 	start 4 --tls-cert gone.pem --tls-key gone.key
-	finds 'new member n4 cannot start.*no such file' 'start the new member again'
+	finds join:n4 'new member n4 cannot start.*no such file' 'start the new member again'
 	start 4 && recovers
 }
 
@@ -73,34 +73,34 @@ exhaust_memory() {
 incident_out_of_memory() {
 	exhaust_memory
 	start 3
-	finds 'n3 has started after a crash.*(out of|allocate) memory' 'more memory'
+	finds crash:n3 'n3 has started after a crash.*(out of|allocate) memory' 'more memory'
 	exhaust_memory
-	finds 'n3 has failed .*(out of|allocate) memory' 'remove this cause'
+	finds member_failed:n3 'n3 has failed .*(out of|allocate) memory' 'remove this cause'
 	start 3
-	finds 'n3 has started after a crash 2 times within an hour' 'more memory'
+	finds crash:n3 'n3 has started after a crash 2 times within an hour' 'more memory'
 	restart 3 && recovers
 }
 incident_file_size_limit() {
 	prlimit --pid "${pids[3]}" --fsize=500000 && fill 1
-	finds 'n3 has failed .*file too large' 'ulimit -f'
+	finds member_failed:n3 'n3 has failed .*file too large' 'ulimit -f'
 	wait "${pids[3]}" || true
 	start 3
-	finds 'n3 has started .*file too large' 'remove this cause'
+	finds crash:n3 'n3 has started .*file too large' 'remove this cause'
 	recovers
 }
 incident_watchdog() {
 	stop 3 ABRT && start 3
-	finds 'n3 has started after a crash.*SIGABRT' watchdog
+	finds crash:n3 'n3 has started after a crash.*SIGABRT' watchdog
 	recovers
 }
 incident_small_heap() {
 	GOMEMLIMIT=4MiB restart 3 && keep fill 1
-	finds 'n3 has collected garbage.*GOMEMLIMIT is 4 MiB' 'remove GOMEMLIMIT'
+	finds system_limit:n3 'n3 has collected garbage.*GOMEMLIMIT is 4 MiB' 'remove GOMEMLIMIT'
 	touch repaired && restart 3 && recovers
 }
 incident_autopilot_off() {
 	c cluster autopilot --enabled=false && stop 3 && c cluster remove n3 && start 4
-	finds 'autopilot is off, so it does not promote n4' 'turn the autopilot on'
+	finds voters 'autopilot is off, so it does not promote n4' 'turn the autopilot on'
 	c cluster autopilot --enabled && recovers
 }
 
@@ -116,11 +116,11 @@ incident_etcd_starts() {
 	start_etcd 1 && start_etcd 2 && start_etcd 3
 	await c put kept yes
 	sleep 3 && stop 3 && start_etcd 3 --snapshot-cuont 5
-	finds 'n3 has failed .*unknown name snapshot-cuont' 'correct the setting'
+	finds member_failed:n3 'n3 has failed .*unknown name snapshot-cuont' 'correct the setting'
 	start_etcd 3 --cert-file gone.pem --key-file gone.key
-	finds 'n3 has failed .*cert-file: .*no such file' 'correct the setting'
+	finds member_failed:n3 'n3 has failed .*cert-file: .*no such file' 'correct the setting'
 	mv n3/etcd n3/away && start_etcd 3 --initial-cluster-state existing
-	finds 'n3 has failed .*another data directory' 'remove this cause'
+	finds member_failed:n3 'n3 has failed .*another data directory' 'remove this cause'
 	wait "${pids[3]}" || true
 	rm -r n3/etcd && mv n3/away n3/etcd && start_etcd 3 && recovers
 }
@@ -131,15 +131,15 @@ incident_dns_capability() {
 	on 3 sysctl net.ipv4.ip_unprivileged_port_start=1024
 	wrap unprivileged setpriv --bounding-set -net_bind_service
 	sleep 2 && stop 3 && CONCORD=./unprivileged start 3 --dns-addr :53
-	finds 'n3 has failed .*dns-addr: .*permission denied' 'CAP_NET_BIND_SERVICE.*start n3 again'
+	finds member_failed:n3 'n3 has failed .*dns-addr: .*permission denied' 'CAP_NET_BIND_SERVICE.*start n3 again'
 	start 3 --dns-addr :53 && recovers
 }
 
 # dies_unheard PATTERN follows the advice for a process that could not report its end.
 dies_unheard() {
-	finds 'n3 .*connection refused' 'run doctor on its machine'
+	finds member_down:n3 'n3 .*connection refused' 'run doctor on its machine'
 	await prints "^  detail: on this machine.*($1)" on 3 "$CONCORD" doctor
-	sed -n 3p output | grep '^  detail: ' >found
+	grep -m 1 '^  detail: ' output >found
 	grep 'next: if the detail shows a cause, remove it; start n3 again' output
 }
 incident_invalid_gomemlimit() {
@@ -196,7 +196,7 @@ incident_broken_binary() {
 incident_installed_deleted_settings() {
 	sleep 2 && cd n3/member && mv concord.yaml away && stop 3 || return
 	prints 'no such file' on 3 "$CONCORD" serve --config concord.yaml
-	finds 'n3 .*cannot read its settings file: no such file' 'start n3 again'
+	finds 'member_down|member_failed:n3' 'n3 .*cannot read its settings file: no such file' 'start n3 again'
 	mv away concord.yaml && launch 3 serve --config concord.yaml && recovers
 }
 
@@ -208,12 +208,12 @@ start_with_fault() {
 }
 incident_no_locks() {
 	start_with_fault flock error=ENOLCK
-	finds 'n3 has failed .*lock the data directory.*no locks available' 'enable locks.*, and start n3 again'
+	finds member_failed:n3 'n3 has failed .*lock the data directory.*no locks available' 'enable locks.*, and start n3 again'
 	start 3 && recovers
 }
 incident_no_netlink() {
 	start_with_fault sendto error=EAFNOSUPPORT # strace cannot select sockets by their family
-	finds 'n3 has failed .*list network interfaces.*address family not supported' 'remove this cause, and start n3 again'
+	finds member_failed:n3 'n3 has failed .*list network interfaces.*address family not supported' 'remove this cause, and start n3 again'
 	start 3 && recovers
 }
 incident_syscall_filter() {
@@ -227,11 +227,11 @@ incident_disk_quota() {
 	local calls=pwrite64,pwritev,fallocate
 	CONCORD=strace launch 4 -f -o /dev/null -e trace=$calls -e inject=$calls:error=EDQUOT -p "${pids[3]}"
 	keep c put k v
-	finds 'n3.*a disk quota is exceeded' 'raise the quota'
+	finds disk_space:n3 'n3.*a disk quota is exceeded' 'raise the quota'
 	stop 4 && touch repaired && recovers
 }
 
-does_no_harm() { sleep 20 && c put k v && await first '^no problem found: 3 of 3' >found; }
+does_no_harm() { sleep 20 && c put k v && await finds_nothing >found; }
 incident_hangup() { kill -HUP "${pids[3]}" && does_no_harm; }
 prepare_blocked_log() {
 	mkfifo n1.log
@@ -260,7 +260,8 @@ time.sleep(300)' "/proc/${pids[3]}/task"
 # Doctor names the paused process, but not the debugger.
 incident_debugger_left() {
 	attach_debugger
-	later='process of n3 did not run' expect 'n3 .*acknowledges large packets.*probably paused or stuck' 'n3 is paused' stop 4
+	later_kind=pause:n3 later='process of n3 did not run' expect unresponsive:n3 'n3 .*acknowledges large packets.*probably paused or stuck' \
+		'n3 is paused' stop 4
 }
 incident_program_removed() {
 	cp "$CONCORD" n4/concord && CONCORD=n4/concord restart 3
@@ -280,7 +281,7 @@ incident_service_user_gone() {
 	sleep 2 && stop 3 && chmod 711 . .cache && cp secret root n3 && chown -R 61234 n3 n3.log .cache/n3
 	start_as_account && recovers
 	cat cleaned >passwd && stop 3 && start_as_account
-	finds 'n3 .*connection refused' 'run doctor on its machine'
+	finds member_down:n3 'n3 .*connection refused' 'run doctor on its machine'
 	prints 'as their user or as root for the service' on 3 "$CONCORD" doctor --endpoints 127.0.0.1:2379
 	await prints 'on this machine.*reuid.*member' \
 		on 3 setpriv --reuid 61234 env CONCORD_PROFILE_DIR="$PWD/n3" CONCORD_TOKEN_FILE=n3/root ./program doctor
@@ -296,7 +297,7 @@ incident_type_forking() {
 		wait "${pids[3]}" || true
 	done
 	start 3 # a supervisor without the timeout
-	finds 'n3 has started 4 times.*SIGTERM' 'find what stops it.*a start timeout'
+	finds restarts:n3 'n3 has started 4 times.*SIGTERM' 'find what stops it.*a start timeout'
 	recovers
 }
 
@@ -311,7 +312,7 @@ while_frozen() (
 	"$@"
 )
 incident_frozen_container() {
-	while_frozen finds 'n3 .*probably paused or stuck' 'n3 is paused.*check proxies and the MTU of the way back'
+	while_frozen finds unresponsive:n3 'n3 .*probably paused or stuck' 'n3 is paused.*check proxies and the MTU of the way back'
 	recovers
 }
 
@@ -320,7 +321,7 @@ incident_log_dir_gone() {
 	mkdir logs && stop 3 && CONCORD=./unit start 3
 	recovers
 	rm -r logs && stop 3 && CONCORD=./unit start 3
-	finds 'n3 .*connection refused.*stopped cleanly' 'start n3 again.*read its log'
+	finds member_down:n3 'n3 .*connection refused.*stopped cleanly' 'start n3 again.*read its log'
 	await prints 'last log of n3 .*logs: no such file' on 3 "$CONCORD" doctor
 	grep 'next: .*restore this directory' output
 	mkdir logs && CONCORD=./unit start 3 && recovers

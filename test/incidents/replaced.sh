@@ -17,7 +17,8 @@ warns_first() { grep -oiE 'start n2|start the members|the start|start no member'
 incident_replaced_cluster() {
 	restore_elsewhere
 	drop 1 ip saddr 10.0.0.4 && drop 4 ip saddr 10.0.0.1 && start 1
-	await first 'no majority' --endpoints 10.0.0.1:2379 >found
+	await first no_majority 'no majority' --endpoints 10.0.0.1:2379 >found
+	prints 'no majority' c doctor --endpoints 10.0.0.1:2379
 	warns_first
 	prints 'no majority' c cluster status --endpoints 10.0.0.1:2379
 	warns_first
@@ -28,7 +29,7 @@ incident_replaced_cluster() {
 incident_conflict_after_restore() {
 	restore_elsewhere
 	start 1
-	finds 'another cluster has the same name' 'start them with --rejoin'
+	finds cluster_conflict 'another cluster has the same name' 'start them with --rejoin'
 	stop 1
 	for i in 1 2 3; do
 		if grep 'rename their data directories' advice; then mv n$i/data n$i/old; fi
@@ -45,7 +46,7 @@ incident_systemd_conflict_after_restore() {
 	export CONCORD_ENDPOINTS=10.0.0.1:2379
 	await c put restored 1
 	restart_service 2
-	finds 'another cluster has the same name.*writes are rejected' 'rename their data directories'
+	finds cluster_conflict 'another cluster has the same name.*writes are rejected' 'rename their data directories'
 	for i in 2 3; do inside $i "systemctl stop concord; $rename"; done
 	for i in 2 3; do add_settings $i 'rejoin: true' && restart_service $i; done
 	for i in 2 3; do await c get restored --endpoints 10.0.0.$i:2379; done

@@ -25,23 +25,23 @@ incident_metrics_same_port() {
 incident_installed_crlf_env() {
 	wrap installed env -C n3/member
 	sleep 2 && stop 3 && CONCORD_DATA_DIR=$'data\r' CONCORD=./installed launch 3 serve --config concord.yaml
-	finds 'n3 has failed .*CONCORD_DATA_DIR.*carriage return' 'correct the setting or its file, and start n3 again'
+	finds member_failed:n3 'n3 has failed .*CONCORD_DATA_DIR.*carriage return' 'correct the setting or its file, and start n3 again'
 	CONCORD_DATA_DIR=data CONCORD=./installed launch 3 serve --config concord.yaml && recovers
 }
 incident_cifs_sync() {
 	start_with_fault fsync,fdatasync error=EINVAL
-	finds 'n3 has failed .*sync .*invalid argument' 'remove this cause, and start n3 again'
+	finds member_failed:n3 'n3 has failed .*sync .*invalid argument' 'remove this cause, and start n3 again'
 	start 3 && recovers
 }
 incident_wal_owner() {
 	wrap unprivileged setpriv --bounding-set -dac_override,-dac_read_search
 	sleep 2 && stop 3 && chown nobody n3/data/wal/* && CONCORD=./unprivileged start 3
-	finds 'n3 has failed .*/wal/.*permission denied' 'the owner or the permissions.*start n3 again'
+	finds member_failed:n3 'n3 has failed .*/wal/.*permission denied' 'the owner or the permissions.*start n3 again'
 	chown root n3/data/wal/* && CONCORD=./unprivileged start 3 && recovers
 }
 incident_immutable_data() {
 	sleep 2 && stop 3 && chattr -R +i n3/data && start 3
-	finds 'n3 has failed .*data directory.*operation not permitted' "an immutable file .'lsattr'.*start n3 again"
+	finds member_failed:n3 'n3 has failed .*data directory.*operation not permitted' "an immutable file .'lsattr'.*start n3 again"
 	prints Immutable lsattr -l n3/data/LOCK
 	chattr -R -i n3/data && start 3 && recovers
 }
@@ -76,7 +76,7 @@ incident_installed_settings_unreadable() {
 	recovers
 	chown nobody n3/member/concord.yaml && chmod 600 n3/member/concord.yaml
 	stop 3 && CONCORD=./unit launch 3 serve --config concord.yaml
-	finds 'n3 .*cannot read its settings file: permission denied' 'start n3 again'
+	finds 'member_down|member_failed:n3' 'n3 .*cannot read its settings file: permission denied' 'start n3 again'
 	chown root n3/member/concord.yaml && CONCORD=./unit launch 3 serve --config concord.yaml && recovers
 }
 
@@ -84,7 +84,8 @@ incident_installed_settings_unreadable() {
 incident_typographic_dash() {
 	local en_dash=$'\xe2\x80\x93'
 	sleep 2 && stop 3 && start 3 "${en_dash}log-level=debug"
-	finds 'n3 has failed .*an argument that belongs to no flag, after --bootstrap-expect' 'correct its command line .doctor on its machine shows the argument'
+	finds member_failed:n3 'n3 has failed .*an argument that belongs to no flag, after --bootstrap-expect' \
+		'correct its command line .doctor on its machine shows the argument'
 	await prints "on this machine.*${en_dash}log-level=debug" on 3 "$CONCORD" doctor
 	start 3 --log-level=debug && recovers
 }
