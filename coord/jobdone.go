@@ -8,27 +8,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Done ends the context of the job's lock, and deletes the job. It returns [ErrLost] if another
-// worker may have received the job.
+// Done deletes the job. It returns [ErrLost] if another worker may have received the job.
 func (j *Job) Done(ctx context.Context) error {
-	ctx, cancel := j.stopHolding(ctx)
+	ctx, cancel := forCleanup(ctx)
 	defer cancel()
 	return errors.Join(j.replace(ctx, nil), j.lock.Release(ctx))
-}
-
-// stopHolding stops this worker's work on the job, and the guard of its lock. Call it before the
-// claim is deleted: another worker can take a moved job at once, and the guard would take the
-// deletion for a loss.
-//
-// Stopping the work may cancel ctx, so use the returned context for the deletion.
-func (j *Job) stopHolding(ctx context.Context) (context.Context, context.CancelFunc) {
-	if j.workerKey == nil { // the worker of a Proxy has its contexts in another process
-		j.lock.cancel(ErrReleased)
-	}
-	if j.endWork != nil {
-		j.endWork()
-	}
-	return forCleanup(ctx)
 }
 
 // replace deletes the job and this worker's lock on it. It executes the given operations in the

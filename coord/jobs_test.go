@@ -275,7 +275,7 @@ func TestJobContextEndsBeforeTheJobMoves(t *testing.T) {
 }
 
 func TestLockOfJobEndsBeforeTheJobMoves(t *testing.T) {
-	moves := map[string]func(*Job, context.Context) error{"return": (*Job).Return, "interrupt": (*Job).Interrupt, "done": (*Job).Done}
+	moves := map[string]func(*Job, context.Context) error{"return": (*Job).Return, "interrupt": (*Job).Interrupt}
 	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
 		for name, move := range moves {
 			for attempts := range 2 {
@@ -298,6 +298,26 @@ func TestLockOfJobEndsBeforeTheJobMoves(t *testing.T) {
 					t.Errorf("%s with the context of the lock: %v", q.name, err)
 				}
 			}
+		}
+	})
+}
+
+// A worker can tie its context to the lock of its job in another goroutine.
+func TestResultOfJobOutlivesTheWorkersContext(t *testing.T) {
+	ends := map[string]func(*Job, context.Context) error{"done": (*Job).Done, "return": (*Job).Return, "interrupt": (*Job).Interrupt}
+	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+		for name, end := range ends {
+			s := &failingTxn{Store: c.Node(0)}
+			q := NewQueue(s, name)
+			_, err := q.Add(t.Context(), nil)
+			wantError(t, "Add", err, nil)
+			j, err := q.Next(t.Context())
+			wantError(t, "Next", err, nil)
+			ctx, cancel := context.WithCancel(t.Context())
+			context.AfterFunc(j.Lock().Context(), cancel)
+			s.fail = func(kv.Txn) error { return kv.ErrTimeout } // the next attempt follows a pause
+			wantError(t, name, end(j, ctx), nil)
+			cancel()
 		}
 	})
 }

@@ -130,7 +130,7 @@ func (j *Job) requeue(ctx context.Context, attempts int64, delay time.Duration, 
 		entry = queuekey.NewEntry(time.Now().Add(delay+1), j.ID, attempts)
 	}
 	ops := []kv.Op{{Kind: kv.OpPut, Key: []byte(name + queuekey.Jobs + entry), Value: j.Data}}
-	ctx, cancel := j.stopHolding(ctx)
+	ctx, cancel := j.beginMove(ctx)
 	defer cancel()
 	withFailure := append(j.keepFailure(ctx, entry, reason), ops...)
 	if delay == 0 {
@@ -158,6 +158,21 @@ func delayClaim(key []byte, delay time.Duration, reason string) kv.Op {
 	return kv.Op{Kind: kv.OpPut, Key: key, Value: shortReason(reason), TTL: max(delay, time.Millisecond)}
 }
 
+// beginMove prepares for moving the job to the end of the queue or to the dead letters. It stops
+// this worker's work on the job, because another worker can take the moved job at once.
+//
+// Stopping the work may cancel ctx, also later and in another goroutine, so use the returned
+// context for the move.
+func (j *Job) beginMove(ctx context.Context) (context.Context, context.CancelFunc) {
+	if j.workerKey == nil { // the worker of a Proxy has its contexts in another process
+		j.lock.cancel(ErrReleased)
+	}
+	if j.endWork != nil {
+		j.endWork()
+	}
+	return retry.WithGrace(ctx, cleanupTimeout)
+}
+
 // fullDelay is the minimum time before a failed job is delivered again if the store is out of
 // space.
 const fullDelay = 5 * time.Second
@@ -179,7 +194,7 @@ func (j *Job) endMove(ctx context.Context, moved error, delay time.Duration, rea
 // moveToDead replaces the job with a dead letter. Any given operations run in the same transaction.
 func (j *Job) moveToDead(ctx context.Context, attempts int64, reason string, more ...kv.Op) error {
 	key := j.queue.name + queuekey.Dead + queuekey.NewEntry(time.Now(), j.ID, attempts)
-	ctx, cancel := j.stopHolding(ctx)
+	ctx, cancel := j.beginMove(ctx)
 	defer cancel()
 	letter := kv.Op{Kind: kv.OpPut, Key: []byte(key), Value: j.Data}
 	putReason := kv.Op{Kind: kv.OpPut, Key: []byte(key + queuekey.Reason), Value: shortReason(reason)}

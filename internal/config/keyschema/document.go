@@ -84,12 +84,14 @@ func (s *Schema) Types(d Document) map[string]Type {
 	root, values, _ := all.assemble(d)
 	all.assumeEmptyMaps = !d.Complete
 	all.checkDocument(root)
-	for name, v := range values { // the order has no effect
+	probes := s.newChecker(maxAllSteps + stepsPerKey*len(d.Keys))
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		v := values[name]
 		isEmpty := v.kind == exact && len(d.Keys[name].Value) == 0 // an invalid key has another kind
 		switch {
 		case v.jsonType() == "string":
 			types[name] = Text
-		case isEmpty && s.newChecker(maxSteps).probe(v.path(), scalar("")) != nil:
+		case isEmpty && probes.probe(v.path(), scalar("")) != nil && !probes.exhausted():
 			types[name] = Null
 		}
 	}

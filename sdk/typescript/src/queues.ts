@@ -82,11 +82,13 @@ export class Job extends Lock {
 
   async #report(request: Omit<Request, 'path'>): Promise<void> {
     const { keeper } = this;
+    // If the client closes meanwhile, it must store the result before it revokes the lease. So must
+    // a listener of the signal that releases the job.
+    const result = keeper.withLease({ ...request, path: keeper.renewal.path, once: true });
+    keeper.undo = result;
     keeper.stopHolding(); // another worker can receive the job before the response arrives
-    // If the client closes meanwhile, it must store the result before it revokes the lease.
-    keeper.undo = keeper.withLease({ ...request, path: keeper.renewal.path, once: true });
     try {
-      await keeper.transport.send(keeper.undo);
+      await keeper.transport.send(result);
       [keeper.released, keeper.cleanup] = [true, []];
     } finally {
       keeper.undo = undefined;
