@@ -17,7 +17,7 @@ const (
 	callTimeout = 2 * time.Second
 	// fewClients is enough clients to keep a member busy. Writes need moreCallers to fill their batches.
 	fewClients, moreCallers = 16, 64
-	leaseTTL   = 5 * time.Second
+	leaseTTL                = 5 * time.Second
 )
 
 // TestOverload offers a member three times the calls that it can serve. The calls cost the member far
