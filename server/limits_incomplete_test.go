@@ -152,7 +152,8 @@ func TestIncompleteLimit(t *testing.T) {
 	put(4 << 10)
 }
 
-// TestRefusedRequestKeepsItsConnection sends requests that exceed the limit before they are complete.
+// TestRefusedRequestKeepsItsConnection sends requests that exceed the limit before they are
+// complete.
 func TestRefusedRequestKeepsItsConnection(t *testing.T) {
 	t.Parallel()
 	s, connect := startLimited(t, 64<<10)

@@ -16,14 +16,14 @@ import (
 // The long reads and the writes of a server's clients wait in queues, so that heartbeats and lease
 // renewals never wait behind all of them. Calls of the member and of an embedding program do not.
 const (
-	// longReadsPerCore limits the reads that compete with Raft for the CPU. It is above 1, so that a
-	// few very long reads do not block all others.
+	// longReadsPerCore limits the reads that compete with Raft for the CPU. It is above 1, so that
+	// a few very long reads do not block all others.
 	longReadsPerCore = 4
 	// A read is long if it visits more than shortRead keys.
 	shortRead = 256
 
-	// The writes on their way through the log may have 1/writeShare of the memory limit, within these
-	// bounds in bytes. Each counts with writeOverhead more than its size.
+	// The writes on their way through the log may have 1/writeShare of the memory limit, within
+	// these bounds in bytes. Each counts with writeOverhead more than its size.
 	writeShare                   = 64
 	minWriteBytes, maxWriteBytes = 4 << 20, 32 << 20
 	writeOverhead                = 1 << 10
@@ -40,8 +40,8 @@ func newClientQueues(memoryLimit int64) clientQueues {
 	return clientQueues{longReads: workqueue.New(int64(longReadsPerCore * runtime.GOMAXPROCS(0))), writes: workqueue.New(writeBytes)}
 }
 
-// waitError returns the error of a call whose context has ended in a queue. It equals that of a call
-// that waits for the log.
+// waitError returns the error of a call whose context has ended in a queue. It equals that of a
+// call that waits for the log.
 func waitError(ctx context.Context) error {
 	return writepath.MapError(fmt.Errorf("%w: %w", replica.ErrTimeout, context.Cause(ctx)))
 }
@@ -60,8 +60,9 @@ func (n *Node) awaitWrite(ctx context.Context, size int64) (queued bool, err err
 
 func (n *Node) endWrite(size int64) { n.queues.writes.Leave(size + writeOverhead) }
 
-// awaitRead waits until the ranges may be read. It follows the barrier of the read, and precedes its
-// view, which would keep old revisions in memory. If queued is true, the caller must call endRead.
+// awaitRead waits until the ranges may be read. It follows the barrier of the read, and precedes
+// its view, which would keep old revisions in memory. If queued is true, the caller must call
+// endRead.
 func (n *Node) awaitRead(ctx context.Context, ranges ...*kv.Range) (queued bool, err error) {
 	if kv.CallerOf(ctx) == nil || !slices.ContainsFunc(ranges, canBeLong) {
 		return false, nil
@@ -93,8 +94,8 @@ func canBeLong(r *kv.Range) bool {
 	return len(r.End) > 0 && (isSorted || isFiltered || !endsEarly)
 }
 
-// keysToVisit estimates the work of the ranges from the current counts of the tree, until it exceeds
-// shortRead.
+// keysToVisit estimates the work of the ranges from the current counts of the tree, until it
+// exceeds shortRead.
 func (n *Node) keysToVisit(ranges []*kv.Range) (keys int64) {
 	view := n.machine.View()
 	defer view.Close()

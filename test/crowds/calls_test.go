@@ -98,8 +98,8 @@ func logins() []call {
 	}
 }
 
-// watches returns the ways to resume a watch of a key at the first revision, and to receive its value.
-// The watches stay open until the context of the call ends.
+// watches returns the ways to resume a watch of a key at the first revision, and to receive its
+// value. The watches stay open until the context of the call ends.
 func watches(key string, size int) []call {
 	stream := func(method, path string, body []byte) func(context.Context, *client) error {
 		return func(ctx context.Context, c *client) error {

@@ -18,7 +18,8 @@ type link struct {
 // linkPart is how many bytes a connection transfers before the others have their turn.
 const linkPart = 16 << 10
 
-// linkBurst is the unused time that the link makes up for, so that a late goroutine does not slow it.
+// linkBurst is the unused time that the link makes up for, so that a late goroutine does not slow
+// it.
 const linkBurst = 200 * time.Millisecond
 
 // carry waits until the link has transferred n bytes.

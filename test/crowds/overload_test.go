@@ -15,13 +15,14 @@ import (
 const (
 	// callTimeout is the time after which a client of an overload gives up a call, and repeats it.
 	callTimeout = 2 * time.Second
-	// fewClients is enough clients to keep a member busy. Writes need moreCallers to fill their batches.
+	// fewClients is enough clients to keep a member busy. Writes need moreCallers to fill their
+	// batches.
 	fewClients, moreCallers = 16, 64
 	leaseTTL                = 5 * time.Second
 )
 
-// TestOverload offers a member three times the calls that it can serve. The calls cost the member far
-// more than their clients, because both share the machine.
+// TestOverload offers a member three times the calls that it can serve. The calls cost the member
+// far more than their clients, because both share the machine.
 func TestOverload(t *testing.T) {
 	all := products(t)
 	for _, load := range []struct {
@@ -141,7 +142,8 @@ func offer(ctx context.Context, clients []*client, c call, callers int, warmUp, 
 	return throughput{rate: float64(len(latencies)) / d.Seconds(), median: latencies[len(latencies)/2].Round(100 * time.Microsecond)}
 }
 
-// renewLeases gives each client a lease, and renews it on the connection that also carries its load.
+// renewLeases gives each client a lease, and renews it on the connection that also carries its
+// load.
 func (s *server) renewLeases(clients []*client) (stop func() *failures) {
 	var running sync.WaitGroup
 	var stopped atomic.Bool

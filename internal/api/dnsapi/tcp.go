@@ -16,8 +16,8 @@ const (
 	maxConnections = 128
 	// idleTimeout limits the time to receive one query and to send its response (RFC 7766, 6.2.3).
 	idleTimeout = 10 * time.Second
-	// queryGrace is how long a connection may wait for a query before it counts as idle. A query can
-	// be on its way after the handshake, and after the response to the previous one.
+	// queryGrace is how long a connection may wait for a query before it counts as idle. A query
+	// can be on its way after the handshake, and after the response to the previous one.
 	queryGrace = time.Second
 	// maxAcceptDelay is how long a new connection waits if none ends or becomes idle. It then
 	// replaces a busy one, so that clients that never pause cannot block all others.

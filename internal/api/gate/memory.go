@@ -59,7 +59,8 @@ func (m *ResultMemory) Reserve(bytes int64) error {
 }
 
 // Grow is like Reserve for a result whose size is not known in advance. total is its size so far.
-// A read that must be repeated gets twice as much, so that its attempts cost at most twice its work.
+// A read that must be repeated gets twice as much, so that its attempts cost at most twice its
+// work.
 func (m *ResultMemory) Grow(total int64) error {
 	if total <= max(m.reserved, UnreservedBytes) {
 		return nil

@@ -51,7 +51,8 @@ func (s *RequestStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, e
 	return callWithMemory(s, func() (kv.RangeResult, error) { return s.Store.Range(ctx, r) })
 }
 
-// OnWait sets a function that is called before each wait for memory. Its result is called afterwards.
+// OnWait sets a function that is called before each wait for memory. Its result is called
+// afterwards.
 func (s *RequestStore) OnWait(f func() (done func())) { s.memory.onWait = f }
 
 // keepsMemory reports whether the memory covers more than the result of the last call.

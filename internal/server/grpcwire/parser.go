@@ -122,7 +122,8 @@ type pendingCall struct {
 	messageSize uint32
 	prefixRead  int                 // bytes of the message prefix
 	reservation *limits.Reservation // of the current message, or nil
-	// arriving counts the current message if the server can refuse it by itself. Otherwise it is nil.
+	// arriving counts the current message if the server can refuse it by itself. Otherwise it is
+	// nil.
 	arriving *limits.Source
 	// sequential is true if the handler responds to each request before it receives the next.
 	sequential bool
@@ -250,7 +251,8 @@ func (i *Parser) discharge(c *pendingCall) {
 }
 
 // separate counts the announced message of c by itself, if the server can refuse it. A refusal ends
-// the stream and promises that nothing was done, so no earlier request of the stream may be running.
+// the stream and promises that nothing was done, so no earlier request of the stream may be
+// running.
 func (i *Parser) separate(c *pendingCall) {
 	isOnlyRequest := c.messages.arrived == 0 || c.sequential
 	if c.messageBytes <= limits.SmallMessage || !isOnlyRequest || i.closed || !i.internals.countsQueues() {

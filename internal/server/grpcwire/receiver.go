@@ -172,8 +172,8 @@ func (c *call) RecvMsg(v any) error {
 }
 
 // admitNext waits until the next message may be received. Until then, flow control stops the
-// client after [StreamWindow] bytes. release is nil if the message needs no reservation. arriving is
-// not nil if the server can still refuse the message.
+// client after [StreamWindow] bytes. release is nil if the message needs no reservation. arriving
+// is not nil if the server can still refuse the message.
 func (c *call) admitNext() (release func(), arriving *limits.Source, err error) {
 	if c.parser == nil {
 		return nil, nil, nil

@@ -81,7 +81,8 @@ func (l *Limits) LimitBody(w http.ResponseWriter, r *http.Request, maxBytes int6
 		wasRefused := held.source.currentState() == sourceRefused
 		held.source.Release()
 		if wasRefused && large == nil {
-			// net/http would close the connection, and a client that still sends could miss the response.
+			// net/http would close the connection, and a client that still sends could miss the
+			// response.
 			_, _ = io.Copy(io.Discard, body)
 		}
 	}

@@ -26,8 +26,8 @@ const (
 // as could all fail without a penalty. Further attempts wait for their results, so parallel wrong
 // passwords have the same limit as sequential ones, and parallel right ones all succeed.
 //
-// A wrong password that an address repeats is no new guess, so an outdated program locks out nobody.
-// Addresses of this machine are delayed instead of rejected.
+// A wrong password that an address repeats is no new guess, so an outdated program locks out
+// nobody. Addresses of this machine are delayed instead of rejected.
 type loginLimiter struct {
 	epoch   time.Time
 	seed    maphash.Seed // for the hashes of names

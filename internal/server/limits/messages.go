@@ -7,12 +7,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// keyCallShare limits the gRPC calls that read or write keys to 1/keyCallShare of the clients' memory.
+// keyCallShare limits the gRPC calls that read or write keys to 1/keyCallShare of the clients'
+// memory.
 const keyCallShare = 2
 
 // BeginKeyCall admits a unary gRPC call that reads or writes keys. One connection can carry
-// thousands of them. Without this limit, they would use up the clients' memory, and the server would
-// close the connection with its watches and leases. After a success, the caller must call EndKeyCall.
+// thousands of them. Without this limit, they would use up the clients' memory, and the server
+// would close the connection with its watches and leases. After a success, the caller must call
+// EndKeyCall.
 func (l *Limits) BeginKeyCall() error {
 	most := l.open.budget.Load() / keyCallShare / CallMemory
 	if acquire(&l.keyCalls, most) {

@@ -6,7 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// socketTraffic returns the bytes that the client has acknowledged or sent, or 0 if that is unknown.
+// socketTraffic returns the bytes that the client has acknowledged or sent, or 0 if that is
+// unknown.
 func socketTraffic(c Conn) (bytes int64) {
 	socket, ok := c.(syscall.Conn)
 	if !ok {

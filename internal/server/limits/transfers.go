@@ -15,8 +15,8 @@ const (
 	minProgress = 512 << 10
 	// stoppedGrace is how long a connection may move nothing while the throughput is low.
 	stoppedGrace = 5 * time.Second
-	// maxPause is how long a connection may move nothing at any throughput. It exceeds the pauses of
-	// TCP on a congested link.
+	// maxPause is how long a connection may move nothing at any throughput. It exceeds the pauses
+	// of TCP on a congested link.
 	maxPause = time.Minute
 )
 
@@ -125,7 +125,8 @@ func (tr *transfer) update(c *Account, h holding, now time.Time) (moved int64) {
 	tr.uploaded, tr.traffic = uploaded, traffic
 	tr.moved += moved
 
-	// No call needs its memory for maxPause without a transfer, so such a call waits for another client.
+	// No call needs its memory for maxPause without a transfer, so such a call waits for another
+	// client.
 	waitsForClient := h.uploading || c.isSending() || now.Sub(h.oldest) > maxPause
 	if !waitsForClient {
 		tr.waitingSince = time.Time{}
