@@ -118,7 +118,8 @@ func watches(key string, size int) []call {
 				err = w.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})
 			}
 			for r := new(pb.WatchResponse); err == nil && len(r.Events) == 0; {
-				if r, err = w.Recv(); r.GetCanceled() {
+				r, err = w.Recv()
+				if r.GetCanceled() {
 					return errors.New(r.CancelReason)
 				}
 			}
