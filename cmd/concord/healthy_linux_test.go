@@ -22,6 +22,7 @@ import (
 	"github.com/concord-kv/concord/internal/diagnosis/kinds"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/cluster"
+	"github.com/concord-kv/concord/test/harness/loopback"
 	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
@@ -87,10 +88,15 @@ func TestHealthyClusterLooksHealthy(t *testing.T) {
 	s := newSite(t)
 	machines := []*siteMachine{s.machine("n1"), s.machine("n2"), s.machine("n3")}
 	n1 := machines[0]
-	n1.start(n1.initArgs()).await("Started n1")
+	commands := map[*siteMachine][]string{}
+	start := func(m *siteMachine, args []string) *siteMachine {
+		commands[m] = append([]string{"CONCORD_GOSSIP_ADDR=" + loopback.For(t)}, args...) // a restart keeps the port
+		return m.start(commands[m])
+	}
+	start(n1, n1.initArgs()).await("Started n1")
 	invitation := n1.root(0, "", "cluster", "invite", "--machines", "2")
-	machines[1].start(machines[1].joinArgs(invitation)).await("n2 joined")
-	machines[2].start(machines[2].joinArgs(invitation)).await("3 of 3 voters")
+	start(machines[1], machines[1].joinArgs(invitation)).await("n2 joined")
+	start(machines[2], machines[2].joinArgs(invitation)).await("3 of 3 voters")
 	s.run(0, "", n1.root(0, "", "token", "create", "--name", "alice", "--role", "root", "--login"), "login")
 	began := time.Now()
 	web := s.run(0, "", "", "token", "create", "--name", "web", "--prefix", "app/", "--prefix", "mails/", "--allow", "readwrite")
@@ -137,7 +143,7 @@ func TestHealthyClusterLooksHealthy(t *testing.T) {
 
 	for _, m := range machines {
 		s.check(m.process.Terminate())
-		m.start(m.joinOrInitArgs(n1, invitation))
+		m.start(commands[m])
 		s.until("3 of 3 voters, survives 1", "cluster", "status")
 		work(3)
 	}
@@ -154,13 +160,6 @@ func TestHealthyClusterLooksHealthy(t *testing.T) {
 	for _, m := range machines {
 		m.checkAlerts(m.call(s.run(0, "", "", "token", "create", "--role", "concord:telemetry"), "GET", "/metrics", ""))
 	}
-}
-
-func (m *siteMachine) joinOrInitArgs(first *siteMachine, invitation string) []string {
-	if m == first {
-		return m.initArgs()
-	}
-	return m.joinArgs(invitation)
 }
 
 // sendNormalErrors sends requests that fail although the program is correct.

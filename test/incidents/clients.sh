@@ -135,7 +135,7 @@ ping_every() (
 )
 incident_many_pings() {
 	keep ping_every 0.2
-	expect 'refusals|client_errors' '10.0.0.100.*too many keep-alive pings' 'raise the keep-alive interval' corrected ping_every 6
+	expect refusals '10.0.0.100.*too many keep-alive pings' 'raise the keep-alive interval' corrected ping_every 6
 }
 grant_lease() { http web /v3/lease/grant -d "{\"ID\":$1,\"TTL\":600}"; }
 incident_fixed_lease_id() {

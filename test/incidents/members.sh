@@ -17,7 +17,7 @@ swap_volumes() {
 prepare_swapped_volumes() { list_peers; }
 incident_swapped_volumes() {
 	sleep 2 && swap_volumes
-	await first 'no_majority|member_failed' 'data directory of member "n.", not of.*its own directory' >found
+	await first no_majority 'data directory of member "n.", not of.*its own directory' >found
 	swap_volumes && recovers
 }
 incident_missing_unit() { fails_to_start 'election-timeout has an invalid value' --election-timeout 5000; }
@@ -36,7 +36,7 @@ incident_unstarted_member() {
 incident_installed_expired_invitation() {
 	c cluster invite --ttl 2s | grep -o 'sk_concord_join_\S*' >invitation && sleep 3
 	keep on 4 "$CONCORD" join "$(cat invitation)" --dir n4/other --name n4
-	finds 'refusals|client_errors' '10.0.0.4.*the join token expired' 'cluster invite'
+	finds client_errors '10.0.0.4.*the join token expired' 'cluster invite'
 	touch repaired && join_cluster 4
 	await grep Ctrl-C n4.log
 	recovers
