@@ -29,7 +29,10 @@ import (
 
 // background starts a command that runs until the end of the test.
 func (s *site) background(args ...string) *cluster.Process {
-	return cluster.StartFor(s.T, s.command(context.Background(), args...))
+	process, err := cluster.Start(s.command(context.Background(), args...), filepath.Join(s.dir, "programs.log"))
+	s.check(err)
+	s.Cleanup(process.Kill)
+	return process
 }
 
 // runInstance runs an instance of the service web, and waits for its registration.
