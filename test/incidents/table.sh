@@ -109,6 +109,7 @@ incident_leaked_watches() {
 	start 1 && keep leak
 	expect descriptors:n1 'n1.*file descriptors.*token:leaky' 'restart this caller' touch repaired
 }
+prepare_large_list() { flags+=(--slow-request-threshold 1m); } # a warning would precede the info
 incident_large_list() {
 	token report && fill 10 && keep http report /v3/kv/range -d '{"key":"YXBwLw==","range_end":"YXBwMA=="}'
 	await prints 'list +token:report +10.0.0.100 +app/' c doctor --keys
