@@ -39,11 +39,11 @@ func (m *MemberOverview) restartAdvice(hasMajority bool) step {
 	switch {
 	case isDamaged && !hasMajority:
 		next += ", but keep the damaged data unless a majority serves"
-	case isDamaged && strings.Contains(m.Failure, "--rejoin"): // 'concord etcd' lacks this flag
+	case isDamaged && cause.OffersRejoin(m.Failure):
 		next += "; if the damage remains, start it with --rejoin"
 	case remedy == cause.DiskRemedy && hasMajority:
 		return orRemove(next, m)
-	case strings.Contains(m.Failure, "…"):
+	case cause.IsRedacted(m.Failure):
 		next += "; doctor on its machine, or its log, shows the hidden values"
 	}
 	return step{text: next}
@@ -64,21 +64,21 @@ func repairAdvice(failed []*MemberOverview, hasMajority bool) step {
 			return step{text: m.Label() + ": " + m.Report.Wrong[i].Next}
 		}
 	}
-	switch {
+	switch verdict := cause.OfVerdict(m.Fault); {
 	case m.startedEmpty():
 		return step{text: "check the volume of " + m.Label() + "; it joins as a new member, and copies the data"}
 	case m.Failure != "":
 		restart := m.restartAdvice(hasMajority)
 		return step{text: strings.ReplaceAll(restart.text, "NAME", m.Label()), command: restart.command}
-	case strings.Contains(m.Fault, "quarantined"):
+	case verdict == cause.Quarantined:
 		return step{text: "keep the data directory of " + m.Label() + ", and see the finding about its data"}
-	case strings.Contains(m.Fault, "memory limit"):
+	case verdict == cause.MemoryLimit:
 		return step{text: "give " + m.Label() + " more memory and raise its limit, or delete keys"}
-	case strings.Contains(m.Fault, "does not respond") && m.Up():
+	case verdict == cause.Silent && m.Up():
 		return step{text: "check whether the process of " + m.Label() + " is paused, and its link to the leader"}
-	case strings.Contains(m.Fault, "link"):
+	case verdict == cause.BadLink:
 		return step{text: "check the network interfaces, the bandwidth, the firewall and the MTU between the leader and " + m.Label()}
-	case m.Report != nil && strings.HasSuffix(m.Fault, " the leader"): // a member reports the faults of its disk itself
+	case m.Report != nil && verdict == cause.BehindLeader: // a member reports the faults of its disk itself
 		return step{text: "check the link of " + m.Label() + " for lost packets and congestion; it reports no fault of its disk"}
 	case m.Up():
 		return step{text: fmt.Sprintf("check the disk of %s, and that the other members can connect to %s", m.Label(), join(m.PeerAddrs, "or"))}

@@ -102,7 +102,7 @@ func (all *findings) addAbsentVoter(m *MemberOverview, hasMajority bool) {
 	f := all.add(kind, m.Label(), "", "%s %s", m.Label(), silence(m))
 	f.advise(repairAdvice([]*MemberOverview{m}, hasMajority))
 	switch {
-	case strings.HasPrefix(m.Failure, cause.FailedStartPrefix):
+	case cause.IsFailedStart(m.Failure):
 		f.Cause = cause.FailedStart
 	case kind == kinds.MemberFault && m.isStarting():
 		m.explain(f)
@@ -183,10 +183,10 @@ func (m *MemberOverview) findings() []Finding {
 	var all findings
 	name, r := m.Label(), m.Report
 	switch {
-	case r == nil && strings.Contains(m.requestError(), "x509: certificate has expired"):
+	case r == nil && cause.IsExpiredCertificate(m.requestError()):
 		all.add(kinds.CertificateExpired, name, "replace the peer certificate of "+name+" or its authority, unless a clock is wrong",
 			"new connections to %s fail: %s", name, strings.ReplaceAll(m.Err, "\n", "; "))
-	case r == nil && strings.Contains(m.requestError(), "same peer TLS settings"):
+	case r == nil && cause.IsOtherPeerTLS(m.requestError()):
 		all.add(kinds.OtherSecret, name, "use the same peer TLS settings on all members",
 			"%s has its own peer certificate, but another member derives its certificate from the cluster secret", name)
 	case r == nil && m.Connected && m.Failure == "" && !(m.Learner && m.isStarting()):

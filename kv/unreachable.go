@@ -3,7 +3,6 @@ package kv
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/concord-kv/concord/internal/diagnosis/cause"
@@ -23,19 +22,10 @@ func (m *MemberOverview) isStarting() bool { return m.connectionFault().Cause ==
 
 // connectionFault returns why m has sent no report. Its text is never empty if m.Err is set.
 func (m *MemberOverview) connectionFault() cause.Fault {
-	if m.hasStrayLoopback() {
+	if cause.HasStrayLoopback(m.requestError()) {
 		return cause.Fault{Text: "it advertises a loopback address", Next: "restart " + m.Label() + " with a peer address of its network"}
 	}
 	return cause.OfConnection(m.requestError(), m.Label())
-}
-
-// hasStrayLoopback reports whether a member on another machine has an additional loopback address,
-// at which the asking member has reached itself. m.Err has a line for each address.
-func (m *MemberOverview) hasStrayLoopback() bool {
-	isLoopback := func(line string) bool { return strings.Contains(line, " 127.") || strings.Contains(line, " [::1]:") }
-	isMisdirected := func(line string) bool { return isLoopback(line) && strings.Contains(line, "belongs to member") }
-	lines := strings.Split(m.requestError(), "\n")
-	return slices.ContainsFunc(lines, isMisdirected) && len(slices.DeleteFunc(lines, isLoopback)) > 0
 }
 
 // explain gives f the error of the request to m as its evidence, and the cause in that error.

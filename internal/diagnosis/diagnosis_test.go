@@ -93,6 +93,26 @@ func TestFindingsOfEarlierReleases(t *testing.T) {
 	}
 }
 
+func TestAdviceOfEarlierReleasesLosesItsNames(t *testing.T) {
+	for _, name := range []string{"--endpoints=MARK:1", strings.Repeat("a", 400) + "$(echo MARK)"} {
+		for kind, command := range map[string]string{"service": "service ls", "queue": "queue ls"} {
+			old := kv.Finding{Kind: kind, Subject: name[:min(len(name), 400)], Key: "k", Next: "'concord " + command + " " + name + "' shows it"}
+			if next := released.Read([]kv.Finding{old})[0].Next; strings.Contains(next, "MARK") {
+				t.Errorf("the advice %q has an unquoted name", next)
+			}
+		}
+	}
+}
+
+func TestSymptomOutlivesItsHiddenCause(t *testing.T) {
+	for _, kind := range []string{"large_reads", "abandoned_requests"} {
+		got := released.Read([]kv.Finding{{Kind: kind, Severity: "warning"}, {Kind: "slow_requests", Severity: "warning", Symptom: true}})
+		if last := got[len(got)-1]; last.Symptom {
+			t.Errorf("%s: got %+v, want a finding of its own", kind, last)
+		}
+	}
+}
+
 func TestNameInACommandIsOneArgument(t *testing.T) {
 	_, err := exec.LookPath("sh")
 	need.That(t, err == nil, "sh")

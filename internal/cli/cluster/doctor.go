@@ -86,8 +86,7 @@ func (o *doctorOptions) run(ctx context.Context, env *cmdutil.Env) error {
 		return c.Diagnose(ctx, o.DiagnosisRequest)
 	})
 	d.Findings = released.Read(d.Findings)
-	note := startnote.Latest()
-	addFailedStart(absenceOf(d.Findings, note.Member), note)
+	explainByFailedStart(ctx, d.Findings, startnote.Latest(), endpoints)
 	showsFindings := !o.Files && !o.events && !o.slow && !o.Keys
 	if showsFindings { // an archive must have no details
 		addLocalEvidence(ctx, d.Findings)

@@ -43,6 +43,18 @@ func absenceOf(findings []kv.Finding, member string) *kv.Finding {
 	return nil
 }
 
+// explainByFailedStart adds a failed start on this machine to the first finding that it explains.
+// A start without a name can be a typo that has nothing to do with the cluster at endpoints.
+func explainByFailedStart(ctx context.Context, findings []kv.Finding, n startnote.Note, endpoints []string) {
+	f := absenceOf(findings, n.Member)
+	if f == nil || n.Cause == "" {
+		return
+	}
+	if n.Member != "" || n.MayServe(ctx, endpoints) {
+		addFailedStart(f, n)
+	}
+}
+
 // addFailedStart adds a failed start on this machine to f, which can be nil.
 func addFailedStart(f *kv.Finding, n startnote.Note) {
 	age := time.Since(n.Time).Round(time.Second)
@@ -72,8 +84,9 @@ func addEvidence(f *kv.Finding, e startnote.Evidence) {
 		condition = "if the detail shows a cause, remove it; "
 	}
 	switch hasCause := f.Kind == kinds.MemberFailed || f.Cause == cause.FailedStart; {
-	case hasCause: // its advice ends with the start, unless it has a command
-		f.Command = cmp.Or(f.Command, strings.Join(e.Commands, "\n"))
+	case hasCause && f.Command == "" && e.Next != "": // the commands must not appear without their condition
+		diagnosis.Advise(f, f.Next+"; for the start, "+e.Next, e.Commands...)
+	case hasCause:
 	case e.Next != "":
 		diagnosis.Advise(f, condition+e.Next, e.Commands...)
 	case f.Cause == cause.Refused && f.Kind == kinds.MemberDown && condition != "":

@@ -36,6 +36,27 @@ func TestFailedStartExplainsOnlyItsMember(t *testing.T) {
 	}
 }
 
+func TestCommandsForAStartKeepTheirCondition(t *testing.T) {
+	for _, kind := range []string{"member_down", "member_failed"} {
+		f := kv.Finding{Kind: kind, Next: "start n3 again"}
+		addEvidence(&f, startnote.Evidence{Next: "unless it was stopped on purpose, start it", Commands: []string{"sudo systemctl unmask concord"}})
+		if f.Command == "" || !strings.Contains(f.Next, "unless it was stopped on purpose") {
+			t.Errorf("%s: got the advice %q with the command %q", kind, f.Next, f.Command)
+		}
+	}
+}
+
+func TestFailedStartWithoutNameExplainsOnlyALocalCluster(t *testing.T) {
+	note := startnote.Note{Cause: "a typo", Time: time.Now(), ClientAddr: ":2379"}
+	for endpoint, want := range map[string]bool{"127.0.0.1:2379": true, "127.0.0.1:3379": false, "192.0.2.1:2379": false} {
+		findings := []kv.Finding{{Kind: "peer_port", Member: "n3", Next: "open the port"}}
+		explainByFailedStart(t.Context(), findings, note, []string{endpoint})
+		if explains := findings[0].Next != "open the port"; explains != want {
+			t.Errorf("for %s: got %+v", endpoint, findings[0])
+		}
+	}
+}
+
 func TestNoStartIsAdvisedDuringAConflict(t *testing.T) {
 	findings := []kv.Finding{{Kind: "cluster_conflict"}, {Kind: "member_down", Member: "n3", Next: "select the data"}}
 	addFailedStart(absenceOf(findings, "n3"), startnote.Note{Member: "n3", Cause: "no secret", Time: time.Now()})

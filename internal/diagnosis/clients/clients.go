@@ -118,4 +118,5 @@ func (o *Observer) Refused(c Caller, subject string, r *diagnosis.Refusal) {
 // Withdraw forgets the refusals of a caller that have turned out to be harmless.
 func (o *Observer) Withdraw(subject, reason string) {
 	o.episodes.remove(kinds.Refusals, subject, reason)
+	o.episodes.remove(kinds.StrayRequests, subject, reason)
 }

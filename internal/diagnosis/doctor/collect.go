@@ -207,9 +207,14 @@ func explainLoad(f *kv.Finding, callers []kv.CallerUsage) {
 func (h *history) upgrade() {
 	kept := h.Findings[:0]
 	for _, e := range h.Findings {
-		if released.Upgrade(&e.Finding) {
-			kept = append(kept, e)
+		next := e.Next
+		if !released.Upgrade(&e.Finding) {
+			continue
 		}
+		if e.Next != next { // the first advice has the same fault
+			e.FirstNext = ""
+		}
+		kept = append(kept, e)
 	}
 	h.Findings = kept
 }

@@ -33,12 +33,19 @@ func Write(all []kv.Finding) []kv.Finding {
 
 // Read reverses [Write]. It also accepts what members up to 0.6.0 send or have recorded.
 func Read(all []kv.Finding) (read []kv.Finding) {
+	isCauseShown := true
 	for _, f := range all {
 		if f.Headline != "" {
 			f.Problem, f.Headline = f.Headline, ""
 			f.Next, f.Step = f.Step, ""
 		}
-		if Upgrade(&f) {
+		severity := f.Severity
+		counts := Upgrade(&f)
+		if !f.Symptom {
+			isCauseShown = counts && f.Severity == severity
+		}
+		f.Symptom = f.Symptom && isCauseShown
+		if counts {
 			read = append(read, f)
 		}
 	}
@@ -63,9 +70,9 @@ func Upgrade(f *kv.Finding) bool {
 		f.Cause = causeIn(f)
 	}
 	isHeldLock := f.Kind == kinds.Waiting && strings.HasPrefix(f.Problem, "the lock ")
-	// 0.6.0 puts the name of a service into its advice without quotes.
-	isService := f.Kind == kinds.Service || f.Kind == kinds.ServiceGone
-	if isService && f.Key != "" && f.Command == "" && quote.Shell(f.Subject) != f.Subject {
+	// 0.6.0 puts the name of a service or queue into a command, where it can act as more than a name.
+	isWorkload := slices.Contains([]string{kinds.Service, kinds.ServiceGone, kinds.Queue, kinds.Waiting}, f.Kind)
+	if isWorkload && f.Command == "" && strings.Contains(f.Next, "concord ") {
 		f.Next = kinds.Of(f.Kind).Action
 	}
 	return !isHeldLock && !slices.Contains(retired, f.Kind)

@@ -46,10 +46,8 @@ const abortedReason = "ABORTED_HANDSHAKE"
 // handshakeSucceeded withdraws the aborted handshakes of a host. Call closed when the connection
 // ends.
 func (s *Splitter) handshakeSucceeded(remote net.Addr) (closed func()) {
-	open := s.distrust.add(remote, 1)
-	if open == 1 {
-		s.cfg.Limits.Withdraw(remote, abortedReason)
-	}
+	s.distrust.add(remote, 1)
+	s.cfg.Limits.Withdraw(remote, abortedReason)
 	return func() { s.distrust.add(remote, -1) }
 }
 
@@ -62,8 +60,9 @@ func (s *Splitter) handshakeFailed(remote net.Addr, err error) {
 	switch {
 	case isHelloCheck(err):
 		r.Kind = kinds.StrayRequests
-	case isAlertOfClient(err) && s.distrust.add(remote, 0) > 0:
-		return
+	case isAlertOfClient(err) && s.distrust.add(remote, 0) > 0: // a browser, or another program behind a proxy
+		r.Kind = kinds.StrayRequests
+		r.Reason = abortedReason
 	case isAlertOfClient(err):
 		r.Reason = abortedReason
 	}

@@ -86,3 +86,19 @@ func TestHarmlessHandshakesAreNoWarning(t *testing.T) {
 	closed()
 	fail("after its end", aborted, 1)
 }
+
+// Behind a proxy, the aborted handshakes of a host can be those of another program.
+func TestAbortedHandshakesBesideAWorkingConnectionAreAnInfo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		proxy := &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1)}
+		s := NewSplitter(testConfig(nil), &net.TCPAddr{})
+		defer s.handshakeSucceeded(proxy)()
+		for range 10 {
+			s.logRejection(proxy, &net.OpError{Op: "remote error", Err: errors.New("tls: unknown certificate authority")})
+			time.Sleep(time.Second)
+		}
+		if found := s.cfg.Limits.Findings(); len(found) != 1 || found[0].Severity != kv.SeverityInfo {
+			t.Errorf("got %v, want one info", found)
+		}
+	})
+}
