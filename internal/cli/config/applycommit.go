@@ -10,6 +10,7 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/config/configfile"
 	"github.com/concord-kv/concord/internal/config/configfile/apply"
 	"github.com/concord-kv/concord/internal/input/usererr"
@@ -25,7 +26,13 @@ func commitPlan(ctx context.Context, env *cmdutil.Env, s *client.Client, o *appl
 		}
 	}
 	if env.Interactive() && len(p.Changes) > 0 {
-		if err := env.Confirm(ctx, fmt.Sprintf("write %d changes", len(p.Changes))); err != nil {
+		deletions := 0
+		for _, c := range p.Changes {
+			if c.New == nil {
+				deletions++
+			}
+		}
+		if err := env.Confirm(ctx, output.Effect(len(p.Changes), deletions)); err != nil {
 			return err
 		}
 	}

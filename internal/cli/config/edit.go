@@ -87,6 +87,11 @@ func runEdit(ctx context.Context, env *cmdutil.Env, s kv.Store, key string) erro
 	clusterclock.Reading{Cluster: header.Time, Local: read}.SetExpiry(&t.Success[0], old.Expires)
 	env.WarnOfViolations(context.WithoutCancel(ctx), s, t.Success)
 	res, err := s.Txn(context.WithoutCancel(ctx), t) // Ctrl-C in the editor does not discard the text
+	hasExpired := old.Expires != 0 && old.Expires <= res.Time
+	if err == nil && !res.Succeeded && hasExpired {
+		err = fmt.Errorf("edit %s: its TTL has ended in the meantime: %w", output.Printable([]byte(key)), clierr.ErrConflict)
+		return usererr.WithHint(err, "Your text is in "+path+". 'concord put KEY --ttl DURATION < FILE' writes it with a new TTL.")
+	}
 	if err == nil && !res.Succeeded {
 		err = fmt.Errorf("edit %s: another client has changed the key in the meantime: %w", output.Printable([]byte(key)), clierr.ErrConflict)
 	}

@@ -150,6 +150,7 @@ func runUndo(ctx context.Context, env *cmdutil.Env, c *client.Client, o *undoOpt
 		fmt.Fprintln(env.Err, "no known key needs to be written, but a key with a lease or TTL can have been deleted in the gap")
 	case len(p.Changes) == 0:
 		fmt.Fprintln(env.Err, "nothing to undo: no key needs to be written")
+		env.NoteIfNoKeys(ctx, c, r.Key, r.End)
 		if r.To == 0 && len(r.Revisions) == 0 {
 			fmt.Fprintln(env.Err, "To revert an earlier change, run 'concord undo REV'. 'concord history' lists the revisions.")
 		}
@@ -282,7 +283,13 @@ func printPlan(env *cmdutil.Env, o *undoOptions, p *history.Plan) error {
 
 func commit(ctx context.Context, env *cmdutil.Env, o *undoOptions, p *history.Plan) (res history.UndoResult, err error) {
 	if env.Interactive() {
-		if err := env.Confirm(ctx, "write "+output.Count(len(p.Changes), "change")); err != nil {
+		deletions := 0
+		for _, c := range p.Changes {
+			if c.New == nil {
+				deletions++
+			}
+		}
+		if err := env.Confirm(ctx, output.Effect(len(p.Changes), deletions)); err != nil {
 			return res, err
 		}
 	}

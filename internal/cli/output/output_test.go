@@ -47,3 +47,11 @@ func TestProgress(t *testing.T) {
 		t.Errorf("output that is not a terminal: %q, want none", got)
 	}
 }
+
+func TestEffect(t *testing.T) {
+	for deletions, want := range []string{"write 3 keys", "write 2 keys and delete 1 key", "write 1 key and delete 2 keys", "delete 3 keys"} {
+		if got := Effect(3, deletions); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
