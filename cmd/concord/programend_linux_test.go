@@ -92,6 +92,19 @@ func TestHandledKeyIsNoFailure(t *testing.T) {
 	c.wantEnd(0)
 }
 
+// A closed terminal is a requested stop, whatever the exit code of the program is.
+func TestHandledHangupIsNoFailure(t *testing.T) {
+	t.Parallel()
+	c := startSignalServer(t).command(t, "run --prefix NAME/ --settle 1h --ready false -- sh job")
+	c.writeFile("job", "exec 2>/dev/null; trap 'exit 0' HUP;"+idleScript)
+	c.put("1")
+	c.useTerminal()
+	c.start()
+	c.awaitProcess("program")
+	c.check(c.keyboard.Close())
+	c.wantEnd(0)
+}
+
 // A program that is still starting has no handler for the signal of --signal.
 func TestReloadSignalWaitsForTheStart(t *testing.T) {
 	t.Parallel()

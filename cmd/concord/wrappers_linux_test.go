@@ -323,6 +323,38 @@ var restartCases = map[string]struct {
 		test: func(n *nesting) { n.wantFatalChange(1) }},
 	"fatal change with exit code 0": {outer: "elect", inner: "run --report web", first: helperScript + "[ $KEY = old ] || exit 0",
 		test: func(n *nesting) { n.wantFatalChange(0) }},
+	"fatal change of a service beside a slow helper": {outer: "elect", inner: "run --report web" + innermostService,
+		first: "[ $KEY = old ] || { trap '' TERM; " + workerScript + " exit 7; }",
+		test: func(n *nesting) {
+			n.change()
+			n.awaitReport(func(r kv.ConfigReader) bool { return r.Rejected > r.Revision })
+			n.check(os.Remove(n.result.Name()))
+			n.wantResult(7, 1, "")
+		}},
+	"fatal change of a service with exit code 0": {outer: "elect", inner: "run --report web" + innermostService,
+		first: helperScript + "[ $KEY = old ] || exit 0", test: func(n *nesting) { n.wantFatalChange(0) }},
+	"report ends with the program of a service": {outer: "elect", inner: "run --report web" + innermostService, first: workerScript,
+		test: func(n *nesting) {
+			n.awaitReport(func(r kv.ConfigReader) bool { return r.ID != "" })
+			n.exitWith(0)
+			n.awaitReport(func(r kv.ConfigReader) bool { return r.ID == "" })
+			outlastsProgram(n)
+		}},
+	"service is only a step of the program": {outer: "elect", inner: "run",
+		first: "concord service run step-$$ --address 127.0.0.1 --port ${CONCORD_ENDPOINTS##*:} -- false", test: func(n *nesting) {
+			n.change()
+			n.awaitStart(2)
+		}},
+	"job with a stopped worker is not done": {outer: "queue", inner: "run", first: endsAfterChange(helperScript),
+		test: func(n *nesting) {
+			n.change()
+			n.wantResult(0, 1, "dead")
+			n.awaitOutput("its remaining processes were stopped")
+		}},
+	"job without a worker is done": {outer: "queue", inner: "run", first: endsAfterChange(""), test: func(n *nesting) {
+		n.change()
+		n.wantResult(0, 1, "")
+	}},
 	"report ends before a slow helper": {outer: "elect", inner: "run --report web", first: "(trap '' TERM; " + workerScript + ")",
 		test: func(n *nesting) {
 			n.awaitReport(func(r kv.ConfigReader) bool { return r.ID != "" })
@@ -398,6 +430,15 @@ var restartCases = map[string]struct {
 		}},
 }
 
+// innermostService follows the flags of an inner command, and adds a third command.
+const innermostService = " -- concord --timeout=1m service run NAME-inner --ttl 1h --address 127.0.0.1 --port PORT --drain 0"
+
+// endsAfterChange returns a script that leaves its input unread. After a change, it runs last and
+// exits with 0.
+func endsAfterChange(last string) string {
+	return "[ $KEY = old ] || { " + last + " exit 0; }; " + idleScript
+}
+
 // awaitReport waits until the report of the inner command is accepted. A missing report is zero.
 func (n *nesting) awaitReport(accept func(kv.ConfigReader) bool) {
 	n.t.Helper()
@@ -415,7 +456,7 @@ func (n *nesting) awaitReport(accept func(kv.ConfigReader) bool) {
 func (n *nesting) wantFatalChange(code int) {
 	n.change()
 	n.awaitReport(func(r kv.ConfigReader) bool { return r.Rejected > r.Revision })
-	n.wantResult(code, 1, "")
+	n.wantResult(1, 1, "") // also after exit code 0, because the helper was stopped
 	n.awaitOutput(fmt.Sprint("with exit code ", code))
 }
 

@@ -54,7 +54,8 @@ them in one atomic step. The link DIR/.current refers to a directory whose files
 If the program fails, the command also stops the processes that it has started.
 
 The command returns the exit code of the program. Additional exit codes:
-  1    the values fail --check at the start, or the program was stopped and cannot be restarted
+  1    the values fail --check at the start, or the program was stopped and cannot be restarted,
+       or it has exited with 0 just after a change and its remaining processes were stopped
   3    no key starts with the prefix
   5    no member responds, or the cluster has no leader
   126  the program cannot be executed

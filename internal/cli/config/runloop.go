@@ -121,6 +121,9 @@ func (r *runner) runOnce(ctx context.Context, env []string) (again bool, _ error
 		fmt.Fprintf(r.std.Err, "concord: start %s: %v\n", r.program[0], err)
 	}
 	status.Raise()
+	if status.Code == 0 && failure.err != nil && status.RemainingStopped { // an outer command must not count a job as done
+		return false, errors.New("the program has exited with 0, but its remaining processes were stopped")
+	}
 	if status.Code == 0 {
 		return false, nil
 	}
@@ -156,7 +159,7 @@ func (r *runner) supervise(ctx context.Context, env []string) (_ childprocess.St
 		}
 		r.reportIgnoredChange(alive)
 	}
-	o := childprocess.Options{Grace: r.grace, Interrupted: ctx, Supervised: true, Signals: r.signals}
+	o := childprocess.Options{Grace: r.grace, Interrupted: ctx, Supervised: true, FollowsInner: true, Signals: r.signals}
 	o.OnStart = func() { follower.Go(follow) }
 	o.OnExit = func() {
 		setExited()

@@ -216,7 +216,7 @@ func (s *serviceProcess) run(ctx context.Context, program []string, drain time.D
 		}
 	})
 	status, err := childprocess.Run(running, cmd, childprocess.Options{
-		Interrupted: ctx, Supervised: true, BeforeStop: withdraw, OnStopping: withdraw, OnExit: stop,
+		Interrupted: ctx, Supervised: true, AnnouncesEnd: true, BeforeStop: withdraw, OnStopping: withdraw, OnExit: stop,
 	})
 	deregister()
 	errorOutput := endCapture()

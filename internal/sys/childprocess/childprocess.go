@@ -36,11 +36,17 @@ type Options struct {
 	// After exit code 0, Run waits for the process group as long as an outer command, such as
 	// concord lock, waits for this process. That command does not know the group.
 	Supervised bool
+	// FollowsInner and AnnouncesEnd connect two commands, of which the inner one is the program of
+	// the outer one. If the inner command outlives its own program, the outer one calls OnExit and
+	// OnResult at the end of that program. They have no effect on Windows.
+	//
+	// Set AnnouncesEnd only with Supervised, in a command that never starts its program again.
+	FollowsInner, AnnouncesEnd bool
 	// OnStart, if not nil, is called in the goroutine of Run after the program has started. It must
 	// not block.
 	OnStart func()
 	// OnExit, if not nil, is called as soon as the program has ended, even if its descendants still
-	// run. It must not block.
+	// run. It must not block. With FollowsInner, it can be called twice.
 	OnExit func()
 	// OnResult, if not nil, is called after OnExit, as soon as Run can tell a failure from a
 	// requested stop. It may cancel the context of Run, to terminate the descendants.
@@ -87,6 +93,9 @@ type Status struct {
 	// StopRequested is true if the user has asked the program to end, with SIGINT, SIGTERM, SIGQUIT
 	// or a key, or by closing the terminal. Its end is then no failure, whatever the code is.
 	StopRequested bool
+	// RemainingStopped is true if Run has terminated processes that still ran after the end of the
+	// program. The code 0 then does not show that their work is complete.
+	RemainingStopped bool
 
 	keyboard syscall.Signal // SIGINT or SIGQUIT if a key of the terminal ended the program; otherwise 0
 	direct   bool           // whether only the program's process group received that signal

@@ -4,6 +4,7 @@ package childprocess
 
 import (
 	"math"
+	"slices"
 	"syscall"
 )
 
@@ -40,6 +41,20 @@ func signalEach(pids []int, s syscall.Signal) {
 	for _, pid := range pids {
 		_ = syscall.Kill(pid, s)
 	}
+}
+
+// asGroups replaces the processes whose group leader is in pids with the negative ID of the group.
+// A signal for the group also reaches the children that have started since pids was listed.
+func asGroups(pids []int) (targets []int) {
+	for _, pid := range pids {
+		target := pid
+		if group, err := syscall.Getpgid(pid); err == nil && group > 1 && slices.Contains(pids, group) {
+			target = -group // -1 would mean all processes
+		}
+		targets = append(targets, target)
+	}
+	slices.Sort(targets)
+	return slices.Compact(targets)
 }
 
 func (f *family) inGroup(pid int) bool {

@@ -58,6 +58,9 @@ type process struct {
 	delay    time.Duration    // until the next poll
 	reports  sync.WaitGroup   // the calls of OnRemaining and Finish
 
+	innerEnds  chan int // the exit code of the program of an inner command; see startFollowing
+	innerEnded bool     // whether that program has ended while its command still ran
+
 	status  Status    // valid if ended
 	endedAt time.Time // valid if ended
 	ended   bool      // whether the program has ended; other processes can still run
@@ -72,6 +75,8 @@ type process struct {
 	// sparesOthers is true while Run terminates only the process group. The other descendants
 	// follow.
 	sparesOthers bool
+	// hangupForwarded is true if Run has forwarded the SIGHUP of a closed terminal.
+	hangupForwarded bool
 	// killed is true if Run has sent SIGKILL to a process that was still running.
 	killed bool
 	// halted is true if the child process was suspended, and this process has not resumed it yet.
@@ -118,7 +123,9 @@ func run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
 	p.extendGuard()
 	p.terminal = openTerminal(p.signals)
 	defer p.terminal.close()
-	if err := p.start(); err != nil {
+	stopFollowing, err := p.startFollowing()
+	defer stopFollowing()
+	if err != nil {
 		return startStatus(err), err
 	}
 	if o.OnStart != nil {
@@ -194,15 +201,18 @@ func (p *process) wait(ctx context.Context) {
 	for {
 		select {
 		case <-p.children:
-			// Signals go first: their sender may have signaled the program too, and caused its
-			// exit.
-			for len(p.signals) > 0 {
-				p.forward(ctx, (<-p.signals).(syscall.Signal))
-			}
+			p.forwardPending(ctx)
 			wasRunning := !p.ended
 			p.collect(ctx)
 			if wasRunning && p.ended && p.finished(ctx) {
 				return
+			}
+		case code := <-p.innerEnds:
+			p.setInnerEnded(ctx, code)
+			if code != 0 && !p.ended {
+				// The inner command terminates its processes and exits. It would take a SIGTERM
+				// for a requested stop, and not record the crash.
+				canceled = nil
 			}
 		case <-p.poll:
 			if p.finished(ctx) {
@@ -226,6 +236,14 @@ func (p *process) wait(ctx context.Context) {
 			p.signalAll(syscall.SIGKILL)
 			p.kill = time.After(maxPoll) // again, for processes that started in between
 		}
+	}
+}
+
+// forwardPending forwards the received signals. Call it before handling the end of the program:
+// their sender may have signaled the program too, and caused its exit.
+func (p *process) forwardPending(ctx context.Context) {
+	for len(p.signals) > 0 {
+		p.forward(ctx, (<-p.signals).(syscall.Signal))
 	}
 }
 
@@ -297,8 +315,10 @@ func (p *process) setEnded(status syscall.WaitStatus) {
 	if p.sent[reported] || p.status.keyboard != 0 || hungUp {
 		p.setStopping()
 	}
-	endedByTerminal := p.status.KeyPressed || p.status.keyboard != 0 || hungUp && reported == syscall.SIGHUP
-	if endedByTerminal {
+	endedByKey := p.status.KeyPressed || p.status.keyboard != 0
+	// A program can survive its terminal. If Run terminates it later, a restart must still follow.
+	endedByHangup := p.hangupForwarded && p.kill == nil || hungUp && reported == syscall.SIGHUP
+	if endedByKey || endedByHangup {
 		p.status.StopRequested = true
 	}
 	p.terminal.reclaim()
@@ -343,6 +363,10 @@ func (p *process) finished(ctx context.Context) bool {
 	}
 	wholeGroup := p.WholeGroup || p.Supervised && outerCommandRuns()
 	awaitsGroup := (wholeGroup || p.stopping()) && p.kill == nil && !p.groupEnded()
+	endedByItself := !p.status.StopRequested && !awaitsSignal
+	if endedByItself && (p.status.Code != 0 || awaitsGroup) { // otherwise this process exits, and leaves nothing to stop
+		p.announceEnd()
+	}
 	if p.kill == nil && !awaitsSignal && !awaitsGroup {
 		endsDescendants := p.stopping() || wholeGroup && signaled
 		if !endsDescendants {
@@ -404,6 +428,7 @@ func (p *process) beginTermination() {
 		grace = min(grace, time.Until(p.Deadline()))
 	}
 	p.kill = time.After(grace)
+	p.status.RemainingStopped = (p.ended || p.innerEnded) && !p.allEnded()
 	if grace <= 0 {
 		p.signalAll(syscall.SIGKILL)
 		return
@@ -421,7 +446,7 @@ func (p *process) terminateOthers() {
 	p.sparesOthers = false
 	others := p.others()
 	if !outerCommandTerminates() {
-		signalEach(others, syscall.SIGTERM)
+		signalEach(asGroups(others), syscall.SIGTERM)
 	}
 	signalEach(others, syscall.SIGCONT)
 }

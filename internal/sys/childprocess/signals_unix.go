@@ -75,7 +75,11 @@ func (p *process) forward(ctx context.Context, s syscall.Signal) {
 		p.forwardEnd(s)
 	default:
 		endsRemaining := p.ended && !p.Supervised // a reload must not end the group of a leader
-		if s == syscall.SIGHUP && (endsRemaining || p.terminal.isClosed()) {
+		hungUp := s == syscall.SIGHUP && p.terminal.isClosed()
+		if hungUp {
+			p.hangupForwarded = true
+		}
+		if hungUp || s == syscall.SIGHUP && endsRemaining {
 			p.forwardEnd(s)
 			return
 		}

@@ -1,0 +1,35 @@
+//go:build unix
+
+package childprocess
+
+import (
+	"os/exec"
+	"slices"
+	"syscall"
+	"testing"
+)
+
+// A signal for a whole group also reaches new children. A group with an unlisted leader can
+// contain other processes, which must not receive the signal.
+func TestAsGroups(t *testing.T) {
+	start := func(group int) int {
+		cmd := exec.Command("sleep", "1000")
+		cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pgid: group}
+		if err := cmd.Start(); err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() {
+			_ = cmd.Process.Kill()
+			_ = cmd.Wait()
+		})
+		return cmd.Process.Pid
+	}
+	leader := start(0)
+	member := start(leader)
+	if got, want := asGroups([]int{leader, member}), []int{-leader}; !slices.Equal(got, want) {
+		t.Errorf("targets with the leader = %v; want %v", got, want)
+	}
+	if got, want := asGroups([]int{member}), []int{member}; !slices.Equal(got, want) {
+		t.Errorf("targets without the leader = %v; want %v", got, want)
+	}
+}
