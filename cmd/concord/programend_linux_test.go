@@ -78,28 +78,18 @@ func TestHangupOfStandby(t *testing.T) {
 	}
 }
 
-// A program that handles Ctrl-C or the end of its terminal, and exits with 0, has not failed.
-func TestHandledStopIsNoFailure(t *testing.T) {
+// A program that handles Ctrl-C and exits with 0 has not failed.
+func TestHandledKeyIsNoFailure(t *testing.T) {
 	t.Parallel()
-	server := startSignalServer(t)
-	for _, event := range []string{"key", "closed terminal"} {
-		t.Run(event, func(t *testing.T) {
-			t.Parallel()
-			c := server.command(t, "run --prefix NAME/ --settle 1h --ready false -- sh job")
-			c.writeFile("job", "exec 2>/dev/null; trap 'exit 0' INT HUP;"+idleScript)
-			c.put("1")
-			c.useTerminal()
-			c.start()
-			c.awaitProcess("program")
-			if event == "key" {
-				_, err := c.keyboard.WriteString("\x03")
-				c.check(err)
-			} else {
-				c.check(c.keyboard.Close())
-			}
-			c.wantEnd(0)
-		})
-	}
+	c := startSignalServer(t).command(t, "run --prefix NAME/ --settle 1h --ready false -- sh job")
+	c.writeFile("job", "trap 'exit 0' INT;"+idleScript)
+	c.put("1")
+	c.useTerminal()
+	c.start()
+	c.awaitProcess("program")
+	_, err := c.keyboard.WriteString("\x03")
+	c.check(err)
+	c.wantEnd(0)
 }
 
 // A program that is still starting has no handler for the signal of --signal.

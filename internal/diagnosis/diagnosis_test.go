@@ -95,11 +95,9 @@ func TestFindingsOfEarlierReleases(t *testing.T) {
 
 func TestAdviceOfEarlierReleasesLosesItsNames(t *testing.T) {
 	for _, name := range []string{"--endpoints=MARK:1", strings.Repeat("a", 400) + "$(echo MARK)"} {
-		for kind, command := range map[string]string{"service": "service ls", "queue": "queue ls"} {
-			old := kv.Finding{Kind: kind, Subject: name[:min(len(name), 400)], Key: "k", Next: "'concord " + command + " " + name + "' shows it"}
-			if next := released.Read([]kv.Finding{old})[0].Next; strings.Contains(next, "MARK") {
-				t.Errorf("the advice %q has an unquoted name", next)
-			}
+		old := kv.Finding{Kind: "service", Subject: name[:min(len(name), 400)], Key: "k", Next: "'concord service ls " + name + "' shows it"}
+		if next := released.Read([]kv.Finding{old})[0].Next; strings.Contains(next, "MARK") {
+			t.Errorf("the advice %q has an unquoted name", next)
 		}
 	}
 }

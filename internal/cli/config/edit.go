@@ -83,12 +83,13 @@ func runEdit(ctx context.Context, env *cmdutil.Env, s kv.Store, key string) erro
 	t := kv.Txn{
 		Compare: []kv.Compare{{Key: []byte(key), Target: kv.CompareMod, Relation: kv.Equal, Number: int64(old.ModRevision)}},
 		Success: []kv.Op{{Kind: kv.OpPut, Key: []byte(key), Value: []byte(value), Lease: old.Lease}},
+		Failure: []kv.Op{{Kind: kv.OpRange, Range: &kv.Range{Key: []byte(key), CountOnly: true}}},
 	}
 	clusterclock.Reading{Cluster: header.Time, Local: read}.SetExpiry(&t.Success[0], old.Expires)
 	env.WarnOfViolations(context.WithoutCancel(ctx), s, t.Success)
 	res, err := s.Txn(context.WithoutCancel(ctx), t) // Ctrl-C in the editor does not discard the text
-	hasExpired := old.Expires != 0 && old.Expires <= res.Time
-	if err == nil && !res.Succeeded && hasExpired {
+	isGone := err == nil && !res.Succeeded && res.Ops[0].Range.Count == 0
+	if isGone && old.Expires != 0 && old.Expires <= res.Time {
 		err = fmt.Errorf("edit %s: its TTL has ended in the meantime: %w", output.Printable([]byte(key)), clierr.ErrConflict)
 		return usererr.WithHint(err, "Your text is in "+path+". 'concord put KEY --ttl DURATION < FILE' writes it with a new TTL.")
 	}

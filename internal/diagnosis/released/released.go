@@ -70,9 +70,9 @@ func Upgrade(f *kv.Finding) bool {
 		f.Cause = causeIn(f)
 	}
 	isHeldLock := f.Kind == kinds.Waiting && strings.HasPrefix(f.Problem, "the lock ")
-	// 0.6.0 puts the name of a service or queue into a command, where it can act as more than a name.
-	isWorkload := slices.Contains([]string{kinds.Service, kinds.ServiceGone, kinds.Queue, kinds.Waiting}, f.Kind)
-	if isWorkload && f.Command == "" && strings.Contains(f.Next, "concord ") {
+	// 0.6.0 puts the name of a service into a command, where it can act as more than a name.
+	isService := f.Kind == kinds.Service || f.Kind == kinds.ServiceGone
+	if isService && f.Command == "" && strings.Contains(f.Next, "concord ") {
 		f.Next = kinds.Of(f.Kind).Action
 	}
 	return !isHeldLock && !slices.Contains(retired, f.Kind)

@@ -3,6 +3,7 @@
 package childprocess
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"syscall"
@@ -53,7 +54,8 @@ func asGroups(pids []int) (targets []int) {
 		}
 		targets = append(targets, target)
 	}
-	slices.Sort(targets)
+	// A command usually has a lower ID than its program, and must learn of the stop first.
+	slices.SortFunc(targets, func(a, b int) int { return cmp.Compare(max(a, -a), max(b, -b)) })
 	return slices.Compact(targets)
 }
 

@@ -5,6 +5,7 @@ package childprocess
 import (
 	"os/exec"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 )
@@ -31,5 +32,14 @@ func TestAsGroups(t *testing.T) {
 	}
 	if got, want := asGroups([]int{member}), []int{member}; !slices.Equal(got, want) {
 		t.Errorf("targets without the leader = %v; want %v", got, want)
+	}
+}
+
+// An orphan has the same parent as the program, so only its own ID tells them apart.
+func TestOnlyTheProgramAnnouncesItsEnd(t *testing.T) {
+	ends := make(chan int, 1)
+	readEnd(strings.NewReader("8 1\nnonsense\n7 3\n7 4\n"), 7, ends)
+	if code := <-ends; code != 3 {
+		t.Errorf("got the exit code %d, want 3", code)
 	}
 }

@@ -75,8 +75,6 @@ type process struct {
 	// sparesOthers is true while Run terminates only the process group. The other descendants
 	// follow.
 	sparesOthers bool
-	// hangupForwarded is true if Run has forwarded the SIGHUP of a closed terminal.
-	hangupForwarded bool
 	// killed is true if Run has sent SIGKILL to a process that was still running.
 	killed bool
 	// halted is true if the child process was suspended, and this process has not resumed it yet.
@@ -315,10 +313,8 @@ func (p *process) setEnded(status syscall.WaitStatus) {
 	if p.sent[reported] || p.status.keyboard != 0 || hungUp {
 		p.setStopping()
 	}
-	endedByKey := p.status.KeyPressed || p.status.keyboard != 0
-	// A program can survive its terminal. If Run terminates it later, a restart must still follow.
-	endedByHangup := p.hangupForwarded && p.kill == nil || hungUp && reported == syscall.SIGHUP
-	if endedByKey || endedByHangup {
+	endedByTerminal := p.status.KeyPressed || p.status.keyboard != 0 || hungUp && reported == syscall.SIGHUP
+	if endedByTerminal {
 		p.status.StopRequested = true
 	}
 	p.terminal.reclaim()

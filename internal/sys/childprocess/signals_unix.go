@@ -75,11 +75,7 @@ func (p *process) forward(ctx context.Context, s syscall.Signal) {
 		p.forwardEnd(s)
 	default:
 		endsRemaining := p.ended && !p.Supervised // a reload must not end the group of a leader
-		hungUp := s == syscall.SIGHUP && p.terminal.isClosed()
-		if hungUp {
-			p.hangupForwarded = true
-		}
-		if hungUp || s == syscall.SIGHUP && endsRemaining {
+		if s == syscall.SIGHUP && (endsRemaining || p.terminal.isClosed()) {
 			p.forwardEnd(s)
 			return
 		}
