@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/concord-kv/concord/internal/member/events"
+	"github.com/concord-kv/concord/internal/member/password"
 	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
@@ -21,7 +22,7 @@ func (a *Access) CheckPassword(ctx context.Context, user, password string) (auth
 	return authRevision, err
 }
 
-func (a *Access) checkPassword(ctx context.Context, user, password string) (authRevision uint64, err error) {
+func (a *Access) checkPassword(ctx context.Context, user, secret string) (authRevision uint64, err error) {
 	if err := a.host.Path.Barrier(ctx, kv.Strong); err != nil {
 		return 0, err
 	}
@@ -30,9 +31,11 @@ func (a *Access) checkPassword(ctx context.Context, user, password string) (auth
 	if errors.Is(err, kv.ErrAuthNotEnabled) {
 		return 0, err
 	}
+	_, address := events.ClientOf(ctx)
+	login := password.Login{Address: address, User: user, AuthRevision: t.Revision()}
 	// Compute the password hash even if the user does not exist. Otherwise a fast response would
 	// reveal that the user does not exist.
-	match, checkErr := a.host.Passwords.Check(ctx, hash, password)
+	match, checkErr := a.host.Passwords.Check(ctx, login, hash, secret)
 	switch {
 	case checkErr != nil:
 		return 0, checkErr

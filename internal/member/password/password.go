@@ -14,8 +14,8 @@ import (
 
 	"golang.org/x/crypto/argon2"
 	"golang.org/x/crypto/bcrypt"
+	"golang.org/x/sync/semaphore"
 
-	"github.com/concord-kv/concord/internal/sys/workqueue"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -48,8 +48,9 @@ const memoryShare = 8
 // 19 MiB of memory and 30 ms of CPU time.
 type Hasher struct {
 	slots   int64 // each is one CPU and argonMemory
-	queue   *workqueue.Queue
+	free    *semaphore.Weighted
 	pending atomic.Int64
+	wrong   *wrongLogins
 }
 
 // NewHasher returns a Hasher that uses at most half of the CPUs, and a share of memoryLimit bytes.
@@ -62,7 +63,9 @@ func NewHasher(memoryLimit int64) *Hasher {
 	return newHasher(max(1, slots))
 }
 
-func newHasher(slots int64) *Hasher { return &Hasher{slots: slots, queue: workqueue.New(slots)} }
+func newHasher(slots int64) *Hasher {
+	return &Hasher{slots: slots, free: semaphore.NewWeighted(slots), wrong: newWrongLogins()}
+}
 
 // Pending returns the number of hashes that are being computed or wait to be computed.
 func (h *Hasher) Pending() int64 { return h.pending.Load() }
@@ -76,11 +79,11 @@ func (h *Hasher) withSlots(ctx context.Context, memory uint32, f func()) error {
 	if pending > maxPending+h.slots {
 		return kv.ErrOverloaded
 	}
-	slots := max(1, (int64(memory)+argonMemory-1)/argonMemory)
-	if err := h.queue.Enter(ctx, slots); err != nil {
+	slots := min(max(1, (int64(memory)+argonMemory-1)/argonMemory), h.slots)
+	if err := h.free.Acquire(ctx, slots); err != nil {
 		return err
 	}
-	defer h.queue.Leave(slots)
+	defer h.free.Release(slots)
 	f()
 	return nil
 }
@@ -102,14 +105,34 @@ func (h *Hasher) Hash(ctx context.Context, password string) (hash string, err er
 
 // Check reports whether hash is the hash of password. An empty or invalid hash matches no password,
 // but takes as long as a valid one, so that the response time does not reveal whether a user
-// exists.
-func (h *Hasher) Check(ctx context.Context, hash, password string) (match bool, err error) {
+// exists. If a login repeats a wrong password, Check computes no hash.
+func (h *Hasher) Check(ctx context.Context, login Login, hash, password string) (match bool, err error) {
 	if len(password) > kv.MaxPassword {
 		return false, nil
 	}
+	tried := h.wrong.fingerprintOf(login, hash, password)
+	if h.wrong.contains(tried) {
+		return false, nil
+	}
+	memory, matches := comparison(hash)
+	err = h.withSlots(ctx, memory, func() {
+		if h.wrong.contains(tried) { // another call has checked it during the wait
+			return
+		}
+		match = matches(password)
+		if !match {
+			h.wrong.add(tried)
+		}
+	})
+	return match, err
+}
+
+// comparison returns the function that compares a password with hash, and its memory in KiB.
+func comparison(hash string) (memory uint32, matches func(password string) bool) {
 	if strings.HasPrefix(hash, "$2") {
-		err = h.withSlots(ctx, 0, func() { match = bcrypt.CompareHashAndPassword([]byte(hash), []byte(password)) == nil })
-		return match, err
+		return 0, func(password string) bool {
+			return bcrypt.CompareHashAndPassword([]byte(hash), []byte(password)) == nil
+		}
 	}
 	p, valid := parseArgon(hash)
 	if !valid {
@@ -117,11 +140,10 @@ func (h *Hasher) Check(ctx context.Context, hash, password string) (match bool, 
 			memory: argonMemory, passes: argonPasses, threads: argonThreads, salt: make([]byte, argonSalt), key: make([]byte, argonKey),
 		}
 	}
-	err = h.withSlots(ctx, p.memory, func() {
+	return p.memory, func(password string) bool {
 		key := argon2.IDKey([]byte(password), p.salt, p.passes, p.memory, p.threads, uint32(len(p.key)))
-		match = subtle.ConstantTimeCompare(key, p.key) == 1 && valid
-	})
-	return match, err
+		return subtle.ConstantTimeCompare(key, p.key) == 1 && valid
+	}
 }
 
 // CheckFormat returns an error if hash has an unknown format or is too expensive to check.

@@ -14,13 +14,13 @@ import (
 // free their place.
 func TestPendingLimit(t *testing.T) {
 	h := newHasher(1)
-	h.queue.TryEnter(1) // the only slot is in use
+	h.free.TryAcquire(1) // the only slot is in use
 	h.pending.Add(1)
 	ctx, cancel := context.WithCancel(t.Context())
 	var waiting sync.WaitGroup
 	for range maxPending {
 		waiting.Go(func() {
-			if _, err := h.Check(ctx, "", "x"); !errors.Is(err, context.Canceled) {
+			if _, err := h.Check(ctx, Login{}, "", "x"); !errors.Is(err, context.Canceled) {
 				t.Errorf("waiting check: %v, want %v", err, context.Canceled)
 			}
 		})
@@ -28,7 +28,7 @@ func TestPendingLimit(t *testing.T) {
 	for h.Pending() <= maxPending {
 		runtime.Gosched()
 	}
-	if _, err := h.Check(t.Context(), "", "x"); !errors.Is(err, kv.ErrOverloaded) {
+	if _, err := h.Check(t.Context(), Login{}, "", "x"); !errors.Is(err, kv.ErrOverloaded) {
 		t.Errorf("check above the limit: %v, want %v", err, kv.ErrOverloaded)
 	}
 	if _, err := h.Hash(t.Context(), "x"); !errors.Is(err, kv.ErrOverloaded) {
@@ -36,8 +36,8 @@ func TestPendingLimit(t *testing.T) {
 	}
 	cancel()
 	waiting.Wait()
-	h.queue.Leave(1)
-	if _, err := h.Check(t.Context(), "", "x"); err != nil {
+	h.free.Release(1)
+	if _, err := h.Check(t.Context(), Login{}, "", "x"); err != nil {
 		t.Errorf("check after the others were canceled: %v", err)
 	}
 }
@@ -56,10 +56,10 @@ func TestLargeHashTakesSeveralSlots(t *testing.T) {
 	for memory, want := range map[uint32]int64{0: 3, argonMemory: 3, argonMemory + 1: 2, maxArgonMemory: 0} {
 		err := h.withSlots(t.Context(), memory, func() {
 			var free int64
-			for h.queue.TryEnter(1) {
+			for h.free.TryAcquire(1) {
 				free++
 			}
-			h.queue.Leave(free)
+			h.free.Release(free)
 			if free != want {
 				t.Errorf("a hash of %d KiB leaves %d slots, want %d", memory, free, want)
 			}
@@ -89,8 +89,44 @@ func TestHashAndCheck(t *testing.T) {
 		{"", "", false},
 		{"$argon2id$v=19$m=1,t=1", "secret", false},
 	} {
-		if got, err := h.Check(t.Context(), c.hash, c.password); got != c.want || err != nil {
+		if got, err := h.Check(t.Context(), Login{}, c.hash, c.password); got != c.want || err != nil {
 			t.Errorf("Check(%q, %q) = %v, %v; want %v", c.hash, c.password, got, err, c.want)
 		}
+	}
+}
+
+func TestRepeatedWrongPasswordNeedsNoHash(t *testing.T) {
+	h := newHasher(1)
+	first := Login{Address: "10.0.0.1", User: "app", AuthRevision: 1}
+	if _, err := h.Check(t.Context(), first, "", "old"); err != nil {
+		t.Fatal(err)
+	}
+	ended, cancel := context.WithCancel(t.Context())
+	cancel() // so a check that needs a hash fails
+	for _, c := range []struct {
+		login          Login
+		hash, password string
+		want           error
+	}{
+		{first, "", "old", nil},
+		{first, "", "other", context.Canceled},
+		{first, "changed", "old", context.Canceled},
+		{Login{"10.0.0.2", "app", 1}, "", "old", context.Canceled},
+		{Login{"10.0.0.1", "web", 1}, "", "old", context.Canceled},
+		{Login{"10.0.0.1", "app", 2}, "", "old", context.Canceled},
+	} {
+		if match, err := h.Check(ended, c.login, c.hash, c.password); match || !errors.Is(err, c.want) {
+			t.Errorf("%+v: got %v, %v", c, match, err)
+		}
+	}
+}
+
+func TestWrongLoginsAreBounded(t *testing.T) {
+	w := newWrongLogins()
+	for f := range fingerprint(2*generationSize + 1) {
+		w.add(f)
+	}
+	if w.contains(generationSize-1) || !w.contains(generationSize) {
+		t.Error("want exactly the last two generations")
 	}
 }

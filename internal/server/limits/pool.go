@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"golang.org/x/sync/semaphore"
-
-	"github.com/concord-kv/concord/internal/sys/workqueue"
 )
 
 // Pool is a memory budget that large requests or results share. Each client address has a
@@ -18,8 +16,6 @@ type Pool struct {
 	// max is the size of the pool in bytes; 0 means no limit. max and free are set only once.
 	max  int64
 	free *semaphore.Weighted
-	// next is held by the one call that waits for free.
-	next *workqueue.Queue
 	// StallGrace is the interval over which the pool measures its throughput. It must not change
 	// while the pool is in use.
 	StallGrace time.Duration
@@ -43,7 +39,7 @@ type Pool struct {
 // A turn makes the calls from one client address take turns to request memory from the pool. Only
 // the first call competes for memory; the others wait behind it.
 type turn struct {
-	first *workqueue.Queue
+	first *semaphore.Weighted
 	calls int // guarded by the mutex of the pool
 }
 
@@ -61,7 +57,7 @@ type Reservation struct {
 // NewPool returns a pool with the given size in bytes; 0 means no limit.
 func NewPool(most int64) *Pool {
 	return &Pool{
-		max: most, free: semaphore.NewWeighted(most), next: workqueue.New(1), StallGrace: stallGrace,
+		max: most, free: semaphore.NewWeighted(most), StallGrace: stallGrace,
 		held: map[*Reservation]struct{}{}, turns: map[uint64]*turn{}, waiters: map[*Account]int{},
 	}
 }
@@ -105,14 +101,10 @@ func (p *Pool) Reserve(ctx context.Context, c *Account, size int64) (*Reservatio
 	defer p.waiting.Add(-1)
 	first, leave := p.joinQueue(c)
 	defer leave()
-	if err := first.Enter(ctx, 1); err != nil {
+	if err := first.Acquire(ctx, 1); err != nil {
 		return nil, err
 	}
-	defer first.Leave(1)
-	if err := p.next.Enter(ctx, 1); err != nil {
-		return nil, err
-	}
-	defer p.next.Leave(1)
+	defer first.Release(1)
 	share := p.shareOf(size)
 	if err := p.free.Acquire(ctx, share); err != nil {
 		return nil, err
@@ -122,7 +114,7 @@ func (p *Pool) Reserve(ctx context.Context, c *Account, size int64) (*Reservatio
 
 // joinQueue returns the queue in which the calls from one client address take turns to request
 // memory. Call leave() when you no longer need it.
-func (p *Pool) joinQueue(c *Account) (first *workqueue.Queue, leave func()) {
+func (p *Pool) joinQueue(c *Account) (first *semaphore.Weighted, leave func()) {
 	var address uint64
 	if c != nil {
 		address = c.address
@@ -132,7 +124,7 @@ func (p *Pool) joinQueue(c *Account) (first *workqueue.Queue, leave func()) {
 	p.waiters[c]++
 	t := p.turns[address]
 	if t == nil {
-		t = &turn{first: workqueue.New(1)}
+		t = &turn{first: semaphore.NewWeighted(1)}
 		p.turns[address] = t
 	}
 	t.calls++

@@ -1,9 +1,11 @@
 package limits
 
 import (
+	"context"
 	"slices"
 	"testing"
 	"testing/synctest"
+	"time"
 )
 
 // TestAddressesTakeTurns checks that the calls of one address do not delay another address for
@@ -29,6 +31,31 @@ func TestAddressesTakeTurns(t *testing.T) {
 		}
 		if want := []uint64{1, 2, 1, 1, 1}; !slices.Equal(got, want) || len(p.turns) > 0 {
 			t.Errorf("the addresses received memory in the order %v, and %d queues remain; want %v and 0", got, len(p.turns), want)
+		}
+	})
+}
+
+func TestCallWithADeadlineKeepsItsPlace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := NewPool(1)
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		for range 10 {
+			go func() {
+				for r, err := p.Reserve(ctx, nil, 1); err == nil; r, err = p.Reserve(ctx, nil, 1) {
+					select {
+					case <-time.After(time.Second):
+					case <-ctx.Done():
+					}
+					p.Release(r)
+				}
+			}()
+		}
+		synctest.Wait()
+		short, cancel := context.WithTimeout(ctx, 11*time.Second)
+		defer cancel()
+		if _, err := p.Reserve(short, nil, 1); err != nil {
+			t.Errorf("a call behind 10 s of work failed: %v", err)
 		}
 	})
 }
