@@ -222,6 +222,9 @@ func (i *Parser) frameEnd() {
 	case i.fromClient.endsStream() && (kind == frameData || kind == frameHeaders):
 		if c := i.calls[i.fromClient.streamID()]; c != nil {
 			i.discharge(c)
+			if c.messageLeft > 0 && !c.complete { // gRPC keeps a truncated message too
+				i.queueRequest(c, c.messageBytes-c.messageLeft)
+			}
 			c.complete = true
 			c.messages.wake()
 			if kind == frameHeaders { // a request without a body, such as GET, is no gRPC call

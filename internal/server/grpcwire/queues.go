@@ -63,8 +63,30 @@ func (i *Parser) countQueues(c *pendingCall) {
 // caller holds i.mu.
 func (i *Parser) requestArrived(c *pendingCall) {
 	c.messages.arrived++
-	if c.messages.arrived > c.messages.asked && i.internals.countsQueues() {
-		c.queues.requests.add(1, min(c.messageBytes, StreamWindow)+RequestOverhead)
+	if c.messages.arrived > c.messages.asked {
+		i.queueRequest(c, c.messageBytes)
+	}
+}
+
+// requestRefused records that the handler does not receive the request for which it has asked. gRPC
+// keeps that request until it has sent the status, which can wait behind an unread response.
+func (i *Parser) requestRefused(stream uint32) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	c := i.calls[stream]
+	if c == nil {
+		return
+	}
+	c.messages.asked--
+	if c.messages.arrived > c.messages.asked { // it has arrived since the refusal
+		i.queueRequest(c, StreamWindow)
+	}
+}
+
+// queueRequest counts a request that waits in gRPC's queue. The caller holds i.mu.
+func (i *Parser) queueRequest(c *pendingCall, bytes int64) {
+	if i.internals.countsQueues() {
+		c.queues.requests.add(1, min(bytes, StreamWindow)+RequestOverhead)
 		i.countQueues(c)
 	}
 }

@@ -210,6 +210,7 @@ func (c *call) receiveEncoded(arriving *limits.Source) (*kvstream.EncodedMessage
 	case err := <-received:
 		return message, err
 	case <-arriving.Refused():
+		c.parser.requestRefused(c.id)
 		return nil, etcdapi.StatusOf(c.receiver.Limits.RefuseArrival())
 	}
 }
