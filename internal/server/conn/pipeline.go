@@ -25,6 +25,7 @@ func HTTPContext(parent context.Context, raw net.Conn) context.Context {
 		return parent
 	}
 	ctx, cancel := context.WithCancel(parent)
+	c.account.AfterAbort(cancel) // net/http notices no closed socket while a body is unread
 	c.pipeline.end = func() {
 		_ = c.Close() // first, so that an incomplete response does not look complete
 		cancel()

@@ -52,6 +52,8 @@ type Account struct {
 	// pendingWrite tracks the current write to the client. If this write blocks for too long, the
 	// server closes the connection.
 	pendingWrite pendingWrite
+	// afterAbort is nil, or ends the requests of the connection.
+	afterAbort atomic.Pointer[func()]
 }
 
 // Admit checks the connection limits for a new connection. It closes c and returns nil if a limit
@@ -65,11 +67,21 @@ func (l *Limits) Admit(c Conn) *Account {
 		return nil
 	}
 	a := &Account{conn: c, limits: l, opened: time.Now(), address: key}
-	a.pendingWrite.abort = func() { _ = c.Close() } // a blocked write returns an error
+	a.pendingWrite.abort = a.abort
 	a.forget = l.slowReaders.add(&a.pendingWrite)
 	l.open.add(a)
 	return a
 }
+
+func (c *Account) abort() {
+	_ = c.conn.Close() // a blocked write returns an error
+	if f := c.afterAbort.Load(); f != nil {
+		(*f)()
+	}
+}
+
+// AfterAbort sets a function to call after a limit has closed the connection. It must not block.
+func (c *Account) AfterAbort(f func()) { c.afterAbort.Store(&f) }
 
 // The causes for which the server rejects or closes connections.
 const (

@@ -2,8 +2,10 @@ package limits
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net/http"
 	"time"
 
@@ -60,6 +62,34 @@ func (l *Limits) reserveRequest(ctx context.Context, from *Account, size int64, 
 	return r, nil
 }
 
+// uploadShare limits the HTTP requests that wait before their body to 1/uploadShare of the possible
+// connections.
+const uploadShare = 2
+
+// reserveBeforeBody is reserveRequest for an HTTP request that holds only its connection. Without a
+// limit for such requests, the server would close connections to admit further ones.
+func (l *Limits) reserveBeforeBody(ctx context.Context, from *Account, size int64) (*Reservation, error) {
+	most := max(1, l.possibleConnections()/uploadShare)
+	if !acquire(&l.waitingUploads, most) {
+		l.limitReached("waiting", most)
+		return nil, kv.ErrOverloaded
+	}
+	defer l.waitingUploads.Add(-1)
+	return l.reserveRequest(ctx, from, size, nil)
+}
+
+// possibleConnections returns how many connections with one call each the server can keep open.
+func (l *Limits) possibleConnections() int64 {
+	most := int64(math.MaxInt64)
+	byMemory := l.open.budget.Load() / (connMemory + CallMemory)
+	for _, limit := range []int64{int64(l.opts.Connections), int64(l.open.descriptors), byMemory} {
+		if limit > 0 {
+			most = min(most, limit)
+		}
+	}
+	return most
+}
+
 func (l *Limits) reserveUnlessRefused(ctx context.Context, from *Account, size int64, arriving *Source) (*Reservation, error) {
 	if l.incomplete.isCrowded() {
 		return nil, l.RefuseArrival()
@@ -97,6 +127,7 @@ type largeBody struct {
 	checked int64 // the largest size that checkSize has accepted
 	waited  time.Duration
 	memory  *Reservation
+	refused bool // before its first byte
 }
 
 // DelayLargeBodies delays large HTTP requests until there is memory for them. It ignores the
@@ -122,7 +153,7 @@ func (b *largeBody) Read(p []byte) (int, error) {
 		}
 		b.checked = size
 	}
-	// A request that waits before its first byte holds no memory, so it is never refused.
+	// A request that waits before its first byte needs no memory for incomplete messages.
 	announcesLarge := b.arriving != nil && b.request.ContentLength > LargeMessage
 	if b.memory == nil && (announcesLarge || b.read >= LargeMessage) {
 		if err := b.wait(); err != nil {
@@ -153,12 +184,13 @@ func (b *largeBody) wait() (err error) {
 		size = requestCopiesJSON * b.request.ContentLength
 	}
 	c := b.limits.open.get(gate.ConnOfRequest(b.request.Context()))
-	arriving := b.arriving
-	if b.read == 0 {
-		arriving = nil
-	}
 	start := time.Now()
-	b.memory, err = b.limits.reserveRequest(b.request.Context(), c, size, arriving)
+	if b.read == 0 {
+		b.memory, err = b.limits.reserveBeforeBody(b.request.Context(), c, size)
+		b.refused = errors.Is(err, kv.ErrOverloaded)
+	} else {
+		b.memory, err = b.limits.reserveRequest(b.request.Context(), c, size, b.arriving)
+	}
 	b.waited += time.Since(start)
 	_ = b.control.SetReadDeadline(time.Now().Add(bodyGrace)) // the old deadline may have passed
 	return err
@@ -167,5 +199,10 @@ func (b *largeBody) wait() (err error) {
 func (b *largeBody) release() {
 	if b.memory != nil {
 		b.limits.Requests.Release(b.memory)
+	}
+	if b.refused && b.request.Header.Get("Expect") == "" {
+		// net/http would close the connection, and a client that still sends could miss the
+		// response. The read deadline from wait limits the time.
+		_, _ = io.Copy(io.Discard, b.ReadCloser)
 	}
 }

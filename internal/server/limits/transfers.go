@@ -15,9 +15,10 @@ const (
 	minProgress = 512 << 10
 	// stoppedGrace is how long a connection may move nothing while the throughput is low.
 	stoppedGrace = 5 * time.Second
-	// maxPause is how long a connection may move nothing at any throughput. It exceeds the pauses
-	// of TCP on a congested link.
+	// At any throughput, a connection must move minStep bytes within maxPause. This exceeds the
+	// traffic of keep-alive pings, and the pauses of TCP on a congested link.
 	maxPause = time.Minute
+	minStep  = 16 << 10
 )
 
 // throughput measures the transfers of one pool.
@@ -49,10 +50,13 @@ type transfer struct {
 	// itself works on the calls.
 	waitingSince time.Time
 	movedAt      time.Time
+	// step is the progress since stepBegan. It restarts at minStep bytes.
+	step      int64
+	stepBegan time.Time
 }
 
-// slowConns returns the connections to close, so that waiting calls receive memory. One goroutine
-// must call it several times per p.StallGrace.
+// slowConns returns the connections to close, so that waiting calls receive memory. It can name one
+// twice. One goroutine must call it several times per p.StallGrace.
 func (p *Pool) slowConns(now time.Time) (slow []*Account) {
 	t := &p.throughput
 	t.measure(p.holdings(), now)
@@ -60,9 +64,9 @@ func (p *Pool) slowConns(now time.Time) (slow []*Account) {
 		t.restart(now)
 	}
 	if now.Sub(t.began) < p.StallGrace {
-		return p.pausedFor(maxPause, now)
+		return p.stuck(now)
 	}
-	slow = p.pausedFor(stoppedGrace, now)
+	slow = append(p.stuck(now), p.stopped(now)...)
 	if len(slow) == 0 {
 		slow = p.slowest(now)
 	}
@@ -133,6 +137,10 @@ func (tr *transfer) update(c *Account, h holding, now time.Time) (moved int64) {
 	} else if tr.waitingSince.IsZero() {
 		tr.waitingSince, tr.movedAt = now, now
 	}
+	tr.step += moved
+	if tr.step >= minStep {
+		tr.step, tr.stepBegan = 0, now
+	}
 	if moved > 0 {
 		tr.movedAt = now
 	}
@@ -150,14 +158,25 @@ func (tr *transfer) hasWaited(d time.Duration, now time.Time) bool {
 	return !tr.waitingSince.IsZero() && now.Sub(tr.waitingSince) >= d
 }
 
-// pausedFor returns the connections whose clients have moved nothing for the duration d.
-func (p *Pool) pausedFor(d time.Duration, now time.Time) (paused []*Account) {
+// stuck returns the connections that have moved less than minStep bytes in maxPause. Waiting calls
+// of the same connection count too, because a proxy can carry many clients on it.
+func (p *Pool) stuck(now time.Time) (stuck []*Account) {
 	for c, tr := range p.throughput.transfers {
-		if tr.hasWaited(d, now) && now.Sub(tr.movedAt) >= d && p.delaysOthers(c) {
-			paused = append(paused, c)
+		if tr.hasWaited(maxPause, now) && now.Sub(tr.stepBegan) >= maxPause && p.Waiting() > 0 {
+			stuck = append(stuck, c)
 		}
 	}
-	return paused
+	return stuck
+}
+
+// stopped returns the connections whose clients have moved nothing for stoppedGrace.
+func (p *Pool) stopped(now time.Time) (stopped []*Account) {
+	for c, tr := range p.throughput.transfers {
+		if tr.hasWaited(stoppedGrace, now) && now.Sub(tr.movedAt) >= stoppedGrace && p.delaysOthers(c) {
+			stopped = append(stopped, c)
+		}
+	}
+	return stopped
 }
 
 // slowest returns the slowest connection for which the member has waited a whole interval, if any.

@@ -23,6 +23,7 @@ func newSharedPool(conns int, size int64) *sharedPool {
 		p.conns = append(p.conns, c)
 	}
 	p.waiters[new(Account)] = 1
+	p.waiting.Store(1)
 	return p
 }
 
@@ -45,6 +46,7 @@ func TestSlowTransfers(t *testing.T) {
 	const conns, size = 64, 2 << 20
 	each := func(rate int64) func(int) int64 { return func(int) int64 { return rate } }
 	firstStops := func(i int) int64 { return int64(min(i, 1)) * 10_000 }
+	firstPings := func(i int) int64 { return max(firstStops(i), 40) }
 	for _, c := range []struct {
 		name  string
 		rate  func(conn int) int64
@@ -54,6 +56,7 @@ func TestSlowTransfers(t *testing.T) {
 		{"a shared link", each(10_000), 100 * time.Second, 0},
 		{"a pause on a busy link", firstStops, maxPause - time.Second, 0},
 		{"a stop on a busy link", firstStops, maxPause + time.Second, 1},
+		{"only pings on a busy link", firstPings, maxPause + time.Second, 1},
 		{"all trickle", each(1000), 3*stallGrace + time.Second, 3},
 		{"all pause", each(0), stoppedGrace, 2},
 		{"all stop", each(0), stoppedGrace + stallGrace, conns},
@@ -93,10 +96,24 @@ func TestClientIsNotSlowWhileTheMemberWorksOrNobodyElseWaits(t *testing.T) {
 		working, alone := newSharedPool(1, 2<<20), newSharedPool(1, 2<<20)
 		working.conns[0].pendingWrite.end()
 		working.run(maxPause, func(int) int64 { return 0 })
-		alone.waiters = map[*Account]int{alone.conns[0]: 1}
+		clear(alone.waiters)
+		alone.waiting.Store(0)
 		alone.run(2*maxPause, func(int) int64 { return 0 })
 		if len(working.closed)+len(alone.closed) > 0 {
 			t.Errorf("closed %v while the member works, and %v while nobody else waits; want none", working.closed, alone.closed)
+		}
+	})
+}
+
+func TestStoppedReaderBehindAProxyIsClosedLate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newSharedPool(1, 2<<20)
+		p.waiters = map[*Account]int{p.conns[0]: 1}
+		p.run(maxPause-time.Second, func(int) int64 { return 0 })
+		early := len(p.closed)
+		p.run(2*time.Second, func(int) int64 { return 0 })
+		if early != 0 || len(p.closed) != 1 {
+			t.Errorf("closed %d connections before maxPause and %d after it, want 0 and 1", early, len(p.closed))
 		}
 	})
 }

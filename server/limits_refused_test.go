@@ -1,0 +1,140 @@
+package server
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/net/http2"
+	"golang.org/x/net/http2/hpack"
+
+	"github.com/concord-kv/concord/internal/server/grpcwire/http2test"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/kv/kvtest"
+	"github.com/concord-kv/concord/test/harness/poll"
+)
+
+// TestRefusedMessageCountsWhileItsStatusWaits sends the rest of a refused message to a stream whose
+// status waits behind an unread response.
+func TestRefusedMessageCountsWhileItsStatusWaits(t *testing.T) {
+	t.Parallel()
+	const frame, frames = 16 << 10, 15
+	for name, sent := range map[string]int{"complete": frames, "truncated": frames - 1} {
+		t.Run(name, func(t *testing.T) {
+			s, connect := startLimited(t, 4*frame)
+			c := connect()
+			client, responses := http2test.NewClient(t, c), http2.NewFramer(nil, c)
+			client.Header = rangeStreamHeader(t)
+			must(t, client.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 0}))
+			must(t, client.OpenStream(1))
+			must(t, client.WriteData(1, false, append(http2test.LengthPrefix(3), 0x0a, 1, 'a')))
+			awaitFrame(t, responses, http2.FrameHeaders)
+			time.Sleep(100 * time.Millisecond) // nothing shows that the handler asks for the next request
+			must(t, client.WriteData(1, false, http2test.LengthPrefix(frames*frame)))
+			for i := range sent {
+				must(t, client.WriteData(1, sent < frames && i == sent-1, make([]byte, frame)))
+				if i == 4 {
+					poll.Until(t, "refuse the message", func() bool { return s.limits.Usage().ConnectionBytes >= 4*frame })
+					time.Sleep(100 * time.Millisecond) // nor that it has returned
+				}
+			}
+			must(t, client.WritePing(false, [8]byte{}))
+			awaitFrame(t, responses, http2.FramePing)
+			poll.Until(t, "count the message", func() bool { return s.limits.Usage().ConnectionBytes >= int64(sent-1)*frame })
+		})
+	}
+}
+
+func rangeStreamHeader(t *testing.T) []byte {
+	var block bytes.Buffer
+	encoder := hpack.NewEncoder(&block)
+	for _, f := range [][2]string{
+		{":method", "POST"}, {":scheme", "http"}, {":path", "/concord.KVStream/Range"},
+		{":authority", "x"}, {"content-type", "application/grpc"},
+	} {
+		must(t, encoder.WriteField(hpack.HeaderField{Name: f[0], Value: f[1]}))
+	}
+	return block.Bytes()
+}
+
+func awaitFrame(t *testing.T, frames *http2.Framer, kind http2.FrameType) {
+	t.Helper()
+	for {
+		frame, err := frames.ReadFrame()
+		must(t, err)
+		if frame.Header().Type == kind {
+			return
+		}
+	}
+}
+
+// startWithBusyPool starts a server that has no memory for large requests.
+func startWithBusyPool(t *testing.T, connections int) (s *Server, send func(request string) net.Conn) {
+	t.Helper()
+	cfg := Config{Addrs: []string{"127.0.0.1:0"}, Connections: connections, Clients: ClientLimits{Connections: 1000}}
+	s, err := New(kvtest.NewModel(kv.Limits{}), leaderCluster{}, cfg)
+	must(t, err)
+	busy := s.limits.Requests.TryReserve(nil, s.limits.Requests.Size())
+	ctx, stop := context.WithCancel(context.Background())
+	done := make(chan error, 1)
+	go func() { done <- s.Run(ctx) }()
+	t.Cleanup(func() {
+		s.limits.Requests.Release(busy)
+		stop()
+		must(t, <-done)
+	})
+	return s, func(request string) net.Conn {
+		c, err := net.Dial("tcp", s.Addrs()[0].String())
+		must(t, err)
+		t.Cleanup(func() { _ = c.Close() })
+		must(t, c.SetDeadline(time.Now().Add(20*time.Second)))
+		_, _ = io.WriteString(c, request) // a limit may have closed c
+		return c
+	}
+}
+
+func putHeader(size int) string {
+	return fmt.Sprintf("PUT /v1/keys/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n", size)
+}
+
+func TestNewestWaitingUploadIsRefused(t *testing.T) {
+	t.Parallel()
+	s, send := startWithBusyPool(t, 8)
+	for range 4 {
+		send(putHeader(300_000))
+	}
+	poll.Until(t, "let the uploads wait", func() bool { return s.limits.Requests.Waiting() == 4 })
+	upload := putHeader(1<<20) + strings.Repeat("a", 1<<20)
+	responses := bufio.NewReader(send(upload + upload))
+	for range 2 { // the connection stays open
+		resp, err := http.ReadResponse(responses, nil)
+		must(t, err)
+		must(t, resp.Body.Close())
+		if waiting := s.limits.Requests.Waiting(); resp.StatusCode != http.StatusTooManyRequests || waiting != 4 {
+			t.Errorf("got %s and %d waiting uploads, want 429 and 4", resp.Status, waiting)
+		}
+	}
+}
+
+// The server accepts no connections while too many closed ones have not ended.
+func TestClosedUploadStopsWaiting(t *testing.T) {
+	t.Parallel()
+	s, send := startWithBusyPool(t, 8)
+	for range 4 {
+		send(putHeader(300_000))
+		send(putHeader(10))
+	}
+	poll.Until(t, "let the uploads wait", func() bool { return s.limits.Requests.Waiting() == 4 })
+	time.Sleep(time.Second) // the limit spares newer connections
+	poll.Until(t, "end the closed uploads", func() bool {
+		send(putHeader(10))
+		return s.limits.Requests.Waiting() == 0
+	})
+}
