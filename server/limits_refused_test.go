@@ -126,12 +126,12 @@ func TestNewestWaitingUploadIsRefused(t *testing.T) {
 // The server accepts no connections while too many closed ones have not ended.
 func TestClosedUploadStopsWaiting(t *testing.T) {
 	t.Parallel()
-	s, send := startWithBusyPool(t, 8)
-	for range 4 {
+	s, send := startWithBusyPool(t, 24)
+	for range 12 {
 		send(putHeader(300_000))
 		send(putHeader(10))
 	}
-	poll.Until(t, "let the uploads wait", func() bool { return s.limits.Requests.Waiting() == 4 })
+	poll.Until(t, "let the uploads wait", func() bool { return s.limits.Requests.Waiting() == 12 })
 	time.Sleep(time.Second) // the limit spares newer connections
 	poll.Until(t, "end the closed uploads", func() bool {
 		send(putHeader(10))
