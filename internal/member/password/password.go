@@ -14,7 +14,6 @@ import (
 
 	"golang.org/x/crypto/argon2"
 	"golang.org/x/crypto/bcrypt"
-	"golang.org/x/sync/semaphore"
 
 	"github.com/concord-kv/concord/kv"
 )
@@ -48,7 +47,7 @@ const memoryShare = 8
 // 19 MiB of memory and 30 ms of CPU time.
 type Hasher struct {
 	slots   int64 // each is one CPU and argonMemory
-	free    *semaphore.Weighted
+	free    semaphore
 	pending atomic.Int64
 	wrong   *wrongLogins
 }
@@ -64,7 +63,7 @@ func NewHasher(memoryLimit int64) *Hasher {
 }
 
 func newHasher(slots int64) *Hasher {
-	return &Hasher{slots: slots, free: semaphore.NewWeighted(slots), wrong: newWrongLogins()}
+	return &Hasher{slots: slots, free: newSemaphore(slots), wrong: newWrongLogins()}
 }
 
 // Pending returns the number of hashes that are being computed or wait to be computed.
@@ -80,10 +79,10 @@ func (h *Hasher) withSlots(ctx context.Context, memory uint32, f func()) error {
 		return kv.ErrOverloaded
 	}
 	slots := min(max(1, (int64(memory)+argonMemory-1)/argonMemory), h.slots)
-	if err := h.free.Acquire(ctx, slots); err != nil {
+	if err := h.free.acquire(ctx, slots); err != nil {
 		return err
 	}
-	defer h.free.Release(slots)
+	defer h.free.release(slots)
 	f()
 	return nil
 }

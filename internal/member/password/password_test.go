@@ -6,6 +6,8 @@ import (
 	"runtime"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/concord-kv/concord/kv"
 )
@@ -14,7 +16,7 @@ import (
 // free their place.
 func TestPendingLimit(t *testing.T) {
 	h := newHasher(1)
-	h.free.TryAcquire(1) // the only slot is in use
+	h.free.used <- struct{}{} // the only slot is in use
 	h.pending.Add(1)
 	ctx, cancel := context.WithCancel(t.Context())
 	var waiting sync.WaitGroup
@@ -36,7 +38,7 @@ func TestPendingLimit(t *testing.T) {
 	}
 	cancel()
 	waiting.Wait()
-	h.free.Release(1)
+	h.free.release(1)
 	if _, err := h.Check(t.Context(), Login{}, "", "x"); err != nil {
 		t.Errorf("check after the others were canceled: %v", err)
 	}
@@ -55,12 +57,7 @@ func TestLargeHashTakesSeveralSlots(t *testing.T) {
 	h := newHasher(4)
 	for memory, want := range map[uint32]int64{0: 3, argonMemory: 3, argonMemory + 1: 2, maxArgonMemory: 0} {
 		err := h.withSlots(t.Context(), memory, func() {
-			var free int64
-			for h.free.TryAcquire(1) {
-				free++
-			}
-			h.free.Release(free)
-			if free != want {
+			if free := h.slots - int64(len(h.free.used)); free != want {
 				t.Errorf("a hash of %d KiB leaves %d slots, want %d", memory, free, want)
 			}
 		})
@@ -129,4 +126,16 @@ func TestWrongLoginsAreBounded(t *testing.T) {
 	if w.contains(generationSize-1) || !w.contains(generationSize) {
 		t.Error("want exactly the last two generations")
 	}
+}
+
+func TestCanceledLargeHashReturnsItsSlots(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSemaphore(3)
+		s.used <- struct{}{}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if err := s.acquire(ctx, 3); err == nil || len(s.used) != 1 {
+			t.Errorf("got %v and %d used slots, want an error and 1", err, len(s.used))
+		}
+	})
 }
