@@ -14,8 +14,19 @@ import (
 // The loss of many keys remains a finding for lossMemory, because its effect lasts.
 const lossMemory = 5 * time.Minute
 
-// DescribeKeys names the keys that an event concerns.
-func DescribeKeys(a diagnosis.Actor) string {
+// healthDenial is the detail of the read with which 'etcdctl endpoint health' tests a member. That
+// command takes a denial for a success.
+const healthDenial = `it may not read the key "health", as a health check of etcdctl does`
+
+// DescribeDenial returns the [Failure.Detail] of a request for which a permission is missing.
+func DescribeDenial(by diagnosis.Actor, action string) string {
+	if action == "read" && string(by.Key) == "health" && len(by.End) == 0 {
+		return healthDenial
+	}
+	return "it may not " + action + " " + describeKeys(by)
+}
+
+func describeKeys(a diagnosis.Actor) string {
 	switch {
 	case len(a.End) == 0:
 		return fmt.Sprintf("the key %.150q", a.Key)
@@ -33,7 +44,7 @@ func (o *Observer) Deleted(c Caller, by diagnosis.Actor, keys int64, at kv.Revis
 			e.Evidence = fmt.Sprintf("it has deleted %d keys before, which the history lists", e.sum-keys)
 		}
 		diagnosis.Advise(&e.Finding, "if that was a mistake, restore them from a backup or from the history", fmt.Sprint("concord undo ", at))
-		e.Detail = "the request begins with " + DescribeKeys(by)
+		e.Detail = "the request begins with " + describeKeys(by)
 		e.keep = lossMemory
 		return true
 	})

@@ -74,6 +74,9 @@ func (o *Observer) Explain(f *Failure) (subject string, _ *diagnosis.Refusal) {
 	r := explain(f.Operation, f.Err)
 	o.refineCause(r, f)
 	r.Detail = cmp.Or(f.Detail, o.detailOf(f))
+	if f.Detail == healthDenial {
+		r.Kind = kinds.StrayRequests
+	}
 	if !errors.Is(f.Err, kv.ErrInvalidAuthToken) || o.member == nil {
 		return f.Name, r
 	}
@@ -105,7 +108,7 @@ func (o *Observer) Refused(c Caller, subject string, r *diagnosis.Refusal) {
 			e.explained = r.Cause
 			e.Detail = fmt.Sprintf("%.400s", r.Detail)
 		}
-		isFrequent := e.lasts() || r.Kind == kinds.TokenExpired
+		isFrequent := e.lasts()
 		if kinds.Has(r.Kind, kinds.Occasional) {
 			isFrequent = e.persists()
 		}

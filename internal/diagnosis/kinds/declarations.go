@@ -90,7 +90,7 @@ var warningKinds = []Kind{
 	{Name: SlowLink, Traits: OfMember | EndsWithRemoval, Streak: 3, OnMember: []string{MemberFault, Behind, NoReport},
 		InCluster: instability, Meaning: "A link is too slow for the election timeout, loses 3 % of its packets, or keeps being cut.",
 		Action: "check the network between the members"},
-	{Name: TokenExpired, Traits: Event, Meaning: "A program uses an expired access token.", Action: "give the program a new token"},
+	{Name: TokenExpired, Traits: Event, Meaning: "A program keeps using an expired access token.", Action: "give the program a new token"},
 	{Name: Issuer, Meaning: "A member cannot read the keys of an issuer, or cannot finish a login with it.",
 		Action: "check the issuer and its settings"},
 	{Name: Join, Traits: OfMember, Streak: 3, InCluster: []string{Voters},

@@ -112,7 +112,7 @@ func (l *Limits) senderOf(a diagnosis.Actor) sender {
 }
 
 func (l *Limits) Denied(by diagnosis.Actor, action string) {
-	l.senderOf(by).denial.Store(new("it may not " + action + " " + clients.DescribeKeys(by)))
+	l.senderOf(by).denial.Store(new(clients.DescribeDenial(by, action)))
 }
 
 func (l *Limits) Deleted(by diagnosis.Actor, keys int64, at kv.Revision) {
