@@ -67,6 +67,20 @@ func (p Proxy) Check(ctx context.Context, name string) (Holder, error) {
 	if own.created == 0 {
 		return Holder{}, ErrLost
 	}
+	holder := Holder{Key: string(own.key), Token: own.created}
+	// The oldest key holds the lock. Unlike a read of the queue, this comparison does not wait
+	// behind the lists of other clients.
+	prefix := []byte(name + "/")
+	noneIsOlder := kv.Compare{
+		Key: prefix, End: kv.Prefix(prefix), Target: kv.CompareCreate, Relation: kv.Greater, Number: int64(own.created - 1),
+	}
+	res, err := p.Store.Txn(ctx, kv.Txn{Compare: []kv.Compare{createdAt(own.key, own.created), noneIsOlder}})
+	if err != nil {
+		return Holder{}, err
+	}
+	if res.Succeeded {
+		return holder, nil
+	}
 	blocking, _, err := own.read(ctx)
 	if err != nil {
 		return Holder{}, err
@@ -74,7 +88,7 @@ func (p Proxy) Check(ctx context.Context, name string) (Holder, error) {
 	if len(blocking) > 0 {
 		return Holder{}, ErrHeld
 	}
-	return Holder{Key: string(own.key), Token: own.created}, nil
+	return holder, nil
 }
 
 // Proclaim replaces the value that the leader of an election publishes. token must be the fencing

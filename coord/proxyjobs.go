@@ -40,7 +40,32 @@ func (p Proxy) Claim(ctx context.Context, name string, opts ...Option) (*Job, er
 // Job returns the job that the worker with the lease p.Lease has claimed in the named queue. It
 // returns [ErrLost] if there is none.
 func (p Proxy) Job(ctx context.Context, name string, opts ...Option) (*Job, error) {
-	j, err := p.claimed(ctx, NewQueue(p.Store, name, opts...))
+	return p.held(ctx, NewQueue(p.Store, name, opts...), withData)
+}
+
+// CheckJob is like [Proxy.Job], but does not read the data of the job.
+func (p Proxy) CheckJob(ctx context.Context, name string, opts ...Option) error {
+	_, err := p.held(ctx, NewQueue(p.Store, name, opts...), withoutData)
+	return err
+}
+
+// FinishJob is like [Proxy.Job] followed by [Job.Done], but does not read the data of the job.
+func (p Proxy) FinishJob(ctx context.Context, name string, opts ...Option) error {
+	j, err := p.held(ctx, NewQueue(p.Store, name, opts...), withoutData)
+	if err != nil {
+		return err
+	}
+	return j.Done(ctx)
+}
+
+// jobRead says whether a read of a job includes its data. A job without data must not be moved.
+type jobRead bool
+
+const withData, withoutData jobRead = true, false
+
+// held is like claimed, but returns [ErrLost] also if the worker has taken no job yet.
+func (p Proxy) held(ctx context.Context, q *Queue, read jobRead) (*Job, error) {
+	j, err := p.claimed(ctx, q, read)
 	if j == nil && err == nil {
 		return nil, ErrLost
 	}
@@ -89,7 +114,7 @@ func (p Proxy) tryClaim(ctx context.Context, q *Queue, entry string) (*Job, erro
 // resume returns the job that an earlier call has claimed with p.Lease, or nil. If that job has no
 // attempts left, resume moves it to the dead-letter queue and returns nil.
 func (p Proxy) resume(ctx context.Context, q *Queue) (*Job, error) {
-	j, err := p.claimed(ctx, q)
+	j, err := p.claimed(ctx, q, withData)
 	if j == nil {
 		return nil, err
 	}
@@ -98,7 +123,7 @@ func (p Proxy) resume(ctx context.Context, q *Queue) (*Job, error) {
 
 // claimed returns the job that this worker has taken with p.Lease, or nil if it has taken none yet.
 // It returns [ErrLost] if the worker no longer holds the job.
-func (p Proxy) claimed(ctx context.Context, q *Queue) (*Job, error) {
+func (p Proxy) claimed(ctx context.Context, q *Queue, read jobRead) (*Job, error) {
 	if err := q.opts.check(q.name); err != nil {
 		return nil, err
 	}
@@ -107,15 +132,18 @@ func (p Proxy) claimed(ctx context.Context, q *Queue) (*Job, error) {
 		return nil, err
 	}
 	j := p.newJob(ctx, q, string(worker.KVs[0].Value))
-	res, err := kv.GetKeys(ctx, p.Store, 0, j.lock.place.key, j.key())
+	res, err := p.Store.Txn(ctx, kv.Txn{Success: []kv.Op{
+		{Kind: kv.OpRange, Range: &kv.Range{Key: j.lock.place.key}},
+		{Kind: kv.OpRange, Range: &kv.Range{Key: j.key(), KeysOnly: read == withoutData}},
+	}})
 	if err != nil {
 		return nil, err
 	}
-	claim, job := res.KVs[0], res.KVs[1]
-	if claim == nil || job == nil || claim.Lease != p.Lease {
+	claim, job := res.Ops[0].Range.KVs, res.Ops[1].Range.KVs
+	if len(claim) == 0 || len(job) == 0 || claim[0].Lease != p.Lease {
 		return nil, ErrLost
 	}
-	j.lock.place.created = claim.CreateRevision
-	j.load(job)
+	j.lock.place.created = claim[0].CreateRevision
+	j.load(&job[0])
 	return j, nil
 }

@@ -2,13 +2,12 @@ package member
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"runtime"
 	"slices"
 
-	"github.com/concord-kv/concord/internal/member/writepath"
-	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/sys/workqueue"
 	"github.com/concord-kv/concord/kv"
 )
@@ -40,10 +39,16 @@ func newClientQueues(memoryLimit int64) clientQueues {
 	return clientQueues{longReads: workqueue.New(int64(longReadsPerCore * runtime.GOMAXPROCS(0))), writes: workqueue.New(writeBytes)}
 }
 
-// waitError returns the error of a call whose context has ended in a queue. It equals that of a
-// call that waits for the log.
-func waitError(ctx context.Context) error {
-	return writepath.MapError(fmt.Errorf("%w: %w", replica.ErrTimeout, context.Cause(ctx)))
+// enter waits in q. Its error matches [kv.ErrOverloaded] also if ctx has ended, because the call
+// has had no effect.
+func enter(ctx context.Context, q *workqueue.Queue, weight int64) error {
+	switch err := q.Enter(ctx, weight); {
+	case errors.Is(err, workqueue.ErrFull):
+		return kv.ErrOverloaded
+	case err != nil:
+		return fmt.Errorf("%w: %w", kv.ErrOverloaded, err)
+	}
+	return nil
 }
 
 // awaitWrite waits until a write of size bytes may be proposed. If queued is true, the caller must
@@ -52,8 +57,8 @@ func (n *Node) awaitWrite(ctx context.Context, size int64) (queued bool, err err
 	if kv.CallerOf(ctx) == nil {
 		return false, nil
 	}
-	if err := n.queues.writes.Enter(ctx, size+writeOverhead); err != nil {
-		return false, waitError(ctx)
+	if err := enter(ctx, n.queues.writes, size+writeOverhead); err != nil {
+		return false, err
 	}
 	return true, nil
 }
@@ -73,8 +78,8 @@ func (n *Node) awaitRead(ctx context.Context, ranges ...*kv.Range) (queued bool,
 	if n.keysToVisit(ranges) <= shortRead {
 		return false, nil
 	}
-	if err := n.queues.longReads.Enter(ctx, 1); err != nil {
-		return false, waitError(ctx)
+	if err := enter(ctx, n.queues.longReads, 1); err != nil {
+		return false, err
 	}
 	// The data may have been found to be wrong during the wait.
 	if err := n.path.DataBarrier(ctx, kv.Eventual); err != nil {

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/sys/workqueue"
 	"github.com/concord-kv/concord/kv"
 )
@@ -16,14 +17,17 @@ func TestOnlyLongReadsAndWritesOfClientsWait(t *testing.T) { synctest.Test(t, te
 
 func testClientQueues(t *testing.T) {
 	n := openReady(t)
+	lease, err := n.Grant(t.Context(), kv.Grant{TTL: time.Hour})
+	checkErr(t, "grant", err, nil)
+	holder := coord.Proxy{Store: n, Lease: lease.ID}
+	_, err = holder.Acquire(t.Context(), "k")
+	checkErr(t, "lock", err, nil)
 	var fill kv.Txn
 	for i := range shortRead + 1 {
 		fill.Success = append(fill.Success, kv.Op{Kind: kv.OpPut, Key: fmt.Appendf(nil, "k/%03d", i)})
 	}
-	_, err := n.Txn(t.Context(), fill)
+	_, err = n.Txn(t.Context(), fill)
 	checkErr(t, "fill", err, nil)
-	lease, err := n.Grant(t.Context(), kv.Grant{TTL: time.Hour})
-	checkErr(t, "grant", err, nil)
 	n.queues = clientQueues{longReads: workqueue.New(1), writes: workqueue.New(1)}
 	n.queues.longReads.TryEnter(1)
 	n.queues.writes.TryEnter(1)
@@ -45,6 +49,7 @@ func testClientQueues(t *testing.T) {
 		{"small page", read(kv.Range{Key: key, End: end, Limit: shortRead}), false},
 		{"count", read(kv.Range{Key: key, End: end, CountOnly: true}), false},
 		{"renewal", func(ctx context.Context) error { _, err := n.KeepAlive(ctx, lease.ID); return err }, false},
+		{"check of a lock", func(ctx context.Context) error { _, err := holder.Check(ctx, "k"); return err }, false},
 		{"list", read(kv.Range{Key: key, End: end}), true},
 		{"newest key", read(kv.Range{Key: key, End: end, Limit: 1, Sort: kv.Sort{By: kv.SortByMod}}), true},
 		{"list in a transaction", txn(kv.Op{Kind: kv.OpRange, Range: &kv.Range{Key: key, End: end}}), true},
@@ -60,6 +65,10 @@ func testClientQueues(t *testing.T) {
 		cancel()
 		if waited := errors.Is(err, context.DeadlineExceeded); waited != c.waits || !waited && err != nil {
 			t.Errorf("%s of a client: got %v, want waiting = %v", c.name, err, c.waits)
+		}
+		isRefusal := errors.Is(err, kv.ErrOverloaded) && kv.CodeOf(err) == kv.ResourceExhausted && !errors.Is(err, kv.ErrUnavailable)
+		if c.waits && !isRefusal {
+			t.Errorf("%s of a client: got %v, want a refusal with a known outcome", c.name, err)
 		}
 	}
 }

@@ -10,5 +10,5 @@
 //
 //	go test -tags long ./test/crowds -v
 //	go test -tags long ./test/crowds -v -timeout 1h -full -etcd /usr/bin/etcd
-//	go test -tags long ./test/crowds -v -run TestOverload -program /usr/bin/concord
+//	go test -tags long,netns ./test/crowds -v -run TestOverload -program /usr/bin/concord
 package crowds

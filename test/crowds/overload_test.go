@@ -1,3 +1,5 @@
+//go:build netns
+
 package crowds
 
 import (
@@ -22,7 +24,8 @@ const (
 )
 
 // TestOverload offers a member three times the calls that it can serve. The calls cost the member
-// far more than their clients, because both share the machine.
+// far more than their clients, because both share the machine. It needs a quiet machine, so its
+// build tag keeps it out of the long tests.
 func TestOverload(t *testing.T) {
 	all := products(t)
 	for _, load := range []struct {

@@ -248,6 +248,24 @@ func TestCrowdOfConnectionsIsAnswered(t *testing.T) {
 	})
 }
 
+func TestAnsweredConnectionsMakeRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, began := newTestServer(newTestSource()), time.Now()
+		defer s.conns.closeAll()
+		for range 4 * maxConnections {
+			client, server := net.Pipe()
+			s.conns.add(t.Context(), server)
+			go s.serveConnection(t.Context(), server, netip.Addr{})
+			if _, err := exchange(&dns.Conn{Conn: client}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if took := time.Since(began); took >= queryGrace {
+			t.Errorf("the queries took %v, want less than %v", took, queryGrace)
+		}
+	})
+}
+
 func TestBusyConnectionsDoNotBlockOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		conns, began := newConnections(), time.Now()

@@ -16,9 +16,11 @@ const (
 	maxConnections = 128
 	// idleTimeout limits the time to receive one query and to send its response (RFC 7766, 6.2.3).
 	idleTimeout = 10 * time.Second
-	// queryGrace is how long a connection may wait for a query before it counts as idle. A query
-	// can be on its way after the handshake, and after the response to the previous one.
+	// queryGrace is how long a connection may wait for its first query before it counts as idle.
 	queryGrace = time.Second
+	// nextQueryGrace is the same after a response. It is not 0, because a resolver can send its
+	// queries for A and AAAA records together.
+	nextQueryGrace = 50 * time.Millisecond
 	// maxAcceptDelay is how long a new connection waits if none ends or becomes idle. It then
 	// replaces a busy one, so that clients that never pause cannot block all others.
 	maxAcceptDelay = 2 * time.Second
@@ -26,7 +28,7 @@ const (
 
 // connections contains the open TCP connections.
 type connections struct {
-	ended chan struct{} // receives a signal when a connection has ended
+	changed chan struct{} // receives a signal when idleFrom has changed
 
 	mu sync.Mutex
 	// idleFrom contains the time from which each open connection counts as idle.
@@ -34,7 +36,7 @@ type connections struct {
 }
 
 func newConnections() *connections {
-	return &connections{ended: make(chan struct{}, 1), idleFrom: map[net.Conn]time.Time{}}
+	return &connections{changed: make(chan struct{}, 1), idleFrom: map[net.Conn]time.Time{}}
 }
 
 // add adds a connection. At the limit, it waits until a connection ends or is idle, while further
@@ -47,8 +49,8 @@ func (c *connections) add(ctx context.Context, conn net.Conn) {
 			return
 		}
 		select {
-		case <-c.ended:
-		case <-time.After(min(wait, queryGrace)): // a response can make a connection idle earlier
+		case <-c.changed:
+		case <-time.After(wait):
 		case <-ctx.Done():
 			latest = time.Now()
 		}
@@ -82,6 +84,7 @@ func (c *connections) markBusy(conn net.Conn, d time.Duration) {
 	defer c.mu.Unlock()
 	if _, isOpen := c.idleFrom[conn]; isOpen {
 		c.idleFrom[conn] = time.Now().Add(d)
+		c.signal()
 	}
 }
 
@@ -90,8 +93,12 @@ func (c *connections) close(conn net.Conn) {
 	c.mu.Lock()
 	delete(c.idleFrom, conn)
 	c.mu.Unlock()
+	c.signal()
+}
+
+func (c *connections) signal() {
 	select {
-	case c.ended <- struct{}{}:
+	case c.changed <- struct{}{}:
 	default: // a signal is pending
 	}
 }
@@ -135,7 +142,7 @@ func (s *Server) serveConnection(ctx context.Context, conn net.Conn, client neti
 	respond := func(packet []byte) {
 		responding.Lock()
 		defer responding.Unlock()
-		defer s.conns.markBusy(conn, queryGrace)
+		defer s.conns.markBusy(conn, nextQueryGrace)
 		response := s.respond(client, packet, nil, overTCP)
 		if response == nil {
 			_ = conn.Close() // ends the next read

@@ -4,32 +4,29 @@ package workqueue
 import (
 	"container/list"
 	"context"
+	"errors"
 	"sync"
 	"time"
 )
 
-// A call is late after it has waited for 1/lateShare of the time until its deadline.
-const lateShare = 4
+// ErrFull means that a call was refused, because it would not finish before its deadline.
+var ErrFull = errors.New("workqueue: the queue is full")
 
-// Queue is a weighted semaphore. It admits calls in order, but late calls only while no others
-// wait. Under overload, strict order would admit each call just before its deadline, so that none
-// would finish in time.
+// Queue is a weighted semaphore that admits calls in order. It refuses a new call if the oldest one
+// has waited for more than 3/4 of the time that the new call has left. Otherwise an overload would
+// admit each call just before its deadline, so that none would finish in time.
 type Queue struct {
 	capacity int64
 
-	mu          sync.Mutex
-	used        int64
-	fresh, late list.List // of *waiter
+	mu      sync.Mutex
+	used    int64
+	waiters list.List // of *waiter
 }
 
 type waiter struct {
 	weight   int64
-	lateAt   time.Time // zero without a deadline
+	since    time.Time
 	admitted chan struct{}
-
-	// Guarded by Queue.mu. in is nil after the admission.
-	in      *list.List
-	element *list.Element
 }
 
 // New returns a queue that runs calls with a total weight of capacity. A heavier call runs alone.
@@ -39,24 +36,26 @@ func New(capacity int64) *Queue { return &Queue{capacity: capacity} }
 func (q *Queue) TryEnter(weight int64) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.fresh.Len()+q.late.Len() > 0 || !q.fits(weight) {
+	if q.waiters.Len() > 0 || !q.fits(weight) {
 		return false
 	}
 	q.used += weight
 	return true
 }
 
-// Enter waits until the call may run. After a success, the caller must call Leave with this weight.
+// Enter waits until the call may run. It returns [ErrFull] or the error of ctx. After a success,
+// the caller must call Leave with this weight.
 func (q *Queue) Enter(ctx context.Context, weight int64) error {
 	if q.TryEnter(weight) {
 		return nil
 	}
-	w := &waiter{weight: weight, admitted: make(chan struct{})}
-	if deadline, ok := ctx.Deadline(); ok {
-		w.lateAt = time.Now().Add(time.Until(deadline) / lateShare)
-	}
 	q.mu.Lock()
-	w.moveTo(&q.fresh)
+	if q.isFullFor(ctx) {
+		q.mu.Unlock()
+		return ErrFull
+	}
+	w := &waiter{weight: weight, since: time.Now(), admitted: make(chan struct{})}
+	place := q.waiters.PushBack(w)
 	q.admit()
 	q.mu.Unlock()
 	select {
@@ -66,10 +65,12 @@ func (q *Queue) Enter(ctx context.Context, weight int64) error {
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if w.in == nil {
+	select {
+	case <-w.admitted:
 		q.used -= weight
+	default:
+		q.waiters.Remove(place)
 	}
-	w.moveTo(nil)
 	q.admit()
 	return ctx.Err()
 }
@@ -84,36 +85,26 @@ func (q *Queue) Leave(weight int64) {
 
 func (q *Queue) fits(weight int64) bool { return q.used == 0 || q.used+weight <= q.capacity }
 
+// isFullFor reports whether a new call must be refused. The caller holds q.mu.
+func (q *Queue) isFullFor(ctx context.Context) bool {
+	deadline, hasDeadline := ctx.Deadline()
+	if !hasDeadline || q.waiters.Len() == 0 {
+		return false
+	}
+	oldest := q.waiters.Front().Value.(*waiter)
+	return time.Since(oldest.since) > time.Until(deadline)/4*3
+}
+
 // admit starts waiting calls while they fit. The caller holds q.mu.
 func (q *Queue) admit() {
-	for w := q.next(); w != nil && q.fits(w.weight); w = q.next() {
-		q.used += w.weight
-		w.moveTo(nil)
-		close(w.admitted)
-	}
-}
-
-func (q *Queue) next() *waiter {
-	for q.fresh.Len() > 0 {
-		w := q.fresh.Front().Value.(*waiter)
-		if w.lateAt.IsZero() || time.Now().Before(w.lateAt) {
-			return w
+	for q.waiters.Len() > 0 {
+		first := q.waiters.Front()
+		w := first.Value.(*waiter)
+		if !q.fits(w.weight) {
+			return
 		}
-		w.moveTo(&q.late)
-	}
-	if q.late.Len() > 0 {
-		return q.late.Front().Value.(*waiter)
-	}
-	return nil
-}
-
-// moveTo moves w to the end of a list, or only removes it if the list is nil.
-func (w *waiter) moveTo(to *list.List) {
-	if w.in != nil {
-		w.in.Remove(w.element)
-	}
-	w.in = to
-	if to != nil {
-		w.element = to.PushBack(w)
+		q.used += w.weight
+		q.waiters.Remove(first)
+		close(w.admitted)
 	}
 }

@@ -27,7 +27,15 @@ func (a *api) undo(r *httpapi.Request, body *wire.UndoRequest) (out wire.UndoRes
 		return out, err
 	}
 	request.Reserve = r.Store.Reserve
-	plan, err := history.PlanUndo(ctx, history.Join(&serialStore{Store: r.Store, SchemaAdmin: a.schemas}, a.journal), request)
+	store := history.Join(&serialStore{Store: r.Store, SchemaAdmin: a.schemas}, a.journal)
+	var plan *history.Plan
+	err = r.Collect(ctx, func(context.Context) error { // the plan has undoTimeout
+		planned, err := history.PlanUndo(ctx, store, request)
+		if err == nil {
+			plan = planned // a failed plan must not stay in memory during the wait
+		}
+		return err
+	})
 	if errors.As(err, new(*history.LastChangeError)) {
 		return out, kv.WithNextStep(err, "select the change with the field revisions; GET /v1/history lists the changes")
 	} else if err != nil {

@@ -101,9 +101,13 @@ func valueOf(p *httpapi.Params) (*string, error) {
 // HTTP response.
 func renewed(ctx context.Context, p coord.Proxy, name string, h coord.Holder) (wire.Lock, error) {
 	l, err := p.Store.KeepAlive(ctx, p.Lease)
+	return heldLock(name, h, p.Lease, l.TTL), httpapi.Lost(err)
+}
+
+func heldLock(name string, h coord.Holder, lease kv.LeaseID, ttl time.Duration) wire.Lock {
 	return wire.Lock{
-		Name: name, Key: h.Key, Token: h.Token, Lease: p.Lease.String(), TTLMillis: l.TTL.Milliseconds(), Fence: wire.Fence(h.Key, h.Token),
-	}, httpapi.Lost(err)
+		Name: name, Key: h.Key, Token: h.Token, Lease: lease.String(), TTLMillis: ttl.Milliseconds(), Fence: wire.Fence(h.Key, h.Token),
+	}
 }
 
 func proxyOf(r *httpapi.Request) coord.Proxy {
@@ -117,15 +121,16 @@ func renew(r *httpapi.Request, _ *wire.None) (wire.Lock, error) {
 	if err != nil {
 		return wire.Lock{}, err
 	}
-	h, err := p.Check(r.Context(), r.Name)
+	// Renew first, because the check of a lock with several holders can wait behind other reads.
+	l, err := p.Store.KeepAlive(r.Context(), p.Lease)
 	if err != nil {
 		return wire.Lock{}, httpapi.Lost(err)
 	}
-	l, err := renewed(r.Context(), p, r.Name, h)
+	h, err := p.Check(r.Context(), r.Name)
 	if err == nil && value != nil {
-		err = httpapi.Lost(p.Proclaim(r.Context(), r.Name, h.Token, *value))
+		err = p.Proclaim(r.Context(), r.Name, h.Token, *value)
 	}
-	return l, err
+	return heldLock(r.Name, h, p.Lease, l.TTL), httpapi.Lost(err)
 }
 
 func release(r *httpapi.Request, _ *wire.None) (wire.ReleasedLock, error) {

@@ -72,7 +72,11 @@ func (w *idleWorkers) claim(r *httpapi.Request, _ *wire.None) (out wire.Claim, _
 		_, err := r.Store.KeepAlive(ctx, worker.Lease)
 		return out, httpapi.Lost(err)
 	}
-	var lease kv.LeaseResult
+	// Renew the lease before and after the wait for memory.
+	lease, err := r.Store.KeepAlive(ctx, worker.Lease)
+	if err != nil {
+		return out, wire.WithOutcome(httpapi.Lost(err), wire.OutcomeUnknown)
+	}
 	// The job is claimed, so the response waits for its memory even beyond the time of the request.
 	err = r.Collect(context.WithoutCancel(ctx), func(ctx context.Context) (err error) {
 		if j == nil {
@@ -102,7 +106,7 @@ func (w *idleWorkers) claim(r *httpapi.Request, _ *wire.None) (out wire.Claim, _
 func renew(r *httpapi.Request, _ *wire.None) (wire.GrantedLease, error) {
 	worker, opts, err := workerOf(r)
 	if err == nil {
-		_, err = worker.Job(r.Context(), r.Name, opts...)
+		err = worker.CheckJob(r.Context(), r.Name, opts...)
 	}
 	if err != nil {
 		return wire.GrantedLease{}, httpapi.Lost(err)
@@ -112,7 +116,11 @@ func renew(r *httpapi.Request, _ *wire.None) (wire.GrantedLease, error) {
 }
 
 func finish(r *httpapi.Request, _ *wire.None) (wire.ChangedQueue, error) {
-	return endJob(r, (*coord.Job).Done)
+	worker, opts, err := workerOf(r)
+	if err != nil {
+		return wire.ChangedQueue{}, err
+	}
+	return reportEnd(r, worker, worker.FinishJob(r.Context(), r.Name, opts...))
 }
 
 func fail(r *httpapi.Request, body *wire.JobFailure) (wire.ChangedQueue, error) {
@@ -126,27 +134,35 @@ func fail(r *httpapi.Request, body *wire.JobFailure) (wire.ChangedQueue, error) 
 				return wire.ChangedQueue{}, err
 			}
 		}
-		return endJob(r, (*coord.Job).Interrupt)
+		return moveJob(r, (*coord.Job).Interrupt)
 	}
-	return endJob(r, func(j *coord.Job, ctx context.Context) error { return j.Fail(ctx, body.Reason) })
+	return moveJob(r, func(j *coord.Job, ctx context.Context) error { return j.Fail(ctx, body.Reason) })
 }
 
-// endJob looks up the job that the requesting worker has claimed, and passes it to the callback. If
-// the callback succeeds, endJob revokes the worker's lease.
-func endJob(r *httpapi.Request, end func(*coord.Job, context.Context) error) (wire.ChangedQueue, error) {
+// moveJob looks up the job that the requesting worker has claimed, and passes it to move.
+func moveJob(r *httpapi.Request, move func(*coord.Job, context.Context) error) (wire.ChangedQueue, error) {
 	worker, opts, err := workerOf(r)
 	if err != nil {
 		return wire.ChangedQueue{}, err
 	}
+	// A move needs the data of the job, which can wait for memory.
+	_, _ = r.Store.KeepAlive(r.Context(), worker.Lease) // Job reports a lease that has ended
 	j, err := worker.Job(r.Context(), r.Name, opts...)
+	if err == nil {
+		err = move(j, r.Context())
+	}
+	return reportEnd(r, worker, err)
+}
+
+// reportEnd returns the response for the result of ending a job. After a success, it revokes the
+// worker's lease.
+func reportEnd(r *httpapi.Request, worker coord.Proxy, err error) (wire.ChangedQueue, error) {
 	if errors.Is(err, coord.ErrLost) {
 		err = r.UnlessDone(r.Name+"/", err)
-	} else if err == nil {
+	} else if errors.Is(err, kv.ErrNoSpace) {
 		// ErrNoSpace does not mean that nothing has changed: if the store is too full to requeue a
 		// job, package coord tries to delay the job instead. So report the outcome as unknown.
-		if err = end(j, r.Context()); errors.Is(err, kv.ErrNoSpace) {
-			err = wire.WithOutcome(err, wire.OutcomeUnknown)
-		}
+		err = wire.WithOutcome(err, wire.OutcomeUnknown)
 	}
 	if err == nil {
 		_, _ = r.Store.Revoke(r.Context(), worker.Lease) // if this fails, the lease expires
