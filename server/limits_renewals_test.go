@@ -56,7 +56,7 @@ func TestRequestsWithoutResultMemory(t *testing.T) {
 
 	must(t, send(time.Minute, "PUT", claim, ""))
 	must(t, send(time.Minute, "DELETE", claim, ""))
-	undo := fmt.Sprintf(`{"key":"k","rev":%d}`, last.Revision-1)
+	undo := fmt.Sprintf(`{"key":"k","rev":%d,"dry_run":true}`, last.Revision-1)
 	if err := send(300*time.Millisecond, "POST", "/v1/history/undo", undo); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("got %v, want an undo that waits for memory", err)
 	}
