@@ -35,3 +35,12 @@ func Lost(err error) error {
 	}
 	return err
 }
+
+// AfterSteps is for the error of a request with several steps. If a step has failed for a temporary
+// cause, the earlier ones may have written keys, so the outcome is unknown.
+func AfterSteps(err error) error {
+	if kv.CodeOf(err) == kv.Unavailable || errors.Is(err, kv.ErrOverloaded) {
+		return wire.WithOutcome(err, wire.OutcomeUnknown)
+	}
+	return err
+}

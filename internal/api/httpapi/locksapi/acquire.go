@@ -42,10 +42,8 @@ func (a *api) acquire(r *httpapi.Request, _ *wire.None) (l wire.Lock, _ error) {
 func (q *request) explain(err error) error {
 	const next = "GET /v1/locks/NAME shows the holder"
 	switch {
-	case kv.CodeOf(err) == kv.Unavailable: // the client's lock key may have been written
-		return wire.WithOutcome(err, wire.OutcomeUnknown)
 	case !errors.Is(err, coord.ErrHeld):
-		return httpapi.Lost(err)
+		return httpapi.AfterSteps(httpapi.Lost(err)) // the client's lock key may have been written
 	case q.wait == 0:
 		return kv.WithNextStep(err, next+"; the parameter wait=30s waits for the lock")
 	}

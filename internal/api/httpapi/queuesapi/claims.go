@@ -66,7 +66,7 @@ func (w *idleWorkers) claim(r *httpapi.Request, _ *wire.None) (out wire.Claim, _
 		j, err = w.waitForJob(ctx, worker, r.Name, opts)
 	}
 	if err != nil {
-		return out, httpapi.Lost(err)
+		return out, httpapi.AfterSteps(httpapi.Lost(err))
 	}
 	if j == nil {
 		_, err := r.Store.KeepAlive(ctx, worker.Lease)

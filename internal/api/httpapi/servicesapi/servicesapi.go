@@ -214,13 +214,8 @@ func (a *api) put(r *httpapi.Request, body *service.Instance) (out wire.Register
 	} else if ttl, err = renew(ctx, s, lease); err == nil {
 		in, err = service.PutWithLease(ctx, s, in, lease)
 	}
-	// Report an unknown outcome, because a registration consists of several writes, and the first
-	// ones may have succeeded.
-	if kv.CodeOf(err) == kv.Unavailable {
-		err = wire.WithOutcome(err, wire.OutcomeUnknown)
-	}
 	if err != nil {
-		return out, err
+		return out, httpapi.AfterSteps(err) // a registration consists of several writes
 	}
 	out = wire.Registered{Instance: in, TTLMillis: ttl.Milliseconds()}
 	addStoredState(ctx, s, &out)
