@@ -28,8 +28,8 @@ func filled(n, size int) func(*server) {
 
 func workloads() []workload {
 	const jobs, jobSize, instances = 120, 400_000, 1000
-	// The member refuses such writes singly from about 6,600. From about 13,000, they can use up the
-	// memory of clients before their handlers run, and the member closes the connection.
+	// The member refuses such writes singly from about 6,600. From about 13,000, they can use up
+	// the memory of clients before their handlers run, and the member closes the connection.
 	smallWrites := 10_000
 	if *full {
 		smallWrites = 16_000

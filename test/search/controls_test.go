@@ -300,7 +300,7 @@ func TestReachControl(t *testing.T) {
 // A reworded message would otherwise fail only the next campaign.
 func TestEvidenceIsInTheProduct(t *testing.T) {
 	var product strings.Builder
-	for _, dir := range []string{"../../internal/member", "../../internal/replica"} {
+	for _, dir := range []string{"../../internal/member", "../../internal/replica", "../../internal/diagnosis/logged"} {
 		err := filepath.WalkDir(dir, func(name string, _ fs.DirEntry, err error) error {
 			if err != nil || filepath.Ext(name) != ".go" || strings.HasSuffix(name, "_test.go") {
 				return err

@@ -19,7 +19,7 @@ var private = []string{
 	"internal/api/etcdapi/kvstream.(*callContext)",
 	"internal/api/etcdapi/kvstream.(*combinedStream)",
 	"internal/api/etcdapi/kvstream.(*kvStream)",
-	"internal/api/gate.(*RequestStore)",
+	"internal/api/gate.(*RequestStore)", "internal/api/gate.callWithMemory",
 	"internal/api/dnsapi.(*Server).serveConnection",
 	"internal/api/httpapi.(*Stream)",
 	"internal/api/httpapi/keysapi.(*api).watch", "internal/api/httpapi/keysapi.(*source)", "internal/api/httpapi/keysapi.(*watch)",
