@@ -23,7 +23,7 @@ func checkArgs(cmd *cobra.Command) {
 			if err == nil || usererr.IsUsage(err) {
 				return err
 			}
-			return argumentError(cmd, args, err)
+			return argumentError(cmd, args)
 		}
 	}
 	for _, sub := range cmd.Commands() {
@@ -34,12 +34,13 @@ func checkArgs(cmd *cobra.Command) {
 // argumentError describes an unknown command or a wrong number of arguments. If the
 // command accepts arguments, the error does not contain them, because they can be
 // secrets.
-func argumentError(cmd *cobra.Command, args []string, err error) error {
+func argumentError(cmd *cobra.Command, args []string) error {
 	if cmd.HasAvailableSubCommands() {
 		return unknownCommand(cmd, args)
 	}
 	names := strings.Fields(cmd.Use)[1:]
 	required := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return strings.HasPrefix(name, "[") })
+	var err error
 	switch {
 	case len(names) == 0:
 		err = fmt.Errorf("unexpected argument %q: '%s' accepts no arguments", args[0], cmd.CommandPath())

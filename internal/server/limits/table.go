@@ -89,12 +89,6 @@ func (t *connTable) remove(c *Account) {
 	t.markChanged()
 }
 
-func (t *connTable) contains(c *Account) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.open[c.id] == c
-}
-
 type connUsage struct {
 	calls    atomic.Int64 // calls and streams in progress
 	watches  atomic.Int64
