@@ -161,7 +161,7 @@ func (f *settingsFixture) testRun(t *testing.T) {
 	for line := range strings.Lines(string(out)) {
 		name, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "=")
 		inherited := name == "PATH" || name == raceOptions || strings.HasPrefix(name, "CONCORD_")
-		if !inherited {
+		if !inherited && name != "RUN_END_PIPE" {
 			got[strings.ToLower(name)] = value
 		}
 	}

@@ -12,20 +12,23 @@ import (
 // ErrFull means that a call was refused, because it would not finish before its deadline.
 var ErrFull = errors.New("workqueue: the queue is full")
 
-// Queue is a weighted semaphore that admits calls in order. It refuses a new call if the oldest one
-// has waited for more than 3/4 of the time that the new call has left. Otherwise an overload would
-// admit each call just before its deadline, so that none would finish in time.
+// Queue is a weighted semaphore that admits calls in order. It refuses a new call that would wait
+// for more than 3/4 of the time that it has left. Otherwise an overload would admit each call just
+// before its deadline, so that none would finish in time.
 type Queue struct {
 	capacity int64
 
 	mu      sync.Mutex
 	used    int64
 	waiters list.List // of *waiter
+	// These are the total weights of the waiters, and of all waiters that were ever admitted.
+	waiting, served int64
 }
 
 type waiter struct {
 	weight   int64
 	since    time.Time
+	served   int64 // the value of Queue.served at that time
 	admitted chan struct{}
 }
 
@@ -54,8 +57,9 @@ func (q *Queue) Enter(ctx context.Context, weight int64) error {
 		q.mu.Unlock()
 		return ErrFull
 	}
-	w := &waiter{weight: weight, since: time.Now(), admitted: make(chan struct{})}
+	w := &waiter{weight: weight, since: time.Now(), served: q.served, admitted: make(chan struct{})}
 	place := q.waiters.PushBack(w)
+	q.waiting += weight
 	q.admit()
 	q.mu.Unlock()
 	select {
@@ -70,6 +74,7 @@ func (q *Queue) Enter(ctx context.Context, weight int64) error {
 		q.used -= weight
 	default:
 		q.waiters.Remove(place)
+		q.waiting -= weight
 	}
 	q.admit()
 	return ctx.Err()
@@ -92,7 +97,14 @@ func (q *Queue) isFullFor(ctx context.Context) bool {
 		return false
 	}
 	oldest := q.waiters.Front().Value.(*waiter)
-	return time.Since(oldest.since) > time.Until(deadline)/4*3
+	waited, left := time.Since(oldest.since), time.Until(deadline)
+	expected := waited
+	// While the queue grows, a new call waits longer than the oldest one has. The progress during
+	// that call's wait shows how much longer, unless the wait was too short to measure it.
+	if progress := q.served - oldest.served; progress > 0 && q.waiting > progress && waited > left/8 {
+		expected = time.Duration(float64(waited) * float64(q.waiting) / float64(progress))
+	}
+	return expected > left/4*3
 }
 
 // admit starts waiting calls while they fit. The caller holds q.mu.
@@ -105,6 +117,8 @@ func (q *Queue) admit() {
 		}
 		q.used += w.weight
 		q.waiters.Remove(first)
+		q.waiting -= w.weight
+		q.served += w.weight
 		close(w.admitted)
 	}
 }
