@@ -101,13 +101,9 @@ func valueOf(p *httpapi.Params) (*string, error) {
 // HTTP response.
 func renewed(ctx context.Context, p coord.Proxy, name string, h coord.Holder) (wire.Lock, error) {
 	l, err := p.Store.KeepAlive(ctx, p.Lease)
-	return heldLock(name, h, p.Lease, l.TTL), httpapi.Lost(err)
-}
-
-func heldLock(name string, h coord.Holder, lease kv.LeaseID, ttl time.Duration) wire.Lock {
 	return wire.Lock{
-		Name: name, Key: h.Key, Token: h.Token, Lease: lease.String(), TTLMillis: ttl.Milliseconds(), Fence: wire.Fence(h.Key, h.Token),
-	}
+		Name: name, Key: h.Key, Token: h.Token, Lease: p.Lease.String(), TTLMillis: l.TTL.Milliseconds(), Fence: wire.Fence(h.Key, h.Token),
+	}, httpapi.Lost(err)
 }
 
 func proxyOf(r *httpapi.Request) coord.Proxy {
@@ -121,16 +117,15 @@ func renew(r *httpapi.Request, _ *wire.None) (wire.Lock, error) {
 	if err != nil {
 		return wire.Lock{}, err
 	}
-	// Renew first, because the check of a lock with several holders can wait behind other reads.
-	l, err := p.Store.KeepAlive(r.Context(), p.Lease)
+	h, err := p.Check(r.Context(), r.Name)
 	if err != nil {
 		return wire.Lock{}, httpapi.Lost(err)
 	}
-	h, err := p.Check(r.Context(), r.Name)
+	l, err := renewed(r.Context(), p, r.Name, h)
 	if err == nil && value != nil {
-		err = p.Proclaim(r.Context(), r.Name, h.Token, *value)
+		err = httpapi.Lost(p.Proclaim(r.Context(), r.Name, h.Token, *value))
 	}
-	return heldLock(r.Name, h, p.Lease, l.TTL), httpapi.Lost(err)
+	return l, err
 }
 
 func release(r *httpapi.Request, _ *wire.None) (wire.ReleasedLock, error) {
