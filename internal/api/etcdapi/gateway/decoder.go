@@ -139,19 +139,14 @@ func (b *messageBody) only() (json.RawMessage, error) {
 	}
 	// As in etcd, the body can be empty or continue after the message, and the errors are those of
 	// encoding/json.
-	switch text, err := newScanner(body).ReadValue(); {
+	switch text, err := strictjson.NewReader(body).Raw(); {
 	case err == nil, errors.Is(err, io.EOF):
-		return json.RawMessage(text), err
+		return text, err
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return nil, io.ErrUnexpectedEOF
 	default:
 		return nil, cmp.Or(json.Unmarshal(body, &struct{}{}), err)
 	}
-}
-
-// newScanner returns a decoder that checks only the syntax of text, and does not copy it.
-func newScanner(text []byte) *jsontext.Decoder {
-	return jsontext.NewDecoder(bytes.NewBuffer(text), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
 }
 
 // next returns the text of the next message. Each message has its own json.Decoder, so that an
@@ -208,7 +203,7 @@ func (r *messageReader) Read(p []byte) (int, error) {
 // countElements returns the number of objects, lists and other items of lists in a JSON text.
 // protojson can limit the depth of a message, but not this number.
 func countElements(text []byte, most int) (n int, err error) {
-	d := newScanner(text)
+	d := jsontext.NewDecoder(bytes.NewBuffer(text), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
 	for n <= most {
 		parent, _ := d.StackIndex(d.StackDepth())
 		token, err := d.ReadToken()

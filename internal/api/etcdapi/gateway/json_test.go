@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"runtime"
+	"runtime/debug"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -115,6 +116,22 @@ func TestStreamRefusesAMessageThatNoMethodAccepts(t *testing.T) {
 		err := newDecoder(t, fullDuplex, body).Decode(new(pb.WatchRequest))
 		if read := body.Size() - int64(body.Len()); (err != nil) != wantRefusal || read > 4<<20 {
 			t.Errorf("read %d of %d bytes, with the error %v", read, size, err)
+		}
+	}
+}
+
+// A recursive scanner needs megabytes of stack for such a body, on each core at once.
+func TestNestedBodyNeedsLittleStack(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a collection shrinks stacks
+	body := `{"a":` + strings.Repeat("[", 9990) + strings.Repeat("]", 9990) + "}"
+	for _, kind := range []bodyKind{oneMessage, manyMessages} {
+		d := newDecoder(t, kind, strings.NewReader(body))
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		err := d.Decode(new(pb.TxnRequest))
+		runtime.ReadMemStats(&after)
+		if err == nil || after.StackInuse > before.StackInuse+512<<10 {
+			t.Errorf("the stacks have grown from %d to %d bytes, with the error %v", before.StackInuse, after.StackInuse, err)
 		}
 	}
 }
