@@ -7,6 +7,7 @@ import (
 	"crypto/rand"
 	"crypto/subtle"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"runtime"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	"golang.org/x/crypto/argon2"
 	"golang.org/x/crypto/bcrypt"
 
+	"github.com/concord-kv/concord/internal/sys/workqueue"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -47,7 +49,7 @@ const memoryShare = 8
 // 19 MiB of memory and 30 ms of CPU time.
 type Hasher struct {
 	slots   int64 // each is one CPU and argonMemory
-	free    semaphore
+	queue   *workqueue.Queue
 	pending atomic.Int64
 	wrong   *wrongLogins
 }
@@ -63,7 +65,7 @@ func NewHasher(memoryLimit int64) *Hasher {
 }
 
 func newHasher(slots int64) *Hasher {
-	return &Hasher{slots: slots, free: newSemaphore(slots), wrong: newWrongLogins()}
+	return &Hasher{slots: slots, queue: workqueue.New(slots), wrong: newWrongLogins()}
 }
 
 // Pending returns the number of hashes that are being computed or wait to be computed.
@@ -71,18 +73,24 @@ func (h *Hasher) Pending() int64 { return h.pending.Load() }
 
 // withSlots runs f, which needs the given memory in KiB, within the limit of concurrent hash
 // computations. A hash that needs more than all slots runs alone. withSlots returns
-// [kv.ErrOverloaded] if too many calls are waiting.
+// [kv.ErrOverloaded] if too many calls are waiting, or if this one would miss its deadline.
 func (h *Hasher) withSlots(ctx context.Context, memory uint32, f func()) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
 	defer h.pending.Add(-1)
 	pending := h.pending.Add(1)
 	if pending > maxPending+h.slots {
 		return kv.ErrOverloaded
 	}
 	slots := min(max(1, (int64(memory)+argonMemory-1)/argonMemory), h.slots)
-	if err := h.free.acquire(ctx, slots); err != nil {
+	switch err := h.queue.Enter(ctx, slots); {
+	case errors.Is(err, workqueue.ErrFull):
+		return kv.ErrOverloaded
+	case err != nil:
 		return err
 	}
-	defer h.free.release(slots)
+	defer h.queue.Leave(slots)
 	f()
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,7 +17,7 @@ import (
 // free their place.
 func TestPendingLimit(t *testing.T) {
 	h := newHasher(1)
-	h.free.used <- struct{}{} // the only slot is in use
+	h.queue.TryEnter(1) // the only slot is in use
 	h.pending.Add(1)
 	ctx, cancel := context.WithCancel(t.Context())
 	var waiting sync.WaitGroup
@@ -38,7 +39,7 @@ func TestPendingLimit(t *testing.T) {
 	}
 	cancel()
 	waiting.Wait()
-	h.free.release(1)
+	h.queue.Leave(1)
 	if _, err := h.Check(t.Context(), Login{}, "", "x"); err != nil {
 		t.Errorf("check after the others were canceled: %v", err)
 	}
@@ -57,7 +58,12 @@ func TestLargeHashTakesSeveralSlots(t *testing.T) {
 	h := newHasher(4)
 	for memory, want := range map[uint32]int64{0: 3, argonMemory: 3, argonMemory + 1: 2, maxArgonMemory: 0} {
 		err := h.withSlots(t.Context(), memory, func() {
-			if free := h.slots - int64(len(h.free.used)); free != want {
+			var free int64
+			for h.queue.TryEnter(1) {
+				free++
+			}
+			h.queue.Leave(free)
+			if free != want {
 				t.Errorf("a hash of %d KiB leaves %d slots, want %d", memory, free, want)
 			}
 		})
@@ -128,14 +134,33 @@ func TestWrongLoginsAreBounded(t *testing.T) {
 	}
 }
 
-func TestCanceledLargeHashReturnsItsSlots(t *testing.T) {
+// Clients repeat a login at its deadline. If all of them waited, each hash would start too late.
+func TestLoginsFinishUnderOverload(t *testing.T) {
+	const hashTime, timeout, duration = 30 * time.Millisecond, 2 * time.Second, time.Minute
+	const clients = 3 * timeout / hashTime
 	synctest.Test(t, func(t *testing.T) {
-		s := newSemaphore(3)
-		s.used <- struct{}{}
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		if err := s.acquire(ctx, 3); err == nil || len(s.used) != 1 {
-			t.Errorf("got %v and %d used slots, want an error and 1", err, len(s.used))
+		h := newHasher(1)
+		ctx, stop := context.WithTimeout(t.Context(), duration)
+		defer stop()
+		var finished atomic.Int64
+		var running sync.WaitGroup
+		for range clients {
+			time.Sleep(timeout / clients)
+			running.Go(func() {
+				for ctx.Err() == nil {
+					attempt, cancel := context.WithTimeout(ctx, timeout)
+					err := h.withSlots(attempt, argonMemory, func() { time.Sleep(hashTime) })
+					if err == nil && attempt.Err() == nil {
+						finished.Add(1)
+					}
+					cancel()
+					time.Sleep(10 * time.Millisecond) // the round trip
+				}
+			})
+		}
+		running.Wait()
+		if possible := int64(duration / hashTime); finished.Load() < possible*8/10 {
+			t.Errorf("%d of %d possible logins have finished in time", finished.Load(), possible)
 		}
 	})
 }

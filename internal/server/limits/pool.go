@@ -2,11 +2,13 @@ package limits
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/semaphore"
+	"github.com/concord-kv/concord/internal/sys/workqueue"
+	"github.com/concord-kv/concord/kv"
 )
 
 // Pool is a memory budget that large requests or results share. Each client address has a
@@ -15,7 +17,7 @@ import (
 type Pool struct {
 	// max is the size of the pool in bytes; 0 means no limit. max and free are set only once.
 	max  int64
-	free *semaphore.Weighted
+	free *workqueue.Queue
 	// StallGrace is the interval over which the pool measures its throughput. It must not change
 	// while the pool is in use.
 	StallGrace time.Duration
@@ -39,7 +41,7 @@ type Pool struct {
 // A turn makes the calls from one client address take turns to request memory from the pool. Only
 // the first call competes for memory; the others wait behind it.
 type turn struct {
-	first *semaphore.Weighted
+	first *workqueue.Queue
 	calls int // guarded by the mutex of the pool
 }
 
@@ -57,7 +59,7 @@ type Reservation struct {
 // NewPool returns a pool with the given size in bytes; 0 means no limit.
 func NewPool(most int64) *Pool {
 	return &Pool{
-		max: most, free: semaphore.NewWeighted(most), StallGrace: stallGrace,
+		max: most, free: workqueue.New(most), StallGrace: stallGrace,
 		held: map[*Reservation]struct{}{}, turns: map[uint64]*turn{}, waiters: map[*Account]int{},
 	}
 }
@@ -89,7 +91,7 @@ func (p *Pool) shareOf(size int64) int64 {
 // is free. c is the memory account of the call's connection, and may be nil.
 func (p *Pool) TryReserve(c *Account, size int64) *Reservation {
 	share := p.shareOf(size)
-	if !p.free.TryAcquire(share) {
+	if !p.free.TryEnter(share) {
 		return nil
 	}
 	return p.add(c, size, share)
@@ -97,16 +99,36 @@ func (p *Pool) TryReserve(c *Account, size int64) *Reservation {
 
 // Reserve is like TryReserve, but waits for the memory until ctx ends.
 func (p *Pool) Reserve(ctx context.Context, c *Account, size int64) (*Reservation, error) {
+	return p.reserve(ctx, c, size, (*workqueue.Queue).Wait)
+}
+
+// Admit is like Reserve, for a call that has not started its work. It returns [kv.ErrOverloaded]
+// if the call would miss its deadline.
+func (p *Pool) Admit(ctx context.Context, c *Account, size int64) (*Reservation, error) {
+	r, err := p.reserve(ctx, c, size, (*workqueue.Queue).Enter)
+	if errors.Is(err, workqueue.ErrFull) {
+		return nil, kv.ErrOverloaded
+	}
+	return r, err
+}
+
+// enterFunc is a method of [workqueue.Queue] that waits.
+type enterFunc func(q *workqueue.Queue, ctx context.Context, weight int64) error
+
+func (p *Pool) reserve(ctx context.Context, c *Account, size int64, enter enterFunc) (*Reservation, error) {
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
 	p.waiting.Add(1)
 	defer p.waiting.Add(-1)
 	first, leave := p.joinQueue(c)
 	defer leave()
-	if err := first.Acquire(ctx, 1); err != nil {
+	if err := enter(first, ctx, 1); err != nil {
 		return nil, err
 	}
-	defer first.Release(1)
+	defer first.Leave(1)
 	share := p.shareOf(size)
-	if err := p.free.Acquire(ctx, share); err != nil {
+	if err := enter(p.free, ctx, share); err != nil {
 		return nil, err
 	}
 	return p.add(c, size, share), nil
@@ -114,7 +136,7 @@ func (p *Pool) Reserve(ctx context.Context, c *Account, size int64) (*Reservatio
 
 // joinQueue returns the queue in which the calls from one client address take turns to request
 // memory. Call leave() when you no longer need it.
-func (p *Pool) joinQueue(c *Account) (first *semaphore.Weighted, leave func()) {
+func (p *Pool) joinQueue(c *Account) (first *workqueue.Queue, leave func()) {
 	var address uint64
 	if c != nil {
 		address = c.address
@@ -124,7 +146,7 @@ func (p *Pool) joinQueue(c *Account) (first *semaphore.Weighted, leave func()) {
 	p.waiters[c]++
 	t := p.turns[address]
 	if t == nil {
-		t = &turn{first: semaphore.NewWeighted(1)}
+		t = &turn{first: workqueue.New(1)}
 		p.turns[address] = t
 	}
 	t.calls++
@@ -164,7 +186,7 @@ func (p *Pool) Release(r *Reservation) {
 		p.throughput.completed.Add(r.size)
 	}
 	p.used.Add(-r.size)
-	p.free.Release(r.share)
+	p.free.Leave(r.share)
 }
 
 // releaseConn releases the memory of all calls of the connection c, when c or its HTTP request

@@ -2,10 +2,13 @@ package limits
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/concord-kv/concord/kv"
 )
 
 // TestAddressesTakeTurns checks that the calls of one address do not delay another address for
@@ -58,4 +61,24 @@ func TestCallWithADeadlineKeepsItsPlace(t *testing.T) {
 			t.Errorf("a call behind 10 s of work failed: %v", err)
 		}
 	})
+}
+
+func TestLargeRequestThatWouldMissItsDeadlineIsRefused(t *testing.T) {
+	for _, address := range []uint64{1, 2} {
+		synctest.Test(t, func(t *testing.T) {
+			l := New(Options{Clients: Config{InFlightBytes: 1 << 20}})
+			ctx, stop := context.WithCancel(t.Context())
+			defer stop()
+			l.Requests.TryReserve(nil, l.Requests.Size())
+			for range 2 {
+				go func() { _, _ = l.reserveRequest(ctx, &Account{address: 1}, 1, nil) }()
+			}
+			time.Sleep(5 * time.Second)
+			short, cancel := context.WithTimeout(ctx, 5*time.Second)
+			defer cancel()
+			if _, err := l.reserveRequest(short, &Account{address: address}, 1, nil); !errors.Is(err, kv.ErrOverloaded) {
+				t.Errorf("address %d: got %v, want a refusal", address, err)
+			}
+		})
+	}
 }

@@ -52,11 +52,15 @@ func (q *Queue) Enter(ctx context.Context, weight int64) error {
 	if q.TryEnter(weight) {
 		return nil
 	}
-	q.mu.Lock()
 	if q.isFullFor(ctx) {
-		q.mu.Unlock()
 		return ErrFull
 	}
+	return q.Wait(ctx, weight)
+}
+
+// Wait is like Enter, but never refuses the call.
+func (q *Queue) Wait(ctx context.Context, weight int64) error {
+	q.mu.Lock()
 	w := &waiter{weight: weight, since: time.Now(), served: q.served, admitted: make(chan struct{})}
 	place := q.waiters.PushBack(w)
 	q.waiting += weight
@@ -90,8 +94,10 @@ func (q *Queue) Leave(weight int64) {
 
 func (q *Queue) fits(weight int64) bool { return q.used == 0 || q.used+weight <= q.capacity }
 
-// isFullFor reports whether a new call must be refused. The caller holds q.mu.
+// isFullFor reports whether a new call must be refused.
 func (q *Queue) isFullFor(ctx context.Context) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	deadline, hasDeadline := ctx.Deadline()
 	if !hasDeadline || q.waiters.Len() == 0 {
 		return false
