@@ -5,13 +5,15 @@ package crowds
 import (
 	"context"
 	"fmt"
+	"os/exec"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 const (
@@ -21,6 +23,7 @@ const (
 	// batches.
 	fewClients, moreCallers = 16, 64
 	leaseTTL                = 5 * time.Second
+	renewingClients         = 4
 )
 
 // TestOverload offers a member three times the calls that it can serve. The calls cost the member
@@ -43,7 +46,7 @@ func TestOverload(t *testing.T) {
 				s := p.start(t, 3, 0)
 				s.leadFirst()
 				load.prepare(s)
-				s.overload(load.call)
+				s.overload(load.call, all[0].program)
 			})
 		}
 	}
@@ -72,7 +75,7 @@ func (s *server) leadFirst() {
 	}
 }
 
-func (s *server) overload(c call) {
+func (s *server) overload(c call, concord string) {
 	usual, long := 2*time.Second, 3*callTimeout
 	if *full {
 		usual, long = 5*time.Second, 15*callTimeout
@@ -82,14 +85,15 @@ func (s *server) overload(c call) {
 		clients[i] = s.newClient(nil)
 	}
 	term := s.status().RaftTerm
-	stopRenewing := s.renewLeases(clients)
+	checkLeases := s.renewLeases(concord)
 	before := offer(s.t.Context(), clients, c, fewClients, 0, usual)
 	best := max(before.rate, offer(s.t.Context(), clients, c, moreCallers, 0, usual).rate)
 	// Each of these callers sends at least one call per callTimeout.
 	callers := int(3 * best * callTimeout.Seconds())
 	during := offer(s.t.Context(), clients, c, callers, callTimeout, long)
-	after := offer(s.t.Context(), clients, c, fewClients, 0, usual)
-	lost := stopRenewing()
+	// The member must first read the abandoned calls that are still on their way.
+	after := offer(s.t.Context(), clients, c, fewClients, leaseTTL, usual)
+	checkLeases()
 
 	best = max(best, after.rate)
 	s.t.Logf("best %.0f/s; with %d callers %.0f/s (%.0f %%); median latency %v before, %v after; peak memory %d MiB",
@@ -97,7 +101,7 @@ func (s *server) overload(c call) {
 	if now := s.status().RaftTerm; now != term {
 		s.fault("the term has changed from %d to %d", term, now)
 	}
-	lost.report(s)
+	s.checkConnections(clients)
 	// The throughput depends on the other load of the machine, so only a collapse fails the test.
 	if during.rate < best/4 {
 		s.fault("the throughput has fallen below a quarter")
@@ -145,40 +149,26 @@ func offer(ctx context.Context, clients []*client, c call, callers int, warmUp, 
 	return throughput{rate: float64(len(latencies)) / d.Seconds(), median: latencies[len(latencies)/2].Round(100 * time.Microsecond)}
 }
 
-// renewLeases gives each client a lease, and renews it on the connection that also carries its
-// load.
-func (s *server) renewLeases(clients []*client) (stop func() *failures) {
-	var running sync.WaitGroup
-	var stopped atomic.Bool
-	lost := new(failures)
-	for _, c := range clients {
-		leases := pb.NewLeaseClient(c.grpc())
+// renewLeases starts programs that each renew a lease. A goroutine of the test could not renew on
+// time, because it waits for the CPU behind all callers. check stops them, and checks the leases.
+func (s *server) renewLeases(concord string) (check func()) {
+	leases, home := pb.NewLeaseClient(s.admin.grpc()), s.t.TempDir()
+	renewers := map[int64]*cluster.Process{}
+	for range renewingClients {
 		lease, err := leases.LeaseGrant(s.t.Context(), &pb.LeaseGrantRequest{TTL: int64(leaseTTL.Seconds())})
 		s.must(err)
-		stream, err := leases.LeaseKeepAlive(s.t.Context())
-		s.must(err)
-		running.Go(func() {
-			for range time.Tick(leaseTTL / 3) {
-				isLast := stopped.Load()
-				if err := renew(stream, lease.ID); err != nil || isLast {
-					lost.add("renewal", err)
-					return
-				}
+		cmd := exec.Command(concord, "lease", "keep-alive", fmt.Sprintf("%x", lease.ID), "--endpoints", s.Members[0].ClientAddr)
+		cmd.Env = []string{"HOME=" + home, "CONCORD_PROFILE_DIR=" + home}
+		renewers[lease.ID] = cluster.StartFor(s.t, cmd)
+	}
+	return func() {
+		for id, renewer := range renewers {
+			lease, err := leases.LeaseTimeToLive(s.t.Context(), &pb.LeaseTimeToLiveRequest{ID: id})
+			s.must(err)
+			renewer.Kill()
+			if lease.TTL < 0 {
+				s.fault("the lease %x has expired:\n%s", id, renewer.Output())
 			}
-		})
+		}
 	}
-	return func() *failures {
-		stopped.Store(true)
-		running.Wait()
-		return lost
-	}
-}
-
-func renew(stream pb.Lease_LeaseKeepAliveClient, id int64) error {
-	_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: id}) // Recv returns the cause of a failure
-	renewed, err := stream.Recv()
-	if err == nil && renewed.TTL <= 0 {
-		return fmt.Errorf("the lease %x has expired", id)
-	}
-	return err
 }

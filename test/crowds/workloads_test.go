@@ -28,12 +28,6 @@ func filled(n, size int) func(*server) {
 
 func workloads() []workload {
 	const jobs, jobSize, instances = 120, 400_000, 1000
-	// The member refuses such writes singly from about 6,600. From about 13,000, they can use up
-	// the memory of clients before their handlers run, and the member closes the connection.
-	smallWrites := 10_000
-	if *full {
-		smallWrites = 16_000
-	}
 	return []workload{
 		{name: "lists on a slow link", clients: 100, rate: 4 << 20, prepare: filled(1000, 1000), calls: lists("k/", 1e6)},
 		{name: "lists on a fast link", clients: 240, prepare: filled(1000, 1000), calls: lists("k/", 1e6)},
@@ -42,7 +36,7 @@ func workloads() []workload {
 		{name: "large writes on one connection", clients: 1, each: 450, calls: puts(300_000)[:2]},
 		{name: "large writes on many connections", clients: 500, calls: puts(300_000)},
 		{name: "medium writes on a slow link", clients: 400, rate: 16 << 20, calls: puts(180_000)},
-		{name: "many small writes on one connection", clients: 1, each: smallWrites, calls: puts(100)[:1]},
+		{name: "many small writes on one connection", clients: 1, each: 16_000, calls: puts(100)[:1]},
 		{name: "many reads on one connection", clients: 1, each: 5000, rate: 16 << 20, prepare: filled(1, 17_000), calls: gets("k/0", 17_000)[:1]},
 		{name: "logins on many cores", clients: 60, cores: 64, prepare: (*server).requireLogin, calls: logins()},
 		{name: "reconnection with one token", clients: 900, calls: watches("k/0", 20_000), prepare: func(s *server) {
@@ -110,16 +104,20 @@ func (w workload) run(t *testing.T, p product, calls []call) {
 	}
 	running.Wait()
 	took := time.Since(began).Round(100 * time.Millisecond)
+	t.Logf("%v, %d refusals, %d failures, peak memory %d MiB", took, refusals.Load(), failed.total(), s.checkMemory())
+	failed.report(s)
+	s.checkConnections(clients)
+}
+
+func (s *server) checkConnections(clients []*client) {
 	reconnected := 0
 	for _, c := range clients {
 		if c.dials.Load() > 1 {
 			reconnected++
 		}
 	}
-	t.Logf("%v, %d refusals, %d failures, peak memory %d MiB", took, refusals.Load(), failed.total(), s.checkMemory())
-	failed.report(s)
 	if reconnected > 0 {
-		s.fault("%d of %d clients have lost a connection", reconnected, w.clients)
+		s.fault("%d of %d clients have lost a connection", reconnected, len(clients))
 	}
 }
 

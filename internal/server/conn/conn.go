@@ -49,6 +49,9 @@ func (c *conn) Read(p []byte) (int, error) {
 		return n, nil
 	}
 	c.pipeline.stop()
+	if c.parser != nil {
+		c.parser.BeforeRead()
+	}
 	n, err := c.Conn.Read(p)
 	if c.parser == nil {
 		c.pipeline.afterRead(p, n)

@@ -103,12 +103,13 @@ type Parser struct {
 	// is true.
 	hasStreams atomic.Bool
 
-	mu     sync.Mutex              // guards the fields below
-	calls  map[uint32]*pendingCall // calls in progress, by stream ID
-	spare  *pendingCall            // an ended call, for reuse
-	memory int64                   // of the incomplete messages that have no source of their own
-	full   bool                    // a request has exceeded the limit for incomplete messages
-	closed bool
+	mu      sync.Mutex              // guards the fields below
+	calls   map[uint32]*pendingCall // calls in progress, by stream ID
+	spare   *pendingCall            // an ended call, for reuse
+	memory  int64                   // of the incomplete messages that have no source of their own
+	full    bool                    // a request has exceeded the limit for incomplete messages
+	closed  bool
+	backlog backlog
 	// current is the call whose DATA frame is being read, or nil if this call has ended.
 	current *pendingCall
 	// padding is the length of the frame's padding. It is -1 until the Pad Length has been read.
@@ -128,6 +129,7 @@ type pendingCall struct {
 	// sequential is true if the handler responds to each request before it receives the next.
 	sequential bool
 	responded  bool // the handler of a call with one request has returned
+	isBacklog  bool
 
 	messageBytes int64 // size of the current message
 	queues       callQueues
@@ -140,6 +142,7 @@ func (in *Internals) NewParser(account *limits.Account) *Parser {
 	i := &Parser{
 		internals: in, account: account, source: account.NewSource(),
 		fromClient: frameReader{payloadLeft: prefaceRest}, calls: map[uint32]*pendingCall{},
+		backlog: backlog{shrunk: make(chan struct{}, 1)},
 	}
 	account.TrackUnsent(i.hasUnsent)
 	return i
@@ -196,6 +199,7 @@ func (i *Parser) frameStart() {
 				c = new(pendingCall)
 			}
 			i.calls[f.streamID()] = c
+			i.backlog.set(c, true)
 			i.account.SetCalls(len(i.calls), true)
 			i.charge(c, PendingCallMemory+int64(f.length()))
 		}
@@ -275,6 +279,8 @@ func (i *Parser) endCall(stream uint32) {
 			i.account.AddQueued(-c.queues.counted)
 		}
 		c.messages.wake()
+		i.backlog.set(c, false)
+		i.setResponded(c, false)
 		delete(i.calls, stream)
 		i.account.SetCalls(len(i.calls), false)
 		*c = pendingCall{}
@@ -364,8 +370,10 @@ func (i *Parser) Close() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.closed = true
+	i.backlog.wakeReader()
 	for _, c := range i.calls {
 		i.discharge(c)
+		i.setResponded(c, false)
 	}
 	i.source.Release()
 }

@@ -78,7 +78,11 @@ func asStream(m grpc.MethodDesc) grpc.StreamDesc {
 
 func (r *Receiver) limitKeyCalls(handle grpc.StreamHandler) grpc.StreamHandler {
 	return func(srv any, stream grpc.ServerStream) error {
-		if err := r.Limits.BeginKeyCall(); err != nil {
+		var from *limits.Account
+		if p := parserOf(stream.Context()); p != nil {
+			from = p.account
+		}
+		if err := r.Limits.BeginKeyCall(from); err != nil {
 			return err
 		}
 		defer r.Limits.EndKeyCall()
@@ -96,11 +100,16 @@ func (r *Receiver) wrap(m grpc.StreamDesc, mayHold bool) grpc.StreamDesc {
 		}
 		if p := parserOf(stream.Context()); p != nil && p.internals.countsQueues() {
 			c.parser, c.id = p, p.internals.streamID(stream.Context())
+			p.setBacklog(c.id, false)
 		}
 		err = handle(srv, c)
 		c.end()
 		if c.hasRequest.Load() && c.parser != nil && c.parser.awaitEnd(stream.Context(), c.id) {
 			_ = stream.RecvMsg(nil) // returns when gRPC has seen the end too
+		}
+		// The status of a stream can wait for flow control, which needs the reader.
+		if isUnary := single && !m.ServerStreams; isUnary && err != nil && c.parser != nil {
+			c.parser.setBacklog(c.id, true)
 		}
 		return err
 	}

@@ -46,6 +46,8 @@ type Account struct {
 	written atomic.Int64
 	// hasUnsent is nil, or reports whether gRPC holds responses that flow control delays.
 	hasUnsent atomic.Pointer[func() bool]
+	// unsentCalls is changed by [Account.AddUnsentCalls].
+	unsentCalls atomic.Int64
 	// afterResponse contains functions to call after the JSON gateway has sent a response. They
 	// release the memory of this response.
 	afterResponse deferredCalls

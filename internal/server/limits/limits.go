@@ -90,6 +90,7 @@ type Limits struct {
 	streamHandlers      sync.WaitGroup
 	connections         atomic.Int64
 	keyCalls            atomic.Int64 // see BeginKeyCall
+	unsentCalls         atomic.Int64 // see BeginKeyCall
 	waitingUploads      atomic.Int64 // see reserveBeforeBody
 	rejectedConnections atomic.Uint64
 }

@@ -1,0 +1,79 @@
+package grpcwire
+
+import "time"
+
+// gRPC starts a goroutine for each call that it reads, and reads faster than a busy member runs
+// these goroutines. Thousands of them would delay Raft, and use up the memory of clients before
+// their handlers could refuse them. So the server pauses the reading of a connection that has a
+// backlog: calls whose handlers have not started, and failed calls whose status has not been sent.
+// Calls that run or wait are no part of it, so they delay no other call.
+
+const (
+	// maxBacklog is the number of calls at which the reading pauses.
+	maxBacklog = 32
+	// maxReadPause bounds one pause, because a backlog can last: gRPC ignores new calls during its
+	// shutdown, and cannot send a status to a client that does not read.
+	maxReadPause = time.Second
+)
+
+// backlog counts the backlog of one connection. Parser.mu guards count.
+type backlog struct {
+	count int
+	// shrunk wakes the reader when count falls below maxBacklog.
+	shrunk chan struct{}
+}
+
+// set adds c to the backlog, or removes it.
+func (b *backlog) set(c *pendingCall, isBacklog bool) {
+	if c.isBacklog == isBacklog {
+		return
+	}
+	c.isBacklog = isBacklog
+	if isBacklog {
+		b.count++
+		return
+	}
+	b.count--
+	if b.count == maxBacklog-1 {
+		b.wakeReader()
+	}
+}
+
+func (b *backlog) wakeReader() {
+	select {
+	case b.shrunk <- struct{}{}:
+	default:
+	}
+}
+
+// BeforeRead waits while the connection has a backlog. Only the goroutine that reads may call it.
+func (i *Parser) BeforeRead() {
+	if !i.hasBacklog() {
+		return
+	}
+	pause := time.NewTimer(maxReadPause)
+	defer pause.Stop()
+	for i.hasBacklog() {
+		select {
+		case <-i.backlog.shrunk:
+		case <-pause.C:
+			return
+		}
+	}
+}
+
+// hasBacklog is false without the IDs of the streams, because handlers then cannot report.
+func (i *Parser) hasBacklog() bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return i.backlog.count >= maxBacklog && !i.closed && i.internals.countsQueues()
+}
+
+// setBacklog adds the call of a stream to the backlog, or removes it.
+func (i *Parser) setBacklog(stream uint32, isBacklog bool) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if c := i.calls[stream]; c != nil {
+		i.backlog.set(c, isBacklog)
+	}
+}

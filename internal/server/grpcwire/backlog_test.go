@@ -1,0 +1,49 @@
+package grpcwire
+
+import (
+	"bytes"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/net/http2"
+
+	"github.com/concord-kv/concord/internal/server/grpcwire/http2test"
+)
+
+func TestBacklogPausesTheReader(t *testing.T) {
+	const delay = 10 * time.Millisecond
+	sendStatus := func(p *Parser) {
+		var wire bytes.Buffer
+		_ = http2.NewFramer(&wire, nil).WriteHeaders(http2.HeadersFrameParam{StreamID: 1, EndStream: true}) // a buffer does not fail
+		p.OnWrite(wire.Bytes())
+	}
+	for name, c := range map[string]struct {
+		calls uint32
+		event func(*Parser)
+		want  time.Duration
+	}{
+		"few calls":        {maxBacklog - 1, func(*Parser) {}, 0},
+		"no progress":      {maxBacklog, func(*Parser) {}, maxReadPause},
+		"a handler starts": {maxBacklog, func(p *Parser) { p.setBacklog(1, false) }, delay},
+		"a status is sent": {maxBacklog, sendStatus, delay},
+		"closed":           {maxBacklog, (*Parser).Close, delay},
+		"too few start":    {maxBacklog + 1, func(p *Parser) { p.setBacklog(1, false) }, maxReadPause},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var wire bytes.Buffer
+			client := http2test.NewClient(t, &wire)
+			for i := range c.calls {
+				must(t, client.OpenStream(2*i+1))
+			}
+			p := newTestParser(t)
+			p.OnRead(wire.Bytes()[len(Preface):])
+			defer time.AfterFunc(delay, func() { c.event(p.Parser) }).Stop()
+			began := time.Now()
+			p.BeforeRead()
+			if paused := time.Since(began); paused != c.want {
+				t.Errorf("%s: the reader has paused for %v, want %v", name, paused, c.want)
+			}
+		})
+	}
+}
