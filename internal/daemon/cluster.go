@@ -50,12 +50,15 @@ func (c *Cluster) check(s *Settings) error {
 		for flag, isSet := range map[string]bool{
 			"--bootstrap-expect": c.Expect != 0, "--join": len(c.Join) > 0, "--join-dns": len(c.JoinDNS) > 0, "--join-file": c.JoinFile != "",
 			"--gossip-addr": c.GossipAddr != "", "--peer-advertise": len(c.Advertise) > 0, "--no-multicast": c.NoMulticast,
-			"--wait-after-removal": c.WaitAfterRemoval, "--join-only": c.JoinOnly, "--leave-on-stop": c.LeaveOnStop,
+			"--wait-after-removal": c.WaitAfterRemoval, "--leave-on-stop": c.LeaveOnStop,
 		} {
 			if isSet {
 				return usererr.Usagef("%s requires --cluster", flag)
 			}
 		}
+	}
+	if c.JoinOnly && c.Name == "" && len(s.Peers.All) < 2 {
+		return usererr.Usagef("--join-only requires --cluster, or --peers with another member")
 	}
 	if c.JoinOnly && c.Expect != 0 {
 		return usererr.Usagef("--join-only and --bootstrap-expect cannot be combined: such a member never forms a cluster")
@@ -144,6 +147,9 @@ func (s *Settings) ClusterOptions() []concord.Option {
 		opts = append(opts, concord.Secret(c.Secret))
 	}
 	if c.Name == "" {
+		if c.JoinOnly { // with a list of peers
+			opts = append(opts, concord.Cluster("", concord.JoinOnly()))
+		}
 		return opts
 	}
 	clusterOpts := []concord.ClusterOption{

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/bootstrap"
 	"github.com/concord-kv/concord/internal/cluster/transport"
@@ -71,7 +72,7 @@ func (n *Node) joinsDirectly(id memberfile.File) bool {
 		return false
 	}
 	rejoins := n.cfg.Rejoin || len(id.RejoinAt) > 0
-	onlyJoins := n.cfg.NeverVote || id.JoinOnly
+	onlyJoins := n.cfg.NeverVote || n.cfg.Cluster.JoinOnly || id.JoinOnly
 	joinsListedPeers := onlyJoins && n.cfg.Peers != nil
 	return rejoins || joinsListedPeers
 }
@@ -127,7 +128,8 @@ func (n *Node) newBootstrapper(store *bootstrapStore, h *peerHandler) (*bootstra
 	b, err := bootstrap.New(bootstrap.Config{
 		Settings: set, Record: record, Client: bootstrapClient{Transport: n.transport}, Store: store, Logger: n.log,
 		OnWaiting: n.cfg.OnWaiting, OnDuplicate: n.addConflict, Observations: n.discovery.observations,
-		Passive: passive, Unit: peercall.Unit(n.cfg.ElectionTimeout), MayExist: n.discovery.whyClusterMayExist,
+		Passive: passive, Unit: peercall.Unit(n.cfg.ElectionTimeout), MayExist: n.whyClusterMayExist,
+		OnClone: func(addrs []string) { n.expectListedClone(addrs, set.Origin != 0) },
 		Leaderless: func() bool {
 			serving := h.node.Load()
 			return serving != nil && serving.replica.Status().Leaderless
@@ -139,6 +141,23 @@ func (n *Node) newBootstrapper(store *bootstrapStore, h *peerHandler) (*bootstra
 	h.bootstrapper.Store(b)
 	b.AddAddrs(n.discovery.addrs()...)
 	return b, nil
+}
+
+// callerUnits is how long a rejected connection shows that its cluster runs, as a multiple of
+// [peercall.Unit].
+const callerUnits = 8
+
+// whyClusterMayExist returns why this member without data must not form a cluster yet, or "".
+func (n *Node) whyClusterMayExist() string {
+	// Without a secret or certificates, the caller can belong to any cluster that once had this
+	// address.
+	if n.transport != nil && n.peerTLS != nil && !n.cfg.OperatorManaged {
+		c := n.transport.LastClusterCaller()
+		if c != nil && time.Since(c.At) < callerUnits*peercall.Unit(n.cfg.ElectionTimeout) {
+			return fmt.Sprintf("a member of cluster %v on %s connects to this address", kv.ClusterID(c.Cluster), c.Host)
+		}
+	}
+	return n.discovery.whyClusterMayExist()
 }
 
 // writeInitialState writes the first snapshot and the first log entries of a new cluster. All

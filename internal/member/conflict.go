@@ -98,6 +98,8 @@ type conflicts struct {
 	// ID. It is no conflict until it responds as a member.
 	announced   []string
 	announcedAt time.Time
+	// cloneOnlyWarns is true if a clone must stop no writes; see [Node.expectListedClone].
+	cloneOnlyWarns atomic.Bool
 }
 
 type foreignCluster struct {
@@ -118,9 +120,13 @@ func (c *conflicts) change(f func()) {
 }
 
 // forgetExpired forgets the conflicting clusters that were not seen recently. An outdated entry
-// could needlessly block writes later. mu must be held.
-func (c *conflicts) forgetExpired(electionTimeout time.Duration) {
+// could needlessly block writes later. With onlyWarnings, it keeps those that can block writes. mu
+// must be held.
+func (c *conflicts) forgetExpired(electionTimeout time.Duration, onlyWarnings bool) {
 	maps.DeleteFunc(c.others, func(id uint64, d foreignCluster) bool {
+		if onlyWarnings && !d.WarnOnly {
+			return false
+		}
 		if id == d.Cluster {
 			return time.Since(d.seen) > copyExpiry*electionTimeout
 		}
@@ -146,9 +152,15 @@ func (c *conflicts) copyAddrs(cluster uint64, maxAge time.Duration) []string {
 // addConflict records a conflict with another cluster. The two clusters have the same ID if one
 // runs on a copy of the other's data.
 func (n *Node) addConflict(d *bootstrap.DuplicateCluster) {
+	if d.OtherList && n.cfg.OperatorManaged {
+		return // etcd's members have different lists, and its tools run several clusters side by side
+	}
 	n.conflicts.change(func() {
 		others := n.conflicts.others
 		isKnown := others[d.Other].DuplicateCluster != nil
+		if isKnown && !others[d.Other].WarnOnly {
+			d.WarnOnly = false // weaker evidence does not end a conflict
+		}
 		if isKnown || len(others) < maxConflicts {
 			others[d.Other] = foreignCluster{DuplicateCluster: d, seen: time.Now()}
 		}
@@ -167,7 +179,7 @@ func (n *Node) endConflict(m kv.Member) {
 		maps.DeleteFunc(c.others, func(_ uint64, d foreignCluster) bool {
 			return membership.SharesAddr(kv.Member{PeerAddrs: d.OtherAddrs}, m)
 		})
-		c.recorded = c.recorded && len(c.others) > 0
+		c.recorded = c.recorded && c.hasProof()
 	})
 }
 
@@ -205,9 +217,7 @@ func (n *Node) duplicates() (reason string, reject, onlyCopy bool) {
 	// Forget the conflicting clusters that have stopped responding. If this member is the only
 	// voter, wait until an operator sets KeepData, because those clusters may still hold different
 	// data.
-	if !onlyVoter || n.cfg.KeepData {
-		c.forgetExpired(n.cfg.ElectionTimeout)
-	}
+	c.forgetExpired(n.cfg.ElectionTimeout, onlyVoter && !n.cfg.KeepData)
 	var others []string
 	selected := n.cfg.KeepData // an operator has chosen this data, and that of no other cluster
 	for _, id := range slices.Sorted(maps.Keys(c.others)) {
@@ -219,11 +229,11 @@ func (n *Node) duplicates() (reason string, reject, onlyCopy bool) {
 		}
 		onlyCopy = isCopy && len(others) == 0
 		others = append(others, fmt.Sprintf("%s (member %q at %s)", what, d.Name, strings.Join(d.OtherAddrs, ", ")))
-		if d.OtherKeep {
+		if d.OtherKeep && !d.WarnOnly {
 			selected = false
 		}
 	}
-	hasConflict := len(others) > 0 || c.recorded
+	hasConflict := c.hasProof() || c.recorded
 	reject = hasConflict && onlyVoter && !selected
 	switch {
 	case len(others) > 0:
@@ -232,6 +242,16 @@ func (n *Node) duplicates() (reason string, reject, onlyCopy bool) {
 		reason = "found before the last start"
 	}
 	return reason, reject, onlyCopy
+}
+
+// hasProof reports whether a known conflict is more than a warning. mu must be held.
+func (c *conflicts) hasProof() bool {
+	for _, d := range c.others {
+		if !d.WarnOnly {
+			return true
+		}
+	}
+	return false
 }
 
 func (n *Node) isOnlyVoter() bool {
@@ -290,7 +310,8 @@ func (n *Node) lastWrites() string {
 		}
 		return time.UnixMilli(millis).UTC().Format(time.RFC3339)
 	}
-	return "; last write here: " + format(n.machine.LastWrite()) + ", there: " + format(n.histories.LastWriteOfOthers())
+	return "; last write here: " + format(n.machine.LastWrite()) + ", there: " + format(n.histories.LastWriteOfOthers()) +
+		" (without temporary and frequently written keys)"
 }
 
 // watchConflicts logs when a conflict with another cluster of the same name begins or ends. It also
@@ -341,8 +362,10 @@ func (n *Node) saveMismatch() error {
 	defer n.conflicts.saving.Unlock()
 	saved := n.savedMemberFile()
 	awaitsReplay := saved.MayHave(memberfile.Conflict) && n.path.IsReplaying()
-	reason, reject, _ := n.duplicates()
-	found := reason != "" || awaitsReplay
+	_, reject, _ := n.duplicates()
+	n.conflicts.mu.Lock()
+	found := n.conflicts.hasProof() || awaitsReplay // a mere warning lets Rejoin discard no data
+	n.conflicts.mu.Unlock()
 	undecided := found && !n.cfg.KeepData
 	hasConflict := reject || undecided
 	// Record the conflict only if Rejoin is not set yet. A member that starts with both Rejoin and

@@ -401,3 +401,18 @@ func TestConflictStaysSavedDuringReplay(t *testing.T) {
 		}
 	})
 }
+
+// An unrelated cluster still lists the address and the default name of the only voter.
+func TestWarningStopsNoWrites(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		f := newSeparateStores(t, 1)
+		f.openMember(0)
+		n := f.nodes[0]
+		n.addConflict(&bootstrap.DuplicateCluster{Cluster: uint64(n.machine.Cluster()), Other: 99, OtherList: true, WarnOnly: true})
+		checkErr(t, "save", n.saveMismatch(), nil)
+		if c := f.conflictCondition(0); c.Reason == "" || !c.Minor || n.savedMemberFile().DataMismatch {
+			t.Errorf("got %+v and %+v, want a minor condition that is not saved", c, n.savedMemberFile())
+		}
+		mustPut(t, n, "k")
+	})
+}

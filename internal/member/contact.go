@@ -69,7 +69,9 @@ func (n *Node) contactHost(cluster kv.ClusterID) contacts.Host {
 		Discovered: func() []string { return n.discovery.unlistedAddrs(n.machine.Members()) },
 		Copies:     func() []string { return n.conflicts.copyAddrs(uint64(cluster), copyExpiry*n.cfg.ElectionTimeout) },
 		Copied: func(name string, addrs []string) {
-			n.addConflict(&bootstrap.DuplicateCluster{Cluster: uint64(cluster), Other: uint64(cluster), Name: name, OtherAddrs: addrs})
+			n.addConflict(&bootstrap.DuplicateCluster{
+				Cluster: uint64(cluster), Other: uint64(cluster), Name: name, OtherAddrs: addrs, WarnOnly: n.conflicts.cloneOnlyWarns.Load(),
+			})
 		},
 		Call: func(ctx context.Context, addr string, own *contacts.Card) (*contacts.Card, error) {
 			response := contactMessage{Card: new(contacts.Card)}

@@ -108,6 +108,20 @@ func (c *conflicts) expectClone(addrs []string) {
 	c.announcedAt = time.Now()
 }
 
+// expectListedClone is expectClone for a process that a bootstrap query has found. Such a clone
+// stops writes only in a cluster that was restored or recovered.
+func (n *Node) expectListedClone(addrs []string, restored bool) {
+	if n.contacts == nil {
+		return
+	}
+	isKnown := len(n.conflicts.copyAddrs(uint64(n.machine.Cluster()), copyExpiry*n.cfg.ElectionTimeout)) > 0
+	if !isKnown {
+		n.conflicts.cloneOnlyWarns.Store(!restored && len(n.histories.Recoveries()) == 0)
+	}
+	n.conflicts.expectClone(addrs)
+	n.contacts.Wake()
+}
+
 // isOriginal reports whether the process at addr is the member from which this data directory was
 // copied. The two must agree on the member ID, the cluster ID and the last disaster recovery.
 func (n *Node) isOriginal(ctx context.Context, addr string) bool {

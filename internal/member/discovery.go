@@ -136,7 +136,7 @@ func (d *peerDiscovery) ConflictFound(c discovery.Conflict) {
 	case c.Kind == discovery.DuplicateID:
 		d.copied(c.B)
 	case d.self.Load().ClusterID == 0: // otherwise the bootstrap queries report the conflict
-		d.log.Error("found two clusters with the same name and secret, and cannot decide which one to join; "+resolveConflict,
+		d.log.Error("found two clusters with the same name and secret, and may join either; "+resolveConflict,
 			"cluster", kv.ClusterID(c.A.ClusterID), "other", kv.ClusterID(c.B.ClusterID), "members", []string{c.A.Name, c.B.Name})
 	}
 }

@@ -90,6 +90,7 @@ func (h *peerHandler) ReceiveCall(_ string, payload []byte) ([]byte, error) {
 		m := new(contactMessage)
 		if err := json.Unmarshal(payload[1:], m); err == nil && m.Card != nil && len(m.Card.Address.Addrs) > 0 {
 			h.callerAddrs.Store(&m.Card.Address.Addrs)
+			h.addBootstrapAddrs(m.Card.Address.Addrs...) // a member without data can join there
 		}
 	}
 	return nil, errStarting

@@ -4,7 +4,6 @@ package backup
 import (
 	"fmt"
 	"path/filepath"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -13,6 +12,7 @@ import (
 	"github.com/concord-kv/concord/internal/daemon/backupsource"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/internal/input/usererr"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -91,13 +91,13 @@ func runBackupRestore(std cmdutil.Streams, opts restoreOptions, file string) err
 	if err != nil {
 		return err
 	}
-	peersFlag := ""
-	if len(opts.peers) > 0 {
-		peersFlag = " --peers " + strings.Join(opts.peers, ",")
-	}
-	fmt.Fprintf(std.Err,
-		"%s contains cluster %v with one member and %d keys at revision %d. Start the member with: concord serve --name %s --data-dir %s%s\n"+
-			"Start all other members with empty data directories. A second restore would create a second cluster.\n",
-		opts.dataDir, restored.Cluster, restored.Status.Keys, restored.Status.Revision, opts.name, opts.dataDir, peersFlag)
+	// Print no complete command, because a backup lacks the settings of the members. Without the
+	// peers and the secret, the member would not notice a second cluster.
+	fmt.Fprintf(std.Err, "%s contains cluster %v with one member and %d keys at revision %d.\n"+
+		"Start the member with the settings of the old cluster, including its secret and its cluster name or all its peers, "+
+		"and with: --name %s --data-dir %s\n"+
+		"When it runs, start all other members with empty data directories. A second restore, or a copy of this directory, "+
+		"would create a second cluster.\n",
+		opts.dataDir, restored.Cluster, restored.Status.Keys, restored.Status.Revision, quote.Shell(opts.name), quote.Shell(opts.dataDir))
 	return nil
 }

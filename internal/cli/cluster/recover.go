@@ -12,7 +12,6 @@ import (
 	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/sys/envvar"
-	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -150,15 +149,15 @@ func (r *recoveryResult) text(dir string) string {
 		fmt.Fprintf(&b, "Nothing was changed. This member was removed from its cluster, or its data differed from that of the others.\n"+
 			"'concord cluster recover %s --yes' lets it continue with this data.\n", dir)
 	case !r.Done:
-		fmt.Fprintf(&b, "Nothing was changed, and no recovery is necessary. Start the member %s\n", r.startText(name, dir))
+		fmt.Fprintf(&b, "Nothing was changed, and no recovery is necessary. Start the member %s\n", startAsBefore)
 	case r.RenamedTo != "":
 		fmt.Fprintf(&b, "%s contains the new cluster %v. The old directory is now %s. Start the member %s\n",
-			dir, r.Plan.Cluster, r.RenamedTo, r.startText(r.Plan.Members[0].Name, dir))
+			dir, r.Plan.Cluster, r.RenamedTo, startAsBefore)
 		if r.Member.ClusterName != "" {
 			b.WriteString("Then run 'concord login --refresh' for each profile, to accept the new cluster ID.\n")
 		}
 	default:
-		fmt.Fprintf(&b, "%s now contains a cluster of one member. Start it %s\n", dir, r.startText(name, dir))
+		fmt.Fprintf(&b, "%s now contains a cluster of one member. Start it %s\n", dir, startAsBefore)
 	}
 	if r.Backups.Newer && len(r.InState(member.PeerWithLeader)) == 0 {
 		fmt.Fprintln(&b, recovery.RestoreAdvice)
@@ -166,13 +165,7 @@ func (r *recoveryResult) text(dir string) string {
 	return b.String()
 }
 
-// startText tells the user how to start the recovered member.
-func (r *recoveryResult) startText(name, dir string) string {
-	if r.Member.ClusterName != "" {
-		// Give only general advice. The exact start command is unknown, because it depends on
-		// settings and key files outside the data directory.
-		return "as before, with the same settings: start its service, " +
-			"or repeat its 'concord init --start', 'concord join' or 'concord serve'."
-	}
-	return fmt.Sprintf("with: concord serve --name %s --data-dir %s", quote.Shell(name), quote.Shell(dir))
-}
+// startAsBefore names no command, because the settings of a member are not in its data directory.
+// Without its peers and its secret, the member would not notice a second cluster.
+const startAsBefore = "as before, with the same settings: start its service, " +
+	"or repeat its 'concord init --start', 'concord join', 'concord serve' or 'concord etcd'."

@@ -49,9 +49,11 @@ type Config struct {
 	// is called for each message from a different cluster that has the same name. The callback must
 	// not call methods of the Bootstrapper.
 	OnDuplicate func(*DuplicateCluster)
+	// OnClone is like OnDuplicate, for [Output.Clone].
+	OnClone func(addrs []string)
 	// Leaderless reports whether the cluster of this process has no leader. Optional.
 	Leaderless func() bool
-	// MayExist returns why discovery cannot rule out that a cluster exists, or "". It must not call
+	// MayExist returns why the caller cannot rule out that a cluster exists, or "". It must not call
 	// the Bootstrapper. Optional.
 	MayExist func() string
 	// Observations describes why other processes are missing, the most useful text first. It may
@@ -293,5 +295,8 @@ func (b *Bootstrapper) step(in Input) {
 func (b *Bootstrapper) reportDuplicate(out Output) {
 	if out.Duplicate != nil && b.cfg.OnDuplicate != nil {
 		b.cfg.OnDuplicate(out.Duplicate)
+	}
+	if out.Clone != nil && b.cfg.OnClone != nil {
+		b.cfg.OnClone(out.Clone)
 	}
 }

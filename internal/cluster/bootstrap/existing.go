@@ -12,7 +12,7 @@ import (
 //
 //   - Another process responds that it is starting. It may be loading the data of a cluster.
 //   - An address was not tried yet. After a timeout, it is tried again for awaitUnits.
-//   - Discovery has a reason; see [Config.MayExist].
+//   - Discovery or the transport has a reason; see [Config.MayExist].
 //   - A former member waits for its cluster; see [Machine.seesFormerMember].
 //
 // A process without data answers queries before it waits for anything, so such processes never wait

@@ -146,6 +146,11 @@ type DuplicateCluster struct {
 	// OtherKeep is true if an operator has decided that the other cluster with the same name keeps
 	// its data.
 	OtherKeep bool
+	// OtherList is true if the two processes have different member lists.
+	OtherList bool
+	// WarnOnly is true if the evidence must stop no writes, because an unrelated cluster with a
+	// reused address gives the same evidence.
+	WarnOnly bool
 }
 
 // Input is an event for the state machine [Machine]. An input with only Now reports that
@@ -176,6 +181,8 @@ type Output struct {
 	QueryAll bool
 	// Duplicate is set when another cluster with the same name was found.
 	Duplicate *DuplicateCluster
+	// Clone contains the peer addresses of another process that has the ID of this member.
+	Clone []string
 	// Formed is the new cluster; nil until the cluster is formed.
 	Formed *Proposal
 	// Err is the reason why this process cannot form a cluster. The bootstrap ends with this error.

@@ -24,10 +24,16 @@ func (m *Machine) receive(in Input, out *Output) {
 	s := in.Received
 	if m.rec.Phase == Formed {
 		if m.isDuplicateCluster(s) {
+			otherList := !slices.Equal(s.Names, m.names)
+			restoredFromOther := m.settings.Origin != 0 && s.Continues(m.settings.Origin)
 			out.Duplicate = &DuplicateCluster{
 				Cluster: m.rec.Proposal.Cluster, Addrs: m.settings.ownAddrs(),
 				Other: s.Record.Proposal.Cluster, Name: s.Name, OtherAddrs: s.PeerAddrs, OtherKeep: s.Keep,
+				OtherList: otherList, WarnOnly: otherList && !restoredFromOther,
 			}
+		}
+		if m.isClone(s) {
+			out.Clone = s.PeerAddrs
 		}
 		return
 	}
@@ -78,10 +84,22 @@ func (m *Machine) isDuplicateCluster(s *Status) bool {
 	if s.Record.Phase != Formed || s.Leaderless {
 		return false
 	}
-	sameSettings := s.ClusterName == m.settings.ClusterName && slices.Equal(s.Names, m.names)
+	// Member lists drift apart, because a join does not compare them.
+	listed := slices.Contains(s.Names, m.settings.Name) || slices.Contains(m.names, s.Name)
+	bothHaveLists := len(s.Names) > 0 && len(m.names) > 0
+	belongTogether := slices.Equal(s.Names, m.names) || bothHaveLists && listed
+	sameSettings := s.ClusterName == m.settings.ClusterName && belongTogether
 	otherCluster := s.Record.Proposal.Cluster != m.rec.Proposal.Cluster
 	related := slices.ContainsFunc(s.Lineage, func(id uint64) bool { return slices.Contains(m.settings.Lineage, id) })
 	return sameSettings && otherCluster && !related
+}
+
+// isClone reports whether s comes from another process with the ID of this member. Without a member
+// list, discovery finds such a process. Call it only in the phase Formed.
+func (m *Machine) isClone(s *Status) bool {
+	sameID := s.Record.ID == m.rec.ID && s.Cluster() == m.rec.Proposal.Cluster
+	isSelf := s.Name == m.settings.Name && slices.Equal(s.PeerAddrs, m.settings.ownAddrs())
+	return m.names != nil && sameID && !isSelf
 }
 
 // peer returns the entry of a process in m.peers, and creates it if needed. If m.peers

@@ -117,6 +117,9 @@ func (t *Transport) acceptHandshake(conn net.Conn) (h hello, l *inboundLink, err
 			l, reason = t.admit(conn, h)
 		}
 	}
+	if reason == NoCluster {
+		t.recordClusterCaller(conn, h)
+	}
 	w := welcome{reason: reason, cluster: t.cluster.Load(), id: t.cfg.ID, incarnation: t.incarnation}
 	_, err = conn.Write(w.encode())
 	if err == nil && reason != 0 {
@@ -132,6 +135,28 @@ func (t *Transport) acceptHandshake(conn net.Conn) (h hello, l *inboundLink, err
 		t.releaseSlot(h, l)
 	}
 	return h, l, err
+}
+
+// ClusterCaller is a member of a cluster that has connected while this process had no cluster.
+type ClusterCaller struct {
+	Cluster uint64
+	Host    string
+	At      time.Time
+}
+
+// LastClusterCaller returns the last member that has expected another member at this address, or
+// nil.
+func (t *Transport) LastClusterCaller() *ClusterCaller { return t.clusterCaller.Load() }
+
+func (t *Transport) recordClusterCaller(conn net.Conn, h hello) {
+	if h.cluster == 0 || h.to == t.cfg.ID { // this process is just forming or joining that cluster
+		return
+	}
+	host := conn.RemoteAddr().String()
+	if withoutPort, _, err := net.SplitHostPort(host); err == nil {
+		host = withoutPort
+	}
+	t.clusterCaller.Store(&ClusterCaller{Cluster: h.cluster, Host: host, At: time.Now()})
 }
 
 const (

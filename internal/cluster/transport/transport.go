@@ -192,6 +192,9 @@ type Transport struct {
 
 	logMu  sync.Mutex
 	logged map[string]time.Duration // time of the last message about a problem; at most maxLogged
+
+	// Written by the goroutines of inbound connections, read by any goroutine.
+	clusterCaller atomic.Pointer[ClusterCaller]
 }
 
 // New returns a Transport. Before Run is called, only the method Call works.

@@ -4,6 +4,8 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"net"
+	"net/netip"
 	"strings"
 	"sync"
 	"time"
@@ -18,10 +20,6 @@ import (
 // the client addresses, because either can fail: a peer address can require the cluster secret, and
 // a client address can be unreachable from this machine.
 func probeMembers(ctx context.Context, cfg member.Config, cluster kv.ClusterID, members []kv.Member) ([]member.PeerState, error) {
-	// A member without a leader responds only after three election timeouts.
-	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout(cfg.ElectionTimeout))
-	defer cancel()
-	dialTimeout := 2 * peercall.Unit(cfg.ElectionTimeout)
 	states := make([]member.PeerState, len(members))
 	var mu sync.Mutex
 	var failed error
@@ -35,20 +33,71 @@ func probeMembers(ctx context.Context, cfg member.Config, cluster kv.ClusterID, 
 				failed = err
 			}
 		}
+		askPeer := func(ctx context.Context, addr string) { record(member.AskPeer(ctx, cfg, cluster, addr)) }
+		askClient := func(scheme string) func(context.Context, string) {
+			return func(ctx context.Context, addr string) {
+				record(probeClientAddr(ctx, cluster, scheme+"://"+addr, 2*peercall.Unit(cfg.ElectionTimeout)), nil)
+			}
+		}
+		probe := func(addr string, ask func(context.Context, string)) {
+			probes.Go(func() {
+				addrs, err := resolve(ctx, net.DefaultResolver, addr)
+				if err != nil {
+					record(member.PeerUnknown, nil)
+				}
+				for _, addr := range addrs {
+					probes.Go(func() {
+						// A member without a leader responds only after three election timeouts.
+						ctx, cancel := context.WithTimeout(ctx, peercall.Timeout(cfg.ElectionTimeout))
+						defer cancel()
+						ask(ctx, addr)
+					})
+				}
+			})
+		}
 		for _, addr := range m.PeerAddrs {
-			probes.Go(func() { record(member.AskPeer(ctx, cfg, cluster, addr)) })
+			probe(addr, askPeer)
 		}
 		for _, addr := range m.ClientAddrs {
-			if strings.Contains(addr, "://") {
-				probes.Go(func() { record(probeClientAddr(ctx, cluster, addr, dialTimeout), nil) })
+			if scheme, rest, hasScheme := strings.Cut(addr, "://"); hasScheme {
+				probe(rest, askClient(scheme))
 				continue
 			}
-			probes.Go(func() { record(probeClientAddr(ctx, cluster, "http://"+addr, dialTimeout), nil) })
-			probes.Go(func() { record(probeClientAddr(ctx, cluster, "https://"+addr, dialTimeout), nil) })
+			probe(addr, askClient("http"))
+			probe(addr, askClient("https"))
 		}
 	}
 	probes.Wait()
 	return states, failed
+}
+
+// lookupTimeout allows for several dead name servers, each of which delays a lookup by 5 s.
+const lookupTimeout = 30 * time.Second
+
+// resolve returns the addresses at which to ask the member at addr: addr itself, which a proxy may
+// need, and its IP addresses, which a slow name server cannot delay. A name that does not exist has
+// none. After an error, it is unknown whether the member runs.
+func resolve(ctx context.Context, resolver *net.Resolver, addr string) ([]string, error) {
+	host, port, err := net.SplitHostPort(addr)
+	_, ipErr := netip.ParseAddr(host)
+	isName := err == nil && host != "" && ipErr != nil && !strings.HasPrefix(addr, "unix://")
+	if !isName {
+		return []string{addr}, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	ips, err := resolver.LookupIPAddr(ctx, host)
+	if lookup, ok := errors.AsType[*net.DNSError](err); ok && lookup.IsNotFound {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	addrs := []string{addr}
+	for _, ip := range ips {
+		addrs = append(addrs, net.JoinHostPort(ip.String(), port))
+	}
+	return addrs, nil
 }
 
 // probeClientAddr finds out whether the member at endpoint is running and has a leader. It uses a

@@ -60,9 +60,10 @@ func (r *Result) checkOldCluster() error {
 	}
 	if names := r.InState(member.PeerUnknown); len(names) > 0 {
 		return usererr.WithHint(
-			kv.Errorf(kv.FailedPrecondition, "a process runs at the peer address of %s, and may have a leader; nothing was changed",
+			kv.Errorf(kv.FailedPrecondition, "cannot ask %s, which may have a leader; nothing was changed",
 				strings.Join(names, ", ")),
-			"Stop that member, or add --secret-file so that the command can ask it. --force skips this check.")
+			"If a process runs at the peer address, stop it, or add --secret-file so that the command can ask it. "+
+				"If the address is a host name, check that the name servers answer. --force skips this check.")
 	}
 	return nil
 }

@@ -315,12 +315,13 @@ func (m *Machine) publish() {
 	if m.recorder.wall != 0 {
 		m.wallOffset.Store(m.recorder.wall - int64(m.applied.time))
 	}
-	m.lastWrite.Store(max(m.recorder.last[Main].Wall, m.recorder.last[Busy].Wall))
+	m.lastWrite.Store(max(m.recorder.last[Main].Wall, m.recorder.last[QuotaMain].Wall))
 	m.uploadBytes.Store(int64(m.uploads.reserved))
 }
 
 // LastWrite returns the time of the last change of a key, in milliseconds since 1970. It is 0 if
-// the history has recorded none.
+// the history has recorded none. It omits [Busy] and [QuotaBusy], which contain the expiries that
+// a cluster also has without any client.
 func (m *Machine) LastWrite() int64 { return m.lastWrite.Load() }
 
 // lock locks m.mu until the current command ends. It can be called several times per command.
