@@ -63,6 +63,9 @@ func (j *Journal) finishPurge(h *machine.History) error {
 	if err := j.removeUnused(); err != nil {
 		return err
 	}
+	if err := j.checkAllLoaded(); err != nil {
+		return err
+	}
 	// Sync the directory to make the file deletions durable. A deleted file could otherwise
 	// reappear after a power failure, with values that were meant to be erased.
 	if err := j.fs.SyncDir(j.dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -70,6 +73,32 @@ func (j *Journal) finishPurge(h *machine.History) error {
 	}
 	j.progress.Purged = h.PurgeCount
 	return j.saveProgress()
+}
+
+// checkAllLoaded returns an error if the directory has a segment file that the journal does not
+// use, such as one that was unreadable at the start. A purge has not searched that file, and the
+// next start can load it. The caller must hold j.rewriting and j.mu.
+func (j *Journal) checkAllLoaded() error {
+	names, err := j.fs.ReadDir(j.dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	loaded := map[string]bool{}
+	for i := range j.series {
+		s := &j.series[i]
+		for _, seg := range s.segments {
+			loaded[seg.name] = true
+		}
+		if s.active != nil {
+			loaded[s.active.written.name] = true
+		}
+	}
+	for _, name := range names {
+		if _, _, _, isSegment := parseSegmentName(name); isSegment && !loaded[name] {
+			return errors.New("the file " + name + " is not loaded, and can contain purged values; make it readable and restart the member")
+		}
+	}
+	return nil
 }
 
 // purge rewrites the segment files to erase the values that users have asked to remove from the
