@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"net/http"
 	"net/url"
 	"os"
 	"strings"
@@ -67,12 +69,25 @@ func openBucket(path string, o Options) (*bucket, error) {
 	b.credentials = &credentialSource{file: o.CredentialsFile, region: region, transport: transport}
 	b.core, err = minio.NewCore(endpoint.Host, &minio.Options{
 		Creds: credentials.New(b.credentials), Secure: endpoint.Scheme == "https", Region: region, MaxRetries: attempts,
-		Transport: responseGuard{transport},
+		Transport: responseGuard{transport}, BucketLookup: addressForm(o.CredentialsFile),
 	})
 	if err == nil && configured != "" { // the client would replace a name of AWS with its dual-stack name, which a firewall may block
 		b.core.SetS3EnableDualstack(strings.Contains(endpoint.Host, ".dualstack."))
 	}
 	return b, err
+}
+
+// addressForm returns whether requests name the bucket in the host name or in the path. The
+// endpoint cannot tell, because the name of a server can begin with the name of a bucket.
+func addressForm(credentialsFile string) minio.BucketLookupType {
+	profile, _ := loadProfile(configFile(), cmp.Or(credentialsFile, sharedCredentialsFile())) // fromFile reports invalid files
+	switch profile["addressing_style"] {
+	case "virtual":
+		return minio.BucketLookupDNS
+	case "path":
+		return minio.BucketLookupPath
+	}
+	return minio.BucketLookupAuto
 }
 
 func parseEndpoint(text string) (*url.URL, error) {
@@ -121,14 +136,34 @@ func (b *bucket) List(ctx context.Context, dir, after string) (objects []Object,
 	if after != "" {
 		o.StartAfter = b.prefix + after
 	}
+	for {
+		part, err := b.listPages(ctx, o)
+		objects = append(objects, part...)
+		// The client repeats start-after beside the continuation token, which some servers refuse.
+		// A new listing that starts after the last name needs no token.
+		status := minio.ToErrorResponse(err).StatusCode
+		refused := status == http.StatusBadRequest || status == http.StatusNotImplemented
+		advanced := len(part) > 0 && b.prefix+part[len(part)-1].Name > o.StartAfter
+		switch {
+		case err == nil:
+			return objects, ctx.Err() // the iterator ends silently if ctx ends
+		case after == "" || !refused || !advanced:
+			return nil, b.explain(err)
+		}
+		o.StartAfter = b.prefix + part[len(part)-1].Name
+	}
+}
+
+// listPages returns the objects of all pages up to the first error.
+func (b *bucket) listPages(ctx context.Context, o minio.ListObjectsOptions) (objects []Object, err error) {
 	for info := range b.core.ListObjectsIter(ctx, b.name, o) {
 		if info.Err != nil {
-			return nil, b.explain(info.Err)
+			return objects, info.Err
 		}
 		noteProgress(ctx, 0)
 		objects = append(objects, Object{Name: strings.TrimPrefix(info.Key, b.prefix), Size: info.Size})
 	}
-	return objects, ctx.Err() // the iterator ends silently if ctx ends
+	return objects, nil
 }
 
 func (b *bucket) Delete(ctx context.Context, name string) error {
@@ -141,11 +176,19 @@ func (b *bucket) Delete(ctx context.Context, name string) error {
 
 func (b *bucket) Get(ctx context.Context, name string) (io.ReadCloser, error) {
 	body, info, _, err := b.core.GetObject(ctx, b.name, b.prefix+name, minio.GetObjectOptions{})
+	if minio.ToErrorResponse(err).Code == minio.NoSuchKey {
+		return nil, missingError{b.explain(err)}
+	}
 	if err != nil {
 		return nil, b.explain(err)
 	}
 	return &download{ctx: ctx, bucket: b, key: b.prefix + name, body: body, size: info.Size}, nil
 }
+
+// missingError is the response of a server that does not have an object.
+type missingError struct{ error }
+
+func (missingError) Is(target error) bool { return target == fs.ErrNotExist }
 
 // download reads an object, and continues at the same position after a broken connection.
 type download struct {

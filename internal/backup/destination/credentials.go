@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/url"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -123,18 +122,12 @@ func (c *credentialSource) find(cc *credentials.CredContext) (credentials.Value,
 // settings for credentials, even invalid ones. A profile with only a region does not count, because
 // that is common on a machine that uses an IAM role.
 func hasDefaultProfile() bool {
-	inHome := func(name string) string {
-		if home, err := os.UserHomeDir(); err == nil {
-			return filepath.Join(home, ".aws", name)
-		}
-		return ""
-	}
 	isCredential := func(name string) bool {
 		return strings.HasPrefix(name, "aws_") || strings.HasPrefix(name, "sso_") || name == "credential_process"
 	}
 	mayBeCredential := func(name string) bool { return name != "region" && name != "output" }
 	return hasDefaultSetting(inHome("credentials"), mayBeCredential) ||
-		hasDefaultSetting(cmp.Or(os.Getenv("AWS_CONFIG_FILE"), inHome("config")), isCredential)
+		hasDefaultSetting(configFile(), isCredential)
 }
 
 // hasDefaultSetting reports whether the default profile in an AWS configuration file has a setting
@@ -154,14 +147,30 @@ func hasDefaultSetting(path string, match func(name string) bool) bool {
 // it reads the default files of the AWS tools.
 func fromFile(name string, cc *credentials.CredContext) (credentials.Value, error) {
 	v, err := (&credentials.FileAWSCredentials{Filename: name}).RetrieveWithCredContext(cc)
+	if err == nil && v.AccessKeyID != "" && v.SecretAccessKey != "" {
+		return v, nil
+	}
+	files := []string{name}
+	if name == "" {
+		files = []string{configFile(), sharedCredentialsFile()}
+	}
+	profile, invalid := loadProfile(files...)
+	if invalid != nil {
+		return v, invalid
+	}
+	if cause := profile.explain(err); cause != nil {
+		return v, fmt.Errorf("no credentials for S3 from the AWS profile %q: %w", profileName(), cause)
+	}
 	if _, unreadable := errors.AsType[*fs.PathError](err); unreadable {
 		return v, fmt.Errorf("read the credentials for S3: %w", err)
 	}
-	if err != nil || v.AccessKeyID == "" || v.SecretAccessKey == "" { // the error of the parser contains lines of the file
-		return v, fmt.Errorf("%s must be a UTF-8 file with the section [%s] and the settings aws_access_key_id and aws_secret_access_key",
-			cmp.Or(name, os.Getenv("AWS_SHARED_CREDENTIALS_FILE"), "~/.aws/credentials"), cmp.Or(os.Getenv("AWS_PROFILE"), "default"))
-	}
-	return v, nil
+	return v, invalidFile(cmp.Or(name, os.Getenv("AWS_SHARED_CREDENTIALS_FILE"), "~/.aws/credentials"))
+}
+
+// invalidFile returns the error for a file that has no access keys or cannot be parsed.
+func invalidFile(path string) error {
+	return fmt.Errorf("%s must be a UTF-8 file with the section [%s] and the settings aws_access_key_id and aws_secret_access_key",
+		path, profileName())
 }
 
 func (c *credentialSource) fromRole(cc *credentials.CredContext) (credentials.Value, error) {
