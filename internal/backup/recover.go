@@ -164,7 +164,7 @@ func (r *recovery) run() (err error) {
 	// Choose the position of the log entry that removes the other members: the next index, and a
 	// higher term than this member has ever seen.
 	at := wal.Position{Index: choice.Last + 1, Term: max(lastTerm, r.log.State().Term, choice.Snapshot.Term) + 1}
-	if err := r.saveBranch(m); err != nil {
+	if err := r.saveBranch(m, wal.Position{Index: choice.Last, Term: max(lastTerm, choice.Snapshot.Term)}); err != nil {
 		return err
 	}
 	m.PauseBackups()
@@ -181,8 +181,10 @@ func (r *recovery) run() (err error) {
 
 // saveBranch records this disaster recovery in branches.json. If a removed member comes back, both
 // sides can then detect that their logs have diverged.
-func (r *recovery) saveBranch(m *machine.Machine) error {
-	next := memberfile.Recovery{ID: randomID(), Member: r.done.Member.ID}
+func (r *recovery) saveBranch(m *machine.Machine, last wal.Position) error {
+	next := memberfile.Recovery{
+		ID: randomID(), Member: r.done.Member.ID, LastTerm: last.Term, LastIndex: last.Index, UnixMilli: r.now.UnixMilli(),
+	}
 	for _, other := range m.Members() {
 		if uint64(other.ID) != next.Member {
 			next.Removed = append(next.Removed, uint64(other.ID))

@@ -77,6 +77,7 @@ type Node struct {
 
 	comparison *consistency.Checker
 	Backups    *backups.Host
+	logHold    backups.LogHold
 	Keys       *keyhost.Host
 	memory     *memlimit.Monitor
 	heap       memlimit.Heap

@@ -87,7 +87,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 		Machine: n.events.WrapMachine(n.id, n.timeline, n.machine, n.wal.LastIndex()), StateBytes: n.machine.MemoryBytes,
 		Options: replica.Options{
 			HeartbeatInterval: n.cfg.Heartbeat, ElectionTimeout: n.cfg.ElectionTimeout,
-			SnapshotBytes: n.cfg.SnapshotBytes, MaxCommandBytes: n.maxCommandBytes(),
+			SnapshotBytes: n.cfg.SnapshotBytes, MaxCommandBytes: n.maxCommandBytes(), LogHold: &n.logHold,
 			ReadLease: id.ReadLease, UncheckedRemovals: n.cfg.OperatorManaged,
 		},
 		Now: n.cfg.Hooks.Now, Wall: n.wallClock, Logger: n.log, LostIndex: id.LostIndex,

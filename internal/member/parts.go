@@ -153,10 +153,21 @@ func (n *Node) newRulesHost() *rules.Host {
 func (n *Node) newBackupHost() *backups.Host {
 	return &backups.Host{
 		ID: n.id, Dir: n.cfg.Dir, Machine: n.machine, Replica: n.replica, Log: n.wal, Snapshots: n.snapshots, Events: n.events,
-		Authorize: n.CheckRight, Path: n.path, Overview: n.Overview,
+		Authorize: n.CheckRight, Path: n.path, Overview: n.Overview, Hold: &n.logHold,
 		IsNewCopy:   n.isNewCopy,
+		Recoveries:  n.recoveries,
 		DiskReserve: func() int64 { return max(0, n.maxDiskUse()-n.diskUse()) },
 	}
+}
+
+// recoveries returns the recoveries of the cluster. A member that contacts no other history has
+// them only in its data directory.
+func (n *Node) recoveries() []memberfile.Recovery {
+	saved, err := memberfile.LoadBranches(n.cfg.Hooks.Files, n.cfg.Dir)
+	if known := n.histories.Recoveries(); len(known) > 0 || err != nil {
+		return known
+	}
+	return saved.Completed(uint64(n.id), func(id uint64) bool { return n.machine.Removed(kv.MemberID(id)) })
 }
 
 // journalHost returns the values and callbacks that the journal needs from n. It can be called

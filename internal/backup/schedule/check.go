@@ -56,9 +56,12 @@ func (t *term) list(ctx context.Context) error {
 	t.checks = checkState{last: time.Now(), sizes: map[string]int64{}}
 	base, verified := s.NewestVerified()
 	switch {
-	case diverges(t.member, s, now.Index):
+	case lacksChanges(t.member, s, now.Index):
 		reportNewer(ctx, t.member, t.Store, s, time.Now())
-		t.startBranch(branches)
+		t.startBranch(branches, t.otherHistory())
+		return nil
+	case precedesRecovery(t.member, s):
+		t.startBranch(branches, errors.New("the cluster was recovered, so its backups continue in a new branch"))
 		return nil
 	case !verified:
 		t.needed = now.Index
@@ -86,13 +89,23 @@ func (t *term) checkDue() bool {
 	// A check lists all backup files, which takes one storage request per page. Allow one upload
 	// interval per page, so that checks cause about as many requests as uploads.
 	period := t.UploadInterval * time.Duration(1+len(t.checks.sizes)/objectsPerPage)
-	if applied, _ := t.member.Indexes(); applied == t.uploaded.Last && !t.report.fails(uploading) {
+	if applied, _ := t.member.Indexes(); applied == t.uploaded.Last && !t.report.fails(uploading) && !t.report.fails(checking) {
 		period *= idleChecks
 	}
 	// A list of a directory reads all its names, and without a retention their number has no end.
 	// A single slow list, as in an outage, delays nothing.
 	period = max(period, min(listShare*slices.Min(t.checks.listTimes[:]), t.snapshotAge()))
 	return t.complete() && !t.full.running && time.Since(t.checks.last) >= period-t.UploadInterval/2
+}
+
+// runCheck calls check and reports its result. A failure does not prevent the next upload.
+func (t *term) runCheck(ctx context.Context) {
+	began := time.Now()
+	err := t.check(ctx)
+	if err != nil { // a listing that hangs must leave time for uploads
+		t.checks.last = time.Now().Add(time.Since(began))
+	}
+	t.result(ctx, checking, err)
 }
 
 // check lists the stored backups, to verify that the last uploaded state can still be restored. If
@@ -123,7 +136,7 @@ func (t *term) check(ctx context.Context) error {
 		reportNewer(ctx, t.member, t.Store, s, time.Now())
 	}
 	if diverged || copyStopped {
-		t.startBranch(branches)
+		t.startBranch(branches, t.otherHistory())
 		t.result(ctx, sharing, nil)
 		return nil
 	}
@@ -172,12 +185,18 @@ func (t *term) defect(s *series.Series) error {
 // startBranch makes the leader write all further backups under a new branch number (see
 // [series.Branches]), so that a restore never combines backups from two Raft logs that have
 // diverged.
-func (t *term) startBranch(branches series.Branches) {
+func (t *term) startBranch(branches series.Branches, cause error) {
 	t.branch = max(t.branch, branches.Latest().Branch) + 1
 	t.linked = false
 	t.uploaded = series.Object{}
-	t.requestFull(fmt.Errorf("%v has changes that this cluster lacks: the cluster runs with an old copy of its data, "+
-		"or such a copy has used the destination", t.Store))
+	t.unverified = nil
+	t.requestFull(cause)
+}
+
+// otherHistory returns the cause of a new branch if the destination has another history.
+func (t *term) otherHistory() error {
+	return fmt.Errorf("%v has changes that this cluster lacks: the cluster runs with an old copy of its data, "+
+		"or such a copy has used the destination", t.Store)
 }
 
 // requestFull schedules a full backup. Call it when the stored backups can no longer restore the
@@ -191,6 +210,7 @@ func (t *term) requestFull(cause error) {
 	c.lastFullRequest = time.Now()
 	t.verified = series.Object{}
 	t.full.failed = series.Object{}
+	t.full.sum = nil
 	t.full.next = time.Now().Add(c.pause)
 	t.needed, _ = t.member.Indexes()
 	t.report.incomplete(cause)

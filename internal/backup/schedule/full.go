@@ -21,8 +21,11 @@ type fullState struct {
 	// reuses its snapshot. Otherwise, each retry to a broken destination would create a new
 	// snapshot.
 	failed series.Object
-	pause  time.Duration
-	next   time.Time // no attempt starts earlier
+	// sum is the checksum of failed if only its download has failed, and otherwise nil. The next
+	// attempt then repeats only the download.
+	sum   []byte
+	pause time.Duration
+	next  time.Time // no attempt starts earlier
 }
 
 // fullDue reports whether a full backup should start now.
@@ -40,31 +43,34 @@ func (t *term) fullDue() bool {
 // snapshot is still recent enough, startFull reuses that snapshot.
 func (t *term) startFull(ctx context.Context) {
 	o := t.full.failed
-	// A further snapshot would let the member truncate the log entries that await their upload.
-	entriesWait := t.linked && t.report.fails(uploading)
-	outdated := time.Since(o.To).Abs() > t.snapshotAge() && !entriesWait
-	if o.Last < t.needed || outdated {
+	sum := t.full.sum
+	maxAge := t.snapshotAge()
+	if sum != nil { // failed downloads must not make full backups more frequent
+		maxAge = t.Interval
+	}
+	if o.Last < t.needed || time.Since(o.To).Abs() > maxAge {
 		o = series.Object{}
+		sum = nil
 	}
 	o.Branch = t.branch
 	logBytes := t.logBytes
 	t.full.running = true
 	t.group.Go(func() {
 		began := time.Now()
-		o, err := t.createFull(ctx, o)
+		o, sum, err := t.createFull(ctx, o, sum)
 		if ctx.Err() == nil {
 			t.member.BackupEnded(observe.Backup{Bytes: o.Size, Duration: time.Since(began), Err: err})
 		}
-		t.results <- func() { t.finishFull(ctx, o, logBytes, err) }
+		t.results <- func() { t.finishFull(ctx, o, sum, logBytes, err) }
 	})
 }
 
 // finishFull records the success or failure of the full backup o. logBytes is the value that
 // t.logBytes had when this backup started.
-func (t *term) finishFull(ctx context.Context, o series.Object, logBytes int64, err error) {
+func (t *term) finishFull(ctx context.Context, o series.Object, sum []byte, logBytes int64, err error) {
 	if err != nil {
 		pause := backoff.Next(t.full.pause, t.firstPause(), t.maxPause())
-		t.full = fullState{failed: o, pause: pause, next: time.Now().Add(pause)}
+		t.full = fullState{failed: o, sum: sum, pause: pause, next: time.Now().Add(pause)}
 	} else {
 		t.full = fullState{}
 		t.verified = o
@@ -85,12 +91,13 @@ func (t *term) finishFull(ctx context.Context, o series.Object, logBytes int64, 
 // createFull uploads a snapshot as a full backup. For the first attempt, set only o.Branch.
 //
 // After an error, pass the returned Object to retry with the same snapshot. It is zero if the
-// snapshot cannot be reused.
-func (t *term) createFull(ctx context.Context, o series.Object) (_ series.Object, err error) {
+// snapshot cannot be reused. Also pass the returned checksum, which is not nil if the backup is
+// stored and only has to be read back.
+func (t *term) createFull(ctx context.Context, o series.Object, sum []byte) (_ series.Object, _ []byte, err error) {
 	if !o.Full {
 		o, err = t.takeSnapshot(ctx, o.Branch)
 		if err != nil {
-			return series.Object{}, fmt.Errorf("take a snapshot: %w", err)
+			return series.Object{}, nil, fmt.Errorf("take a snapshot: %w", err)
 		}
 	}
 	started := o
@@ -101,24 +108,31 @@ func (t *term) createFull(ctx context.Context, o series.Object) (_ series.Object
 			t.nextUpload = time.Time{}
 		}
 	}
-	var sum []byte
-	o.Size, sum, err = t.put(ctx, o.Name(), func(w io.Writer) error { return t.member.SendTo(o.Last, w) })
+	if sum == nil {
+		o.Size, sum, err = t.put(ctx, o.Name(), func(w io.Writer) error { return t.member.SendTo(o.Last, w) })
+	}
 	if _, damaged := errors.AsType[*snapshot.CorruptError](err); damaged || errors.Is(err, snapshot.ErrNotFound) {
-		return series.Object{}, err
+		return series.Object{}, nil, err
 	}
 	if err != nil {
-		return o, err
+		return o, nil, err
 	}
-	// The checksum file marks the backup as verified, so it is written only after put has read the
-	// backup back.
+	err = t.verify(ctx, o.Name(), sum)
+	if isLost(err) {
+		return o, nil, err
+	}
+	if err != nil {
+		return o, sum, err
+	}
+	// The checksum file marks the backup as verified, so it is written last.
 	err = t.Store.Put(ctx, o.Name()+series.ChecksumSuffix, func(w io.Writer) error {
 		_, err := fmt.Fprintf(w, "%x  %s\n", sum, path.Base(o.Name())) // the format of sha256sum
 		return err
 	})
 	if err != nil { // the file can exist anyway, and a verified backup must not be written again
-		return series.Object{}, fmt.Errorf("store the checksum of %s: %w", o.Name(), err)
+		return series.Object{}, nil, fmt.Errorf("store the checksum of %s: %w", o.Name(), err)
 	}
-	return o, nil
+	return o, nil, nil
 }
 
 func (t *term) takeSnapshot(ctx context.Context, branch int) (o series.Object, err error) {

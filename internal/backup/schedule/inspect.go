@@ -88,7 +88,7 @@ func (t *term) startInspection(ctx context.Context) {
 }
 
 func (t *term) compareChecksum(ctx context.Context, o series.Object) error {
-	_, sum, err := t.readBack(ctx, o.Name())
+	sum, err := t.readBack(ctx, o.Name())
 	if err != nil {
 		return err
 	}

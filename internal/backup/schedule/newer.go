@@ -44,27 +44,62 @@ func diverges(member Member, s *series.Series, committed uint64) bool {
 	})
 }
 
-// previousBranch returns the branch before s. It is empty if there is none or if it cannot be
-// listed, because an old branch must not prevent new backups.
-func previousBranch(ctx context.Context, store destination.Store, s *series.Series) *series.Series {
-	if s.Branch == 0 {
-		return &series.Series{}
+// precedesRecovery reports whether s began before the last recovery of the cluster.
+func precedesRecovery(member Member, s *series.Series) bool {
+	r := member.LastRecovery()
+	objects := slices.Concat(s.Fulls, s.Logs)
+	if r.LastIndex == 0 || len(objects) == 0 {
+		return false
 	}
-	branches, _ := series.ListRecent(ctx, store, s.Cluster, s.Branch-1)
-	return branches.Get(s.Branch - 1)
+	if slices.ContainsFunc(objects, func(o series.Object) bool { return o.Term <= r.LastTerm || o.Last <= r.LastIndex }) {
+		return true
+	}
+	// The old cluster can have stored all of s while the survivor was away. A clock can be wrong,
+	// so the time decides only if the log does not prove that s is the cluster's own.
+	newest := s.Newest()
+	isOwn := newest.Sum != 0 && newest.Sum == entrySum(member, newest.Last)
+	return !isOwn && s.Start().Before(time.UnixMilli(r.UnixMilli))
+}
+
+// exceedsSurvivor reports whether s has entries that the member of the last recovery lacked.
+// Backups contain only committed entries, so a longer log of an earlier term lacks some of them.
+func exceedsSurvivor(member Member, s *series.Series) bool {
+	r := member.LastRecovery()
+	objects := slices.Concat(s.Fulls, s.Logs)
+	return slices.ContainsFunc(objects, func(o series.Object) bool { return o.Term > r.LastTerm || o.Last > r.LastIndex })
+}
+
+// lacksChanges is like diverges, but needs no log entries for backups from before a recovery.
+func lacksChanges(member Member, s *series.Series, committed uint64) bool {
+	if precedesRecovery(member, s) {
+		return exceedsSurvivor(member, s)
+	}
+	return diverges(member, s, committed)
+}
+
+// previousBranch returns the branch before s. It is empty if there is none, and after an error.
+func previousBranch(ctx context.Context, store destination.Store, s *series.Series) (*series.Series, error) {
+	if s.Branch == 0 {
+		return &series.Series{}, nil
+	}
+	branches, err := series.ListRecent(ctx, store, s.Cluster, s.Branch-1)
+	return branches.Get(s.Branch - 1), err
 }
 
 // isCopy reports whether s began while the cluster still wrote the previous branch. As in
 // [series.Branches.At], a branch that has outlived the other one is no longer in doubt.
-func isCopy(ctx context.Context, store destination.Store, s *series.Series) bool {
-	previous := previousBranch(ctx, store, s)
-	return s.Overlaps(previous) && s.Newest().To.Sub(previous.Newest().To) < series.MaxSilence
+func isCopy(ctx context.Context, store destination.Store, s *series.Series) (bool, error) {
+	previous, err := previousBranch(ctx, store, s)
+	if err != nil {
+		return false, err
+	}
+	return s.Overlaps(previous) && s.Newest().To.Sub(previous.Newest().To) < series.MaxSilence, nil
 }
 
 // reportNewer shows in the status that the cluster lacks the last changes of s, unless they are
 // those of a copy.
 func reportNewer(ctx context.Context, member Member, store destination.Store, s *series.Series, detected time.Time) {
-	if !isCopy(ctx, store, s) {
+	if copied, err := isCopy(ctx, store, s); err != nil || !copied {
 		member.SetNewer(kv.NewerBackups{Destination: store.String(), Branch: s.ID(), Until: s.Newest().To}, detected.Add(reportPeriod))
 	}
 }
@@ -74,8 +109,12 @@ func (t *term) recallNewer(ctx context.Context, current *series.Series) {
 	if current.Empty() || time.Since(current.Start()) > reportPeriod {
 		return
 	}
-	previous := previousBranch(ctx, t.Store, current)
-	if !previous.Empty() && time.Since(previous.Newest().To) < recallLimit {
+	previous, err := previousBranch(ctx, t.Store, current)
+	if err != nil || previous.Empty() { // an old branch must not prevent new backups
+		return
+	}
+	nothingLost := precedesRecovery(t.member, previous) && !exceedsSurvivor(t.member, previous)
+	if !nothingLost && time.Since(previous.Newest().To) < recallLimit {
 		reportNewer(ctx, t.member, t.Store, previous, current.Start())
 	}
 }
@@ -89,7 +128,7 @@ func (r *Runner) compareWithBackups(ctx context.Context, store destination.Store
 		return
 	}
 	committed, _, err := r.Host.StateHash(ctx)
-	if err == nil && diverges(r.Host, branches.Latest(), committed) {
+	if err == nil && lacksChanges(r.Host, branches.Latest(), committed) {
 		reportNewer(ctx, r.Host, store, branches.Latest(), time.Now())
 	}
 }
@@ -107,13 +146,16 @@ func LastRestorable(ctx context.Context, s kv.StoredBackupSchedule, o destinatio
 	if err != nil {
 		return series.Object{}, err
 	}
-	base, verified := branches.Latest().NewestVerified()
-	if !verified {
+	if _, verified := branches.Latest().NewestVerified(); !verified {
 		return series.Object{}, fmt.Errorf("this machine finds no verified backup of cluster %v there", cluster)
 	}
-	if isCopy(ctx, cfg.Store, branches.Latest()) {
+	copied, err := isCopy(ctx, cfg.Store, branches.Latest())
+	if err != nil {
+		return series.Object{}, err
+	}
+	if copied {
 		return series.Object{}, series.ErrConcurrent
 	}
-	end, _ := branches.Latest().End(base)
-	return end, nil
+	periods, _ := branches.Latest().Periods() // a restore also uses unverified backups
+	return periods[len(periods)-1].End(), nil
 }

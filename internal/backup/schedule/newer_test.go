@@ -73,8 +73,8 @@ func TestBranchThatOutlivesTheOtherIsNoCopy(t *testing.T) {
 			start, end := first.Fulls[0], first.Fulls[0]
 			start.To, end.To = start.To.Add(-time.Second), first.Newest().To.Add(lasted)
 			second := &series.Series{Cluster: first.Cluster, Branch: 1, Fulls: []series.Object{start, end}}
-			if got := isCopy(t.Context(), store, second); got != want {
-				t.Errorf("%v after the end of the first branch: got %v, want %v", lasted, got, want)
+			if got, err := isCopy(t.Context(), store, second); got != want || err != nil {
+				t.Errorf("%v after the end of the first branch: got %v and the error %v, want %v", lasted, got, err, want)
 			}
 		}
 	})

@@ -21,6 +21,8 @@ const (
 	restoring // fails until a full backup has repaired the destination
 	inspecting
 	encrypting // fails while the recipients are unknown
+	checking   // the periodic listing of the stored backups
+	verifying  // fails while an upload of log entries cannot be read back
 	tasks
 )
 
@@ -54,7 +56,7 @@ func (r *report) fails(t task) bool { return r.failures[t] != "" }
 // result records the result of an attempt.
 func (r *report) result(t task, err error) {
 	defer r.publish()
-	name := [tasks]string{"upload", "full backup", "exclusive use", "restore", "inspection", "encryption"}[t]
+	name := [tasks]string{"upload", "full backup", "exclusive use", "restore", "inspection", "encryption", "check", "verification"}[t]
 	if err == nil {
 		if r.fails(t) {
 			r.log.Info("scheduled backups work again", "task", name)

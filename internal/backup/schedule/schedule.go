@@ -2,8 +2,8 @@
 // uploads the log entries between them, and deletes expired backups.
 //
 // Slow backup storage cannot delay the member. This package only reads existing snapshots and log
-// files, and never delays their deletion. If a log entry is deleted before its upload, the leader
-// makes a new full backup.
+// files. The leader keeps a limited amount of log entries that await their upload. If one is
+// deleted before its upload, the leader makes a new full backup.
 package schedule
 
 import (
@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup/archive"
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/series"
+	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/wal"
 	"github.com/concord-kv/concord/internal/sys/wakeup"
@@ -50,6 +51,11 @@ type Member interface {
 	Entries(lo, hi uint64, maxBytes int64) ([]wal.Entry, error)
 	// Term returns the term of a log entry; see [wal.Log.Term].
 	Term(index uint64) (uint64, error)
+	// KeepLogFrom asks the member to keep the log entries from index on, unless they are too large
+	// or the disk is full. 0 ends the request.
+	KeepLogFrom(index uint64)
+	// LastRecovery returns the last recovery of the cluster. It is zero if there was none.
+	LastRecovery() memberfile.Recovery
 	// SetNewer makes the member report backups with changes that the cluster lacks, until end.
 	SetNewer(b kv.NewerBackups, end time.Time)
 	// BackupEnded reports a full backup to the observers of the member.
@@ -217,6 +223,8 @@ func (s *scheduler) lead(ctx context.Context, cluster kv.ClusterID, number uint6
 	t := &term{scheduler: s, cluster: cluster, number: number, results: make(chan func(), maxResults)}
 	t.publish()
 	defer s.report.endTerm()
+	t.keepLog()
+	defer s.member.KeepLogFrom(0)
 	if !t.borrowRecipients(ctx) {
 		return
 	}

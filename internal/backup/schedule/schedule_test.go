@@ -136,8 +136,14 @@ func TestUnknownTimes(t *testing.T) {
 
 // TestHangingDestination checks that the member writes and removes its log although an upload
 // waits.
+// forgetfulMember keeps no entries for their upload, like a member whose disk is full.
+type forgetfulMember struct{ Member }
+
+func (forgetfulMember) KeepLogFrom(uint64) {}
+
 func TestHangingDestination(t *testing.T) {
 	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		f.wrap = func(m Member) Member { return forgetfulMember{m} }
 		f.run(0)
 		f.await()
 		first := f.put("a", "1")

@@ -47,6 +47,7 @@ type term struct {
 	logBytes   int64         // size of the uploads since the start of the last full backup
 	needed     uint64        // a full backup at this index or later is necessary to close a gap
 	nextUpload time.Time
+	unverified []unverifiedUpload // oldest first
 	full       fullState
 	checks     checkState
 	inspection inspectionState
@@ -106,6 +107,7 @@ func (t *term) interrupted(ctx context.Context, err error) bool {
 // step starts the work that is due.
 func (t *term) step(ctx context.Context) {
 	t.receive()
+	defer t.keepLog()
 	fullWasDue := t.listed && t.fullDue()
 	// Upload log entries early if the Raft log may soon discard them.
 	_, snapshot := t.member.Indexes()
@@ -123,8 +125,23 @@ func (t *term) step(ctx context.Context) {
 	if t.listed && mayStartFull && t.fullDue() {
 		t.startFull(ctx)
 	}
-	if t.listed && !t.inspection.running && !time.Now().Before(t.inspection.next) {
+	// After a failed check, it is unknown whether the stored backups are complete and this
+	// cluster's own, so none may be deleted.
+	checked := t.listed && !t.report.fails(checking)
+	if checked && !t.inspection.running && !time.Now().Before(t.inspection.next) {
 		t.startInspection(ctx)
+	}
+}
+
+// keepLog tells the member which log entries the next upload needs.
+func (t *term) keepLog() {
+	switch {
+	case !t.listed: // the backups can end at any entry
+		t.member.KeepLogFrom(1)
+	case t.linked:
+		t.member.KeepLogFrom(t.uploaded.Last + 1)
+	default:
+		t.member.KeepLogFrom(0)
 	}
 }
 
@@ -137,9 +154,10 @@ func (t *term) upload(ctx context.Context) {
 	if !t.listed {
 		err = t.list(ctx)
 	} else if t.checkDue() {
-		err = t.check(ctx)
+		t.runCheck(ctx)
 	}
 	if err == nil && t.linked {
+		t.verifyUploads(ctx)
 		err = t.uploadLog(ctx)
 	}
 	if errors.Is(err, wal.ErrCompacted) {
@@ -196,12 +214,21 @@ func (t *term) uploadLog(ctx context.Context) error {
 		entries, readErr = t.member.Entries(lo, hi, readBytes)
 		return entries, readErr
 	}
-	o.Size, _, err = t.put(ctx, o.Name(), func(w io.Writer) error { return series.WriteLog(w, o, marks, read) })
+	var sum []byte
+	o.Size, sum, err = t.put(ctx, o.Name(), func(w io.Writer) error { return series.WriteLog(w, o, marks, read) })
 	if readErr != nil {
 		return fmt.Errorf("read the log: %w", readErr)
 	}
 	if err != nil {
 		return err
+	}
+	err = t.verify(ctx, o.Name(), sum)
+	if isLost(err) {
+		return err
+	}
+	if err != nil { // another upload would only store the same entries again
+		t.verifyLater(unverifiedUpload{name: o.Name(), last: o.Last, sum: sum})
+		t.result(ctx, verifying, err)
 	}
 	t.uploaded = o
 	t.checks.sizes[o.Name()] = o.Size

@@ -117,6 +117,9 @@ func (s *Series) Periods() (periods []Period, afterGap []Object) {
 	return periods, afterGap
 }
 
+// End returns the object with the newest state of p.
+func (p *Period) End() Object { return p.end }
+
 func (p *Period) add(o Object) {
 	p.Size += o.Size
 	if o.Keys != 0 {

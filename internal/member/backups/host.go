@@ -16,6 +16,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/wal"
 	"github.com/concord-kv/concord/kv"
@@ -33,6 +34,7 @@ type Host struct {
 	Log       *wal.Log
 	Snapshots *snapshot.Store
 	Events    *events.Events
+	Hold      *LogHold
 
 	Authorize func(context.Context, kv.Right) error
 	Overview  func(context.Context) (kv.Overview, error)
@@ -41,10 +43,30 @@ type Host struct {
 	IsNewCopy func() bool
 	// DiskReserve returns the number of bytes by which the data directory can still grow.
 	DiskReserve func() int64
+	// Recoveries returns the recoveries that the cluster has gone through, oldest first.
+	Recoveries func() []memberfile.Recovery
 
 	stats     atomic.Pointer[kv.BackupStats]
 	newer     atomic.Pointer[newerReport]
 	scheduler atomic.Pointer[Scheduler]
+}
+
+// LogHold tells the replica which log entries await their upload.
+type LogHold struct{ index atomic.Uint64 }
+
+// NeededIndex returns the index of the first entry that awaits its upload, or 0.
+func (l *LogHold) NeededIndex() uint64 { return l.index.Load() }
+
+// KeepLogFrom asks the member to keep the log entries from index on. 0 ends the request.
+func (h *Host) KeepLogFrom(index uint64) { h.Hold.index.Store(index) }
+
+// LastRecovery returns the last recovery of the cluster. It is zero if there was none.
+func (h *Host) LastRecovery() memberfile.Recovery {
+	all := h.Recoveries()
+	if len(all) == 0 {
+		return memberfile.Recovery{}
+	}
+	return all[len(all)-1]
 }
 
 // Handle lets internal packages get the [Host] of a public type, without adding an exported method

@@ -62,6 +62,15 @@ type Options struct {
 	// CatchUpBytes is the maximum size of the log entries that are retained only for slow
 	// followers. The default is 2*max(SnapshotBytes, size of the last snapshot) + SnapshotBytes.
 	CatchUpBytes int64
+	// LogHold, if not nil, names entries that are retained like those for a slow follower.
+	LogHold LogHold
+}
+
+// LogHold keeps entries for a reader of the log other than raft, such as the scheduled backups.
+type LogHold interface {
+	// NeededIndex returns the index of the first entry that the reader still needs, or 0 if it
+	// needs none. It must not wait.
+	NeededIndex() uint64
 }
 
 func (o Options) WithDefaults() (Options, error) {

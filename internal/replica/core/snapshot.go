@@ -106,8 +106,13 @@ func (c *Core) catchUpBytes() int64 {
 }
 
 // neededEntries returns, for each follower, the index of the first log entry that it still needs.
-// It includes only followers that respond or are receiving a snapshot.
+// It includes only followers that respond or are receiving a snapshot, and adds [Options.LogHold].
 func (c *Core) neededEntries() (indexes []uint64) {
+	if reader := c.options.LogHold; reader != nil {
+		if index := reader.NeededIndex(); index != 0 {
+			indexes = append(indexes, max(index, c.storage.first))
+		}
+	}
 	for _, s := range c.snapshots.sending {
 		indexes = append(indexes, s.index+1)
 	}
@@ -133,7 +138,7 @@ func (c *Core) truncateLog() {
 	damaged := c.detector.ExternalFault() == detector.FaultDamaged
 	lacksSpace := c.detector.ExternalFault() == detector.FaultFull || c.snapshots.failed
 	if !damaged && !lacksSpace {
-		// Keep the entries that a lagging member still needs, unless it is too far behind.
+		// Keep the entries that a lagging reader still needs, unless it is too far behind.
 		for _, i := range c.neededEntries() {
 			if i >= c.storage.first && c.storage.bytesFrom(i) <= c.catchUpBytes() {
 				first = min(first, i)

@@ -56,6 +56,11 @@ type Recovery struct {
 	// removed from the cluster.
 	Removed []uint64 `json:"removed"`
 	Addrs   []string `json:"addrs"`
+	// LastTerm and LastIndex are the end of the recovered member's log before the recovery, and
+	// UnixMilli is the time of the recovery. They are 0 if the recovery has not recorded them.
+	LastTerm  uint64 `json:"last_term,string,omitempty"`
+	LastIndex uint64 `json:"last_index,string,omitempty"`
+	UnixMilli int64  `json:"unix_milli,string,omitempty"`
 }
 
 // Lineage returns all IDs that a cluster has had: first its current ID, and then the old IDs that
