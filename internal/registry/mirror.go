@@ -3,6 +3,7 @@ package registry
 import (
 	"encoding/json"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -188,9 +189,12 @@ func (m *mirror) setCheckKey(kind servicekey.Kind, ref servicekey.Ref, key strin
 	mark(m.forSupervisor, ref)
 }
 
+// setChecker ignores the key of another cluster's member, which a client can have copied. That
+// member would never vote, and so prevent a majority.
 func (m *mirror) setChecker(id string, k kv.KeyValue) {
+	isMember := slices.ContainsFunc(m.member.LocalMembers(), func(member kv.Member) bool { return member.ID.String() == id })
 	var host target.Host
-	if k.ModRevision == 0 || json.Unmarshal(k.Value, &host) != nil {
+	if k.ModRevision == 0 || !isMember || json.Unmarshal(k.Value, &host) != nil {
 		delete(m.checkers, id)
 	} else {
 		m.checkers[id] = host

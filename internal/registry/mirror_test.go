@@ -31,6 +31,8 @@ func (h *history) IsExpiry(rev kv.Revision) bool { return rev == h.expiry }
 
 func (h *history) Status() kv.Status { return kv.Status{} }
 
+func (h *history) LocalMembers() []kv.Member { return []kv.Member{{ID: 1}, {ID: 2}} }
+
 func (h *history) RevisionAt(kv.Time) kv.Revision { return h.old }
 
 // set writes a key at the next revision. An empty value deletes the key.
@@ -109,6 +111,15 @@ func TestMemberWithoutChecks(t *testing.T) {
 	h.set([]byte(servicekey.Checkers+"2"), `{"ports":[8600],"no_checks":true}`)
 	if got := h.mirror.assigned(servicekey.Ref{}); !slices.Equal(got, []string{"1"}) || len(h.mirror.checkers["2"].Ports) != 1 {
 		t.Errorf("got the assigned members %v and the ports %v, want only member 1 and one port", got, h.mirror.checkers["2"].Ports)
+	}
+}
+
+func TestCheckerOfAnotherClusterIsIgnored(t *testing.T) {
+	h := newHistory()
+	h.set([]byte(servicekey.Checkers+"1"), `{}`)
+	h.set([]byte(servicekey.Checkers+"9"), `{}`)
+	if got := h.mirror.assigned(servicekey.Ref{}); !slices.Equal(got, []string{"1"}) {
+		t.Errorf("got the assigned members %v, want only member 1", got)
 	}
 }
 

@@ -42,9 +42,16 @@ func (s *clusterServer) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (
 	return &pb.MemberAddResponse{Header: s.memberHeader(), Member: s.fromMember(&m), Members: all}, nil
 }
 
+// MemberRemove reads the member list before the removal. Afterwards, this member may have left the
+// cluster, or the cluster may have no leader.
 func (s *clusterServer) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
-	if _, err := s.member(ctx, kv.MemberID(r.ID)); err != nil {
-		return nil, err // also if another membership change is in progress
+	all, err := s.members(ctx)
+	if err != nil {
+		return nil, err
+	}
+	at := slices.IndexFunc(all, func(m *pb.Member) bool { return m.ID == r.ID })
+	if at < 0 {
+		return nil, rpctypes.ErrGRPCMemberNotFound // also if another membership change is in progress
 	}
 	if err := s.checkRemove(ctx, r.ID); err != nil {
 		return nil, err
@@ -52,11 +59,7 @@ func (s *clusterServer) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequ
 	if err := s.cluster.RemoveMember(ctx, kv.MemberID(r.ID)); err != nil {
 		return nil, toStatus(err)
 	}
-	all, err := s.members(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return &pb.MemberRemoveResponse{Header: s.memberHeader(), Members: all}, nil
+	return &pb.MemberRemoveResponse{Header: s.memberHeader(), Members: slices.Delete(all, at, at+1)}, nil
 }
 
 // MemberUpdate replaces the peer URLs of a member.

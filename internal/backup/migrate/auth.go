@@ -8,7 +8,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// AuthStore provides users and roles.
+// AuthSource provides users and roles, as described by [kv.UserStore] and [kv.RoleStore].
+type AuthSource interface {
+	Users(ctx context.Context) ([]string, kv.Header, error)
+	User(ctx context.Context, name string) (kv.User, kv.Header, error)
+	AuthRoles(ctx context.Context) ([]string, kv.Header, error)
+	AuthRole(ctx context.Context, name string) (kv.AuthRole, kv.Header, error)
+}
+
+// AuthStore receives users and roles.
 type AuthStore interface {
 	kv.UserStore
 	kv.RoleStore
@@ -18,14 +26,16 @@ type AuthStore interface {
 type AuthSummary struct {
 	// Roles and Users count those of the source. Permissions counts those that were written.
 	Roles, Permissions, Users int64
-	// NewUsers lists the users that CopyAuth created. Their passwords are random and unknown,
-	// because etcd does not return passwords.
+	// NewUsers lists the users that CopyAuth created.
 	NewUsers []string
+	// Disabled lists those of them whose passwords are disabled until someone sets them. The others
+	// log in only with certificates.
+	Disabled []string
 }
 
 // CopyAuth gives the target the users, roles, grants and permissions of the source. It keeps those
 // that only the target has, and does not enable authentication.
-func CopyAuth(ctx context.Context, from, to AuthStore) (sum AuthSummary, err error) {
+func CopyAuth(ctx context.Context, from AuthSource, to AuthStore) (sum AuthSummary, err error) {
 	source, target, err := readBoth(ctx, from, to)
 	if err != nil {
 		return sum, err
@@ -41,7 +51,7 @@ func CopyAuth(ctx context.Context, from, to AuthStore) (sum AuthSummary, err err
 				return sum, fmt.Errorf("replace the %v: %w", e, err)
 			}
 		}
-		if err := addEntry(ctx, to, e, source[e], &sum); err != nil {
+		if err := addEntry(ctx, from, to, e, source[e], &sum); err != nil {
 			return sum, fmt.Errorf("add the %v: %w", e, err)
 		}
 	}
@@ -50,7 +60,7 @@ func CopyAuth(ctx context.Context, from, to AuthStore) (sum AuthSummary, err err
 	return sum, nil
 }
 
-func addEntry(ctx context.Context, to AuthStore, e authEntry, access kv.Access, sum *AuthSummary) (err error) {
+func addEntry(ctx context.Context, from AuthSource, to AuthStore, e authEntry, access kv.Access, sum *AuthSummary) (err error) {
 	switch e.kind {
 	case roleEntry:
 		_, err = to.AddRole(ctx, e.role)
@@ -58,16 +68,35 @@ func addEntry(ctx context.Context, to AuthStore, e authEntry, access kv.Access, 
 		_, err = to.GrantPermission(ctx, e.role, kv.Permission{Access: access, Key: []byte(e.key), End: []byte(e.end)})
 		sum.Permissions++
 	case userEntry:
-		_, err = to.AddUser(ctx, kv.NewUser{Name: e.user, Password: rand.Text()})
-		sum.NewUsers = append(sum.NewUsers, e.user)
+		err = addUser(ctx, from, to, e.user, sum)
 	case grantEntry:
 		_, err = to.GrantRole(ctx, e.user, e.role)
 	}
 	return err
 }
 
+// addUser creates a user without a usable password. An unknown password would count as a credential
+// in the guard of the last root credential.
+func addUser(ctx context.Context, from AuthSource, to AuthStore, name string, sum *AuthSummary) error {
+	user, _, err := from.User(ctx, name)
+	if err != nil {
+		return err
+	}
+	// AddUser would accept an empty password as a valid one.
+	if _, err := to.AddUser(ctx, kv.NewUser{Name: name, Password: rand.Text(), NoPassword: user.NoPassword}); err != nil {
+		return err
+	}
+	sum.NewUsers = append(sum.NewUsers, name)
+	if user.NoPassword {
+		return nil
+	}
+	sum.Disabled = append(sum.Disabled, name)
+	_, err = to.SetPassword(ctx, name, "")
+	return err
+}
+
 // CompareAuth names the users, roles, grants and permissions in which two stores differ.
-func CompareAuth(ctx context.Context, from, to AuthStore) (differences []string, err error) {
+func CompareAuth(ctx context.Context, from, to AuthSource) (differences []string, err error) {
 	source, target, err := readBoth(ctx, from, to)
 	if err != nil {
 		return nil, err
@@ -86,7 +115,7 @@ func CompareAuth(ctx context.Context, from, to AuthStore) (differences []string,
 	return differences, nil
 }
 
-func readBoth(ctx context.Context, from, to AuthStore) (source, target authEntries, err error) {
+func readBoth(ctx context.Context, from, to AuthSource) (source, target authEntries, err error) {
 	if source, err = readAuth(ctx, from); err != nil {
 		return nil, nil, fmt.Errorf("read the source: %w", err)
 	}

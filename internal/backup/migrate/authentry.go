@@ -91,7 +91,7 @@ func (s authEntries) without(other authEntries) []authEntry {
 	})
 }
 
-func readAuth(ctx context.Context, store AuthStore) (authEntries, error) {
+func readAuth(ctx context.Context, store AuthSource) (authEntries, error) {
 	entries := authEntries{}
 	users, _, err := store.Users(ctx)
 	if err != nil {

@@ -126,7 +126,7 @@ func (c *Copier) compareKey(ctx context.Context, found *comparison, s, t *kv.Key
 		return nil
 	}
 	found.wentBack = found.wentBack || wentBack(s, t)
-	if lease != 0 {
+	if lease != 0 && !isCheck(s.Key) { // a check follows its instance
 		source := kv.KeyValue{Key: bytes.Clone(s.Key), CreateRevision: s.CreateRevision}
 		found.leased = append(found.leased, leasedKey{source: source, created: t.CreateRevision})
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/pager"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -62,10 +63,12 @@ type Copier struct {
 	sum        Summary
 
 	sourceClock, targetClock clock
-	expiries                 map[string]time.Time // of the pending puts that need a TTL
-	leased                   []leasedKey          // waiting for writeLeased
-	fromSource               keySet               // the target keys that came from a running source
-	revisions                *revisions           // nil without RaiseRevision
+	expiries                 map[string]time.Time    // of the pending puts that need a TTL
+	leased                   []leasedKey             // waiting for writeLeased
+	dependent                []dependentKey          // waiting for writeDependent
+	writtenInstances         map[servicekey.Ref]bool // their health checks must be written again
+	fromSource               keySet                  // the target keys that came from a running source
+	revisions                *revisions              // nil without RaiseRevision
 }
 
 // New returns a Copier for the plan. Run starts the copy.
@@ -79,6 +82,7 @@ func New(p Plan) *Copier {
 		c.end = []byte{0}
 	}
 	c.expiries = map[string]time.Time{}
+	c.writtenInstances = map[servicekey.Ref]bool{}
 	c.targetClock.store = p.To
 	if source, running := p.From.(*storeSource); running {
 		c.sourceClock.store = source.Store
@@ -160,11 +164,11 @@ func (c *Copier) merge(ctx context.Context, pass mergePass) error {
 	if err != nil {
 		return err
 	}
-	return c.writeLeased(ctx)
+	return c.writePostponed(ctx)
 }
 
 // copyKey writes a source key to the target store, unless t, the target's version of the key or
-// nil, is a correct copy. It leaves a key with a lease to writeLeased. It returns errLeaseEnded if
+// nil, is a correct copy. It leaves some keys to writePostponed. It returns errLeaseEnded if
 // the source has deleted the key with its lease.
 func (c *Copier) copyKey(ctx context.Context, s, t *kv.KeyValue) error {
 	lease, err := c.leases.ensure(ctx, s.Lease)
@@ -187,9 +191,10 @@ func (c *Copier) copyKey(ctx context.Context, s, t *kv.KeyValue) error {
 		current = current && !wentBack(s, t)
 	}
 	switch {
+	case dependsOnOthers(s, t):
+		c.dependent = append(c.dependent, dependentKey{source: detach(s), lease: lease, current: current})
 	case lease != 0:
-		k := leasedKey{source: *s, exists: t != nil, current: current}
-		k.source.Key, k.source.Value = bytes.Clone(s.Key), bytes.Clone(s.Value) // releases the page
+		k := leasedKey{source: detach(s), exists: t != nil, current: current}
 		if usable {
 			k.created = t.CreateRevision
 		}
@@ -202,10 +207,21 @@ func (c *Copier) copyKey(ctx context.Context, s, t *kv.KeyValue) error {
 	return nil
 }
 
+// detach returns a copy of k that does not keep its page in memory.
+func detach(k *kv.KeyValue) kv.KeyValue {
+	detached := *k
+	detached.Key = bytes.Clone(k.Key)
+	detached.Value = bytes.Clone(k.Value)
+	return detached
+}
+
 func (c *Copier) write(ctx context.Context, s *kv.KeyValue, lease kv.LeaseID) error {
 	op, err := c.putOf(ctx, s, lease)
 	if err != nil {
 		return err
+	}
+	if kind, ref := serviceKind(s.Key); kind == servicekey.Instance {
+		c.writtenInstances[ref] = true
 	}
 	c.sum.Written++
 	return c.add(ctx, op)

@@ -51,7 +51,7 @@ func (c *Copier) applyBatch(ctx context.Context, batch *kv.WatchBatch) error {
 	ops := make([]kv.Op, 0, len(last))
 	for i := range batch.Events {
 		ev := &batch.Events[i]
-		if last[string(ev.KV.Key)] != i {
+		if last[string(ev.KV.Key)] != i || isWorkingState(ev.KV.Key) {
 			continue
 		}
 		op := kv.Op{Kind: kv.OpDelete, Key: ev.KV.Key}
@@ -121,7 +121,7 @@ func (c *Copier) copyBacklog(ctx context.Context) error {
 	if err := c.walk(ctx, func(s, t *kv.KeyValue) error { return c.catchUpKey(ctx, s, t) }); err != nil {
 		return err
 	}
-	if err := c.writeLeased(ctx); err != nil {
+	if err := c.writePostponed(ctx); err != nil {
 		return err
 	}
 	return c.leases.revokeEnded(ctx)

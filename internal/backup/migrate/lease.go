@@ -112,6 +112,11 @@ func (l *leases) load(ctx context.Context) error {
 	if !l.all {
 		return nil
 	}
+	ofMembers, err := memberLeases(ctx, l.from)
+	if err != nil {
+		return fmt.Errorf("read the source: %w", err)
+	}
+	ids = slices.DeleteFunc(ids, func(id kv.LeaseID) bool { return ofMembers[id] })
 	return forEachLease(ctx, ids, func(ctx context.Context, id kv.LeaseID) error {
 		_, err := l.ensure(ctx, id)
 		return err
@@ -269,113 +274,4 @@ func (l *leases) wasGranted(id kv.LeaseID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.inUse[id].granted
-}
-
-// keepAliveDuring renews the copied leases in the target store while the callback runs. If a source
-// store is given, it renews only the leases that still exist there.
-func (l *leases) keepAliveDuring(ctx context.Context, source kv.Leaser, work func(context.Context) error) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error {
-		defer cancel()
-		if err := work(ctx); err != nil {
-			return err
-		}
-		return l.renew(ctx, source) // fails if a lease has expired in the target, which has then lost keys
-	})
-	group.Go(func() error {
-		for last := time.Now(); retry.Sleep(ctx, minPause); {
-			if time.Since(last) < l.pause() { // each new lease can shorten the pause
-				continue
-			}
-			last = time.Now()
-			if err := l.renew(ctx, source); err != nil && ctx.Err() == nil {
-				return err
-			}
-		}
-		return nil
-	})
-	return group.Wait()
-}
-
-const minPause = 500 * time.Millisecond
-
-// pause returns the time between lease renewals. It is a third of the shortest TTL, but at most 1
-// minute.
-func (l *leases) pause() time.Duration {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	shortest := 3 * time.Minute
-	for id := range l.inUse {
-		shortest = min(shortest, l.known[id].TTL)
-	}
-	return shortest / 3
-}
-
-func (l *leases) renew(ctx context.Context, source kv.Leaser) error {
-	l.mu.Lock()
-	ended := maps.Clone(l.renewing)
-	ids := slices.Sorted(maps.Keys(l.renewing))
-	l.mu.Unlock()
-	if source != nil {
-		var err error
-		if ids, err = l.existing(ctx, source, ids); err != nil {
-			return fmt.Errorf("read the leases of the source: %w", err)
-		}
-	}
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(maxParallelCalls)
-	for _, id := range ids {
-		delete(ended, id)
-		group.Go(func() error { return l.renewOne(ctx, id) })
-	}
-	l.mu.Lock()
-	for id := range ended { // the source can use the ID again
-		delete(l.renewing, id)
-	}
-	l.mu.Unlock()
-	return group.Wait()
-}
-
-// existing returns leases that the source has now, including all that are among ids.
-func (l *leases) existing(ctx context.Context, source kv.Leaser, ids []kv.LeaseID) ([]kv.LeaseID, error) {
-	if list, err := source.Leases(ctx); !l.canSkipList(err) {
-		return list.IDs, err
-	}
-	found, err := lookUpLeases(ctx, source, ids)
-	var existing []kv.LeaseID
-	for _, lease := range found {
-		existing = append(existing, lease.ID)
-	}
-	return existing, err
-}
-
-// renewOne renews a lease in the target store. It does nothing if the lease has not been copied to
-// the target.
-func (l *leases) renewOne(ctx context.Context, id kv.LeaseID) error {
-	l.mu.Lock()
-	_, used := l.inUse[id]
-	l.mu.Unlock()
-	if !used {
-		return nil
-	}
-	sent := time.Now()
-	_, err := l.to.KeepAlive(ctx, id)
-	missing := errors.Is(err, kv.ErrLeaseNotFound)
-	if err != nil && !missing {
-		return err
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	expired := l.noteRenewal(id, sent, missing)
-	if expired {
-		return kv.Errorf(kv.Unavailable, "the lease %v has expired in the target, so its keys are missing; "+
-			"an outage or a rate limit can delay its renewal", id)
-	}
-	if missing { // the next ensure grants it again
-		delete(l.inUse, id)
-		delete(l.renewing, id)
-	}
-	return nil
 }

@@ -69,7 +69,7 @@ func walkCursors(ctx context.Context, from, to *cursor, visit visitor) error {
 	}
 }
 
-// cursor iterates over the keys of a range, except [fillerKey].
+// cursor iterates over the keys of a range, except the working state of a cluster.
 type cursor struct {
 	pages    pager.Pager
 	buffered []kv.KeyValue
@@ -90,7 +90,7 @@ func (c *cursor) peek(ctx context.Context) (*kv.KeyValue, error) {
 		if err != nil {
 			return nil, err
 		}
-		c.buffered = slices.DeleteFunc(page.KVs, func(k kv.KeyValue) bool { return string(k.Key) == fillerKey })
+		c.buffered = slices.DeleteFunc(page.KVs, func(k kv.KeyValue) bool { return isWorkingState(k.Key) })
 		c.ended = !page.More
 	}
 	return &c.buffered[0], nil

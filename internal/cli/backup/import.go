@@ -34,7 +34,8 @@ It succeeds only if a final comparison finds all keys, leases and TTLs in the ta
 
 If the target has no keys of its own, the command raises its revision above that of etcd, and
 compacts the earlier ones. Otherwise it says which programs must restart. If etcd requires
-credentials, the target must require them too.
+credentials, the target must require them too. Programs with locks or elections must always
+stop for the move.
 
 These are not copied: revisions and versions of keys, old values, and passwords. --auth copies
 users, roles and permissions, and lists the differences that remain. It deletes none of them.
@@ -92,7 +93,7 @@ func (o *importOptions) addFlags(flags *pflag.FlagSet) {
 	flags.BoolVar(&o.delete, "delete", false, "delete keys that the source does not have; with --prefix, only keys with this prefix")
 	flags.BoolVar(&o.all, "all", false, "permit --delete with an empty --prefix")
 	flags.BoolVar(&o.watch, "watch", false, "after the copy, also copy all further changes until interrupted; requires --from")
-	flags.BoolVar(&o.auth, "auth", false, "also copy users, roles and permissions; requires --from")
+	flags.BoolVar(&o.auth, "auth", false, "also copy users, roles and permissions")
 	flags.StringVar(&o.user, "etcd-user", "", "etcd user, as NAME (with the password in ETCDCTL_PASSWORD or from a prompt) or NAME:PASSWORD")
 	flags.StringVar(&o.caFile, "etcd-cacert", "", "CA certificates to verify the etcd server (PEM)")
 	flags.StringVar(&o.certFile, "etcd-cert", "", "client certificate for etcd (PEM)")
@@ -104,6 +105,7 @@ type etcdSource struct {
 	migrate.Source
 	io.Closer
 	remote     *client.Client // nil for a file
+	users      migrate.AuthSource
 	protection protection
 }
 
@@ -113,8 +115,8 @@ func (o *importOptions) source(ctx context.Context, env *cmdutil.Env) (*etcdSour
 		return nil, usererr.Usagef("missing source: specify either --from or --file, for example --from http://127.0.0.1:2379")
 	case o.file == "":
 		return o.connect(ctx, env)
-	case o.watch || o.auth:
-		return nil, usererr.Usagef("--watch and --auth require --from: only keys and leases are read from a file")
+	case o.watch:
+		return nil, usererr.Usagef("--watch requires --from, because a file does not change")
 	}
 	f, err := etcdfile.Open(o.file)
 	if path := (*fs.PathError)(nil); errors.As(err, &path) {
@@ -128,8 +130,8 @@ func (o *importOptions) source(ctx context.Context, env *cmdutil.Env) (*etcdSour
 		fmt.Fprintf(env.Err, "warning: %s is the database of a member, not a snapshot. It can lack the last writes, "+
 			"unless the member was up to date and has stopped cleanly; prefer 'etcdctl snapshot save'\n", o.file)
 	}
-	source := &etcdSource{Source: migrate.FromFile(f), Closer: f}
-	if f.AuthEnabled {
+	source := &etcdSource{Source: migrate.FromFile(f), Closer: f, users: migrate.AuthFromFile(f)}
+	if f.Protected {
 		source.protection = authentication
 	}
 	return source, nil
@@ -154,7 +156,7 @@ func (o *importOptions) connect(ctx context.Context, env *cmdutil.Env) (_ *etcdS
 		first, cancel = context.WithTimeout(ctx, env.Timeout)
 	}
 	defer cancel()
-	source := &etcdSource{Closer: remote, remote: remote}
+	source := &etcdSource{Closer: remote, remote: remote, users: remote}
 	source.Source, err = migrate.FromPrefix(first, remote, []byte(o.prefix))
 	if err == nil {
 		source.protection, err = o.sourceProtection(ctx, remote, cfg)
@@ -331,6 +333,9 @@ func (i *etcdImport) copyAndFollow(ctx context.Context) error {
 	if obstacle := i.summary.Result.Obstacle; obstacle != "" { // an earlier import can have raised the target enough
 		fmt.Fprintf(i.stderr, "warning: this import does not raise the revision, because %s\n"+
 			"  At its end, it says whether programs must restart.\n", obstacle)
+	}
+	if i.copier.Summary().Leases > 0 {
+		fmt.Fprintln(i.stderr, "locks      stop the programs that use locks or elections before you interrupt the import")
 	}
 	fmt.Fprintln(i.stderr, "copy complete; copying further changes until interrupted")
 	count := output.NewProgress(i.stderr, "import", "changes", 0)

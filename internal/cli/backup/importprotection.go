@@ -49,8 +49,9 @@ func (a *accessImport) begin(ctx context.Context) (err error) {
 	if err := checkProtection(ctx, a.source.protection, a.target, a.targetConfig); err != nil {
 		return fmt.Errorf("%w; nothing was copied", err)
 	}
+	a.summary.CertificatesUnknown = a.source.remote == nil && a.source.protection == unprotected
 	if a.withUsers {
-		if a.summary.Auth, err = migrate.CopyAuth(ctx, a.source.remote, a.target); err != nil {
+		if a.summary.Auth, err = migrate.CopyAuth(ctx, a.source.users, a.target); err != nil {
 			return authImportError(err)
 		}
 	}
@@ -79,7 +80,7 @@ func (a *accessImport) compareUsers(ctx context.Context) (err error) {
 		a.summary.WithoutUsers = a.source.protection == authentication
 		return nil
 	}
-	if a.summary.AccessDifferences, err = migrate.CompareAuth(ctx, a.source.remote, a.target); err != nil {
+	if a.summary.AccessDifferences, err = migrate.CompareAuth(ctx, a.source.users, a.target); err != nil {
 		return authImportError(err)
 	}
 	return nil

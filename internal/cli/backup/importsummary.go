@@ -21,6 +21,8 @@ type importSummary struct {
 	Auth         migrate.AuthSummary
 	WithoutUsers bool // the source has authentication, but its users were not copied
 	Seconds      float64
+	// CertificatesUnknown is true for a file without authentication.
+	CertificatesUnknown bool
 	// AccessDifferences is the result of the last comparison of users and roles.
 	AccessDifferences []string
 }
@@ -40,7 +42,8 @@ func (d *importSummary) print(printer *cmdutil.Printer) error {
 			"equal": s.Extra == 0 && len(d.AccessDifferences) == 0, "restart_clients": d.Result.Obstacle != "",
 			"without_lease": s.Orphans, "leases": s.Leases, "leases_granted": s.Granted, "changes_followed": s.Changes,
 			"roles": d.Auth.Roles, "users": d.Auth.Users, "new_users": append([]string{}, d.Auth.NewUsers...),
-			"access_differences": append([]string{}, d.AccessDifferences...),
+			"access_differences": append([]string{}, d.AccessDifferences...), "restart_lock_clients": s.Leases > 0,
+			"disabled_passwords": append([]string{}, d.Auth.Disabled...),
 		})
 	}
 	var b strings.Builder
@@ -61,7 +64,13 @@ func (d *importSummary) print(printer *cmdutil.Printer) error {
 	listPasswords(&b, d.Auth)
 	b.WriteString("not copied revisions and versions of keys, old values\n")
 	if d.WithoutUsers {
-		b.WriteString("not copied users and roles; --from with --auth copies and compares them\n")
+		b.WriteString("not copied users and roles; --auth copies and compares them\n")
+	}
+	if d.CertificatesUnknown {
+		b.WriteString("unknown    whether the source required client certificates; if so, protect the target too\n")
+	}
+	if s.Leases > 0 { // clients identify the key of a lock by its create revision, which a copy changes
+		b.WriteString("locks      restart each program with locks or elections that was not stopped for the move\n")
 	}
 	printEqual(&b, s.Extra, d.AccessDifferences)
 	if d.Result.Obstacle == "" {
@@ -86,8 +95,9 @@ func printEqual(w io.Writer, extraKeys int64, accessDifferences []string) {
 }
 
 func listPasswords(w io.Writer, auth migrate.AuthSummary) {
-	if len(auth.NewUsers) > 0 {
-		fmt.Fprintf(w, "passwords  set the passwords of these users with 'concord user passwd': %s\n", strings.Join(auth.NewUsers, ", "))
+	if len(auth.Disabled) > 0 {
+		fmt.Fprintf(w, "passwords  of these users are disabled until you set them with 'concord user passwd': %s\n",
+			quote.OneLine(strings.Join(auth.Disabled, ", ")))
 	}
 	if auth.Users > int64(len(auth.NewUsers)) {
 		fmt.Fprintln(w, "passwords  of existing users are kept, even if they have changed in the source")

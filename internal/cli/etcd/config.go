@@ -44,7 +44,7 @@ func (v etcdValues) limits() kv.Limits {
 
 // compaction returns how much history is retained, according to --auto-compaction-retention.
 func (v etcdValues) compaction() (c concord.Compaction, err error) {
-	text := v.text("auto-compaction-retention")
+	text := cmp.Or(v.text("auto-compaction-retention"), "0")
 	n, err := strconv.ParseInt(text, 10, 64)
 	switch {
 	case err == nil && n >= 0 && v.text("auto-compaction-mode") == "revision":

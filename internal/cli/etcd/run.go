@@ -11,7 +11,6 @@ import (
 	"net"
 	"net/url"
 	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -21,7 +20,6 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/daemon"
 	"github.com/concord-kv/concord/internal/daemon/process"
 	"github.com/concord-kv/concord/internal/diagnosis/startnote"
 	"github.com/concord-kv/concord/internal/input/usererr"
@@ -76,6 +74,9 @@ func runEtcd(
 		Dir: v.text("data-dir"), Server: v.serverConfig(log), Limits: limits,
 		Cluster: func(node *concord.Node) kv.Cluster { return etcdCluster{node, v} },
 		Serving: func(node *concord.Node) []process.Task {
+			if err := keepEtcdOut(v.text("data-dir")); err != nil {
+				log.Warn("etcd would start without data in this data directory", "error", err)
+			}
 			return []process.Task{noteServing, v.logReady(node, log)}
 		},
 		NextStartFault: func() string { return v.nextStartFault(read) },
@@ -147,12 +148,10 @@ func (s etcdCluster) MemberRules() (strict bool, maxLearners int) {
 // from the cluster. started is true if the directory contains a member of a cluster.
 func (v etcdValues) prepareDataDir(log *slog.Logger) (started bool, err error) {
 	dir := v.text("data-dir")
-	if _, err := os.Stat(filepath.Join(dir, "member", "snap", "db")); err == nil {
-		err := daemon.WithPublicCause(fmt.Errorf("%s contains data of etcd", dir), "its data directory contains data of etcd")
-		return false, usererr.WithHint(err,
-			"Save a snapshot with etcdctl, start this member with another --data-dir, and copy the data with 'concord import etcd --file'.")
+	if started, err = backup.Started(dir); err != nil {
+		return false, err
 	}
-	if started, err = backup.Started(dir); err != nil || !started {
+	if err := checkNoEtcdData(dir, started); err != nil || !started {
 		return false, err
 	}
 	if v.enabled("force-new-cluster") {

@@ -24,6 +24,7 @@ func TestShim(t *testing.T) {
 	t.Run("file", func(t *testing.T) { testFile(t, p) })
 	t.Run("auto tls", func(t *testing.T) { testAutoTLS(t, p) })
 	t.Run("plain cluster", func(t *testing.T) { testCluster(t, p, "http", nil) })
+	t.Run("runbooks", func(t *testing.T) { testRunbooks(t, p) })
 	t.Run("unix sockets", func(t *testing.T) { testUnixPeers(t, p) })
 	t.Run("tls cluster", func(t *testing.T) {
 		testCluster(t, p, "https", authority.New(t, "server", "peer", "client"))

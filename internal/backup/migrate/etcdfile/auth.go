@@ -1,13 +1,23 @@
 package etcdfile
 
 import (
+	"bytes"
 	"encoding/binary"
+	"slices"
 	"strings"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/concord-kv/concord/kv"
+)
+
+// Keys of the bucket auth. Each value is one byte, 0 or 1.
+const (
+	keyEnabled = "authEnabled"
+	// keyProtected is true if Concord had authentication, even if keyEnabled must be false. etcd
+	// ignores this key.
+	keyProtected = "concordAuthEnabled"
 )
 
 // auth writes the users and roles to the file.
@@ -42,7 +52,12 @@ func (w *writer) auth() {
 		}
 		w.message(bucketRoles, r.Name, role)
 	}
-	w.set(bucketAuth, "authEnabled", enabled)
+	protected := []byte{0}
+	if img.Enabled {
+		protected[0] = 1
+	}
+	w.set(bucketAuth, keyEnabled, enabled)
+	w.set(bucketAuth, keyProtected, protected)
 	w.set(bucketAuth, "authRevision", binary.BigEndian.AppendUint64(nil, max(1, img.Revision)))
 }
 
@@ -52,4 +67,67 @@ func (w *writer) message(bucket, key string, m proto.Message) {
 		w.err = err
 	}
 	w.set(bucket, key, value)
+}
+
+// loadAuth reads the users and roles, and decides whether the source was protected.
+func (f *File) loadAuth() error {
+	rootHasPassword := false
+	err := f.forEach(bucketUsers, func(record []byte) error {
+		var u authpb.User
+		if err := proto.Unmarshal(record, &u); err != nil {
+			return errDamaged("invalid user: %v", err)
+		}
+		if string(u.Name) == kv.RootName {
+			rootHasPassword = len(u.Password) > 0
+		}
+		f.Users = append(f.Users, kv.User{Name: string(u.Name), Roles: u.Roles, NoPassword: u.GetOptions().GetNoPassword()})
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if err := f.forEach(bucketRoles, f.addRole); err != nil {
+		return err
+	}
+	var enabled, protected []byte
+	if auth := f.tx.Bucket([]byte(bucketAuth)); auth != nil {
+		enabled = auth.Get([]byte(keyEnabled))
+		protected = auth.Get([]byte(keyProtected))
+	}
+	// Concord 0.6.0 and earlier wrote no keyProtected. Their only sign of authentication is a root
+	// account without a password.
+	mayBeProtected := protected == nil && f.hasRootAccount() && !rootHasPassword
+	f.Protected = isTrue(enabled) || isTrue(protected) || mayBeProtected
+	return nil
+}
+
+// isTrue counts an unknown value as true.
+func isTrue(flag []byte) bool { return flag != nil && !bytes.Equal(flag, []byte{0}) }
+
+func (f *File) hasRootAccount() bool {
+	hasUser := slices.ContainsFunc(f.Users, func(u kv.User) bool { return u.Name == kv.RootName })
+	hasRole := slices.ContainsFunc(f.Roles, func(r kv.AuthRole) bool { return r.Name == kv.RootName })
+	return hasUser || hasRole
+}
+
+func (f *File) addRole(record []byte) error {
+	var r authpb.Role
+	if err := proto.Unmarshal(record, &r); err != nil {
+		return errDamaged("invalid role: %v", err)
+	}
+	role := kv.AuthRole{Name: string(r.Name)}
+	for _, p := range r.KeyPermission {
+		role.Permissions = append(role.Permissions, kv.Permission{Access: kv.Access(p.PermType), Key: p.Key, End: p.RangeEnd})
+	}
+	f.Roles = append(f.Roles, role)
+	return nil
+}
+
+// forEach visits the values of a bucket, which can be missing.
+func (f *File) forEach(bucket string, visit func(record []byte) error) error {
+	b := f.tx.Bucket([]byte(bucket))
+	if b == nil {
+		return nil
+	}
+	return b.ForEach(func(_, record []byte) error { return visit(record) })
 }

@@ -114,7 +114,7 @@ func TestWriteAndOpen(t *testing.T) {
 			got = append(got, fmt.Sprintf("%s=%s %d %d %d %x", k.Key, k.Value, k.CreateRevision, k.ModRevision, k.Version, int64(k.Lease)))
 		}
 		want := []string{"a=4 2 4 2 0", "b=2 2 2 1 0", "held= 3 3 1 7", fmt.Sprintf("short=x 3 3 1 %x", int64(TTLLease(6500)))}
-		if !slices.Equal(got, want) || f.Revision != 4 || f.Version != "3.7.0" || f.AuthEnabled {
+		if !slices.Equal(got, want) || f.Revision != 4 || f.Version != "3.7.0" || f.Protected {
 			t.Errorf("got keys %q, revision %d, version %s", got, f.Revision, f.Version)
 		}
 		if i := f.Search([]byte("c")); i != 2 {

@@ -33,8 +33,11 @@ type File struct {
 	// Leases is sorted by ID. It contains the TTL of each lease and, if the file has
 	// it, the remaining time.
 	Leases []kv.LeaseResult
-	// AuthEnabled reports whether authentication was enabled.
-	AuthEnabled bool
+	// Protected is true if authentication was enabled, or if the file leaves that open.
+	Protected bool
+	// Users and Roles are sorted by name.
+	Users []kv.User
+	Roles []kv.AuthRole
 	// Snapshot is true if the file has a checksum. The database of a member has none, and lacks the
 	// writes that are only in the member's log.
 	Snapshot bool
@@ -153,14 +156,10 @@ func (f *File) load() error {
 			}
 		}
 	}
-	if auth := f.tx.Bucket([]byte(bucketAuth)); auth != nil {
-		f.AuthEnabled = bytes.Equal(auth.Get([]byte("authEnabled")), []byte{1})
+	if err := f.loadAuth(); err != nil {
+		return err
 	}
-	leases := f.tx.Bucket([]byte(bucketLease))
-	if leases == nil {
-		return nil
-	}
-	return leases.ForEach(func(_, value []byte) error {
+	return f.forEach(bucketLease, func(value []byte) error {
 		var l kv.LeaseResult
 		err := forEachField(value, func(field protowire.Number, n uint64, _ []byte) {
 			switch field {
