@@ -21,6 +21,7 @@ import (
 	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/pager"
+	"github.com/concord-kv/concord/internal/layout/schemakey"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/kv"
 )
@@ -220,6 +221,9 @@ func runImport(ctx context.Context, env *cmdutil.Env, o *importOptions) error {
 			return err
 		}
 	}
+	if source.remote != nil && o.prefix == "" {
+		warnOfSchemasWithoutKey(ctx, env.Err, source.remote)
+	}
 	run := etcdImport{stderr: env.Err, progress: output.NewProgress(env.Err, "import", "keys", count)}
 	access := accessImport{source: source, target: target, targetConfig: cfg, withUsers: o.auth, summary: &run.summary}
 	if err := access.begin(ctx); err != nil {
@@ -293,6 +297,20 @@ func checkDifferentClusters(ctx context.Context, source, target *client.Client, 
 		return usererr.Usagef("--from (source) and --endpoints (target) are addresses of the same cluster, %v", x.Cluster)
 	}
 	return nil
+}
+
+// warnOfSchemasWithoutKey names the schemas that are in effect in the source, but that the import
+// cannot copy: a range deletion removes only the key of a schema.
+func warnOfSchemasWithoutKey(ctx context.Context, w io.Writer, source *client.Client) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	schemas, _ := source.Schemas(ctx) // etcd returns an error
+	for _, s := range schemas {
+		stored, err := source.Range(ctx, kv.Range{Key: []byte(schemakey.Prefix + s.Prefix), CountOnly: true})
+		if err == nil && stored.Count == 0 {
+			fmt.Fprintf(w, "warning: the schema of %q is not copied, because it has no key; set it in the target\n", s.Prefix)
+		}
+	}
 }
 
 // countKeys returns the number of selected keys in the source.
