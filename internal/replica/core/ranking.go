@@ -45,7 +45,7 @@ func (s Standing) key() []int64 {
 		int64(s.grade),
 		oneIf(s.stays),
 		oneIf(s.keepsUp),
-		oneIf(s.Pause == 0),
+		-int64(s.Pause), // it is longer for a voter that has lost the leadership more often
 		oneIf(s.fasterDisk),
 		-int64(s.Rank),
 	}
