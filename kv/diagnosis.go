@@ -33,7 +33,7 @@ type Finding struct {
 	Member string `json:"member,omitempty" doc:"The member that has the problem."`
 	// Cause tells findings of one kind apart, or is empty. A release can add causes.
 	Cause string `json:"cause,omitempty" doc:"A constant that refines the kind, such as failed_start."`
-	// Evidence and Command have one item per line. The commands carry out the last clause of Next.
+	// Evidence and Command have one item per line. The commands carry out the end of Next.
 	Evidence string `json:"evidence,omitempty" doc:"Further measurements, one per line."`
 	Command  string `json:"command,omitempty" doc:"The shell commands for the end of the next step, one per line."`
 	// If Headline is set, Problem includes the evidence, and Next the commands. Headline and Step

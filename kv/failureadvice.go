@@ -13,6 +13,12 @@ import (
 // step is advice, with the command for its last clause, if there is one.
 type step struct{ text, command string }
 
+const (
+	rejoinAdvice   = "start it with 'rejoin: true' in its settings file, or with --rejoin"
+	rejoinCommand  = "concord serve --rejoin USUAL-FLAGS"
+	recoverCommand = "concord cluster recover DIR"
+)
+
 func (s step) String() string { return sentence.Next(s.text, s.command) }
 
 // orRemove returns a remedy for an absent member, with its removal as the last resort.
@@ -40,7 +46,7 @@ func (m *MemberOverview) restartAdvice(hasMajority bool) step {
 	case isDamaged && !hasMajority:
 		next += ", but keep the damaged data unless a majority serves"
 	case isDamaged && cause.OffersRejoin(m.Failure):
-		next += "; if the damage remains, start it with --rejoin"
+		return step{text: next + "; if the damage remains, " + rejoinAdvice, command: rejoinCommand}
 	case remedy == cause.DiskRemedy && hasMajority:
 		return orRemove(next, m)
 	case cause.IsRedacted(m.Failure):

@@ -30,6 +30,9 @@ func (f *Finding) advise(s step) {
 	f.Command = s.command
 }
 
+// step returns the advice of f, whose sentences can be complete.
+func (f *Finding) step() step { return step{text: cmp.Or(f.Step, f.Next), command: f.Command} }
+
 func (all *findings) find(kind string) *Finding {
 	if i := slices.IndexFunc(*all, func(f Finding) bool { return f.Kind == kind }); i >= 0 {
 		return &(*all)[i]
@@ -42,7 +45,8 @@ func (all *findings) find(kind string) *Finding {
 func (o *Overview) Findings() []Finding { return withSentences(o.findings()) }
 
 func (o *Overview) findings() []Finding {
-	all, h := o.details(), o.Health()
+	all := o.details()
+	h, next := o.health()
 	switch asked := o.label(o.Asked); {
 	case h.Unknown && o.Commits && o.Asked != o.Leader:
 		// The queried member did not get the leader's status, so the state of the other members is
@@ -52,10 +56,10 @@ func (o *Overview) findings() []Finding {
 			"%s gets no report from the leader %s, although it hears it", asked, o.label(o.Leader))
 		return MergeFindings(all)
 	case h.Up <= h.Voters/2 && !o.Commits:
-		o.addLostMajority(&all, &h)
+		o.addLostMajority(&all, &h, next)
 		return MergeFindings(all)
 	case !h.Serving() || h.Unknown:
-		all.add(kinds.Leader, "", h.Next, "%s", h.Summary)
+		all.add(kinds.Leader, "", "", "%s", h.Summary).advise(next)
 	}
 	for i := range o.Members {
 		m := &o.Members[i]
@@ -72,22 +76,23 @@ func (o *Overview) findings() []Finding {
 	return MergeFindings(all)
 }
 
-func (o *Overview) addLostMajority(all *findings, h *Health) {
+func (o *Overview) addLostMajority(all *findings, h *Health, next step) {
 	asked, hasConflict := o.label(o.Asked), all.find(kinds.ClusterConflict) != nil
 	hearsOthers := slices.ContainsFunc(o.Members, func(m MemberOverview) bool {
 		hasReported := m.Report != nil || m.LostData || m.Failure != ""
 		return m.ID != o.Asked && hasReported
 	})
 	evidence, remedy := o.unreachableVoters()
-	f := all.add(kinds.NoMajority, "", h.Next, "as seen from %s, %s", asked, h.Summary)
+	f := all.add(kinds.NoMajority, "", "", "as seen from %s, %s", asked, h.Summary)
+	f.advise(next)
 	f.Evidence = evidence
 	switch {
 	case hasConflict:
 	case remedy != "":
-		f.Next = remedy + "; otherwise " + h.Next
+		f.Next = remedy + "; otherwise " + next.text
 	case !hearsOthers:
 		f.Cause = cause.CutOff
-		f.Next = "if they run, check the link of " + asked + "; otherwise " + h.Next
+		f.Next = "if they run, check the link of " + asked + "; otherwise " + next.text
 	}
 }
 
@@ -111,6 +116,8 @@ func (all *findings) addAbsentVoter(m *MemberOverview, hasMajority bool) {
 		m.explain(f)
 		if hasConflict {
 			f.advise(step{text: conflictFirst})
+		} else if m.mayBeRestarting() {
+			f.awaitRestart()
 		} else if fault.Cause == cause.Refused { // the machine is there, so a removal does not apply
 			f.advise(step{text: startAdvice(m.Label())})
 		} else {
@@ -129,6 +136,15 @@ func (all *findings) addAbsentLearner(m *MemberOverview) {
 	if remedy := m.connectionFault().Next; remedy != "" {
 		f.advise(step{text: remedy})
 	}
+	if m.mayBeRestarting() {
+		f.awaitRestart()
+	}
+}
+
+// awaitRestart changes the finding about a stopped member, which needs no action yet.
+func (f *Finding) awaitRestart() {
+	f.Severity = SeverityInfo
+	f.advise(step{text: "unless it is restarting, " + startAdvice(f.Member)})
 }
 
 func (all *findings) addFullMemory(m *MemberOverview) {
@@ -231,7 +247,6 @@ func (m *MemberOverview) findings() []Finding {
 }
 
 func (o *Overview) dataFindings() (all findings) {
-	const rejoin = "start it with 'concord serve --rejoin', or with 'rejoin: true' in its settings file"
 	const clearAlarm = "concord alarm clear"
 	// Lost writes also cause a data mismatch between members. Do not report that mismatch as a
 	// second problem.
@@ -243,8 +258,8 @@ func (o *Overview) dataFindings() (all findings) {
 		}
 		if a == (Alarm{Type: AlarmCorrupt}) {
 			all.add(kinds.Alarm, fmt.Sprint(a.Type, " of ", subject), "start the voters that are down; if the alarm remains, restore a backup, "+
-				"or stop all members and run 'concord cluster recover' for the one whose data you trust",
-				"alarm %v was raised for %s: no majority of the voters has the same data", a.Type, subject)
+				"or stop all members and recover the cluster from the one whose data you trust",
+				"alarm %v was raised for %s: no majority of the voters has the same data", a.Type, subject).Command = recoverCommand
 		} else if a.Type == AlarmNoSpace {
 			all.add(kinds.Alarm, fmt.Sprint(a.Type, " of ", subject), "the data has reached the storage quota: raise the quota, "+
 				"or delete keys and compact the history; then clear the alarm",
@@ -254,13 +269,13 @@ func (o *Overview) dataFindings() (all findings) {
 				"alarm %v was raised for %s", a.Type, subject).Command = clearAlarm
 		} else if !lostWrites {
 			all.add(kinds.DataMismatch, subject, "if another voter has returned to an old copy of its disk, only this member has the writes "+
-				"since then, so copy its data directory; then stop it and "+rejoin,
-				"%s is quarantined because its data differs from that of a majority", subject)
+				"since then, so copy its data directory; then stop it and "+rejoinAdvice,
+				"%s is quarantined because its data differs from that of a majority", subject).Command = rejoinCommand
 		}
 	}
 	if a, b := o.differing(); a != nil && !lostWrites {
-		all.add(kinds.DataMismatch, "", "stop the member with the wrong data and "+rejoin,
-			"the data of %s and %s differs after entry %d", a.Label(), b.Label(), a.Report.Applied)
+		all.add(kinds.DataMismatch, "", "stop the member with the wrong data and "+rejoinAdvice,
+			"the data of %s and %s differs after entry %d", a.Label(), b.Label(), a.Report.Applied).Command = rejoinCommand
 	}
 	return all
 }

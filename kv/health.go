@@ -36,7 +36,14 @@ func (h *Health) Serving() bool { return h.Survives >= 0 }
 
 // Health returns the summary of o.
 func (o *Overview) Health() Health {
-	h := Health{Survives: -1, Unknown: o.Unconfirmed}
+	h, next := o.health()
+	h.Next = next.String()
+	return h
+}
+
+// health returns the advice as a step, instead of in [Health.Next].
+func (o *Overview) health() (h Health, next step) {
+	h = Health{Survives: -1, Unknown: o.Unconfirmed}
 	details := o.details()
 	for _, f := range details {
 		if f.Severity == SeverityInfo {
@@ -68,12 +75,12 @@ func (o *Overview) Health() Health {
 	case h.Up < need && !o.Commits:
 		h.Summary = fmt.Sprintf("no majority: %d of %d voters %s and %d %s needed: %s",
 			h.Up, h.Voters, verb(h.Up, "responds", "respond"), need, verb(need, "is", "are"), absence(silent))
-		h.Next = majorityAdvice(silent, h.Voters)
+		next = majorityAdvice(silent, h.Voters)
 		// If a member reports a conflict between the original cluster and a recovered copy, do not
 		// advise starting the missing voters. That could revive the original cluster, and the
 		// recovered one would then reject writes.
 		if slices.ContainsFunc(o.Members, stoppedByConflict) {
-			h.Next = "select the data to keep before you start further members"
+			next = step{text: "select the data to keep before you start further members"}
 		}
 		if o.Unconfirmed {
 			h.Notes = append(h.Notes, "if the missing voters run, "+o.label(o.Asked)+" is cut off and cannot know the state of the cluster")
@@ -81,31 +88,30 @@ func (o *Overview) Health() Health {
 		h.Notes = append(h.Notes, replacedCaution)
 	case o.Leader == 0:
 		h.Summary = fmt.Sprintf("no leader: %d of %d voters %s, and an election is under way", h.Up, h.Voters, verb(h.Up, "responds", "respond"))
-		h.Next = "retry in a few seconds; if there is still no leader, check the connections between the peer addresses of the members"
+		next.text = "retry in a few seconds; if there is still no leader, check the connections between the peer addresses of the members"
 	case o.Unconfirmed:
 		h.Survives = 0
 		h.Summary = fmt.Sprintf("tolerance unknown: %d of %d voters %s, but the leader %s has not reported which of them acknowledge its log",
 			h.Up, h.Voters, verb(h.Up, "responds", "respond"), o.label(o.Leader))
-		h.Next = "retry in a few seconds"
+		next.text = "retry in a few seconds"
 		if o.Leader != o.Asked {
-			h.Next += ", or request the status from " + o.label(o.Leader)
+			next.text += ", or request the status from " + o.label(o.Leader)
 		}
 	default:
-		o.describeTolerance(&h, silent)
+		next = o.describeTolerance(&h, silent)
 	}
 	if i := slices.IndexFunc(details, func(f Finding) bool { return f.Kind == kinds.PeerPort || f.Kind == kinds.Unresponsive }); i >= 0 &&
 		len(silent) > 0 && silent[0].Label() == details[i].Subject {
-		h.Next = details[i].Next // the silent member is running, so the advice of its finding applies instead
+		next = details[i].step() // the silent member is running, so the advice of its finding applies instead
 	}
 	if moved := details.find(kinds.Address); moved != nil {
-		h.Next = moved.Next
+		next = moved.step()
 	}
 	if h.Serving() && len(silent) > 0 && details.find(kinds.ClusterConflict) != nil {
-		h.Next = conflictFirst
+		next = step{text: conflictFirst}
 	}
 	h.Summary = quote.Text(h.Summary)
-	h.Next = quote.Text(h.Next)
-	return h
+	return h, next
 }
 
 // replacedCaution accompanies the advice to restore a majority. An old member that cannot
@@ -115,7 +121,7 @@ const replacedCaution = "start no member that a recovery or restore has replaced
 // conflictFirst replaces the advice for an absent member, which may run in the other cluster.
 const conflictFirst = "end the conflict before you start or remove a member"
 
-func (o *Overview) describeTolerance(h *Health, failed []*MemberOverview) {
+func (o *Overview) describeTolerance(h *Health, failed []*MemberOverview) (next step) {
 	h.Survives = max(0, h.Up-h.Voters/2-1)
 	if o.Tolerance != nil {
 		h.Survives = min(h.Survives, max(0, *o.Tolerance))
@@ -124,15 +130,17 @@ func (o *Overview) describeTolerance(h *Health, failed []*MemberOverview) {
 	causes := o.brokenLinks(false)
 	switch {
 	case len(failed) > 0:
-		causes, h.Next = append([]string{absence(failed)}, causes...), repairAdvice(failed, true).String()
+		causes = append([]string{absence(failed)}, causes...)
+		next = repairAdvice(failed, true)
 	case len(causes) > 0:
-		h.Next = linkAdvice
+		next.text = linkAdvice
 	case h.Voters < 3:
-		h.Next = fmt.Sprintf("with %d more %s the cluster survives a failure", 3-h.Voters, verb(3-h.Voters, "voter", "voters"))
+		next.text = fmt.Sprintf("with %d more %s the cluster survives a failure", 3-h.Voters, verb(3-h.Voters, "voter", "voters"))
 	}
 	if len(causes) > 0 {
 		h.Summary += ": " + strings.Join(causes, "; ")
 	}
+	return next
 }
 
 // brokenLinks returns a text such as "n1 cannot reach n2" for each broken connection. Pass false
@@ -150,8 +158,8 @@ func (o *Overview) brokenLinks(learners bool) (links []string) {
 
 // majorityAdvice returns the advice for a cluster that has lost its majority. It never advises to
 // start a voter that has lost its data, because such a voter cannot restore the majority.
-func majorityAdvice(silent []*MemberOverview, voters int) string {
-	const recovery = "run 'concord cluster recover' for a member that has its data, or restore a backup"
+func majorityAdvice(silent []*MemberOverview, voters int) step {
+	const recovery = "restore a backup, or recover the cluster from a member that has its data"
 	mayReturn := slices.DeleteFunc(slices.Clone(silent), func(m *MemberOverview) bool { return m.LostData })
 	stopped := slices.DeleteFunc(slices.Clone(mayReturn), (*MemberOverview).Up)
 	lost := len(silent) - len(mayReturn)
@@ -159,20 +167,23 @@ func majorityAdvice(silent []*MemberOverview, voters int) string {
 	running := slices.IndexFunc(silent, func(m *MemberOverview) bool { return m.Report != nil })
 	switch {
 	case running >= 0 && majorityIsLost:
-		return repairAdvice(silent[running:], false).String() + "; if the data of a majority is lost, " + recovery
+		repair := repairAdvice(silent[running:], false)
+		return step{text: repair.String() + "; if the data of a majority is lost, " + recovery, command: recoverCommand}
 	case running >= 0 && silent[running].isPaused() && len(stopped) > 0: // no delete could commit
-		return "start " + join(names(stopped), "or") + " again, or give " + silent[running].Label() + " more memory and raise its limit"
+		return step{text: "start " + join(names(stopped), "or") + " again, or give " + silent[running].Label() +
+			" more memory and raise its limit"}
 	case running >= 0:
-		return repairAdvice(silent[running:], false).String()
+		return repairAdvice(silent[running:], false)
 	case majorityIsLost:
-		return "check the mount and the setting data-dir of the members without data, and restart them; only if their data is gone, " +
-			recovery + "; both can lose acknowledged writes"
+		return step{text: "check the mount and the setting data-dir of the members without data, and restart them; " +
+			"only if their data is gone, " + recovery + "; both can lose acknowledged writes", command: recoverCommand}
 	}
 	steps, affected := groupNames(mayReturn, func(m *MemberOverview) string { return m.restartAdvice(false).text })
 	for i, text := range steps {
 		steps[i] = strings.ReplaceAll(text, "NAME", join(affected[text], "or"))
 	}
-	return strings.Join(steps, "; or ") + "; if the data of a majority is lost, 'concord cluster recover' lists what can be restored"
+	restart := strings.Join(steps, "; or ")
+	return step{text: restart + "; if the data of a majority is lost, list what can be restored", command: "concord cluster recover"}
 }
 
 func (m *MemberOverview) hasCondition(name string) bool {

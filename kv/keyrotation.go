@@ -91,6 +91,11 @@ func (r *KeyReport) describe() string {
 	return text
 }
 
+const (
+	joinAgain    = "create a token on another member, and join with it on the machine of the stopped one"
+	joinCommands = "concord cluster invite\nconcord join TOKEN"
+)
+
 // keyFindings reports members whose cryptographic keys differ, members that could not restart, and
 // an incomplete [KeyRotation].
 func (o *Overview) keyFindings() (all findings) {
@@ -101,17 +106,16 @@ func (o *Overview) keyFindings() (all findings) {
 		m := &o.Members[i]
 		if m.OtherSecret {
 			all.add(kinds.OtherSecret, m.Label(),
-				"compare their settings cluster and secret-file; if one has missed a replacement of the keys, stop it, "+
-					"and run 'concord join' on its machine with a new token; "+
-					"if 'concord init' has made it a second cluster, save its data and move its directory away before the join",
-				"%s and %s have different cluster secrets or cluster names", o.label(o.Asked), m.Label())
+				"compare their settings cluster and secret-file; if one has missed a replacement of the keys, stop it, "+joinAgain+
+					"; if it was set up as a second cluster, save its data and move its directory away before the join",
+				"%s and %s have different cluster secrets or cluster names", o.label(o.Asked), m.Label()).Command = joinCommands
 		}
 		if m.Report == nil || m.Report.KeyIDs == nil {
 			continue
 		}
 		keys := m.Report.KeyIDs
 		if keys.Problem != "" {
-			all.add(kinds.Keys, m.Label(), o.keyFileAdvice(), "%s cannot restart with its key files: %s", m.Label(), keys.Problem)
+			all.add(kinds.Keys, m.Label(), "", "%s cannot restart with its key files: %s", m.Label(), keys.Problem).advise(o.keyFileAdvice())
 		}
 		pending, transition = pending || keys.Pending && !keys.Transition, transition || keys.Transition
 		twoAuthorities = twoAuthorities || len(keys.Authorities) > 1
@@ -143,13 +147,13 @@ func (o *Overview) keyFindings() (all findings) {
 
 // keyFileAdvice returns the advice for a running member with unusable key files. After a stop, it
 // gets new files only from a cluster that still has a majority, and a member with good files.
-func (o *Overview) keyFileAdvice() string {
+func (o *Overview) keyFileAdvice() step {
 	survivesStop := o.Tolerance != nil && *o.Tolerance > 0
 	hasGoodFiles := func(m MemberOverview) bool {
 		return m.Report != nil && m.Report.KeyIDs != nil && m.Report.KeyIDs.Problem == ""
 	}
 	if !survivesStop || !slices.ContainsFunc(o.Members, hasGoodFiles) {
-		return "do not stop it; create a backup, and restore the files from another member or from your archive"
+		return step{text: "do not stop it; create a backup, and restore the files from another member or from your archive"}
 	}
-	return "restore the files; or, for one member at a time, stop it and run 'concord join' on its machine with a new token"
+	return step{text: "restore the files; or, for one member at a time, stop it, " + joinAgain, command: joinCommands}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/concord-kv/concord/internal/diagnosis/cause"
 	"github.com/concord-kv/concord/internal/text/quote"
@@ -16,6 +17,13 @@ const noteSeparator = "; note: "
 func (m *MemberOverview) requestError() string {
 	text, _, _ := strings.Cut(m.Err, noteSeparator)
 	return text
+}
+
+// mayBeRestarting reports whether m has just stopped on request.
+func (m *MemberOverview) mayBeRestarting() bool {
+	const restartTime = time.Minute // as in the alert ConcordMemberDown
+	_, notice, _ := strings.Cut(m.Err, noteSeparator)
+	return cause.IsCleanStop(notice) && !m.Up() && m.Silent < restartTime
 }
 
 func (m *MemberOverview) isStarting() bool { return m.connectionFault().Cause == cause.Starting }

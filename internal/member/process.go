@@ -1,13 +1,13 @@
 package member
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/concord-kv/concord/internal/diagnosis/cause"
 	"github.com/concord-kv/concord/internal/diagnosis/doctor"
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/member/reports"
@@ -59,8 +59,10 @@ func (n *Node) watchProcess(ctx context.Context, id uint64) {
 	}
 	n.closing.announce = func() {
 		signal := stopSignal(ctx)
-		if ctx.Err() != nil && !p.Shared {
+		if ctx.Err() != nil && signal != "" && !p.Shared {
 			n.log.Info("member stops on request", "signal", signal)
+		} else if ctx.Err() != nil && !p.Shared {
+			n.log.Info("member stops on request")
 		}
 		if ctx.Err() != nil && n.transport != nil && !n.hasEnded() {
 			n.announceStop(p, signal)
@@ -88,10 +90,10 @@ func (n *Node) watchProcess(ctx context.Context, id uint64) {
 	})
 }
 
-// stopSignal returns the signal that has ended ctx. Package signal reveals it only as a text.
+// stopSignal returns the signal that has ended ctx, or "". Package signal reveals it only as text.
 func stopSignal(ctx context.Context) string {
 	names := map[string]string{"terminated signal received": "SIGTERM", "interrupt signal received": "SIGINT"}
-	return cmp.Or(names[fmt.Sprint(context.Cause(ctx))], "unknown")
+	return names[fmt.Sprint(context.Cause(ctx))]
 }
 
 // announceStop tells the connected voters that the member stops on request. It adds a fault of its
@@ -100,9 +102,11 @@ func (n *Node) announceStop(p Process, signal string) {
 	limit := peercall.Unit(n.cfg.ElectionTimeout) / 2
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	notice := reports.Notice{Member: uint64(n.id), Text: "its last known process stopped cleanly after a signal: " + signal}
+	notice := reports.Notice{Member: uint64(n.id), Text: cause.StoppedProcess}
 	if p.Shared {
-		notice.Text = "its application has stopped it"
+		notice.Text = cause.StoppedByProgram
+	} else if signal != "" {
+		notice.Text += " after a signal: " + signal
 	}
 	if fault := p.faultWithin(limit / 2); fault != "" {
 		notice.Text = "it has stopped with files that may prevent its start: " + fault

@@ -84,7 +84,7 @@ incident_rejected_configuration() {
 }
 incident_disabled_service() {
 	register_shop && c service disable shop a --reason maintenance
-	expect service_gone 'service shop has no usable instance: 1 disabled' 'service enable' follow 'service enable' shop a
+	expect service_gone 'service shop has no usable instance: 1 disabled' 'service enable' follow_with ID=a 'service enable'
 }
 register_at() { c service register shop --id a --address "$1" --port 2379 --check /health --check-interval 2s; }
 answer_checks() { balance 'mode http' "http-request return status $1"; }

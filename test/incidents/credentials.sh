@@ -304,7 +304,7 @@ incident_installed_missed_rotation() {
 	c cluster rotate-keys --skip n3 --yes
 	wrap installed env -C n3/member
 	CONCORD=./installed launch 3 serve --config concord.yaml
-	finds other_secret:n3 'n3 have different cluster secrets' "missed a replacement of the keys, stop it, and run 'concord join'"
+	finds other_secret:n3 'n3 have different cluster secrets' "missed a replacement of the keys, stop it, .*'concord join TOKEN'"
 	stop 3 && join_cluster 3
 	await first keys 'old certificate authority is still in use'
 	grep -m 1 '^  next: ' output >advice

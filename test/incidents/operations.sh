@@ -57,7 +57,7 @@ incident_two_clusters() {
 }
 incident_installed_lost_keys() {
 	rm -r n3/member/keys
-	finds keys:n3 'n3 cannot restart with its key files' "run 'concord join'"
+	finds keys:n3 'n3 cannot restart with its key files' "stop it, .*'concord join TOKEN'"
 	stop 3
 	finds member_down:n3 'n3 .*may prevent its start.*secret-file.*no such file' 'read its log'
 	prints "'concord join' with the new token" on 3 env -C n3/member "$CONCORD" serve --config concord.yaml

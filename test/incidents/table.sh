@@ -90,12 +90,12 @@ incident_missing_permission() {
 }
 incident_suspended_token() {
 	token web && c token suspend web && keep http web /v1/keys/app/a
-	expect refusals 'token:web.*suspended' 'token resume' follow 'token resume' web
+	expect refusals 'token:web.*suspended' 'token resume' follow_with NAME=web 'token resume'
 	as web put app/a 1
 }
 incident_rate_limit() {
 	token web && c token set web --rate 2 && keep http web '/v1/keys/app/[1-9]'
-	expect throttled 'token:web.*rate of 2' 'raise the rate' follow 'token set' web --rate 1000
+	expect throttled 'token:web.*rate of 2' 'raise the rate' follow_with NAME=web NUMBER=1000 'token set'
 }
 raise_quota() { prints app/ follow 'quota ls' && c quota set app/ --max-keys 10 && as web put app/b 1; }
 incident_full_quota() {
@@ -134,7 +134,7 @@ incident_failed_service() {
 }
 retry_jobs() {
 	kill "$1" && { wait "$1" || true; }
-	follow 'queue ls' && follow 'queue retry' mails
+	follow 'queue ls' && follow 'queue retry'
 }
 incident_failed_job() {
 	c queue add mails x

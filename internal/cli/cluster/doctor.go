@@ -21,6 +21,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/diagnosis/kinds"
 	"github.com/concord-kv/concord/internal/diagnosis/released"
 	"github.com/concord-kv/concord/internal/diagnosis/sentence"
 	"github.com/concord-kv/concord/internal/diagnosis/startnote"
@@ -35,8 +36,8 @@ const doctorHelp = `Print the problems of the cluster, each with its evidence, a
 current problem is first. The command works without a leader, and needs the role concord:telemetry.
 Findings of the severity info need no action, and appear only with --all and in JSON.
 
-The exit code is 0 without a current problem above the severity info, 1 with one, and 5 if
-no leader works. With --events, --slow, --keys or --archive, problems do not
+The exit code is 0 without a current problem above the severity info, 1 with one or while a voter
+restarts, and 5 if no leader works. With --events, --slow, --keys or --archive, problems do not
 change the exit code.`
 
 type doctorOptions struct {
@@ -118,10 +119,16 @@ func (o *doctorOptions) run(ctx context.Context, env *cmdutil.Env) error {
 		return err
 	case !d.Serving:
 		return clierr.Exit(clierr.ExitUnavailable)
-	case slices.ContainsFunc(d.Findings, func(f kv.Finding) bool { return f.Ended == 0 && f.Severity != kv.SeverityInfo }):
+	case slices.ContainsFunc(d.Findings, func(f kv.Finding) bool { return f.Ended == 0 && isProblem(f) }):
 		return clierr.Exit(clierr.ExitError)
 	}
 	return nil
+}
+
+// isProblem is also true for a voter that may be restarting. A script that waits for the exit code
+// 0 must not stop the next voter yet.
+func isProblem(f kv.Finding) bool {
+	return f.Severity != kv.SeverityInfo || f.Kind == kinds.MemberDown && f.Ended == 0
 }
 
 func localTime(millis int64) string { return time.UnixMilli(millis).Format(time.DateTime) }
@@ -193,9 +200,10 @@ func printFindings(w io.Writer, d *kv.Diagnosis, all bool) error {
 	}
 	verdict, hidden := "no problem found", 0
 	for i, f := range released.Read(d.Findings) {
-		if f.Severity != kv.SeverityInfo {
+		if isProblem(f) {
 			verdict = "now"
-		} else if !all {
+		}
+		if f.Severity == kv.SeverityInfo && !all {
 			hidden++
 			continue
 		}

@@ -62,6 +62,7 @@ func addFailedStart(f *kv.Finding, n startnote.Note) {
 		return
 	}
 	f.Cause = cause.FailedStart
+	f.Severity = kinds.Of(f.Kind).Severity // it is not just restarting
 	diagnosis.AddEvidence(f, "on this machine, %s failed to start %s ago: %s", cmp.Or(n.Member, "a member"), kv.FormatDuration(age), n.Cause)
 	diagnosis.Advise(f, failedStartAdvice)
 }

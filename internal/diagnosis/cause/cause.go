@@ -14,8 +14,16 @@ const (
 	CutOff      = "cut_off"      // the answering member hears no other one
 	Isolated    = "isolated"     // the member answers a client, but not the other members
 	NoMember    = "PEER_PORT"    // the peer port does not accept a process as a member
+	Retries     = "retries"      // a queue keeps retrying a job
 )
 
 // FailedStartPrefix begins the failure that a member reports instead of starting. It is part of the
 // protocol between members.
 const FailedStartPrefix = "cannot start: "
+
+// A member that stops on request begins its notice with one of these texts. They are part of the
+// protocol too.
+const (
+	StoppedProcess   = "its last known process stopped cleanly"
+	StoppedByProgram = "its application has stopped it"
+)

@@ -37,6 +37,11 @@ func OfVerdict(fault string) Verdict {
 // IsFailedStart reports whether a member has sent this failure instead of starting.
 func IsFailedStart(failure string) bool { return strings.HasPrefix(failure, FailedStartPrefix) }
 
+// IsCleanStop reports whether the notice of an absent member shows no fault.
+func IsCleanStop(notice string) bool {
+	return strings.HasPrefix(notice, StoppedProcess) || notice == StoppedByProgram
+}
+
 // OffersRejoin reports whether the failed member has the flag --rejoin. 'concord etcd' lacks it.
 func OffersRejoin(failure string) bool { return strings.Contains(failure, "--rejoin") }
 

@@ -68,7 +68,7 @@ func (o *Observer) Expired(creator string, ttl time.Duration, keys int64) {
 func (o *Observer) Throttled(c Caller, rate int64) {
 	o.episodes.add(kinds.Throttled, c.Name, "", 0, func(e *episode) bool {
 		e.Problem = fmt.Sprintf("%d requests of %v were delayed by its rate of %d per second", e.count, c, rate)
-		e.Next = "reduce its requests, or raise the rate with 'concord token set'"
+		diagnosis.Advise(&e.Finding, "reduce its requests, or raise the rate", "concord token set NAME --rate NUMBER")
 		return e.lasts()
 	})
 }

@@ -84,8 +84,7 @@ const sampleKeys, showCallers = "concord doctor --keys", "concord top --callers"
 
 // refusalTexts explains the errors that no healthy program gets. The last matching entry applies.
 var refusalTexts = []refusalText{
-	{err: kv.ErrInvalidAuthToken, cause: "the token is unknown or revoked",
-		next: "give the program a new token; if other members accept the token, give all members the same auth-token setting and signing key"},
+	{err: kv.ErrInvalidAuthToken, cause: "the token is unknown or revoked", next: "give the program a new token"},
 	{err: kv.ErrUserEmpty, cause: "they have no credentials",
 		next: "give the program a token; if it has one, let no proxy drop the header Authorization"},
 	{err: kv.ErrAuthFailed, cause: "the user name or the password is wrong",
@@ -95,7 +94,8 @@ var refusalTexts = []refusalText{
 		next: "stop the program; the audit shows the offboarding", command: "concord audit --admin"},
 	{err: kv.ErrPermissionDenied, cause: "a permission is missing",
 		next: "grant the permission, or correct the program; a sample shows the keys", command: sampleKeys},
-	{err: kv.ErrTokenSuspended, cause: "the token is suspended", next: "stop the program, or run 'concord token resume'"},
+	{err: kv.ErrTokenSuspended, cause: "the token is suspended", next: "stop the program, or resume the token",
+		command: "concord token resume NAME"},
 	{err: kv.ErrSchemaViolation, cause: "the values violate a schema", next: "correct them; a sample shows the keys", command: sampleKeys},
 	{err: kv.ErrNoSpace, cause: "a member has no memory or disk space", next: "see which one", command: "concord cluster status"},
 	{err: kv.ErrQuotaExceeded, cause: "a quota is reached", next: "raise it, or delete keys; the list shows the prefix",

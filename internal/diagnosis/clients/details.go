@@ -106,9 +106,14 @@ func explainToken(r *diagnosis.Refusal, token string) {
 	r.Cause = cmp.Or(fault, r.Cause)
 	if isEndedLogin { // that is how a correct client learns that it must log in again
 		r.Kind = kinds.StrayRequests
-		r.Next = "if the program does not log in again, restart it; if other members accept the token, compare their auth-token settings"
+		r.Next = "if the program does not log in again, restart it"
 	} else if !strings.HasPrefix(token, kv.TokenPrefix) {
 		r.Next = "let the program send only 'Bearer TOKEN', also through proxies; otherwise " + r.Next
+	}
+	// Only the token of a login with a password depends on this setting.
+	isStored := strings.Contains(token, kv.TokenPrefix) || strings.HasPrefix(token, trust.TokenPrefix)
+	if !isStored && strings.Contains(token, ".") {
+		r.Next += "; if other members accept the token, give all members the same auth-token setting and signing key"
 	}
 }
 

@@ -56,6 +56,7 @@ func (d *Doctor) Serve(ctx context.Context, r Request) (*Response, error) {
 	}
 	group.Wait()
 	response.History = d.since(r.Diagnosis.Since)
+	response.History.completeSentences()
 	response.LastError = d.lastError()
 	response.Directory = d.directory.Load()
 	if s := d.server.Load(); s != nil {
@@ -203,11 +204,22 @@ func explainLoad(f *kv.Finding, callers []kv.CallerUsage) {
 	}
 }
 
-// upgrade converts what an earlier release has recorded.
+// completeSentences prepares h for a member of 0.6.0, which reads neither evidence nor commands.
+func (h *history) completeSentences() {
+	for i := range h.Findings {
+		e := &h.Findings[i]
+		if e.FirstNext == e.Next {
+			e.FirstNext = ""
+		}
+		e.Finding = released.Write([]kv.Finding{e.Finding})[0]
+	}
+}
+
+// upgrade reverses completeSentences, and converts what an earlier release has recorded.
 func (h *history) upgrade() {
 	kept := h.Findings[:0]
 	for _, e := range h.Findings {
-		next := e.Next
+		next := cmp.Or(e.Step, e.Next)
 		if !released.Upgrade(&e.Finding) {
 			continue
 		}

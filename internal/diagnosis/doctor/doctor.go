@@ -19,6 +19,7 @@ import (
 	"github.com/concord-kv/concord/internal/diagnosis"
 	"github.com/concord-kv/concord/internal/diagnosis/cause"
 	"github.com/concord-kv/concord/internal/diagnosis/kinds"
+	"github.com/concord-kv/concord/internal/diagnosis/released"
 	"github.com/concord-kv/concord/internal/member/access"
 	"github.com/concord-kv/concord/internal/member/events"
 	"github.com/concord-kv/concord/internal/member/peercall"
@@ -195,6 +196,9 @@ func (d *Doctor) AddReport(r *kv.MemberReport) {
 		if f.Kind == kinds.Certificate || f.Kind == kinds.CertificateExpired {
 			r.Findings = append(r.Findings, f)
 		}
+	}
+	if len(r.Findings) > 0 {
+		r.Findings = released.Write(r.Findings)
 	}
 	d.explainSlowWrites(r, d.host.Reports.MedianLogWrite())
 	d.explainDisk(r.Wrong, func() bool { return stats.LacksInodes(d.host.Dir) })

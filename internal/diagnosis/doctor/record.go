@@ -190,6 +190,7 @@ func (r *Record) setCurrent(current []kv.Finding) {
 			all = append(all, episode{Finding: f, FirstProblem: f.Problem, FirstEvidence: f.Evidence, FirstNext: f.Next})
 			r.changed = true
 		}
+		all[i].Severity = f.Severity
 		all[i].Problem = f.Problem
 		all[i].Evidence = f.Evidence
 		all[i].Cause = f.Cause
@@ -258,10 +259,12 @@ func (r *Record) since(d time.Duration) (h history) {
 }
 
 // Counts returns the number of problems that exist now, for each value of [kv.Finding.Kind].
+// The metric shows the severity of the kind, so a member that may be restarting does not count.
 func (r *Record) Counts() map[string]int {
 	counts := map[string]int{}
 	for _, f := range r.since(0).Findings {
-		if f.Ended == 0 {
+		isExcused := f.Severity == kv.SeverityInfo && kinds.Of(f.Kind).Severity != kv.SeverityInfo
+		if f.Ended == 0 && !isExcused {
 			counts[f.Kind]++
 		}
 	}

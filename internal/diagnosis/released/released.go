@@ -35,10 +35,6 @@ func Write(all []kv.Finding) []kv.Finding {
 func Read(all []kv.Finding) (read []kv.Finding) {
 	isCauseShown := true
 	for _, f := range all {
-		if f.Headline != "" {
-			f.Problem, f.Headline = f.Headline, ""
-			f.Next, f.Step = f.Step, ""
-		}
 		severity := f.Severity
 		counts := Upgrade(&f)
 		if !f.Symptom {
@@ -55,8 +51,12 @@ func Read(all []kv.Finding) (read []kv.Finding) {
 // retired lists the kinds that guessed what a program intends.
 var retired = []string{"abandoned_requests", "missing_keys", "conflicts", "cut_streams"}
 
-// Upgrade completes a finding of any release, and reports whether it still counts as one.
+// Upgrade is [Read] for one finding. It reports whether f still counts as one.
 func Upgrade(f *kv.Finding) bool {
+	if f.Headline != "" {
+		f.Problem, f.Headline = f.Headline, ""
+		f.Next, f.Step = f.Step, ""
+	}
 	if f.Kind == kinds.ClientErrors || f.Kind == kinds.LargeReads {
 		f.Severity = kinds.Of(f.Kind).Severity
 	}

@@ -47,15 +47,16 @@ func (e *Examiner) unavailable(services []service.Service) (found findings) {
 			delete(e.services, name)
 		case !exists: // it was deregistered on purpose
 		case isLost:
-			found.add(kinds.ServiceGone, name, key, "if it is needed, run 'concord service enable', or register it again; see its instances",
+			found.add(kinds.ServiceGone, name, key, "if it is needed, see its instances; then register one again, or enable a disabled one",
 				"the service %s has no usable instance: %d disabled, %d invalid", name, len(s.Instances)+len(s.Stopped), len(s.Invalid))
 			found.setDetail("%s", a.detail)
-			found.setCommand(listInstances, name)
+			found.addCommand(listInstances, name)
+			found.addCommand("concord service enable", name, "ID")
 		case len(a.recoveries) >= minRecoveries:
 			found.add(kinds.ServiceGone, name, key, "check the health checks, TTLs and restarts of its instances",
 				"the service %s is flapping: it has lost and regained instances %d times in %v", name, len(a.recoveries), serviceMemory)
 			found.setDetail("%s", a.detail)
-			found.setCommand(listInstances, name)
+			found.addCommand(listInstances, name)
 		}
 	}
 	return found

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/coord"
+	"github.com/concord-kv/concord/internal/diagnosis/cause"
 	"github.com/concord-kv/concord/internal/diagnosis/kinds"
 	"github.com/concord-kv/concord/internal/layout/queuekey"
 	"github.com/concord-kv/concord/kv"
@@ -42,17 +43,19 @@ func (e *examination) checkFailedJobs(ctx context.Context, q coord.QueueInfo, jo
 	switch {
 	case jobs.attempts > minFailures && e.age("failing", q.Name) >= shortWait: // the last attempt may still run
 		entry = jobs.mostAttempted
-		e.add(kinds.Queue, q.Name, q.Name+"/",
-			"repair the worker, or remove an invalid job with 'concord queue rm'; the list shows the reasons",
+		e.add(kinds.Queue, q.Name, q.Name+"/", "see the reasons; then repair the worker, or remove an invalid job",
 			"jobs of the queue %q keep failing: %d being retried, with up to %d attempts; %d dead", q.Name, q.Failed, jobs.attempts, q.Dead)
+		e.findings[len(e.findings)-1].Cause = cause.Retries
+		e.addCommand(listJobs, q.Name)
+		e.addCommand("concord queue rm", q.Name, "ID")
 	case q.Dead > 0:
-		e.add(kinds.Queue, q.Name, q.Name+"/",
-			"repair the worker, and repeat the jobs with 'concord queue retry --all'; the list shows the reasons",
+		e.add(kinds.Queue, q.Name, q.Name+"/", "see the reasons, repair the worker, and then repeat the jobs",
 			"jobs of the queue %q have failed for good: %d dead, %d waiting", q.Name, q.Dead, q.Waiting)
+		e.addCommand(listJobs, q.Name)
+		e.addCommand("concord queue retry --all", q.Name)
 	default:
 		return
 	}
-	e.setCommand(listJobs, q.Name)
 	id, _ := queuekey.ParseEntry(entry)
 	reason, _ := kv.Get(ctx, e.store, q.Name+queuekey.Dead+entry+queuekey.Reason, kv.Strong) // it can be missing
 	e.setDetail("job %s: %.500s", id, cmp.Or(string(reason.Value), "no stored reason, as after the crash of a worker"))
@@ -71,7 +74,7 @@ func (e *examination) checkWaitingJobs(ctx context.Context, q coord.QueueInfo, j
 	}
 	e.add(kinds.Waiting, q.Name, q.Name+"/", "start a worker, or restart the workers that hang; the list shows the running jobs",
 		"the queue %q %s: %d running, %d waiting, the oldest for %v", q.Name, state, q.Running, q.Waiting, waited)
-	e.setCommand(listJobs, q.Name)
+	e.addCommand(listJobs, q.Name)
 	if worker.PID != 0 {
 		e.setDetail("the worker of that job is process %d on %s", worker.PID, worker.Host)
 	}

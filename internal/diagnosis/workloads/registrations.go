@@ -35,7 +35,7 @@ func (e *examination) checkRegistrations(s service.Service, isOnSeveralMachines 
 	default:
 		return
 	}
-	e.setCommand(listInstances, s.Name)
+	e.addCommand(listInstances, s.Name)
 }
 
 func invalidDetail(s service.Service) string {

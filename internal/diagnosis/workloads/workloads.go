@@ -76,11 +76,7 @@ func (e *Examiner) Examine(ctx context.Context, s kv.KV) ([]kv.Finding, error) {
 	}
 	run := examination{Examiner: e, findings: found, store: s, seen: map[condition]time.Time{}}
 	for _, one := range services {
-		if problem, detail := serviceProblem(one); problem != "" {
-			run.add(kinds.Service, one.Name, service.Prefix+one.Name+"/", serviceAdvice(one), "%s", problem)
-			run.setDetail("%s", detail)
-			run.setCommand(listInstances, one.Name)
-		}
+		run.checkInstances(one)
 	}
 	for _, q := range queues {
 		run.checkFailedJobs(ctx, q, names.jobs[q.Name])
@@ -109,9 +105,13 @@ func (all *findings) setDetail(format string, args ...any) {
 	(*all)[len(*all)-1].Detail = fmt.Sprintf(format, args...)
 }
 
-// setCommand sets [kv.Finding.Command] of the last finding. A client has chosen the name.
-func (all *findings) setCommand(command, name string) {
-	(*all)[len(*all)-1].Command = quote.Command(command, name)
+// addCommand adds to [kv.Finding.Command] of the last finding. A client has chosen the name.
+func (all *findings) addCommand(command, name string, placeholders ...string) {
+	f := &(*all)[len(*all)-1]
+	if f.Command != "" {
+		f.Command += "\n"
+	}
+	f.Command += strings.Join(append([]string{quote.Command(command, name)}, placeholders...), " ")
 }
 
 const listInstances = "concord service ls --all"
@@ -149,9 +149,20 @@ var publicReason = regexp.MustCompile(`HTTP status \d{3}|exit code \d{1,3}|conne
 	`gRPC status (UNAUTHENTICATED|PERMISSION_DENIED|UNAVAILABLE)|` +
 	`certificate has expired|certificate signed by unknown authority|NOT_SERVING|` + servicekey.LeaseExpired)
 
-func serviceAdvice(s service.Service) string {
-	if len(s.Crashed) > 0 || s.MassFailure {
-		return "if the failed instances will not return, run 'concord service forget'; the list shows the reasons"
+func (e *examination) checkInstances(s service.Service) {
+	problem, detail := serviceProblem(s)
+	if problem == "" {
+		return
 	}
-	return "repair or deregister the instances; the list shows the reasons"
+	canForget := len(s.Crashed) > 0 || s.MassFailure
+	next := "repair or deregister the instances; the list shows the reasons"
+	if canForget {
+		next = "see the reasons; if the failed instances will not return, forget them"
+	}
+	e.add(kinds.Service, s.Name, service.Prefix+s.Name+"/", next, "%s", problem)
+	e.setDetail("%s", detail)
+	e.addCommand(listInstances, s.Name)
+	if canForget {
+		e.addCommand("concord service forget", s.Name)
+	}
 }

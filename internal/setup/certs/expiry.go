@@ -12,6 +12,7 @@ import (
 	"weak"
 
 	"github.com/concord-kv/concord/internal/diagnosis/kinds"
+	"github.com/concord-kv/concord/internal/diagnosis/sentence"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -113,8 +114,10 @@ func (e *Expiry) Finding(member string, now time.Time) kv.Finding {
 		kind, verb = kinds.CertificateExpired, "has expired"
 	}
 	subject := fmt.Sprintf("%s:%s:%s", member, e.Place, e.Subject.CommonName)
+	command := ""
 	if e.Own {
-		subject, next = e.Subject.CommonName, authorityAdvice(now.After(e.NotAfter))
+		subject = e.Subject.CommonName
+		next, command = authorityAdvice(now.After(e.NotAfter))
 	} else if e.Spare {
 		kind, next = kinds.Certificate, "replace the certificates that it has signed, and remove it from the file"
 	}
@@ -122,16 +125,17 @@ func (e *Expiry) Finding(member string, now time.Time) kv.Finding {
 		what, verb, e.NotAfter.UTC().Format(time.RFC3339), e.Subject.CommonName, member, e.Place)
 	f := kv.NewFinding(kind, subject, problem, next)
 	f.Member = member
+	f.Command = command
 	return f
 }
 
 // authorityAdvice says how to replace the authority with which the members sign their certificates.
-func authorityAdvice(expired bool) string {
+func authorityAdvice(expired bool) (next, command string) {
 	const others = "with Helm, raise keys.version; otherwise see \"Replace the authority\" in 'concord manual reference/credentials'"
 	if expired { // rotate-keys can no longer connect
-		return "replace it, unless the clock is wrong: " + others
+		return "replace it, unless the clock is wrong: " + others, ""
 	}
-	return "replace it: after 'concord init --start', run 'concord cluster rotate-keys'; " + others
+	return "replace it: " + others + "; if the cluster comes from 'concord init --start', rotate its keys", "concord cluster rotate-keys"
 }
 
 // logExpiry logs that the authority will soon expire, or has expired. It repeats a message daily.
@@ -146,8 +150,9 @@ func (i *issuer) logExpiry(now time.Time) {
 	}
 	i.logged = now
 	if expired {
-		i.log.Error("the certificate authority has expired, so clients reject this member", "expired", e.NotAfter, "next", authorityAdvice(true))
+		i.log.Error("the certificate authority has expired, so clients reject this member", "expired", e.NotAfter,
+			"next", sentence.Next(authorityAdvice(true)))
 		return
 	}
-	i.log.Warn("the certificate authority expires within a year", "expires", e.NotAfter, "next", authorityAdvice(false))
+	i.log.Warn("the certificate authority expires within a year", "expires", e.NotAfter, "next", sentence.Next(authorityAdvice(false)))
 }
