@@ -150,6 +150,7 @@ test('the worst failure comes first, with its time and its cause', async (t) => 
     'sh -c "echo no database >&2; exit 3"'));
   await addJob(cluster, 'invoices', 'x', 'dead');
   await addJob(cluster, 'invoices', 'y', 'dead');
+  await addJob(cluster, 'retried', 'z', 'delayed'); // needs no attention
   await cluster.put(`mail/jobs/${(BigInt(Date.now() - 600_000) * 1_000_000n).toString(16)}-old-0`, 'x');
   const page = await openPage(t, cluster.url);
   await see(page.locator('.verdict.bad'), '2 services and 2 queues need attention');

@@ -21,8 +21,8 @@ import { Badge } from '../../parts/notices.js';
 
 const listed = 200;
 
-/** The kinds that the cards of the overview show. */
-const onCards = ['service', 'queue', 'quota'];
+/** The cards of the overview show these findings. They cannot count attempts. @param {Finding} f */
+const isOnCard = ({ kind, cause }) => ['service', 'queue', 'quota'].includes(kind) && cause !== 'retries';
 
 /**
  * Returns the problems with their symptoms, or undefined while the diagnosis is unknown.
@@ -38,7 +38,7 @@ export function useProblems() {
     if (finding.symptom) problems.at(-1)?.symptoms.push(finding);
     else problems.push({ ...finding, symptoms: [] });
   }
-  return problems.filter(({ kind }) => !onCards.includes(kind));
+  return problems.filter((problem) => !isOnCard(problem));
 }
 
 /** @param {Finding} finding */

@@ -62,9 +62,9 @@ export function useWorkloads() {
     fine: services.length > 0 ? `${count(services.length, 'service')} without failures` : 'No instance is registered',
   }, {
     title: 'Queues', noun: 'queue', unknown: whyUnknown(queueQuery, readablePrefixes().length > 0), partial: !readsEverything(),
-    failures: queues.filter(({ tone }) => tone !== 'good').map(queueFailure),
+    failures: queues.filter(({ tone }) => tone === 'bad').map(queueFailure),
     summary: queues.length > 0 ? `${number(sum(queues, (q) => q.waiting))} waiting, ${number(sum(queues, (q) => q.running))} running` : '',
-    fine: queues.length > 0 ? `${count(queues.length, 'queue')} without failed jobs` : 'No jobs',
+    fine: queues.length > 0 ? `${count(queues.length, 'queue')} without problems` : 'No jobs',
   }];
   return workloads.sort((a, b) => worstOf(a) - worstOf(b));
 }

@@ -40,7 +40,8 @@ function judge(queue, earlier) {
     return judged({ tone: 'bad', problem: `${count(waiting, 'job')} stalled`, since: queue.waiting_since, stalled: true });
   }
   if (dead > 0) return judged({ tone: 'bad', problem: count(dead, 'dead letter'), since: queue.dead_since, shown: 'dead' });
-  return judged(failed > 0 ? { tone: 'warn', problem: count(failed, 'failed job') } : { tone: 'good' });
+  // Retries are normal. The diagnosis reports a job that keeps failing.
+  return judged(failed > 0 ? { tone: 'plain', problem: `${count(failed, 'job')} being retried` } : { tone: 'good' });
 }
 
 /** @param {JudgedQueue} a @param {JudgedQueue} b */

@@ -20,7 +20,7 @@ const maxDataBytes = 4096;
 /** @type {{state: JobState, name: string, tone: Tone}[]} */
 export const jobStates = [
   { state: 'waiting', name: 'Waiting', tone: 'info' }, { state: 'running', name: 'Running', tone: 'good' },
-  { state: 'delayed', name: 'Delayed', tone: 'warn' }, { state: 'dead', name: 'Dead letters', tone: 'bad' },
+  { state: 'delayed', name: 'Delayed', tone: 'plain' }, { state: 'dead', name: 'Dead letters', tone: 'bad' },
 ];
 
 const changes = {
