@@ -3,6 +3,7 @@ package kv
 import (
 	"strings"
 	"testing"
+	"time"
 )
 
 func TestUnreachableMemberHasItsReason(t *testing.T) {
@@ -78,6 +79,46 @@ func TestAdviceFollowsTheFailure(t *testing.T) {
 			if !serves {
 				wantPrefix(t, failure, got, "start n2 again")
 			}
+		}
+	}
+}
+
+func TestCleanStopNeedsNoActionForAMinute(t *testing.T) {
+	const clean = "its last known process stopped cleanly after a signal: SIGTERM"
+	for _, c := range []struct {
+		members  []string
+		notice   string
+		silent   time.Duration
+		severity string
+	}{
+		{[]string{"n1", "n2", "n3!"}, clean, 5 * time.Second, SeverityInfo},
+		{[]string{"n1", "n2", "n3!?"}, clean, 5 * time.Second, SeverityInfo},
+		{[]string{"n1", "n2", "n3!"}, clean, time.Minute, SeverityCritical},
+		{[]string{"n1", "n2", "n3!"}, "it has stopped with files that may prevent its start: x", 5 * time.Second, SeverityCritical},
+		{[]string{"n1", "n2!", "n3!"}, clean, 5 * time.Second, SeverityCritical},
+	} {
+		o := overviewOf(c.members...)
+		o.Members[2].Err += noteSeparator + c.notice
+		o.Members[2].Silent = c.silent
+		if f := o.Findings()[0]; f.Severity != c.severity {
+			t.Errorf("%+v: got %s: %v", c, f.Severity, f)
+		}
+	}
+}
+
+func TestAdvisedCommandHasItsOwnLine(t *testing.T) {
+	damaged, quarantined, corrupt := overviewOf("n1", "n2", "n3!"), overviewOf("n1", "n2", "n3"), overviewOf("n1", "n2", "n3")
+	damaged.Members[2].Failure = "1.wal is damaged; start this member with --rejoin"
+	quarantined.Alarms = []Alarm{{Member: 3, Type: AlarmDataMismatch}}
+	corrupt.Alarms = []Alarm{{Type: AlarmCorrupt}}
+	stranger := overviewOf("n1", "n2", "n3!")
+	stranger.Members[2].OtherSecret = true
+	for o, want := range map[*Overview]string{
+		damaged: rejoinCommand, quarantined: rejoinCommand, corrupt: recoverCommand, stranger: joinCommands,
+		overviewOf("n1", "n2!", "n3!"): "concord cluster recover",
+	} {
+		if f := o.Findings()[0]; f.Command != want || strings.Contains(f.Step, "concord ") {
+			t.Errorf("got the step %q and the command %q, want %q", f.Step, f.Command, want)
 		}
 	}
 }

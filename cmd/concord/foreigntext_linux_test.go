@@ -2,7 +2,9 @@ package main
 
 import (
 	"context"
+	"crypto/x509"
 	"encoding/json"
+	"encoding/pem"
 	"fmt"
 	"net/url"
 	"os"
@@ -17,16 +19,22 @@ import (
 
 	"github.com/concord-kv/concord/internal/diagnosis/kinds"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/certstest"
 	"github.com/concord-kv/concord/test/harness/cluster"
+	"github.com/concord-kv/concord/test/harness/loopback"
 	"github.com/concord-kv/concord/test/harness/need"
+)
+
+const (
+	shellText   = "$(touch pwned);`touch pwned`'\" x"
+	foreignText = "\x1b[8m\r\u009b\u202e\n" + shellText
 )
 
 // TestForeignTextStaysText sends control codes and shell characters through the fields that a
 // client can choose. Where a field rejects control codes, it gets only the shell characters.
 func TestForeignTextStaysText(t *testing.T) {
 	need.Long(t)
-	const shell = "$(touch pwned);`touch pwned`'\" x"
-	const text = "\x1b[8m\r\u009b\u202e\n" + shell
+	const shell, text = shellText, foreignText
 	s := newSite(t)
 	m := s.machine("n1")
 	m.start(m.initArgs()).await("Started n1")
@@ -51,12 +59,41 @@ func TestForeignTextStaysText(t *testing.T) {
 		m.call("\u009b\u202e"+shell, "GET", "/v1/keys/a", "")
 		m.call(root, "OPTIONS", "/v1/keys/a", "", "Origin", "https://\u009b\u202e'concord undo 1'"+shell)
 	})
+	s.wantOnlyText([]string{
+		kinds.ServiceGone, kinds.Configuration, kinds.Quota, kinds.Queue, kinds.Refusals, kinds.StrayRequests, kinds.ClientErrors,
+	})
+}
 
-	want := []string{kinds.ServiceGone, kinds.Configuration, kinds.Quota, kinds.Queue, kinds.Refusals, kinds.StrayRequests, kinds.ClientErrors}
+// TestForeignNamesStayText does the same for the names of members and certificates.
+func TestForeignNamesStayText(t *testing.T) {
+	need.Long(t)
+	s := newSite(t)
+	pair, _ := certstest.New(t, foreignText) // it expires soon
+	key, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
+	s.check(err)
+	for file, block := range map[string]*pem.Block{
+		"cert.pem": {Type: "CERTIFICATE", Bytes: pair.Certificate[0]}, "key.pem": {Type: "PRIVATE KEY", Bytes: key},
+	} {
+		s.check(os.WriteFile(filepath.Join(s.dir, file), pem.EncodeToMemory(block), 0o600))
+	}
+	m := s.machine(foreignText)
+	files := []string{"--tls-cert", "cert.pem", "--tls-key", "key.pem"}
+	m.start(append(m.flags("serve", "--data-dir", "data", "--peers", m.name+"="+m.peers, "--tls-client-ca", "cert.pem"), files...))
+	m.await("serves clients at")
+	flags := append(files, "--tls-ca", "cert.pem", "--endpoints", m.clients)
+	s.run(0, "", "", append([]string{"cluster", "add", loopback.For(t), "--name", "new" + foreignText}, flags...)...)
+	s.repeat(func() { _ = s.command(s.Context(), append([]string{"get", "a", "--rev", "99"}, flags...)...).Run() }) // a future revision
+	s.wantOnlyText([]string{kinds.Certificate, kinds.Learner, kinds.ClientErrors}, flags...)
+}
+
+// wantOnlyText waits for a finding of each wanted kind. It then checks that no output has control
+// codes, and that no advised command runs foreign text.
+func (s *site) wantOnlyText(want []string, flags ...string) {
+	t := s.T
 	var d kv.Diagnosis
 	cluster.Until(t, "a finding of each kind", func(context.Context) error {
 		time.Sleep(time.Second)
-		d = s.diagnose()
+		d = s.diagnose(flags...)
 		for _, kind := range want {
 			if !slices.ContainsFunc(d.Findings, func(f kv.Finding) bool { return f.Kind == kind }) {
 				return fmt.Errorf("%s is missing in %v", kind, d.Findings)
@@ -74,7 +111,7 @@ func TestForeignTextStaysText(t *testing.T) {
 	}
 	for _, f := range d.Findings {
 		wantPrintable(f.Kind, strings.Join([]string{f.Subject, f.Problem, f.Headline, f.Evidence, f.Detail, f.Next, f.Step, f.Command}, " "))
-		if strings.Contains(f.Step, "pwned") {
+		if strings.Contains(strings.ReplaceAll(f.Step, f.Member, ""), "pwned") { // a step names its member
 			t.Errorf("the advice %q has foreign text outside its command", f.Step)
 		}
 		stub := exec.Command("sh", "-c", "concord() { :; }\n"+f.Command)
@@ -87,7 +124,7 @@ func TestForeignTextStaysText(t *testing.T) {
 		t.Errorf("an advised command has run foreign text: %v", d.Findings)
 	}
 	for _, command := range []string{"doctor --all", "doctor --events", "doctor --keys", "doctor --slow", "cluster status"} {
-		out, _ := s.command(t.Context(), strings.Fields(command)...).CombinedOutput() // the exit code can be 1
+		out, _ := s.command(t.Context(), append(strings.Fields(command), flags...)...).CombinedOutput() // the exit code can be 1
 		wantPrintable(command, string(out))
 	}
 }

@@ -13,7 +13,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -143,16 +142,39 @@ func TestHealthyClusterLooksHealthy(t *testing.T) {
 		}
 	}
 	wantOnly(append(ofBusyMachine, kinds.Voters)...) // the voters were missing before the joins
+	s.wantNoAlarm(machines)                          // a restart resets the counters
 
 	for _, m := range machines {
 		s.check(m.process.Terminate())
+		m.wantRestartExpected()
 		m.start(commands[m])
 		s.until("3 of 3 voters, survives 1", "cluster", "status")
 		work(3)
 	}
 	work(10)
 	wantOnly(append(ofBusyMachine, kinds.Voters, kinds.MemberDown, kinds.MemberFault, kinds.NoReport)...)
-	cluster.Until(t, "no problem", func(ctx context.Context) error {
+	s.wantNoAlarm(machines)
+}
+
+// wantRestartExpected checks the finding about a member that was just stopped.
+func (m *siteMachine) wantRestartExpected() {
+	var f kv.Finding
+	poll.Until(m.T, "a finding about the stop", func() bool {
+		all := m.diagnose().Findings
+		i := slices.IndexFunc(all, func(f kv.Finding) bool { return f.Kind == kinds.MemberDown && f.Member == m.name })
+		if i >= 0 {
+			f = all[i]
+		}
+		return i >= 0
+	})
+	if f.Severity != kv.SeverityInfo || !strings.HasSuffix(f.Evidence, "stopped cleanly") {
+		m.Errorf("after the stop of %s: %s: %v", m.name, f.Severity, f)
+	}
+}
+
+// wantNoAlarm waits until the doctor finds no problem, and then checks the metrics of the alerts.
+func (s *site) wantNoAlarm(machines []*siteMachine) {
+	cluster.Until(s.T, "no problem", func(ctx context.Context) error {
 		out, err := s.command(ctx, "doctor").CombinedOutput()
 		if err != nil || !regexp.MustCompile(`^(not shown: .*\n)?no problem found: 3 of 3 voters.*\n$`).Match(out) {
 			time.Sleep(time.Second)
@@ -160,8 +182,9 @@ func TestHealthyClusterLooksHealthy(t *testing.T) {
 		}
 		return nil
 	})
+	token := s.run(0, "", "", "token", "create", "--role", "concord:telemetry")
 	for _, m := range machines {
-		m.checkAlerts(m.call(s.run(0, "", "", "token", "create", "--role", "concord:telemetry"), "GET", "/metrics", ""))
+		m.checkAlerts(m.call(token, "GET", "/metrics", ""))
 	}
 }
 
@@ -181,38 +204,6 @@ func (m *siteMachine) checkLikeABalancer() {
 		if conn, err := net.Dial("tcp", m.clients); err == nil {
 			_, _ = conn.Write([]byte(data))
 			_ = conn.Close()
-		}
-	}
-}
-
-// alertLimits contains the metrics by which programs can fire a shipped alert, each with the
-// largest harmless sum. The other alerts measure the machines, or backups and certificates.
-var alertLimits = map[string]float64{
-	`concord_auth_decisions_total\{.*decision="(?:[^l]|login[^"])`: 100,
-	`concord_limit_hits_total`:                                     0,
-	`concord_proposals_failed_total`:                               300,
-	`concord_leader_changes_total`:                                 3,
-	`concord_watch_lag_revisions`:                                  10_000,
-	`concord_peer_lag_entries`:                                     10_000,
-	`concord_quota_used_ratio`:                                     0,
-	`concord_snapshot_errors_total`:                                0,
-	`concord_alarm\b`:                                              0,
-	`concord_findings\{.*severity="(?:warning|critical)`:           0,
-}
-
-func (m *siteMachine) checkAlerts(metrics string) {
-	if !strings.Contains(metrics, "\nconcord_leader_known 1") {
-		m.Errorf("%s knows no leader: %.300s", m.name, metrics)
-	}
-	for pattern, limit := range alertLimits {
-		sum := 0.0
-		for _, match := range regexp.MustCompile(`(?m)^`+pattern+`.* (\S+)$`).FindAllStringSubmatch(metrics, -1) {
-			value, err := strconv.ParseFloat(match[1], 64)
-			m.check(err)
-			sum += value
-		}
-		if sum > limit {
-			m.Errorf("on %s, %s is %v, want at most %v", m.name, pattern, sum, limit)
 		}
 	}
 }

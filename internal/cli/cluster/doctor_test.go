@@ -37,3 +37,12 @@ func TestInfoIsPrintedOnlyOnRequest(t *testing.T) {
 		}
 	}
 }
+
+func TestRestartingVoterIsNotCalledNoProblem(t *testing.T) {
+	var out strings.Builder
+	stopped := kv.Finding{Kind: kinds.MemberDown, Severity: kv.SeverityInfo}
+	err := printFindings(&out, &kv.Diagnosis{Summary: "2 of 3 voters", Serving: true, Findings: []kv.Finding{stopped}}, false)
+	if want := "not shown: 1 finding of the severity info (see --all)\nnow: 2 of 3 voters\n"; err != nil || out.String() != want {
+		t.Errorf("got the error %v and:\n%s", err, &out)
+	}
+}

@@ -1,6 +1,7 @@
 package clients
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/concord-kv/concord/internal/diagnosis"
@@ -26,6 +27,15 @@ func TestDeniedHealthCheckOfEtcdctlIsNoWarning(t *testing.T) {
 		detail := DescribeDenial(diagnosis.Actor{Key: []byte(key)}, "read")
 		if _, r := New(nil, Limits{}).Explain(&Failure{Err: kv.ErrPermissionDenied, Detail: detail}); r.Kind != want {
 			t.Errorf("for the key %s: got the kind %s, want %s", key, r.Kind, want)
+		}
+	}
+}
+
+func TestOnlyALoginTokenDependsOnTheSettingAuthToken(t *testing.T) {
+	for token, want := range map[string]bool{kv.TokenPrefix + "revoked": false, "unknown": false, "abcdefgh.12": true} {
+		_, r := New(nil, Limits{}).Explain(&Failure{Err: kv.ErrInvalidAuthToken, Token: token})
+		if strings.Contains(r.Next, "auth-token") != want {
+			t.Errorf("for the token %s: got %q", token, r.Next)
 		}
 	}
 }

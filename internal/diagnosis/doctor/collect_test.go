@@ -23,6 +23,7 @@ func diagnose(since time.Duration, records ...*Record) []kv.Finding {
 	measured := map[kinds.ID]bool{}
 	for _, r := range records {
 		h := r.since(since)
+		h.completeSentences()
 		h.upgrade()
 		h.markMeasured(measured)
 		merge(&all, new(kv.MemberOverview), &Response{History: h}, since)
@@ -188,5 +189,21 @@ func TestEachMemberKeepsItsFinding(t *testing.T) {
 	r.setCurrent(append(all, kv.NewFinding("issuer", "sso at n2", "n2 cannot read from port 40", "check it")))
 	if got := diagnose(0, &r); len(got) != 7 || got[1].Problem != "n2 cannot read from port 41" {
 		t.Errorf("got %+v, want four issuers and three learners", got)
+	}
+}
+
+// A collecting member of 0.6.0 reads only Problem and Next.
+func TestRecordIsSentWithCompleteSentences(t *testing.T) {
+	f := kv.NewFinding(kinds.Queue, "mails", "jobs fail", "see them")
+	f.Evidence, f.Command = "2 dead", "concord queue ls mails"
+	r := new(Record)
+	r.setCurrent([]kv.Finding{f})
+	h := r.since(0)
+	h.completeSentences()
+	if sent := h.Findings[0]; sent.Problem != "jobs fail; 2 dead" || sent.Next != "see them: 'concord queue ls mails'" || sent.FirstNext != "" {
+		t.Errorf("sent %+v", sent)
+	}
+	if got := diagnose(0, r)[0]; got.Problem != f.Problem || got.Evidence != f.Evidence || got.Next != f.Next || got.Command != f.Command {
+		t.Errorf("got %#v, want %#v", got, f)
 	}
 }

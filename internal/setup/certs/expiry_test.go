@@ -86,7 +86,7 @@ func TestExpiryOfOwnAuthority(t *testing.T) {
 		{-time.Second, "has expired"}, {-time.Hour, ""}, {-2 * day, "has expired"},
 	} {
 		now := authority.Expires().Add(-step.left)
-		advice := Expiring(now)[0].Finding("n1", now).Next
+		advice := Expiring(now)[0].Finding("n1", now).String()
 		coversAllSetups := strings.Contains(advice, "keys.version") && strings.Contains(advice, "reference/credentials")
 		if !coversAllSetups || strings.Contains(advice, "rotate-keys") != (step.left > 0) {
 			t.Errorf("%v before the expiry: got the advice %q, want all setups, and rotate-keys only before the expiry", step.left, advice)
