@@ -76,9 +76,11 @@ func TestForeignNamesStayText(t *testing.T) {
 	} {
 		s.check(os.WriteFile(filepath.Join(s.dir, file), pem.EncodeToMemory(block), 0o600))
 	}
-	m := s.machine(foreignText)
+	m := s.machine("\x1b[8m\u202e$(>pwned)") // --peers permits no white space
 	files := []string{"--tls-cert", "cert.pem", "--tls-key", "key.pem"}
-	m.start(append(m.flags("serve", "--data-dir", "data", "--peers", m.name+"="+m.peers, "--tls-client-ca", "cert.pem"), files...))
+	withoutDiscovery := []string{"CONCORD_GOSSIP_ADDR=", "CONCORD_NO_MULTICAST="}
+	serve := m.flags("serve", "--data-dir", "data", "--peers", m.name+"="+m.peers, "--tls-client-ca", "cert.pem")
+	m.start(slices.Concat(withoutDiscovery, serve, files))
 	m.await("serves clients at")
 	flags := append(files, "--tls-ca", "cert.pem", "--endpoints", m.clients)
 	s.run(0, "", "", append([]string{"cluster", "add", loopback.For(t), "--name", "new" + foreignText}, flags...)...)

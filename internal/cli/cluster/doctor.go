@@ -34,7 +34,8 @@ import (
 
 const doctorHelp = `Print the problems of the cluster, each with its evidence, a next step and its symptoms. The worst
 current problem is first. The command works without a leader, and needs the role concord:telemetry.
-Findings of the severity info need no action, and appear only with --all and in JSON.
+Findings of the severity info need no action. Except for a restarting voter, they appear only with
+--all and in JSON.
 
 The exit code is 0 without a current problem above the severity info, 1 with one or while a voter
 restarts, and 5 if no leader works. With --events, --slow, --keys or --archive, problems do not
@@ -191,7 +192,7 @@ func describeTimes(f kv.Finding) string {
 // accepts writes and revoked tokens.
 const replacedCaution = "start no member that a recovery or restore has replaced"
 
-// printFindings prints the findings of the severity info only if all is true.
+// printFindings prints the findings that are no problem only if all is true.
 func printFindings(w io.Writer, d *kv.Diagnosis, all bool) error {
 	line := func(format, text string) {
 		if text != "" {
@@ -202,8 +203,7 @@ func printFindings(w io.Writer, d *kv.Diagnosis, all bool) error {
 	for i, f := range released.Read(d.Findings) {
 		if isProblem(f) {
 			verdict = "now"
-		}
-		if f.Severity == kv.SeverityInfo && !all {
+		} else if !all {
 			hidden++
 			continue
 		}

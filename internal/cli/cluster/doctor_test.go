@@ -40,9 +40,9 @@ func TestInfoIsPrintedOnlyOnRequest(t *testing.T) {
 
 func TestRestartingVoterIsNotCalledNoProblem(t *testing.T) {
 	var out strings.Builder
-	stopped := kv.Finding{Kind: kinds.MemberDown, Severity: kv.SeverityInfo}
+	stopped := kv.Finding{Kind: kinds.MemberDown, Severity: kv.SeverityInfo, Problem: "n3 has stopped"}
 	err := printFindings(&out, &kv.Diagnosis{Summary: "2 of 3 voters", Serving: true, Findings: []kv.Finding{stopped}}, false)
-	if want := "not shown: 1 finding of the severity info (see --all)\nnow: 2 of 3 voters\n"; err != nil || out.String() != want {
+	if want := "info: n3 has stopped\nnow: 2 of 3 voters\n"; err != nil || out.String() != want {
 		t.Errorf("got the error %v and:\n%s", err, &out)
 	}
 }

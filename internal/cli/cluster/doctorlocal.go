@@ -70,9 +70,14 @@ func addFailedStart(f *kv.Finding, n startnote.Note) {
 // addLocalEvidence adds what this machine knows to the first finding that it can explain.
 func addLocalEvidence(ctx context.Context, findings []kv.Finding) {
 	e := startnote.Examine(ctx, func(member string) bool { return absenceOf(findings, member) != nil })
-	if e.Member != "" {
-		addEvidence(absenceOf(findings, e.Member), e)
+	if e.Member == "" {
+		return
 	}
+	f := absenceOf(findings, e.Member)
+	if note := startnote.Latest(); note.MayConcern(e.Member) { // without its settings, a start has no name
+		addFailedStart(f, note)
+	}
+	addEvidence(f, e)
 }
 
 func addEvidence(f *kv.Finding, e startnote.Evidence) {

@@ -104,17 +104,19 @@ func addLimit(r *diagnosis.Refusal, tokenFlag string, ofToken int64, memberFlag 
 func explainToken(r *diagnosis.Refusal, token string) {
 	fault, isEndedLogin := faultOfToken(token)
 	r.Cause = cmp.Or(fault, r.Cause)
+	next := "give the program a new token"
 	if isEndedLogin { // that is how a correct client learns that it must log in again
 		r.Kind = kinds.StrayRequests
-		r.Next = "if the program does not log in again, restart it"
+		next = "if the program does not log in again, restart it"
 	} else if !strings.HasPrefix(token, kv.TokenPrefix) {
-		r.Next = "let the program send only 'Bearer TOKEN', also through proxies; otherwise " + r.Next
+		next = "let the program send only 'Bearer TOKEN', also through proxies; otherwise " + next
 	}
 	// Only the token of a login with a password depends on this setting.
 	isStored := strings.Contains(token, kv.TokenPrefix) || strings.HasPrefix(token, trust.TokenPrefix)
 	if !isStored && strings.Contains(token, ".") {
-		r.Next += "; if other members accept the token, give all members the same auth-token setting and signing key"
+		next += "; if other members accept the token, give all members the same auth-token setting and signing key"
 	}
+	r.Next = next
 }
 
 // faultOfToken says what the form of a refused token reveals, or returns "". It quotes no part of
