@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"crypto/x509"
 	"encoding/json"
 	"encoding/pem"
@@ -68,11 +69,14 @@ func TestForeignTextStaysText(t *testing.T) {
 func TestForeignNamesStayText(t *testing.T) {
 	need.Long(t)
 	s := newSite(t)
-	pair, _ := certstest.New(t, foreignText) // it expires soon
+	pair, _ := certstest.New(t, foreignText)
+	pair.Leaf.NotBefore = time.Now().AddDate(-1, 0, 0) // only a certificate at the end of its life is a finding
+	cert, err := x509.CreateCertificate(rand.Reader, pair.Leaf, pair.Leaf, pair.Leaf.PublicKey, pair.PrivateKey)
+	s.check(err)
 	key, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
 	s.check(err)
 	for file, block := range map[string]*pem.Block{
-		"cert.pem": {Type: "CERTIFICATE", Bytes: pair.Certificate[0]}, "key.pem": {Type: "PRIVATE KEY", Bytes: key},
+		"cert.pem": {Type: "CERTIFICATE", Bytes: cert}, "key.pem": {Type: "PRIVATE KEY", Bytes: key},
 	} {
 		s.check(os.WriteFile(filepath.Join(s.dir, file), pem.EncodeToMemory(block), 0o600))
 	}
