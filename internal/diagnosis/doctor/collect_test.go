@@ -200,7 +200,8 @@ func TestRecordIsSentWithCompleteSentences(t *testing.T) {
 	r.setCurrent([]kv.Finding{f})
 	h := r.since(0)
 	h.completeSentences()
-	if sent := h.Findings[0]; sent.Problem != "jobs fail; 2 dead" || sent.Next != "see them: 'concord queue ls mails'" || sent.FirstNext != "" {
+	sent := h.Findings[0]
+	if sent.Problem != "jobs fail; 2 dead" || sent.Next != "see them: 'concord queue ls mails'" || sent.FirstNext != "" {
 		t.Errorf("sent %+v", sent)
 	}
 	if got := diagnose(0, r)[0]; got.Problem != f.Problem || got.Evidence != f.Evidence || got.Next != f.Next || got.Command != f.Command {
