@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -85,7 +86,8 @@ func (s *server) overload(c call, concord string) {
 		clients[i] = s.newClient(nil)
 	}
 	term := s.status().RaftTerm
-	checkLeases := s.renewLeases(concord)
+	stopRenewing := s.renewLeases(clients)
+	checkLeases := s.startRenewers(concord)
 	before := offer(s.t.Context(), clients, c, fewClients, 0, usual)
 	best := max(before.rate, offer(s.t.Context(), clients, c, moreCallers, 0, usual).rate)
 	// Each of these callers sends at least one call per callTimeout.
@@ -94,6 +96,7 @@ func (s *server) overload(c call, concord string) {
 	// The member must first read the abandoned calls that are still on their way.
 	after := offer(s.t.Context(), clients, c, fewClients, leaseTTL, usual)
 	checkLeases()
+	stopRenewing().report(s)
 
 	best = max(best, after.rate)
 	s.t.Logf("best %.0f/s; with %d callers %.0f/s (%.0f %%); median latency %v before, %v after; peak memory %d MiB",
@@ -149,9 +152,9 @@ func offer(ctx context.Context, clients []*client, c call, callers int, warmUp, 
 	return throughput{rate: float64(len(latencies)) / d.Seconds(), median: latencies[len(latencies)/2].Round(100 * time.Microsecond)}
 }
 
-// renewLeases starts programs that each renew a lease. A goroutine of the test could not renew on
-// time, because it waits for the CPU behind all callers. check stops them, and checks the leases.
-func (s *server) renewLeases(concord string) (check func()) {
+// startRenewers starts programs that each renew a lease. Unlike goroutines of the test, they do
+// not wait for the CPU behind all callers. check stops them, and checks the leases.
+func (s *server) startRenewers(concord string) (check func()) {
 	leases, home := pb.NewLeaseClient(s.admin.grpc()), s.t.TempDir()
 	renewers := map[int64]*cluster.Process{}
 	for range renewingClients {
@@ -171,4 +174,42 @@ func (s *server) renewLeases(concord string) (check func()) {
 			}
 		}
 	}
+}
+
+// renewLeases gives each client a lease, and renews it on the connection that also carries its
+// load.
+func (s *server) renewLeases(clients []*client) (stop func() *failures) {
+	var running sync.WaitGroup
+	var stopped atomic.Bool
+	lost := new(failures)
+	for _, c := range clients {
+		leases := pb.NewLeaseClient(c.grpc())
+		lease, err := leases.LeaseGrant(s.t.Context(), &pb.LeaseGrantRequest{TTL: int64(leaseTTL.Seconds())})
+		s.must(err)
+		stream, err := leases.LeaseKeepAlive(s.t.Context())
+		s.must(err)
+		running.Go(func() {
+			for range time.Tick(leaseTTL / 3) {
+				isLast := stopped.Load()
+				if err := renew(stream, lease.ID); err != nil || isLast {
+					lost.add("renewal", err)
+					return
+				}
+			}
+		})
+	}
+	return func() *failures {
+		stopped.Store(true)
+		running.Wait()
+		return lost
+	}
+}
+
+func renew(stream pb.Lease_LeaseKeepAliveClient, id int64) error {
+	_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: id}) // Recv returns the cause of a failure
+	renewed, err := stream.Recv()
+	if err == nil && renewed.TTL <= 0 {
+		return fmt.Errorf("the lease %x has expired", id)
+	}
+	return err
 }

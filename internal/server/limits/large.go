@@ -51,7 +51,7 @@ func (l *Limits) reserveRequest(ctx context.Context, from *Account, size int64, 
 	switch {
 	case r != nil:
 	case arriving == nil:
-		r, err = l.Requests.Admit(ctx, from, size)
+		r, err = l.Requests.Reserve(ctx, from, size)
 	default:
 		r, err = l.reserveUnlessRefused(ctx, from, size, arriving)
 	}
@@ -99,7 +99,7 @@ func (l *Limits) reserveUnlessRefused(ctx context.Context, from *Account, size i
 	defer cancel()
 	defer context.AfterFunc(arriving.refused, cancel)()
 	r, err := l.Requests.Admit(waiting, from, size)
-	if err != nil && ctx.Err() == nil {
+	if err != nil && arriving.refused.Err() != nil {
 		return nil, l.RefuseArrival()
 	}
 	return r, err

@@ -123,8 +123,11 @@ func (p *Pool) reserve(ctx context.Context, c *Account, size int64, enter enterF
 	defer p.waiting.Add(-1)
 	first, leave := p.joinQueue(c)
 	defer leave()
-	if err := enter(first, ctx, 1); err != nil {
-		return nil, err
+	if !first.TryEnter(1) {
+		if err := enter(first, ctx, 1); err != nil {
+			return nil, err
+		}
+		enter = (*workqueue.Queue).Wait // only a new call may be refused
 	}
 	defer first.Leave(1)
 	share := p.shareOf(size)

@@ -76,7 +76,7 @@ func TestLargeRequestThatWouldMissItsDeadlineIsRefused(t *testing.T) {
 			time.Sleep(5 * time.Second)
 			short, cancel := context.WithTimeout(ctx, 5*time.Second)
 			defer cancel()
-			if _, err := l.reserveRequest(short, &Account{address: address}, 1, nil); !errors.Is(err, kv.ErrOverloaded) {
+			if _, err := l.reserveRequest(short, &Account{address: address}, 1, l.incomplete.newRequest(nil)); !errors.Is(err, kv.ErrOverloaded) {
 				t.Errorf("address %d: got %v, want a refusal", address, err)
 			}
 		})
