@@ -99,9 +99,15 @@ func (l *leases) renewRound(ctx context.Context, source kv.Leaser, pending []kv.
 		}
 	}
 	renewed := map[kv.LeaseID]bool{}
+	var urgent []kv.LeaseID
+	var searchedAt time.Time
 	for next := range slices.Chunk(pending, renewalBatch) {
-		urgent := l.byDeadline(isUrgent)
-		batch := urgent[:min(len(urgent), renewalBatch)]
+		if time.Since(searchedAt) >= minPause { // a search visits all leases
+			urgent = l.byDeadline(isUrgent)
+			searchedAt = time.Now()
+		}
+		batch := slices.Clone(urgent[:min(len(urgent), renewalBatch)])
+		urgent = urgent[len(batch):]
 		for _, id := range batch {
 			renewed[id] = true
 		}
@@ -125,10 +131,23 @@ func (l *leases) dropEnded(ctx context.Context, source kv.Leaser, ids []kv.Lease
 		return err
 	}
 	slices.Sort(existing)
+	unlisted := slices.DeleteFunc(slices.Clone(ids), func(id kv.LeaseID) bool {
+		_, exists := slices.BinarySearch(existing, id)
+		return exists
+	})
+	// The list of a lagging member of etcd lacks the newest leases, but a lookup asks the leader.
+	found, err := lookUpLeases(ctx, source, unlisted)
+	if err != nil {
+		return err
+	}
+	exists := map[kv.LeaseID]bool{}
+	for _, lease := range found {
+		exists[lease.ID] = true
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, id := range ids {
-		if _, exists := slices.BinarySearch(existing, id); !exists {
+	for _, id := range unlisted {
+		if !exists[id] {
 			delete(l.renewing, id)
 		}
 	}

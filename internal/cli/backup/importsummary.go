@@ -67,7 +67,7 @@ func (d *importSummary) print(printer *cmdutil.Printer) error {
 		b.WriteString("not copied users and roles; --auth copies and compares them\n")
 	}
 	if d.CertificatesUnknown {
-		b.WriteString("unknown    whether the source required client certificates; if so, protect the target too\n")
+		b.WriteString("unknown    whether the source required client certificates or access tokens; if so, protect the target too\n")
 	}
 	if s.Leases > 0 { // clients identify the key of a lock by its create revision, which a copy changes
 		b.WriteString("locks      restart each program with locks or elections that was not stopped for the move\n")

@@ -3,7 +3,6 @@ package etcdfile
 import (
 	"bytes"
 	"encoding/binary"
-	"slices"
 	"strings"
 
 	"go.etcd.io/etcd/api/v3/authpb"
@@ -71,15 +70,13 @@ func (w *writer) message(bucket, key string, m proto.Message) {
 
 // loadAuth reads the users and roles, and decides whether the source was protected.
 func (f *File) loadAuth() error {
-	rootHasPassword := false
+	hasPassword := false
 	err := f.forEach(bucketUsers, func(record []byte) error {
 		var u authpb.User
 		if err := proto.Unmarshal(record, &u); err != nil {
 			return errDamaged("invalid user: %v", err)
 		}
-		if string(u.Name) == kv.RootName {
-			rootHasPassword = len(u.Password) > 0
-		}
+		hasPassword = hasPassword || len(u.Password) > 0
 		f.Users = append(f.Users, kv.User{Name: string(u.Name), Roles: u.Roles, NoPassword: u.GetOptions().GetNoPassword()})
 		return nil
 	})
@@ -94,21 +91,15 @@ func (f *File) loadAuth() error {
 		enabled = auth.Get([]byte(keyEnabled))
 		protected = auth.Get([]byte(keyProtected))
 	}
-	// Concord 0.6.0 and earlier wrote no keyProtected. Their only sign of authentication is a root
-	// account without a password.
-	mayBeProtected := protected == nil && f.hasRootAccount() && !rootHasPassword
+	// Concord 0.6.0 and earlier wrote no keyProtected. Their only sign of authentication is users or
+	// roles without any password.
+	mayBeProtected := protected == nil && len(f.Users)+len(f.Roles) > 0 && !hasPassword
 	f.Protected = isTrue(enabled) || isTrue(protected) || mayBeProtected
 	return nil
 }
 
 // isTrue counts an unknown value as true.
 func isTrue(flag []byte) bool { return flag != nil && !bytes.Equal(flag, []byte{0}) }
-
-func (f *File) hasRootAccount() bool {
-	hasUser := slices.ContainsFunc(f.Users, func(u kv.User) bool { return u.Name == kv.RootName })
-	hasRole := slices.ContainsFunc(f.Roles, func(r kv.AuthRole) bool { return r.Name == kv.RootName })
-	return hasUser || hasRole
-}
 
 func (f *File) addRole(record []byte) error {
 	var r authpb.Role

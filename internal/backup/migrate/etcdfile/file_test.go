@@ -14,7 +14,10 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/bbolt"
+	"go.etcd.io/etcd/api/v3/authpb"
 	"go.uber.org/goleak"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
@@ -273,4 +276,45 @@ func FuzzRecord(f *testing.F) {
 			t.Fatalf("got %+v, want %+v", again, k)
 		}
 	})
+}
+
+func TestProtectionOfAFileWithoutPasswords(t *testing.T) {
+	for _, c := range []struct {
+		name            string
+		marker          []byte
+		hasRole, expect bool
+	}{
+		{"open", []byte{0}, true, false},
+		{"protected", []byte{1}, false, true},
+		{"0.6.0 without roles", nil, false, false},
+		{"0.6.0 with a role", nil, true, true},
+	} {
+		path := writeFile(t, open(t), false)
+		db, err := bbolt.Open(path, 0o600, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = db.Update(func(tx *bbolt.Tx) error {
+			auth := tx.Bucket([]byte(bucketAuth))
+			err := auth.Delete([]byte(keyProtected))
+			if c.marker != nil {
+				err = errors.Join(err, auth.Put([]byte(keyProtected), c.marker))
+			}
+			if c.hasRole {
+				role, _ := proto.Marshal(&authpb.Role{Name: []byte("app")}) // the message is valid
+				err = errors.Join(err, tx.Bucket([]byte(bucketRoles)).Put([]byte("app"), role))
+			}
+			return err
+		})
+		if err := errors.Join(err, db.Close()); err != nil {
+			t.Fatal(err)
+		}
+		f, err := Open(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := f.Close(); err != nil || f.Protected != c.expect {
+			t.Errorf("%s: protected is %v, with the error %v", c.name, f.Protected, err)
+		}
+	}
 }
