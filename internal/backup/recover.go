@@ -191,7 +191,8 @@ func (r *recovery) saveBranch(m *machine.Machine, last wal.Position) error {
 			next.Addrs = append(next.Addrs, other.PeerAddrs...)
 		}
 	}
-	if len(next.Removed) == 0 {
+	// Scheduled backups need the record also without removed members, to start a new branch.
+	if len(next.Removed) == 0 && m.BackupSchedule().Destination == "" {
 		return nil
 	}
 	b, err := branchesAfter(r.fs, r.dir, r.done.Member.ID, m, next)

@@ -425,3 +425,21 @@ func TestEveryRecoveryEndsTheDispute(t *testing.T) {
 		}
 	}
 }
+
+// Scheduled backups start a new branch by this record.
+func TestRecoveryOfTheOnlyMemberIsRecorded(t *testing.T) {
+	dir := t.TempDir()
+	createMemberDir(t, dir, 7, []kv.Member{{ID: 7, Name: "x", Level: machine.Level3}})
+	n := startMember(t, dir)
+	n.propose(t, machine.EncodeSettings(nil, machine.SettingsChange{Level: new(uint32(machine.Level3))}))
+	schedule := kv.DefaultBackupSchedule()
+	schedule.Destination = "/backups"
+	n.propose(t, machine.EncodeBackupSchedule(nil, &kv.StoredBackupSchedule{BackupSchedule: schedule}))
+	n.stop()
+	_, err := Recover(dir, time.Now())
+	must(t, err)
+	b, err := memberfile.LoadBranches(vfs.OS(), dir)
+	if err != nil || len(b.Recoveries) != 1 || b.Recoveries[0].LastIndex == 0 {
+		t.Errorf("got %+v and %v, want one recovery with the end of the log", b.Recoveries, err)
+	}
+}

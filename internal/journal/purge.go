@@ -94,7 +94,7 @@ func (j *Journal) checkAllLoaded() error {
 		}
 	}
 	for _, name := range names {
-		if _, _, _, isSegment := parseSegmentName(name); isSegment && !loaded[name] {
+		if series, _, _, isSegment := parseSegmentName(name); isSegment && series != machine.Admin && !loaded[name] {
 			return errors.New("the file " + name + " is not loaded, and can contain purged values; make it readable and restart the member")
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup/series"
 	"github.com/concord-kv/concord/internal/member/backups"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/kv"
 )
 
 // writeOnlyStore accepts uploads while its listings or downloads fail.
@@ -140,4 +141,16 @@ type laterTerm struct{ Member }
 func (m laterTerm) Leads() (cluster, term uint64) {
 	cluster, term = m.Member.Leads()
 	return cluster, term + 1
+}
+
+func TestFailedListingDoesNotShowThatBackupsAreUnencrypted(t *testing.T) {
+	disk, err := destination.Open(t.TempDir(), destination.Options{})
+	must(t, err)
+	store := &writeOnlyStore{Store: disk}
+	for _, fails := range []bool{false, true} {
+		store.noLists.Store(fails)
+		if err := new(Runner).checkEncryption(t.Context(), kv.StoredBackupSchedule{}, &Config{Store: store}); (err != nil) != fails {
+			t.Errorf("the listing fails: %v; got %v", fails, err)
+		}
+	}
 }

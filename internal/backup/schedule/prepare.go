@@ -2,6 +2,8 @@ package schedule
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"path/filepath"
 	"strings"
 	"time"
@@ -74,10 +76,11 @@ func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.
 	if err != nil {
 		return old, kv.Errorf(kv.FailedPrecondition, "the test of the destination failed, and the schedule was not changed: %v", err)
 	}
-	if c.Recipients == nil && r.wouldEndEncryption(ctx, old, &cfg) {
-		return old, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition,
-			"earlier backups are encrypted for other recipients than this schedule has; nothing was changed"),
-			"specify the recipients (--recipient) or no encryption (--no-encryption), and check the retention")
+	if c.Recipients == nil {
+		if err := r.checkEncryption(ctx, old, &cfg); err != nil {
+			return old, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "%v; nothing was changed", err),
+				"specify the recipients (--recipient) or no encryption (--no-encryption), and check the retention")
+		}
 	}
 	if old.Paused {
 		r.compareWithBackups(ctx, cfg.Store)
@@ -101,35 +104,50 @@ func statesProtection(c *kv.BackupScheduleChange) bool {
 	return c.Recipients != nil && statesRetention
 }
 
-// wouldEndEncryption reports whether new backups would no longer be encrypted with the same keys as
-// earlier ones. This can happen by accident, because a restore also brings back old backup
+var errOtherKeys = errors.New("earlier backups are encrypted for other recipients than this schedule has")
+
+// checkEncryption returns an error unless new backups would be encrypted with the same keys as
+// earlier ones. They can differ by accident, because a restore also brings back old backup
 // settings.
-func (r *Runner) wouldEndEncryption(ctx context.Context, old kv.StoredBackupSchedule, next *Config) bool {
-	hasOtherKeys := func(store destination.Store) bool {
-		ctx, cancel := context.WithTimeout(ctx, prepareTimeout/3)
-		defer cancel()
-		all, _ := series.ListAll(ctx, store) // a lost destination shows nothing
-		if len(all) == 0 {
-			return false
-		}
-		fulls := all[len(all)-1].Latest().Fulls
-		if len(fulls) == 0 {
-			return false
-		}
-		keys := fulls[len(fulls)-1].Keys
-		return keys != 0 && keys != next.Recipients.Fingerprint()
-	}
+func (r *Runner) checkEncryption(ctx context.Context, old kv.StoredBackupSchedule, next *Config) error {
 	startsBackups := old.Paused || old.Destination == ""
 	if startsBackups && len(next.Recipients) == 0 {
-		sourceWasEncrypted := takeEncryptedMarker(&old)
-		if sourceWasEncrypted || hasOtherKeys(next.Store) {
-			return true
+		if sourceWasEncrypted := takeEncryptedMarker(&old); sourceWasEncrypted {
+			return errOtherKeys
+		}
+		if err := checkKeys(ctx, next.Store, next); err != nil {
+			return err
 		}
 	}
 	if !old.Paused {
-		return false
+		return nil
 	}
 	otherServer := takeServerMarker(&old)
 	former, err := r.config(&old.BackupSchedule, otherServer)
-	return err == nil && hasOtherKeys(former.Store)
+	if err != nil { // this member lacks the settings of the former destination
+		return nil
+	}
+	return checkKeys(ctx, former.Store, next)
+}
+
+// checkKeys returns an error unless the newest full backup in store is unencrypted, or has the
+// recipients of next.
+func checkKeys(ctx context.Context, store destination.Store, next *Config) error {
+	ctx, cancel := context.WithTimeout(ctx, prepareTimeout/3)
+	defer cancel()
+	all, err := series.ListAll(ctx, store)
+	if err != nil {
+		return fmt.Errorf("cannot tell whether earlier backups are encrypted: %w", err)
+	}
+	if len(all) == 0 {
+		return nil
+	}
+	fulls := all[len(all)-1].Latest().Fulls
+	if len(fulls) == 0 {
+		return nil
+	}
+	if keys := fulls[len(fulls)-1].Keys; keys != 0 && keys != next.Recipients.Fingerprint() {
+		return errOtherKeys
+	}
+	return nil
 }
