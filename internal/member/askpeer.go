@@ -49,8 +49,10 @@ func AskPeer(ctx context.Context, cfg Config, cluster kv.ClusterID, addr string)
 	s := response.Status
 	inOtherCluster := s != nil && s.Report.Cluster != cluster
 	switch {
-	case !connected.Load() || starting || inOtherCluster:
+	case !connected.Load() || inOtherCluster:
 		return PeerAbsent, nil
+	case starting:
+		return PeerWithoutLeader, nil
 	case s == nil:
 		return PeerUnknown, nil
 	case s.Report.Leader == 0:

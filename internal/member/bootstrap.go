@@ -149,12 +149,14 @@ const callerUnits = 8
 
 // whyClusterMayExist returns why this member without data must not form a cluster yet, or "".
 func (n *Node) whyClusterMayExist() string {
-	// Without a secret or certificates, the caller can belong to any cluster that once had this
-	// address.
-	if n.transport != nil && n.peerTLS != nil && !n.cfg.OperatorManaged {
+	// Only the keys from a secret show that the caller has this cluster name. Other callers can
+	// belong to any cluster that once had this address.
+	usesSecret := n.keys != nil && n.cfg.PeerTLS.Server == nil
+	if n.transport != nil && usesSecret && !n.cfg.OperatorManaged {
 		c := n.transport.LastClusterCaller()
 		if c != nil && time.Since(c.At) < callerUnits*peercall.Unit(n.cfg.ElectionTimeout) {
-			return fmt.Sprintf("a member of cluster %v on %s connects to this address", kv.ClusterID(c.Cluster), c.Host)
+			return fmt.Sprintf("a member of cluster %v on %s connects to this address; "+
+				"if that is another cluster, remove the address from its members, or use another secret", kv.ClusterID(c.Cluster), c.Host)
 		}
 	}
 	return n.discovery.whyClusterMayExist()

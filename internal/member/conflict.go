@@ -254,6 +254,13 @@ func (c *conflicts) hasProof() bool {
 	return false
 }
 
+// onlyWarns reports whether there are conflicts, and unrelated clusters could explain all of them.
+func (c *conflicts) onlyWarns() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.others) > 0 && !c.hasProof()
+}
+
 func (n *Node) isOnlyVoter() bool {
 	voters := slices.DeleteFunc(n.machine.Members(), func(m kv.Member) bool { return m.Learner })
 	return len(voters) == 1 && voters[0].ID == n.id
@@ -290,6 +297,8 @@ func (n *Node) conflictCondition() kv.Condition {
 	if _, _, onlyCopy := n.duplicates(); onlyCopy {
 		c.Reason = "two processes have the ID of this member: " + reason
 		c.Next = resolveCopy
+	} else if n.conflicts.onlyWarns() {
+		c.Next = "if the clusters are unrelated, correct --peers, or give them different secrets; otherwise " + c.Next
 	}
 	if clone := n.cloneOfPeer(); clone != "" && reason == "" {
 		c.Reason = clone

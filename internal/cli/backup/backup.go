@@ -43,15 +43,16 @@ func newBackupRestoreCommand(std cmdutil.Streams) *cobra.Command {
 			"old cluster cannot join it.\n\n" +
 			"FILE can be compressed or encrypted; - means standard input. DESTINATION is that of\n" +
 			"'concord backup schedule'. The command restores its newest state, or the state at --at.\n\n" +
-			"The new cluster has one member. Start it with 'concord serve'. Then start the other\n" +
-			"members with empty directories and the same --peers, and they join.\n\n" +
+			"The new cluster has one member. Start it with the settings of the old cluster, including\n" +
+			"its secret and its cluster name or all its peers. Then start the other members with\n" +
+			"empty directories, and they join.\n\n" +
 			"The revisions of the new cluster start far above the revision of the backup. The old\n" +
 			"cluster may have used revisions after the backup, and clients must not see the same\n" +
 			"revision with different data. Watches that resume from an old revision fail with\n" +
 			"\"compacted\". If nothing was written after the backup, use --bump-revision 0 to continue\n" +
 			"with the current and the old revisions of the backup.",
 		Example: "  concord backup restore monday.backup --data-dir data\n" +
-			"  concord backup restore backups --at 14:05 --data-dir data\n  concord serve --data-dir data",
+			"  concord backup restore backups --at 14:05 --data-dir data",
 		Args:        cobra.ExactArgs(1),
 		Annotations: cmdutil.Properties(cmdutil.SingleValue("cluster-id", "data-dir", "s3-ca", "s3-credentials")),
 	}

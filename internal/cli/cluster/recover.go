@@ -132,14 +132,10 @@ func (r *recoveryResult) text(dir string) string {
 	}
 	removedOrDiverged := r.Member.Left || r.Member.DataMismatch
 	switch {
-	case !r.Done && len(r.Damage) > 0 && len(r.Others) > 0:
-		fmt.Fprintf(&b, "Nothing was changed. If the other members have a quorum, start this member with 'concord serve --rejoin' and its "+
-			"--peers: no data is lost.\nOtherwise, 'concord cluster recover %s --yes' renames the directory and forms a new cluster from the "+
-			"retained data.\n", dir)
-	case !r.Done && len(r.Damage) > 0:
-		fmt.Fprintf(&b, "Nothing was changed. A backup can contain more data: "+
-			"'concord backup verify FILE -o json' prints its term and index.\n"+
-			"'concord cluster recover %s --yes' renames the directory and forms a new cluster from the retained data.\n", dir)
+	case !r.Done && len(r.Damage) > 0: // the damaged part can also contain further members
+		fmt.Fprintf(&b, "Nothing was changed. If other members have a quorum, start this member as before, with --rejoin: no data is lost.\n"+
+			"A backup can contain more data: 'concord backup verify FILE -o json' prints its term and index.\n"+
+			"Otherwise, 'concord cluster recover %s --yes' renames the directory and forms a new cluster from the retained data.\n", dir)
 	case !r.Done && len(r.InState(member.PeerWithLeader)) > 0:
 		b.WriteString("Nothing was changed. The cluster still has a leader, so no recovery is necessary.\n")
 	case !r.Done && len(r.Others) > 0:
