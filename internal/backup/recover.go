@@ -136,7 +136,7 @@ type recovery struct {
 //
 //  1. It records the recovery in branches.json. Otherwise, a crash could leave a recovered member
 //     that does not detect the members of the old cluster. [memberfile.Branches.Completed] ignores
-//     the record if step 3 does not follow.
+//     a record with removed members if step 3 does not follow.
 //  2. It writes the snapshot to [datadir.RecoveryDir]. In the normal directory, a start could load
 //     the snapshot although the recovery has failed.
 //  3. It resets the log to this snapshot. The recovery takes effect with this write.

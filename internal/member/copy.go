@@ -143,7 +143,7 @@ func (n *Node) isOriginal(ctx context.Context, addr string) bool {
 		return false
 	}
 	sameMember := card.Member == n.id && card.Cluster == n.machine.Cluster()
-	sameHistory := lifecycle.LastRecovery(card.Recoveries) == lifecycle.LastRecovery(n.histories.Recoveries())
+	sameHistory := lifecycle.LastSeparation(card.Recoveries) == lifecycle.LastSeparation(n.histories.Recoveries())
 	return sameMember && sameHistory
 }
 
@@ -233,7 +233,7 @@ func (n *Node) copyMark(id memberfile.File) string {
 	branches, _ := memberfile.LoadBranches(n.cfg.Hooks.Files, n.cfg.Dir) // the start reports a damaged file
 	// Name the marker file after the member ID and the last disaster recovery. Replacing or
 	// recovering the data then changes the name, so an old marker is ignored.
-	return filepath.Join(n.cfg.Dir, fmt.Sprintf("copy-of-%x-%x", id.ID, lifecycle.LastRecovery(branches.Recoveries)))
+	return filepath.Join(n.cfg.Dir, fmt.Sprintf("copy-of-%x-%x", id.ID, lifecycle.LastSeparation(branches.Recoveries)))
 }
 
 // recordCopy marks the data directory as a copy, so that all later starts fail. It returns errCopy.

@@ -136,7 +136,7 @@ func checkKeys(ctx context.Context, store destination.Store, next *Config) error
 	ctx, cancel := context.WithTimeout(ctx, prepareTimeout/3)
 	defer cancel()
 	all, err := series.ListAll(ctx, store)
-	if err != nil {
+	if err != nil && len(next.Recipients) == 0 { // with recipients, no backup becomes readable for all
 		return fmt.Errorf("cannot tell whether earlier backups are encrypted: %w", err)
 	}
 	if len(all) == 0 {

@@ -65,12 +65,6 @@ func (r *Result) checkOldCluster() error {
 			"If a process runs at the peer address, stop it, or add --secret-file so that the command can ask it. "+
 				"If the address is a host name, check that the name servers answer. --force skips this check.")
 	}
-	// Such a cluster begins with its founder, and the joins of the others can be in the lost part.
-	if len(r.Damage) > 0 && len(r.Others) == 0 && r.Member.ClusterName != "" {
-		return usererr.WithHint(
-			kv.Errorf(kv.FailedPrecondition, "the damaged data does not show whether the cluster has other members; nothing was changed"),
-			"If other members have a quorum, start this member with --rejoin. If the cluster has no other running member, add --force.")
-	}
 	return nil
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/concord-kv/concord/internal/member/peercall"
@@ -56,6 +57,17 @@ type (
 		Addrs []string `json:"addrs,omitempty"`
 	}
 )
+
+// LastSeparation is like [LastRecovery], but skips the recoveries that have neither removed a
+// member nor changed the cluster ID. A copy of a data directory is still a copy after those.
+func LastSeparation(all []memberfile.Recovery) uint64 {
+	for _, r := range slices.Backward(all) {
+		if len(r.Removed) > 0 || r.OldCluster != 0 {
+			return r.ID
+		}
+	}
+	return 0
+}
 
 // LastRecovery returns the ID of the last disaster recovery, or 0 if there is none. The ID
 // distinguishes a recovered cluster from the original cluster.
