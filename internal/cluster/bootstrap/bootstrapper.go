@@ -53,8 +53,8 @@ type Config struct {
 	OnClone func(addrs []string)
 	// Leaderless reports whether the cluster of this process has no leader. Optional.
 	Leaderless func() bool
-	// MayExist returns why the caller cannot rule out that a cluster exists, or "". It must not call
-	// the Bootstrapper. Optional.
+	// MayExist returns why the caller cannot rule out that a cluster exists, or "". It must not
+	// call the Bootstrapper. Optional.
 	MayExist func() string
 	// Observations describes why other processes are missing, the most useful text first. It may
 	// change failed, the last error of each address. It must not call the Bootstrapper. Optional.

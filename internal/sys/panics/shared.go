@@ -74,6 +74,7 @@ var shared = []string{
 	"internal/setup/certs.(*issuer)",
 	"internal/sys/resolver",
 	"internal/sys/logqueue",
+	"internal/sys/workqueue",
 	"internal/telemetry/metrics",
 	"observe.(*Hub)",
 }

@@ -91,8 +91,8 @@ func (f *File) loadAuth() error {
 		enabled = auth.Get([]byte(keyEnabled))
 		protected = auth.Get([]byte(keyProtected))
 	}
-	// Concord 0.6.0 and earlier wrote no keyProtected. Their only sign of authentication is users or
-	// roles without any password.
+	// Concord 0.6.0 and earlier wrote no keyProtected. Their only sign of authentication is users
+	// or roles without any password.
 	mayBeProtected := protected == nil && len(f.Users)+len(f.Roles) > 0 && !hasPassword
 	f.Protected = isTrue(enabled) || isTrue(protected) || mayBeProtected
 	return nil
