@@ -122,7 +122,8 @@ incident_installed_replaced_machine() {
 	on 4 "$CONCORD" cluster status --profile "$PWD/n4/member" -o value >found
 }
 incident_deleted_directory() {
-	rm -r n3/data && keep c put k v
+	await rm -r n3/data # it fails if the member creates a file meanwhile
+	keep c put k v
 	finds 'disk_writes|member_fault|member_failed:n3' 'n3.*data directory was deleted' 'move it back'
 	wait "${pids[3]}" || true
 	finds member_failed:n3 'n3 .*start this member again' 'start n3 again'
