@@ -129,7 +129,8 @@ func (o *doctorOptions) run(ctx context.Context, env *cmdutil.Env) error {
 // isProblem is also true for a voter that may be restarting. A script that waits for the exit code
 // 0 must not stop the next voter yet.
 func isProblem(f kv.Finding) bool {
-	return f.Severity != kv.SeverityInfo || f.Kind == kinds.MemberDown && f.Ended == 0
+	voterIsDown := f.Kind == kinds.MemberDown && f.Ended == 0
+	return f.Severity != kv.SeverityInfo || voterIsDown
 }
 
 func localTime(millis int64) string { return time.UnixMilli(millis).Format(time.DateTime) }

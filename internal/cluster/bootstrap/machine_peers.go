@@ -87,7 +87,8 @@ func (m *Machine) isDuplicateCluster(s *Status) bool {
 	// Member lists drift apart, because a join does not compare them.
 	listed := slices.Contains(s.Names, m.settings.Name) || slices.Contains(m.names, s.Name)
 	bothHaveLists := len(s.Names) > 0 && len(m.names) > 0
-	belongTogether := slices.Equal(s.Names, m.names) || bothHaveLists && listed
+	listsOverlap := bothHaveLists && listed
+	belongTogether := slices.Equal(s.Names, m.names) || listsOverlap
 	sameSettings := s.ClusterName == m.settings.ClusterName && belongTogether
 	otherCluster := s.Record.Proposal.Cluster != m.rec.Proposal.Cluster
 	related := slices.ContainsFunc(s.Lineage, func(id uint64) bool { return slices.Contains(m.settings.Lineage, id) })

@@ -360,7 +360,8 @@ func (p *process) finished(ctx context.Context) bool {
 	wholeGroup := p.WholeGroup || p.Supervised && outerCommandRuns()
 	awaitsGroup := (wholeGroup || p.stopping()) && p.kill == nil && !p.groupEnded()
 	endedByItself := !p.status.StopRequested && !awaitsSignal
-	if endedByItself && (p.status.Code != 0 || awaitsGroup) { // otherwise this process exits, and leaves nothing to stop
+	mayLeaveProcesses := p.status.Code != 0 || awaitsGroup // otherwise this process exits, and leaves nothing to stop
+	if endedByItself && mayLeaveProcesses {
 		p.announceEnd()
 	}
 	if p.kill == nil && !awaitsSignal && !awaitsGroup {
@@ -424,7 +425,8 @@ func (p *process) beginTermination() {
 		grace = min(grace, time.Until(p.Deadline()))
 	}
 	p.kill = time.After(grace)
-	p.status.RemainingStopped = (p.ended || p.innerEnded) && !p.allEnded()
+	programEnded := p.ended || p.innerEnded
+	p.status.RemainingStopped = programEnded && !p.allEnded()
 	if grace <= 0 {
 		p.signalAll(syscall.SIGKILL)
 		return
