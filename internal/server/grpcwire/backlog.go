@@ -5,14 +5,15 @@ import "time"
 // gRPC starts a goroutine for each call that it reads, and reads faster than a busy member runs
 // these goroutines. Thousands of them would delay Raft, and use up the memory of clients before
 // their handlers could refuse them. So the server pauses the reading of a connection that has a
-// backlog: calls whose handlers have not started. These wait only for the CPU. Calls that wait for
-// a queue or for a slow link are no part of it, so they delay no other call.
+// backlog: calls whose handlers have not started, and refused calls whose status has not been sent.
+// Without the second kind, refusals would use up that memory, and cost the client its connection.
+// Other calls that wait for a queue or for a slow link are no part of it, so they delay no call.
 
 const (
 	// maxBacklog is the number of calls at which the reading pauses.
 	maxBacklog = 32
-	// maxReadPause bounds one pause, because some calls never reach a handler: gRPC ignores new
-	// calls during its shutdown.
+	// maxReadPause bounds one pause, because a backlog can last: gRPC ignores new calls during its
+	// shutdown, and cannot send a status to a client that does not read.
 	maxReadPause = time.Second
 )
 
@@ -69,11 +70,11 @@ func (i *Parser) hasBacklog() bool {
 	return i.backlog.count >= maxBacklog && !i.closed && i.internals.countsQueues()
 }
 
-// handlerStarted removes the call of a stream from the backlog.
-func (i *Parser) handlerStarted(stream uint32) {
+// setBacklog adds the call of a stream to the backlog, or removes it.
+func (i *Parser) setBacklog(stream uint32, isBacklog bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if c := i.calls[stream]; c != nil {
-		i.backlog.set(c, false)
+		i.backlog.set(c, isBacklog)
 	}
 }
