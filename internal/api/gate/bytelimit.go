@@ -7,16 +7,16 @@ import (
 )
 
 const (
-	// Requests below smallRequest bytes do not count towards a [byteLimit]. Their total size is
-	// already bounded by the limit on concurrent streams.
-	smallRequest = 64 << 10
+	// SmallRequest is the size in bytes below which a request does not count towards a [byteLimit].
+	// The server counts such requests as memory of its clients.
+	SmallRequest = 64 << 10
 	// A [byteLimit] ignores requests of largeRequest bytes or more. The server limits them
 	// separately: they wait until memory is available.
 	largeRequest = 256 << 10
 )
 
 // byteLimit limits the total size of the medium-sized requests in progress. These are the requests
-// with a size in the range [smallRequest, largeRequest).
+// with a size in the range [SmallRequest, largeRequest).
 type byteLimit struct {
 	max  int64
 	held atomic.Int64
@@ -26,7 +26,7 @@ type byteLimit struct {
 // progress would then exceed their [byteLimit]. After a success, the caller must call EndWrite(n)
 // when the request ends.
 func (g *Gate) BeginWrite(n int) error {
-	if n < smallRequest || n >= largeRequest {
+	if n < SmallRequest || n >= largeRequest {
 		return nil
 	}
 	if g.inFlight.held.Add(int64(n)) > g.inFlight.max {
@@ -38,7 +38,7 @@ func (g *Gate) BeginWrite(n int) error {
 
 // EndWrite ends a request that BeginWrite has accepted.
 func (g *Gate) EndWrite(n int) {
-	if n >= smallRequest && n < largeRequest {
+	if n >= SmallRequest && n < largeRequest {
 		g.inFlight.held.Add(-int64(n))
 	}
 }

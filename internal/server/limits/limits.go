@@ -89,7 +89,7 @@ type Limits struct {
 	addresses           keyedCounter
 	streamHandlers      sync.WaitGroup
 	connections         atomic.Int64
-	keyCalls            atomic.Int64 // see BeginKeyCall
+	keyMemory           atomic.Int64 // bytes; see BeginKeyCall
 	unsentCalls         atomic.Int64 // see BeginKeyCall
 	waitingUploads      atomic.Int64 // see reserveBeforeBody
 	rejectedConnections atomic.Uint64
