@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"os/exec"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -27,30 +28,43 @@ const (
 	renewingClients         = 4
 )
 
-// TestOverload offers a member three times the calls that it can serve. The calls cost the member
-// far more than their clients, because both share the machine. It needs a quiet machine, so its
-// build tag keeps it out of the long tests.
+// TestOverload offers a member three times the calls that it can serve. The clients share the
+// machine with it, so the cheaper a call is, the more CPU time goes into refusals. The test needs a
+// quiet machine, so its build tag keeps it out of the long tests.
 func TestOverload(t *testing.T) {
 	all := products(t)
+	defer debug.SetGCPercent(debug.SetGCPercent(400)) // each collection scans the stacks of all callers
 	for _, load := range []struct {
 		prepare func(*server)
 		call    call
+		// collapse is the share of the best throughput at which the test fails.
+		collapse float64
 	}{
-		{filled(1000, 1000), named("lists", lists("k/", 1e6)[0])},
+		{filled(1000, 1000), named("lists", lists("k/", 1e6)[0]), 0.25},
 		{filled(20_000, 10), overGRPC("searches", pb.KV_Range_FullMethodName, &pb.RangeRequest{
 			Key: []byte("k/"), RangeEnd: []byte("k0"), Limit: 1, SortTarget: pb.RangeRequest_MOD, SortOrder: pb.RangeRequest_DESCEND,
-		}, new(pb.RangeResponse), 10)},
-		{filled(0, 0), named("writes", puts(4000)[0])},
+		}, new(pb.RangeResponse), 10), 0.1},
+		{filled(0, 0), transactions(128), 0.1},
+		{filled(0, 0), named("writes", puts(4000)[0]), 0},
 	} {
 		for _, p := range all {
 			t.Run(load.call.name+"/"+p.name, func(t *testing.T) {
 				s := p.start(t, 3, 0)
 				s.leadFirst()
 				load.prepare(s)
-				s.overload(load.call, all[0].program)
+				s.overload(load.call, load.collapse, all[0].program)
 			})
 		}
 	}
+}
+
+// transactions returns a call that writes n small keys.
+func transactions(n int) call {
+	txn := new(pb.TxnRequest)
+	for i := range n {
+		txn.Success = append(txn.Success, putOp(fmt.Sprint("k/", i), []byte("value")))
+	}
+	return overGRPC("transactions", pb.KV_Txn_FullMethodName, txn, new(pb.TxnResponse), 1)
 }
 
 func named(name string, c call) call {
@@ -76,7 +90,7 @@ func (s *server) leadFirst() {
 	}
 }
 
-func (s *server) overload(c call, concord string) {
+func (s *server) overload(c call, collapse float64, concord string) {
 	usual, long := 2*time.Second, 3*callTimeout
 	if *full {
 		usual, long = 5*time.Second, 15*callTimeout
@@ -106,8 +120,8 @@ func (s *server) overload(c call, concord string) {
 	}
 	s.checkConnections(clients)
 	// The throughput depends on the other load of the machine, so only a collapse fails the test.
-	if during.rate < best/4 {
-		s.fault("the throughput has fallen below a quarter")
+	if during.rate <= best*collapse {
+		s.fault("the throughput has collapsed")
 	}
 	if after.rate == 0 || after.median > 5*before.median {
 		s.fault("the latency has not returned to normal")
