@@ -4,6 +4,7 @@
 package conn
 
 import (
+	"bytes"
 	"crypto/tls"
 	"net"
 	"net/http"
@@ -33,6 +34,8 @@ type conn struct {
 	// before other goroutines use the connection.
 	traffic *traffic
 	parser  *grpcwire.Parser
+	// withheld contains the bytes that were received, and that the parser has not read yet.
+	withheld []byte
 	// pipeline acts only on HTTP connections.
 	pipeline pipelineGuard
 	// isForeign is true if the connection was already counted for its unknown protocol.
@@ -50,16 +53,32 @@ func (c *conn) Read(p []byte) (int, error) {
 	}
 	c.pipeline.stop()
 	if c.parser != nil {
-		c.parser.BeforeRead()
+		return c.readFrames(p)
 	}
 	n, err := c.Conn.Read(p)
-	if c.parser == nil {
-		c.pipeline.afterRead(p, n)
-		c.account.ReceivedHTTP(int64(n))
-		return n, err
+	c.pipeline.afterRead(p, n)
+	c.account.ReceivedHTTP(int64(n))
+	return n, err
+}
+
+// readFrames passes as much data to gRPC as the parser permits.
+func (c *conn) readFrames(p []byte) (int, error) {
+	c.parser.BeforeRead()
+	if len(c.withheld) > 0 {
+		n := copy(p, c.withheld)
+		n -= len(c.parser.OnRead(p[:n]))
+		c.withheld = c.withheld[n:]
+		if len(c.withheld) == 0 {
+			c.withheld = nil
+		}
+		return n, nil
 	}
+	n, err := c.Conn.Read(p)
 	c.traffic.received.Add(uint64(n))
-	c.parser.OnRead(p[:n])
+	if rest := c.parser.OnRead(p[:n]); len(rest) > 0 {
+		c.withheld = bytes.Clone(rest)
+		return n - len(rest), nil // a later read of the socket repeats its error
+	}
 	return n, err
 }
 

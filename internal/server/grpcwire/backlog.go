@@ -12,6 +12,8 @@ import "time"
 const (
 	// maxBacklog is the number of calls at which the reading pauses.
 	maxBacklog = 32
+	// stopBacklog is the number at which a read ends early. One read can contain 500 small calls.
+	stopBacklog = 2 * maxBacklog
 	// maxReadPause bounds one pause, because a backlog can last: gRPC ignores new calls during its
 	// shutdown, and cannot send a status to a client that does not read.
 	maxReadPause = time.Second

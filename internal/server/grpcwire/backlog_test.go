@@ -47,3 +47,20 @@ func TestBacklogPausesTheReader(t *testing.T) {
 		})
 	}
 }
+
+func TestReadEndsAtTheBacklog(t *testing.T) {
+	const calls = 500
+	var wire bytes.Buffer
+	client := http2test.NewClient(t, &wire)
+	for i := range uint32(calls) {
+		must(t, client.OpenStream(2*i+1))
+	}
+	p := newTestParser(t)
+	rest := p.OnRead(wire.Bytes()[len(Preface):])
+	if len(p.calls) != stopBacklog {
+		t.Errorf("the first read has started %d calls, want %d", len(p.calls), stopBacklog)
+	}
+	if rest = p.OnRead(rest); len(rest) > 0 || len(p.calls) != calls {
+		t.Errorf("a read during a lasting backlog has left %d bytes, and %d calls run", len(rest), len(p.calls))
+	}
+}

@@ -160,9 +160,12 @@ func (i *Parser) hasUnsent() bool {
 	return !i.internals.countsQueues()
 }
 
-// OnRead reads the HTTP/2 frames that the client sent. Only one goroutine may call OnRead.
-func (i *Parser) OnRead(b []byte) {
+// OnRead reads the HTTP/2 frames that the client sent, and returns the rest that gRPC must not see
+// yet, because of the backlog. Only one goroutine may call OnRead.
+func (i *Parser) OnRead(b []byte) (rest []byte) {
 	i.mu.Lock()
+	// A backlog that outlasts a pause does not wait for the CPU, so short reads would only delay.
+	mayStop := i.backlog.count < maxBacklog
 	for len(b) > 0 {
 		var piece []byte
 		var header bool
@@ -174,6 +177,9 @@ func (i *Parser) OnRead(b []byte) {
 		}
 		if i.fromClient.payloadLeft == 0 && i.fromClient.headerRead == 0 {
 			i.frameEnd()
+			if mayStop && i.backlog.count >= stopBacklog {
+				break
+			}
 		}
 	}
 	full, holds := i.source.Count(i.memory) || i.full, i.memory > 0
@@ -186,6 +192,7 @@ func (i *Parser) OnRead(b []byte) {
 	if full {
 		i.source.Enforce()
 	}
+	return b
 }
 
 func (i *Parser) frameStart() {

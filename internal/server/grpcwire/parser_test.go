@@ -139,7 +139,9 @@ func replay(r *rand.Rand, in testParser, wire []byte, answers map[int][]byte) {
 				n = k
 			}
 		}
-		in.OnRead(b[:n])
+		for rest := b[:n]; len(rest) > 0; {
+			rest = in.OnRead(rest)
+		}
 		at, b = at+n, b[n:]
 		for _, c := range answers[at] {
 			in.OnWrite([]byte{c})

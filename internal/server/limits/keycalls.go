@@ -13,7 +13,8 @@ import (
 // of their own, they would use up the clients' memory, and the server would close the connection
 // with its watches and leases.
 const (
-	// keyCallShare limits these calls to 1/keyCallShare of the clients' memory.
+	// keyCallShare limits these calls to 1/keyCallShare of the clients' memory. The requests of
+	// writes may need as much again.
 	keyCallShare = 2
 	// fewUnsent is the number of unsent responses that a connection can have while its client reads.
 	fewUnsent = 32
@@ -25,17 +26,20 @@ const (
 // BeginKeyCall admits a unary gRPC call that reads or writes keys. from may be nil. After a
 // success, the caller must call EndKeyCall.
 func (l *Limits) BeginKeyCall(from *Account) error {
+	most := l.open.budget.Load() / keyCallShare / CallMemory
 	// A call needs memory until its response is sent. Such calls delay only the connections that
 	// have them, because a client can leave its responses unread.
-	var unsent int64
-	if from != nil && from.unsentCalls.Load() > fewUnsent {
-		unsent = l.unsentCalls.Load() * CallMemory
+	hasManyUnsent := from != nil && from.unsentCalls.Load() > fewUnsent
+	waitsForClient := hasManyUnsent && most > 0 && l.keyCalls.Load()+l.unsentCalls.Load() >= most
+	if !waitsForClient && acquire(&l.keyCalls, most) {
+		return nil
 	}
-	return l.addKeyMemory(CallMemory, unsent)
+	l.limitReached("waiting", most)
+	return etcdapi.StatusOf(kv.ErrOverloaded)
 }
 
 // EndKeyCall ends a call that [Limits.BeginKeyCall] has admitted.
-func (l *Limits) EndKeyCall() { l.keyMemory.Add(-CallMemory) }
+func (l *Limits) EndKeyCall() { l.keyCalls.Add(-1) }
 
 // AddUnsentCalls counts n more gRPC calls whose handlers have returned, and whose responses have
 // not been sent. n can be negative.
@@ -44,14 +48,14 @@ func (c *Account) AddUnsentCalls(n int64) {
 	c.limits.unsentCalls.Add(n)
 }
 
-// addKeyMemory counts bytes, unless the calls for keys and the bytes of other have reached the
-// limit. The last call may exceed it, so that a call of any size can run.
-func (l *Limits) addKeyMemory(bytes, other int64) error {
+// addWriteMemory counts bytes, unless the other writes have reached the limit. The last write may
+// exceed it, so that one of any size can run.
+func (l *Limits) addWriteMemory(bytes int64) error {
 	most := l.open.budget.Load() / keyCallShare
-	before := l.keyMemory.Add(bytes) - bytes
-	if most > 0 && before+other >= most {
-		l.keyMemory.Add(-bytes)
-		l.limitReached("waiting", most/CallMemory)
+	others := l.writeMemory.Add(bytes) - bytes
+	if most > 0 && others >= most {
+		l.writeMemory.Add(-bytes)
+		l.limitReached("waiting", most)
 		return etcdapi.StatusOf(kv.ErrOverloaded)
 	}
 	return nil
@@ -65,30 +69,29 @@ func (l *Limits) countWrite(decode func(any) error) (_ func(any) error, release 
 		if err := decode(request); err != nil {
 			return err
 		}
-		bytes := writeMemory(request)
+		bytes := uncountedMemory(request)
 		if bytes == 0 {
 			return nil
 		}
-		if err := l.addKeyMemory(bytes, 0); err != nil {
+		if err := l.addWriteMemory(bytes); err != nil {
 			return err
 		}
 		held += bytes
 		return nil
 	}
-	return counting, func() { l.keyMemory.Add(-held) }
+	return counting, func() { l.writeMemory.Add(-held) }
 }
 
-// writeMemory estimates the bytes that a decoded request needs. It returns 0 if [CallMemory]
-// includes them, or if the request is large enough for the limits of larger requests.
-func writeMemory(request any) int64 {
+// uncountedMemory estimates the bytes of a decoded write that no other limit counts.
+func uncountedMemory(request any) int64 {
 	message, _ := request.(proto.Message)
 	size := int64(proto.Size(message))
 	txn, _ := request.(*pb.TxnRequest)
-	bytes := RequestCopies*size + opMemory*countOps(txn)
-	if bytes <= RequestCopies*smallRequest || size >= gate.SmallRequest {
-		return 0
+	ops := opMemory * countOps(txn)
+	if size > gate.SmallRequest+smallRequest { // the limits of larger requests count their size
+		return max(0, ops-size)
 	}
-	return bytes
+	return max(0, ops+RequestCopies*(size-smallRequest))
 }
 
 // countOps counts the comparisons and operations of txn, which may be nil.

@@ -21,9 +21,12 @@ func TestWaitingWritesCountWithTheirMemory(t *testing.T) {
 		least, most int
 	}{
 		"small put":       {put.GetRequestPut(), 1024, 1024},
-		"put of 60 KB":    {&pb.PutRequest{Value: make([]byte, 60_000)}, 80, 100},
-		"many operations": {many, 150, 250},
-		"nested":          {nested, 150, 250},
+		"put of 4 KB":     {&pb.PutRequest{Value: make([]byte, 4000)}, 1024, 1024},
+		"put of 60 KB":    {&pb.PutRequest{Value: make([]byte, 60_000)}, 100, 120},
+		"large put":       {&pb.PutRequest{Value: make([]byte, 1<<20)}, 1024, 1024},
+		"most operations": {&pb.TxnRequest{Success: slices.Repeat([]*pb.RequestOp{put}, 10_000)}, 3, 4},
+		"many operations": {many, 200, 300},
+		"nested":          {nested, 200, 300},
 	} {
 		l := &Limits{open: newConnTable(), Report: func(observe.Limit) {}}
 		l.open.budget.Store(budget)
@@ -43,10 +46,15 @@ func TestWaitingWritesCountWithTheirMemory(t *testing.T) {
 		if admitted < c.least || admitted > c.most || !errors.Is(rpctypes.Error(err), rpctypes.ErrTooManyRequests) {
 			t.Errorf("%s: got %d calls and then %v, want %d to %d and a refusal", name, admitted, err, c.least, c.most)
 		}
+		if admitted < 1024 {
+			if err := l.BeginKeyCall(nil); err != nil {
+				t.Errorf("%s: a read beside these writes has failed: %v", name, err)
+			}
+		}
 		for _, end := range ends {
 			end()
 		}
-		if left := l.keyMemory.Load(); left != 0 {
+		if left := l.writeMemory.Load(); left != 0 {
 			t.Errorf("%s: %d bytes are still counted", name, left)
 		}
 	}

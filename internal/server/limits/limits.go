@@ -89,7 +89,8 @@ type Limits struct {
 	addresses           keyedCounter
 	streamHandlers      sync.WaitGroup
 	connections         atomic.Int64
-	keyMemory           atomic.Int64 // bytes; see BeginKeyCall
+	keyCalls            atomic.Int64 // see BeginKeyCall
+	writeMemory         atomic.Int64 // bytes; see countWrite
 	unsentCalls         atomic.Int64 // see BeginKeyCall
 	waitingUploads      atomic.Int64 // see reserveBeforeBody
 	rejectedConnections atomic.Uint64
