@@ -18,6 +18,9 @@ const (
 	// longReadsPerCore limits the reads that compete with Raft for the CPU. It is above 1, so that
 	// a few very long reads do not block all others.
 	longReadsPerCore = 4
+	// longReadsAtBarrier limits the reads that wait for the barrier or for a core. The barrier wakes
+	// its reads together, and Raft would wait for the CPU behind thousands of them.
+	longReadsAtBarrier = 256
 	// A read is long if it visits more than shortRead keys.
 	shortRead = 256
 
@@ -28,7 +31,7 @@ const (
 	writeOverhead                = 1 << 10
 )
 
-type clientQueues struct{ longReads, writes *workqueue.Queue }
+type clientQueues struct{ barrier, longReads, writes *workqueue.Queue }
 
 // newClientQueues returns the queues for a memory limit in bytes; 0 means no limit.
 func newClientQueues(memoryLimit int64) clientQueues {
@@ -36,7 +39,11 @@ func newClientQueues(memoryLimit int64) clientQueues {
 	if memoryLimit > 0 {
 		writeBytes = min(max(memoryLimit/writeShare, minWriteBytes), maxWriteBytes)
 	}
-	return clientQueues{longReads: workqueue.New(int64(longReadsPerCore * runtime.GOMAXPROCS(0))), writes: workqueue.New(writeBytes)}
+	return clientQueues{
+		barrier:   workqueue.New(longReadsAtBarrier),
+		longReads: workqueue.New(int64(longReadsPerCore * runtime.GOMAXPROCS(0))),
+		writes:    workqueue.New(writeBytes),
+	}
 }
 
 // enter waits in q. Its error matches [kv.ErrOverloaded] also if ctx has ended, because the call
@@ -65,21 +72,28 @@ func (n *Node) awaitWrite(ctx context.Context, size int64) (queued bool, err err
 
 func (n *Node) endWrite(size int64) { n.queues.writes.Leave(size + writeOverhead) }
 
-// awaitRead waits until the ranges may be read. It follows the barrier of the read, and precedes
-// its view, which would keep old revisions in memory. If queued is true, the caller must call
+// awaitRead passes the barrier of a read, and then waits until the ranges may be read. It precedes
+// the view, which would keep old revisions in memory. If queued is true, the caller must call
 // endRead.
-func (n *Node) awaitRead(ctx context.Context, ranges ...*kv.Range) (queued bool, err error) {
+func (n *Node) awaitRead(ctx context.Context, level kv.ReadLevel, ranges ...*kv.Range) (queued bool, err error) {
 	if kv.CallerOf(ctx) == nil || !slices.ContainsFunc(ranges, canBeLong) {
-		return false, nil
+		return false, n.path.DataBarrier(ctx, level)
 	}
-	if n.queues.longReads.TryEnter(1) {
-		return true, nil
+	if level != kv.Eventual { // such a read must not wait behind those that need a leader
+		entered, _, err := n.enterIfLong(ctx, n.queues.barrier, ranges)
+		if err != nil {
+			return false, err
+		}
+		if entered {
+			defer n.queues.barrier.Leave(1)
+		}
 	}
-	if n.keysToVisit(ranges) <= shortRead {
-		return false, nil
-	}
-	if err := enter(ctx, n.queues.longReads, 1); err != nil {
+	if err := n.path.DataBarrier(ctx, level); err != nil {
 		return false, err
+	}
+	queued, mayHaveWaited, err := n.enterIfLong(ctx, n.queues.longReads, ranges)
+	if !mayHaveWaited {
+		return queued, err
 	}
 	// The data may have been found to be wrong during the wait.
 	if err := n.path.DataBarrier(ctx, kv.Eventual); err != nil {
@@ -87,6 +101,20 @@ func (n *Node) awaitRead(ctx context.Context, ranges ...*kv.Range) (queued bool,
 		return false, err
 	}
 	return true, nil
+}
+
+// enterIfLong takes a free place in q. If there is none, only a long read waits for one.
+func (n *Node) enterIfLong(ctx context.Context, q *workqueue.Queue, ranges []*kv.Range) (entered, mayHaveWaited bool, err error) {
+	if q.TryEnter(1) {
+		return true, false, nil
+	}
+	if n.keysToVisit(ranges) <= shortRead {
+		return false, false, nil
+	}
+	if err := enter(ctx, q, 1); err != nil {
+		return false, false, err
+	}
+	return true, true, nil
 }
 
 func (n *Node) endRead() { n.queues.longReads.Leave(1) }

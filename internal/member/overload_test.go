@@ -22,13 +22,8 @@ func testClientQueues(t *testing.T) {
 	holder := coord.Proxy{Store: n, Lease: lease.ID}
 	_, err = holder.Acquire(t.Context(), "k")
 	checkErr(t, "lock", err, nil)
-	var fill kv.Txn
-	for i := range shortRead + 1 {
-		fill.Success = append(fill.Success, kv.Op{Kind: kv.OpPut, Key: fmt.Appendf(nil, "k/%03d", i)})
-	}
-	_, err = n.Txn(t.Context(), fill)
-	checkErr(t, "fill", err, nil)
-	n.queues = clientQueues{longReads: workqueue.New(1), writes: workqueue.New(1)}
+	fillLongRange(t, n)
+	n.queues = clientQueues{barrier: workqueue.New(1), longReads: workqueue.New(1), writes: workqueue.New(1)}
 	n.queues.longReads.TryEnter(1)
 	n.queues.writes.TryEnter(1)
 
@@ -71,4 +66,36 @@ func testClientQueues(t *testing.T) {
 			t.Errorf("%s of a client: got %v, want a refusal with a known outcome", c.name, err)
 		}
 	}
+}
+
+func TestLongReadsWaitBeforeTheBarrier(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := openReady(t)
+		fillLongRange(t, n)
+		n.queues.barrier.TryEnter(longReadsAtBarrier)
+		key, end := []byte("k/"), []byte("k0")
+		for name, c := range map[string]struct {
+			read kv.Range
+			want error
+		}{
+			"list":          {kv.Range{Key: key, End: end}, kv.ErrOverloaded},
+			"eventual list": {kv.Range{Key: key, End: end, Level: kv.Eventual}, nil},
+			"small range":   {kv.Range{Key: key, End: []byte("k/100")}, nil},
+		} {
+			ctx, cancel := context.WithTimeout(kv.WithCaller(t.Context(), kv.Caller{}), time.Second)
+			_, err := n.Range(ctx, c.read)
+			cancel()
+			checkErr(t, name, err, c.want)
+		}
+	})
+}
+
+// fillLongRange writes enough keys below k/ for a long read.
+func fillLongRange(t *testing.T, n *Node) {
+	var fill kv.Txn
+	for i := range shortRead + 1 {
+		fill.Success = append(fill.Success, kv.Op{Kind: kv.OpPut, Key: fmt.Appendf(nil, "k/%03d", i)})
+	}
+	_, err := n.Txn(t.Context(), fill)
+	checkErr(t, "fill", err, nil)
 }

@@ -34,10 +34,7 @@ func (n *Node) readRange(ctx context.Context, r *kv.Range) (kv.RangeResult, erro
 	if err := n.cfg.Limits.CheckRange(r); err != nil {
 		return kv.RangeResult{}, err
 	}
-	if err := n.path.DataBarrier(ctx, r.Level); err != nil {
-		return kv.RangeResult{}, err
-	}
-	queued, err := n.awaitRead(ctx, r)
+	queued, err := n.awaitRead(ctx, r.Level, r)
 	if err != nil {
 		return kv.RangeResult{}, err
 	}
@@ -84,10 +81,7 @@ func (n *Node) get(ctx context.Context, key string, level kv.ReadLevel) (kv.KeyV
 
 // readTxn executes a read-only transaction.
 func (n *Node) readTxn(ctx context.Context, t *kv.Txn) (kv.TxnResult, error) {
-	if err := n.path.DataBarrier(ctx, txnLevel(t)); err != nil {
-		return kv.TxnResult{}, err
-	}
-	queued, err := n.awaitRead(ctx, appendRanges(nil, t)...)
+	queued, err := n.awaitRead(ctx, txnLevel(t), appendRanges(nil, t)...)
 	if err != nil {
 		return kv.TxnResult{}, err
 	}

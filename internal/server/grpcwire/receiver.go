@@ -100,17 +100,12 @@ func (r *Receiver) wrap(m grpc.StreamDesc, mayHold bool) grpc.StreamDesc {
 		}
 		if p := parserOf(stream.Context()); p != nil && p.internals.countsQueues() {
 			c.parser, c.id = p, p.internals.streamID(stream.Context())
-			p.setBacklog(c.id, false)
+			p.handlerStarted(c.id)
 		}
 		err = handle(srv, c)
 		c.end()
 		if c.hasRequest.Load() && c.parser != nil && c.parser.awaitEnd(stream.Context(), c.id) {
 			_ = stream.RecvMsg(nil) // returns when gRPC has seen the end too
-		}
-		// The status of a stream can wait for flow control, which needs the reader.
-		isUnary := single && !m.ServerStreams
-		if isUnary && c.parser != nil && status.Code(err) == codes.ResourceExhausted {
-			c.parser.setBacklog(c.id, true)
 		}
 		return err
 	}
