@@ -15,6 +15,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
@@ -26,6 +27,9 @@ const (
 	fewClients, moreCallers = 16, 64
 	leaseTTL                = 5 * time.Second
 	renewingClients         = 4
+	// sharedTTL is the TTL of the leases on the overloaded connections. Their renewals wait behind
+	// the calls of their own client, in its process and in the socket.
+	sharedTTL = coord.DefaultTTL
 )
 
 // TestOverload offers a member three times the calls that it can serve. The clients share the
@@ -198,12 +202,12 @@ func (s *server) renewLeases(clients []*client) (stop func() *failures) {
 	lost := new(failures)
 	for _, c := range clients {
 		leases := pb.NewLeaseClient(c.grpc())
-		lease, err := leases.LeaseGrant(s.t.Context(), &pb.LeaseGrantRequest{TTL: int64(leaseTTL.Seconds())})
+		lease, err := leases.LeaseGrant(s.t.Context(), &pb.LeaseGrantRequest{TTL: int64(sharedTTL.Seconds())})
 		s.must(err)
 		stream, err := leases.LeaseKeepAlive(s.t.Context())
 		s.must(err)
 		running.Go(func() {
-			for range time.Tick(leaseTTL / 3) {
+			for range time.Tick(sharedTTL / 3) {
 				isLast := stopped.Load()
 				if err := renew(stream, lease.ID); err != nil || isLast {
 					lost.add("renewal", err)

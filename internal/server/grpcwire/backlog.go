@@ -1,13 +1,16 @@
 package grpcwire
 
-import "time"
+import (
+	"runtime"
+	"time"
+)
 
 // gRPC starts a goroutine for each call that it reads, and reads faster than a busy member runs
 // these goroutines. Thousands of them would delay Raft, and use up the memory of clients before
 // their handlers could refuse them. So the server pauses the reading of a connection that has a
-// backlog: calls whose handlers have not started, and refused calls whose status has not been sent.
-// Without the second kind, refusals would use up that memory, and cost the client its connection.
-// Other calls that wait for a queue or for a slow link are no part of it, so they delay no call.
+// backlog: calls whose handlers have not started. That includes calls that the limit for key calls
+// has refused, until their status is sent. Admitted calls that wait for a queue or for a slow link
+// are no part of it, so they delay no other call.
 
 const (
 	// maxBacklog is the number of calls at which the reading pauses.
@@ -54,6 +57,9 @@ func (i *Parser) BeforeRead() {
 	if !i.hasBacklog() {
 		return
 	}
+	// Go's scheduler prefers goroutines that wake each other, such as a reader and its handlers. If
+	// they never ran out of work, those that the network has woken would starve, including Raft's.
+	defer runtime.Gosched()
 	pause := time.NewTimer(maxReadPause)
 	defer pause.Stop()
 	for i.hasBacklog() {
@@ -72,11 +78,11 @@ func (i *Parser) hasBacklog() bool {
 	return i.backlog.count >= maxBacklog && !i.closed && i.internals.countsQueues()
 }
 
-// setBacklog adds the call of a stream to the backlog, or removes it.
-func (i *Parser) setBacklog(stream uint32, isBacklog bool) {
+// handlerStarted removes the call of a stream from the backlog.
+func (i *Parser) handlerStarted(stream uint32) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if c := i.calls[stream]; c != nil {
-		i.backlog.set(c, isBacklog)
+		i.backlog.set(c, false)
 	}
 }

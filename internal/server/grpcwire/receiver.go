@@ -53,6 +53,7 @@ func (r receiverRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	for _, m := range desc.Methods {
 		mayHold := !limits.WaitsForOthers(desc.ServiceName, m.MethodName)
 		stream := asStream(m)
+		stream.Handler = leaveBacklog(stream.Handler)
 		if desc.ServiceName == pb.KV_ServiceDesc.ServiceName {
 			stream.Handler = r.limitKeyCalls(stream.Handler)
 		}
@@ -61,6 +62,7 @@ func (r receiverRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	for _, m := range desc.Streams {
 		// Combined can wait for its client with a request in hand, and counts that request itself.
 		mayHold := desc.ServiceName == extension.KVStream && m.StreamName != path.Base(extension.CombinedMethod)
+		m.Handler = leaveBacklog(m.Handler)
 		wrapped.Streams = append(wrapped.Streams, r.wrap(m, mayHold))
 	}
 	r.next.RegisterService(&wrapped, impl)
@@ -74,6 +76,17 @@ func asStream(m grpc.MethodDesc) grpc.StreamDesc {
 		}
 		return stream.SendMsg(response)
 	}}
+}
+
+// leaveBacklog removes a call from the backlog when it reaches handle. A call that is refused
+// earlier stays there until its status has been sent.
+func leaveBacklog(handle grpc.StreamHandler) grpc.StreamHandler {
+	return func(srv any, stream grpc.ServerStream) error {
+		if c := stream.(*call); c.parser != nil {
+			c.parser.handlerStarted(c.id)
+		}
+		return handle(srv, stream)
+	}
 }
 
 func (r *Receiver) limitKeyCalls(handle grpc.StreamHandler) grpc.StreamHandler {
@@ -92,15 +105,15 @@ func (r *Receiver) limitKeyCalls(handle grpc.StreamHandler) grpc.StreamHandler {
 
 func (r *Receiver) wrap(m grpc.StreamDesc, mayHold bool) grpc.StreamDesc {
 	handle, single := m.Handler, !m.ClientStreams
+	isWrite := single && (m.StreamName == "Put" || m.StreamName == "Txn")
 	m.ClientStreams = true
 	m.Handler = func(srv any, stream grpc.ServerStream) (err error) {
-		c := &call{ServerStream: stream, receiver: r, single: single, sequential: mayHold, mayHold: mayHold}
+		c := &call{ServerStream: stream, receiver: r, single: single, isWrite: isWrite, sequential: mayHold, mayHold: mayHold}
 		if c.gzip, err = usesGzip(stream.Context()); err != nil {
 			return err
 		}
 		if p := parserOf(stream.Context()); p != nil && p.internals.countsQueues() {
 			c.parser, c.id = p, p.internals.streamID(stream.Context())
-			p.handlerStarted(c.id)
 		}
 		err = handle(srv, c)
 		c.end()
@@ -140,6 +153,7 @@ type call struct {
 	id         uint32
 	gzip       bool
 	single     bool // the method has exactly one request
+	isWrite    bool // that request is a put or a transaction
 	sequential bool // see [pendingCall]
 
 	hasRequest atomic.Bool // the handler has received that one request
@@ -185,6 +199,9 @@ func (c *call) admitNext() (release func(), arriving *limits.Source, err error) 
 	}
 	ctx, r := c.Context(), c.receiver
 	next, err := c.parser.nextMessage(ctx, c.id, c.sequential)
+	if err == nil && c.isWrite {
+		err = r.Limits.CheckWrite(c.parser.latestSize(c.id))
+	}
 	if err != nil || next.size <= StreamWindow {
 		return nil, next.arriving, err
 	}

@@ -13,9 +13,10 @@ import (
 // of their own, they would use up the clients' memory, and the server would close the connection
 // with its watches and leases.
 const (
-	// keyCallShare limits these calls to 1/keyCallShare of the clients' memory. The requests of
-	// writes may need as much again.
-	keyCallShare = 2
+	// keyCallShare limits these calls to 1/keyCallShare of the clients' memory, and the requests of
+	// writes to as much again. A call that waits deep in the member has a larger stack, and needs
+	// twice its [CallMemory]. With more calls, the garbage collector would run all the time.
+	keyCallShare = 4
 	// fewUnsent is the number of unsent responses that a connection can have while its client reads.
 	fewUnsent = 32
 	// opMemory estimates the bytes of one decoded comparison or operation of a transaction, without
@@ -48,13 +49,20 @@ func (c *Account) AddUnsentCalls(n int64) {
 	c.limits.unsentCalls.Add(n)
 }
 
-// addWriteMemory counts bytes, unless the other writes have reached the limit. The last write may
-// exceed it, so that one of any size can run.
-func (l *Limits) addWriteMemory(bytes int64) error {
+// CheckWrite refuses a put or transaction of size bytes that [Limits.countWrite] would probably
+// refuse. Decoding a flood of such writes would leave no CPU time for the admitted ones.
+func (l *Limits) CheckWrite(size int64) error {
+	if size <= smallRequest || size >= gate.SmallRequest {
+		return nil
+	}
+	return l.checkWriteMemory(l.writeMemory.Load())
+}
+
+// checkWriteMemory refuses a write if the others have reached the limit. The last write may exceed
+// it, so that one of any size can run.
+func (l *Limits) checkWriteMemory(others int64) error {
 	most := l.open.budget.Load() / keyCallShare
-	others := l.writeMemory.Add(bytes) - bytes
 	if most > 0 && others >= most {
-		l.writeMemory.Add(-bytes)
 		l.limitReached("waiting", most)
 		return etcdapi.StatusOf(kv.ErrOverloaded)
 	}
@@ -73,11 +81,8 @@ func (l *Limits) countWrite(decode func(any) error) (_ func(any) error, release 
 		if bytes == 0 {
 			return nil
 		}
-		if err := l.addWriteMemory(bytes); err != nil {
-			return err
-		}
 		held += bytes
-		return nil
+		return l.checkWriteMemory(l.writeMemory.Add(bytes) - bytes)
 	}
 	return counting, func() { l.writeMemory.Add(-held) }
 }

@@ -12,7 +12,7 @@ import (
 )
 
 func TestWaitingWritesCountWithTheirMemory(t *testing.T) {
-	const budget = 24 << 20
+	const budget = 48 << 20
 	put := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("k")}}}
 	many := &pb.TxnRequest{Success: slices.Repeat([]*pb.RequestOp{put}, 128)}
 	nested := &pb.TxnRequest{Failure: []*pb.RequestOp{{Request: &pb.RequestOp_RequestTxn{RequestTxn: many}}}}
@@ -47,6 +47,9 @@ func TestWaitingWritesCountWithTheirMemory(t *testing.T) {
 			t.Errorf("%s: got %d calls and then %v, want %d to %d and a refusal", name, admitted, err, c.least, c.most)
 		}
 		if admitted < 1024 {
+			if l.CheckWrite(smallRequest) != nil || l.CheckWrite(smallRequest+1) == nil {
+				t.Errorf("%s: want a refusal before the decoding only above %d bytes", name, smallRequest)
+			}
 			if err := l.BeginKeyCall(nil); err != nil {
 				t.Errorf("%s: a read beside these writes has failed: %v", name, err)
 			}
