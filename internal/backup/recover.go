@@ -180,7 +180,8 @@ func (r *recovery) run() (err error) {
 }
 
 // saveBranch records this disaster recovery in branches.json. If a removed member comes back, both
-// sides can then detect that their logs have diverged.
+// sides can then detect that their logs have diverged. Scheduled backups need the record also
+// without removed members, to start a new branch.
 func (r *recovery) saveBranch(m *machine.Machine, last wal.Position) error {
 	next := memberfile.Recovery{
 		ID: randomID(), Member: r.done.Member.ID, LastTerm: last.Term, LastIndex: last.Index, UnixMilli: r.now.UnixMilli(),
@@ -190,10 +191,6 @@ func (r *recovery) saveBranch(m *machine.Machine, last wal.Position) error {
 			next.Removed = append(next.Removed, uint64(other.ID))
 			next.Addrs = append(next.Addrs, other.PeerAddrs...)
 		}
-	}
-	// Scheduled backups need the record also without removed members, to start a new branch.
-	if len(next.Removed) == 0 && m.BackupSchedule().Destination == "" {
-		return nil
 	}
 	b, err := branchesAfter(r.fs, r.dir, r.done.Member.ID, m, next)
 	if err != nil {
