@@ -71,7 +71,7 @@ func callNow[R any](ctx context.Context, c *Client, again retryPolicy, f request
 		var last error
 		for e := range c.round(ctx) {
 			res, sent, err := attempt(ctx, c, e, again, f)
-			for err != nil && c.waitForRate(ctx, err, &pause) {
+			for err != nil && c.waitForRoom(ctx, err, &pause) {
 				res, sent, err = attempt(ctx, c, e, again, f)
 			}
 			if err == nil {
@@ -90,7 +90,7 @@ func callNow[R any](ctx context.Context, c *Client, again retryPolicy, f request
 			if mayBeExecuted {
 				unknown = err
 			}
-			if retry.WaitsForRate(ctx, err) { // the call has ended while it waited for the rate limit
+			if isRefusal(ctx, err) { // the call has ended while it waited for room
 				return none, keepUnknownOutcome(err, unknown, again)
 			}
 			if c.ctx.Err() != nil || ctx.Err() != nil {
@@ -130,13 +130,16 @@ func (c *Client) newBackoff() retry.Backoff {
 	return retry.Backoff{First: c.cfg.Backoff, Max: c.cfg.MaxBackoff}
 }
 
-// waitForRate reports whether to retry a rate-limited call at the same endpoint, and sleeps before
-// it returns true. A caller enables such retries with [retry.Paced].
-func (c *Client) waitForRate(ctx context.Context, err error, pause *retry.Backoff) bool {
-	if !retry.WaitsForRate(ctx, err) || c.ctx.Err() != nil {
-		return false
-	}
-	return pause.Wait(ctx)
+// waitForRoom reports whether to retry a refused call at the same endpoint, and sleeps before it
+// returns true.
+func (c *Client) waitForRoom(ctx context.Context, err error, pause *retry.Backoff) bool {
+	return isRefusal(ctx, err) && c.ctx.Err() == nil && pause.Wait(ctx)
+}
+
+// isRefusal reports whether err is an overload, or a rate limit that the caller waits for with
+// [retry.Paced].
+func isRefusal(ctx context.Context, err error) bool {
+	return errors.Is(err, kv.ErrOverloaded) || retry.WaitsForRate(ctx, err)
 }
 
 // paced calls f, and retries after a pause if a rate limit rejects the request. It retries only if

@@ -85,15 +85,15 @@ func TestWriteWithDefiniteErrorNeverTakesEffect(t *testing.T) {
 	}
 }
 
-// overloadedOnce rejects one write as a member with a full queue of proposals does.
-type overloadedOnce struct {
+// limitedOnce rejects one write with an error that package coord repeats, but not the client.
+type limitedOnce struct {
 	kv.Store
 	armed atomic.Bool
 }
 
-func (s *overloadedOnce) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
+func (s *limitedOnce) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	if !t.ReadOnly() && s.armed.CompareAndSwap(true, false) {
-		return kv.TxnResult{}, kv.ErrOverloaded
+		return kv.TxnResult{}, kv.ErrRateLimited
 	}
 	return s.Store.Txn(ctx, t)
 }
@@ -101,11 +101,11 @@ func (s *overloadedOnce) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error
 // A process releases a lock while its member is cut off, and acquires the lock again through
 // another member. The first copy of the release must not end the second acquisition.
 func TestLateReleaseLeavesTheNextAcquisition(t *testing.T) {
-	for name, noIDs := range map[string]bool{"default client and one overload": false, "NoRequestIDs": true} {
+	for name, noIDs := range map[string]bool{"default client and one refusal": false, "NoRequestIDs": true} {
 		virtual.Subtest(t, name, func(t *testing.T) {
 			ctx, c := t.Context(), concordtest.Start(t, 3)
 			leader := c.Leader()
-			cutOff, healthy := (leader+1)%3, &overloadedOnce{Store: c.Node(leader)}
+			cutOff, healthy := (leader+1)%3, &limitedOnce{Store: c.Node(leader)}
 			first, _ := serveCluster(t, c.Node(cutOff), c.Node(cutOff), server.Config{})
 			second, _ := serveCluster(t, healthy, c.Node(leader), server.Config{})
 			cl := open(t, client.Config{Endpoints: []string{first, second}, NoRequestIDs: noIDs})

@@ -57,16 +57,6 @@ func (i *Parser) nextMessage(ctx context.Context, stream uint32, sequential bool
 	return announcement{}, nil
 }
 
-// latestSize returns the size of the latest message that the client has announced on a stream.
-func (i *Parser) latestSize(stream uint32) int64 {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	if c := i.calls[stream]; c != nil {
-		return c.messageBytes
-	}
-	return 0
-}
-
 // endGrace is how long a finished call waits until its client ends the stream. Before that end,
 // gRPC would reset the stream after the status, which some proxies report as a failure.
 const endGrace = time.Second

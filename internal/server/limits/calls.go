@@ -69,11 +69,6 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 		if writes && client.Interface != gate.Gateway {
 			decode = s.countDecoded(decode)
 		}
-		if writes {
-			var release func()
-			decode, release = l.countWrite(decode)
-			defer release()
-		}
 		if waits {
 			decode = l.countKept(ctx, decode)
 		}
