@@ -10,9 +10,9 @@ import (
 	"google.golang.org/grpc/encoding"
 	_ "google.golang.org/grpc/encoding/proto" // registers the codec that boundedCodec wraps
 	"google.golang.org/grpc/mem"
-	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/concord-kv/concord/internal/api/etcdapi/kvstream"
 	"github.com/concord-kv/concord/internal/server/grpcwire/flat"
 	"github.com/concord-kv/concord/internal/server/limits"
 )
@@ -112,7 +112,7 @@ func (c *boundedCodec) Unmarshal(data mem.BufferSlice, v any) error {
 			joined := data.MaterializeToBuffer(mem.DefaultBufferPool())
 			defer joined.Free()
 			most := MaxElements(c.ops)
-			n := countElements(joined.ReadOnlyData(), most, 0)
+			n := kvstream.CountElements(joined.ReadOnlyData(), most)
 			if n > most {
 				// The request has too many operations, so do not decode it. Substitute a dummy
 				// request that is just above the limit. The API then rejects it with the usual
@@ -140,62 +140,6 @@ func (c *boundedCodec) Unmarshal(data mem.BufferSlice, v any) error {
 // MaxElements returns the maximum total number of comparisons and operations in a transaction and
 // its nested transactions. ops is the maximum length of each list (Compare, Success and Failure).
 func MaxElements(ops int) int { return 3*ops + maxNestedOps }
-
-// Field numbers of etcdserverpb.TxnRequest and RequestOp.
-const (
-	fieldCompare, fieldSuccess, fieldFailure protowire.Number = 1, 2, 3
-	fieldNested                              protowire.Number = 4
-	// maxDepth is the nesting of messages that the codec decodes. Each level needs stack memory.
-	maxDepth = 128
-)
-
-// countElements counts the comparisons and operations of an encoded transaction. It stops counting
-// above the given maximum, or at malformed data, which the decoder reports later.
-func countElements(txn []byte, most, depth int) (n int) {
-	if depth > maxDepth {
-		return 0 // the decoder rejects the message
-	}
-	for len(txn) > 0 && n <= most {
-		var num protowire.Number
-		var op []byte
-		num, op, txn = consumeField(txn)
-		if op == nil || num < fieldCompare || num > fieldFailure {
-			continue
-		}
-		n++
-		for num != fieldCompare && len(op) > 0 && n <= most {
-			var kind protowire.Number
-			var inner []byte
-			kind, inner, op = consumeField(op)
-			if kind == fieldNested {
-				n += countElements(inner, most-n, depth+1)
-			}
-		}
-	}
-	return n
-}
-
-// consumeField reads the first protobuf field of b. value is nil if the field is not
-// length-delimited. rest is nil if b has no valid field.
-func consumeField(b []byte) (num protowire.Number, value, rest []byte) {
-	num, typ, n := protowire.ConsumeTag(b)
-	if n < 0 {
-		return 0, nil, nil
-	}
-	b = b[n:]
-	if typ == protowire.BytesType {
-		value, n = protowire.ConsumeBytes(b)
-		if n < 0 {
-			return 0, nil, nil
-		}
-		return num, value, b[n:]
-	}
-	n = protowire.ConsumeFieldValue(num, typ, b)
-	if n < 0 {
-		return 0, nil, nil
-	}
-	return num, nil, b[n:]
-}
 
 // encodedSize returns the size in bytes of the encoded response v.
 func encodedSize(v any) int {

@@ -9,6 +9,8 @@ import (
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/concord-kv/concord/internal/api/etcdapi/kvstream"
 )
 
 const (
@@ -100,7 +102,7 @@ func (c *largeCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	}
 	joined := data.MaterializeToBuffer(pool)
 	defer joined.Free()
-	return proto.UnmarshalOptions{RecursionLimit: maxDepth}.Unmarshal(joined.ReadOnlyData(), m)
+	return proto.UnmarshalOptions{RecursionLimit: kvstream.MaxDepth}.Unmarshal(joined.ReadOnlyData(), m)
 }
 
 // messagePool is a [mem.BufferPool] for the sizes that isPooledSize accepts. It does not clear

@@ -10,6 +10,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/concord-kv/concord/internal/api/etcdapi/kvstream"
 )
 
 // randomTxn returns a random transaction and the number of its comparisons and operations.
@@ -52,16 +54,16 @@ func TestCountElements(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := countElements(data, want, 0); got != want {
+		if got := kvstream.CountElements(data, want); got != want {
 			t.Fatalf("counted %d elements, want %d, in %v", got, want, txn)
 		}
 		if want > 0 {
-			if got := countElements(data, want-1, 0); got != want {
+			if got := kvstream.CountElements(data, want-1); got != want {
 				t.Fatalf("stopped at %d elements, want %d, in %v", got, want, txn)
 			}
 		}
 		for range 10 {
-			countElements(data[:r.IntN(len(data)+1)], want, 0) // must end without a panic
+			kvstream.CountElements(data[:r.IntN(len(data)+1)], want) // must end without a panic
 		}
 	}
 	if most < 30 {
@@ -69,20 +71,17 @@ func TestCountElements(t *testing.T) {
 	}
 }
 
-// TestCountElementsDepth checks that countElements ignores messages that are
+// TestCountElementsDepth checks that CountElements ignores messages that are
 // nested deeper than the decoder accepts.
 func TestCountElementsDepth(t *testing.T) {
 	var deep []byte
-	for range 3 * maxDepth {
+	for range 3 * kvstream.MaxDepth {
 		inner := append([]byte{0x22}, varint(len(deep))...)
 		inner = append(inner, deep...)
 		deep = append(append([]byte{0x12}, varint(len(inner))...), inner...)
 	}
-	if n := countElements(deep, 1<<30, 0); n != maxDepth+1 {
-		t.Errorf("counted %d elements, want %d", n, maxDepth+1)
-	}
-	if n := countElements(deep, 1<<30, maxDepth+1); n != 0 {
-		t.Errorf("counted %d elements below the maximum depth, want 0", n)
+	if n := kvstream.CountElements(deep, 1<<30); n != kvstream.MaxDepth+1 {
+		t.Errorf("counted %d elements, want %d", n, kvstream.MaxDepth+1)
 	}
 }
 

@@ -176,7 +176,7 @@ func (c *call) RecvMsg(v any) error {
 	if release != nil {
 		defer c.hold(release) // not before, or the response to an earlier request could release it
 	}
-	if c.gzip || arriving != nil {
+	if c.gzip || c.isWrite || arriving != nil {
 		err = c.receiveAndDecode(v, arriving)
 	} else {
 		err = c.ServerStream.RecvMsg(v)
@@ -199,9 +199,6 @@ func (c *call) admitNext() (release func(), arriving *limits.Source, err error) 
 	}
 	ctx, r := c.Context(), c.receiver
 	next, err := c.parser.nextMessage(ctx, c.id, c.sequential)
-	if err == nil && c.isWrite {
-		err = r.Limits.CheckWrite(c.parser.latestSize(c.id))
-	}
 	if err != nil || next.size <= StreamWindow {
 		return nil, next.arriving, err
 	}
@@ -246,7 +243,7 @@ func (c *call) receiveAndDecode(v any, arriving *limits.Source) error {
 	if c.gzip {
 		return c.decodeGzip(message, v)
 	}
-	return c.receiver.decode(message.Data, v)
+	return c.decode(message.Data, v)
 }
 
 func (c *call) decodeGzip(message *kvstream.EncodedMessage, v any) error {
@@ -255,7 +252,7 @@ func (c *call) decodeGzip(message *kvstream.EncodedMessage, v any) error {
 	defer joined.Free()
 	compressed := joined.ReadOnlyData()
 	if !isGzip(compressed) { // a client decides for each message whether it compresses it
-		return r.decode(mem.BufferSlice{joined}, v)
+		return c.decode(mem.BufferSlice{joined}, v)
 	}
 	size := declaredSize(compressed)
 	if size > r.MaxBytes {
@@ -275,11 +272,30 @@ func (c *call) decodeGzip(message *kvstream.EncodedMessage, v any) error {
 	if err != nil {
 		return status.Errorf(codes.Internal, "grpc: failed to decompress the received message: %v", err)
 	}
-	return r.decode(mem.BufferSlice{mem.SliceBuffer(data)}, v)
+	return c.decode(mem.BufferSlice{mem.SliceBuffer(data)}, v)
 }
 
-func (r *Receiver) decode(data mem.BufferSlice, v any) error {
-	if err := r.Codec.Unmarshal(data, v); err != nil {
+// decode admits a write before it decodes it. Decoding a flood of refused requests would leave no
+// CPU time for the admitted ones.
+func (c *call) decode(data mem.BufferSlice, v any) error {
+	if c.isWrite {
+		release, err := c.receiver.Limits.CountWrite(int64(data.Len()))
+		if err != nil {
+			return err
+		}
+		c.hold(release)
+	}
+	if _, isTxn := v.(*pb.TxnRequest); isTxn && c.isWrite {
+		joined := data.MaterializeToBuffer(mem.NopBufferPool{})
+		defer joined.Free()
+		data = mem.BufferSlice{joined}
+		release, err := c.receiver.Limits.ReserveOps(c.Context(), kvstream.CountElements(joined.ReadOnlyData(), joined.Len()))
+		if err != nil {
+			return err
+		}
+		c.hold(release)
+	}
+	if err := c.receiver.Codec.Unmarshal(data, v); err != nil {
 		return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
 	}
 	return nil

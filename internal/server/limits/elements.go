@@ -4,7 +4,9 @@ import (
 	"context"
 	"math"
 
+	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/kv"
 )
 
 // An element of a JSON list has as few as 2 bytes, but needs up to elementBytes once it is decoded
@@ -13,6 +15,9 @@ const (
 	elementBytes = 768
 	// A request with at most fewElements elements needs no reservation.
 	fewElements = 256
+	// The same holds for a gRPC transaction with at most fewOps comparisons and operations. One
+	// connection can carry thousands of them.
+	fewOps = 16
 	// elementMemory is the size of the pool for elements, in bytes. A larger request runs alone.
 	elementMemory = 32 << 20
 )
@@ -34,6 +39,20 @@ func (l *Limits) ReserveElements(ctx context.Context, n int) (release func(), er
 	r, err := l.elements.Reserve(ctx, l.open.get(gate.ConnOfRequest(ctx)), int64(n)*elementBytes)
 	if err != nil {
 		return nil, err
+	}
+	return func() { l.elements.Release(r) }, nil
+}
+
+// ReserveOps waits until there is memory to decode and execute a gRPC transaction with n
+// comparisons and operations. It refuses a call that would miss its deadline.
+func (l *Limits) ReserveOps(ctx context.Context, n int) (release func(), err error) {
+	if n <= fewOps {
+		return func() {}, nil
+	}
+	// The reservation ends before the response is sent, so it must not cost a slow connection.
+	r, err := l.elements.Admit(ctx, nil, int64(n)*elementBytes)
+	if err != nil { // also after the end of ctx, nothing was done
+		return nil, etcdapi.StatusOf(kv.ErrOverloaded)
 	}
 	return func() { l.elements.Release(r) }, nil
 }

@@ -1,9 +1,6 @@
 package limits
 
 import (
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/proto"
-
 	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/kv"
@@ -19,9 +16,6 @@ const (
 	keyCallShare = 4
 	// fewUnsent is the number of unsent responses that a connection can have while its client reads.
 	fewUnsent = 32
-	// opMemory estimates the bytes of one decoded comparison or operation of a transaction, without
-	// its key and value.
-	opMemory = 400
 )
 
 // BeginKeyCall admits a unary gRPC call that reads or writes keys. from may be nil. After a
@@ -49,66 +43,19 @@ func (c *Account) AddUnsentCalls(n int64) {
 	c.limits.unsentCalls.Add(n)
 }
 
-// CheckWrite refuses a put or transaction of size bytes that [Limits.countWrite] would probably
-// refuse. Decoding a flood of such writes would leave no CPU time for the admitted ones.
-func (l *Limits) CheckWrite(size int64) error {
-	if size <= smallRequest || size >= gate.SmallRequest {
-		return nil
+// CountWrite counts a unary gRPC put or transaction of size bytes before it is decoded. It refuses
+// the request if the other ones have reached the limit.
+func (l *Limits) CountWrite(size int64) (release func(), err error) {
+	// [CallMemory] includes the smaller requests, and the larger ones have other limits.
+	if size <= smallRequest || size > gate.SmallRequest+smallRequest {
+		return func() {}, nil
 	}
-	return l.checkWriteMemory(l.writeMemory.Load())
-}
-
-// checkWriteMemory refuses a write if the others have reached the limit. The last write may exceed
-// it, so that one of any size can run.
-func (l *Limits) checkWriteMemory(others int64) error {
-	most := l.open.budget.Load() / keyCallShare
+	bytes, most := RequestCopies*(size-smallRequest), l.open.budget.Load()/keyCallShare
+	others := l.writeMemory.Add(bytes) - bytes
 	if most > 0 && others >= most {
+		l.writeMemory.Add(-bytes)
 		l.limitReached("waiting", most)
-		return etcdapi.StatusOf(kv.ErrOverloaded)
+		return nil, etcdapi.StatusOf(kv.ErrOverloaded)
 	}
-	return nil
-}
-
-// countWrite wraps the decoder of a put or transaction, and counts the memory of the request
-// before the member has done anything with it. The caller must call release when the call ends.
-func (l *Limits) countWrite(decode func(any) error) (_ func(any) error, release func()) {
-	var held int64
-	counting := func(request any) error {
-		if err := decode(request); err != nil {
-			return err
-		}
-		bytes := uncountedMemory(request)
-		if bytes == 0 {
-			return nil
-		}
-		held += bytes
-		return l.checkWriteMemory(l.writeMemory.Add(bytes) - bytes)
-	}
-	return counting, func() { l.writeMemory.Add(-held) }
-}
-
-// uncountedMemory estimates the bytes of a decoded write that no other limit counts.
-func uncountedMemory(request any) int64 {
-	message, _ := request.(proto.Message)
-	size := int64(proto.Size(message))
-	txn, _ := request.(*pb.TxnRequest)
-	ops := opMemory * countOps(txn)
-	if size > gate.SmallRequest+smallRequest { // the limits of larger requests count their size
-		return max(0, ops-size)
-	}
-	return max(0, ops+RequestCopies*(size-smallRequest))
-}
-
-// countOps counts the comparisons and operations of txn, which may be nil.
-func countOps(txn *pb.TxnRequest) int64 {
-	if txn == nil {
-		return 0
-	}
-	count := int64(len(txn.Compare))
-	for _, ops := range [...][]*pb.RequestOp{txn.Success, txn.Failure} {
-		for _, op := range ops {
-			count += 1 + countOps(op.GetRequestTxn())
-		}
-	}
-	return count
+	return func() { l.writeMemory.Add(-bytes) }, nil
 }

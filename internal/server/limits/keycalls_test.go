@@ -1,64 +1,64 @@
 package limits
 
 import (
+	"context"
 	"errors"
-	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/concord-kv/concord/observe"
 )
 
-func TestWaitingWritesCountWithTheirMemory(t *testing.T) {
-	const budget = 48 << 20
-	put := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("k")}}}
-	many := &pb.TxnRequest{Success: slices.Repeat([]*pb.RequestOp{put}, 128)}
-	nested := &pb.TxnRequest{Failure: []*pb.RequestOp{{Request: &pb.RequestOp_RequestTxn{RequestTxn: many}}}}
-	for name, c := range map[string]struct {
-		request     any
-		least, most int
-	}{
-		"small put":       {put.GetRequestPut(), 1024, 1024},
-		"put of 4 KB":     {&pb.PutRequest{Value: make([]byte, 4000)}, 1024, 1024},
-		"put of 60 KB":    {&pb.PutRequest{Value: make([]byte, 60_000)}, 100, 120},
-		"large put":       {&pb.PutRequest{Value: make([]byte, 1<<20)}, 1024, 1024},
-		"most operations": {&pb.TxnRequest{Success: slices.Repeat([]*pb.RequestOp{put}, 10_000)}, 3, 4},
-		"many operations": {many, 200, 300},
-		"nested":          {nested, 200, 300},
-	} {
-		l := &Limits{open: newConnTable(), Report: func(observe.Limit) {}}
-		l.open.budget.Store(budget)
-		var ends []func()
-		admitted := 0
-		var err error
-		for err == nil {
-			if err = l.BeginKeyCall(nil); err != nil {
-				break
-			}
-			decode, release := l.countWrite(func(any) error { return nil })
-			ends = append(ends, release, l.EndKeyCall)
-			if err = decode(c.request); err == nil {
-				admitted++
-			}
-		}
-		if admitted < c.least || admitted > c.most || !errors.Is(rpctypes.Error(err), rpctypes.ErrTooManyRequests) {
-			t.Errorf("%s: got %d calls and then %v, want %d to %d and a refusal", name, admitted, err, c.least, c.most)
-		}
-		if admitted < 1024 {
-			if l.CheckWrite(smallRequest) != nil || l.CheckWrite(smallRequest+1) == nil {
-				t.Errorf("%s: want a refusal before the decoding only above %d bytes", name, smallRequest)
-			}
-			if err := l.BeginKeyCall(nil); err != nil {
-				t.Errorf("%s: a read beside these writes has failed: %v", name, err)
-			}
-		}
-		for _, end := range ends {
-			end()
-		}
-		if left := l.writeMemory.Load(); left != 0 {
-			t.Errorf("%s: %d bytes are still counted", name, left)
+func isRefusal(err error) bool { return errors.Is(rpctypes.Error(err), rpctypes.ErrTooManyRequests) }
+
+func TestWaitingWritesCountWithTheirSize(t *testing.T) {
+	l := &Limits{open: newConnTable(), Report: func(observe.Limit) {}}
+	l.open.budget.Store(48 << 20)
+	var releases []func()
+	release, err := l.CountWrite(60_000)
+	for ; err == nil && len(releases) < 1000; release, err = l.CountWrite(60_000) {
+		releases = append(releases, release)
+	}
+	if len(releases) != 107 || !isRefusal(err) {
+		t.Errorf("got %d writes and then %v, want 107 and a refusal", len(releases), err)
+	}
+	for _, size := range []int64{smallRequest, 1 << 20} {
+		if _, err := l.CountWrite(size); err != nil {
+			t.Errorf("a write of %d bytes has failed: %v", size, err)
 		}
 	}
+	if err := l.BeginKeyCall(nil); err != nil {
+		t.Errorf("a read has failed: %v", err)
+	}
+	for _, release := range releases {
+		release()
+	}
+	if left := l.writeMemory.Load(); left != 0 {
+		t.Errorf("%d bytes are still counted", left)
+	}
+}
+
+func TestTransactionsWaitForTheMemoryOfTheirOperations(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := &Limits{elements: NewPool(elementMemory)}
+		release, err := l.ReserveOps(t.Context(), elementMemory/elementBytes)
+		if err != nil {
+			t.Fatal(err)
+		}
+		short, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := l.ReserveOps(short, fewOps); err != nil {
+			t.Errorf("a small transaction has failed: %v", err)
+		}
+		if _, err := l.ReserveOps(short, fewOps+1); !isRefusal(err) {
+			t.Errorf("without memory, got %v, want a refusal", err)
+		}
+		time.AfterFunc(time.Second, release)
+		if _, err := l.ReserveOps(t.Context(), fewOps+1); err != nil {
+			t.Errorf("a transaction that has waited has failed: %v", err)
+		}
+	})
 }

@@ -82,7 +82,7 @@ type Limits struct {
 	logins      *loginLimiter
 	incomplete  *incompleteLimit
 	open        *connTable
-	elements    *Pool // for the operations of JSON transactions
+	elements    *Pool // for the operations of transactions
 	observer    *clients.Observer
 
 	// Safe for concurrent use.
@@ -90,7 +90,7 @@ type Limits struct {
 	streamHandlers      sync.WaitGroup
 	connections         atomic.Int64
 	keyCalls            atomic.Int64 // see BeginKeyCall
-	writeMemory         atomic.Int64 // bytes; see countWrite
+	writeMemory         atomic.Int64 // bytes; see CountWrite
 	unsentCalls         atomic.Int64 // see BeginKeyCall
 	waitingUploads      atomic.Int64 // see reserveBeforeBody
 	rejectedConnections atomic.Uint64

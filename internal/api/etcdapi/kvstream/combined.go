@@ -281,15 +281,25 @@ func (s *combinedStream) executeAll() {
 
 // execute passes a call to its handler, and encodes the result.
 func (s *combinedStream) execute(c *combinedCall) {
-	response, err := c.handle(s.srv, &c.ctx, func(v any) error {
+	var release func()
+	response, err := c.handle(s.srv, &c.ctx, func(v any) (err error) {
 		// Drop the encoded request after decoding. Otherwise a blocked call would keep the whole
 		// received message in memory.
 		defer func() { c.request = nil }()
 		if put, ok := v.(*pb.PutRequest); ok && decodePlainPut(c.request, put) {
 			return nil
 		}
+		if _, isTxn := v.(*pb.TxnRequest); isTxn {
+			release, err = s.limits.ReserveOps(&c.ctx, CountElements(c.request, len(c.request)))
+			if err != nil {
+				return err
+			}
+		}
 		return s.decode(append(c.requestList[:0], &c.request), v)
 	}, nil)
+	if release != nil {
+		release()
+	}
 	c.ctx.cancel(context.Canceled)
 	c.request, c.unsent = nil, c.unsentList[:0]
 	c.kind = extension.KindResponse

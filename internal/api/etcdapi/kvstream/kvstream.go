@@ -39,6 +39,8 @@ type Limits interface {
 	// CallMemory returns the memory account of the client connection that carries a stream. ctx is
 	// the context of the stream.
 	CallMemory(ctx context.Context) Memory
+	// ReserveOps waits until there is memory for a transaction with n comparisons and operations.
+	ReserveOps(ctx context.Context, n int) (release func(), err error)
 }
 
 // Memory tracks how much memory a connection uses, so that the member can enforce its memory limit.

@@ -1,0 +1,62 @@
+package kvstream
+
+import "google.golang.org/protobuf/encoding/protowire"
+
+// Field numbers of etcdserverpb.TxnRequest and RequestOp.
+const (
+	fieldCompare, fieldSuccess, fieldFailure protowire.Number = 1, 2, 3
+	fieldNested                              protowire.Number = 4
+)
+
+// MaxDepth is the nesting of messages that the server decodes. Each level needs stack memory.
+const MaxDepth = 128
+
+// CountElements counts the comparisons and operations of an encoded transaction. It stops counting
+// above the given maximum, or at malformed data, which the decoder reports later.
+func CountElements(txn []byte, most int) int { return countElements(txn, most, 0) }
+
+func countElements(txn []byte, most, depth int) (n int) {
+	if depth > MaxDepth {
+		return 0 // the decoder rejects the message
+	}
+	for len(txn) > 0 && n <= most {
+		var num protowire.Number
+		var op []byte
+		num, op, txn = consumeField(txn)
+		if op == nil || num < fieldCompare || num > fieldFailure {
+			continue
+		}
+		n++
+		for num != fieldCompare && len(op) > 0 && n <= most {
+			var kind protowire.Number
+			var inner []byte
+			kind, inner, op = consumeField(op)
+			if kind == fieldNested {
+				n += countElements(inner, most-n, depth+1)
+			}
+		}
+	}
+	return n
+}
+
+// consumeField reads the first protobuf field of b. value is nil if the field is not
+// length-delimited. rest is nil if b has no valid field.
+func consumeField(b []byte) (num protowire.Number, value, rest []byte) {
+	num, typ, n := protowire.ConsumeTag(b)
+	if n < 0 {
+		return 0, nil, nil
+	}
+	b = b[n:]
+	if typ == protowire.BytesType {
+		value, n = protowire.ConsumeBytes(b)
+		if n < 0 {
+			return 0, nil, nil
+		}
+		return num, value, b[n:]
+	}
+	n = protowire.ConsumeFieldValue(num, typ, b)
+	if n < 0 {
+		return 0, nil, nil
+	}
+	return num, nil, b[n:]
+}
