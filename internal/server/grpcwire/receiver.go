@@ -279,25 +279,34 @@ func (c *call) decodeGzip(message *kvstream.EncodedMessage, v any) error {
 // CPU time for the admitted ones.
 func (c *call) decode(data mem.BufferSlice, v any) error {
 	if c.isWrite {
-		release, err := c.receiver.Limits.CountWrite(int64(data.Len()))
-		if err != nil {
+		ops := 0
+		if _, isTxn := v.(*pb.TxnRequest); isTxn {
+			joined := data.MaterializeToBuffer(mem.NopBufferPool{})
+			defer joined.Free()
+			data, ops = mem.BufferSlice{joined}, kvstream.CountElements(joined.ReadOnlyData(), joined.Len())
+		}
+		if err := c.admitWrite(int64(data.Len()), ops); err != nil {
 			return err
 		}
-		c.hold(release)
-	}
-	if _, isTxn := v.(*pb.TxnRequest); isTxn && c.isWrite {
-		joined := data.MaterializeToBuffer(mem.NopBufferPool{})
-		defer joined.Free()
-		data = mem.BufferSlice{joined}
-		release, err := c.receiver.Limits.ReserveOps(c.Context(), kvstream.CountElements(joined.ReadOnlyData(), joined.Len()))
-		if err != nil {
-			return err
-		}
-		c.hold(release)
 	}
 	if err := c.receiver.Codec.Unmarshal(data, v); err != nil {
 		return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
 	}
+	return nil
+}
+
+// admitWrite holds the memory for a request with size bytes and ops operations.
+func (c *call) admitWrite(size int64, ops int) error {
+	release, err := c.receiver.Limits.CountWrite(size, ops)
+	if err != nil {
+		return err
+	}
+	c.hold(release)
+	release, err = c.receiver.Limits.ReserveOps(c.Context(), ops)
+	if err != nil {
+		return err
+	}
+	c.hold(release)
 	return nil
 }
 

@@ -49,10 +49,10 @@ func (l *Limits) ReserveOps(ctx context.Context, n int) (release func(), err err
 	if n <= fewOps {
 		return func() {}, nil
 	}
-	// The reservation ends before the response is sent, so it must not cost a slow connection.
-	r, err := l.elements.Admit(ctx, nil, int64(n)*elementBytes)
+	r, err := l.elements.Admit(ctx, l.open.get(etcdapi.OriginOf(ctx).Conn), int64(n)*elementBytes)
 	if err != nil { // also after the end of ctx, nothing was done
 		return nil, etcdapi.StatusOf(kv.ErrOverloaded)
 	}
+	l.elements.forgetConn(r) // r ends before the response is sent, so a slow link cannot prolong it
 	return func() { l.elements.Release(r) }, nil
 }

@@ -43,11 +43,12 @@ func (c *Account) AddUnsentCalls(n int64) {
 	c.limits.unsentCalls.Add(n)
 }
 
-// CountWrite counts a unary gRPC put or transaction of size bytes before it is decoded. It refuses
-// the request if the other ones have reached the limit.
-func (l *Limits) CountWrite(size int64) (release func(), err error) {
-	// [CallMemory] includes the smaller requests, and the larger ones have other limits.
-	if size <= smallRequest || size > gate.SmallRequest+smallRequest {
+// CountWrite counts a unary gRPC put or transaction of size bytes before it is decoded. ops is the
+// argument of [Limits.ReserveOps], or 0. It refuses the request if the others fill the limit.
+func (l *Limits) CountWrite(size int64, ops int) (release func(), err error) {
+	// The gate counts a medium request, but not while it waits for the memory of its operations.
+	isCountedByGate := size > gate.SmallRequest+smallRequest && ops <= fewOps
+	if size <= smallRequest || isCountedByGate || size > LargeMessage {
 		return func() {}, nil
 	}
 	bytes, most := RequestCopies*(size-smallRequest), l.open.budget.Load()/keyCallShare

@@ -18,17 +18,20 @@ func TestWaitingWritesCountWithTheirSize(t *testing.T) {
 	l := &Limits{open: newConnTable(), Report: func(observe.Limit) {}}
 	l.open.budget.Store(48 << 20)
 	var releases []func()
-	release, err := l.CountWrite(60_000)
-	for ; err == nil && len(releases) < 1000; release, err = l.CountWrite(60_000) {
+	release, err := l.CountWrite(60_000, 0)
+	for ; err == nil && len(releases) < 1000; release, err = l.CountWrite(60_000, 0) {
 		releases = append(releases, release)
 	}
 	if len(releases) != 107 || !isRefusal(err) {
 		t.Errorf("got %d writes and then %v, want 107 and a refusal", len(releases), err)
 	}
-	for _, size := range []int64{smallRequest, 1 << 20} {
-		if _, err := l.CountWrite(size); err != nil {
+	for _, size := range []int64{smallRequest, 200_000, 1 << 20} {
+		if _, err := l.CountWrite(size, 0); err != nil {
 			t.Errorf("a write of %d bytes has failed: %v", size, err)
 		}
+	}
+	if _, err := l.CountWrite(200_000, 1000); !isRefusal(err) {
+		t.Errorf("a medium transaction that may wait: got %v, want a refusal", err)
 	}
 	if err := l.BeginKeyCall(nil); err != nil {
 		t.Errorf("a read has failed: %v", err)
@@ -43,7 +46,7 @@ func TestWaitingWritesCountWithTheirSize(t *testing.T) {
 
 func TestTransactionsWaitForTheMemoryOfTheirOperations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := &Limits{elements: NewPool(elementMemory)}
+		l := &Limits{open: newConnTable(), elements: NewPool(elementMemory)}
 		release, err := l.ReserveOps(t.Context(), elementMemory/elementBytes)
 		if err != nil {
 			t.Fatal(err)

@@ -77,6 +77,13 @@ func (p *Pool) Waiting() int64 { return p.waiting.Load() }
 // count as too slow in sending it.
 func (r *Reservation) Transferred() { r.uploading.Store(false) }
 
+// forgetConn exempts the connection of r from being closed as a slow transfer because of r.
+func (p *Pool) forgetConn(r *Reservation) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	r.conn = nil
+}
+
 // shareOf returns how much of the pool a reservation of the given size takes.
 func (p *Pool) shareOf(size int64) int64 {
 	if left := p.largest.Load(); left > 0 && left < p.max {
