@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -101,6 +102,23 @@ func TestOperatorManaged(t *testing.T) {
 		c.close(2)
 		c.dirs[2] += "-lost"
 		checkRejected(t, c.tryOpen(2), "already been bootstrapped")
+	})
+}
+
+// As in etcd, the setting for the first start does not revert an update of the peer address.
+func TestOutdatedSettingKeepsTheListedAddress(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 3, OperatorManaged())
+		c.openAll()
+		c.close(2)
+		c.start(2, func(cfg *Config) {
+			cfg.Peers = map[string]string{c.name(2): "192.0.2.1:2380"}
+			cfg.ClientAddrs = []string{"192.0.2.1:2379"}
+		})
+		c.waitEntry(c.nodes[2].id, func(m kv.Member) bool { return slices.Contains(m.ClientAddrs, "192.0.2.1:2379") })
+		if got, want := c.nodes[0].listedAddrs(c.nodes[2].id), c.peers[c.name(2)]; !slices.Equal(got, []string{want}) {
+			t.Errorf("the list has the peer addresses %v, want %s", got, want)
+		}
 	})
 }
 

@@ -68,6 +68,11 @@ func (n *Node) publishEntry(ctx context.Context) error {
 	}
 	entry := n.memberEntry()
 	entry.PeerAddrs, entry.ClientAddrs = n.addresses.Own()
+	// Such members call each other only at the listed addresses, so the own one works. As in etcd,
+	// only the operator changes it, and the setting can be outdated.
+	if n.cfg.OperatorManaged && len(n.machine.Members()) > 1 && len(n.listedAddrs(n.id)) > 0 {
+		entry.PeerAddrs = n.listedAddrs(n.id)
+	}
 	pauseErr := n.Backups.PauseCopy(ctx)
 	if pauseErr != nil {
 		// Keep the peer addresses that this cloned cluster has inherited from the original. They
