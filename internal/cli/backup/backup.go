@@ -12,6 +12,7 @@ import (
 	"github.com/concord-kv/concord/internal/daemon/backupsource"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/internal/input/usererr"
+	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
@@ -29,6 +30,7 @@ func NewBackupCommand(std cmdutil.Streams) *cobra.Command {
 }
 
 type restoreOptions struct {
+	hasName       bool // the user has set --name
 	dataDir, name string
 	peers         []string
 	source        backupsource.Options
@@ -61,7 +63,8 @@ func newBackupRestoreCommand(std cmdutil.Streams) *cobra.Command {
 	cmd.Flags().StringVar(&opts.name, "name", "n1", "name of the member")
 	cmd.Flags().StringSliceVar(&opts.peers, "peers", nil, "name and peer address of this member, as NAME=HOST:PORT")
 	opts.source.AddRestoreFlags(cmd.Flags())
-	cmd.RunE = func(_ *cobra.Command, args []string) error {
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		opts.hasName = cmd.Flags().Changed("name")
 		return runBackupRestore(std, opts, args[0])
 	}
 	return cmd
@@ -92,13 +95,21 @@ func runBackupRestore(std cmdutil.Streams, opts restoreOptions, file string) err
 	if err != nil {
 		return err
 	}
+	// The directory may be meant for 'concord etcd', whose old unit could still start etcd.
+	if err := datadir.KeepEtcdOut(dir); err != nil {
+		fmt.Fprintf(std.Err, "warning: etcd would start without data in this directory: %v\n", err)
+	}
+	flags := "--data-dir " + quote.Shell(opts.dataDir)
+	if opts.hasName { // otherwise the old settings have the name
+		flags = "--name " + quote.Shell(opts.name) + " " + flags
+	}
 	// Print no complete command, because a backup lacks the settings of the members. Without the
 	// peers and the secret, the member would not notice a second cluster.
 	fmt.Fprintf(std.Err, "%s contains cluster %v with one member and %d keys at revision %d.\n"+
 		"Start the member with the settings of the old cluster, including its secret and its cluster name or all its peers, "+
-		"and with: --name %s --data-dir %s\n"+
-		"When it runs, start all other members with empty data directories. A second restore, or a copy of this directory, "+
-		"would create a second cluster.\n",
-		opts.dataDir, restored.Cluster, restored.Status.Keys, restored.Status.Revision, quote.Shell(opts.name), quote.Shell(opts.dataDir))
+		"and with: %s\n"+
+		"When it runs, start all other members with empty data directories; with 'concord etcd', each after 'etcdctl member add'. "+
+		"A second restore, or a copy of this directory, would create a second cluster.\n",
+		opts.dataDir, restored.Cluster, restored.Status.Keys, restored.Status.Revision, flags)
 	return nil
 }

@@ -10,26 +10,13 @@ import (
 
 	"github.com/concord-kv/concord/internal/daemon"
 	"github.com/concord-kv/concord/internal/input/usererr"
+	"github.com/concord-kv/concord/internal/storage/datadir"
 )
-
-// etcdSubdir is the directory in which etcd keeps all its data.
-const etcdSubdir = "member"
-
-const guardText = "This is a data directory of Concord. This file prevents etcd from starting here without data.\n"
-
-// keepEtcdOut puts a plain file in the place of etcd's directory, so that etcd refuses to start.
-func keepEtcdOut(dir string) error {
-	path := filepath.Join(dir, etcdSubdir)
-	if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() {
-		return nil
-	}
-	return os.WriteFile(path, []byte(guardText), 0o600)
-}
 
 // checkNoEtcdData returns an error if etcd has a database in dir. started is true if dir also
 // contains a member of Concord.
 func checkNoEtcdData(dir string, started bool) error {
-	_, err := os.Stat(filepath.Join(dir, etcdSubdir, "snap", "db"))
+	_, err := os.Stat(filepath.Join(dir, datadir.EtcdDir, "snap", "db"))
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR):
 		return nil
@@ -38,8 +25,9 @@ func checkNoEtcdData(dir string, started bool) error {
 	case started:
 		err := daemon.WithPublicCause(fmt.Errorf("%s contains data of both Concord and etcd", dir),
 			"its data directory contains data of both Concord and etcd")
-		return usererr.WithHint(err, fmt.Sprintf("etcd has started in this directory, and has not changed the data of Concord. "+
-			"Move %s, which has only what etcd has stored, to another place, and start this member again.", filepath.Join(dir, etcdSubdir)))
+		return usererr.WithHint(err, fmt.Sprintf("etcd or its restore has written %s, and has not changed the data of Concord. "+
+			"Move it to another place, and start this member again. "+
+			"To restore a snapshot of etcd instead, use 'concord import etcd --file'.", filepath.Join(dir, datadir.EtcdDir)))
 	}
 	err = daemon.WithPublicCause(fmt.Errorf("%s contains data of etcd", dir), "its data directory contains data of etcd")
 	return usererr.WithHint(err, "Start this member with another --data-dir, and copy a file of 'etcdctl snapshot save' "+

@@ -5,11 +5,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/concord-kv/concord/internal/storage/datadir"
 )
 
 func TestEtcdCannotCreateItsDirectory(t *testing.T) {
 	dir := t.TempDir()
-	if err := keepEtcdOut(dir); err != nil {
+	if err := datadir.KeepEtcdOut(dir); err != nil {
 		t.Fatal(err)
 	}
 	if os.MkdirAll(filepath.Join(dir, "member", "snap"), 0o700) == nil {
