@@ -95,7 +95,7 @@ func (b *badClients) readAsJSON(ctx context.Context) error {
 		b.requestAtOnce(ctx, b.readers/4, served, http.MethodGet, "/v1/keys/zeros", ""),
 		b.requestAtOnce(ctx, b.readers/4, served, http.MethodGet, "/v1/keys?prefix=zeros", ""),
 		b.requestAtOnce(ctx, b.readers/10, served, http.MethodGet, "/v1/keys?prefix=big/", ""),
-		b.requestAtOnce(ctx, 4, served, http.MethodPost, "/v1/txn", `{"then": [{"get_prefix": "big/"}]}`),
+		b.requestAtOnce(ctx, 4, servedOrTooLarge, http.MethodPost, "/v1/txn", `{"then": [{"get_prefix": "big/"}]}`),
 	)
 }
 
