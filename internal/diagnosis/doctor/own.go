@@ -125,7 +125,7 @@ func (e *ownExamination) checkCrash(upTime time.Duration) {
 
 // checkRestarts finds a loop of clean stops, which leave no other trace.
 func (e *ownExamination) checkRestarts(upTime time.Duration) {
-	const period, minStarts = 3 * time.Minute, 4
+	const period, minStarts = 10 * time.Minute, 4
 	if e.crashed || upTime >= diagnosis.Linger {
 		return
 	}

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"testing/fstest"
 	"time"
 
@@ -47,13 +48,19 @@ func TestCPULimit(t *testing.T) {
 	}
 }
 
+// A member that has just stopped cleanly is only an info, so this check must also see slow loops.
 func TestLoopOfCleanRestarts(t *testing.T) {
-	e := newExamination()
-	for _, want := range []string{"", "", "", "started 4 times"} {
-		e.addEvent("member starts", "", false)
-		e.checkRestarts(time.Minute)
-		e.checkRestarts(time.Second)
-		checkFound(t, e.all, want)
+	for _, pause := range []time.Duration{time.Second, 3 * time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			e := newExamination()
+			for _, want := range []string{"", "", "", "started 4 times"} {
+				time.Sleep(pause)
+				e.addEvent("member starts", "", false)
+				e.checkRestarts(time.Minute)
+				e.checkRestarts(time.Second)
+				checkFound(t, e.all, want)
+			}
+		})
 	}
 }
 

@@ -68,7 +68,7 @@ var criticalKinds = []Kind{
 
 var warningKinds = []Kind{
 	{Name: Panic, Traits: OfMember | Event, Meaning: "A member has recovered from a panic.", Action: "report it as a bug"},
-	{Name: Restarts, Traits: OfMember | Local, InCluster: instability, Meaning: "A member has started 4 times in 3 minutes.",
+	{Name: Restarts, Traits: OfMember | Local, InCluster: instability, Meaning: "A member has started 4 times in 10 minutes.",
 		Action: "find what stops it"},
 	{Name: Clock, Traits: OfMember, Meaning: "The clock of a member differs by 5 s from the median of all members.",
 		Action: "synchronize the clocks with NTP"},
