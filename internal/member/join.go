@@ -17,7 +17,7 @@ import (
 )
 
 // join adds this new member as a learner to an existing cluster. It sends the request to the
-// configured processes and to those at addrs. After an error, join can be called again.
+// processes at addrs and to the configured ones. After an error, join can be called again.
 func (n *Node) join(ctx context.Context, id memberfile.File, h *peerHandler, addrs ...string) (memberfile.File, error) {
 	self := n.memberEntry()
 	self.ID = kv.MemberID(id.ID)
@@ -98,14 +98,15 @@ func (n *Node) replaceUnusedID(id memberfile.File, cause error) error {
 	return errNewID
 }
 
-// callAny makes a call to the configured peer addresses and to addrs, one after the other. It
-// retries until a call succeeds, fails with one of the given error codes, or ctx ends.
+// callAny makes a call to addrs and then to the configured peer addresses, one after the other. It
+// retries until a call succeeds, fails with one of the given error codes, or ctx ends. addrs come
+// first, because discovery also lists processes that have left, and each of them costs a timeout.
 func (n *Node) callAny(ctx context.Context, call func(addr string) error, addrs []string, final ...kv.Code) error {
 	failures := map[string]string{} // the last error of each address
 	// An address that is down must not hide the reason that another one has given.
 	reasons := func() string { return strings.Join(slices.Sorted(maps.Values(failures)), "; ") }
 	for {
-		all := append(n.configuredAddrs(), addrs...)
+		all := slices.Concat(addrs, n.configuredAddrs())
 		maps.DeleteFunc(failures, func(addr, _ string) bool { return !slices.Contains(all, addr) })
 		for _, addr := range all {
 			err := call(addr)

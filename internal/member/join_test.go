@@ -196,3 +196,17 @@ func TestCanceledJoinReturnsTheCause(t *testing.T) {
 	cancel()
 	checkErr(t, "call", n.callAny(ctx, func(string) error { return errStarting }, nil), context.Canceled)
 }
+
+func TestJoinFirstAsksTheProcessThatHasAnswered(t *testing.T) {
+	t.Parallel()
+	n := &Node{cfg: Config{Name: "new", Peers: map[string]string{"gone": "gone:2380"}}}
+	var asked []string
+	ask := func(addr string) error {
+		asked = append(asked, addr)
+		return nil
+	}
+	checkErr(t, "call", n.callAny(t.Context(), ask, []string{"answered:2380"}), nil)
+	if len(asked) != 1 || asked[0] != "answered:2380" {
+		t.Errorf("asked %q, want only the process that has answered", asked)
+	}
+}
