@@ -249,6 +249,28 @@ func TestAddressesMoveInARing(t *testing.T) {
 	})
 }
 
+// The voter n3 moves to the address of the learner n4, which is gone. n5 gets the old address of n3.
+func TestMoveToAddressOfDeadLearner(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		const deadAfter = 20 * time.Second
+		f := newDiscoveryCluster(t, 5, 3)
+		f.open(0, 1, 2)
+		f.open(3)
+		checkErr(t, "settings", f.nodes[0].ChangeSettings(t.Context(), func(s *Settings) { s.DeadAfter = deadAfter }), nil)
+		learner := f.nodes[3].id
+		f.close(3)
+		f.close(2)
+		f.addrs[2], f.addrs[4] = f.addrs[3], f.addrs[2]
+		f.open(2)
+		time.Sleep(deadAfter - time.Second)
+		if f.nodes[0].machine.Removed(learner) {
+			t.Error("the learner was removed while it could still return at another address")
+		}
+		f.open(4)
+		f.waitCurrentAddrs()
+	})
+}
+
 func (f *discoveryCluster) waitCurrentAddrs() {
 	f.t.Helper()
 	f.waitMembers(2, func(members []kv.Member) error {

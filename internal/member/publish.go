@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/sys/attempts"
@@ -86,6 +87,11 @@ func (n *Node) updateEntry(ctx context.Context, entry kv.Member) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*peercall.Timeout(n.cfg.ElectionTimeout))
 	defer cancel()
+	if removals := n.deadLearnersAt(entry); len(removals) > 0 {
+		if err := n.ChangeMembers(ctx, removals...); err != nil {
+			return err
+		}
+	}
 	err := n.UpdateMember(ctx, entry)
 	if !errors.Is(err, kv.ErrMemberExists) {
 		return err
@@ -101,6 +107,23 @@ func (n *Node) updateEntry(ctx context.Context, entry kv.Member) error {
 		_, err = n.path.Write(ctx, func(dst []byte) []byte { return machine.EncodeUpdateMember(dst, entries...) })
 	}
 	return err
+}
+
+// deadLearnersAt returns the removals of the dead learners whose listed address this member now
+// has. Their entries would keep this member at its old address, which no new member could then use.
+// Unlike a join, a move works meanwhile, so it waits for a learner that has moved too.
+func (n *Node) deadLearnersAt(entry kv.Member) (removals []machine.MemberChange) {
+	settings := n.machine.Settings()
+	if n.cfg.OperatorManaged || !settings.Autopilot {
+		return nil
+	}
+	for _, other := range n.machine.Members() {
+		blocksAddr := other.ID != entry.ID && membership.SharesAddr(other, entry)
+		if blocksAddr && other.Learner && n.IsAbsent(other.ID, settings.DeadAfter) {
+			removals = append(removals, n.machine.AbsentRemoval(other.ID))
+		}
+	}
+	return removals
 }
 
 // memberEntry returns the entry of this member for the member list. Its peer address is the one
