@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/concord-kv/concord/internal/keys/localfault"
 	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/state/machine"
@@ -22,6 +23,25 @@ var errNoDescriptors = kv.WithNextStep(
 	kv.Errorf(kv.ResourceExhausted, "the process of this member has too many open files, so nothing was written"),
 	"close some files of the process, or raise its limit of open files (ulimit -n, LimitNOFILE)")
 
+var errDiskFull = kv.Errorf(kv.ResourceExhausted, "the disk of this member's data directory is full, so nothing was written; "+
+	"free some disk space: %w", kv.ErrNoSpace)
+
+// fullLogError returns the error of a put while the log cannot allocate space. It sends clients
+// elsewhere only if a majority has recently reported room. Otherwise they would try all members
+// until their timeout, and never learn that they must delete keys.
+func (n *Node) fullLogError() error {
+	var err error = errDiskFull
+	cause := "the disk of this member is full"
+	if posix.LacksDescriptors(n.wal.AllocationError()) {
+		err = errNoDescriptors
+		cause = "the process of this member has too many open files"
+	}
+	if !n.replica.HasRoomWithout(uint64(n.id)) {
+		return err
+	}
+	return localfault.Mark(err, cause)
+}
+
 // checkSpace rejects a transaction with a put if the disk is full or the memory limit is reached.
 func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
 	// Deletes still work on a full disk, because the log reserves space for them.
@@ -29,11 +49,7 @@ func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
 		return nil
 	}
 	if n.wal.DiskFull() && !n.replica.Paused() {
-		if posix.LacksDescriptors(n.wal.AllocationError()) {
-			return errNoDescriptors
-		}
-		return kv.Errorf(kv.ResourceExhausted, "the disk of this member's data directory is full, so nothing was written; "+
-			"free some disk space: %w", kv.ErrNoSpace)
+		return n.fullLogError()
 	}
 	return n.admit(size, func() error {
 		// Skip the memory check if the transaction has large values. They are uploaded separately,

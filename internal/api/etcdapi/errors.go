@@ -31,7 +31,7 @@ func isNoLeader(err error) bool {
 }
 
 // redirectWrites wraps a gRPC method, so that etcd's Go client retries at another member while this
-// one cannot write ([kv.Status.Blocked]).
+// one cannot write: it is blocked ([kv.Status.Blocked]), or only its own disk is full.
 func (a *API) redirectWrites(service string, m *grpc.MethodDesc) {
 	name, enter := "/"+service+"/"+m.MethodName, m.Handler
 	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {
@@ -40,7 +40,8 @@ func (a *API) redirectWrites(service string, m *grpc.MethodDesc) {
 			return response, err
 		}
 		expectsError := len(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey)) > 0
-		if s := a.cluster.Status(); s.Blocked && !expectsError && wire.NeedsRepeatStatus(ctx, name) {
+		cannotWrite := wire.IsBlocked(status.Convert(err)) || a.cluster.Status().Blocked
+		if cannotWrite && !expectsError && wire.NeedsRepeatStatus(ctx, name) {
 			// Return a status that makes etcd's Go client retry at its next endpoint. Otherwise the
 			// client would keep using this member, which is running but cannot write.
 			return nil, wire.RepeatStatus()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/concord-kv/concord/internal/keys/localfault"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
@@ -100,7 +101,8 @@ func withLeader[R any](ctx context.Context, a *API, p waitPolicy, kind callKind,
 		if lostWrite || timedOut {
 			return res, kv.ErrTimeout
 		}
-		if !leaderChanged && !errors.Is(err, kv.ErrNoLeader) {
+		belongsElsewhere := errors.Is(err, kv.ErrNoLeader) || localfault.ForClient(err) != nil
+		if !leaderChanged && !belongsElsewhere {
 			return res, err
 		}
 		waits = waits || leaderChanged || a.holdsCall(ctx)

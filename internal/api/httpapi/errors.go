@@ -6,6 +6,7 @@ import (
 
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/keys/localfault"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -39,7 +40,8 @@ func Lost(err error) error {
 // AfterSteps is for the error of a request with several steps. If a step has failed for a temporary
 // cause, the earlier ones may have written keys, so the outcome is unknown.
 func AfterSteps(err error) error {
-	if kv.CodeOf(err) == kv.Unavailable || errors.Is(err, kv.ErrOverloaded) {
+	isTemporary := kv.CodeOf(err) == kv.Unavailable || errors.Is(err, kv.ErrOverloaded) || localfault.ForClient(err) != nil
+	if isTemporary {
 		return wire.WithOutcome(err, wire.OutcomeUnknown)
 	}
 	return err

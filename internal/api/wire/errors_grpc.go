@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/concord-kv/concord/internal/keys/localfault"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -61,6 +62,9 @@ func ToStatus(err error) error {
 	if _, ok := status.FromError(err); ok {
 		return err
 	}
+	if elsewhere := localfault.ForClient(err); elsewhere != nil {
+		return BlockedStatus(elsewhere.Message)
+	}
 	reason := reasonOther
 	if row := rowOf(err); row != nil && row.grpc.status != nil {
 		return row.toStatus(err)
@@ -92,11 +96,16 @@ func StartingStatus(message string) error {
 	return withDetail(status.New(codes.Unavailable, message), reasonStarting, map[string]string{"message": message})
 }
 
-// BlockedStatus returns the gRPC status of a member that cannot follow the leader, because it lacks
+// BlockedStatus returns the gRPC status of a member that cannot serve a call, because it lacks
 // memory or cannot write its log. Concord's client converts the status to [kv.ErrNoLeader]. The
 // message must not be etcd's "no leader", or etcd's client would give up its watches and leases.
 func BlockedStatus(message string) error {
 	return withDetail(status.New(codes.Unavailable, message), rowOf(kv.ErrNoLeader).reason, map[string]string{"message": message})
+}
+
+// IsBlocked reports whether st is a result of [BlockedStatus].
+func IsBlocked(st *status.Status) bool {
+	return detailOf(st).GetReason() == rowOf(kv.ErrNoLeader).reason && EtcdError(st.Message()) == nil
 }
 
 // IsStarting reports whether st is a result of [StartingStatus].

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 
+	"github.com/concord-kv/concord/internal/keys/localfault"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -57,9 +58,14 @@ func CodeName(c kv.Code) string { return strings.ReplaceAll(c.String(), " ", "_"
 
 // ErrorOf converts err to the body and the status of an HTTP response.
 func ErrorOf(err error) (e Error, status int) {
+	// The outcome and the advice can describe earlier steps of the request.
+	outcome, next := outcomeOf(err), kv.NextStep(err)
+	if elsewhere := localfault.ForClient(err); elsewhere != nil {
+		err = elsewhere
+	}
 	code := knownCode(err)
-	e, status = Error{Code: CodeName(code), Reason: reasonOther, Message: err.Error(), Next: kv.NextStep(err)}, codeTable[code].http
-	e.Outcome = outcomeOf(err)
+	e = Error{Code: CodeName(code), Reason: reasonOther, Message: err.Error(), Next: next, Outcome: outcome}
+	status = codeTable[code].http
 	if row := rowOf(err); row != nil {
 		e.Reason, status = row.reason, cmp.Or(row.http, status)
 		e.Next = cmp.Or(e.Next, row.httpAdvice, row.advice)

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/concord-kv/concord/coord"
+	"github.com/concord-kv/concord/internal/keys/localfault"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -124,5 +125,19 @@ func TestReasonsOfLocks(t *testing.T) {
 		if e, _ := ErrorOf(kv.WithNextStep(err, "wait")); e.Reason != want || !errors.Is(e.Err(), err) {
 			t.Errorf("%v has the reason %s, want %s", err, e.Reason, want)
 		}
+	}
+}
+
+func TestLocalFaultKeepsWhatEarlierStepsHaveDone(t *testing.T) {
+	full := fmt.Errorf("put: %w", localfault.Mark(kv.ErrNoSpace, "the disk is full"))
+	got, code := ErrorOf(kv.WithNextStep(WithOutcome(full, OutcomeUnknown), "resume it"))
+	if code != http.StatusServiceUnavailable || got.Reason != "NO_LEADER" || got.Outcome != OutcomeUnknown || got.Next != "resume it" {
+		t.Errorf("got status %d with %+v, want 503 with NO_LEADER, the outcome and the advice", code, got)
+	}
+	if err := FromStatus(status.Convert(ToStatus(errors.Join(kv.ErrTimeout, full)))); !errors.Is(err, kv.ErrTimeout) {
+		t.Errorf("after a step with an unknown outcome: got %v, want %v", err, kv.ErrTimeout)
+	}
+	if !IsBlocked(status.Convert(ToStatus(full))) || IsBlocked(status.Convert(ToStatus(fmt.Errorf("put: %w", kv.ErrNoLeader)))) {
+		t.Error("IsBlocked does not tell a local fault from a missing leader")
 	}
 }

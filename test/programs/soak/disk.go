@@ -68,14 +68,27 @@ func fill(c *testCluster, m *member) error {
 				size += step
 			}
 		}
+		// While the others have room, the client repeats a rejected put until its context ends.
+		writing, cancel := context.WithTimeout(ctx, 2*time.Second)
+		defer cancel()
 		for range 4 {
-			_, err := kv.Put(ctx, m.client.Load(), "large", make([]byte, 1<<20))
-			if errors.Is(err, kv.ErrNoSpace) {
-				return nil
-			}
+			_, _ = kv.Put(writing, m.client.Load(), "large", make([]byte, 1<<20)) // the status shows the effect
 		}
-		return errors.New("the member does not report a full disk")
+		return checkDiskIsFull(ctx, m)
 	})
+}
+
+func checkDiskIsFull(ctx context.Context, m *member) error {
+	status, err := m.client.Load().ClusterStatus(ctx)
+	if err != nil {
+		return err
+	}
+	for _, listed := range status.Members {
+		if listed.ID == status.Asked && listed.Report != nil && listed.Disk.Full {
+			return nil
+		}
+	}
+	return errors.New("the member does not report a full disk")
 }
 
 func empty(_ *testCluster, m *member) error { return os.Remove(filepath.Join(m.disk.Dir, "filler")) }
