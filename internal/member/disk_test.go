@@ -126,6 +126,38 @@ func TestFollowerWithFullDisk(t *testing.T) {
 	})
 }
 
+// The log of the member still has space, but can run out of it at any moment.
+func TestNearlyFullDiskLowersTheTolerance(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 3)
+		disk := new(vfs.Mem)
+		var group sync.WaitGroup
+		group.Go(func() { c.start(0, withFS(disk)) })
+		group.Go(func() { c.start(1) })
+		group.Go(func() { c.start(2) })
+		group.Wait()
+		c.waitReady(0)
+		waitSurvives := func(want int) {
+			t.Helper()
+			c.waitFor(func() error {
+				o := overviewOf(t, c.nodes[1])
+				if h := o.Health(); h.Unknown || h.Survives != want {
+					return fmt.Errorf("got the status %q, want one that survives %d failures", h.Summary, want)
+				}
+				return nil
+			})
+		}
+		waitSurvives(1)
+		disk.Resize(disk.Used() + 8<<20)
+		waitSurvives(0)
+		if _, err := c.nodes[0].Put(t.Context(), "k", "v"); err != nil {
+			t.Errorf("put while the log has space: %v", err)
+		}
+		disk.Resize(0)
+		waitSurvives(1)
+	})
+}
+
 // slowDisk is a disk whose syncs can be delayed or blocked.
 type slowDisk struct {
 	vfs.Mem

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/concord-kv/concord/internal/sys/bounds"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -69,12 +68,7 @@ func (a *action) checkWhileFailed() {
 	if err := checkStatusOfWriter(overview.Health()); err != nil {
 		a.report.fail("%s %v", asked.machine.name, err)
 	}
-	// With tiny segments, the log keeps working in the space that the member has freed, until that
-	// is used up at a random moment. No earlier status can include this further failure.
-	logMayRunOut := a.target.state().fillers > 0 && a.bounds[bounds.LogSegmentBytes] != 0
-	if !logMayRunOut {
-		a.checkTolerance(&overview)
-	}
+	a.checkTolerance(&overview)
 }
 
 // checkStatusOfWriter returns an error if a member that has just completed a write reports that the

@@ -99,6 +99,13 @@ func (m *Mem) Used() int64 {
 	return m.allocatedPages * pageSize
 }
 
+// Space returns the capacity and the number of free bytes. Both are 0 if the capacity is unlimited.
+func (m *Mem) Space() (size, free int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.Capacity, max(0, m.Capacity-m.allocatedPages*pageSize)
+}
+
 var _ FS = (*Mem)(nil)
 
 func notExist(op, name string) error { return &fs.PathError{Op: op, Path: name, Err: fs.ErrNotExist} }
