@@ -218,6 +218,8 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - name: POD_NODE
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             - {name: POD_KEYS_VERSION, value: "1"}
             - name: POD_NEWEST_KEYS_VERSION
               valueFrom: {configMapKeyRef: {name: concord-ca, key: version, optional: true}}
@@ -250,7 +252,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 6
             failureThreshold: 3
-          # /readyz succeeds if the member can serve linearizable reads. A learner also serves all requests.
+          # /readyz succeeds if clients should use the member. A learner also serves all requests.
           readinessProbe:
             httpGet: {path: "/readyz?exclude=non_learner", port: metrics}
             periodSeconds: 2

@@ -72,6 +72,7 @@ type Config struct {
 
 	newDiscovery func(discovery.Config) (*discovery.Discovery, error) // set by SetClusterName
 	release      release                                              // see WithRelease
+	podNode      string                                               // see Process.Node
 }
 
 // TLSConfig configures TLS between members. The zero value means that the cluster secret is used,

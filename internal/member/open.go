@@ -27,6 +27,9 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 			cfg.Hooks.Files = files
 		}
 	}
+	if p, ok := ctx.Value(processKey{}).(Process); ok {
+		cfg.podNode = p.Node
+	}
 	if r, ok := ctx.Value(releaseKey{}).(release); ok {
 		cfg.release = r
 	}

@@ -23,6 +23,8 @@ type Process struct {
 	NextStartFault func() string
 	// OnLoading is called before the member reads its snapshot and its log. It can be nil.
 	OnLoading func()
+	// Node is the Kubernetes node on which the process runs, or "".
+	Node string
 }
 
 type processKey struct{}

@@ -3,5 +3,6 @@
 //
 //	go test      renders the chart and checks the objects
 //	go generate  writes the manifests in deploy/kubernetes
+//	./placement  drains simulated nodes under the real scheduler; needs root
 //	./run        runs the manual on a real Kubernetes; needs root
 package kubernetes

@@ -47,6 +47,7 @@ telemetry: ## check and test the alert rules (installs Debian's prometheus, whic
 
 kubernetes: ## check the Helm chart, and run its manual on a real Kubernetes, with random failures and seed SEED (1); needs root
 	go -C test/kubernetes test -count=1
+	test/kubernetes/placement
 	SEED=$(SEED) test/kubernetes/run
 
 packages-repeat: ## build the packages twice, compare them, and install them on simulated machines (needs root and Debian)

@@ -104,9 +104,14 @@ extraVolumes: []
 extraVolumeMounts: []
 initContainers: []
 
-# DoNotSchedule: the numbers of members on any two nodes differ by at most one. ScheduleAnyway: the
+# DoNotSchedule: a pod starts on one of the usable nodes that have the fewest members. ScheduleAnyway: the
 # scheduler can ignore this rule. The scheduler also prefers different zones.
 spreadOverNodes: DoNotSchedule
+# With fewer than three usable nodes, as during a drain, one node can get the majority of the members, and keeps it.
+#   warn     The status and the alert ConcordNodeMajority report this.
+#   prevent  The pod waits for a node without a member instead. Needs three nodes and Kubernetes 1.28.
+#   accept   No warning, for example in a Kubernetes with one node.
+nodeMajority: warn
 # The zone of each member, only in the mode serve. The autopilot spreads the voters over the zones. Set one of:
 zones:
   # The label of a pod that contains its zone, for example topology.kubernetes.io/zone.

@@ -109,6 +109,9 @@ func (m *Member) startTraces(ctx context.Context) (flush func(), err error) {
 // see [member.WithRelease]. 'concord pod run' sets it.
 const ReleaseVariable = "POD_RELEASE_DOMAIN"
 
+// nodeVariable is the environment variable with the Kubernetes node of the pod. The chart sets it.
+const nodeVariable = "POD_NODE"
+
 // open starts the member and waits until it is ready. Meanwhile, the health endpoints and the
 // systemd status show what the member is waiting for.
 func (m *Member) open(ctx context.Context, sd *Systemd) (*concord.Node, error) {
@@ -120,7 +123,7 @@ func (m *Member) open(ctx context.Context, sd *Systemd) (*concord.Node, error) {
 		opts = append(opts, concord.ExcludeFromHealthChecks(l.Addr().String()))
 	}
 	ctx = member.WithProcess(ctx, member.Process{
-		Shared: m.SharesProcess, NextStartFault: m.NextStartFault,
+		Shared: m.SharesProcess, NextStartFault: m.NextStartFault, Node: os.Getenv(nodeVariable),
 		OnLoading: func() { starting.SetReason("reading the snapshot and the log in the data directory") },
 	})
 	node, err := concord.Open(member.WithRelease(ctx, os.Getenv(ReleaseVariable)), m.Dir, opts...)

@@ -65,6 +65,7 @@ const (
 	SlowRequests       = "slow_requests"
 	Settings           = "settings"
 	Voters             = "voters"
+	NodeMajority       = "node_majority"
 	FailedRequests     = "failed_requests"
 	ClientErrors       = "client_errors"
 	LargeReads         = "large_reads"

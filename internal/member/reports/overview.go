@@ -64,6 +64,8 @@ type memberStatus struct {
 	// an empty data directory.
 	WithoutData []kv.MemberID `json:"without_data,omitempty"`
 	Notices     []Notice      `json:"notices,omitempty"`
+	// Node is [Host.Node].
+	Node string `json:"node,omitempty"`
 }
 
 // leads reports whether the status s comes from a working leader. s can be nil.
@@ -123,7 +125,7 @@ func (rep *Reporter) memberStatus() *memberStatus {
 	s := &memberStatus{
 		Now:    now.UnixMilli(),
 		Report: r, Commits: rep.history.Commits(now), Members: rep.host.Machine.Members(), Verdict: rep.verdict(), Failures: rep.knownFailures(),
-		WithoutData: rep.withoutData(), Notices: rep.currentNotices(),
+		WithoutData: rep.withoutData(), Notices: rep.currentNotices(), Node: rep.host.Node,
 	}
 	if fault := rep.host.Replica.Fault(); fault == replica.FaultNoDirectory || fault == replica.FaultStalled {
 		s.Fault = fault.String()
@@ -317,6 +319,7 @@ func newOverview(members []kv.Member, results []statusResult) (o kv.Overview) {
 		o.Members = append(o.Members, view)
 	}
 	slices.SortFunc(o.Members, func(a, b kv.MemberOverview) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
+	addNodeFindings(o.Members, byID)
 	return o
 }
 

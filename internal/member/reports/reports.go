@@ -27,6 +27,7 @@ type Host struct {
 	ID                       kv.MemberID
 	Cluster                  kv.ClusterID
 	Name, Zone, Dir, Version string
+	Node                     string // the Kubernetes node of the member's pod, or ""
 	OperatorManaged          bool
 	ElectionTimeout          time.Duration
 	Done                     <-chan struct{} // closed when the member has ended

@@ -2,6 +2,8 @@
 {{- $serve := eq .Values.mode "serve" }}
 {{- $maintenance := get .Values "maintenance" }}
 {{- $extraVolumes := get .Values "extraVolumes" }}
+{{- $nodeMajority := get .Values "nodeMajority" | default "warn" }}
+{{- if and (eq $nodeMajority "prevent") (ne .Values.spreadOverNodes "DoNotSchedule") }}{{ fail "nodeMajority=prevent requires spreadOverNodes=DoNotSchedule" }}{{ end }}
 {{- $secrets := include "concord.secrets" . | fromYaml -}}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -38,6 +40,10 @@ spec:
           maxSkew: 1
           whenUnsatisfiable: {{ $rule }}
           nodeTaintsPolicy: Honor
+          {{- if and (eq $nodeMajority "prevent") (eq $key "kubernetes.io/hostname") }}
+          # While fewer than three nodes are usable, no node gets a second pod.
+          minDomains: 3
+          {{- end }}
           labelSelector:
             matchLabels:
               {{- include "concord.selector" $ | nindent 14 }}
@@ -71,6 +77,10 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            {{- if ne $nodeMajority "accept" }}
+            - name: POD_NODE
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            {{- end }}
             {{- if $maintenance }}
             - {name: POD_MAINTENANCE, value: "true"}
             {{- end }}
@@ -130,7 +140,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 6
             failureThreshold: 3
-          # /readyz succeeds if the member can serve linearizable reads. A learner also serves all requests.
+          # /readyz succeeds if clients should use the member. A learner also serves all requests.
           readinessProbe:
             httpGet: {path: "/readyz?exclude=non_learner", port: metrics}
             periodSeconds: 2
