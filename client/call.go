@@ -104,8 +104,8 @@ func callNow[R any](ctx context.Context, c *Client, again retryPolicy, f request
 				}
 				continue
 			}
-			// A member reports its full disk like this if it does not know that the others have room,
-			// or if it runs 0.6.0. So the client tries each other endpoint once. It does not do this
+			// A member reports a full disk like this if it runs 0.6.0, or does not know that the
+			// others have room. So the client tries each other endpoint once. It does not do this
 			// at the memory limit, because all members hold the same data in memory.
 			diskFull := errors.Is(err, kv.ErrNoSpace) && !errors.Is(err, kv.ErrNoMemory)
 			if diskFull && rounds == 0 {

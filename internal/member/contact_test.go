@@ -249,7 +249,7 @@ func TestAddressesMoveInARing(t *testing.T) {
 	})
 }
 
-// The voter n3 moves to the address of the learner n4, which is gone. n5 gets the old address of n3.
+// The voter n3 moves to the address of the learner n4, which is gone. n5 gets its old address.
 func TestMoveToAddressOfDeadLearner(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		const deadAfter = 20 * time.Second

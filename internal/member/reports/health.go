@@ -41,8 +41,8 @@ func (rep *Reporter) Conditions() []kv.Condition {
 	} else if rep.host.WAL.DiskFull() {
 		diskSpace.Reason = "the disk is full, and puts are rejected"
 	}
-	// A member that rejects puts is unready only while the others accept them. If all members with a
-	// full disk left a load balancer, no delete could reach the cluster.
+	// A member that rejects puts is unready only while the others accept them. If all members with
+	// a full disk left a load balancer, no delete could reach the cluster.
 	if diskSpace.Reason != "" && rep.host.Replica.HasRoomWithout(uint64(rep.host.ID)) {
 		diskSpace.Minor = false
 	}
