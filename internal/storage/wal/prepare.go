@@ -443,7 +443,8 @@ func (p *preparer) prepareNow() (*segment, error) {
 	// The disk is full. Use the space that was reserved for this case.
 	if hasReserve {
 		seg, err := p.useReserve()
-		if !vfs.IsNoSpace(err) {
+		isUnusable := vfs.IsNoSpace(err) || errors.Is(err, errReserveDeleted)
+		if !isUnusable {
 			return seg, err
 		}
 	}

@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"errors"
 	"os"
 	"testing"
 	"testing/synctest"
@@ -107,4 +108,27 @@ func TestClosedLogPreparesNoSegment(t *testing.T) {
 		return nil
 	}
 	l.RetryAllocation()
+}
+
+// An operator deletes the file of zeros, and the disk fills up later.
+func TestFullDiskAfterDeletedReserve(t *testing.T) {
+	fs := new(vfs.Mem)
+	l, err := Open(fs, "wal", Options{Synchronous: true, SegmentSize: 64 << 10})
+	must(t, err)
+	defer l.Close()
+	must(t, fs.Remove("wal/"+reserveName))
+	fs.Resize(fs.Used())
+	var batch Batch
+	for index := uint64(1); err == nil; index++ {
+		batch = Batch{Entries: []Entry{{Index: index, Term: 1, Data: make([]byte, 1000)}}}
+		err = l.Append(batch)
+	}
+	if !errors.Is(err, ErrNoSpace) {
+		t.Fatalf("got error %v, want ErrNoSpace", err)
+	}
+	fs.Resize(0)
+	must(t, l.Append(batch))
+	if _, err := fs.ReadFile("wal/" + reserveName); err != nil {
+		t.Errorf("no new reserve when the disk has space again: %v", err)
+	}
 }

@@ -9,6 +9,8 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
+var errReserveDeleted = errors.New("another program has deleted the reserve file")
+
 func (p *preparer) makeReserve() error {
 	if err := p.allocateReserve(); err != nil {
 		return fmt.Errorf("cannot allocate the file that reserves disk space for the log: %w", err)
@@ -45,6 +47,10 @@ func (p *preparer) allocateReserve() error {
 func (p *preparer) useReserve() (*segment, error) {
 	path := filepath.Join(p.dir, reserveName)
 	f, err := p.fs.OpenFile(path, os.O_RDWR)
+	if errors.Is(err, os.ErrNotExist) {
+		p.forgetReserve()
+		return nil, errReserveDeleted
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -57,10 +63,15 @@ func (p *preparer) useReserve() (*segment, error) {
 	case err != nil:
 		return nil, errors.Join(err, f.Close())
 	}
-	p.mu.Lock()
-	p.hasReserve = false
-	p.mu.Unlock()
+	p.forgetReserve()
 	return seg, err
+}
+
+// forgetReserve makes the preparer create a new reserve file as soon as the disk has space.
+func (p *preparer) forgetReserve() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.hasReserve = false
 }
 
 // publishReserve turns the file that reserves disk space into a log segment.
