@@ -95,6 +95,9 @@ func (f *frameReader) next() (kind, []byte, error) {
 	return k, b[frameHeader:], nil
 }
 
+// isEmpty reports whether next has returned all bytes that were read.
+func (f *frameReader) isEmpty() bool { return f.start == f.end }
+
 // fill reads from the connection until the buffer contains n unread bytes. The error is
 // io.EOF if the stream ends and there are no unread bytes.
 func (f *frameReader) fill(n int) error {

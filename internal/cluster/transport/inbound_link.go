@@ -185,9 +185,10 @@ func (l *inboundLink) receive(conn net.Conn, ch Channel) error {
 	if ch == Append {
 		r.partial = func() {
 			if p := l.t.findPeer(l.from); p != nil {
-				p.lastPart.Store(int64(l.t.now()))
+				p.appends.partReceived(l.t.now())
 			}
 		}
+		defer l.endArrival()
 	}
 	for first := true; ; first = false {
 		k, payload, err := r.next()
@@ -200,6 +201,9 @@ func (l *inboundLink) receive(conn net.Conn, ch Channel) error {
 		if p := l.t.findPeer(l.from); p != nil {
 			p.received.Add(uint64(frameHeader + len(payload)))
 		}
+		if ch == Append && r.isEmpty() {
+			l.endArrival()
+		}
 		switch {
 		case k == kindMessage:
 			l.t.cfg.Handler.Receive(l.from, ch, payload)
@@ -211,5 +215,11 @@ func (l *inboundLink) receive(conn net.Conn, ch Channel) error {
 		default:
 			return errUnexpected
 		}
+	}
+}
+
+func (l *inboundLink) endArrival() {
+	if p := l.t.findPeer(l.from); p != nil {
+		p.appends.end(l.t.now(), l.t.slowArrival())
 	}
 }

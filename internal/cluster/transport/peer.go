@@ -50,7 +50,7 @@ type peer struct {
 	link           atomic.Pointer[outboundLink] // nil if not connected
 	rtt            atomic.Int64
 	baseRTT        atomic.Int64 // see PeerStatus.Distance
-	lastPart       atomic.Int64 // when a part of a frame last arrived on Append
+	appends        arrival      // of the frames on Append
 	lastPong       atomic.Int64 // time of the last ping response, or of the creation of the peer
 	streamDelay    atomic.Int64 // see Transport.SendStream
 	hasResponded   atomic.Bool

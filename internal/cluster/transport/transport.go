@@ -470,12 +470,14 @@ func (t *Transport) ReachedAt() (ips []netip.Addr) {
 	return ips
 }
 
-// Receiving reports whether a part of a large message from the given peer has arrived on the Append
-// channel during the last period of length d.
+// Receiving reports whether messages from the given peer arrive slowly on the Append channel, and a
+// part of them has arrived during the last period of length d.
 func (t *Transport) Receiving(from uint64, d time.Duration) bool {
 	p := t.findPeer(from)
-	return p != nil && p.lastPart.Load() != 0 && t.now()-time.Duration(p.lastPart.Load()) < d
+	return p != nil && p.appends.isSlow(t.now(), t.slowArrival(), d)
 }
+
+func (t *Transport) slowArrival() time.Duration { return t.cfg.PeerTimeout / slowArrivalDivisor }
 
 // now returns the time since the Transport was created. Pings contain this time.
 func (t *Transport) now() time.Duration { return time.Since(t.start) }
