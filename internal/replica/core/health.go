@@ -131,8 +131,12 @@ func (c *Core) recordAck(m *raftpb.Message) {
 			return
 		}
 		c.detector.AckReceived(from, max(pr.Match, m.GetIndex()), c.state.Commit)
-		voterCatchesUp := m.GetIndex() > pr.Match && !pr.IsLearner
-		if voterCatchesUp { // the leader must not step down while commits wait for a voter that makes progress
+		// The leader must not step down while the next commit waits for a voter that makes
+		// progress. A voter that already has that entry does not count: new entries could otherwise
+		// keep a leader that reaches only a minority.
+		nextCommit := max(c.state.Commit+1, c.termStart)
+		commitWaitsForIt := !pr.IsLearner && pr.Match < nextCommit
+		if commitWaitsForIt && m.GetIndex() > pr.Match {
 			c.tenure.progressAt = c.runTime()
 		}
 	})

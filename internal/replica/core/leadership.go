@@ -49,8 +49,7 @@ func (c *Core) startTenure() {
 //     If rule 5 applies too, its transfer gets one more election timeout.
 //  3. The leader has committed none of its waiting entries for three election timeouts: step down.
 //     This covers the failures that no probe shows, such as a link that loses only the entries. The
-//     time starts again while the leader has a reason to wait: its own log write (see
-//     [Core.updateTenure]), or a voter that catches up.
+//     time starts again if a voter that lacks the next entry to commit acknowledges more entries.
 //  4. A log write has taken one election timeout: transfer. A leader applies only entries that are
 //     on its own disk.
 //  5. The leader is outranked: its successor has a higher [detector.Grade]. Transfer, because the
@@ -122,9 +121,7 @@ func (c *Core) updateTenure() {
 	t := &c.tenure
 	hasCommitted := c.state.Commit != t.commit
 	isIdle := c.state.Commit >= c.writes.lastIndex
-	waitsForOwnDisk := len(c.writes.pending) > 0 // rules 1 and 4 of checkLeadership limit this time
-	hasReasonToWait := isIdle || waitsForOwnDisk
-	if hasCommitted || hasReasonToWait || c.detector.OthersAreSlow() {
+	if hasCommitted || isIdle || c.detector.OthersAreSlow() {
 		t.commit = c.state.Commit
 		t.progressAt = c.runTime()
 	}

@@ -28,7 +28,7 @@ type Config struct {
 	HeartbeatInterval time.Duration
 	ElectionTimeout   time.Duration
 	JumboFrames       bool // see core.Options.JumboFrames
-	// Receiving reports whether parts of a large message from a member are arriving. It may be nil.
+	// Receiving reports whether a large message from a member is arriving slowly. It may be nil.
 	Receiving func(from uint64) bool
 }
 
@@ -67,6 +67,7 @@ type peerHealth struct {
 	probeAt  int64 // of its last probe
 	appendAt int64 // when its last ping or log entries arrived; entries count, because they can delay a ping
 	closedAt int64 // when the connection to it was closed; reset to never when the connection opens again
+	blamedAt int64 // when it last lost the leadership after its excuse had ended
 	report   Report
 	setbacks setbacks
 
@@ -136,7 +137,7 @@ func (d *Detector) peer(id uint64) *peerHealth {
 		return p
 	}
 	p := &peerHealth{
-		noticeAt: never, probeAt: never, appendAt: never, closedAt: never, workedAt: never,
+		noticeAt: never, probeAt: never, appendAt: never, closedAt: never, blamedAt: never, workedAt: never,
 		report: Report{At: never}, stored: unknownLag,
 	}
 	if len(d.peers) < MaxPeers {

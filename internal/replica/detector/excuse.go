@@ -5,12 +5,12 @@ import "slices"
 // This file decides for how long a large message that is still arriving excuses a leader that
 // commits nothing. Either the links of the leader are slow, or all links are. Only an attempt with
 // another leader shows which, because no large messages pass between followers. A member therefore
-// gives up one leader, and is patient with the others if the change has not helped.
+// gives up one leader after another, for as long as a majority of the voters remains untried.
 
 // These durations are numbers of election timeouts.
 const (
 	excuseLimit = 2   // how long an arriving message excuses the leader; commitLimit follows
-	blameMemory = 600 // how long after giving up one leader a member excuses all others
+	blameMemory = 600 // how long a leader that was given up counts as tried
 )
 
 // excuse describes this member's wait for a large message on a link of the leader.
@@ -18,17 +18,13 @@ type excuse struct {
 	leader, commit uint64 // at the last check
 	since          int64  // when one of them last changed, or no message was arriving
 	ended          bool
-
-	blamed   uint64 // the last leader that lost its role after its excuse had ended, or 0
-	blamedAt int64
 }
 
 // checkExcuse sets excuse.ended.
 func (d *Detector) checkExcuse(f OwnFacts) {
 	e := &d.self.excuse
 	if e.ended && f.Leader != e.leader {
-		e.blamed = e.leader
-		e.blamedAt = d.now
+		d.peer(e.leader).blamedAt = d.now
 	}
 	isArriving := d.isReceivingFromLeader(f.Leader)
 	if f.IsLeader {
@@ -40,12 +36,16 @@ func (d *Detector) checkExcuse(f OwnFacts) {
 		e.since = d.now
 	}
 	isOverdue := f.Leader != 0 && !d.Within(excuseLimit, e.since)
-	hasBlamedAnother := e.blamed != 0 && e.blamed != f.Leader && d.Within(blameMemory, e.blamedAt)
-	e.ended = isOverdue && !hasBlamedAnother && d.hasMajorityWithout(f.Leader)
+	e.ended = isOverdue && d.hasUntriedMajority(f.Leader)
 }
 
-// hasMajorityWithout reports whether the other voters could commit without the given one.
-func (d *Detector) hasMajorityWithout(id uint64) bool {
-	others := filter(d.roster.Voters, func(voter uint64) bool { return voter != id && d.reportsNoFault(voter) })
-	return largestClique(others, d.Linked) > len(d.roster.Voters)/2
+// hasUntriedMajority reports whether the voters could commit without the leader, and without those
+// that were recently given up as leaders. A commit does not clear that blame, because a slow
+// network commits too.
+func (d *Detector) hasUntriedMajority(leader uint64) bool {
+	untried := filter(d.roster.Voters, func(voter uint64) bool {
+		wasTried := voter == leader || d.Within(blameMemory, d.peer(voter).blamedAt)
+		return !wasTried && d.reportsNoFault(voter)
+	})
+	return largestClique(untried, d.Linked) > len(d.roster.Voters)/2
 }
