@@ -77,7 +77,7 @@ var removals = []removal{
 		forgetDifference,
 	}},
 	{"repeated-probes", "has sent the entries after index", []edit{
-		{"internal/replica/core/append.go", "c.appends[m.GetTo()] == position", "!REMOVED && OLD"},
+		{"internal/replica/core/append.go", "last.term == m.GetTerm()", "!REMOVED && OLD"},
 	}},
 	{"deleted-claim", "has two holders", []edit{
 		{"coord/lock.go", "func deleteIf(own kv.Compare) kv.Txn {", `OLD

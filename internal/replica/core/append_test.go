@@ -37,3 +37,25 @@ func TestEntriesAreRepeatedForFollowerThatIsAhead(t *testing.T) {
 		t.Error("the probe after the acknowledgement has no entries")
 	}
 }
+
+// Reads that need the confirmation of a follower with a hung disk still succeed, although raft gets
+// only some of its responses.
+func TestReadsThatNeedFollowerWithoutEntries(t *testing.T) {
+	t.Parallel()
+	s, leader, followers := newIdleCluster(t, 3)
+	hung := followers[0]
+	hung.diskBusy = s.now + int64(time.Hour)
+	leader.step(Input{Kind: InputUnreachable, Peer: hung.id}) // raft probes it
+	leader.propose("x")
+	s.run(time.Second)
+	followers[1].crash()
+	for id := uint64(1); id <= 300; id++ {
+		leader.step(Input{Kind: InputRead, ID: id, Count: 1})
+		s.run(10 * time.Millisecond)
+	}
+	s.run(2 * leader.core.options.HeartbeatInterval)
+	if c := leader.core; !c.isLeader() || !c.takesNoEntries(hung.id) || len(c.reads.pending) > 0 {
+		t.Errorf("role %v, rationed %t, %d pending reads; want a leader that rations, and none",
+			c.state.Role, c.takesNoEntries(hung.id), len(c.reads.pending))
+	}
+}

@@ -86,6 +86,8 @@ type Core struct {
 	forwarded forwardedGroups
 	tenure    tenure
 	appends   map[uint64]sentAppend // by follower
+	// rationUsed contains followers for the current heartbeat interval; see stepRationed.
+	rationUsed map[uint64]bool
 	// termStart is the index of the first entry of this leader's term, or noIndex.
 	termStart uint64
 }
@@ -404,6 +406,7 @@ func (c *Core) roleChanged(old State) {
 	c.failPendingChange(ErrNotLeader)
 	c.forwarded = forwardedGroups{}
 	c.appends = map[uint64]sentAppend{}
+	c.rationUsed = map[uint64]bool{}
 	c.flow.reset()
 	transferred := c.lease.ended
 	c.lease = readLease{}

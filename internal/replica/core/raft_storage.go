@@ -43,6 +43,8 @@ type raftStorage struct {
 	lacksMember func(*raftpb.ConfState) bool
 	// snapshotRequested is true if a follower needs a newer snapshot than the one on disk.
 	snapshotRequested bool
+	// returnsOneEntry makes Entries act as if maxBytes were 0; see Core.stepRationed.
+	returnsOneEntry bool
 }
 
 func newStorage(log LogReader, s SnapshotInfo, cacheBytes int64) (*raftStorage, error) {
@@ -140,6 +142,9 @@ func (s *raftStorage) Entries(lo, hi, maxBytes uint64) ([]*raftpb.Entry, error) 
 		return nil, raft.ErrCompacted
 	case hi > s.last+1 || lo >= hi:
 		return nil, raft.ErrUnavailable
+	}
+	if s.returnsOneEntry {
+		maxBytes = 0
 	}
 	first := s.cacheFirst()
 	if lo >= first {

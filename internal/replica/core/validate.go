@@ -83,6 +83,10 @@ func (c *Core) stepMessage(m *raftpb.Message, header raftHeader) error {
 		c.heartbeatRespReceived(m, header)
 		c.recordStoredCommit(m, int64(header.sentAt))
 		c.recordAck(m)
+		if c.leadsTerm(m.GetTerm()) && c.takesNoEntries(m.GetFrom()) {
+			c.stepRationed(m)
+			return nil
+		}
 	case raftpb.MsgAppResp:
 		c.recordAck(m)
 		if m.GetTerm() == c.state.Term {

@@ -91,5 +91,6 @@ func (c *Core) tickRaft() {
 	c.ticksSinceHeartbeat++
 	if c.ticksSinceHeartbeat == c.heartbeatTicks() {
 		c.ticksSinceHeartbeat = 0
+		clear(c.rationUsed)
 	}
 }

@@ -37,6 +37,7 @@ type pendingWrite struct {
 	install   SnapshotInfo      // received snapshot that replaces the log, if Index is not 0
 	truncates bool              // the write records a snapshot, after which the log can be truncated
 	responses []*raftpb.Message // to send when the write is durable
+	later     []*raftpb.Message // to send after responses; see deliverWhenDurable
 }
 
 // storageAppend processes a MsgStorageAppend message from raft. The entries, hard state
@@ -75,12 +76,20 @@ func (c *Core) storageAppend(m *raftpb.Message) {
 	c.startWrite(w, b)
 }
 
+// deliverWhenDurable delivers messages that need no write of their own after all pending writes.
+//
+// Of the messages behind one write, only the newest for each type and receiver remains, or each
+// read and each campaign would add some while a disk hangs. Raft tolerates the loss of messages to
+// other members. Those to this member describe the same log and term as their successors.
 func (c *Core) deliverWhenDurable(messages []*raftpb.Message) {
-	if n := len(c.writes.pending); n > 0 {
-		last := &c.writes.pending[n-1]
-		last.responses = append(last.responses[:len(last.responses):len(last.responses)], messages...)
-	} else {
+	if len(c.writes.pending) == 0 {
 		c.deliverResponses(messages)
+		return
+	}
+	last := &c.writes.pending[len(c.writes.pending)-1]
+	for _, m := range messages {
+		isSuperseded := func(old *raftpb.Message) bool { return old.GetType() == m.GetType() && old.GetTo() == m.GetTo() }
+		last.later = append(slices.DeleteFunc(last.later, isSuperseded), m)
 	}
 }
 
@@ -203,6 +212,7 @@ func (c *Core) writesDone(seq uint64) {
 		}
 		c.cacheEntries(w.entries)
 		c.deliverResponses(w.responses)
+		c.deliverResponses(w.later)
 		if w.truncates {
 			c.truncateLog()
 		}
