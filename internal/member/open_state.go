@@ -11,6 +11,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/contacts"
 	"github.com/concord-kv/concord/internal/member/journaling"
 	"github.com/concord-kv/concord/internal/member/memlimit"
+	"github.com/concord-kv/concord/internal/member/stats"
 	"github.com/concord-kv/concord/internal/member/watch"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
@@ -90,7 +91,8 @@ func (n *Node) openState(id memberfile.File) (err error) {
 			SnapshotBytes: n.cfg.SnapshotBytes, MaxCommandBytes: n.maxCommandBytes(), LogHold: &n.logHold,
 			ReadLease: id.ReadLease, UncheckedRemovals: n.cfg.OperatorManaged,
 		},
-		Now: n.cfg.Hooks.Now, Wall: n.wallClock, Logger: n.log, LostIndex: id.LostIndex,
+		DiskSpace: func() (size, free int64) { return stats.DiskSpace(dir) },
+		Now:       n.cfg.Hooks.Now, Wall: n.wallClock, Logger: n.log, LostIndex: id.LostIndex,
 		Observer: n.events.WrapObserver(n.replicaObserver()), EntryTimes: n.events.Times,
 	}
 	if n.transport != nil {

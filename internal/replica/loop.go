@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/diagnosis/logged"
 	"github.com/concord-kv/concord/internal/replica/core"
+	"github.com/concord-kv/concord/internal/sys/attempts"
 )
 
 // runCore passes inputs and requests to the core, and distributes its output, until the replica
@@ -23,8 +24,10 @@ func (r *Replica) runCore() error {
 	defer timer.Stop()
 	var inputs []core.Input
 	for {
-		r.core.Step(core.Input{Kind: core.InputTick, Now: r.cfg.Now()})
+		// Take the messages before reading the clock. Otherwise, a heartbeat could get a time from
+		// before it was sent, and the promise for its read lease would end before the lease.
 		inputs = r.inbox.take(inputs)
+		r.core.Step(core.Input{Kind: core.InputTick, Now: r.cfg.Now()})
 		for i := range inputs {
 			inputs[i].Now = r.core.Now()
 			r.core.Step(inputs[i])
@@ -150,7 +153,9 @@ func (r *Replica) dispatch(o core.Output) {
 		r.proposals.reuse(o.AppliedGroups)
 	}
 	for _, s := range o.Snapshots {
-		r.spawn("send snapshot", func() error { r.sendSnapshot(s); return nil })
+		failures := cmp.Or(r.failedSends[s.To], new(attempts.Reminder))
+		r.failedSends[s.To] = failures
+		r.spawn("send snapshot", func() error { r.sendSnapshot(s, failures); return nil })
 	}
 	for _, m := range o.Rejected {
 		r.reportRejected(m)
@@ -215,6 +220,7 @@ func (r *Replica) publishState(s State) {
 	}
 	if leaderChanged {
 		r.logRole(old, &s)
+		clear(r.failedSends)
 	}
 	r.logProblems(old, &s)
 	if leaderChanged || old.Leaderless != s.Leaderless || old.DiskStalled != s.DiskStalled {
@@ -228,7 +234,8 @@ func (r *Replica) logProblems(old, s *State) {
 	if s.Leaderless && !old.Leaderless {
 		r.cfg.Logger.Warn("no leader: writes and linearizable reads are rejected until a leader is elected", "term", s.Term)
 	}
-	if s.DiskStalled && !old.DiskStalled && r.Fault() != FaultNoDirectory {
+	beginsToStall := s.DiskStalled && !old.DiskStalled && r.Fault() != FaultNoDirectory
+	if beginsToStall && r.stalls.IsDue() { // a slow disk stalls at each write
 		r.cfg.Logger.Warn("disk stalled: a log write is taking longer than the election timeout; "+
 			"if this member is the leader, it transfers the leadership", "role", s.Role.String())
 	}

@@ -12,6 +12,7 @@ type progress struct {
 
 	mu      sync.Mutex
 	waiting []appliedWait
+	sweepAt int   // the length of waiting at which dropAbandoned runs next
 	err     error // see reject
 }
 
@@ -26,6 +27,7 @@ func (p *progress) waitFor(index uint64, waiters ...*waiter) {
 	p.mu.Lock()
 	err := p.err
 	if err == nil && p.applied.Load() < index {
+		p.dropAbandoned()
 		p.waiting = append(p.waiting, appliedWait{index: index, waiters: waiters})
 		waiters = nil
 	}
@@ -33,6 +35,18 @@ func (p *progress) waitFor(index uint64, waiters ...*waiter) {
 	for _, w := range waiters {
 		w.respond(nil, err)
 	}
+}
+
+// dropAbandoned forgets the calls that have given up, which would pile up while a member applies
+// nothing. It does so each time that their number has doubled. The caller holds mu.
+func (p *progress) dropAbandoned() {
+	const minSweep = 64
+	if len(p.waiting) < p.sweepAt {
+		return
+	}
+	stillWaits := func(w *waiter) bool { return w.state.Load() != abandoned }
+	p.waiting = slices.DeleteFunc(p.waiting, func(wait appliedWait) bool { return !slices.ContainsFunc(wait.waiters, stillWaits) })
+	p.sweepAt = max(minSweep, 2*len(p.waiting))
 }
 
 func (p *progress) set(index uint64) {

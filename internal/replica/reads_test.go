@@ -154,3 +154,49 @@ func TestWaitApplied(t *testing.T) {
 		}
 	})
 }
+
+// A follower is suspended just after it has read its clock, and then answers the heartbeats that
+// have arrived meanwhile. Its promise must outlast the lease that these answers give the leader.
+func TestPromiseOfSuspendedFollowerOutlastsTheLease(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		const suspension = 700 * time.Millisecond
+		c := startCluster(t, 3, Options{ReadLease: true})
+		defer c.stop()
+		leader := c.leader()
+		follower := c.after(leader)
+		third := c.after(follower)
+		if err := follower.stop(); err != nil {
+			t.Fatal(err)
+		}
+		var suspends atomic.Bool
+		resumed := make(chan struct{})
+		follower.now = func() int64 {
+			now := c.now()
+			if suspends.Swap(false) {
+				time.Sleep(suspension)
+				c.net.mu.Lock()
+				c.net.disconnected[[2]uint64{leader.id, follower.id}] = true // its answers still arrive
+				c.net.mu.Unlock()
+				close(resumed)
+			}
+			return now
+		}
+		follower.restart(t)
+		time.Sleep(3 * time.Second)
+
+		c.net.setConnected(leader.id, third.id, false)
+		third.PeerDown(leader.id)
+		suspends.Store(true)
+		<-resumed
+		time.Sleep(time.Millisecond)
+		c.setIsolated(leader, true)
+		follower.PeerDown(leader.id)
+		if !leader.LeaderRead() {
+			t.Fatal("the leader has no lease")
+		}
+		c.waitFor("a new leader", func() bool { return follower.Status().Role == Leader || third.Status().Role == Leader })
+		if leader.LeaderRead() {
+			t.Error("the old leader still has its lease after the election of a new one")
+		}
+	})
+}

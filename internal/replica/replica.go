@@ -14,6 +14,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/replica/core"
+	"github.com/concord-kv/concord/internal/sys/attempts"
 )
 
 // Config configures a [Replica]. Fields are required unless their comment states a default.
@@ -30,7 +31,10 @@ type Config struct {
 	// StateBytes returns the memory in bytes that the state machine uses, so that a member can
 	// refuse a snapshot that does not fit. It may be nil.
 	StateBytes func() int64
-	Log        Log
+	// DiskSpace returns the size and the free space of the disk in bytes, so that a member can
+	// refuse a snapshot that does not fit. It may be nil. An unknown size is not positive.
+	DiskSpace func() (size, free int64)
+	Log       Log
 	// Snapshots stores the member's snapshots. At the first start of a new cluster, it must contain
 	// a snapshot at index 1; see [BootstrapSnapshot]. A member that joins an existing cluster
 	// starts without snapshots.
@@ -48,8 +52,8 @@ type Config struct {
 	// up to date, the one with the lowest rank becomes the leader. Rank may be nil, and must not
 	// block.
 	Rank func(voter uint64) int
-	// Receiving reports whether parts of a large message from a member are arriving. It
-	// distinguishes a slow link from a broken one. It may be nil, and must not block.
+	// Receiving reports whether a large message from a member is arriving slowly. It distinguishes
+	// a slow link from a broken one. It may be nil, and must not block.
 	Receiving func(from uint64) bool
 	// Logger may be nil.
 	Logger *slog.Logger
@@ -68,6 +72,11 @@ type Replica struct {
 	// Owned by runCore.
 	core     *core.Core
 	rejected rejectedMessages
+	// failedSends has an element for each member to which this leader has sent a snapshot.
+	failedSends map[uint64]*attempts.Reminder
+
+	// These limit the log output about lasting failures.
+	stalls, failedSnapshots, incompleteReceipts attempts.Reminder
 
 	// Owned by runTasks.
 	applier *core.Applier
@@ -154,6 +163,7 @@ func New(cfg Config) (*Replica, error) {
 	r := &Replica{
 		cfg:           cfg,
 		core:          c,
+		failedSends:   map[uint64]*attempts.Reminder{},
 		applier:       core.NewApplier(cfg.Machine, cfg.ID, incarnation, snapshot),
 		inbox:         newInbox(max(64<<20, 2*int64(opt.MaxCommandBytes))),
 		writes:        newWorkQueue[logWork](),

@@ -8,12 +8,13 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/replica/core"
+	"github.com/concord-kv/concord/internal/sys/attempts"
 )
 
 // sendSnapshot sends a snapshot to another member. It sets no time limit, because a large snapshot
 // might then never arrive over a slow connection. Instead, the transport ends a transfer that makes
 // no progress.
-func (r *Replica) sendSnapshot(s core.SnapshotTransfer) {
+func (r *Replica) sendSnapshot(s core.SnapshotTransfer, failures *attempts.Reminder) {
 	began := time.Now()
 	err := errors.New("replica: no transport")
 	if r.cfg.Transport != nil {
@@ -25,8 +26,11 @@ func (r *Replica) sendSnapshot(s core.SnapshotTransfer) {
 			return err
 		})
 	}
-	if err != nil {
+	switch {
+	case err != nil && failures.IsDue():
 		r.cfg.Logger.Warn("cannot send snapshot", "to", s.To, "index", s.Index, "error", err)
+	case err == nil && failures.End():
+		r.cfg.Logger.Info("sending a snapshot has succeeded again", "to", s.To, "index", s.Index)
 	}
 	if f := r.cfg.Observer.SnapshotSent; f != nil {
 		f(s.To, s.Index, time.Since(began), err)
@@ -92,8 +96,13 @@ func (r *Replica) ReceiveStream(from uint64, header []byte, body io.Reader) erro
 	if r.snapshots.installing.Load() { // otherwise a member that cannot install snapshots would fill its disk with them
 		return errors.New("replica: the previous snapshot is still being installed")
 	}
-	r.cfg.Logger.Info("receiving a snapshot from the leader", "bytes", in.size)
 	r.removeOldSnapshots(r.progress.applied.Load())
+	if err := r.checkDiskSpace(in.size); err != nil {
+		return err
+	}
+	if r.incompleteReceipts.IsDue() {
+		r.cfg.Logger.Info("receiving a snapshot from the leader", "bytes", in.size)
+	}
 	m, err := r.cfg.Snapshots.Receive(in)
 	if err == nil { // the sender expects that the stream is read to its end
 		_, err = io.Copy(io.Discard, body)
@@ -108,7 +117,21 @@ func (r *Replica) ReceiveStream(from uint64, header []byte, body io.Reader) erro
 	if err != nil {
 		return err
 	}
+	r.incompleteReceipts.End()
 	info.Memory = announced.Memory
 	r.inbox.put(core.Input{Kind: core.InputSnapshotReceived, Peer: from, Payload: header, Snapshot: info})
 	return nil
+}
+
+// checkDiskSpace rejects a snapshot that cannot fit. Each attempt would otherwise use the link, and
+// fill the disk for other programs too.
+func (r *Replica) checkDiskSpace(snapshotBytes int64) error {
+	if r.cfg.DiskSpace == nil {
+		return nil
+	}
+	size, free := r.cfg.DiskSpace()
+	if size <= 0 || snapshotBytes <= free {
+		return nil
+	}
+	return fmt.Errorf("replica: no space left on the disk: the snapshot needs %d MiB, but %d MiB are free", snapshotBytes>>20+1, free>>20)
 }

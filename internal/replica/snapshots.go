@@ -114,10 +114,10 @@ func (r *Replica) takeSnapshot(conf *raftpb.ConfState) {
 		defer release()
 		began := time.Now()
 		m, oldest, err := r.createSnapshot(info, hash, write)
+		r.logSnapshot(info.Index, err)
 		if err == nil {
 			info.Size = m.Size
 		} else {
-			r.cfg.Logger.Error("cannot take snapshot", "index", info.Index, "error", err)
 			info = SnapshotInfo{}
 		}
 		if f := r.cfg.Observer.SnapshotTaken; f != nil {
@@ -132,6 +132,15 @@ func (r *Replica) takeSnapshot(conf *raftpb.ConfState) {
 		}
 		return nil
 	})
+}
+
+func (r *Replica) logSnapshot(index uint64, err error) {
+	switch {
+	case err != nil && r.failedSnapshots.IsDue():
+		r.cfg.Logger.Error("cannot take snapshot", "index", index, "error", err)
+	case err == nil && r.failedSnapshots.End():
+		r.cfg.Logger.Info("taking a snapshot has succeeded again", "index", index)
+	}
 }
 
 // createSnapshot stores a snapshot and removes old ones. It returns the index of the

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -44,6 +45,8 @@ type testNode struct {
 	options   Options
 	now       func() int64
 	transport Transport // nil: the network
+	logger    *slog.Logger
+	diskSpace func() (size, free int64)
 
 	*Replica
 	cancel context.CancelFunc
@@ -141,7 +144,7 @@ func (n *testNode) start(t testing.TB) {
 	}
 	r, err := New(Config{
 		ID: n.id, Cluster: 7, Machine: n.machine, Log: n.log, Snapshots: n.snaps, Transport: tr,
-		Options: n.options, Now: n.now,
+		Options: n.options, Now: n.now, Logger: n.logger, DiskSpace: n.diskSpace,
 	})
 	if err != nil {
 		t.Fatalf("start member %d: %v", n.id, err)

@@ -43,7 +43,8 @@ func (w *waiter) free() {
 	w.pool.Put(w)
 }
 
-// respond sets the result and wakes the blocked caller. It must be called exactly once.
+// respond sets the result and wakes the blocked caller. It must be called exactly once, or not at
+// all for an abandoned waiter.
 func (w *waiter) respond(value any, err error) {
 	if w.state.Load() == abandoned {
 		w.free()

@@ -50,3 +50,25 @@ func TestAttemptsFailing(t *testing.T) {
 		})
 	}
 }
+
+func TestReminder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r attempts.Reminder
+		lines := 0
+		for range 25 {
+			if r.IsDue() {
+				lines++
+			}
+			time.Sleep(time.Minute)
+		}
+		if lines != 3 {
+			t.Errorf("a failure of 25 minutes is logged %d times, want 3", lines)
+		}
+		if first, second := r.End(), r.End(); !first || second {
+			t.Errorf("two successes end the failure: %t and %t, want only the first", first, second)
+		}
+		if !r.IsDue() {
+			t.Error("a new failure is not logged")
+		}
+	})
+}

@@ -41,7 +41,9 @@ func (p *peer) renewLink(l *outboundLink) *outboundLink {
 	addr, err := p.dialAll(ctx, next)
 	if err != nil {
 		if p.ctx.Err() == nil {
-			p.t.cfg.Logger.Warn("peer connection not renewed; the old one remains in use", "peer", fmt.Sprintf("%x", p.id), "error", err)
+			level := p.t.logLevel(fmt.Sprint("renew", p.id))
+			p.t.cfg.Logger.Log(p.ctx, level, "peer connection not renewed; the old one remains in use",
+				"peer", fmt.Sprintf("%x", p.id), "error", err)
 		}
 		return nil
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/internal/storage/wal"
+	"github.com/concord-kv/concord/internal/sys/attempts"
 	"github.com/concord-kv/concord/internal/sys/backoff"
 	"github.com/concord-kv/concord/internal/sys/wakeup"
 	"github.com/concord-kv/concord/kv"
@@ -292,16 +293,19 @@ func (c *checker) findDamage(read *pacer) (damage error) {
 // snapshot.
 func (c *checker) repair(ctx context.Context) error {
 	h := &c.host
+	var failures attempts.Reminder
 	for pause := 2 * poll; sleep(ctx, pause); pause = backoff.Next(pause, 0, time.Minute) {
 		if c.damaged.Load() && !c.hasDamagedFiles() && !c.lacks("snap") {
 			c.damaged.Store(false)
+			failures.End()
 			h.Log.Warn("the damaged data was replaced; check the disk", "dir", h.Dir)
 		}
 		if !c.damaged.Load() || !c.canRepair() {
 			pause = poll
 			continue
 		}
-		if err := c.replaceFiles(ctx); err != nil && ctx.Err() == nil {
+		err := c.replaceFiles(ctx)
+		if err != nil && ctx.Err() == nil && failures.IsDue() {
 			h.Log.Error("cannot replace the damaged data; retrying", "error", err)
 		}
 	}

@@ -133,7 +133,7 @@ func (a *Autopilot) step(ctx context.Context) time.Duration {
 	defer cancel()
 	if err := a.cfg.Cluster.Change(changeCtx, v.Term, *action); err != nil {
 		a.failure = err
-		if ctx.Err() == nil {
+		if ctx.Err() == nil && a.failures == 0 { // package attempts logs that the failure lasts
 			a.cfg.Logger.Warn("membership change failed; retrying", "reason", action.Reason, "error", err)
 		}
 		wait := min(a.cfg.Interval<<a.failures, maxRetryInterval)

@@ -101,11 +101,13 @@ type Checker struct {
 	disputedAt atomic.Uint64
 
 	// Owned by Run.
-	indexes    []kv.Index  // of the next request
-	noMajority int         // number of consecutive comparisons without a majority
-	failure    error       // of the current round
-	lastLogged string      // last logged difference
-	lastSlow   kv.MemberID // the slow member that was compared last
+	indexes    []kv.Index // of the next request
+	noMajority int        // number of consecutive comparisons without a majority
+	failure    error      // of the current round
+
+	failedAlarms attempts.Reminder
+	lastLogged   string      // last logged difference
+	lastSlow     kv.MemberID // the slow member that was compared last
 	// clearFrom maps each alarm to the lowest log index at which equal state hashes may clear the
 	// alarm. Equal hashes at a lower index prove nothing, because they may be from before the state
 	// of the member diverged.
@@ -472,8 +474,11 @@ func (c *Checker) setAlarm(ctx context.Context, a kv.Alarm, raised bool) {
 	switch {
 	case err != nil:
 		c.failure = fmt.Errorf("raise or clear the alarm %v: %w", a.Type, err)
-		c.cfg.Logger.Warn("cannot raise or clear an alarm; retrying", "alarm", a.Type, "member", a.Member, "error", err)
+		if c.failedAlarms.IsDue() {
+			c.cfg.Logger.Warn("cannot raise or clear an alarm; retrying", "alarm", a.Type, "member", a.Member, "error", err)
+		}
 	case changed:
+		c.failedAlarms.End()
 		c.cfg.Logger.Warn("alarm changed", "alarm", a.Type, "member", a.Member, "raised", raised)
 	}
 }
