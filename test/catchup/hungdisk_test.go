@@ -74,8 +74,8 @@ func TestReadsBesideMemberThatStoresNothing(t *testing.T) {
 		time.Sleep(5 * time.Second) // the leader empties its cache
 		loaded.Store(0)
 		c.read(leader, 100)
-		if bytes := loaded.Load(); bytes > 64<<10 {
-			t.Errorf("100 reads have loaded %d bytes of the log, want at most 64 KiB", bytes)
+		if bytes := loaded.Load(); bytes > 512<<10 { // the log reads ahead, once per heartbeat interval
+			t.Errorf("100 reads have loaded %d bytes of the log, want at most 512 KiB", bytes)
 		}
 		release()
 		c.waitCaughtUp(members[0], leader, 5*time.Second)
