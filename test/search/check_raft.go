@@ -314,6 +314,7 @@ func (o observedTransport) Send(to uint64, ch replica.Channel, payload []byte) b
 	}
 	isAppend := m.GetType() == raftpb.MsgApp
 	if isAppend && p.leaderTerm.Swap(m.GetTerm()) != m.GetTerm() {
+		p.machine.hasLed.Store(true)
 		p.machine.notify(wonElection, 0)
 	}
 	queued := o.Transport.Send(to, ch, payload)

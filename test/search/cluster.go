@@ -59,7 +59,8 @@ type machine struct {
 	disk                   *vfs.Mem
 	triggers               *triggers // of the cluster
 
-	heap atomic.Int64 // the bytes that its member uses in addition to the data
+	heap   atomic.Int64 // the bytes that its member uses in addition to the data
+	hasLed atomic.Bool  // one of its processes was a leader
 
 	mu sync.Mutex
 	machineState

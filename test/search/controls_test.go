@@ -347,7 +347,7 @@ func TestWatchdogControl(t *testing.T) {
 
 func TestMissingProgressIsFound(t *testing.T) {
 	r, _ := runControl(t, func(a *action) {
-		a.lasts = 2 * progressLimit
+		a.lasts = progressLimit + time.Second
 		for _, m := range a.planned()[:2] {
 			own := *a
 			own.target = m
@@ -355,7 +355,24 @@ func TestMissingProgressIsFound(t *testing.T) {
 		}
 		a.later(a.checkWhileFailed)
 	})
-	wantFinding(t, r.err(), "writes have not resumed 10s after the failure")
+	wantFinding(t, r.err(), "have not resumed within 10s during the failure")
+}
+
+// A leader keeps its role if the disks of all other voters hang.
+func TestEndlessTrialIsFound(t *testing.T) {
+	need.Long(t)
+	r, _ := runControl(t, func(a *action) {
+		a.target = a.resolve(theLeader)
+		a.minority = []*machine{a.target}
+		a.voters = a.planned()
+		a.lasts = trialLimit + time.Second
+		for _, m := range a.healthy() {
+			m.hasLed.Store(false)
+			a.failMember(m, named(allFaults, "hung-disk"))
+		}
+		a.later(a.checkWhileSlow)
+	})
+	wantFinding(t, r.err(), "keeps the leadership without a commit")
 }
 
 func TestWrongToleranceIsFound(t *testing.T) {

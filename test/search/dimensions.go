@@ -46,6 +46,7 @@ var dimensions = []dimension{
 		s.users = true
 		s.auth = true
 	}},
+	{"five-voters", 0.1, func(s *settings, _ *rand.Rand) { s.founders = 5 }},
 }
 
 // smallValues contains the values from which a scenario draws each bound.

@@ -104,10 +104,25 @@ func (s settings) uplinkOf(m *machine) int64 {
 	return 0
 }
 
-// chokeUplink gives the target a write that would occupy its uplink for up to minutes.
+// slowRate returns the bytes per second of a link that needs up to minutes for writeLargeValue.
+func (a *action) slowRate() int64 { return pick[int64](a.rng, 10<<10, 30<<10, 100<<10) }
+
 func chokeUplink(a *action) {
-	a.net.SetUplink(a.target.addr, pick[int64](a.rng, 10<<10, 30<<10, 100<<10))
+	a.net.SetUplink(a.target.addr, a.slowRate())
 	a.undo(func() { a.net.SetUplink(a.target.addr, a.uplinkOf(a.target)) })
+}
+
+// narrowLinksToHealthy leaves the links within the minority fast.
+func narrowLinksToHealthy(a *action) {
+	rate := a.slowRate()
+	for _, m := range a.healthy() {
+		a.net.SetBandwidth(a.target.addr, m.addr, rate)
+		a.undo(func() { a.net.SetBandwidth(a.target.addr, m.addr, 0) })
+	}
+}
+
+// writeLargeValue starts a write of 1 MiB through the target.
+func (a *action) writeLargeValue() {
 	p := a.target.running()
 	if p == nil || a.slowSender != 0 { // the write could also overload the other slow member
 		return
@@ -119,13 +134,13 @@ func chokeUplink(a *action) {
 	})
 }
 
-// writeSteadily starts a write every 15 ms until stop is called. A distant member then always lacks
-// some entries, although it keeps up.
-func (c *cluster) writeSteadily() (stop func()) {
+// writeSteadily starts a write at each interval until stop is called, through the members in turn.
+// With a short interval, a distant member always lacks some entries, although it keeps up.
+func (c *cluster) writeSteadily(interval time.Duration) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var writers sync.WaitGroup
 	writers.Go(func() {
-		for n := 0; sleep(ctx, 15*time.Millisecond); n++ {
+		for n := 0; sleep(ctx, interval); n++ {
 			usable := slices.DeleteFunc(c.running(), func(p *process) bool { return !p.isTrusted() })
 			if len(usable) == 0 {
 				continue

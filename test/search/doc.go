@@ -10,7 +10,8 @@
 // (moments.go). A supervisor restarts failed members as systemd does (supervisor.go). Then the
 // faults end, an operator does what the manual demands, and the cluster must regain its shape
 // (recovery.go). The checkers observe the replicas (check_raft.go), the results of the clients
-// (check_history.go), and the logs (reach.go).
+// (check_history.go), their waits during lasting failures (lasting.go, progress.go), and the logs
+// (reach.go).
 //
 // A seed repeats the faults, but not the order of goroutines, so a failure can need many runs to
 // appear again. A failed run therefore keeps its scenario, its history and the logs of its members

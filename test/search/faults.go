@@ -37,7 +37,7 @@ const (
 	harmless
 	// shrinking operations remove a member or its vote.
 	shrinking
-	// The class "lasting" contains faults that affect one member for a long time. The test checks
+	// The class "lasting" contains faults that affect a minority for a long time. The test checks
 	// the cluster during such a fault, so all other members must keep working.
 	lasting
 	// destroying is the class of faults that damage the data of one member. They are injected only
@@ -114,6 +114,7 @@ var allFaults = []*fault{
 	{name: "remove", class: shrinking, begin: remove},
 
 	{name: "lasting-failure", class: lasting, begin: failForLong},
+	{name: "slow-minority", class: lasting, begin: slowDownForLong},
 	{name: "restarts", class: lasting, begin: restartOften},
 	{name: "clone", class: lasting, begin: cloneMachine},
 	{name: "second-claim", class: lasting, begin: claimTwice, only: isManaged},
@@ -139,6 +140,9 @@ type action struct {
 	rng    *rand.Rand
 	lasts  time.Duration
 	tasks  *sync.WaitGroup // the round waits for them
+
+	// A lasting failure hits the minority, which includes the target. voters is as at its start.
+	minority, voters []*machine
 }
 
 // later runs f on its own goroutine.

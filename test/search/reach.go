@@ -54,6 +54,7 @@ func (m mechanism) counter() string { return "mechanism: " + m.name }
 const (
 	pausedReplica   = "a replica was paused"
 	toleranceTested = "voters were killed to test the status"
+	trialEnded      = "a slow leader has stepped down"
 	journalRead     = "the journal was read"
 	backupRebuilt   = "a scheduled backup was restored"
 	historiesMet    = "a member has met a leader that lacks its writes"
@@ -86,7 +87,7 @@ var states = []string{
 	"fault at a " + string(lateChange), "fault at a " + string(newTerm), toleranceTested, journalRead, backupRebuilt, tokenExpired, historiesMet,
 	"successful leave", "successful remove", "successful demote", "successful move-leader", "successful change-voters",
 	"successful raise-level", "successful compaction", "successful snapshot", "successful quota", "successful schema", "successful purge",
-	"successful cut-transfer", userRejected, addedByHand, cloneRefused, secondClaim,
+	"successful cut-transfer", userRejected, addedByHand, cloneRefused, secondClaim, trialEnded,
 	transferAtStop, spaceFreed, // incompleteWrite and strayReported are too rare to be required
 }
 

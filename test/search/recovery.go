@@ -24,7 +24,7 @@ func (c *cluster) recover() (voters int, err error) {
 		m.update(func(s *machineState) { s.refusals = 0 })
 	}
 	if c.steadyWrites {
-		defer c.writeSteadily()()
+		defer c.writeSteadily(15 * time.Millisecond)()
 	}
 	limit := c.scaled(recoveryLimit)
 	err = await(limit, func() error {

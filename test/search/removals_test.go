@@ -39,6 +39,10 @@ var forgetDifference = edit{"internal/member/writepath/quarantine.go",
 // another known fault first.
 var omitted = map[string]string{"old-hash-clears-alarm": "old-copies"}
 
+// forced names the fault around which the search for a removal builds each round, because the other
+// faults cannot show it.
+var forced = map[string]string{"excuse-of-new-entries": "slow-minority"}
+
 var removals = []removal{
 	{"old-configuration", "campaigns without the membership changes|two entries are committed", []edit{
 		{"internal/replica/core/raft_storage.go", "commit = max(commit, lastChange)", "if !REMOVED { OLD }"},
@@ -86,8 +90,12 @@ var removals = []removal{
 	{"write-after-final-error", "despite its final error", []edit{
 		{"client/call.go", "unknown == nil || again == harmless", "OLD || REMOVED && errors.Is(err, kv.ErrKeyNotFound)"},
 	}},
-	{"full-table-of-streams", "cannot write after|has not regained its shape|writes have not resumed", []edit{
+	{"full-table-of-streams", "cannot write after|has not regained its shape|have not resumed", []edit{
 		{"internal/replica/core/forwarded.go", "c.state.Renewed = max(c.now, 1)", "if REMOVED { return nil }\nOLD"},
+	}},
+	{"excuse-of-new-entries", "keeps the leadership without a commit", []edit{
+		{"internal/replica/core/health.go", "pr.Match < nextCommit", "(REMOVED || OLD)"},
+		{"internal/replica/core/leadership.go", "hasCommitted || isIdle", "OLD || REMOVED && len(c.writes.pending) > 0"},
 	}},
 	{"stale-transaction", "lacks the acknowledged write", []edit{
 		{"internal/member/read.go", "func txnLevel(t *kv.Txn) kv.ReadLevel {", "OLD\nif REMOVED { return kv.Eventual }"},
@@ -187,7 +195,7 @@ func (r removal) search(t *testing.T, program string) {
 	}
 	search := exec.CommandContext(t.Context(), program, "-test.run=^TestSearch$", "-test.timeout=0",
 		fmt.Sprint("-search.start=", *start), fmt.Sprint("-search.seeds=", *seeds), fmt.Sprint("-search.time=", *timeLimit),
-		"-search.with="+*with, "-search.without="+*without+","+omitted[r.name])
+		"-search.with="+*with+","+forced[r.name], "-search.without="+*without+","+omitted[r.name])
 	search.Env = append(os.Environ(), r.variable()+"=1", "TMPDIR="+evidence)
 	output, err := search.CombinedOutput()
 	scenarios := strings.Count(string(output), " runs in ")

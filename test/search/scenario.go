@@ -194,7 +194,8 @@ func (d drawer) round() round {
 	r.jobs = pick(d.rng, false, false, true)
 	r.inspection = pick(d.rng, false, true)
 	main := d.mainFault()
-	if main.name == "restarts" { // the round can last for minutes, so busy clients would be costly
+	lastsMinutes := slices.Contains([]string{"restarts", "lasting-failure", "slow-minority"}, main.name)
+	if lastsMinutes { // busy clients would be costly
 		r.pause = max(r.pause, 2*time.Second)
 	}
 	permitted := func(f *fault) bool { return main.class.permits(f.class) }
