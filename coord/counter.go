@@ -4,10 +4,10 @@ import (
 	"context"
 	"math"
 	"strconv"
-	"sync"
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/clusterclock"
+	"github.com/concord-kv/concord/internal/sys/turn"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -22,8 +22,8 @@ type Counter struct {
 	key   []byte
 	ttl   time.Duration // of a key that Add creates
 
-	// mu serializes the calls of Add in this process, so that their transactions do not conflict.
-	mu sync.Mutex
+	// turn serializes the calls of Add in this process, so that their transactions do not conflict.
+	turn turn.Turn
 	// This field caches the stored counter, so that Add usually needs only one request.
 	last kv.KeyValue
 	// clock is the reading from the request that has filled last.
@@ -31,13 +31,13 @@ type Counter struct {
 }
 
 // NewCounter returns the counter with the given name.
-func NewCounter(s kv.KV, name string) *Counter { return &Counter{store: s, key: []byte(name)} }
+func NewCounter(s kv.KV, name string) *Counter { return NewCounterWithTTL(s, name, 0) }
 
 // NewCounterWithTTL returns a counter that starts again at 0 when the TTL has passed, for example
 // to limit a rate. The TTL begins when [Counter.Add] creates the key, and later calls do not extend
 // it. An existing key keeps its own lifetime. A TTL of 0 means none; etcd supports no other.
 func NewCounterWithTTL(s kv.KV, name string, ttl time.Duration) *Counter {
-	return &Counter{store: s, key: []byte(name), ttl: ttl}
+	return &Counter{store: s, key: []byte(name), ttl: ttl, turn: turn.New()}
 }
 
 // Value returns the current number.
@@ -68,8 +68,10 @@ func (c *Counter) parse(k *kv.KeyValue) (int64, error) {
 // example after its expiry, Add creates it. The new key is permanent, unless the counter comes from
 // [NewCounterWithTTL].
 func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	if err := c.turn.Take(ctx); err != nil {
+		return 0, err
+	}
+	defer c.turn.End()
 	for firstAttempt := true; ; firstAttempt = false {
 		n, err := c.parse(&c.last)
 		outOfRange := sumOverflows(n, delta)

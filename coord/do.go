@@ -58,12 +58,18 @@ const leadPause = time.Second
 // the errors after which it continues, see [Logger].
 func Lead(ctx context.Context, s kv.Store, name string, work func(context.Context) error, opts ...Option) error {
 	o := newOptions(opts)
+	failures := retry.FailureLog{
+		Log: o.log, Failing: "cannot request the lock; retrying", Recovered: "acquired the lock after earlier failures",
+		Attrs: []any{"lock", name},
+	}
 	for {
 		l, err := Acquire(ctx, s, name, opts...)
 		if err != nil && !mayAcquireLater(err) {
 			return err
 		}
-		if err == nil {
+		acquired := err == nil
+		if acquired {
+			failures.Record(nil)
 			err = l.run(ctx, work)
 		}
 		ended := context.Cause(ctx)
@@ -76,7 +82,11 @@ func Lead(ctx context.Context, s kv.Store, name string, work func(context.Contex
 		if o.lease != nil && o.lease.ctx.Err() != nil {
 			return err // a lost lease cannot be used again
 		}
-		o.log.WarnContext(ctx, "failed to run as the leader; requesting the lock again", "lock", name, "err", err)
+		if acquired {
+			o.log.WarnContext(ctx, "failed to run as the leader; requesting the lock again", "lock", name, "err", err)
+		} else {
+			failures.Record(err)
+		}
 		if !retry.SleepWhileOpen(ctx, s, leadPause) {
 			return context.Cause(ctx)
 		}

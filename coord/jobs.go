@@ -135,25 +135,55 @@ func (q *Queue) count(ctx context.Context, enough int64) (n int64, _ error) {
 // another worker can receive the job.
 //
 // Work returns the error of ctx, or an error after which a retry cannot succeed. Work continues at
-// the memory limit of the members. While a disk is full, it logs the error and tries again.
+// the memory limit of the members. While it cannot receive jobs, for example because a disk is
+// full, it tries again, and logs the error every ten minutes.
 func (q *Queue) Work(ctx context.Context, do func(context.Context, *Job) error) error {
 	pause := retry.Backoff{First: retryPause, Store: q.store}
+	failures := &retry.FailureLog{
+		Log: q.opts.log, Failing: "cannot receive a job; retrying", Recovered: "can receive jobs again", Attrs: []any{"queue", q.name},
+	}
 	for {
-		j, err := q.Next(ctx)
-		if err == nil {
+		j, err := q.nextForWork(ctx, failures)
+		switch {
+		case err == nil:
+			failures.Record(nil)
 			pause.Reset()
 			err = j.run(ctx, do)
-		} else if !retry.TemporaryOrFull(err) && !errors.Is(err, ErrLost) {
+			if err != nil && ctx.Err() == nil {
+				q.opts.log.WarnContext(ctx, "cannot finish a job; unfinished jobs stay in the queue", "queue", q.name, "err", err)
+			}
+		case !retry.TemporaryOrFull(err) && !errors.Is(err, ErrLost):
 			return err
+		case ctx.Err() == nil:
+			failures.Record(err)
 		}
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
 		if err != nil {
-			q.opts.log.WarnContext(ctx, "cannot receive or finish a job; unfinished jobs stay in the queue", "queue", q.name, "err", err)
 			pause.Wait(ctx)
 		}
 	}
+}
+
+// nextForWork is like [Queue.Next], but records the end of a failure even if no job arrives. The
+// failure has ended if the call has waited for a TTL without an error, and the queue can be read.
+func (q *Queue) nextForWork(ctx context.Context, failures *retry.FailureLog) (*Job, error) {
+	if !failures.IsFailing() {
+		return q.Next(ctx)
+	}
+	var probing sync.WaitGroup
+	defer probing.Wait()
+	waiting, cancel := context.WithCancel(ctx)
+	defer cancel()
+	probing.Go(func() {
+		for failures.IsFailing() && retry.Sleep(waiting, DefaultTTL) {
+			if _, err := q.IsEmpty(waiting); err == nil {
+				failures.Record(nil)
+			}
+		}
+	})
+	return q.Next(ctx)
 }
 
 // run calls do and deletes or returns the job.

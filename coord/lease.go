@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/retry"
+	"github.com/concord-kv/concord/internal/sys/turn"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -44,8 +45,7 @@ type Lease struct {
 	requested time.Duration // the TTL that the caller has asked for
 
 	renewals  sync.WaitGroup
-	closeOnce sync.Once
-	closeErr  error // the result of Close
+	closeOnce turn.Once
 
 	// The mutex of the keeper guards the following fields. Their times are those of leaseNow.
 
@@ -316,13 +316,14 @@ func (l *Lease) deleteIfAbandoned(s kv.Store, key string) error {
 // already ended, Close has its own time limit of five seconds. If Close returns an error, the
 // lease expires at the time that [Lease.Expires] returns.
 func (l *Lease) Close(ctx context.Context) error {
-	l.closeOnce.Do(func() {
+	waiting, cancel := forCleanup(ctx) // limits the wait for another call
+	defer cancel()
+	return l.closeOnce.Do(waiting, func() error {
 		l.cancel(ErrReleased)
 		keepers.remove(l)
 		l.renewals.Wait()
-		l.closeErr = l.revoke(ctx)
+		return l.revoke(ctx)
 	})
-	return l.closeErr
 }
 
 // revoke revokes the lease. It retries after temporary errors, but gives up once the lease has

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/retry"
+	"github.com/concord-kv/concord/internal/sys/turn"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -32,8 +33,7 @@ type Lock struct {
 	createUnknown bool
 	// deleted is true if the lock's key is already deleted, so that Release need not delete it.
 	deleted     bool
-	releaseOnce sync.Once
-	releaseErr  error // the result of Release
+	releaseOnce turn.Once
 }
 
 // guardDelay is the time after which a lock holder starts to watch its key for deletion. Locks that
@@ -249,7 +249,9 @@ func (l *Lock) Held() kv.Compare { return createdAt(l.place.key, l.place.created
 // Release has its own time limit of five seconds. If Release returns an error, the lock is
 // released when its lease expires.
 func (l *Lock) Release(ctx context.Context) error {
-	l.releaseOnce.Do(func() {
+	waiting, cancel := forCleanup(ctx) // limits the wait for another call
+	defer cancel()
+	return l.releaseOnce.Do(waiting, func() error {
 		// Cancel the lock's context first, to tell the holder to stop its work. As soon as the key
 		// is deleted, another client can acquire the lock.
 		l.cancel(ErrReleased)
@@ -257,10 +259,9 @@ func (l *Lock) Release(ctx context.Context) error {
 		if l.guardTimer != nil && l.guardTimer.Stop() {
 			l.guards.Done() // guard was not started
 		}
-		l.releaseErr = l.releaseInStore(ctx)
-		l.guards.Wait()
+		defer l.guards.Wait()
+		return l.releaseInStore(ctx)
 	})
-	return l.releaseErr
 }
 
 // releaseInStore removes the lock's key from the store, and ends the lock's use of its lease.

@@ -87,7 +87,7 @@ func WithLeaseOf(l *Lease) Option { return func(o *options) { o.lease = l } }
 // returns it in [LockInfo.Info].
 func Info(v any) Option { return func(o *options) { o.info = v } }
 
-// Logger sets where [Lead] and [Register] log failures that do not stop them; default
+// Logger sets where [Lead], [Register] and [Queue.Work] log failures that do not stop them; default
 // [slog.Default]. If the logger blocks, it can delay a retry or another call that logs. It never
 // delays the renewal of a lease.
 func Logger(l *slog.Logger) Option { return func(o *options) { o.log = l } }

@@ -96,7 +96,8 @@ func (p Proxy) workerKey(q *Queue) []byte {
 
 func (p Proxy) newJob(ctx context.Context, q *Queue, entry string) *Job {
 	l := &Lock{place: place{store: p.Store, key: []byte(q.name + queuekey.Claims + entry)}, ctx: ctx}
-	l.releaseOnce.Do(func() {}) // Release has nothing to do: the other process owns the lease
+	// Release has nothing to do: the other process owns the lease.
+	_ = l.releaseOnce.Do(context.Background(), func() error { return nil })
 	return &Job{queue: q, entry: entry, lock: l, lease: p.Lease, workerKey: p.workerKey(q)}
 }
 

@@ -23,16 +23,20 @@ func Register(ctx context.Context, s kv.Store, key, value string, opts ...Option
 		return err
 	}
 	pause := retry.Backoff{First: retryPause, Store: s}
+	failures := &retry.FailureLog{
+		Log: o.log, Failing: "failed to keep the key registered; registering it again", Recovered: "registered the key again",
+		Attrs: []any{"key", key},
+	}
 	for {
 		began := time.Now()
-		err := register(ctx, s, key, value, &o)
+		err := register(ctx, s, key, value, &o, failures)
 		if ctx.Err() != nil {
 			return nil
 		}
 		if !retry.TemporaryOrFull(err) && !errors.Is(err, ErrLost) {
 			return err
 		}
-		o.log.WarnContext(ctx, "failed to keep the key registered; registering it again", "key", key, "err", err)
+		failures.Record(err)
 		if time.Since(began) > DefaultTTL {
 			pause.Reset()
 		}
@@ -44,7 +48,7 @@ func Register(ctx context.Context, s kv.Store, key, value string, opts ...Option
 
 // register puts the key with a new lease, and puts it again whenever it is deleted, until ctx ends
 // or the lease is lost.
-func register(ctx context.Context, s kv.Store, key, value string, o *options) error {
+func register(ctx context.Context, s kv.Store, key, value string, o *options, failures *retry.FailureLog) error {
 	l, err := NewLease(ctx, s, o.ttl)
 	if err != nil {
 		return err
@@ -61,6 +65,7 @@ func register(ctx context.Context, s kv.Store, key, value string, o *options) er
 		if err != nil {
 			return cmp.Or(context.Cause(ctx), err)
 		}
+		failures.Record(nil)
 		err = retry.Do(ctx, backoff(s), func() error { return waitMissing(ctx, s, key) })
 		if errors.Is(err, kv.ErrPermissionDenied) {
 			// Without read permission, this client cannot notice a deletion of the key. Leave the

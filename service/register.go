@@ -17,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/internal/sys/logqueue"
+	"github.com/concord-kv/concord/internal/sys/turn"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -41,9 +42,10 @@ type Registration struct {
 	stop  context.CancelFunc
 
 	running sync.WaitGroup
-	lease   atomic.Int64 // written while mu is held
+	lease   atomic.Int64 // written only with the turn
+	closing atomic.Bool  // Close was called, so nothing renews the lease
 
-	mu        sync.Mutex // held during each change of keys
+	turn      turn.Turn // held during each change of keys; guards the following fields
 	instances map[servicekey.Ref]*registered
 	// missing contains the instances that must be written again, because their lease has
 	// expired.
@@ -61,10 +63,11 @@ var errClosed = &kv.Error{Code: kv.FailedPrecondition, Message: "the registratio
 //
 // The instance is registered again automatically if its lease expires, if [Check.RemoveAfter]
 // removes it, or if another process with the same instance ID removes it. After [Deregister], it
-// stays removed, unless the lease expires before the next renewal. The renewals end when the member
-// or the client is closed.
+// stays removed, unless the lease expires before the next renewal. No error ends the renewals,
+// except that the member or the client is closed. A lasting failure is logged at its start, at its
+// end, and every ten minutes.
 func Register(ctx context.Context, s kv.Store, in Instance, opts ...Option) (*Registration, error) {
-	r := &Registration{store: s, ttl: DefaultTTL, log: slog.Default(), instances: map[servicekey.Ref]*registered{}}
+	r := &Registration{store: s, ttl: DefaultTTL, log: slog.Default(), turn: turn.New(), instances: map[servicekey.Ref]*registered{}}
 	r.missing, r.uncertain = map[servicekey.Ref]bool{}, map[servicekey.Ref]bool{}
 	for _, opt := range opts {
 		opt(r)
@@ -91,7 +94,7 @@ func Register(ctx context.Context, s kv.Store, in Instance, opts ...Option) (*Re
 func (r *Registration) leaseID() kv.LeaseID { return kv.LeaseID(r.lease.Load()) }
 
 // grant replaces r's lease with a new one, and marks the service instances to be written again
-// (r.missing). The caller holds r.mu, unless r is still being created.
+// (r.missing). The caller has the turn, unless r is still being created.
 func (r *Registration) grant(ctx context.Context) error {
 	lease, err := r.store.Grant(ctx, kv.Grant{TTL: r.ttl})
 	if err != nil {
@@ -118,9 +121,11 @@ func (r *Registration) Add(ctx context.Context, in Instance) error {
 }
 
 func (r *Registration) add(ctx context.Context, in Instance) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.closed {
+	if err := r.turn.Take(ctx); err != nil {
+		return err
+	}
+	defer r.turn.End()
+	if r.closing.Load() {
 		return errClosed
 	}
 	rev, err := write(ctx, r.store, in, r.leaseID())
@@ -142,8 +147,10 @@ func (r *Registration) add(ctx context.Context, in Instance) error {
 // Remove deregisters one instance of this registration. It returns [ErrNotRegistered] for other
 // instances.
 func (r *Registration) Remove(ctx context.Context, name, id string) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	if err := r.turn.Take(ctx); err != nil {
+		return err
+	}
+	defer r.turn.End()
 	ref := servicekey.Ref{Service: strings.ToLower(name), ID: id}
 	if _, ok := r.instances[ref]; !ok && !r.uncertain[ref] {
 		return fmt.Errorf("%s: %w", ref, ErrNotRegistered)
@@ -174,6 +181,7 @@ const revokeRetries = 2
 // passed.
 func (r *Registration) Close(ctx context.Context) error {
 	defer logqueue.Flush(r.log)
+	r.closing.Store(true)
 	r.stop()
 	r.running.Wait()
 	if ctx.Err() != nil {
@@ -181,8 +189,10 @@ func (r *Registration) Close(ctx context.Context) error {
 		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 		defer cancel()
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	if err := r.turn.Take(ctx); err != nil {
+		return err
+	}
+	defer r.turn.End()
 	if r.closed {
 		return nil
 	}
@@ -206,6 +216,7 @@ func (r *Registration) Close(ctx context.Context) error {
 	return err
 }
 
+// retryPause limits the first pause after a temporary error.
 const retryPause = 200 * time.Millisecond
 
 // keepAlive renews the lease until ctx ends or the store is closed.
@@ -216,7 +227,12 @@ func (r *Registration) keepAlive(ctx context.Context) {
 	timer := time.NewTimer(interval())
 	defer timer.Stop()
 	results := make(chan error)
-	failing := false
+	pause := retry.Backoff{First: retryPause}
+	failures := retry.FailureLog{
+		Log:       r.log,
+		Failing:   "cannot renew the lease of the service instances, or check their keys; retrying",
+		Recovered: "renewed the lease of the service instances after earlier failures",
+	}
 	for {
 		select {
 		case <-ctx.Done():
@@ -235,17 +251,16 @@ func (r *Registration) keepAlive(ctx context.Context) {
 				}
 			})
 		case err := <-results:
-			switch {
-			case ctx.Err() != nil:
-			case err != nil && !failing:
-				// Do not revoke the lease. It can still be valid after an outage of the cluster.
-				r.log.Warn("cannot renew the lease of the service instances, or check their keys; retrying", "error", err)
-			case err == nil && failing:
-				r.log.Info("renewed the lease of the service instances after earlier failures")
+			if ctx.Err() != nil {
+				return
 			}
-			failing = err != nil
+			// Do not revoke the lease after an error. It can still be valid after an outage of the
+			// cluster.
+			failures.Record(err)
 			if retry.Temporary(err) {
-				timer.Reset(min(retryPause, interval()))
+				timer.Reset(min(pause.Next(), interval()))
+			} else {
+				pause.Reset()
 			}
 		}
 	}
@@ -263,17 +278,17 @@ func (r *Registration) renew(ctx context.Context) error {
 	if err != nil && !expired {
 		return err
 	}
-	if !r.mu.TryLock() {
+	if !r.turn.TryTake() {
 		return nil // another call is changing keys; the next renewal writes the missing instances
 	}
-	defer r.mu.Unlock()
+	defer r.turn.End()
 	ctx, cancel = context.WithTimeout(ctx, max(r.ttl, closeTimeout))
 	defer cancel()
 	if expired && lease == r.leaseID() {
-		r.log.Warn("the lease of the service instances has expired; registering the instances again")
 		if err := r.grant(ctx); err != nil {
-			return err
+			return fmt.Errorf("replace the expired lease: %w", err)
 		}
+		r.log.Warn("the lease of the service instances has expired; registering the instances again")
 	}
 	for ref := range r.missing { // the order has no effect
 		in := r.instances[ref]

@@ -21,7 +21,7 @@ type registered struct {
 }
 
 // repair recreates the missing keys of service instances, unless a client has deregistered them.
-// The caller holds r.mu.
+// The caller has the turn.
 func (r *Registration) repair(ctx context.Context) error {
 	all := slices.DeleteFunc(slices.Collect(maps.Values(r.instances)), func(in *registered) bool { return in.deregistered })
 	for batch := range slices.Chunk(all, repairBatch) {

@@ -13,6 +13,7 @@ package grpcresolver
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -75,12 +76,9 @@ type watcher struct {
 	weighted bool
 }
 
-const (
-	retryPause = 5 * time.Second
-	// silence is how long the resolver waits for its first result. After this time, it reports an
-	// error, so that gRPC calls fail with a reason instead of waiting.
-	silence = 3 * time.Second
-)
+// silence is how long the resolver waits for its first result. After this time, it reports an
+// error, so that gRPC calls fail with a reason instead of waiting.
+const silence = 3 * time.Second
 
 func (w *watcher) run(ctx context.Context) {
 	defer close(w.done)
@@ -88,16 +86,27 @@ func (w *watcher) run(ctx context.Context) {
 		w.cc.ReportError(fmt.Errorf("look up the service %s: no member of the Concord cluster has responded for %v", w.name, silence))
 	})
 	defer silent.Stop()
+	pause := retry.ForOperator(nil)
+	failures := retry.FailureLog{
+		Failing: "cannot watch the service; retrying", Recovered: "can watch the service again", Attrs: []any{"service", w.name},
+	}
 	for {
+		began := time.Now()
 		for s, err := range service.Watch(ctx, w.store, w.name, kv.Eventual) {
 			silent.Stop()
+			if !errors.Is(err, kv.ErrClosed) { // a program can close its store before its connections
+				failures.Record(err)
+			}
 			if err != nil {
 				w.cc.ReportError(fmt.Errorf("watch the service %s: %w", w.name, err))
 				break
 			}
 			w.update(s.Healthy(w.tags...))
 		}
-		if !retry.Sleep(ctx, retryPause) {
+		if time.Since(began) > retry.MaxOperatorPause {
+			pause.Reset()
+		}
+		if !pause.Wait(ctx) {
 			return
 		}
 	}

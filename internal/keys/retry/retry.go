@@ -94,10 +94,13 @@ type Backoff struct {
 
 // Wait pauses before the next attempt, with exponential backoff. It returns false if ctx ends
 // first.
-func (b *Backoff) Wait(ctx context.Context) bool {
+func (b *Backoff) Wait(ctx context.Context) bool { return SleepWhileOpen(ctx, b.Store, b.Next()) }
+
+// Next returns the next pause, for a caller that has its own timer.
+func (b *Backoff) Next() time.Duration {
 	b.limit = backoff.Next(b.limit, cmp.Or(b.First, 50*time.Millisecond), cmp.Or(b.Max, 2*time.Second))
 	// Add jitter, so that clients that failed together do not retry together.
-	return SleepWhileOpen(ctx, b.Store, b.limit/2+rand.N(b.limit/2+1))
+	return b.limit/2 + rand.N(b.limit/2+1)
 }
 
 // Reset makes the next pause the shortest one. Call it after a success.
