@@ -4,11 +4,11 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"iter"
 	"maps"
 	"slices"
 
+	"github.com/concord-kv/concord/internal/keys/digest"
 	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/kv"
 )
@@ -22,20 +22,12 @@ type stateWatch struct {
 	filter *eventFilter
 	yield  func(kv.WatchBatch, error) bool
 
-	// known contains the keys that match the watch's filter, each in the version that was last
-	// yielded to the caller.
-	known map[string]keyVersion
+	// known contains the keys that match the watch's filter, each with the hash of the version that
+	// was last yielded to the caller.
+	known map[string]digest.Sum
 	// This map holds the last delivered value of each key, for events that arrive without a
 	// previous value. It is nil if the caller has not requested previous values.
 	previous map[string]*kv.KeyValue
-}
-
-// keyVersion is a fingerprint of a key, used to detect whether the key has changed.
-type keyVersion struct {
-	// revision is the key's ModRevision. It is 0 if the watch ignores puts that leave the value
-	// unchanged ([FilteredWatch.Changed]).
-	revision kv.Revision
-	value    [sha256.Size]byte
 }
 
 func (c *Client) watchState(ctx context.Context, w FilteredWatch, f *eventFilter, yield func(kv.WatchBatch, error) bool) {
@@ -44,7 +36,7 @@ func (c *Client) watchState(ctx context.Context, w FilteredWatch, f *eventFilter
 		yield(kv.WatchBatch{}, kv.Errorf(kv.InvalidArgument, message, w.Start))
 		return
 	}
-	s := &stateWatch{client: c, req: w, filter: f, yield: yield, known: map[string]keyVersion{}}
+	s := &stateWatch{client: c, req: w, filter: f, yield: yield, known: map[string]digest.Sum{}}
 	if w.PrevKV {
 		s.previous = map[string]*kv.KeyValue{}
 	}
@@ -69,16 +61,12 @@ func (s *stateWatch) Keys() iter.Seq[string] { return maps.Keys(s.known) }
 
 func (s *stateWatch) Compare(k *kv.KeyValue) (exists, same bool) {
 	old, exists := s.known[string(k.Key)]
-	return exists, exists && old == s.versionOf(k)
+	return exists, exists && old == s.digestOf(k)
 }
 
-func (s *stateWatch) versionOf(k *kv.KeyValue) keyVersion {
-	v := keyVersion{value: sha256.Sum256(k.Value)}
-	if !s.req.Changed {
-		v.revision = k.ModRevision
-	}
-	return v
-}
+func (s *stateWatch) Digest(key string) digest.Sum { return s.known[key] }
+
+func (s *stateWatch) digestOf(k *kv.KeyValue) digest.Sum { return digest.Of(k, s.filter.digestScope()) }
 
 func (s *stateWatch) Apply(ctx context.Context, b kv.WatchBatch, listing bool) error {
 	if listing && s.req.Where != "" {
@@ -121,7 +109,7 @@ func (s *stateWatch) record(ev *kv.Event) {
 		delete(s.previous, key)
 		return
 	}
-	s.known[key] = s.versionOf(&ev.KV)
+	s.known[key] = s.digestOf(&ev.KV)
 	if s.previous != nil {
 		k := ev.KV
 		// Copy the key and the value, because the caller may modify the event.

@@ -17,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/keys/keymirror"
+	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
@@ -24,6 +25,9 @@ import (
 // Watch yields changes as [kv.Watcher] describes. If the connection or the member fails, the watch
 // continues at another endpoint after the last yielded revision. Each change is yielded exactly
 // once. Each watch has its own stream, so a slow watch does not block others.
+//
+// A quiet watch asks the member for its revision about every ten seconds. It can thus continue even
+// if the revision of its last change has been compacted.
 //
 // If the cluster is restored or created again, the revisions of the watch have no meaning in the
 // new cluster. The watch then ends with an error that matches [kv.ErrCompacted]: read the keys
@@ -67,6 +71,7 @@ type watch struct {
 
 	// Only the goroutine that iterates over the watch uses the following fields.
 	next         kv.Revision // next revision to request; 0 means the next revision of the store
+	quietUntil   kv.Revision // of the watch's own last progress notification; 0 after a later event
 	lastRevision kv.Revision // highest yielded revision
 	seen         kv.Revision // highest revision that the cluster is known to have reached
 	cluster      uint64      // ID of the cluster that has created the first stream
@@ -81,9 +86,10 @@ type watch struct {
 	running sync.WaitGroup
 
 	// mu guards the following fields and the sending of messages on stream.
-	mu              sync.Mutex
-	stream          pb.Watch_WatchClient
-	progressPending bool
+	mu                 sync.Mutex
+	stream             pb.Watch_WatchClient
+	progressPending    bool // the caller waits for a progress notification
+	ownProgressPending bool // see requestOwnProgress
 }
 
 // errStopped ends the stream of a watch after the caller has left the loop over the watch.
@@ -222,12 +228,15 @@ func (f *watch) checkCluster(ctx context.Context, h *pb.ResponseHeader) error {
 	case id != 0 && id != f.cluster:
 		return kv.Errorf(kv.OutOfRange, "%w: its ID has changed from %v to %v", keymirror.ErrReplaced, kv.ClusterID(f.cluster), kv.ClusterID(id))
 	}
+	if id != 0 && !pager.SameOrigin(ctx, kv.Eventual, kv.ClusterID(id), 0) {
+		return kv.Errorf(kv.OutOfRange, "%w since the keys were read", keymirror.ErrReplaced)
+	}
 	return retry.Do(ctx, retry.Backoff{}, func() (err error) {
 		if kv.Revision(h.GetRevision()) < f.seen { // the member lags behind, or the cluster was replaced
 			err = keymirror.CheckRevision(ctx, f.client, f.req.Key, f.seen)
 		}
 		if err == nil && f.opened {
-			err = retry.Resumed(ctx)
+			err = retry.Resumed(ctx, f.readDigest)
 		}
 		return err
 	})
@@ -236,6 +245,9 @@ func (f *watch) checkCluster(ctx context.Context, h *pb.ResponseHeader) error {
 // start creates the watch on a new gRPC stream. If a progress request is still unanswered, start
 // sends that request again.
 func (f *watch) start(stream pb.Watch_WatchClient) error {
+	if f.quietUntil != 0 {
+		f.next = max(f.next, f.quietUntil+1)
+	}
 	create := &pb.WatchCreateRequest{
 		Key: f.req.Key, RangeEnd: f.req.End, StartRevision: int64(f.next), PrevKv: f.req.PrevKV, Fragment: true,
 	}
@@ -251,7 +263,7 @@ func (f *watch) start(stream pb.Watch_WatchClient) error {
 	f.stream = stream
 	f.parts = nil // the new stream sends an incomplete revision again from its start
 	err := stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})
-	if err == nil && f.progressPending {
+	if err == nil && (f.progressPending || f.ownProgressPending) {
 		err = stream.Send(progressRequest())
 	}
 	return err
@@ -287,6 +299,7 @@ func (f *watch) receive(r *pb.WatchResponse) error {
 	case len(r.Events) == 0:
 		return f.progress(r, h.Revision)
 	}
+	f.quietUntil = 0
 	for _, e := range r.Events {
 		f.parts = append(f.parts, toEvent(e))
 	}
@@ -337,12 +350,15 @@ func (f *watch) created(now kv.Revision) error {
 // progress yields a progress notification. The yielded revision is never lower than the previous
 // one, even if the member lags behind.
 func (f *watch) progress(r *pb.WatchResponse, rev kv.Revision) error {
-	if r.WatchId == wholeStream {
-		f.mu.Lock()
-		f.progressPending = false
-		f.mu.Unlock()
-	}
+	forCaller := r.WatchId != wholeStream || f.progressAnswered()
 	if !f.opened {
+		return nil
+	}
+	if !forCaller {
+		// Leave f.next unchanged, so that this stream drops no event even if a server sends a
+		// notification too early.
+		f.quietUntil = max(f.quietUntil, rev)
+		f.seen = max(f.seen, rev)
 		return nil
 	}
 	f.next = max(f.next, rev+1)

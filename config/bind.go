@@ -9,8 +9,11 @@ import (
 	"reflect"
 	"sync"
 	"sync/atomic"
+	"time"
 
+	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/keys/report"
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -25,11 +28,13 @@ type Binding[T any] struct {
 	done     chan struct{} // closed when the binding no longer follows the keys
 	hasValue atomic.Bool
 	source   source
+	progress *keymirror.Progress // of the watch of the keys
+	failures retry.FailureLog    // owned by the goroutine that follows the keys
 
 	mu       sync.Mutex
 	value    T
 	revision kv.Revision // the revision of value
-	err      error       // the error from decoding or validating the newest keys
+	err      error       // why the newest keys are invalid, or cannot be read
 	outage   error       // why the store cannot confirm that the newest keys are current
 	seen     *View       // the newest state; nil before the first response of the store
 	changed  chan struct{}
@@ -42,6 +47,10 @@ type Binding[T any] struct {
 // after each change of the keys, until ctx ends, the store is closed or [Binding.Close] is called.
 // It returns an error if the current values are not valid. The keys of locks and queues are
 // ignored.
+//
+// After the start, no error ends the binding. If the program loses its permission, for example, the
+// binding keeps its value, reports the error in [Binding.Err] and in the log, and tries again at
+// least every ten seconds.
 //
 // A field returns to its default when its key is deleted or expires. Since version 0.6.0, this
 // includes the last key of the prefix. The last valid value remains if a value is invalid, if the
@@ -109,27 +118,53 @@ func validate(value any) error {
 // bind returns a binding without a cache. If single is true, the binding follows only the key that
 // equals prefix. Otherwise it follows all keys that start with prefix.
 func bind[T any](ctx context.Context, s kv.Store, prefix string, single bool, decode func(*View) (T, error)) (*Binding[T], error) {
-	from := source{ctx, s, prefix, single}
-	g := guard[T]{source: from, decode: decode}
-	return start(ctx, from, func(ctx context.Context, b *Binding[T]) error {
-		var last *View
-		for all, err := range follow(ctx, s, prefix, single) {
-			if err != nil {
-				return err
-			}
-			view := from.settings(all)
-			if sameKeys(last, view) {
-				continue
-			}
-			last = view
-			value, err := g.value(ctx, view, 0)
-			if err != nil && !b.hasValue.Load() {
-				return err
-			}
-			b.setResult(value, view, err)
+	f := &plainFollower[T]{guard: guard[T]{source: source{ctx, s, prefix, single}, decode: decode}}
+	return start(ctx, f.source, f.run)
+}
+
+// plainFollower keeps the value of a binding without a cache up to date.
+type plainFollower[T any] struct {
+	guard[T]
+	last *View // the last keys that were decoded
+}
+
+func (f *plainFollower[T]) run(ctx context.Context, b *Binding[T]) error {
+	pause := retry.ForOperator(f.source.store)
+	for {
+		began := time.Now()
+		err := f.follow(ctx, b)
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
 		}
-		return context.Cause(ctx)
-	})
+		if err := b.survive(err); err != nil {
+			return err
+		}
+		if time.Since(began) > retry.MaxOperatorPause {
+			pause.Reset()
+		}
+		pause.Wait(ctx)
+	}
+}
+
+// follow updates b until the store returns an error, or ctx ends. It also returns the error of the
+// first value.
+func (f *plainFollower[T]) follow(ctx context.Context, b *Binding[T]) error {
+	for all, err := range follow(ctx, f.source.store, f.source.prefix, f.source.request(b.progress)) {
+		if err != nil {
+			return err
+		}
+		view := f.source.settings(all)
+		if sameKeys(f.last, view) && !b.failures.IsFailing() {
+			continue
+		}
+		f.last = view
+		value, err := f.value(ctx, view, 0)
+		if err != nil && !b.hasValue.Load() {
+			return err
+		}
+		b.setResult(value, view, err)
+	}
+	return nil
 }
 
 // start creates a binding, and runs the callback in a goroutine to keep it up to date. It waits for
@@ -137,6 +172,11 @@ func bind[T any](ctx context.Context, s kv.Store, prefix string, single bool, de
 func start[T any](ctx context.Context, from source, run func(context.Context, *Binding[T]) error) (*Binding[T], error) {
 	ctx, cancel := context.WithCancel(ctx)
 	b := &Binding[T]{source: from, cancel: cancel, done: make(chan struct{}), changed: make(chan struct{})}
+	b.progress = keymirror.NewProgress()
+	b.failures = retry.FailureLog{
+		Failing: "cannot read the settings; the program keeps its last ones, and tries again", Recovered: "can read the settings again",
+		Attrs: []any{"prefix", from.prefix},
+	}
 	first := b.changed
 	go func() {
 		defer close(b.done)
@@ -155,8 +195,26 @@ func start[T any](ctx context.Context, from source, run func(context.Context, *B
 	return b, nil
 }
 
+// survive handles an error with which the store has refused to read or watch the keys. It returns
+// nil if the binding must try again, and otherwise the reason for its end.
+func (b *Binding[T]) survive(err error) error {
+	if !b.hasValue.Load() || retry.StoreEnded(b.source.store, err) {
+		return err
+	}
+	if errors.Is(err, kv.ErrClosed) { // a member is stopping, which watchStore reports if it lasts
+		return nil
+	}
+	isNew := !b.failures.IsFailing() || kv.CodeOf(err) != kv.CodeOf(b.Err())
+	b.failures.Record(err)
+	if isNew {
+		b.set(nil, 0, err)
+	}
+	return nil
+}
+
 // setResult stores the result of decoding the keys. After an error, the previous value remains.
 func (b *Binding[T]) setResult(value T, view *View, err error) {
+	b.failures.Record(nil)
 	b.mu.Lock()
 	b.seen, b.outage = view, nil
 	b.mu.Unlock()
@@ -204,7 +262,7 @@ func (b *Binding[T]) Revision() kv.Revision {
 // Err returns nil if the value from [Binding.Get] is up to date. Otherwise it returns the reason:
 //   - The keys have invalid values, or have vanished together; see [Bind].
 //   - The value comes from a cache; see [CachedError].
-//   - The store is unavailable.
+//   - The store is unavailable, or refuses to read the keys.
 //   - The binding has ended.
 //
 // Err notices the start and the end of an outage within about ten seconds. [Binding.Changes] does
@@ -216,9 +274,9 @@ func (b *Binding[T]) Err() error {
 }
 
 // Changes yields the current value, and then the new value after each change of the keys. If the
-// keys have invalid values, it yields the last valid value together with the error. If several
-// changes happen in a short time, it yields only the result of the last one. Changes ends when ctx
-// ends, or when the binding has ended.
+// keys have invalid values, or the store begins to refuse their reads, it yields the last valid
+// value together with the error. If several changes happen in a short time, it yields only the
+// result of the last one. Changes ends when ctx ends, or when the binding has ended.
 func (b *Binding[T]) Changes(ctx context.Context) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		for ctx.Err() == nil {

@@ -50,13 +50,13 @@ func (e *CachedError) Unwrap() error { return e.Err }
 // default, also in the file.
 //
 // A file that is damaged, or is for another cluster or prefix, is not used. If the cluster from
-// which the keys were saved rejects the credential that read them, the saved keys are erased.
-// BindCached returns an error if the path contains a file that is not a cache.
+// which the keys were saved rejects the credential that read them, the saved keys are erased. They
+// are saved again when the access returns. BindCached returns an error if the path contains a file
+// that is not a cache.
 //
 // During an outage, the endpoints of a client or the cluster ID of an embedded member identify the
 // cluster. A type that wraps a client must therefore pass on the methods Endpoints,
-// RespondingCluster and CredentialID. Unlike Bind, BindCached reads all keys of the prefix again
-// after each change.
+// RespondingCluster and CredentialID.
 func BindCached[T any](ctx context.Context, s kv.Store, prefix string, defaults T, c Cache) (*Binding[T], error) {
 	f := &cachedFollower[T]{guard: guard[T]{source: source{ctx, s, prefix, false}, decode: fieldDecoder(prefix, defaults)}}
 	return f.bind(ctx, s, c, fmt.Sprintf("the prefix %q", prefix))
@@ -69,9 +69,7 @@ func BindJSONCached[T any](ctx context.Context, s kv.Store, key string, defaults
 	return f.bind(ctx, s, c, fmt.Sprintf("the key %q", key))
 }
 
-// cachedFollower keeps a decoded configuration of type T and its cache file up to date. After each
-// change, it reads the keys again instead of using the watch event. The cache needs the cluster ID,
-// which events do not contain.
+// cachedFollower keeps a decoded configuration of type T and its cache file up to date.
 type cachedFollower[T any] struct {
 	guard[T]
 	cache *lastgood.Cache
@@ -97,7 +95,7 @@ func (f *cachedFollower[T]) bind(ctx context.Context, s kv.Store, c Cache, subje
 	}
 	return start(ctx, f.source, func(ctx context.Context, b *Binding[T]) error {
 		defer f.cache.Close()
-		keys := keymirror.NewTracker(s)
+		keys := keymirror.NewSingleTracker(s, b.progress)
 		keys.Review = f.cache.Review
 		defer keys.Close()
 		for ctx.Err() == nil {
@@ -113,8 +111,8 @@ func (f *cachedFollower[T]) bind(ctx context.Context, s kv.Store, c Cache, subje
 	})
 }
 
-// update reads the configuration keys once, and updates the value in b. If it returns an error, b
-// receives no further updates.
+// update gives b the value of the current keys. If it returns an error, b receives no further
+// updates.
 func (f *cachedFollower[T]) update(ctx context.Context, keys *keymirror.Tracker, b *Binding[T]) error {
 	starting, limited := f.last == nil && f.saved.IsZero(), ctx
 	if starting {
@@ -130,8 +128,11 @@ func (f *cachedFollower[T]) update(ctx context.Context, keys *keymirror.Tracker,
 		return err
 	})
 	if err != nil {
+		if ctx.Err() != nil {
+			return nil
+		}
 		if !retry.Temporary(err) && !errors.Is(err, kv.ErrCompacted) && !errors.Is(err, kv.ErrFutureRevision) {
-			return err
+			return b.survive(err)
 		}
 		if starting {
 			_ = f.fallback(ctx, b, err, nil) // if the cache has no usable values, the start keeps waiting for the store
@@ -153,7 +154,8 @@ func (f *cachedFollower[T]) update(ctx context.Context, keys *keymirror.Tracker,
 	} else if !f.saved.IsZero() {
 		err = &CachedError{Saved: f.saved, Err: err}
 	}
-	changed := !sameKeys(f.last, view) || err == nil && b.Err() != nil
+	errorIsOutdated := b.failures.IsFailing() || err == nil && b.Err() != nil
+	changed := !sameKeys(f.last, view) || errorIsOutdated
 	f.last = view
 	if starting && err != nil {
 		return f.fallback(ctx, b, err, nil)

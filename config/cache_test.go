@@ -17,8 +17,8 @@ import (
 
 // faultyReads is a store whose reads can be denied, or wait for a minute and fail.
 type faultyReads struct {
-	kv.Store
-	silent, denied atomic.Bool
+	deniable
+	silent atomic.Bool
 }
 
 func (s *faultyReads) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
@@ -27,10 +27,8 @@ func (s *faultyReads) Range(ctx context.Context, r kv.Range) (kv.RangeResult, er
 		defer cancel()
 		<-ctx.Done()
 		return kv.RangeResult{}, ctx.Err()
-	} else if s.denied.Load() {
-		return kv.RangeResult{}, kv.ErrPermissionDenied
 	}
-	return s.Store.Range(ctx, r)
+	return s.deniable.Range(ctx, r)
 }
 
 func newCache(t *testing.T) config.Cache {
@@ -40,7 +38,7 @@ func newCache(t *testing.T) config.Cache {
 func TestBindCached(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := concordtest.Start(t, 1)
-		s, cache := &faultyReads{Store: c.Node(c.Leader())}, newCache(t)
+		s, cache := &faultyReads{deniable: deniable{Store: c.Node(c.Leader())}}, newCache(t)
 		put := func(value string) {
 			if _, err := kv.Put(t.Context(), s, "app/timeout", value); err != nil {
 				t.Fatal(err)

@@ -30,16 +30,11 @@ type View struct {
 // While the store is unavailable, Follow waits. It yields other errors, such as
 // [kv.ErrPermissionDenied], with a nil view, and then ends. It ends without an error when ctx ends.
 func Follow(ctx context.Context, s kv.Store, prefix string) iter.Seq2[*View, error] {
-	return follow(ctx, s, prefix, false)
+	return follow(ctx, s, prefix, keymirror.Prefix(prefix, kv.Strong))
 }
 
-// follow is like [Follow]. If single is true, it follows only the key that equals prefix. This key
-// has the name "" in each [View].
-func follow(ctx context.Context, s kv.Store, prefix string, single bool) iter.Seq2[*View, error] {
-	r := keymirror.Prefix(prefix, kv.Strong)
-	if single {
-		r.Watch.Key, r.Watch.End = []byte(prefix), nil
-	}
+// follow is like [Follow], for the keys that r selects.
+func follow(ctx context.Context, s kv.Store, prefix string, r keymirror.Request) iter.Seq2[*View, error] {
 	return func(yield func(*View, error) bool) {
 		for view, err := range keymirror.Views(ctx, s, prefix, r) {
 			if !yield((*View)(view), err) {

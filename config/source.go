@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/keymirror"
+	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/kv"
@@ -21,6 +23,16 @@ type source struct {
 	store  kv.Store
 	prefix string
 	single bool
+}
+
+// request returns the request to follow the keys. A single key has the name "" in each [View].
+func (s source) request(p *keymirror.Progress) keymirror.Request {
+	r := keymirror.Prefix(s.prefix, kv.Strong)
+	r.Progress = p
+	if s.single {
+		r.Watch.Key, r.Watch.End = []byte(s.prefix), nil
+	}
+	return r
 }
 
 // settings returns a copy of a [View] with only the configuration keys. It omits, for example, the
@@ -59,20 +71,34 @@ const probeInterval = 5 * time.Second
 // watch cannot detect them: a network client silently waits for another member instead of returning
 // an error.
 func (b *Binding[T]) watchStore(ctx context.Context) {
-	for retry.Sleep(ctx, probeInterval) {
+	outages := retry.FailureLog{
+		Failing: "the store is unavailable, so the settings can be outdated", Recovered: "the store is available again",
+		Attrs: []any{"prefix", b.source.prefix},
+	}
+	for retry.Sleep(ctx, probeInterval-rand.N(probeInterval/10)) {
 		b.mu.Lock()
 		seen, outage := b.seen, b.outage
 		b.mu.Unlock()
 		limited, cancel := context.WithTimeout(ctx, probeInterval)
-		if outage == nil {
-			outage = b.source.probe(limited)
-		} else if b.source.isCurrent(limited, seen) {
-			// The outage is over, because the local copy of the keys is up to date again. A
-			// successful read would not be enough: the watch that updates the copy may still be
-			// disconnected.
+		latest, err := b.source.probe(limited)
+		switch {
+		case errors.Is(err, kv.ErrRateLimited): // no outage, because the watch continues
+		case err != nil:
+			outage = fmt.Errorf("config: the value can be outdated: %w", err)
+		case outage != nil && b.isCurrent(limited, seen, latest):
+			// A successful read would not be enough: the watch that updates the copy of the keys
+			// may still be disconnected.
 			outage = nil
 		}
 		cancel()
+		if ctx.Err() != nil {
+			return
+		}
+		if outage == nil {
+			outages.Record(nil)
+		} else if retry.Temporary(outage) { // the follower logs the other errors
+			outages.Record(outage)
+		}
 		b.mu.Lock()
 		if b.seen == seen { // discard the result if the watch has delivered a newer view meanwhile
 			b.outage = outage
@@ -81,18 +107,20 @@ func (b *Binding[T]) watchStore(ctx context.Context) {
 	}
 }
 
-// isCurrent reads the keys from the store, and reports whether they are still the same as in v.
-func (s source) isCurrent(ctx context.Context, v *View) bool {
-	current, err := s.read(ctx, keymirror.NewSnapshot(s.store))
+// isCurrent reports whether the keys of v are those of the latest revision. It reads the keys only
+// if their watch does not confirm this revision.
+func (b *Binding[T]) isCurrent(ctx context.Context, v *View, latest kv.Revision) bool {
+	waiting, cancel := context.WithTimeout(ctx, probeInterval/2)
+	defer cancel()
+	if b.progress.Await(waiting, latest) {
+		return true
+	}
+	current, err := b.source.read(ctx, keymirror.NewSnapshot(b.source.store))
 	return err == nil && sameKeys(v, current)
 }
 
-// probe returns an error if a linearizable read fails.
-func (s source) probe(ctx context.Context) error {
-	key := keymirror.Prefix(s.prefix, kv.Strong).Watch.Key
-	_, err := s.store.Range(ctx, kv.Range{Key: key, CountOnly: true})
-	if err == nil || errors.Is(err, kv.ErrRateLimited) { // a rate limit is no outage, because the watch continues
-		return nil
-	}
-	return fmt.Errorf("config: the value can be outdated: %w", err)
+// probe returns the latest revision, from a linearizable read.
+func (s source) probe(ctx context.Context) (kv.Revision, error) {
+	res, err := s.store.Range(ctx, kv.Range{Key: pager.Prefix(s.prefix).Key, CountOnly: true})
+	return res.Revision, err
 }

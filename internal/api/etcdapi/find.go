@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/concord-kv/concord/internal/api/extension"
+	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/keys/filter"
 	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/kv"
@@ -17,6 +18,12 @@ func (a *API) compileFilter(ctx context.Context, where string, r kv.Range) (*fil
 	return a.filters.CompileFor(ctx, a.store.Store, fmt.Sprint(OriginOf(ctx).Addr), where, r)
 }
 
+// reserveForSearch returns a [kv.Range.Reserve] for the matches of a search. It also reserves
+// memory for the page that is being searched.
+func reserveForSearch(memory *gate.ResultMemory) func(matches int64) error {
+	return func(matches int64) error { return memory.Grow(pager.MaxBytes + matches) }
+}
+
 // find serves a range request with a filter.
 func (s *kvServer) find(ctx context.Context, r *pb.RangeRequest, x *extension.ReadRequest) (*pb.RangeResponse, error) {
 	ctx, err := s.authorize(ctx, anyUser)
@@ -24,15 +31,13 @@ func (s *kvServer) find(ctx context.Context, r *pb.RangeRequest, x *extension.Re
 		return nil, err
 	}
 	q := toRange(r, true)
-	if x.Level != nil {
-		q.Level = kv.ReadLevel(min(*x.Level, 255))
-	}
+	q.Level = readLevel(q, x)
 	where, err := s.compileFilter(ctx, x.Where, q)
 	if err != nil {
 		return nil, toStatus(err)
 	}
 	memory := s.resultMemory(ctx)
-	q.Reserve = func(matches int64) error { return memory.Grow(pager.MaxBytes + matches) } // with the page that is being searched
+	q.Reserve = reserveForSearch(&memory)
 	res, err := readResult(&memory, func() (filter.Result, error) {
 		if err := q.Reserve(0); err != nil {
 			return filter.Result{}, err

@@ -44,13 +44,14 @@ func (s *kvServer) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResp
 	if err := checkRange(r); err != nil {
 		return nil, err
 	}
+	if x.GetDigest() != 0 {
+		return s.digest(ctx, r, x)
+	}
 	if x.GetWhere() != "" {
 		return s.find(ctx, r, x)
 	}
 	q := toRange(r, x.GetWanted())
-	if x != nil && x.Level != nil {
-		q.Level = kv.ReadLevel(min(*x.Level, 255))
-	}
+	q.Level = readLevel(q, x)
 	reply := &rangeReply{memory: s.resultMemory(ctx), turns: s.largeReads}
 	defer reply.endTurn()
 	res, err := reply.read(ctx, s.storeFor(x.GetWanted()), q)
@@ -69,6 +70,14 @@ func (s *kvServer) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResp
 	s.fillHeader(resp.Header, res.Header, x.GetWanted())
 	s.releaseAfter(&reply.memory, resp)
 	return resp, nil
+}
+
+// readLevel returns the level of the read q, unless Concord's fields override it. x can be nil.
+func readLevel(q kv.Range, x *extension.ReadRequest) kv.ReadLevel {
+	if x == nil || x.Level == nil {
+		return q.Level
+	}
+	return kv.ReadLevel(min(*x.Level, 255))
 }
 
 // putReply combines a response and its header in one allocation.

@@ -84,7 +84,11 @@ type ReadRequest struct {
 	Level *uint64 `protobuf:"varint,1001,opt,name=level,proto3,oneof" json:"level,omitempty"`
 	// where is a filter, such as role == "web" && weight > 0. The response then
 	// contains only matching keys, and limit applies to them.
-	Where         string `protobuf:"bytes,1002,opt,name=where,proto3" json:"where,omitempty"`
+	Where string `protobuf:"bytes,1002,opt,name=where,proto3" json:"where,omitempty"`
+	// digest requests the hash of the first keys of the range instead of the
+	// keys: 1 covers their names, values, revisions and leases, 2 only their
+	// names and values.
+	Digest        uint64 `protobuf:"varint,1003,opt,name=digest,proto3" json:"digest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -138,6 +142,13 @@ func (x *ReadRequest) GetWhere() string {
 		return x.Where
 	}
 	return ""
+}
+
+func (x *ReadRequest) GetDigest() uint64 {
+	if x != nil {
+		return x.Digest
+	}
+	return 0
 }
 
 type WatchCreateRequest struct {
@@ -414,7 +425,10 @@ type RangeResponse struct {
 	Scanned uint64 `protobuf:"varint,1002,opt,name=scanned,proto3" json:"scanned,omitempty"`
 	Skipped uint64 `protobuf:"varint,1003,opt,name=skipped,proto3" json:"skipped,omitempty"`
 	// hint describes a probable mistake in the filter, or is empty.
-	Hint          string `protobuf:"bytes,1004,opt,name=hint,proto3" json:"hint,omitempty"`
+	Hint string `protobuf:"bytes,1004,opt,name=hint,proto3" json:"hint,omitempty"`
+	// digest is the requested SHA-256 hash. The field count of the response is
+	// the number of keys that it covers.
+	Digest        []byte `protobuf:"bytes,1005,opt,name=digest,proto3" json:"digest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -475,6 +489,13 @@ func (x *RangeResponse) GetHint() string {
 		return x.Hint
 	}
 	return ""
+}
+
+func (x *RangeResponse) GetDigest() []byte {
+	if x != nil {
+		return x.Digest
+	}
+	return nil
 }
 
 type Event struct {
@@ -764,11 +785,12 @@ const file_concord_proto_rawDesc = "" +
 	"\n" +
 	"\rconcord.proto\x12\aconcord\x1a\x17google/rpc/status.proto\"\"\n" +
 	"\aRequest\x12\x17\n" +
-	"\x06wanted\x18\xe8\a \x01(\bR\x06wanted\"c\n" +
+	"\x06wanted\x18\xe8\a \x01(\bR\x06wanted\"|\n" +
 	"\vReadRequest\x12\x17\n" +
 	"\x06wanted\x18\xe8\a \x01(\bR\x06wanted\x12\x1a\n" +
 	"\x05level\x18\xe9\a \x01(\x04H\x00R\x05level\x88\x01\x01\x12\x15\n" +
-	"\x05where\x18\xea\a \x01(\tR\x05whereB\b\n" +
+	"\x05where\x18\xea\a \x01(\tR\x05where\x12\x17\n" +
+	"\x06digest\x18\xeb\a \x01(\x04R\x06digestB\b\n" +
 	"\x06_level\"}\n" +
 	"\x12WatchCreateRequest\x12\x17\n" +
 	"\x06wanted\x18\xe8\a \x01(\bR\x06wanted\x12\x15\n" +
@@ -790,12 +812,13 @@ const file_concord_proto_rawDesc = "" +
 	"\atime_ms\x18\xe9\a \x01(\x04H\x00R\x06timeMs\x88\x01\x01\x12(\n" +
 	"\x0faccepts_expires\x18\xea\a \x01(\bR\x0eacceptsExpiresB\n" +
 	"\n" +
-	"\b_time_ms\"w\n" +
+	"\b_time_ms\"\x90\x01\n" +
 	"\rRangeResponse\x12\x1b\n" +
 	"\bfiltered\x18\xe9\a \x01(\bR\bfiltered\x12\x19\n" +
 	"\ascanned\x18\xea\a \x01(\x04R\ascanned\x12\x19\n" +
 	"\askipped\x18\xeb\a \x01(\x04R\askipped\x12\x13\n" +
-	"\x04hint\x18\xec\a \x01(\tR\x04hint\"\x1e\n" +
+	"\x04hint\x18\xec\a \x01(\tR\x04hint\x12\x17\n" +
+	"\x06digest\x18\xed\a \x01(\fR\x06digest\"\x1e\n" +
 	"\x05Event\x12\x15\n" +
 	"\x05match\x18\xe9\a \x01(\x04R\x05match\"*\n" +
 	"\bKeyValue\x12\x1e\n" +

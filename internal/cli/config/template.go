@@ -60,6 +60,7 @@ type templateOptions struct {
 	delimiters                render.Delimiters
 	once, dryRun              bool
 	wait, maxWait, runTimeout time.Duration
+	randomDelay               time.Duration
 }
 
 // NewTemplateCommand returns the command 'concord template'.
@@ -87,6 +88,8 @@ func NewTemplateCommand(std cmdutil.Streams) *cobra.Command {
 	flags.Var(duration.Flag(&opts.wait, 100*time.Millisecond), "wait",
 		"after a change, wait until there was no further change for this time")
 	flags.Var(duration.Flag(&opts.maxWait, 2*time.Second), "max-wait", "wait at most this time while changes continue, but at least --wait")
+	flags.Var(duration.Flag(&opts.randomDelay, 0), "random-delay",
+		"after --wait, wait for a random time up to this limit, so that many machines do not run --reload at once")
 	flags.Var(duration.Flag(&opts.runTimeout, 30*time.Second), "command-timeout", "time limit of --check and --reload; 0 means no limit")
 	env.AddConnectionFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -138,6 +141,8 @@ func newRenderer(env *cmdutil.Env, o *templateOptions, source, file string) (*re
 		return nil, usererr.Usage(errors.New("FILE cannot be standard output"), "To print the output, specify --dry-run.")
 	case o.wait < 0 || o.maxWait < 0 || o.runTimeout < 0:
 		return nil, usererr.Usagef("invalid duration: --wait, --max-wait and --command-timeout must not be negative")
+	case o.randomDelay < 0:
+		return nil, usererr.Usagef("invalid duration: --random-delay must not be negative")
 	case o.check != "" && !strings.Contains(o.check, "{}"):
 		return nil, usererr.Usage(errors.New("--check does not contain {}, so it would check the old file"),
 			"Write {} for the path of the new file, for example --check 'nginx -t -c {}'.")
@@ -296,7 +301,8 @@ func (r *renderer) follow(ctx context.Context, s *client.Client) error {
 	var failure error // of the last attempt
 	loop := newLoop(ctx, r.env, s, keys, "template", r.report)
 	defer loop.Reporter.Close(false)
-	loop.Quiet, loop.MaxQuiet, r.usesCached = r.wait, r.maxWait, loop.AlsoReads
+	loop.Quiet, loop.MaxQuiet, loop.Spread = r.wait, r.maxWait, r.randomDelay
+	r.usesCached = loop.AlsoReads
 	loop.Update = func(ctx context.Context) (result reload.Result) {
 		result, failure = r.attempt(ctx, keys)
 		// After the first successful read, start the background check that warns about cluster

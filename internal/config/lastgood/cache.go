@@ -104,7 +104,7 @@ func (c *Cache) Save(s *keymirror.Snapshot) {
 	if err == nil {
 		if err := c.mismatch(old, next.Cluster); err != nil {
 			c.report("the cache %s is replaced: %v", err)
-		} else if old.follows(next) {
+		} else if old.follows(next.Revision, s.Confirmed()) {
 			c.unsaved, c.inUse = nil, false
 			return
 		}
@@ -123,10 +123,10 @@ func (c *Cache) Save(s *keymirror.Snapshot) {
 	}
 }
 
-// follows reports whether c is newer than other, both by revision and by time. The revisions alone
-// are not enough, because a restore of the cluster lowers them.
-func (c *content) follows(other *content) bool {
-	return c.Revision > other.Revision && c.Time.After(other.Time)
+// follows reports whether c is newer than keys that were current at the given revision and time.
+// The revisions alone are not enough, because a restore of the cluster lowers them.
+func (c *content) follows(revision kv.Revision, at time.Time) bool {
+	return c.Revision > revision && c.Time.After(at)
 }
 
 // writeUnsaved writes the keys that are not saved yet to the file. If this fails, it schedules
@@ -197,7 +197,7 @@ func (c *Cache) Fallback(ctx context.Context, cause error, use func(*keymirror.S
 	}
 	for i := 0; err == nil && i < maxReloads; i++ { // another process can save and deliver later values during the check
 		later, unreadable := readFile(c.options.Path)
-		if unreadable != nil || c.mismatch(later, saved.Cluster) != nil || !later.follows(saved) {
+		if unreadable != nil || c.mismatch(later, saved.Cluster) != nil || !later.follows(saved.Revision, saved.Time) {
 			break
 		}
 		saved, err = later, use(later.Replay())

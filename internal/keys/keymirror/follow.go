@@ -10,7 +10,9 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"time"
 
+	"github.com/concord-kv/concord/internal/keys/digest"
 	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
@@ -31,6 +33,8 @@ type Copy interface {
 	// whether it is the same as k. Comparing revisions is not enough, because another cluster can
 	// use the same revisions for other values.
 	Compare(k *kv.KeyValue) (exists, same bool)
+	// Digest returns the hash of a key of the copy, with the [digest.Scope] of the source's watch.
+	Digest(key string) digest.Sum
 	// Apply applies events to the local copy. An error ends [Run], unless it is temporary or
 	// reports an unavailable revision.
 	//
@@ -58,22 +62,39 @@ type Request struct {
 	FailFast bool
 	// Retrying receives each temporary error after which [Run] retries. It can be nil.
 	Retrying func(error)
+	// Progress receives the revisions of the copy, and replaces Watch.ProgressRequests. It can be
+	// nil.
+	Progress *Progress
 }
 
 // Run updates c until an error occurs that is not temporary. It returns nil when ctx ends, and
 // after [ErrStop].
 func Run(ctx context.Context, s Source, r Request, c Copy) error {
-	f := &follower{Request: r, source: s, copy: c, pause: retry.Backoff{Store: s}}
-	for list := true; ; {
+	return newFollower(s, r, c).run(ctx)
+}
+
+func newFollower(s Source, r Request, c Copy) *follower {
+	if r.Progress != nil {
+		r.Watch.ProgressRequests = r.Progress.requests
+	}
+	return &follower{Request: r, source: s, copy: c, pause: retry.Backoff{Store: s}}
+}
+
+// run is like [Run]. It starts with a listing unless the copy is complete. After an error, the next
+// call starts with a listing.
+func (f *follower) run(ctx context.Context) error {
+	for list := !f.complete; ; {
 		err := f.step(ctx, list)
 		switch {
 		case ctx.Err() != nil || errors.Is(err, ErrStop):
 			return nil
+		case errors.Is(err, ErrReplaced): // with a pause, because endpoints of two clusters can repeat it at once
 		case errors.Is(err, kv.ErrCompacted):
 			list = true
 			continue
 		case errors.Is(err, kv.ErrFutureRevision): // a later page came from a member that lags, or from another cluster
 		case !retry.Temporary(err) || f.FailFast && f.revision == 0:
+			f.complete = false
 			return err
 		case f.Retrying != nil:
 			f.Retrying(err)
@@ -96,6 +117,9 @@ type follower struct {
 
 	revision kv.Revision // of the copy when it was last complete; 0 before the first listing
 	complete bool        // false from the start of a listing until its successful end
+	// origin is the cluster of the last listing, which began at the time listed.
+	origin pager.Origin
+	listed time.Time
 }
 
 // step optionally reads all keys, and then watches them. It returns the error that ended this
@@ -119,12 +143,13 @@ const deletesPerBatch = 1000
 // list reads all watched keys at one revision, and updates the local copy to match them.
 func (f *follower) list(ctx context.Context) error {
 	f.complete = false
+	f.origin, f.listed = pager.Origin{}, time.Now()
 	missing := map[string]bool{}
 	for key := range f.copy.Keys() {
 		missing[key] = true
 	}
 	var rev kv.Revision
-	for page, err := range pager.Pages(ctx, f.source, kv.Range{Key: f.Watch.Key, End: f.Watch.End, Level: f.Level}) {
+	for page, err := range pager.Pages(f.origin.Bind(ctx), f.source, kv.Range{Key: f.Watch.Key, End: f.Watch.End, Level: f.Level}) {
 		if err == nil && rev == 0 {
 			err = f.checkListing(ctx, page.Revision)
 		}
@@ -154,7 +179,11 @@ func (f *follower) list(ctx context.Context) error {
 		}
 	}
 	f.revision, f.complete = rev, true
-	return f.copy.Listed(rev)
+	if err := f.copy.Listed(rev); err != nil {
+		return err
+	}
+	f.Progress.report(rev)
+	return nil
 }
 
 // checkListing returns errLagging if the keys were read from a member that is behind the local
@@ -193,7 +222,8 @@ func (f *follower) watch(ctx context.Context) error {
 	w := f.Watch
 	w.Start, w.NoPut, w.NoDelete = f.revision+1, false, false
 	first := true
-	for b, err := range f.source.Watch(retry.OnResume(ctx, f.checkHistory), w) {
+	// With the origin, a client ends a watch that starts in another cluster than the listing.
+	for b, err := range f.source.Watch(retry.OnResume(f.origin.Bind(ctx), f.checkHistory), w) {
 		if err == nil && first && b.Revision < f.revision {
 			err = CheckRevision(ctx, f.source, w.Key, f.revision)
 		}
@@ -204,6 +234,7 @@ func (f *follower) watch(ctx context.Context) error {
 			return err
 		}
 		first, f.revision = false, max(f.revision, b.Revision)
+		f.Progress.report(f.revision)
 		f.pause.Reset()
 	}
 	return kv.ErrUnavailable // the watch has ended without an error

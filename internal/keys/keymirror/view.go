@@ -5,9 +5,11 @@ import (
 	"context"
 	"iter"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"time"
 
+	"github.com/concord-kv/concord/internal/keys/digest"
 	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/kv"
 )
@@ -32,7 +34,8 @@ const progress = 10 * time.Second
 // [kv.Eventual], mirroring works without a quorum.
 func Prefix(prefix string, level kv.ReadLevel) Request {
 	keys := pager.Prefix(prefix)
-	return Request{Level: level, Watch: kv.WatchRequest{Key: keys.Key, End: keys.End, Progress: progress, RequireLeader: level != kv.Eventual}}
+	interval := progress - rand.N(progress/10) // a change restarts the interval of all its followers at once
+	return Request{Level: level, Watch: kv.WatchRequest{Key: keys.Key, End: keys.End, Progress: interval, RequireLeader: level != kv.Eventual}}
 }
 
 // Views yields the keys that r selects: first their current state, and then the state after each
@@ -68,8 +71,17 @@ func (c *viewCopy) Keys() iter.Seq[string] {
 
 func (c *viewCopy) Compare(k *kv.KeyValue) (exists, same bool) {
 	old, exists := c.view.Keys[string(k.Key[len(c.prefix):])]
-	return exists, exists && old.ModRevision == k.ModRevision && old.CreateRevision == k.CreateRevision &&
-		old.Lease == k.Lease && bytes.Equal(old.Value, k.Value)
+	return exists, exists && sameKey(&old, k)
+}
+
+// sameKey compares the fields that [digest.WholeKeys] covers, except for the name.
+func sameKey(a, b *kv.KeyValue) bool {
+	return a.ModRevision == b.ModRevision && a.CreateRevision == b.CreateRevision && a.Lease == b.Lease && bytes.Equal(a.Value, b.Value)
+}
+
+func (c *viewCopy) Digest(key string) digest.Sum {
+	k := c.view.Keys[key[len(c.prefix):]]
+	return digest.Of(&k, digest.WholeKeys)
 }
 
 func (c *viewCopy) Apply(_ context.Context, b kv.WatchBatch, listing bool) error {

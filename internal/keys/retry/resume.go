@@ -3,15 +3,23 @@ package retry
 import (
 	"context"
 
+	"github.com/concord-kv/concord/internal/keys/digest"
 	"github.com/concord-kv/concord/kv"
 )
 
 type resumeKey struct{}
 
+// ResumeCheck decides whether a watch can continue on a new connection. Its second argument
+// provides the hashes of the keys that the watch selects.
+type ResumeCheck func(context.Context, digest.Source) error
+
+// noResume is the value of resumeKey after [WithoutResume].
+type noResume struct{}
+
 // OnResume returns a context that carries a check function. A watch with this context runs the
 // check after each reconnect, for example to detect that the cluster was restored from a backup. If
 // the check returns a permanent error, the watch ends instead of resuming.
-func OnResume(ctx context.Context, check func(context.Context) error) context.Context {
+func OnResume(ctx context.Context, check ResumeCheck) context.Context {
 	return context.WithValue(ctx, resumeKey{}, check)
 }
 
@@ -19,14 +27,23 @@ func OnResume(ctx context.Context, check func(context.Context) error) context.Co
 // with [kv.ErrCompacted] instead. Use it if the watch only signals that the keys must be read
 // again.
 func WithoutResume(ctx context.Context) context.Context {
-	return OnResume(ctx, func(context.Context) error { return kv.ErrCompacted })
+	return context.WithValue(ctx, resumeKey{}, noResume{})
+}
+
+// Resumes reports whether a watch with this context may continue after a lost connection.
+func Resumes(ctx context.Context) bool {
+	_, never := ctx.Value(resumeKey{}).(noResume)
+	return !never
 }
 
 // Resumed runs the check that [OnResume] has stored in ctx, if any. A watch calls it before it
 // continues on a new connection.
-func Resumed(ctx context.Context) error {
-	if check, ok := ctx.Value(resumeKey{}).(func(context.Context) error); ok {
-		return check(ctx)
+func Resumed(ctx context.Context, digests digest.Source) error {
+	switch check := ctx.Value(resumeKey{}).(type) {
+	case noResume:
+		return kv.ErrCompacted
+	case ResumeCheck:
+		return check(ctx, digests)
 	}
 	return nil
 }

@@ -14,7 +14,7 @@ import (
 
 // private lists the holders of locks that belong to one request or stream.
 var private = []string{
-	"coord.(*Counter)", "coord.(*Election)", "history.(*Reader)", "service.",
+	"coord.(*Election)", "history.(*Reader)", "service.",
 	"internal/api/etcdapi.(*watchStream)",
 	"internal/api/etcdapi/kvstream.(*callContext)",
 	"internal/api/etcdapi/kvstream.(*combinedStream)",
@@ -24,6 +24,7 @@ var private = []string{
 	"internal/api/httpapi.(*Stream)",
 	"internal/api/httpapi/keysapi.(*api).watch", "internal/api/httpapi/keysapi.(*source)", "internal/api/httpapi/keysapi.(*watch)",
 	"internal/api/httpapi/historyapi.(*serialStore)",
+	"internal/keys/keymirror.(*copies)", "internal/keys/keymirror.(*spanCopy)",
 	"internal/server/grpcwire.(*call)",
 }
 

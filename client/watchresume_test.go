@@ -1,0 +1,93 @@
+package client_test
+
+import (
+	"context"
+	"iter"
+	"testing"
+	"time"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/concordtest"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/kv/kvtest"
+	"github.com/concord-kv/concord/server"
+	"github.com/concord-kv/concord/test/harness/virtual"
+)
+
+// A watch that has missed nothing must survive a reconnection, however long its keys were quiet. It
+// yields no progress notification that its caller has not asked for.
+func TestQuietWatchSurvivesReconnection(t *testing.T) {
+	for name, options := range map[string]func(*kv.WatchRequest){
+		"default":        func(*kv.WatchRequest) {},
+		"rare progress":  func(w *kv.WatchRequest) { w.Progress = time.Hour },
+		"unused channel": func(w *kv.WatchRequest) { w.ProgressRequests = make(chan struct{}) },
+	} {
+		virtual.Subtest(t, name, func(t *testing.T) {
+			m := kvtest.NewModel(kv.Limits{})
+			addr, _ := serve(t, m, server.Config{})
+			p := newProxy(t, addr)
+			c := open(t, client.Config{Endpoints: []string{p.addr()}})
+			w := kv.WatchRequest{Key: []byte("quiet")}
+			options(&w)
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+			defer cancel()
+			next, stop := iter.Pull2(c.Watch(ctx, w))
+			defer stop()
+			next()
+			last := write(t, m, "other=1", "other=2", "other=3")
+			time.AfterFunc(35*time.Second, func() { // stands for the retention
+				p.setDown(true)
+				must(t)(m.Compact(ctx, last))
+				write(t, m, "quiet=x")
+				p.setDown(false)
+			})
+			if b, err, _ := next(); len(b.Events) != 1 || b.Revision != last+1 {
+				t.Errorf("got %v and the error %v, want the change", b, err)
+			}
+		})
+	}
+}
+
+// The new cluster has the same ID, and the same keys at the same revisions. Only a value differs.
+func TestFollowerNoticesRestoreByItsValues(t *testing.T) {
+	for name, follow := range map[string]follower{"config": followConfig, "initial": followEvents(""), "where": followEvents(`raw != ""`)} {
+		virtual.Subtest(t, name, func(t *testing.T) {
+			old, restored := kvtest.NewModel(kv.Limits{}), kvtest.NewModel(kv.Limits{})
+			oldAddr, _ := serve(t, old, server.Config{})
+			restoredAddr, _ := serve(t, restored, server.Config{})
+			write(t, old, "a1=old")
+			write(t, restored, "a1=new", "a9=on", "x=1")
+			p := newProxy(t, oldAddr)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			next, stop := iter.Pull2(follow(ctx, open(t, client.Config{Endpoints: []string{p.addr()}})))
+			defer stop()
+			f := following{t, next}
+			f.running(old, "a1=old")
+			p.setTarget(restoredAddr)
+			p.cut()
+			f.expect("a1=new a9=on")
+		})
+	}
+}
+
+// A cluster with another ID and a higher revision replaces the first one before the watch starts.
+func TestFollowerNoticesOtherClusterBeforeItsWatch(t *testing.T) {
+	virtual.Run(t, func(t *testing.T) {
+		old, other := concordtest.Start(t, 1).Node(0), concordtest.Start(t, 1).Node(0)
+		oldAddr, _ := serveCluster(t, old, old, server.Config{})
+		otherAddr, _ := serveCluster(t, other, other, server.Config{})
+		write(t, old, "a1=old")
+		write(t, other, "a1=new", "x=1", "x=2", "x=3")
+		p := newProxy(t, oldAddr)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		next, stop := iter.Pull2(followConfig(ctx, open(t, client.Config{Endpoints: []string{p.addr()}})))
+		defer stop()
+		f := following{t, next}
+		f.expect("a1=old")
+		p.setTarget(otherAddr)
+		p.cut()
+		f.expect("a1=new")
+	})
+}
