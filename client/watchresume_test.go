@@ -6,8 +6,14 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
+
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/concordtest"
+	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
@@ -89,5 +95,35 @@ func TestFollowerNoticesOtherClusterBeforeItsWatch(t *testing.T) {
 		p.setTarget(otherAddr)
 		p.cut()
 		f.expect("a1=new")
+	})
+}
+
+func TestDigestNeedsReadPermission(t *testing.T) {
+	virtual.Run(t, func(t *testing.T) {
+		node, addr := withUsers(t, server.AuthConfig{})
+		write(t, node, "a1=x", "secret=x")
+		dial := grpc.WithContextDialer(virtual.Dial)
+		conn, err := grpc.NewClient("passthrough:///"+addr, dial, grpc.WithTransportCredentials(insecure.NewCredentials()))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		login, err := pb.NewAuthClient(conn).Authenticate(t.Context(), &pb.AuthenticateRequest{Name: "alice", Password: "pass"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		alice := metadata.AppendToOutgoingContext(t.Context(), "token", login.Token)
+		for _, c := range []struct {
+			ctx        context.Context
+			end, where string
+			allowed    bool
+		}{{alice, "b", "", true}, {alice, "z", "", false}, {alice, "z", `raw == "x"`, false}, {t.Context(), "b", "", false}} {
+			r := &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte(c.end)}
+			extension.Set(r, &extension.ReadRequest{Wanted: true, Digest: 1, Where: c.where})
+			resp, err := pb.NewKVClient(conn).Range(c.ctx, r)
+			if (err == nil) != c.allowed || len(resp.GetKvs()) != 0 {
+				t.Errorf("up to %s where %q: got %v and %v; want no keys, allowed: %t", c.end, c.where, resp, err, c.allowed)
+			}
+		}
 	})
 }

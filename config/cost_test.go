@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/concord-kv/concord/client"
@@ -16,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/internal/config/render"
 	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
 	"github.com/concord-kv/concord/service"
 	"github.com/concord-kv/concord/test/harness/virtual"
@@ -244,6 +246,42 @@ func TestReconnectionWithSeveralPages(t *testing.T) {
 		time.Sleep(time.Second)
 		if cost := f.costOf(f.meter.cut, "10.2.0.1"); cost > valueSize {
 			t.Errorf("the reconnection has cost %d bytes, want less than one value", cost)
+		}
+	})
+}
+
+// countingReads is a store that counts the keys that its reads return.
+type countingReads struct {
+	faultyReads
+	keys atomic.Int64
+}
+
+func (s *countingReads) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
+	res, err := s.faultyReads.Range(ctx, r)
+	s.keys.Add(int64(len(res.KVs)))
+	return res, err
+}
+
+func TestEndOfOutageNeedsNoDownload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := new(countingReads)
+		s.Store = kvtest.NewModel(kv.Limits{})
+		putValue(t, s, "app/v", "1")
+		plain, err := config.Bind(t.Context(), s, "app/", field[int]{})
+		must(t, err)
+		defer plain.Close()
+		cached, err := config.BindCached(t.Context(), s, "app/", field[int]{}, newCache(t))
+		must(t, err)
+		defer cached.Close()
+		for _, outage := range []bool{true, false} {
+			s.silent.Store(outage)
+			time.Sleep(11 * time.Second)
+			if (plain.Err() != nil) != outage || (cached.Err() != nil) != outage {
+				t.Errorf("outage: %t: got the errors %v and %v", outage, plain.Err(), cached.Err())
+			}
+		}
+		if got := s.keys.Load(); got != 2 {
+			t.Errorf("the bindings have read %d keys, want one each", got)
 		}
 	})
 }
