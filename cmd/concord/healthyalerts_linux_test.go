@@ -34,7 +34,6 @@ func quietRanges() map[string]quietRange {
 		"ConcordMajorityAtRisk":       atLeast("concord_failures_tolerated", 1),
 		"ConcordMemberDown":           atLeast("concord_peer_connected", 1),
 		"ConcordZoneCritical":         atMost("concord_zones", 2),
-		"ConcordNodeMajority":         {metric: "concord_findings", labels: `kind="node_majority"`},
 		"ConcordMemberBehind":         atMost("concord_peer_lag_entries", 10_000),
 		"ConcordTooManyLeaderChanges": atMost("concord_leader_changes_total", 3),
 		"ConcordWritesFail":           atMost("concord_proposals_failed_total", 300),

@@ -53,14 +53,6 @@ groups:
         annotations:
           summary: 'The cluster has three or more zones, but the loss of one zone would stop it.'
           next: 'Run concord cluster status to find the zone, and start the missing members of the other zones.'
-      - alert: ConcordNodeMajority
-        expr: 'max by (job) (concord_findings{kind="node_majority"}) > 0'
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: 'One Kubernetes node has the majority of the voters, or half of them. Its failure would stop the cluster.'
-          next: 'Run ''concord cluster status'' to find the node. When another node has room, delete one of the pods, so that it moves there.'
       - alert: ConcordMemberBehind
         expr: 'concord_peer_lag_entries > 10000'
         for: 1m

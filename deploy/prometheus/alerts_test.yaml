@@ -602,21 +602,6 @@ tests:
               next: "Run concord cluster status to find the zone, and start the missing members of the other zones."
   - interval: 1m
     input_series:
-      - {series: 'concord_findings{job="concord", instance="n1", kind="node_majority", severity="warning"}', values: '_x5 1x10'}
-      - {series: 'concord_findings{job="concord", instance="n1", kind="clock", severity="warning"}', values: '1x15'}
-    alert_rule_test:
-      - eval_time: 8m
-        alertname: ConcordNodeMajority
-        exp_alerts: []
-      - eval_time: 11m
-        alertname: ConcordNodeMajority
-        exp_alerts:
-          - exp_labels: {"job": "concord", "severity": "warning"}
-            exp_annotations:
-              summary: "One Kubernetes node has the majority of the voters, or half of them. Its failure would stop the cluster."
-              next: "Run 'concord cluster status' to find the node. When another node has room, delete one of the pods, so that it moves there."
-  - interval: 1m
-    input_series:
       - {series: 'concord_quota_used_ratio{job="concord", instance="n1", prefix="a/", limit="keys"}', values: '0.79x5 0.8x5'}
     alert_rule_test:
       - eval_time: 5m

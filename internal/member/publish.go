@@ -92,8 +92,8 @@ func (n *Node) updateEntry(ctx context.Context, entry kv.Member) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*peercall.Timeout(n.cfg.ElectionTimeout))
 	defer cancel()
-	if removals := n.deadLearnersAt(entry); len(removals) > 0 {
-		if err := n.ChangeMembers(ctx, removals...); err != nil {
+	if dead := n.deadLearnersAt(entry); len(dead) > 0 {
+		if err := n.RemoveIfAbsent(ctx, dead); err != nil {
 			return err
 		}
 	}
@@ -114,10 +114,10 @@ func (n *Node) updateEntry(ctx context.Context, entry kv.Member) error {
 	return err
 }
 
-// deadLearnersAt returns the removals of the dead learners whose listed address this member now
-// has. Their entries would keep this member at its old address, which no new member could then use.
-// Unlike a join, a move works meanwhile, so it waits for a learner that has moved too.
-func (n *Node) deadLearnersAt(entry kv.Member) (removals []machine.MemberChange) {
+// deadLearnersAt returns the dead learners whose listed address this member now has. Their entries
+// would keep this member at its old address, which no new member could then use. Unlike a join, a
+// move works meanwhile, so it waits for a learner that has moved too.
+func (n *Node) deadLearnersAt(entry kv.Member) (dead []kv.Member) {
 	settings := n.machine.Settings()
 	if n.cfg.OperatorManaged || !settings.Autopilot {
 		return nil
@@ -125,10 +125,10 @@ func (n *Node) deadLearnersAt(entry kv.Member) (removals []machine.MemberChange)
 	for _, other := range n.machine.Members() {
 		blocksAddr := other.ID != entry.ID && membership.SharesAddr(other, entry)
 		if blocksAddr && other.Learner && n.IsAbsent(other.ID, settings.DeadAfter) {
-			removals = append(removals, n.machine.AbsentRemoval(other.ID))
+			dead = append(dead, other)
 		}
 	}
-	return removals
+	return dead
 }
 
 // memberEntry returns the entry of this member for the member list. Its peer address is the one

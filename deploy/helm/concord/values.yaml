@@ -108,7 +108,7 @@ initContainers: []
 # scheduler can ignore this rule. The scheduler also prefers different zones.
 spreadOverNodes: DoNotSchedule
 # With fewer than three usable nodes, as during a drain, one node can get the majority of the members, and keeps it.
-#   warn     The status and the alert ConcordNodeMajority report this.
+#   warn     The status and the alert ConcordFinding report this.
 #   prevent  The pod waits for a node without a member instead. Needs three nodes and Kubernetes 1.28.
 #   accept   No warning, for example in a Kubernetes with one node.
 nodeMajority: warn

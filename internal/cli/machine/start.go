@@ -274,7 +274,8 @@ func (m *started) accept(status client.ClusterStatus) error {
 	}
 	// Check the member itself too. Even in a healthy cluster, the leader may be unable to reach it.
 	for _, problem := range status.Members[at].Wrong {
-		if !problem.Minor {
+		stillServes := problem.Minor || problem.Name == "disk_space" // deletes work, and free the space
+		if !stillServes {
 			return statusError(problem.Reason, status.Members[at])
 		}
 	}

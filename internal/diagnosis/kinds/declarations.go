@@ -149,7 +149,7 @@ var warningKinds = []Kind{
 	{Name: Settings, Meaning: "A setting differs between the members, or the root token is invalid.", Action: "correct the setting"},
 	{Name: Voters, Streak: 5, Meaning: "The cluster has fewer voters than planned.", Action: "add members, or plan fewer voters"},
 	{Name: NodeMajority, Meaning: "One Kubernetes node runs so many voters that the others are no majority.",
-		Action: "when another node has room, delete one of the pods on this node, so that it moves there"},
+		Action: "delete one of its pods when another node has room; with fewer than three nodes, set the chart's nodeMajority=accept"},
 	{Name: FailedRequests, Traits: Event | PerReason | Occasional,
 		Meaning: "In 5 different seconds, requests of a caller have failed on the member's side.", Action: "read the events"},
 }
