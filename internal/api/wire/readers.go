@@ -15,6 +15,8 @@ var (
 		Method: http.MethodGet, Path: "/v1/readers", Right: kv.AnyUser,
 		Params:  []Param{{Name: "prefix", Example: "app/", Description: "The caller needs the permission to read it."}},
 		Summary: "List the programs that report on keys with a prefix.",
+		Description: "An entry whose ID starts with refused- stands for programs whose reports were refused in the last 20 seconds. " +
+			"Its field instance has the cause.",
 	}
 	ReportReader = Endpoint[kv.ConfigReader, ReaderID]{
 		Method: http.MethodPut, Path: "/v1/readers", Right: kv.AnyUser, Params: readerID,

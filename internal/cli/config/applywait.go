@@ -17,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/report"
 	"github.com/concord-kv/concord/internal/keys/retry"
+	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
@@ -48,6 +49,12 @@ func (r *seenReader) label() string {
 	return fmt.Sprintf("%s (%s)", name, r.Instance)
 }
 
+// isRefusal reports whether r stands for programs whose reports the cluster has refused. The field
+// Instance then has the cause.
+func (r seenReader) isRefusal() bool { return strings.HasPrefix(r.ID, wiring.RefusalID) }
+
+const refusalHint = "'concord readers PREFIX' shows the caller and the cause. Correct it, and repeat the command after 20 seconds."
+
 // newRollout looks up the applications that read the configuration. It fails if --undo-if is set
 // but matches none of them.
 func newRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions) (*rollout, error) {
@@ -56,6 +63,10 @@ func newRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *appl
 		return nil, fmt.Errorf("list the readers for --wait: %w; nothing was written", err)
 	}
 	if len(o.undoIf) > 0 && !slices.ContainsFunc(r.readers, r.selects) {
+		if slices.ContainsFunc(r.readers, seenReader.isRefusal) {
+			return nil, usererr.WithHint(errors.New("no reader matches --undo-if, but the cluster refuses some reports; nothing was written"),
+				refusalHint)
+		}
 		return nil, usererr.WithHint(errors.New("no reader matches --undo-if; nothing was written"),
 			"'concord readers PREFIX' lists them. If the programs are down and this change repairs them, omit --undo-if.")
 	}
@@ -99,6 +110,9 @@ func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *ap
 }
 
 func (r *rollout) selects(reader seenReader) bool {
+	if reader.isRefusal() {
+		return false
+	}
 	matches := func(pattern, text string) bool {
 		ok, _ := path.Match(strings.ReplaceAll(pattern, "/", "\x00"), strings.ReplaceAll(text, "/", "\x00")) // * also matches a slash
 		return ok
@@ -134,6 +148,8 @@ type verdicts struct {
 	accepted, pending int
 	problems          []string
 	undo              bool
+	// refusals describes refused reports, whose programs may have rejected the change.
+	refusals []string
 	// The set "used" contains the configuration keys whose values at least one application runs
 	// with. The set "overridden" contains the keys that at least one application overrides.
 	used, overridden map[string]bool
@@ -214,6 +230,9 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 		switch {
 		case needed == 0:
 			continue
+		case reader.isRefusal():
+			v.refusals = append(v.refusals, quote.OneLine(reader.label()))
+			continue
 		case reader.Rejected >= needed:
 			problem = fmt.Sprintf("has rejected revision %d: %s", reader.Rejected, reader.Reason)
 			v.undo = v.undo || needed == int64(written) && r.selects(reader)
@@ -267,7 +286,7 @@ func (r *rollout) await(ctx context.Context, p *apply.Plan, written kv.Revision)
 	if age := time.Since(known).Round(time.Second); age > time.Second {
 		fmt.Fprintf(r.env.Err, "warning: the cluster has not responded for %v, so the readers may have accepted the change\n", age)
 	}
-	for _, line := range slices.Concat(r.overrideNotes(p, written), v.problems) {
+	for _, line := range slices.Concat(r.overrideNotes(p, written), v.problems, slices.Compact(v.refusals)) {
 		fmt.Fprintln(r.env.Err, line)
 	}
 	total := output.Count(v.accepted+len(v.problems), "reader")
@@ -283,6 +302,8 @@ func (r *rollout) await(ctx context.Context, p *apply.Plan, written kv.Revision)
 			fmt.Fprintln(r.env.Err, "warning: the readers had not accepted the restored values either; apply a good version")
 		}
 		return fmt.Errorf("a reader has rejected the change, so it was undone at revision %d", revision)
+	case len(v.refusals) > 0:
+		return usererr.WithHint(errors.New("the change remains, but the cluster refuses the reports of some programs that read it"), refusalHint)
 	case len(v.problems) > 0:
 		return fmt.Errorf("the change remains, but %d of %s accepted it", v.accepted, total)
 	case len(v.untested) > 0:

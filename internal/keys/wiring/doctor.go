@@ -34,3 +34,7 @@ type Doctor interface {
 
 // ReadersPrefix begins the keys in which a member stores each [kv.ConfigReader], as JSON.
 const ReadersPrefix = kv.ReservedPrefix + "readers/"
+
+// RefusalID begins the ID of a [kv.ConfigReader] that stands for reports that a member has refused.
+// The ID of a program cannot contain a dash.
+const RefusalID = "refused-"

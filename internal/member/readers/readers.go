@@ -25,10 +25,8 @@ import (
 )
 
 const (
-	keyPrefix    = wiring.ReadersPrefix // followed by CALLER/ID
-	ttl          = 20 * time.Second
-	maxPerCaller = 2000
-	maxBytes     = 16 << 10
+	keyPrefix = wiring.ReadersPrefix // followed by CALLER/ID
+	ttl       = 20 * time.Second
 )
 
 var validID = regexp.MustCompile(`^[A-Za-z0-9]{1,64}$`)
@@ -39,6 +37,8 @@ type Host struct {
 	Store   kv.Store
 	Machine *machine.Machine
 	Caller  func(context.Context) *kv.Caller
+
+	space space
 }
 
 // asMember returns a context for requests that the member makes on its own behalf. The context ends
@@ -84,35 +84,55 @@ func (h *Host) keepPermitted(ctx context.Context, r *kv.ConfigReader) error {
 func (h *Host) ReportReader(ctx context.Context, r kv.ConfigReader) error {
 	r.Caller = h.user(ctx)
 	key := h.keyOf(ctx, r.ID)
-	value, _ := json.Marshal(r) // cannot fail for this type
 	switch {
 	case !validID.MatchString(r.ID) || r.Name == "" || len(r.Prefixes)+len(r.Keys) == 0:
 		return kv.Errorf(kv.InvalidArgument, "a report needs an ID of 1 to 64 letters and digits, a name, and a prefix or key")
-	case len(value) > maxBytes:
-		return kv.Errorf(kv.InvalidArgument, "a report can have at most %d KiB; read a prefix instead of many keys", maxBytes>>10)
 	case r.Reads(string(key)):
 		return kv.Errorf(kv.InvalidArgument, "a program that reads %s cannot report, because each report would be a change", keyPrefix)
 	}
 	own, cancel := asMember(ctx)
 	defer cancel()
-	old, err := h.Store.Range(own, kv.Range{Key: key})
+	old, revision, err := h.load(own, key)
 	if err = cmp.Or(err, h.keepPermitted(ctx, &r)); err != nil {
 		return err
 	}
-	forgetForeignRevisions(&r, old.Revision)
-	value, _ = json.Marshal(r)
+	forgetForeignRevisions(&r, revision)
+	value := encode(&r)
+	if err := h.space.admit(h.Machine, h.keyOf(ctx, ""), old, value); err != nil {
+		return cmp.Or(h.recordRefusal(ctx, &r, err), err)
+	}
+	return h.store(own, key, old, value)
+}
+
+func encode(r *kv.ConfigReader) []byte {
+	value, _ := json.Marshal(r) // cannot fail for this type
+	return value
+}
+
+// load returns the report in a key, or nil, and the current revision.
+func (h *Host) load(ctx context.Context, key []byte) ([]byte, kv.Revision, error) {
+	res, err := h.Store.Range(ctx, kv.Range{Key: key})
+	if len(res.KVs) == 0 {
+		return nil, res.Revision, err
+	}
+	return res.KVs[0].Value, res.Revision, err
+}
+
+// store renews the lease of a report, and writes the report if it is new or differs from old.
+func (h *Host) store(ctx context.Context, key, old, value []byte) error {
 	sum := sha256.Sum256(key)
 	lease := kv.LeaseID(binary.BigEndian.Uint64(sum[:])>>1 | 1)
-	_, err = h.Store.KeepAlive(own, lease)
-	switch {
-	case errors.Is(err, kv.ErrLeaseNotFound), err == nil && len(old.KVs) == 0: // the report is new
-		err = h.admit(own, h.keyOf(ctx, ""), lease)
-	case err == nil && bytes.Equal(old.KVs[0].Value, value): // the report is unchanged
+	_, err := h.Store.KeepAlive(ctx, lease)
+	if err == nil && bytes.Equal(old, value) {
 		return nil
 	}
-	if err == nil {
-		_, err = kv.Put(own, h.Store, key, value, kv.WithLease(lease))
+	if errors.Is(err, kv.ErrLeaseNotFound) {
+		_, err = h.Store.Grant(ctx, kv.Grant{ID: lease, TTL: ttl})
 	}
+	if err != nil && !errors.Is(err, kv.ErrLeaseExists) {
+		return err
+	}
+	_, err = kv.Put(ctx, h.Store, key, value, kv.WithLease(lease))
 	return err
 }
 
@@ -130,24 +150,10 @@ func forgetForeignRevisions(r *kv.ConfigReader, current kv.Revision) {
 	}
 }
 
-// admit grants the lease for a new report about an application's configuration ([kv.ConfigReader]).
-// It fails if the caller already has [maxPerCaller] reports. The check is not atomic, so concurrent
-// calls can exceed the limit.
-func (h *Host) admit(ctx context.Context, folder []byte, lease kv.LeaseID) error {
-	others, err := h.Store.Range(ctx, kv.Range{Key: folder, End: kv.Prefix(folder), CountOnly: true})
-	if err != nil {
-		return err
-	}
-	if others.Count >= maxPerCaller {
-		return kv.Errorf(kv.FailedPrecondition, "the caller has the maximum of %d reports", maxPerCaller)
-	}
-	if _, err = h.Store.Grant(ctx, kv.Grant{ID: lease, TTL: ttl}); errors.Is(err, kv.ErrLeaseExists) {
+func (h *Host) RemoveReader(ctx context.Context, id string) error {
+	if !validID.MatchString(id) { // no such report exists, and a caller must not remove a refusal
 		return nil
 	}
-	return err
-}
-
-func (h *Host) RemoveReader(ctx context.Context, id string) error {
 	own, cancel := asMember(ctx)
 	defer cancel()
 	_, err := h.Store.Txn(own, kv.Txn{Success: []kv.Op{{Kind: kv.OpDelete, Key: h.keyOf(ctx, id)}}}) // its lease expires
