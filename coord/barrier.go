@@ -75,8 +75,10 @@ type DoubleBarrier struct {
 	opts  options
 
 	// Set from Enter until Leave.
-	lock  *Lock  // owns the key of this participant
-	group string // ID of the participant's group
+	lock *Lock // owns the key of this participant
+	// grouped is the revision at which the participant's group was formed. It is the modification
+	// revision of all keys of the group.
+	grouped kv.Revision
 }
 
 // NewDoubleBarrier returns the double barrier with the given name. size is the number of
@@ -109,7 +111,7 @@ func (b *DoubleBarrier) enterOnce(ctx context.Context) (context.Context, error) 
 	if err != nil {
 		return nil, err
 	}
-	b.group, err = b.enter(ctx, l)
+	b.grouped, err = b.enter(ctx, l)
 	if err != nil {
 		_ = l.Release(ctx) // if this fails, the lease expires
 		return nil, err
@@ -123,77 +125,107 @@ func (b *DoubleBarrier) enterOnce(ctx context.Context) (context.Context, error) 
 // mistaken for a lock's key.
 const participant = "/participant-"
 
-// enter waits until a full group of participants has arrived at the barrier. It returns the ID of
-// this group.
-func (b *DoubleBarrier) enter(ctx context.Context, l *Lock) (group string, err error) {
+// enter waits until a full group of participants has arrived at the barrier. It returns the
+// revision at which the group was formed.
+func (b *DoubleBarrier) enter(ctx context.Context, l *Lock) (grouped kv.Revision, err error) {
 	ctx, cancel := joined(ctx, l.ctx)
 	defer cancel()
 	if err := l.create(ctx, func() error { return l.place.put(ctx, l.lease.id, nil) }); err != nil {
-		return "", err
+		return 0, err
 	}
-	err = l.retry(ctx, func() error {
-		for {
-			var at kv.Revision
-			group, at, err = b.tryComplete(ctx, l)
-			if err != nil || group != "" {
-				return err
-			}
-			// Watch this participant's key until the group is complete. The last participant to
-			// arrive writes the group ID to that key.
-			w := kv.WatchRequest{Key: l.place.key, Start: at + 1, RequireLeader: true}
-			if err := waitEvent(ctx, b.store, w); err != nil {
-				return err
-			}
+	err = l.retry(ctx, func() (err error) {
+		for grouped == 0 && err == nil {
+			grouped, err = b.advance(ctx, l)
 		}
+		return err
 	})
-	return group, cmp.Or(err, l.ended())
+	return grouped, cmp.Or(err, l.ended())
 }
 
-// tryComplete lets a group pass the barrier if enough participants are waiting. It returns the ID
-// of the caller's group, or "" if the caller must keep waiting.
-func (b *DoubleBarrier) tryComplete(ctx context.Context, l *Lock) (group string, at kv.Revision, err error) {
-	for {
-		res, err := b.store.Range(ctx, b.participants())
-		if err != nil {
-			return "", 0, err
-		}
-		var t kv.Txn
-		found := false
-		for _, k := range res.KVs {
-			if k.CreateRevision == l.place.created {
-				found = true
-				if len(k.Value) > 0 {
-					return string(k.Value), res.Revision, nil
-				}
-			}
-			hasNoGroup := len(k.Value) == 0
-			if hasNoGroup && len(t.Success) < b.size {
-				// Add the participant to the group only if its key is unchanged since it was read.
-				// A concurrent call may have added it to another group.
-				t.Compare = append(t.Compare, kv.Compare{Key: k.Key, Target: kv.CompareMod, Number: int64(k.ModRevision)})
-				t.Success = append(t.Success, kv.Op{Kind: kv.OpPut, Key: k.Key, Lease: k.Lease})
-				group = strconv.FormatInt(int64(k.CreateRevision), 10)
-			}
-		}
-		if !found {
-			return "", 0, errDeleted
-		}
-		if len(t.Success) < b.size {
-			return "", res.Revision, nil
-		}
-		for i := range t.Success {
-			t.Success[i].Value = []byte(group)
-		}
-		if _, err := b.store.Txn(ctx, t); err != nil {
-			return "", 0, err
+// advance returns the revision of this participant's group if it has one. Otherwise it forms a
+// group or waits for a change, and returns 0.
+//
+// Only the newest participant forms groups, so that the others need not read all keys.
+func (b *DoubleBarrier) advance(ctx context.Context, l *Lock) (grouped kv.Revision, _ error) {
+	res, err := b.store.Txn(ctx, kv.Txn{Success: []kv.Op{
+		{Kind: kv.OpRange, Range: &kv.Range{Key: l.place.key}},
+		{Kind: kv.OpRange, Range: b.newest(1)},
+	}})
+	if err != nil {
+		return 0, err
+	}
+	own, all := res.Ops[0].Range.KVs, res.Ops[1].Range
+	if len(own) == 0 || own[0].CreateRevision != l.place.created {
+		return 0, errDeleted
+	}
+	if hasGroup(own[0]) {
+		return own[0].ModRevision, nil
+	}
+	watched := own // a group writes its ID to this key
+	switch newest := all.KVs[0]; {
+	case all.Count < int64(b.size):
+	case newest.CreateRevision != l.place.created:
+		watched = append(watched, newest) // it can crash before it has formed the group
+	default:
+		complete, err := b.formGroups(ctx)
+		if err != nil || complete {
+			return 0, err
 		}
 	}
+	return 0, waitAny(ctx, watched, func(ctx context.Context, key []byte) error {
+		return waitEvent(ctx, b.store, kv.WatchRequest{Key: key, Start: res.Revision + 1, RequireLeader: true})
+	})
 }
 
-// participants returns a range request for the keys of all participants, oldest first.
-func (b *DoubleBarrier) participants() kv.Range {
+func hasGroup(participant kv.KeyValue) bool { return len(participant.Value) > 0 }
+
+// formGroups tries to form groups of the participants that have none, beginning with the oldest. It
+// reports whether there were enough of them.
+func (b *DoubleBarrier) formGroups(ctx context.Context) (complete bool, _ error) {
+	// The participants without a group are the newest ones.
+	limit := int64(b.size) + 1
+	res, err := b.store.Range(ctx, *b.newest(limit))
+	for err == nil && res.More && !slices.ContainsFunc(res.KVs, hasGroup) {
+		limit *= 4
+		res, err = b.store.Range(ctx, *b.newest(limit))
+	}
+	waiting := slices.DeleteFunc(res.KVs, hasGroup)
+	if err != nil || len(waiting) < b.size {
+		return false, err
+	}
+	slices.Reverse(waiting)
+	for ; len(waiting) >= b.size; waiting = waiting[b.size:] {
+		formed, err := b.store.Txn(ctx, groupOf(waiting[:b.size]))
+		if err != nil || !formed.Succeeded {
+			return true, err
+		}
+	}
+	return true, nil
+}
+
+// groupOf returns the transaction that forms a group. Its ID is the create revision of the last
+// member.
+func groupOf(members []kv.KeyValue) (t kv.Txn) {
+	id := strconv.AppendInt(nil, int64(members[len(members)-1].CreateRevision), 10)
+	for _, k := range members {
+		// Add the participant to the group only if its key is unchanged since it was read. A
+		// concurrent call may have added it to another group.
+		t.Compare = append(t.Compare, kv.Compare{Key: k.Key, Target: kv.CompareMod, Number: int64(k.ModRevision)})
+		t.Success = append(t.Success, kv.Op{Kind: kv.OpPut, Key: k.Key, Value: id, Lease: k.Lease})
+	}
+	return t
+}
+
+// newest returns a range request for the keys of the participants, newest first.
+func (b *DoubleBarrier) newest(limit int64) *kv.Range {
 	prefix := []byte(b.name + participant)
-	return kv.Range{Key: prefix, End: kv.Prefix(prefix), Sort: kv.Sort{By: kv.SortByCreate, Order: kv.Ascending}}
+	return &kv.Range{Key: prefix, End: kv.Prefix(prefix), Limit: limit, Sort: kv.Sort{By: kv.SortByCreate, Order: kv.Descending}}
+}
+
+// firstOfGroup returns a read of the first key in a range that belongs to this participant's group.
+func (b *DoubleBarrier) firstOfGroup(key, end []byte) kv.Op {
+	r := kv.Range{Key: key, End: end, MinMod: b.grouped, MaxMod: b.grouped, Limit: 1, KeysOnly: true, NoCount: true}
+	return kv.Op{Kind: kv.OpRange, Range: &r}
 }
 
 // Leave waits until all participants of the group have called Leave or have lost their lease. If
@@ -207,17 +239,21 @@ func (b *DoubleBarrier) Leave(ctx context.Context) error {
 	if err := l.Release(ctx); err != nil {
 		return err
 	}
+	// Wait for the next key after this participant's own. The keys end with random lease IDs, so a
+	// participant waits for about ln(size) others. In the order of arrival, it could wait for all.
+	prefix, own := []byte(b.name+participant), l.place.key
+	next := kv.Txn{Success: []kv.Op{b.firstOfGroup(own, kv.Prefix(prefix)), b.firstOfGroup(prefix, own)}}
 	return retry.Do(ctx, backoff(b.store), func() error {
 		for {
-			res, err := b.store.Range(ctx, b.participants())
+			res, err := b.store.Txn(ctx, next)
 			if err != nil {
 				return err
 			}
-			i := slices.IndexFunc(res.KVs, func(k kv.KeyValue) bool { return string(k.Value) == b.group })
-			if i < 0 { // all participants of the group have left
+			remaining := slices.Concat(res.Ops[0].Range.KVs, res.Ops[1].Range.KVs)
+			if len(remaining) == 0 {
 				return nil
 			}
-			w := kv.WatchRequest{Key: res.KVs[i].Key, Start: res.Revision + 1, NoPut: true, RequireLeader: true}
+			w := kv.WatchRequest{Key: remaining[0].Key, Start: res.Revision + 1, NoPut: true, RequireLeader: true}
 			if err := waitEvent(ctx, b.store, w); err != nil {
 				return err
 			}

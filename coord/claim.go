@@ -1,9 +1,9 @@
 package coord
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	random "math/rand/v2"
 	"slices"
 	"strings"
 	"time"
@@ -70,103 +70,12 @@ func (q *Queue) waitJob(ctx context.Context) (j *Job, err error) {
 	return j, err
 }
 
-// A search for a job reads claimPage keys at first. Each further page is twice as large, up to
-// maxClaimPage, because many delayed jobs can precede the first available job.
-const (
-	claimPage    = 64
-	maxClaimPage = 4096
-)
-
-// claim claims an available job. If no job is available, it returns nil and the revision after
-// which the caller must watch for new jobs.
-func (q *Queue) claim(ctx context.Context, try func(context.Context, string) (*Job, error)) (j *Job, at kv.Revision, err error) {
-	jobs, claims := []byte(q.name+queuekey.Jobs), []byte(q.name+queuekey.Claims)
-	from, limit := "", int64(claimPage)
-	page := func(prefix []byte) kv.Op {
-		r := kv.Range{Key: slices.Concat(prefix, []byte(from)), End: kv.Prefix(prefix), Limit: limit, KeysOnly: true, NoCount: true}
-		return kv.Op{Kind: kv.OpRange, Range: &r}
-	}
-	for {
-		res, err := q.store.Txn(ctx, kv.Txn{Success: []kv.Op{page(jobs), page(claims)}})
-		if err != nil {
-			return nil, 0, err
-		}
-		// Remember the revision at which the first page of jobs was read. The caller watches from
-		// this revision, so it misses no job that becomes available while later pages are read.
-		if at == 0 {
-			at = res.Revision
-		}
-		free, next := q.unclaimed(ctx, res.Ops[0].Range, res.Ops[1].Range)
-		conflicts := 0
-		for i := 0; i < len(free); i++ {
-			j, err := try(ctx, free[i])
-			if j != nil || err != nil {
-				return j, 0, err
-			}
-			conflicts++
-			// Workers are competing for the same jobs. Skip a random number of jobs, so that they
-			// do not all try the same job next.
-			i += random.N(min(conflicts, claimPage/4))
-		}
-		switch {
-		case conflicts > 0: // read again from the start, because jobs were skipped
-			from = ""
-			limit = claimPage
-			at = 0
-		case next == "":
-			return nil, at, nil
-		default:
-			from = next
-			limit = min(2*limit, maxClaimPage)
-		}
-	}
-}
-
-// unclaimed returns the jobs in one page of the queue that no worker has claimed. The page of jobs
-// and the page of claims must start at the same job.
-//
-// next is the start of the next page, or "" after the last page. Both results omit the queue's key
-// prefix.
-func (q *Queue) unclaimed(ctx context.Context, jobs, claims *kv.RangeResult) (free []string, next string) {
-	jobPrefix, claimPrefix := len(q.name)+len(queuekey.Jobs), len(q.name)+len(queuekey.Claims)
-	claimed := map[string]bool{}
-	lastClaim := ""
-	for _, k := range claims.KVs {
-		lastClaim = string(k.Key[claimPrefix:])
-		claimed[lastClaim] = true
-	}
-	for _, k := range jobs.KVs {
-		entry := string(k.Key[jobPrefix:])
-		if claims.More && entry > lastClaim { // the page of claims ends earlier if a client has deleted claimed jobs
-			return free, entry
-		}
-		if !claimed[entry] && q.isJob(ctx, &k) {
-			free = append(free, entry)
-		}
-		if jobs.More {
-			next = pageStartAfter(entry)
-		}
-	}
-	return free, next
-}
-
-// pageStartAfter returns where a listing of jobs continues after the given entry.
-func pageStartAfter(entry string) string {
-	parent, _, nested := strings.Cut(entry, "/")
-	if nested {
-		// An entry such as "a/b" belongs to a nested queue, so skip everything under "a/".
-		return string(kv.Prefix([]byte(parent + "/")))
-	}
-	return entry + "\x00"
-}
-
 // claimGrace is how long a stopping worker waits for the response to its request to claim a job. If
 // it left at once, it might abandon a job that it has just claimed, which counts as a failed
 // attempt.
 const claimGrace = time.Second
 
-// tryClaim tries to take one job of the queue for this worker. It returns nil if another worker has
-// claimed or finished the job, or if the job has used up its allowed attempts.
+// tryClaim tries to take one job of the queue for this worker. It is a [claimFunc].
 func (q *Queue) tryClaim(ctx context.Context, entry string) (*Job, error) {
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
@@ -183,7 +92,7 @@ func (q *Queue) tryClaim(ctx context.Context, entry string) (*Job, error) {
 	err = l.create(claiming, func() error { return j.claim(claiming) })
 	if err != nil || l.place.created == 0 {
 		_ = l.Release(ctx) // if this fails, the lease expires
-		return nil, err
+		return nil, cmp.Or(err, errTaken)
 	}
 	j, err = j.unlessExhausted(claiming)
 	if j != nil {

@@ -210,7 +210,7 @@ func (e *Election) waitChange(ctx context.Context, leader Leader, at kv.Revision
 	// could then end the watch with an error just before the local timeout.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	timer := time.AfterFunc(confirmInterval, cancel)
+	timer := time.AfterFunc(retry.Jitter(confirmInterval), cancel)
 	err := waitEvent(ctx, e.store, w)
 	hasExpired := !timer.Stop()
 	if hasExpired {

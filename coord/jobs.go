@@ -7,6 +7,7 @@ import (
 	"errors"
 	"math"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/pager"
@@ -20,21 +21,23 @@ import (
 // fencing token of [Job.Lock] for writes that must happen only once.
 //
 // Workers receive the jobs of one producer in the order in which the producer added them. For jobs
-// of different producers, the order depends on the clocks of their hosts. The methods of a Queue
-// are safe for concurrent use.
+// of different producers, the order depends on the clocks of their hosts. Workers that ask at the
+// same time can receive jobs out of order. The methods of a Queue are safe for concurrent use.
 type Queue struct {
 	store kv.Store
 	name  string
 	opts  options
 
 	foreignKey sync.Once // logs the first key that [OnlyAddedJobs] excludes
+	claims     *SharedClaims
+	contention atomic.Pointer[recentContention]
 }
 
 // NewQueue returns the queue with the given name. The options [TTL], [RetryDelay], [MaxAttempts],
 // [OnlyAddedJobs] and [Logger] have an effect. The TTL determines how long a job of a crashed
 // worker waits until another worker receives it.
 func NewQueue(s kv.Store, name string, opts ...Option) *Queue {
-	return &Queue{store: s, name: name, opts: newOptions(opts)}
+	return &Queue{store: s, name: name, opts: newOptions(opts), claims: new(SharedClaims)}
 }
 
 // Job is a job that this process must execute. Call [Job.Done] or [Job.Return] at its end.

@@ -254,7 +254,7 @@ func (l *Lease) extend(sent time.Time, ttl time.Duration) {
 	l.ttl = ttl
 	l.expires = expires
 	l.deadline = expires.Add(-ttl / 5)
-	l.nextRenewal = sent.Add(ttl / 3)
+	l.nextRenewal = sent.Add(retry.Jitter(ttl / 3))
 }
 
 // renew sends one keep-alive request. The next renewal starts on time, even if this request is

@@ -170,7 +170,7 @@ func (l *Lock) queue(ctx context.Context, value []byte, try bool) error {
 			if err := l.place.wait(ctx, blocking, at); err != nil {
 				return err
 			}
-			keys, revision, err := l.place.read(ctx)
+			keys, revision, err := l.place.readAgain(ctx, blocking)
 			if err != nil {
 				// Keep the old list of blocking keys. A failed read returns an empty list, which
 				// would mean that this client holds the lock.

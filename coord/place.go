@@ -5,7 +5,6 @@ import (
 	"context"
 	"math"
 	"slices"
-	"sync"
 
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
@@ -100,6 +99,28 @@ func (p *place) enter(ctx context.Context, lease kv.LeaseID, value []byte, try b
 // returns [ErrLost] if this client's own lock key was deleted.
 func (p *place) read(ctx context.Context) (blocking []kv.KeyValue, at kv.Revision, err error) {
 	return p.list(ctx, p.before(p.created, 1))
+}
+
+// readAgain is like read, for a client that has waited for the given keys. A shared lock would
+// otherwise read the keys of all other holders when an exclusive one is released.
+func (p *place) readAgain(ctx context.Context, waited []kv.KeyValue) (blocking []kv.KeyValue, at kv.Revision, err error) {
+	sharedBehindExclusive := p.limit == math.MaxInt && len(waited) == 1 && limit(waited[0].Value) == 1
+	if !sharedBehindExclusive {
+		return p.read(ctx)
+	}
+	// The keys between the exclusive one and this client's have not blocked it. They never will,
+	// because the number of keys ahead only decreases.
+	res, err := p.store.Txn(ctx, kv.Txn{Compare: []kv.Compare{createdAt(p.key, p.created), p.allNewerThan(waited[0].CreateRevision)}})
+	if err != nil || res.Succeeded {
+		return nil, res.Revision, err
+	}
+	return p.read(ctx)
+}
+
+// allNewerThan returns the condition that all keys of the lock were created after a revision.
+func (p *place) allNewerThan(revision kv.Revision) kv.Compare {
+	prefix := []byte(p.name + "/")
+	return kv.Compare{Key: prefix, End: kv.Prefix(prefix), Target: kv.CompareCreate, Relation: kv.Greater, Number: int64(revision)}
 }
 
 // list reads the lock's wait queue, and returns the keys that this client must wait for. It returns
@@ -197,19 +218,7 @@ func (p *place) blocking(keys []kv.KeyValue) []kv.KeyValue {
 // return earlier, so the caller must read the keys again. Each key has its own watch, so that
 // changes of other keys do not wake this client.
 func (p *place) wait(ctx context.Context, keys []kv.KeyValue, at kv.Revision) error {
-	if len(keys) == 1 {
-		return p.waitDelete(ctx, keys[0].Key, at)
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	first := make(chan error, len(keys))
-	var watches sync.WaitGroup
-	for i := range keys {
-		watches.Go(func() { first <- p.waitDelete(ctx, keys[i].Key, at) })
-	}
-	err := <-first
-	cancel()
-	watches.Wait()
-	return err
+	return waitAny(ctx, keys, func(ctx context.Context, key []byte) error { return p.waitDelete(ctx, key, at) })
 }
 
 // waitDelete waits until key is deleted after the given revision. Like [waitEvent], it can return

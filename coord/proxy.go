@@ -21,6 +21,9 @@ type Proxy struct {
 	// Wait is the maximum time for which a call waits for a lock or a job. 0 means that it does not
 	// wait.
 	Wait time.Duration
+	// Claims, if not nil, keeps [Proxy.Claim] from competing with the concurrent calls that have the
+	// same value.
+	Claims *SharedClaims
 }
 
 // Key returns the store key that represents p.Lease in the queue of the named lock. The key exists
@@ -70,10 +73,7 @@ func (p Proxy) Check(ctx context.Context, name string) (Holder, error) {
 	holder := Holder{Key: string(own.key), Token: own.created}
 	// The oldest key holds the lock. Unlike a read of the queue, this comparison does not wait
 	// behind the lists of other clients.
-	prefix := []byte(name + "/")
-	noneIsOlder := kv.Compare{
-		Key: prefix, End: kv.Prefix(prefix), Target: kv.CompareCreate, Relation: kv.Greater, Number: int64(own.created - 1),
-	}
+	noneIsOlder := own.allNewerThan(own.created - 1)
 	res, err := p.Store.Txn(ctx, kv.Txn{Compare: []kv.Compare{createdAt(own.key, own.created), noneIsOlder}})
 	if err != nil {
 		return Holder{}, err
@@ -138,8 +138,10 @@ func (p Proxy) acquire(ctx context.Context, name string, value []byte) (Holder, 
 	}
 	waiting, cancel := context.WithTimeoutCause(ctx, p.Wait, ErrHeld)
 	defer cancel()
+	var blocking []kv.KeyValue
 	for {
-		blocking, at, err := own.read(ctx)
+		var at kv.Revision
+		blocking, at, err = own.readAgain(ctx, blocking)
 		if err != nil {
 			return Holder{}, err
 		}

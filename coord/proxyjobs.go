@@ -16,6 +16,9 @@ import (
 // expires, and [Lock.Lease] returns nil.
 func (p Proxy) Claim(ctx context.Context, name string, opts ...Option) (*Job, error) {
 	q := NewQueue(p.Store, name, opts...)
+	if p.Claims != nil {
+		q.claims = p.Claims
+	}
 	j, err := p.resume(ctx, q)
 	if j != nil || err != nil {
 		return j, err
@@ -106,7 +109,11 @@ func (p Proxy) tryClaim(ctx context.Context, q *Queue, entry string) (*Job, erro
 		return nil, err
 	}
 	if j.lock.place.created == 0 { // a concurrent copy of the call can have claimed another job
-		return p.resume(ctx, q)
+		j, err := p.resume(ctx, q)
+		if j == nil && err == nil {
+			return nil, errTaken
+		}
+		return j, err
 	}
 	return j.unlessExhausted(ctx)
 }

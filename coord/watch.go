@@ -3,6 +3,7 @@ package coord
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/retry"
@@ -18,6 +19,23 @@ const pollInterval = time.Second
 // the watch.
 func waitEvent(ctx context.Context, s kv.Watcher, w kv.WatchRequest) error {
 	return waitBatch(retry.WithoutResume(ctx), s, w, func(b *kv.WatchBatch) bool { return len(b.Events) > 0 })
+}
+
+// waitAny calls wait for all keys at once, and returns the first result.
+func waitAny(ctx context.Context, keys []kv.KeyValue, wait func(ctx context.Context, key []byte) error) error {
+	if len(keys) == 1 {
+		return wait(ctx, keys[0].Key)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	first := make(chan error, len(keys))
+	var watches sync.WaitGroup
+	for i := range keys {
+		watches.Go(func() { first <- wait(ctx, keys[i].Key) })
+	}
+	err := <-first
+	cancel()
+	watches.Wait()
+	return err
 }
 
 // waitBatch is like waitEvent, but waits for a batch for which wanted returns true.

@@ -1,16 +1,21 @@
 package server_test
 
 import (
+	"context"
 	"fmt"
 	"net/url"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/server"
 	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
@@ -171,4 +176,42 @@ func TestInterruptionOvertakesClaim(t *testing.T) {
 	}
 	b.expect("POST /v1/queue-claims/q?lease=1", "", "", 409, "LOCK_LOST")
 	b.expect("POST /v1/queue-claims/q?lease=2", "", "", 200, `"attempt":1`)
+}
+
+// writeCounter counts the transactions that change keys. Each takes a while, as on a real disk.
+type writeCounter struct {
+	kv.Store
+	writes atomic.Int64
+}
+
+func (s *writeCounter) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
+	if !t.ReadOnly() {
+		s.writes.Add(1)
+		time.Sleep(5 * time.Millisecond)
+	}
+	return s.Store.Txn(ctx, t)
+}
+
+func TestSimultaneousClaimsNeedOneWriteEach(t *testing.T) {
+	for _, workers := range []int{10, 100} {
+		virtual.Subtest(t, fmt.Sprint(workers), func(t *testing.T) {
+			node := concordtest.Start(t, 1).Node(0)
+			store := &writeCounter{Store: node}
+			addrs, _ := start(t, store, node, server.Config{})
+			b := newBrowser(t, addrs[0].String())
+			for range workers {
+				b.expect("POST /v1/queues/q", "", `{"data":"x"}`, 200, "")
+			}
+			b.grant(workers, "")
+			store.writes.Store(0)
+			var claims sync.WaitGroup
+			for i := range workers {
+				claims.Go(func() { b.expect(fmt.Sprintf("POST /v1/queue-claims/q?lease=%x", i+1), "", "", 200, `"data":"x"`) })
+			}
+			claims.Wait()
+			if n := store.writes.Load(); n != int64(workers) {
+				t.Errorf("%d writes for %d claims", n, workers)
+			}
+		})
+	}
 }

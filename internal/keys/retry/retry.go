@@ -55,6 +55,10 @@ func TemporaryOrFull(err error) bool {
 // Sleep waits for d. It returns false if ctx ends earlier.
 func Sleep(ctx context.Context, d time.Duration) bool { return SleepWhileOpen(ctx, nil, d) }
 
+// Jitter shortens the interval of periodic work by up to 5 %, so that clients that have started
+// together drift apart. It never lengthens the interval, on which a TTL can depend.
+func Jitter(interval time.Duration) time.Duration { return interval - rand.N(interval/20+1) }
+
 // Closed returns a channel that is closed when a member or a client has ended for good. It returns
 // nil for a store that does not report its end.
 func Closed(store any) <-chan struct{} {

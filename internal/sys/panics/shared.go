@@ -20,6 +20,7 @@ var shared = []string{
 
 	// Holders of locks that several requests use.
 	"coord.(*Lease)",
+	"coord.(*SharedClaims)",
 	"coord.(*keeper",
 	"coord.CloseIdleLeases",
 	"internal/api/dnsapi.(*Server).warn",

@@ -57,6 +57,7 @@ func (w *idleWorkers) claim(r *httpapi.Request, _ *wire.None) (out wire.Claim, _
 		return out, err
 	}
 	defer done()
+	worker.Claims = &w.claims
 	j, err := worker.Claim(r.Context(), r.Name, opts...)
 	worker.Wait = wait
 	if j == nil && err == nil && wait > 0 {

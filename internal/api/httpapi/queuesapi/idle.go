@@ -14,6 +14,9 @@ import (
 type idleWorkers struct {
 	mu      sync.Mutex
 	byQueue map[string]*watchTurn
+
+	// claims keeps the requests of this member from trying the same job.
+	claims coord.SharedClaims
 }
 
 type watchTurn struct {
