@@ -45,9 +45,9 @@ type lookup struct {
 // result.
 func (c *Client) endpoints() []*endpoint { return *c.all.Load() }
 
-// add appends an endpoint. The caller holds listMu.
-func (c *Client) add(e *endpoint) {
-	all := append(slices.Clip(c.endpoints()), e) // a copy, because other goroutines read the old list
+// insert adds an endpoint at a position of the list. The caller holds listMu.
+func (c *Client) insert(position int, e *endpoint) {
+	all := slices.Insert(slices.Clone(c.endpoints()), position, e) // a copy, because other goroutines read the old list
 	c.all.Store(&all)
 }
 
@@ -66,7 +66,7 @@ func (c *Client) configure(addresses []string) error {
 		if needsLookup(host) && !strings.HasPrefix(address, "unix:") {
 			e.name = &hostName{client: c, address: address, host: host, port: port}
 		}
-		c.add(e)
+		c.insert(c.cfg.EndpointOrder.position(len(c.endpoints())), e)
 	}
 	for _, e := range c.endpoints() {
 		if !e.isLearned() && !slices.Contains(addresses, e.address) {
@@ -157,6 +157,9 @@ func (n *hostName) assign(ips []string) error {
 	if len(own) == 0 { // the profile has dropped the name
 		return nil
 	}
+	if c.cfg.EndpointOrder != FixedOrder {
+		ips = shuffleAddresses(ips)
+	}
 	own[0].ip.CompareAndSwap(nil, &ips[0]) // before the first lookup, the name has one endpoint without an IP address
 	for _, ip := range ips {
 		if slices.ContainsFunc(own, func(e *endpoint) bool { return *e.ip.Load() == ip }) {
@@ -169,7 +172,7 @@ func (n *hostName) assign(ips []string) error {
 		e.name = n
 		e.ip.Store(&ip)
 		own = append(own, e)
-		c.add(e)
+		c.insert(len(c.endpoints()), e)
 	}
 	for _, e := range own {
 		e.obsolete.Store(!slices.Contains(ips, *e.ip.Load()))

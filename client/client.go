@@ -30,9 +30,12 @@ import (
 // Config configures a Client. Only Endpoints is required. In other fields, zero means the default.
 type Config struct {
 	// Endpoints are the client addresses of the members, as host:port or as URL with the scheme
-	// http, https or unix. The client tries them in this order. Each address of a host name counts
-	// as an endpoint.
+	// http, https or unix. Each address of a host name counts as an endpoint.
 	Endpoints []string
+	// EndpointOrder is the order in which the client tries the endpoints. The default is the order
+	// of the profile if Endpoints comes from a profile, and otherwise [ListedOrder]. Set
+	// [RandomOrder] if many clients have the same list.
+	EndpointOrder EndpointOrder
 	// Profile is the path of a file with connection settings; [LoadProfile] sets it. After a
 	// failure, the client reloads the endpoints and the token from this file. If you override
 	// Endpoints or Token before calling [New], that setting is never reloaded.
@@ -236,6 +239,9 @@ func New(cfg Config) (_ *Client, err error) {
 		}
 	}()
 	c.followProfile()
+	if err := c.cfg.EndpointOrder.Check(); err != nil {
+		return nil, err
+	}
 	c.session, err = newSession(c.ctx, &c.cfg)
 	if err != nil {
 		return nil, err

@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/connectivity"
 
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -153,16 +154,21 @@ func (c *Client) betterThan(ctx context.Context, e *endpoint) *endpoint {
 		return nil
 	}
 	all := c.endpoints()
-	found := make(chan *endpoint, len(all))
-	for _, other := range all {
+	position := slices.Index(all, e)
+	others := slices.Concat(all[position+1:], all[:max(position, 0)])
+	// Each endpoint has a head start on the next one. Otherwise all clients would move to the member
+	// that responds fastest, which is usually the leader.
+	headStart := c.patience(ctx) / time.Duration(2*len(all))
+	found := make(chan *endpoint, len(others))
+	for i, other := range others {
 		go func() {
-			if other == e || !works(ctx, other) {
+			if !retry.Sleep(ctx, time.Duration(i)*headStart) || !works(ctx, other) {
 				other = nil
 			}
 			found <- other
 		}()
 	}
-	for range all {
+	for range others {
 		if other := <-found; other != nil {
 			return other
 		}
@@ -178,6 +184,22 @@ func hasQuorum(ctx context.Context, e *endpoint) bool {
 		return true
 	}
 	return ctx.Err() == nil && !resumable(fromStatus(err))
+}
+
+// whileResponsive returns a context for a request to e, which ends if e fails a health check. Only
+// a slow request causes this check.
+func (c *Client) whileResponsive(ctx context.Context, e *endpoint) (_ context.Context, release func()) {
+	patience := c.patience(ctx)
+	ctx, cancel := context.WithCancel(ctx)
+	timer := time.AfterFunc(patience/4, func() {
+		if !responds(ctx, e.conn.Load(), patience) {
+			cancel()
+		}
+	})
+	return ctx, func() {
+		timer.Stop()
+		cancel()
+	}
 }
 
 // responsiveFirst yields all endpoints, starting at the current endpoint. Endpoints

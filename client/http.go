@@ -28,6 +28,9 @@ func maxHTTPResponse(path string) int64 {
 	if strings.HasPrefix(path, wire.GetHistory.Path) {
 		return 1 << 30
 	}
+	if strings.HasPrefix(path, wire.GetReaders.Path) { // one caller can have 32 MiB of reports
+		return 1 << 30
+	}
 	return 16 << 20
 }
 
@@ -41,8 +44,15 @@ func maxHTTPResponse(path string) int64 {
 // Errors of members are those of an embedded store, and [kv.NextStep] returns their next step. If
 // the server is not a Concord member, the error has the code [kv.Unsupported], but a status of
 // 500 or above, as from a proxy, counts as a lost response. A response above
-// 16 MiB, or 1 GiB for the history, is an error with the code [kv.ResourceExhausted].
+// 16 MiB, or 1 GiB for the history and the readers, is an error with the code
+// [kv.ResourceExhausted].
 func (c *Client) CallHTTP(ctx context.Context, method, path string, request, answer any) error {
+	return c.callHTTP(ctx, neverRetry, method, path, request, answer)
+}
+
+// callHTTP is like [Client.CallHTTP]. With the policy harmless, it repeats a change that may have
+// reached a server, and therefore needs no health check before the request.
+func (c *Client) callHTTP(ctx context.Context, again retryPolicy, method, path string, request, answer any) error {
 	var body []byte
 	if method != http.MethodGet && request != nil {
 		var err error
@@ -51,29 +61,41 @@ func (c *Client) CallHTTP(ctx context.Context, method, path string, request, ans
 			return kv.Errorf(kv.InvalidArgument, "cannot encode the request as JSON: %w", err)
 		}
 	}
-	return c.paced(ctx, func(ctx context.Context) error { return c.sendHTTP(ctx, method, path, body, answer) })
+	return c.paced(ctx, func(ctx context.Context) error { return c.sendHTTP(ctx, again, method, path, body, answer) })
 }
 
-// sendHTTP is like [Client.CallHTTP], but takes a body that is already encoded. It does not wait
+// sendHTTP is like [Client.callHTTP], but takes a body that is already encoded. It does not wait
 // and retry if a rate limit rejects the request.
-func (c *Client) sendHTTP(ctx context.Context, method, path string, body []byte, answer any) error {
+func (c *Client) sendHTTP(ctx context.Context, again retryPolicy, method, path string, body []byte, answer any) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stop := context.AfterFunc(c.ctx, cancel) // Close cancels the call
 	defer stop()
 	var missed []error
-	for e := range c.responsiveFirst(ctx) {
-		text, sent, err := withSession(ctx, e, func() ([]byte, bool, error) { return e.callHTTP(ctx, method, path, body) })
+	endpoints := c.responsiveFirst(ctx)
+	if again == harmless {
+		endpoints = c.round(ctx)
+	}
+	for e := range endpoints {
+		limited, release := ctx, func() {}
+		hasAlternative := len(missed)+1 < len(c.endpoints())
+		if again == harmless && hasAlternative {
+			limited, release = c.whileResponsive(ctx, e)
+		}
+		text, sent, err := withSession(limited, e, func() ([]byte, bool, error) { return e.callHTTP(limited, method, path, body) })
+		abandoned := limited.Err() != nil && ctx.Err() == nil
+		release()
 		if err == nil {
 			return decodeHTTPResponse(e.address, method, path, text, answer)
 		}
 		unanswered := errors.Is(err, errNoAnswer)
-		if !unanswered && !retriable(err) {
+		if !unanswered && !abandoned && !retriable(err) {
 			return err
 		}
 		mayHaveChanged := unanswered && sent && method != http.MethodGet
+		mayRepeat := again == harmless && ctx.Err() == nil
 		switch {
-		case mayHaveChanged: // the request has no request ID, so a retry could execute it twice
+		case mayHaveChanged && !mayRepeat: // the request has no request ID, so a retry could execute it twice
 			c.leave(e)
 			return unavailable(err.Error()+"; "+kv.ErrUnavailable.Message, err)
 		case c.ctx.Err() != nil:

@@ -121,7 +121,7 @@ func (c *Client) renewLogin() {
 		case <-c.ctx.Done():
 			return
 		case ttl = <-c.session.jwt.ttls:
-			due = time.After(ttl / 3)
+			due = time.After(retry.Jitter(ttl / 3))
 		case <-due:
 			for e := range c.responsiveFirst(c.ctx) {
 				ctx, cancel := context.WithTimeout(c.ctx, min(max(ttl/6, time.Second), 15*time.Second))
@@ -133,7 +133,7 @@ func (c *Client) renewLogin() {
 					break
 				}
 			}
-			due = time.After(min(ttl/12, time.Minute)) // a success replaces this time
+			due = time.After(retry.Jitter(min(ttl/12, time.Minute))) // a success replaces this time
 		}
 	}
 }

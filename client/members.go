@@ -114,10 +114,10 @@ func (f *memberFinder) run(ctx context.Context) {
 		complete := f.refresh(ctx)
 		f.started.Store(true)
 		if complete {
-			next = time.After(membersInterval)
+			next = time.After(retry.Jitter(membersInterval))
 			pause = membersRetry
 		} else {
-			next = time.After(pause)
+			next = time.After(retry.Jitter(pause))
 			pause = backoff.Next(pause, 0, membersInterval)
 		}
 	}
@@ -244,7 +244,7 @@ func (f *memberFinder) learn(ctx context.Context, id identity, addrs []string) b
 			if e := f.connect(ctx, id, scheme+"://"+addr, cfg); e != nil {
 				f.client.listMu.Lock()
 				defer f.client.listMu.Unlock()
-				f.client.add(e)
+				f.client.addLearned(e)
 				return true
 			}
 		}

@@ -53,7 +53,11 @@ func (c *Client) followProfile() {
 	if first == nil {
 		return
 	}
-	if slices.Equal(first.Endpoints, c.cfg.Endpoints) && c.cfg.LoadEndpoints == nil {
+	hasSavedEndpoints := slices.Equal(first.Endpoints, c.cfg.Endpoints)
+	if hasSavedEndpoints && c.cfg.EndpointOrder == "" {
+		c.cfg.EndpointOrder = EndpointOrder(first.EndpointOrder)
+	}
+	if hasSavedEndpoints && c.cfg.LoadEndpoints == nil {
 		c.cfg.LoadEndpoints = func() []string { return first.Current().Endpoints }
 	}
 	if first.Token == c.cfg.Token && c.cfg.LoadToken == nil {

@@ -13,7 +13,12 @@ var _ kv.ReaderRegistry = (*Client)(nil)
 // ReportReader stores or renews the report in which a program states which configuration it reads.
 // See [kv.ReaderRegistry].
 func (c *Client) ReportReader(ctx context.Context, r kv.ConfigReader) error {
-	_, err := sendTo(ctx, c, &wire.ReportReader, "", url.Values{"id": {r.ID}}, r)
+	// A late copy of a report is harmless: its revision is older, and a renewal replaces it.
+	route := &wire.ReportReader
+	err := c.callHTTP(ctx, harmless, route.Method, route.Target("", url.Values{"id": {r.ID}}), r, new(wire.ReaderID))
+	if err == nil {
+		c.members.observeHTTP()
+	}
 	return sinceVersion(err, "0.4.0")
 }
 

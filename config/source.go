@@ -59,11 +59,12 @@ const probeInterval = 5 * time.Second
 // watch cannot detect them: a network client silently waits for another member instead of returning
 // an error.
 func (b *Binding[T]) watchStore(ctx context.Context) {
-	for retry.Sleep(ctx, probeInterval) {
+	for retry.Sleep(ctx, retry.Jitter(probeInterval)) {
+		timeout := b.awaitMissingReport(ctx)
 		b.mu.Lock()
 		seen, outage := b.seen, b.outage
 		b.mu.Unlock()
-		limited, cancel := context.WithTimeout(ctx, probeInterval)
+		limited, cancel := context.WithTimeout(ctx, timeout)
 		if outage == nil {
 			outage = b.source.probe(limited)
 		} else if b.source.isCurrent(limited, seen) {

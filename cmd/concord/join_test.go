@@ -46,6 +46,8 @@ func TestJoinedCluster(t *testing.T) {
 
 	code := n3.root(0, "concord login", "token", "create", "--name", "alice", "--role", "root", "--login")
 	s.run(0, `^Saved profile prod: logged in as alice\.\n$`, "\ufeff"+code+"\r\n", "login")
+	s.run(0, `"endpoint_order": ?"random"`, "", "profile", "show", "-o", "json")
+	s.run(0, `"endpoint_order": ?"prefer-first"`, "", "profile", "show", "-o", "json", "--profile", n3.home)
 	s.run(0, "", "", "put", "greeting", "hello")
 	s.run(0, "alice", "", "history", "greeting")
 

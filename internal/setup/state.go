@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cluster/secret"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/setup/profile"
@@ -220,6 +221,7 @@ func (l Layout) Finish(s *State) error {
 	own := profile.Profile{
 		Path: l.ProfileFile(s.Cluster), Cluster: s.Cluster, ClusterID: s.ClusterID, Endpoints: p.Endpoints,
 		Authorities: p.Keys.Authorities, ServerName: certs.MemberName, Token: p.Token,
+		EndpointOrder: string(client.PreferFirstOrder), // the first endpoint is the member on this machine
 	}
 	if err := l.keepOtherProfile(s); err != nil {
 		return err

@@ -21,6 +21,9 @@ import (
 // a child process. The secrets in --token and --user NAME:PASSWORD are never passed.
 func (env *Env) ConnectionVariables() (variables []string) {
 	set := func(name, value string) { variables = append(variables, name+"="+value) }
+	if env.order != "" {
+		set(envvar.EndpointOrder, env.order)
+	}
 	if p, _ := env.Profile(); p != nil {
 		for _, name := range connectionVariables {
 			if os.Getenv(name) != "" {

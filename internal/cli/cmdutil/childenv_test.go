@@ -19,6 +19,7 @@ func TestConnectionVariables(t *testing.T) {
 		"--user ann:secret":        "",
 		"--user ann":               "CONCORD_TOKEN= CONCORD_TOKEN_FILE= CONCORD_JWT_SOURCE= CONCORD_USER=ann",
 		"--token-file t":           "CONCORD_TOKEN= CONCORD_TOKEN_FILE=DIR/t",
+		"--endpoint-order random":  "CONCORD_ENDPOINT_ORDER=random",
 		"--tls-ca=":                "CONCORD_CLIENT_TLS_CA=",
 		"--tls-server-name n":      "CONCORD_CLIENT_TLS_SERVER_NAME=n",
 		"--tls-cert c --tls-key k": "CONCORD_CLIENT_TLS_CERT=DIR/c CONCORD_CLIENT_TLS_KEY=DIR/k",

@@ -34,6 +34,7 @@ type Env struct {
 	timeoutFlag *pflag.Flag
 	flags       *pflag.FlagSet // the connection flags; nil without AddConnectionFlags
 	profile     profileChoice
+	order       string // the value of --endpoint-order
 	credentials credentials
 	clientTLS   clientTLS
 	yes         bool     // see AddYesFlag
@@ -62,7 +63,9 @@ func (env *Env) AddConnectionFlags(cmd *cobra.Command) {
 	}
 	f := pflag.NewFlagSet("", pflag.ContinueOnError)
 	f.StringVar(&env.Endpoints, "endpoints", endpoints,
-		"client addresses of members, separated by commas and tried in this order (CONCORD_ENDPOINTS)")
+		"client addresses of members, separated by commas and by default tried in this order (CONCORD_ENDPOINTS)")
+	f.StringVar(&env.order, orderFlag, "",
+		"listed, random, prefer-first or fixed; random spreads many clients over the members (CONCORD_ENDPOINT_ORDER)")
 	f.Var(duration.Flag(&env.Timeout, 5*time.Second), "timeout",
 		"time limit of a request, including retries; 0 means no limit. Without this flag, the limit is 1s if no member accepts a connection")
 	f.StringVar(&env.profile.flag, "profile", "",
@@ -143,7 +146,9 @@ func (env *Env) baseConfig(endpoints []string) (client.Config, error) {
 	if env.timeoutFlag != nil && !env.timeoutFlag.Changed {
 		cfg.ConnectTimeout = time.Second
 	}
-	return cfg, nil
+	var err error
+	cfg.EndpointOrder, err = env.endpointOrder()
+	return cfg, err
 }
 
 // WithClient connects, calls f, and closes the client.

@@ -31,7 +31,8 @@ var (
 
 // ClientVariables returns the environment variables of the commands that connect to a cluster.
 func ClientVariables() []string {
-	return append([]string{envvar.Password, envvar.Profile, envvar.ProfileDir, envvar.ProfileCaller}, connectionVariables...)
+	others := []string{envvar.Password, envvar.Profile, envvar.ProfileDir, envvar.ProfileCaller, envvar.EndpointOrder}
+	return append(others, connectionVariables...)
 }
 
 // profileChoice holds the value of the flag --profile, and caches the profile that [Env.Profile]
@@ -187,6 +188,9 @@ func (env *Env) OverrideProfile(p profile.Profile) (_ *profile.Profile, password
 	if env.HasEndpointsFlag() {
 		p.Endpoints = splitEndpoints(env.Endpoints)
 	}
+	if env.order != "" {
+		p.EndpointOrder = env.order
+	}
 	if env.changed("tls-ca") {
 		if p.Authorities, err = readAuthorities(env.clientTLS.ca); err != nil {
 			return nil, nil, err
@@ -217,6 +221,7 @@ func (env *Env) OverrideProfile(p profile.Profile) (_ *profile.Profile, password
 func (env *Env) ProfileOfFlags() (p *profile.Profile, password *string, err error) {
 	t := env.clientTLS
 	base := profile.Profile{Endpoints: splitEndpoints(env.Endpoints), ServerName: t.serverName, Cert: absolute(t.cert), Key: absolute(t.key)}
+	base.EndpointOrder = env.order
 	if base.Authorities, err = readAuthorities(t.ca); err != nil {
 		return nil, nil, err
 	}

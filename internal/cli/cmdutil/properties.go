@@ -28,7 +28,8 @@ var (
 	// reach one specific member.
 	LongRunning = LongRunningWithout()
 	// AnyMember marks a short-lived command that may connect to any member. Besides its configured
-	// endpoints, it uses the member addresses that it inherits from its parent process.
+	// endpoints, it uses the member addresses that it inherits from its parent process. Like a
+	// long-running command, it follows the order of endpoints in a profile.
 	AnyMember = Property{key: "any-member"}
 	// RunsMembers marks a command that runs cluster members in its own process. The Go runtime of
 	// that process is tuned for members.

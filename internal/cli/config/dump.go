@@ -46,7 +46,7 @@ func NewDumpCommand(std cmdutil.Streams) *cobra.Command {
 		Use: "dump [DIR]", Short: "Write keys to files that 'concord apply' can read",
 		Long: dumpHelp, Args: cobra.MaximumNArgs(1),
 		Example:     "  concord dump --prefix app/ config/\n  concord dump --prefix app/ -o yaml > app.yaml\n  concord dump -o jsonl > all.jsonl",
-		Annotations: cmdutil.Properties(cmdutil.SingleValue("prefix")),
+		Annotations: cmdutil.Properties(cmdutil.AnyMember, cmdutil.SingleValue("prefix")),
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&prefix, "prefix", "", "write only the keys that start with this prefix")

@@ -41,7 +41,7 @@ func newServiceListCommand(std cmdutil.Streams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "ls [NAME]", Short: "List the services, or the instances of one service", Long: serviceListHelp,
 		Example: "  concord service ls\n  concord service ls web --tag v2 -o text", Aliases: []string{"list"},
-		Args: cobra.MaximumNArgs(1),
+		Args: cobra.MaximumNArgs(1), Annotations: cmdutil.Properties(cmdutil.AnyMember),
 	}
 	cmd.Flags().Var(tagList{&opts.tags, std.Err}, "tag", "list only the instances with this tag; can be repeated")
 	cmd.Flags().BoolVar(&opts.all, "all", false, "also list the instances that are disabled, crashed or not healthy")

@@ -37,7 +37,8 @@ func NewLoginCommand(std cmdutil.Streams) *cobra.Command {
 			"connection flags or variables then use this profile.\n\n" +
 			"The command reads a login code of 'concord token create --login' from a prompt or from\n" +
 			"standard input. --endpoints replaces the addresses in the code. With a flag for TLS or for\n" +
-			"credentials, the command needs no code, and saves the flags. It never saves a password.\n\n" +
+			"credentials, the command needs no code, and saves the flags. It never saves a password.\n" +
+			"Clients try the addresses of a new profile in random order, unless you set --endpoint-order.\n\n" +
 			"--sso opens a browser for a login at your company's identity provider. The first time, it\n" +
 			"needs --endpoints, and --tls-ca for a private authority; later it uses the profile.\n" +
 			"A new login ends the profile's previous one, also where that was exported.\n\n" +
@@ -116,6 +117,7 @@ func saveLogin(ctx context.Context, env *cmdutil.Env, p *profile.Profile, cfg cl
 	if err != nil {
 		return err
 	}
+	p.EndpointOrder = orderToSave(p, old)
 	if err := p.Save(); err != nil {
 		return err
 	}
@@ -127,6 +129,15 @@ func saveLogin(ctx context.Context, env *cmdutil.Env, p *profile.Profile, cfg cl
 		fmt.Fprintf(env.Err, "Select it with --profile %s or %s=%[1]s.\n", quote.Shell(p.Name), envvar.Profile)
 	}
 	return nil
+}
+
+// orderToSave returns the order of the endpoints for the profile p, which replaces old or nil. A
+// new list is random, so that the machines with the same login spread over the members.
+func orderToSave(p, old *profile.Profile) string {
+	if old != nil && slices.Equal(old.Endpoints, p.Endpoints) {
+		return cmp.Or(p.EndpointOrder, old.EndpointOrder)
+	}
+	return cmp.Or(p.EndpointOrder, string(client.RandomOrder))
 }
 
 // connection builds an incomplete profile from the connection flags or from a login code. The

@@ -89,11 +89,14 @@ type summary struct {
 	Authorities []string `json:"authorities,omitempty"`
 	Cert        string   `json:"tls_cert,omitempty"`
 	Error       string   `json:"error,omitempty"`
+
+	EndpointOrder string `json:"endpoint_order,omitempty"`
 }
 
 func summarize(p *profile.Profile) summary {
 	s := summary{
 		Name: p.Name, Path: p.Path, Cluster: p.Cluster, ClusterID: p.ClusterID, Endpoints: p.Endpoints, ServerName: p.ServerName, Cert: p.Cert,
+		EndpointOrder: p.EndpointOrder,
 	}
 	if id, err := kv.ParseSecretToken(p.Token); err == nil {
 		s.Caller = "token " + id.String()

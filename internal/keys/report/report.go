@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	random "math/rand/v2"
 	"os"
 	"sync"
 	"time"
@@ -14,7 +15,10 @@ import (
 )
 
 const (
-	renewal = 5 * time.Second
+	// Renewal is the time between two reports of the same state. Three fit into the TTL of a report.
+	Renewal = 6 * time.Second
+	// sendLimit is the timeout of a report.
+	sendLimit = 5 * time.Second
 	// closeLimit is the timeout of the last request, which [Reporter.Close] sends. It limits how
 	// long the exit of the program is delayed.
 	closeLimit = time.Second
@@ -29,8 +33,9 @@ type Reporter struct {
 	stop     context.CancelFunc
 	running  sync.WaitGroup
 
-	mu    sync.Mutex
-	state kv.ConfigReader
+	mu        sync.Mutex
+	state     kv.ConfigReader
+	confirmed time.Time
 }
 
 // Start starts a Reporter, or returns nil if name is empty. If several consecutive requests fail,
@@ -61,16 +66,30 @@ func (r *Reporter) Update(change func(*kv.ConfigReader)) {
 	}
 }
 
+// Confirmed returns when the last successful report was sent, or the zero time. The cluster has
+// served a linearizable read since then.
+func (r *Reporter) Confirmed() time.Time {
+	if r == nil {
+		return time.Time{}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.confirmed
+}
+
 func (r *Reporter) run(ctx context.Context, warn func(error)) {
+	// The renewals have a random phase, which a change does not move. One change reaches all
+	// programs at once, and would otherwise synchronize their renewals.
+	origin := time.Now().Add(-random.N(Renewal))
 	for failing := false; ; {
 		select {
 		case <-r.changed:
-		case <-time.After(renewal):
+		case <-time.After(Renewal - time.Since(origin)%Renewal):
 		case <-ctx.Done():
 			_ = r.send(context.WithoutCancel(ctx), closeLimit, true) // if this request fails, the report expires
 			return
 		}
-		err := r.send(ctx, renewal, false)
+		err := r.send(ctx, sendLimit, false)
 		if err != nil && !failing && ctx.Err() == nil {
 			warn(err)
 		}
@@ -90,7 +109,14 @@ func (r *Reporter) send(ctx context.Context, limit time.Duration, last bool) err
 	case last && !state.Ended:
 		return r.registry.RemoveReader(ctx, state.ID)
 	}
-	return r.registry.ReportReader(ctx, state)
+	sent := time.Now()
+	if err := r.registry.ReportReader(ctx, state); err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.confirmed = sent
+	return nil
 }
 
 // Close stops the Reporter, and deletes the application's configuration status from the cluster.

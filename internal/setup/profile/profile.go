@@ -42,6 +42,8 @@ type Profile struct {
 	Cluster   string   `json:"cluster"`
 	ClusterID string   `json:"cluster_id"`
 	Endpoints []string `json:"endpoints"`
+	// EndpointOrder is the order in which clients try the endpoints; see client.EndpointOrder.
+	EndpointOrder string `json:"endpoint_order,omitempty"`
 	// Authorities contains the trusted CA certificates in PEM format. If it is empty, the system's
 	// CAs are used.
 	Authorities string `json:"authorities,omitempty"`

@@ -10,6 +10,7 @@ const Prefix = "CONCORD_"
 // Client commands read these variables.
 var (
 	Endpoints           = define("CONCORD_ENDPOINTS")
+	EndpointOrder       = define("CONCORD_ENDPOINT_ORDER")
 	User                = define("CONCORD_USER")
 	Password            = define("CONCORD_PASSWORD")
 	Token               = define("CONCORD_TOKEN")

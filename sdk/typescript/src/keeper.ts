@@ -131,7 +131,8 @@ export class Keeper {
     while (this.#isRenewing()) {
       const deadline = setTimeout(() => this.#end(expired), this.#remainingMs);
       try {
-        await sleep(this.#renewedAt + this.#ttlMs / 4 - leaseNow(), signal);
+        const jitter = 1 - Math.random() / 20; // clients that have started together drift apart
+        await sleep(this.#renewedAt + (jitter * this.#ttlMs) / 4 - leaseNow(), signal);
         const limits = { signal, timeoutMs: Infinity, patienceMs: this.#patienceMs };
         const { sentAt } = await this.transport.send(this.renewal, limits);
         if (this.#isRenewing()) this.#renewedAt = sentAt;

@@ -1,5 +1,6 @@
 // The endpoints of a client, and their order. Each address of a host name is an endpoint.
 
+import { randomInt } from 'node:crypto';
 import { lookup } from 'node:dns/promises';
 import type { Agent } from 'node:http';
 import { isIP } from 'node:net';
@@ -81,7 +82,10 @@ export class Members {
 
   #configure(): void {
     const create = (url: URL) => ({ url, endpoints: isIP(hostOf(url)) ? [new Endpoint(url, hostOf(url))] : [] });
-    this.#names = members(this.settings).map((url) => this.#names.find((name) => name.url.href === url.href) ?? create(url));
+    const listed = members(this.settings).map((url) => this.#names.find((name) => name.url.href === url.href) ?? create(url));
+    const { endpointOrder = 'listed' } = this.settings;
+    const preferred = { listed: listed.length, fixed: listed.length, random: 0, 'prefer-first': 1 }[endpointOrder];
+    this.#names = [...listed.slice(0, preferred), ...shuffled(listed.slice(preferred), this.#names)];
   }
 
   #change(edit: () => void): void {
@@ -95,12 +99,33 @@ export class Members {
     try {
       const addresses = new Set((await lookup(name.url.hostname, { all: true })).map(({ address }) => address));
       const endpointOf = (address: string) => name.endpoints.find((old) => old.address === address) ?? new Endpoint(name.url, address);
-      this.#change(() => (name.endpoints = [...addresses].map(endpointOf)));
+      const found = [...addresses].map(endpointOf);
+      const isFixed = this.settings.endpointOrder === 'fixed';
+      this.#change(() => (name.endpoints = isFixed ? found : shuffledAddresses(found, name.endpoints)));
     } catch (error) {
       name.error = toError(error).message;
     }
     name.lookup = undefined;
   }
+}
+
+/**
+ * Returns the items in random order. Those that are known from before stay in front, so that no
+ * working connection moves.
+ */
+function shuffled<T>(items: T[], before: T[]): T[] {
+  const kept = before.filter((item) => items.includes(item));
+  const added: T[] = [];
+  for (const item of items) if (!kept.includes(item)) added.splice(randomInt(added.length + 1), 0, item);
+  return [...kept, ...added];
+}
+
+/** The resolver knows whether this machine has a route for IPv6, so its first family stays first. */
+function shuffledAddresses(found: Endpoint[], before: Endpoint[]): Endpoint[] {
+  const family = isIP(found[0]?.address ?? '');
+  const added = found.filter((endpoint) => !before.includes(endpoint));
+  const preferred = added.filter((endpoint) => isIP(endpoint.address) === family);
+  return shuffled(found, [...before, ...shuffled(preferred, [])]);
 }
 
 export function hostOf({ hostname }: URL): string {

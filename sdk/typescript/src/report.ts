@@ -56,12 +56,15 @@ export class Reporter {
   async #run(): Promise<void> {
     const { transport, signal } = this;
     transport.resources.add(this);
+    // The renewals have a random phase, which a change does not move. One change reaches all
+    // programs at once, and would otherwise synchronize their renewals.
+    const phaseMs = Math.random() * renewalMs;
     for (let failures = 0; !signal.aborted; this.#pause.abort()) {
       this.#pause = new Scope(signal);
       await transport.send({ ...this.#request, body: this.#state }, { signal, timeoutMs: renewalMs }).catch((error: unknown) => {
         if (!signal.aborted && failures++ === 0) transport.warn('cannot report the state of the configuration', error);
       });
-      await sleep(renewalMs, this.#pause.signal);
+      await sleep(renewalMs - ((performance.now() + phaseMs) % renewalMs), this.#pause.signal);
     }
     await transport.send({ ...this.#request, method: 'DELETE' }, { timeoutMs: defaultPatienceMs }).catch(() => undefined); // it expires
     transport.resources.delete(this);

@@ -13,6 +13,8 @@ export interface ConnectionOptions {
   profile?: string | undefined;
   /** The client addresses of the members, as `HOST:PORT` or `https://HOST:PORT`. */
   endpoints?: string | readonly string[] | undefined;
+  /** The order in which the client tries the endpoints. `random` spreads many clients. */
+  endpointOrder?: 'listed' | 'random' | 'prefer-first' | 'fixed' | undefined;
   token?: string | undefined;
   /** The client reads this file again when a member rejects the token. */
   tokenFile?: string | undefined;
@@ -43,7 +45,7 @@ export interface Settings extends ConnectionOptions {
   followed?: (typeof followable)[number][];
 }
 
-type Profile = { version?: number; endpoints?: string[] } & Partial<
+type Profile = { version?: number; endpoints?: string[]; endpoint_order?: Settings['endpointOrder'] } & Partial<
   Record<'cluster' | 'authorities' | 'server_name' | 'token' | 'jwt_source' | 'user' | 'tls_cert' | 'tls_key', string>
 >;
 
@@ -66,11 +68,12 @@ const variables = Object.entries({
   tlsServerName: 'CONCORD_CLIENT_TLS_SERVER_NAME',
 });
 const noLogin = { token: '', tokenFile: '', jwtSource: '', user: '' };
+const orders = ['listed', 'random', 'prefer-first', 'fixed'] as const;
 const maxFileBytes = 1 << 20;
 
 /** Combines the options with a profile, or else with the variables. */
 export function resolve(options: ConnectionOptions): Settings {
-  const known = ['profile', 'password', ...variables.map(([name]) => name)];
+  const known = ['profile', 'password', 'endpointOrder', ...variables.map(([name]) => name)];
   const unknown = Object.keys(options).find((name) => !known.includes(name));
   if (unknown) throw new SettingsError(`unknown option ${unknown}; the options of the connection are ${known.join(', ')}`);
   const given = defined(options);
@@ -91,7 +94,11 @@ export function resolve(options: ConnectionOptions): Settings {
     throw new SettingsError(`missing password of user ${settings.user}: set CONCORD_PASSWORD or the option password`);
   }
   if (!settings.tlsCert !== !settings.tlsKey) throw new SettingsError('a client certificate and its key must be specified together');
-  return { ...settings, followed: followable.filter((name) => settings[name] && !(name in given)) };
+  const savedOrder = given.endpoints ? undefined : settings.endpointOrder;
+  const order = given.endpointOrder || process.env.CONCORD_ENDPOINT_ORDER || savedOrder || 'listed';
+  const endpointOrder = orders.find((name) => name === order);
+  if (!endpointOrder) throw new SettingsError(`invalid order of endpoints ${JSON.stringify(order)}: must be one of ${orders.join(', ')}`);
+  return { ...settings, endpointOrder, followed: followable.filter((name) => settings[name] && !(name in given)) };
 }
 
 /**
@@ -182,7 +189,8 @@ function readProfile(name: string, ownLogin: boolean): Settings {
   const { endpoints, authorities, token, user, server_name: tlsServerName, tls_cert: tlsCert, tls_key: tlsKey } = profile;
   const source = { path: absolute(path), cluster: profile.cluster };
   const replaced = { ...rotatedKeys(dirname(source.path), token), ...parentCredentials(path, ownLogin) };
-  return { endpoints, authorities, token, user, jwtSource: profile.jwt_source, tlsServerName, tlsCert, tlsKey, source, ...replaced };
+  const { endpoint_order: endpointOrder, jwt_source: jwtSource } = profile;
+  return { endpoints, endpointOrder, authorities, token, user, jwtSource, tlsServerName, tlsCert, tlsKey, source, ...replaced };
 }
 
 /**

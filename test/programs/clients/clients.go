@@ -26,6 +26,9 @@ func (s *scenario) saveProfiles(endpoints []string) (err error) {
 	for _, name := range names {
 		p := s.profile
 		p.Path, p.Endpoints = s.path(name+".json"), endpoints
+		if s.failover { // each fault must hit the member that the clients use
+			p.EndpointOrder = "fixed"
+		}
 		// Rotate the endpoints, so that each member is the first endpoint of some client.
 		endpoints, err = slices.Concat(endpoints[1:], endpoints[:1]), errors.Join(err, p.Save())
 	}

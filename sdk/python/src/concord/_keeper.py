@@ -6,6 +6,7 @@ therefore cannot affect a later owner.
 
 import asyncio
 import math
+import random
 import secrets
 from collections.abc import Callable
 from contextlib import suppress
@@ -108,7 +109,8 @@ class Keeper(Resource):
         cause = ""
         try:
             while True:
-                await asyncio.sleep(self._renewed_at + self._ttl / 4 - now())
+                jitter = random.uniform(0.95, 1)  # clients that have started together drift apart
+                await asyncio.sleep(self._renewed_at + jitter * self._ttl / 4 - now())
                 async with asyncio.timeout(self._lease_remaining):
                     _, sent = await self.transport.send(self.renewal, timeout=self._lease_remaining, patience=self._patience)
                 if not self._lease_remaining:  # a late response must not revive the lease

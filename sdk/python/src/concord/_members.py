@@ -3,6 +3,7 @@
 import asyncio
 import ipaddress
 import math
+import random
 import socket
 from collections import Counter
 from dataclasses import replace
@@ -20,7 +21,8 @@ class Members:
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
         self.failures: Counter[Endpoint] = Counter()  # since the last success
-        self._configured = settings.members()
+        self._configured: list[Endpoint] = []
+        self._configure()
         self._resolved: dict[Endpoint, list[Endpoint]] = {}
         self._lookups: dict[Endpoint, asyncio.Task[None]] = {}
         self._errors: dict[Endpoint, str] = {}
@@ -43,7 +45,7 @@ class Members:
         if monotonic() - self._refreshed_at < _REFRESH_PAUSE:
             return
         self._refreshed_at, self.settings = monotonic(), self.settings.reloaded()
-        self._configured = self.settings.members()
+        self._configure()
         for name in self._configured:
             if _is_address(name.host):
                 self._resolved[name] = [name]
@@ -62,6 +64,11 @@ class Members:
             lookup.cancel()
         self._lookups.clear()
 
+    def _configure(self) -> None:
+        listed = self.settings.members()
+        preferred = {"random": 0, "prefer-first": 1}.get(self.settings.endpoint_order, len(listed))
+        self._configured = listed[:preferred] + _shuffled(listed[preferred:], self._configured)
+
     def _known(self) -> list[Endpoint]:
         return [endpoint for name in self._configured for endpoint in self._resolved.get(name, [])]
 
@@ -69,11 +76,23 @@ class Members:
         look_up = original("socket", "getaddrinfo")
         try:
             found = await in_thread(lambda: look_up(name.host, name.port, type=socket.SOCK_STREAM))
-            self._resolved[name] = list(dict.fromkeys(replace(name, address=info[4][0]) for info in found))
+            addresses = list(dict.fromkeys(replace(name, address=info[4][0]) for info in found))
+            is_fixed = self.settings.endpoint_order == "fixed"
+            self._resolved[name] = addresses if is_fixed else _shuffled(addresses, self._resolved.get(name, []))
         except (OSError, RuntimeError) as error:  # a process that exits cannot start a thread
             self._errors[name] = f"the lookup of the name has failed: {error}"
         finally:
             self._lookups.pop(name, None)
+
+
+def _shuffled(endpoints: list[Endpoint], before: list[Endpoint]) -> list[Endpoint]:
+    """Return the endpoints in random order. Those that are known from before stay in front, so that no working connection moves."""
+    kept = [endpoint for endpoint in before if endpoint in endpoints]
+    added = [endpoint for endpoint in endpoints if endpoint not in kept]
+    random.shuffle(added)
+    # The resolver knows whether this machine has a route for IPv6, so its first family stays first.
+    added.sort(key=lambda endpoint: (":" in endpoint.address) != (":" in endpoints[0].address))
+    return kept + added
 
 
 def _is_address(host: str) -> bool:

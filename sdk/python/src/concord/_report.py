@@ -2,10 +2,12 @@
 
 import asyncio
 import os
+import random
 import secrets
 import socket
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from time import monotonic
 from typing import Any
 
 from ._config import ConfigKeys, rejected_keys
@@ -58,6 +60,9 @@ class Reporter:
 
     async def _run(self) -> None:
         warned = False
+        # The renewals have a random phase, which a change does not move. One change reaches all
+        # programs at once, and would otherwise synchronize their renewals.
+        phase = random.uniform(0, _RENEWAL_SECONDS)
         while True:
             self._changed.clear()
             try:
@@ -67,5 +72,5 @@ class Reporter:
                     log.warning("cannot report the state of the configuration: %s", error)
                 warned = True
             with suppress(TimeoutError):
-                async with asyncio.timeout(_RENEWAL_SECONDS):
+                async with asyncio.timeout(_RENEWAL_SECONDS - (monotonic() + phase) % _RENEWAL_SECONDS):
                     await self._changed.wait()

@@ -22,6 +22,7 @@ class Options(TypedDict, total=False):
     """The keyword arguments of a client. They have the meaning of the flags with the same names."""
 
     profile: StrPath
+    endpoint_order: str
     token: str
     token_file: StrPath
     jwt_source: str
@@ -45,6 +46,7 @@ _VARIABLES = {
     "tls_server_name": "CONCORD_CLIENT_TLS_SERVER_NAME",
 }
 _NO_LOGIN = {"token": "", "token_file": "", "jwt_source": "", "user": ""}
+_ORDERS = ("listed", "random", "prefer-first", "fixed")
 _MAX_FILE_BYTES = 1 << 20
 
 
@@ -67,6 +69,7 @@ class Endpoint:
 @dataclass(frozen=True)
 class Settings:
     endpoints: str = ""
+    endpoint_order: str = "listed"
     token: str = field(default="", repr=False)
     token_file: str = ""
     jwt_source: str = ""
@@ -152,6 +155,10 @@ def resolve(endpoints: str | Sequence[str] | None, options: Options) -> Settings
         raise SettingsError(f"missing password of user {values['user']}: set CONCORD_PASSWORD or the argument password")
     if bool(values["tls_cert"]) != bool(values["tls_key"]):
         raise SettingsError("a client certificate and its key must be specified together")
+    saved_order = "" if "endpoints" in given else base.get("endpoint_order")
+    values["endpoint_order"] = given.get("endpoint_order") or os.environ.get("CONCORD_ENDPOINT_ORDER") or saved_order or "listed"
+    if values["endpoint_order"] not in _ORDERS:
+        raise SettingsError(f"invalid order of endpoints {values['endpoint_order']!r}: must be one of {', '.join(_ORDERS)}")
     followed = (name for name in ("endpoints", "token", "authorities", "tls_server_name") if values.get(name) and name not in given)
     return Settings(**values, followed=frozenset(followed))
 
@@ -195,6 +202,7 @@ def _read_profile(name: str, *, own_login: bool) -> dict[str, str]:
             raise ValueError("it needs the version 1 and at least one endpoint")
         values = {key: profile.get(key) or "" for key in ("cluster", "token", "jwt_source", "user", "authorities", "tls_cert", "tls_key")}
         values.update(endpoints=",".join(profile["endpoints"]), tls_server_name=profile.get("server_name", ""), token_file="")
+        values["endpoint_order"] = profile.get("endpoint_order") or ""
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise SettingsError(f"invalid profile {path}: {error}") from None
     values |= _rotated_keys(path.absolute(), values["token"])
