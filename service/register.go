@@ -267,6 +267,7 @@ func (r *Registration) renew(ctx context.Context) error {
 		return nil // another call is changing keys; the next renewal writes the missing instances
 	}
 	defer r.mu.Unlock()
+	lifetime := ctx
 	ctx, cancel = context.WithTimeout(ctx, max(r.ttl, closeTimeout))
 	defer cancel()
 	if expired && lease == r.leaseID() {
@@ -284,5 +285,5 @@ func (r *Registration) renew(ctx context.Context) error {
 		in.present = rev
 		delete(r.missing, ref)
 	}
-	return r.repair(ctx)
+	return r.repair(ctx, lifetime)
 }

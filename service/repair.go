@@ -3,7 +3,6 @@ package service
 import (
 	"context"
 	"errors"
-	"maps"
 	"slices"
 
 	"github.com/concord-kv/concord/internal/layout/servicekey"
@@ -18,15 +17,23 @@ type registered struct {
 	present kv.Revision
 	// deregistered is true after another client has deregistered the instance.
 	deregistered bool
+	// watch is nil while no watch shows that the key is unchanged.
+	watch    *keyWatch
+	renewals int
 }
 
 // repair recreates the missing keys of service instances, unless a client has deregistered them.
-// The caller holds r.mu.
-func (r *Registration) repair(ctx context.Context) error {
-	all := slices.DeleteFunc(slices.Collect(maps.Values(r.instances)), func(in *registered) bool { return in.deregistered })
+// The watches that it starts end with lifetime. The caller holds r.mu.
+func (r *Registration) repair(ctx, lifetime context.Context) error {
+	var all []*registered
+	for _, in := range r.instances { // the order has no effect
+		if !in.deregistered && in.needsRead() {
+			all = append(all, in)
+		}
+	}
 	for batch := range slices.Chunk(all, repairBatch) {
 		var t kv.Txn
-		for _, in := range batch { // the read runs after each renewal, so it must not need a quorum
+		for _, in := range batch { // the read can run after each renewal, so it must not need a quorum
 			t.Success = append(t.Success, kv.Op{Kind: kv.OpRange, Range: &kv.Range{Key: in.ref().InstanceKey(), Level: kv.Eventual}})
 		}
 		res, err := r.store.Txn(ctx, t)
@@ -45,6 +52,7 @@ func (r *Registration) repair(ctx context.Context) error {
 				}
 			case found[0].Lease == r.leaseID():
 				in.present = res.Revision
+				r.watchKey(lifetime, in)
 			}
 		}
 	}
