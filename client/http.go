@@ -23,12 +23,10 @@ import (
 
 // maxHTTPResponse returns the maximum size in bytes of the response for a URL path. The limit for
 // the history is higher, because one record can contain two values of the maximum size, and JSON
-// encoding can make a value six times as long.
+// encoding can make a value six times as long. So is that for the readers, because each caller can
+// have 32 MiB of reports.
 func maxHTTPResponse(path string) int64 {
-	if strings.HasPrefix(path, wire.GetHistory.Path) {
-		return 1 << 30
-	}
-	if strings.HasPrefix(path, wire.GetReaders.Path) { // one caller can have 32 MiB of reports
+	if strings.HasPrefix(path, wire.GetHistory.Path) || strings.HasPrefix(path, wire.GetReaders.Path) {
 		return 1 << 30
 	}
 	return 16 << 20

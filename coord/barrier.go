@@ -162,7 +162,8 @@ func (b *DoubleBarrier) advance(ctx context.Context, l *Lock) (grouped kv.Revisi
 		return own[0].ModRevision, nil
 	}
 	watched := own // a group writes its ID to this key
-	switch newest := all.KVs[0]; {
+	newest := all.KVs[0]
+	switch {
 	case all.Count < int64(b.size):
 	case newest.CreateRevision != l.place.created:
 		watched = append(watched, newest) // it can crash before it has formed the group

@@ -55,7 +55,8 @@ type claimFunc func(ctx context.Context, entry string) (*Job, error)
 // which the caller must watch for new jobs.
 func (q *Queue) claim(ctx context.Context, try claimFunc) (*Job, kv.Revision, error) {
 	s := jobSearch{queue: q, shared: q.claims}
-	if last := q.contention.Load(); last != nil && time.Since(last.at) < windowMemory {
+	last := q.contention.Load()
+	if last != nil && time.Since(last.at) < windowMemory {
 		s.level = last.level
 	}
 	q.claims.beginSearch()

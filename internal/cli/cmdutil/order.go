@@ -27,7 +27,8 @@ func (env *Env) endpointOrder() (client.EndpointOrder, error) {
 	if env.order == "" && !acceptsAnyMember(env.command) {
 		return client.FixedOrder, nil
 	}
-	if p := env.profile.loaded; p != nil && !env.HasEndpointsFlag() {
+	p := env.profile.loaded
+	if p != nil && !env.HasEndpointsFlag() {
 		return cmp.Or(order, client.EndpointOrder(p.EndpointOrder)), nil
 	}
 	return order, nil
