@@ -1290,6 +1290,7 @@ paths:
   /v1/readers:
     get:
       summary: List the programs that report on keys with a prefix.
+      description: An entry whose ID starts with refused- stands for programs whose reports were refused in the last 20 seconds. Its field instance has the cause.
       parameters:
         - {name: prefix, in: query, schema: {type: string}, example: app/, description: The caller needs the permission to read it.}
       responses:

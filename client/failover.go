@@ -156,8 +156,8 @@ func (c *Client) betterThan(ctx context.Context, e *endpoint) *endpoint {
 	all := c.endpoints()
 	position := slices.Index(all, e)
 	others := slices.Concat(all[position+1:], all[:max(position, 0)])
-	// Each endpoint has a head start on the next one. Otherwise all clients would move to the member
-	// that responds fastest, which is usually the leader.
+	// Each endpoint has a head start on the next one. Otherwise all clients would move to the
+	// member that responds fastest, which is usually the leader.
 	headStart := c.patience(ctx) / time.Duration(2*len(all))
 	found := make(chan *endpoint, len(others))
 	for i, other := range others {

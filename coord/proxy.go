@@ -21,8 +21,8 @@ type Proxy struct {
 	// Wait is the maximum time for which a call waits for a lock or a job. 0 means that it does not
 	// wait.
 	Wait time.Duration
-	// Claims, if not nil, keeps [Proxy.Claim] from competing with the concurrent calls that have the
-	// same value.
+	// Claims, if not nil, keeps [Proxy.Claim] from competing with the concurrent calls that have
+	// the same value.
 	Claims *SharedClaims
 }
 

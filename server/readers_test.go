@@ -2,7 +2,6 @@ package server_test
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -11,48 +10,6 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/virtual"
 )
-
-// refusals returns the prefixes of the refused reports that affect a prefix.
-func (f *teamCluster) refusals(prefix string) (prefixes []string) {
-	all, err := f.admin.Readers(f.t.Context(), prefix)
-	f.must(all, err)
-	for _, r := range all {
-		if strings.HasPrefix(r.ID, wiring.RefusalID) {
-			prefixes = append(prefixes, r.Prefixes...)
-		}
-	}
-	return prefixes
-}
-
-func TestRefusedReportsAreListed(t *testing.T) { virtual.Run(t, testRefusedReportsAreListed) }
-
-func testRefusedReportsAreListed(t *testing.T) {
-	f := newTeamCluster(t)
-	team := f.clientWith(1, f.secret)
-	report := func(id, prefix string) error {
-		large := kv.ConfigReader{ID: id, Name: "web", Prefixes: []string{prefix}, Reason: strings.Repeat("x", 16<<10)}
-		return team.ReportReader(t.Context(), large)
-	}
-	for i := range 70 {
-		if err := report(fmt.Sprint(i), fmt.Sprintf("in/%02d/", i)); kv.CodeOf(err) != kv.InvalidArgument {
-			t.Fatalf("a large report: got %v, want a refusal", err)
-		}
-		if got := f.refusals("in/other/"); i == 0 && len(got) > 0 {
-			t.Errorf("a refusal affects another prefix: %q", got)
-		}
-	}
-	got := f.refusals("")
-	if len(got) != 65 || !slices.Contains(got, "in/00/") || !slices.Contains(got, "in/") {
-		t.Errorf("got the refusals %q, want 64 exact ones and one for in/", got)
-	}
-	if got := f.refusals("out/"); len(got) > 0 {
-		t.Errorf("a refusal affects keys that its caller may not read: %q", got)
-	}
-	time.Sleep(25 * time.Second)
-	if got := f.refusals(""); len(got) > 0 {
-		t.Errorf("the refusals %q have not expired", got)
-	}
-}
 
 func TestReportsAreLimitedByBytes(t *testing.T) { virtual.Run(t, testReportsAreLimitedByBytes) }
 

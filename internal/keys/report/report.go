@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// Renewal is the time between two reports of the same state. Three fit into the TTL of a report.
+	// Renewal is the time between two reports of the same state. Three fit into its TTL.
 	Renewal = 6 * time.Second
 	// sendLimit is the timeout of a report.
 	sendLimit = 5 * time.Second

@@ -120,7 +120,7 @@ function shuffled<T>(items: T[], before: T[]): T[] {
   return [...kept, ...added];
 }
 
-/** The resolver knows whether this machine has a route for IPv6, so its first family stays first. */
+/** The resolver knows whether this machine has a route for IPv6, so its first family leads. */
 function shuffledAddresses(found: Endpoint[], before: Endpoint[]): Endpoint[] {
   const family = isIP(found[0]?.address ?? '');
   const added = found.filter((endpoint) => !before.includes(endpoint));

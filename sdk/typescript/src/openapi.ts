@@ -1053,7 +1053,10 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** List the programs that report on keys with a prefix. */
+        /**
+         * List the programs that report on keys with a prefix.
+         * @description An entry whose ID starts with refused- stands for programs whose reports were refused in the last 20 seconds. Its field instance has the cause.
+         */
         get: operations["getReaders"];
         /**
          * Report the revision that a program uses, and the revision that it has rejected.
