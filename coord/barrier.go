@@ -240,13 +240,13 @@ func (b *DoubleBarrier) Leave(ctx context.Context) error {
 	if err := l.Release(ctx); err != nil {
 		return err
 	}
-	// Wait for the next key after this participant's own. The keys end with random lease IDs, so a
-	// participant waits for about ln(size) others. In the order of arrival, it could wait for all.
-	prefix, own := []byte(b.name+participant), l.place.key
-	next := kv.Txn{Success: []kv.Op{b.firstOfGroup(own, kv.Prefix(prefix)), b.firstOfGroup(prefix, own)}}
+	prefix := []byte(b.name + participant)
 	return retry.Do(ctx, backoff(b.store), func() error {
 		for {
-			res, err := b.store.Txn(ctx, next)
+			// Wait for a random participant, which has to be repeated about ln(size) times. In the
+			// order of arrival, each departure could wake all that wait.
+			from := []byte(b.name + participant + randomLeaseID().String())
+			res, err := b.store.Txn(ctx, kv.Txn{Success: []kv.Op{b.firstOfGroup(from, kv.Prefix(prefix)), b.firstOfGroup(prefix, from)}})
 			if err != nil {
 				return err
 			}

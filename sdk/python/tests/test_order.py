@@ -5,18 +5,18 @@ import socket
 import tempfile
 import unittest
 from pathlib import Path
-from typing import Any
+from typing import Unpack
 from unittest.mock import patch
 
 import concord
 from concord._members import Members
-from concord._settings import resolve
+from concord._settings import Options, resolve
 
 LISTED = [f"127.0.0.{n}:1" for n in (1, 2, 3)]
 ALL = {"123", "132", "213", "231", "312", "321"}
 
 
-def orders(endpoints: list[str] | None, **options: Any) -> set[str]:
+def orders(endpoints: list[str] | None, **options: Unpack[Options]) -> set[str]:
     """Return the orders that many clients choose, as the last digits of the addresses. Each must keep its order."""
 
     async def choose() -> str:
