@@ -207,6 +207,7 @@ func TestSimultaneousClaimsNeedOneWriteEach(t *testing.T) {
 			var claims sync.WaitGroup
 			for i := range workers {
 				claims.Go(func() { b.expect(fmt.Sprintf("POST /v1/queue-claims/q?lease=%x", i+1), "", "", 200, `"data":"x"`) })
+				time.Sleep(time.Microsecond) // the listener has a short backlog
 			}
 			claims.Wait()
 			if n := store.writes.Load(); n != int64(workers) {
