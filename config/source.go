@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/keymirror"
@@ -75,11 +74,12 @@ func (b *Binding[T]) watchStore(ctx context.Context) {
 		Failing: "the store is unavailable, so the settings can be outdated", Recovered: "the store is available again",
 		Attrs: []any{"prefix", b.source.prefix},
 	}
-	for retry.Sleep(ctx, probeInterval-rand.N(probeInterval/10)) {
+	for retry.Sleep(ctx, retry.Jitter(probeInterval)) {
+		timeout := b.awaitMissingReport(ctx)
 		b.mu.Lock()
 		seen, outage := b.seen, b.outage
 		b.mu.Unlock()
-		limited, cancel := context.WithTimeout(ctx, probeInterval)
+		limited, cancel := context.WithTimeout(ctx, timeout)
 		latest, err := b.source.probe(limited)
 		switch {
 		case errors.Is(err, kv.ErrRateLimited): // no outage, because the watch continues
