@@ -922,6 +922,7 @@ paths:
         With the parameter watch, or with the header
         "Accept: text/event-stream", the response is an event stream. The stream has one event
         at its start and one event after each change. Each event contains the whole response.
+        With differences, it contains only the changed instances, in the schema ServiceDifferences.
         After an error, the last event has the type "failed" and contains the error.
 
         With authentication, this route also accepts the login token in the cookie "token".
@@ -933,6 +934,8 @@ paths:
         - {name: consistency, in: query, schema: {type: string, enum: [strong, leader, eventual]}, description: 'strong (default) is linearizable; eventual can be outdated, but needs no quorum.'}
         - {name: watch, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Respond with an event stream.}
         - {name: heartbeat, in: query, schema: {type: string}, example: 1s, description: 'For a stream: the longest time without data, from 100ms to 15s (default).'}
+        - {name: differences, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: 'For a stream: send only the instances that have changed. It excludes all and format.'}
+        - {name: digest, in: query, schema: {type: string}, description: 'With differences: the digest in the last event. If the instances are still the same, the first event omits them.'}
       responses:
         "200":
           description: The schema Service, or with format=prometheus the schema Targets.
@@ -943,7 +946,7 @@ paths:
           x-variants:
             application/json: {schema: {$ref: '#/components/schemas/Targets'}}
             text/plain: {schema: {type: string}}
-            text/event-stream: {schema: {type: string}}
+            text/event-stream: {schema: {type: string, contentSchema: {$ref: '#/components/schemas/ServiceDifferences'}}}
         default: {$ref: '#/components/responses/Error'}
         4XX: {$ref: '#/components/responses/Error'}
       operationId: getServicesByInstance
@@ -1924,6 +1927,12 @@ paths:
         the ID. After an error, the last event has the type "failed" and contains the error.
         An ID of another cluster causes a reset with initial, and otherwise the error OTHER_CLUSTER.
 
+        With digest, the stream continues after an ID only if the client's copy of the keys equals
+        those of the member: at this ID or, if it is compacted, now. Otherwise it starts with a reset.
+        The digest is the SHA-256 hash of the SHA-256 hashes of all keys, in the order of their bytes.
+        The hash of a key covers four big-endian numbers of 64 bits (the length of the key in bytes,
+        create_revision, mod_revision, and the lease or 0), and then the key and the value.
+
         With authentication, this route also accepts the login token in the cookie "token".
       parameters:
         - {name: prefix, in: query, schema: {type: array, items: {type: string}}, description: Watch the keys that start with this text. The parameter can be repeated.}
@@ -1936,6 +1945,7 @@ paths:
         - {name: interval, in: query, schema: {type: string}, description: "Send at most one event in this time, as in 1s; at most 10s. The event contains the last change of each key, for up to 1,000 keys and 64 KiB of keys. It needs keys-only, and excludes where and prev."}
         - {$ref: "#/components/parameters/heartbeat"}
         - {name: after, in: query, schema: {type: [string, integer], minimum: 0}, description: Continue after this ID or revision. The header Last-Event-ID has priority.}
+        - {name: digest, in: query, schema: {type: string, pattern: "^[0-9a-fA-F]{64}$"}, description: "The digest of the client's copy of the keys. It needs initial, and excludes where, changed and keys-only."}
         - {name: Last-Event-ID, in: header, schema: {type: string}, description: Continue after this ID. Browsers set this header when they reconnect.}
       responses:
         "200":
@@ -3002,6 +3012,17 @@ components:
       properties:
         id: {type: string}
         reason: {type: string}
+    ServiceDifferences:
+      type: object
+      additionalProperties: false
+      description: The changes of the healthy instances since the previous event.
+      required: [instances, mass_failure, digest]
+      properties:
+        reset: {type: boolean, description: 'If true, the event lists all instances: discard those of earlier events.'}
+        instances: {type: array, items: {$ref: '#/components/schemas/Instance'}, description: 'New and changed instances, sorted by ID.'}
+        removed: {type: array, items: {type: string}, description: The IDs of instances that are gone or not healthy. An ID can be unknown.}
+        mass_failure: {type: boolean, description: The last healthy instances remain listed after a mass failure.}
+        digest: {type: string, description: 'Identifies all instances after this event, on every member.'}
     Registered:
       type: object
       additionalProperties: false

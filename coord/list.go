@@ -125,10 +125,7 @@ func Break(ctx context.Context, s kv.KV, name string) error {
 	if err != nil {
 		return err
 	}
-	queue := slices.DeleteFunc(res.KVs, func(k kv.KeyValue) bool {
-		lock, ok := lockOf(&k)
-		return !ok || lock != name
-	})
+	queue := slices.DeleteFunc(res.KVs, func(k kv.KeyValue) bool { return !belongsTo(name, &k) })
 	if len(queue) == 0 {
 		return kv.Errorf(kv.NotFound, "lock %q: %w", name, ErrNotHeld)
 	}

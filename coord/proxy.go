@@ -21,6 +21,8 @@ type Proxy struct {
 	// Wait is the maximum time for which a call waits for a lock or a job. 0 means that it does not
 	// wait.
 	Wait time.Duration
+	// Places saves reads of the queues of locks. It can be nil.
+	Places *PlaceCache
 }
 
 // Key returns the store key that represents p.Lease in the queue of the named lock. The key exists
@@ -68,20 +70,20 @@ func (p Proxy) Check(ctx context.Context, name string) (Holder, error) {
 		return Holder{}, ErrLost
 	}
 	holder := Holder{Key: string(own.key), Token: own.created}
+	if blocking, ok := p.Places.get(own); ok && len(blocking) == 0 {
+		return holder, nil // a holder cannot lose the lock while its key exists
+	}
 	// The oldest key holds the lock. Unlike a read of the queue, this comparison does not wait
 	// behind the lists of other clients.
-	prefix := []byte(name + "/")
-	noneIsOlder := kv.Compare{
-		Key: prefix, End: kv.Prefix(prefix), Target: kv.CompareCreate, Relation: kv.Greater, Number: int64(own.created - 1),
-	}
-	res, err := p.Store.Txn(ctx, kv.Txn{Compare: []kv.Compare{createdAt(own.key, own.created), noneIsOlder}})
+	res, err := own.compare(ctx, own.noneBefore(own.created))
 	if err != nil {
 		return Holder{}, err
 	}
 	if res.Succeeded {
+		p.Places.put(own, nil)
 		return holder, nil
 	}
-	blocking, _, err := own.read(ctx)
+	blocking, _, err := p.read(ctx, own)
 	if err != nil {
 		return Holder{}, err
 	}
@@ -139,7 +141,7 @@ func (p Proxy) acquire(ctx context.Context, name string, value []byte) (Holder, 
 	waiting, cancel := context.WithTimeoutCause(ctx, p.Wait, ErrHeld)
 	defer cancel()
 	for {
-		blocking, at, err := own.read(ctx)
+		blocking, at, err := p.read(ctx, own)
 		if err != nil {
 			return Holder{}, err
 		}
@@ -154,11 +156,61 @@ func (p Proxy) acquire(ctx context.Context, name string, value []byte) (Holder, 
 		}
 		// Also watch this client's own key. It is deleted when the lease ends, and the wait must
 		// then stop.
-		watched := append(blocking, kv.KeyValue{Key: own.key})
+		watched := append(slices.Clip(blocking), kv.KeyValue{Key: own.key})
 		if err := own.wait(waiting, watched, at); err != nil {
 			return Holder{}, cmp.Or(context.Cause(waiting), err)
 		}
 	}
+}
+
+// read is like [place.read], but does not read the queue if comparisons of the keys in p.Places
+// determine the result. The caller must not modify the keys.
+func (p Proxy) read(ctx context.Context, own *place) (blocking []kv.KeyValue, at kv.Revision, err error) {
+	if blocking, ok := p.Places.get(own); ok {
+		res, err := own.compare(ctx, stillExist(blocking)...)
+		if err != nil && !errors.Is(err, kv.ErrTooManyOps) {
+			return nil, 0, err
+		}
+		if res.Succeeded {
+			return blocking, res.Revision, nil
+		}
+		// A client that shares the lock waits for a single key if this is the last exclusive one
+		// before its own. The keys between the two did not block it, and no key can join them.
+		if own.limit > 1 && len(blocking) == 1 {
+			res, err := own.compare(ctx, own.noneBefore(blocking[0].CreateRevision+1))
+			if err != nil {
+				return nil, 0, err
+			}
+			if res.Succeeded {
+				p.Places.put(own, nil)
+				return nil, res.Revision, nil
+			}
+		}
+	}
+	blocking, at, err = own.read(ctx)
+	if err == nil {
+		p.Places.put(own, blocking)
+	}
+	return blocking, at, err
+}
+
+// compare tests whether this client's key still exists, and all the conditions are true.
+func (p *place) compare(ctx context.Context, conditions ...kv.Compare) (kv.TxnResult, error) {
+	return p.store.Txn(ctx, kv.Txn{Compare: append([]kv.Compare{createdAt(p.key, p.created)}, conditions...)})
+}
+
+// noneBefore is true if the lock has no key that was created before rev.
+func (p *place) noneBefore(rev kv.Revision) kv.Compare {
+	prefix := []byte(p.name + "/")
+	return kv.Compare{Key: prefix, End: kv.Prefix(prefix), Target: kv.CompareCreate, Relation: kv.Greater, Number: int64(rev - 1)}
+}
+
+// stillExist returns the conditions that none of the keys was deleted.
+func stillExist(keys []kv.KeyValue) (conditions []kv.Compare) {
+	for _, k := range keys {
+		conditions = append(conditions, createdAt(k.Key, k.CreateRevision))
+	}
+	return conditions
 }
 
 // enter adds this client to the wait queue of a lock. It must write to the store at most once,
@@ -186,11 +238,8 @@ func (p Proxy) enter(ctx context.Context, own *place, value []byte) error {
 // the lease may now hold the lock. A concurrent duplicate of the request may even have told the
 // client so. In that case, leave keeps the lease in the queue and returns nil.
 func (p Proxy) leave(ctx context.Context, own *place, blocking []kv.KeyValue) error {
-	t := kv.Txn{Success: []kv.Op{{Kind: kv.OpTxn, Txn: new(deleteIf(createdAt(own.key, own.created)))}}}
-	for _, k := range blocking {
-		t.Compare = append(t.Compare, createdAt(k.Key, k.CreateRevision))
-	}
-	res, err := p.Store.Txn(ctx, t)
+	remove := kv.Op{Kind: kv.OpTxn, Txn: new(deleteIf(createdAt(own.key, own.created)))}
+	res, err := p.Store.Txn(ctx, kv.Txn{Compare: stillExist(blocking), Success: []kv.Op{remove}})
 	if res.Succeeded || errors.Is(err, kv.ErrTooManyOps) { // with very many slots, the key remains until its lease ends
 		return ErrHeld
 	}

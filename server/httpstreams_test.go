@@ -72,7 +72,9 @@ func TestStreamsOfIsolatedMember(t *testing.T) {
 func testStreamsOfIsolatedMember(t *testing.T) {
 	c, m := startHTTP(t, 3)
 	var streams []func(string) string
-	for _, target := range []string{"/v1/watch?initial", "/v1/locks/l?watch", "/v1/services?watch", "/v1/services/web?watch"} {
+	for _, target := range []string{
+		"/v1/watch?initial", "/v1/locks/l?watch", "/v1/services?watch", "/v1/services/web?watch", "/v1/services/web?watch&differences",
+	} {
 		streams = append(streams, m[0].events(target+"&heartbeat=100ms", ""))
 	}
 	for _, await := range streams {

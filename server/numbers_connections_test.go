@@ -57,7 +57,10 @@ func (s lineStream) await(part string) string {
 func TestNumbersOfHeartbeats(t *testing.T) {
 	virtual.Run(t, func(t *testing.T) {
 		m := startDefaultMember(t)
-		for _, target := range []string{"/v1/watch?initial", "/v1/locks/l?watch", "/v1/services?watch", "/v1/services/web?watch"} {
+		for _, target := range []string{
+			"/v1/watch?initial", "/v1/watch?keys-only&interval=10s", "/v1/watch?keys-only&interval=10s&key=a&key=b",
+			"/v1/locks/l?watch", "/v1/services?watch", "/v1/services/web?watch", "/v1/services/web?watch&differences",
+		} {
 			for parameter, interval := range map[string]time.Duration{"": 15 * time.Second, "&heartbeat=1s": time.Second} {
 				stream, longest := m.openLines(target+parameter), time.Duration(0)
 				for began := time.Now(); time.Since(began) < 3*interval; {

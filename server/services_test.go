@@ -125,3 +125,35 @@ func testServiceEvents(t *testing.T) {
 	expect(tagged, "10.0.0.3:80 1")
 	expect(all, badToken)
 }
+
+// TestSharedWatchesCheckPermissions checks that a stream does not use the rights of the watch that
+// it shares with the streams of other callers.
+func TestSharedWatchesCheckPermissions(t *testing.T) {
+	virtual.Run(t, testSharedWatchesCheckPermissions)
+}
+
+func testSharedWatchesCheckPermissions(t *testing.T) {
+	f := newRightsCluster(t)
+	writer, stranger := prefixToken(f, service.Prefix, "l/"), prefixToken(f, "other/")
+	for _, c := range []struct{ prefix, stream, change, body string }{
+		{service.Prefix + "web/", "GET /web?watch&differences", "PUT /web/secret?ttl=1h", `{"address":"10.0.0.1","port":80}`},
+		{"l/", "GET /../locks/l?watch", "POST /../locks/l?ttl=1h&value=secret", ""},
+	} {
+		token := prefixToken(f, c.prefix)
+		permitted := bufio.NewScanner(serviceRequest(f, writer, c.stream, "").Body)
+		revoked := serviceRequest(f, token, c.stream, "")
+		if resp := serviceRequest(f, stranger, c.stream, ""); resp.StatusCode != http.StatusForbidden {
+			t.Errorf("%s: got the status %d without a permission, want 403", c.stream, resp.StatusCode)
+		}
+		f.revoke(0, token)
+		serviceRequest(f, writer, c.change, c.body)
+		if text, _ := io.ReadAll(revoked.Body); strings.Contains(string(text), "secret") || !strings.Contains(string(text), badToken) {
+			t.Errorf("%s: got %s after the revocation, want only an error", c.stream, text)
+		}
+		for !strings.Contains(permitted.Text(), "secret") {
+			if !permitted.Scan() {
+				t.Fatalf("%s: the stream of the other caller has ended: %v", c.stream, permitted.Err())
+			}
+		}
+	}
+}

@@ -154,6 +154,12 @@ paths:
         the ID. After an error, the last event has the type "failed" and contains the error.
         An ID of another cluster causes a reset with initial, and otherwise the error OTHER_CLUSTER.
 
+        With digest, the stream continues after an ID only if the client's copy of the keys equals
+        those of the member: at this ID or, if it is compacted, now. Otherwise it starts with a reset.
+        The digest is the SHA-256 hash of the SHA-256 hashes of all keys, in the order of their bytes.
+        The hash of a key covers four big-endian numbers of 64 bits (the length of the key in bytes,
+        create_revision, mod_revision, and the lease or 0), and then the key and the value.
+
         With authentication, this route also accepts the login token in the cookie "token".
       parameters:
         - {name: prefix, in: query, schema: {type: array, items: {type: string}}, description: Watch the keys that start with this text. The parameter can be repeated.}
@@ -166,6 +172,7 @@ paths:
         - {name: interval, in: query, schema: {type: string}, description: "Send at most one event in this time, as in 1s; at most 10s. The event contains the last change of each key, for up to 1,000 keys and 64 KiB of keys. It needs keys-only, and excludes where and prev."}
         - {$ref: "#/components/parameters/heartbeat"}
         - {name: after, in: query, schema: {type: [string, integer], minimum: 0}, description: Continue after this ID or revision. The header Last-Event-ID has priority.}
+        - {name: digest, in: query, schema: {type: string, pattern: "^[0-9a-fA-F]{64}$"}, description: "The digest of the client's copy of the keys. It needs initial, and excludes where, changed and keys-only."}
         - {name: Last-Event-ID, in: header, schema: {type: string}, description: Continue after this ID. Browsers set this header when they reconnect.}
       responses:
         "200":

@@ -90,6 +90,9 @@ func (g *generator) responses(d *httpapi.Declaration) *yaml.Node {
 	if d.Events {
 		set(variants, "text/event-stream", g.keywords("schema: {type: string}"))
 	}
+	if d.EventData != nil {
+		set(get(get(variants, "text/event-stream"), "schema"), "contentSchema", g.schema(reflect.TypeOf(d.EventData)))
+	}
 	success := mapping("description", cmp.Or(d.Result, "Done."))
 	for _, h := range d.Headers {
 		header := mapping("description", h.Description, "schema", g.keywords(cmp.Or(h.Schema, "type: string")))

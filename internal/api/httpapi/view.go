@@ -38,6 +38,15 @@ func (r *Request) WantsStream() (bool, error) {
 // StreamView starts an event stream that sends the result of v.Read, first at once and then
 // whenever this result has changed. It returns when the stream has ended.
 func (r *Request) StreamView(w http.ResponseWriter, v View) error {
+	return r.StreamStates(w, v.Level, func(ctx context.Context, send func([]byte) error) error { return v.follow(ctx, r, send) })
+}
+
+// StreamStates responds with an event stream of the states that follow passes to send, except for
+// a state that equals the previous one. It returns when the stream has ended. Unless level is
+// [kv.Eventual], the stream ends if the cluster has no leader.
+func (r *Request) StreamStates(
+	w http.ResponseWriter, level kv.ReadLevel, follow func(_ context.Context, send func([]byte) error) error,
+) error {
 	stream, err := r.NewStream(Hooks{Memory: waiterBytes + int64(len(r.URL.RawQuery))})
 	if err != nil {
 		return err
@@ -45,12 +54,12 @@ func (r *Request) StreamView(w http.ResponseWriter, v View) error {
 	defer stream.Close()
 	ctx, cancel := context.WithCancelCause(stream.Context())
 	defer cancel(nil)
-	if v.Level != kv.Eventual {
+	if level != kv.Eventual {
 		defer r.Member.RequireLeader(cancel)()
 	}
 	r.Member.KeepLogin(ctx, r.Request)
 	var sent [sha256.Size]byte
-	err = v.follow(ctx, r, func(data []byte) error {
+	err = follow(ctx, func(data []byte) error {
 		if !stream.started() {
 			if err := stream.Start(w); err != nil {
 				return err
@@ -70,10 +79,9 @@ func (r *Request) StreamView(w http.ResponseWriter, v View) error {
 	return nil
 }
 
-// After each call of [View.Read], an event stream pauses for restFactor times the duration of the
-// call, but at most one second. The pause limits the CPU time for a large response whose keys
-// change often.
-const restFactor = 4
+// Rest returns how long a follower of keys pauses after work that it began at the given time. The
+// pause limits the CPU time for a large response whose keys change often.
+func Rest(began time.Time) time.Duration { return min(time.Second, 4*time.Since(began)) }
 
 // follow sends the result of v.Read now, and again whenever keys under v.Prefix change. It runs
 // until an error occurs.
@@ -87,7 +95,7 @@ func (v *View) follow(ctx context.Context, r *Request, send func([]byte) error) 
 			data, rev, err = v.read(ctx, s)
 			return err
 		})
-		rested := time.Now().Add(min(time.Second, restFactor*time.Since(began)))
+		rested := time.Now().Add(Rest(began))
 		if err == nil {
 			err = send(data)
 		}

@@ -62,6 +62,8 @@ type Spec struct {
 	// Alternative describes a second JSON type that the endpoint can return. It is a value of the
 	// matching Go type, or nil if there is only one type.
 	Alternative any
+	// EventData describes the data of events that differs from the response, like Alternative.
+	EventData any
 	// Text is true if the response can be plain text.
 	Text bool
 	// Headers contains the headers of a successful response.

@@ -28,6 +28,14 @@ var serviceQuery = []Param{
 	Consistency(),
 }
 
+var differenceParams = []Param{
+	{Name: "differences", Schema: Flag, Description: "For a stream: send only the instances that have changed. It excludes all and format."},
+	{
+		Name:        "digest",
+		Description: "With differences: the digest in the last event. If the instances are still the same, the first event omits them.",
+	},
+}
+
 var serviceHeaders = []Param{{
 	Name: "Concord-Mass-Failure", Schema: `type: string, enum: ["true"]`,
 	Description: "The response contains the last healthy instances after a mass failure.",
@@ -52,10 +60,12 @@ var (
 With the parameter watch, or with the header
 "Accept: text/event-stream", the response is an event stream. The stream has one event
 at its start and one event after each change. Each event contains the whole response.
+With differences, it contains only the changed instances, in the schema ServiceDifferences.
 After an error, the last event has the type "failed" and contains the error.
 
 With authentication, this route also accepts the login token in the cookie "token".`,
-		Params:      slices.Concat(serviceQuery, streamParams),
+		Params:      slices.Concat(serviceQuery, streamParams, differenceParams),
+		EventData:   ServiceDifferences{},
 		Result:      "The schema Service, or with format=prometheus the schema Targets.",
 		Alternative: Targets{},
 		Headers:     serviceHeaders,
@@ -96,6 +106,16 @@ _concord/service-checks/SERVICE/.`,
 type Services struct {
 	_        struct{}          `schema:"additionalProperties: false"`
 	Services []service.Service `json:"services"`
+}
+
+// ServiceDifferences is the data of an event in a stream with the parameter "differences".
+type ServiceDifferences struct {
+	_           struct{}           `doc:"The changes of the healthy instances since the previous event." schema:"additionalProperties: false"`
+	Reset       bool               `json:"reset,omitempty" doc:"If true, the event lists all instances: discard those of earlier events."`
+	Instances   []service.Instance `json:"instances" doc:"New and changed instances, sorted by ID."`
+	Removed     []string           `json:"removed,omitempty" doc:"The IDs of instances that are gone or not healthy. An ID can be unknown."`
+	MassFailure bool               `json:"mass_failure" doc:"The last healthy instances remain listed after a mass failure."`
+	Digest      string             `json:"digest" doc:"Identifies all instances after this event, on every member."`
 }
 
 // Registered is the response to the registration of a service instance.

@@ -20,6 +20,7 @@ var shared = []string{
 
 	// Holders of locks that several requests use.
 	"coord.(*Lease)",
+	"coord.(*PlaceCache)",
 	"coord.(*keeper",
 	"coord.CloseIdleLeases",
 	"internal/api/dnsapi.(*Server).warn",
@@ -31,11 +32,14 @@ var shared = []string{
 	"internal/api/etcdapi/kvstream.(*workers)",
 	"internal/api/gate.(*monitor)",
 	"internal/api/gate.(*verifiedTokens)",
+	"internal/api/httpapi.(*Feed",
 	"internal/api/httpapi.(*Streams)",
 	"internal/api/httpapi.(*recentClients)",
 	"internal/api/httpapi/authapi.(*passwordCache)",
 	"internal/api/httpapi/queuesapi.(*idleWorkers)",
-	"internal/api/httpapi/servicesapi.(*feed",
+	"internal/api/httpapi/servicesapi.(*healthyList)",
+	"internal/api/httpapi/servicesapi.(*snapshot)",
+	"internal/api/httpapi/servicesapi.(*tracker)",
 	"internal/api/oidc.(*Service).Run",
 	"internal/api/oidc.(*Service).Status",
 	"internal/api/oidc.(*Service).hasRejectedSecret",

@@ -740,6 +740,7 @@ export interface paths {
          *     With the parameter watch, or with the header
          *     "Accept: text/event-stream", the response is an event stream. The stream has one event
          *     at its start and one event after each change. Each event contains the whole response.
+         *     With differences, it contains only the changed instances, in the schema ServiceDifferences.
          *     After an error, the last event has the type "failed" and contains the error.
          *
          *     With authentication, this route also accepts the login token in the cookie "token".
@@ -1579,6 +1580,12 @@ export interface paths {
          *     and receive none twice, also on another member. An event without data only advances
          *     the ID. After an error, the last event has the type "failed" and contains the error.
          *     An ID of another cluster causes a reset with initial, and otherwise the error OTHER_CLUSTER.
+         *
+         *     With digest, the stream continues after an ID only if the client's copy of the keys equals
+         *     those of the member: at this ID or, if it is compacted, now. Otherwise it starts with a reset.
+         *     The digest is the SHA-256 hash of the SHA-256 hashes of all keys, in the order of their bytes.
+         *     The hash of a key covers four big-endian numbers of 64 bits (the length of the key in bytes,
+         *     create_revision, mod_revision, and the lease or 0), and then the key and the value.
          *
          *     With authentication, this route also accepts the login token in the cookie "token".
          */
@@ -2928,6 +2935,19 @@ export interface components {
         StoppedInstance: {
             id: string;
             reason: string;
+        };
+        /** @description The changes of the healthy instances since the previous event. */
+        ServiceDifferences: {
+            /** @description If true, the event lists all instances: discard those of earlier events. */
+            reset?: boolean;
+            /** @description New and changed instances, sorted by ID. */
+            instances: components["schemas"]["Instance"][];
+            /** @description The IDs of instances that are gone or not healthy. An ID can be unknown. */
+            removed?: string[];
+            /** @description The last healthy instances remain listed after a mass failure. */
+            mass_failure: boolean;
+            /** @description Identifies all instances after this event, on every member. */
+            digest: string;
         };
         Registered: {
             service?: string;
@@ -5772,6 +5792,10 @@ export interface operations {
                  * @example 1s
                  */
                 heartbeat?: string;
+                /** @description For a stream: send only the instances that have changed. It excludes all and format. */
+                differences?: "" | "true" | "false";
+                /** @description With differences: the digest in the last event. If the instances are still the same, the first event omits them. */
+                digest?: string;
             };
             header?: never;
             path: {
@@ -7616,6 +7640,8 @@ export interface operations {
                 heartbeat?: components["parameters"]["heartbeat"];
                 /** @description Continue after this ID or revision. The header Last-Event-ID has priority. */
                 after?: string | number;
+                /** @description The digest of the client's copy of the keys. It needs initial, and excludes where, changed and keys-only. */
+                digest?: string;
             };
             header?: {
                 /** @description Continue after this ID. Browsers set this header when they reconnect. */

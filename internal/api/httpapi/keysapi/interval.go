@@ -14,7 +14,7 @@ import (
 const (
 	maxCombinedKeys  = 1000
 	maxCombinedBytes = 64 << 10
-	maxInterval      = 10 * time.Second // the stream must send keep-alives
+	maxInterval      = 10 * time.Second
 )
 
 // combiner merges the changes that a watch sees during one time interval into a single event. It
@@ -95,6 +95,15 @@ func (ws *watch) sendCombined() error {
 	clear(c.index)
 	c.events, c.bytes, c.omitted = nil, 0, 0
 	return err
+}
+
+// keepAliveInInterval sends a keep-alive if a running interval holds back the progress of the
+// watch. It repeats the last ID, because a later one could skip the collected changes. The caller
+// holds mu.
+func (ws *watch) keepAliveInInterval() {
+	if c := ws.combiner; c.timer != nil {
+		_ = ws.stream.Send(httpapi.Event{ID: ws.eventID(c.sent)}) // an error closes the stream
+	}
 }
 
 func (ws *watch) endInterval() {

@@ -72,7 +72,7 @@ func Routes(cfg Config) []httpapi.Route {
 	txn.Body, txn.BodyFollowsSetting = 2*body, true // base64 and JSON need more space
 	return append(all, txn, httpapi.BindRequest(&wire.GetRevision, a.revision), httpapi.Route{
 		Method: http.MethodGet, Path: "/v1/watch", Serve: a.watch, Events: true,
-		Params: []string{"prefix", "key", "where", "changed", "initial", "after", "prev", "keys-only", "interval", "heartbeat"},
+		Params: []string{"prefix", "key", "where", "changed", "initial", "after", "digest", "prev", "keys-only", "interval", "heartbeat"},
 	})
 }
 

@@ -69,6 +69,10 @@ func (a *api) watch(w http.ResponseWriter, r *httpapi.Request) error {
 	if err = cmp.Or(p.Err(), err); err != nil {
 		return err
 	}
+	copied, err := parseDigest(p)
+	if err != nil {
+		return err
+	}
 	if p.Has("where") {
 		if ws.selection.Where, err = a.watchFilter(r, ranges); err != nil {
 			return err
@@ -84,6 +88,13 @@ func (a *api) watch(w http.ResponseWriter, r *httpapi.Request) error {
 	hooks := httpapi.Hooks{KeepAlive: ws.requestProgress, End: func() { go ws.end() }, Memory: ws.memory(r, ranges)}
 	if ws.stream, err = r.NewStream(hooks); err != nil {
 		return err
+	}
+	if resumed && copied != nil {
+		after.Revision, resumed, err = findCopy(r, ranges, *copied, after.Revision)
+		if err != nil {
+			ws.stream.Close()
+			return err
+		}
 	}
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
@@ -277,6 +288,9 @@ func (ws *watch) requestProgress() {
 	defer ws.mu.Unlock()
 	for _, s := range ws.parts {
 		s.feed.AskProgress()
+	}
+	if ws.combiner != nil {
+		ws.keepAliveInInterval()
 	}
 }
 

@@ -19,6 +19,7 @@ func (a *api) acquire(r *httpapi.Request, _ *wire.None) (l wire.Lock, _ error) {
 	if err != nil {
 		return l, err
 	}
+	q.places = &a.places
 	ctx, done, err := r.Wait(q.wait)
 	if err != nil {
 		return l, err
@@ -56,7 +57,7 @@ func (q *request) explain(err error) error {
 
 // withLease acquires a lock with a lease that the client renews.
 func (q *request) withLease(ctx context.Context, s kv.Store, name string) (_ wire.Lock, err error) {
-	p := coord.Proxy{Store: s, Lease: q.lease, Wait: q.wait}
+	p := coord.Proxy{Store: s, Lease: q.lease, Wait: q.wait, Places: q.places}
 	var h coord.Holder
 	if q.value != nil {
 		h, err = p.Campaign(ctx, name, *q.value)

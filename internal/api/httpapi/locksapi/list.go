@@ -3,6 +3,7 @@ package locksapi
 import (
 	"context"
 	"net/http"
+	"slices"
 
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/api/httpapi"
@@ -16,12 +17,12 @@ func list(r *httpapi.Request, _ *wire.None) (wire.Locks, error) {
 	if err := r.Params.Err(); err != nil {
 		return wire.Locks{}, err
 	}
-	return clients(r.Context(), r.Store, prefix, func(*coord.LockInfo) bool { return true })
+	return clients(r.Context(), r.Store, prefix)
 }
 
 // get responds with the clients that hold or wait for one lock. The list is empty if there are
 // none. If the request asks for an event stream, the events contain only the holders of the lock.
-func get(w http.ResponseWriter, r *httpapi.Request, _ *wire.None) error {
+func (a *api) get(w http.ResponseWriter, r *httpapi.Request, _ *wire.None) error {
 	if r.Name == "" {
 		return httpapi.Invalid("the name of the lock is missing", "GET /v1/locks lists all locks")
 	}
@@ -29,34 +30,31 @@ func get(w http.ResponseWriter, r *httpapi.Request, _ *wire.None) error {
 	if err != nil {
 		return err
 	}
-	read := func(ctx context.Context) ([]byte, error) {
-		locks, err := clients(ctx, r.Store, r.Name, func(l *coord.LockInfo) bool { return l.Name == r.Name && (l.Held || !stream) })
-		if err != nil {
-			return nil, err
-		}
-		return wire.EncodeJSON(locks)
-	}
 	if stream {
-		return r.StreamView(w, httpapi.View{Prefix: r.Name + "/", Read: read})
+		return a.watch(w, r)
 	}
 	return r.Collect(r.Context(), func(ctx context.Context) error {
-		text, err := read(ctx)
-		if err == nil {
-			httpapi.WriteJSONText(w, http.StatusOK, text)
+		locks, err := clients(ctx, r.Store, r.Name)
+		if err != nil {
+			return err
 		}
-		return err
+		locks.Locks = slices.DeleteFunc(locks.Locks, func(l wire.LockClient) bool { return l.Name != r.Name })
+		httpapi.WriteJSON(w, http.StatusOK, locks)
+		return nil
 	})
 }
 
-func clients(ctx context.Context, s httpapi.Store, prefix string, selected func(*coord.LockInfo) bool) (wire.Locks, error) {
+func clients(ctx context.Context, s httpapi.Store, prefix string) (wire.Locks, error) {
 	all, err := coord.List(ctx, httpapi.Collecting(s, clientText), prefix)
+	return locksOf(all), err
+}
+
+func locksOf(all []coord.LockInfo) wire.Locks {
 	out := wire.Locks{Locks: []wire.LockClient{}}
 	for _, l := range all {
-		if selected(&l) {
-			out.Locks = append(out.Locks, wire.LockClient{LockInfo: l, Lease: l.Lease.String()})
-		}
+		out.Locks = append(out.Locks, wire.LockClient{LockInfo: l, Lease: l.Lease.String()})
 	}
-	return out, err
+	return out
 }
 
 // clientText returns the size in bytes of k if k belongs to a client that holds or waits for a

@@ -1,7 +1,7 @@
 // Package locksapi implements the routes of Concord's HTTP API for locks: /v1/locks. They use the
 // same locks as package coord, the commands 'concord lock' and 'concord elect', and etcd's clients.
 //
-// A member stores nothing about the clients of these routes: the lease of a lock identifies its
+// A member needs no state for the clients of these routes: the lease of a lock identifies its
 // holder, so a client can acquire a lock on one member, and renew and release it on another.
 package locksapi
 
@@ -22,17 +22,21 @@ import (
 // minTTL is the minimum TTL of a lock. It leaves the client enough time to renew the lease.
 const minTTL = time.Second
 
-type api struct{ member kv.Store }
+type api struct {
+	member kv.Store
+	feeds  httpapi.Feeds[holders]
+	places coord.PlaceCache
+}
 
 // Routes returns the HTTP routes for locks. The argument is the local member's store. This store
 // must be safe for concurrent use, and must accept calls without an authenticated user.
 func Routes(member kv.Store) []httpapi.Route {
-	a := &api{member}
+	a := &api{member: member}
 	return []httpapi.Route{
 		httpapi.BindRequest(&wire.ListLocks, list),
-		httpapi.BindWriter(&wire.GetLock, get),
+		httpapi.BindWriter(&wire.GetLock, a.get),
 		httpapi.BindRequest(&wire.AcquireLock, a.acquire),
-		httpapi.BindRequest(&wire.RenewLock, renew),
+		httpapi.BindRequest(&wire.RenewLock, a.renew),
 		httpapi.BindRequest(&wire.ReleaseLock, release),
 	}
 }
@@ -43,6 +47,7 @@ type request struct {
 	owner     string
 	lease     kv.LeaseID // 0 if the member grants the lease
 	value     *string    // nil unless the lock is an election
+	places    *coord.PlaceCache
 }
 
 func parseRequest(r *httpapi.Request) (q request, err error) {
@@ -111,8 +116,9 @@ func proxyOf(r *httpapi.Request) coord.Proxy {
 	return coord.Proxy{Store: r.Store, Lease: r.Params.Lease("lease")}
 }
 
-func renew(r *httpapi.Request, _ *wire.None) (wire.Lock, error) {
+func (a *api) renew(r *httpapi.Request, _ *wire.None) (wire.Lock, error) {
 	p := proxyOf(r)
+	p.Places = &a.places
 	value, err := valueOf(&r.Params)
 	if err != nil {
 		return wire.Lock{}, err

@@ -34,7 +34,8 @@ type Config struct {
 
 type api struct {
 	Config
-	feeds feeds
+	states  httpapi.Feeds[snapshot]
+	healthy httpapi.Feeds[healthyList]
 }
 
 // Routes returns the routes for services.
@@ -63,6 +64,9 @@ type query struct {
 	all    bool
 	format string
 	level  kv.ReadLevel
+
+	differences bool
+	copied      *httpapi.Digest // of the instances that the client has; can be nil
 }
 
 // maxTags is the maximum number of tags in a query.
@@ -90,6 +94,23 @@ func parseQuery(p *httpapi.Params) (q query, err error) {
 		return q, httpapi.Invalid("the request has more than 16 tags", "use fewer tags")
 	}
 	return q, p.Err()
+}
+
+// parseDifferences reads the parameters of a stream of differences.
+func (q *query) parseDifferences(p *httpapi.Params, stream bool) error {
+	q.differences = p.Flag("differences")
+	q.copied = p.Digest("digest")
+	switch {
+	case p.Err() != nil:
+		return p.Err()
+	case q.copied != nil && !q.differences:
+		return httpapi.Invalid(`the parameter "digest" needs "differences"`, "add differences, or remove digest")
+	case q.differences && !stream:
+		return httpapi.Invalid(`the parameter "differences" needs "watch"`, "add watch, or remove differences")
+	case q.differences && (q.all || q.format != wire.FormatJSON):
+		return httpapi.Invalid(`the parameter "differences" reports only healthy instances, as JSON`, "remove all and format")
+	}
+	return nil
 }
 
 func (q *query) selected(s service.Service) service.Service {
@@ -142,9 +163,14 @@ func (a *api) get(w http.ResponseWriter, r *httpapi.Request, _ *wire.None) error
 		return err
 	}
 	q.id = id
-	if stream, err := r.WantsStream(); err != nil {
+	stream, err := r.WantsStream()
+	if err != nil {
 		return err
-	} else if stream {
+	}
+	if err := q.parseDifferences(&r.Params, stream); err != nil {
+		return err
+	}
+	if stream {
 		return a.watch(w, r, name, q)
 	}
 	return r.Collect(r.Context(), func(ctx context.Context) error {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/concordtest"
+	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/service"
 )
 
@@ -21,11 +22,16 @@ func TestFeedWithoutQuorum(t *testing.T) {
 		c.Kill(1)
 		c.Kill(2)
 		time.Sleep(time.Minute)
-		f, leave := new(feeds).join(c.Node(0), "web")
+		f, leave := new(httpapi.Feeds[snapshot]).Join("web", followStates(c.Node(0), "web"))
 		defer leave()
+		healthy, leaveHealthy := new(httpapi.Feeds[healthyList]).Join("web", followHealthy(c.Node(0), "web"))
+		defer leaveHealthy()
 		time.Sleep(time.Second)
-		if u := f.latest(); u.service == nil || len(u.service.Instances) != 1 {
-			t.Errorf("got the service %v and the error %v, want one instance", u.service, u.err)
+		if u := f.Latest(); u.Value == nil || len(u.Value.service.Instances) != 1 {
+			t.Errorf("got the service %v and the error %v, want one instance", u.Value, u.Err)
+		}
+		if u := healthy.Latest(); u.Value == nil || u.Value.count() != 1 {
+			t.Errorf("got the healthy instances %v and the error %v, want one", u.Value, u.Err)
 		}
 	})
 }
