@@ -4,11 +4,12 @@ import { ConcordError, ConditionFailedError, LockHeldError, LostError, SettingsE
 import { acquire, Keeper, type LeaseOptions, type WaitOptions } from './keeper.js';
 import { encodeTransaction, Entry, writeHeaders } from './keys.js';
 import type { DeleteOptions, PutOptions, Transaction, TxnResult, WriteOptions } from './keys.js';
-import { decoder, Live, type Decoder } from './live.js';
+import { decoder, Live } from './live.js';
 import { decodeLeader, Leadership, Lease, Lock, type Leader, type LockOptions } from './locks.js';
 import { Queue, type QueueOptions } from './queues.js';
 import { Reporter } from './report.js';
-import { decodeInstances, Registration, type Instance, type LookupOptions, type NewInstance } from './services.js';
+import { decodeInstances, InstanceCopy, Registration } from './services.js';
+import type { Instance, InstanceEvent, LookupOptions, NewInstance } from './services.js';
 import { resolve, type ConnectionOptions } from './settings.js';
 import { sleep, type Abortable } from './signals.js';
 import { Stream } from './stream.js';
@@ -156,11 +157,11 @@ export class Client implements AsyncDisposable {
       if (nested) throw new TypeError('the prefix of a nested configuration must end with a slash');
       this.#transport.warn('the prefix does not end with a slash', new RangeError(`the key ${prefix}/port has the name /port`));
     }
-    const query = { prefix: toBuffer(prefix), initial: true };
-    const stream = new Stream<Schemas['Changes']>(this.#transport, { method: 'GET', path: '/v1/watch', query });
+    const stream = this.#stream<Schemas['Changes']>('/v1/watch', { prefix: toBuffer(prefix), initial: true });
     const reporter = report ? new Reporter(this.#transport, prefix, String(report), stream.scope.signal) : undefined;
     const model = parse as (values: NestedValues) => unknown;
     const keys = new ConfigKeys(prefix);
+    stream.digest = () => keys.digest();
     let hadSettings = false;
     const decode = decoder((data: Schemas['Changes']) => keys.update(data, stream.position), (texts) => {
       const convert = async () => {
@@ -224,9 +225,10 @@ export class Client implements AsyncDisposable {
   }
 
   /** Follows the result of `leader`. */
-  async followLeader(name: string, options: Abortable = {}): Promise<Live<Leader | undefined>> {
-    const what = `the election ${JSON.stringify(name)}`;
-    return this.#follow(what, route('locks', name), { watch: true }, decoder(decodeLeader, identity), options);
+  async followLeader(name: string, { signal, ...rest }: Abortable = {}): Promise<Live<Leader | undefined>> {
+    rejectUnknown(rest);
+    const stream = this.#stream<Schemas['Locks']>(route('locks', name), { watch: true });
+    return Live.start(`the election ${JSON.stringify(name)}`, stream, decoder(decodeLeader, identity), signal);
   }
 
   /** Returns a queue. The call sends no request. */
@@ -245,9 +247,13 @@ export class Client implements AsyncDisposable {
   }
 
   /** Follows the result of `instances`. */
-  async followInstances(service: string, { tags, ...options }: LookupOptions = {}): Promise<Live<Instance[]>> {
-    const what = `the service ${JSON.stringify(service)}`;
-    return this.#follow(what, route('services', service), { tag: tags, watch: true }, decoder(decodeInstances, identity), options);
+  async followInstances(service: string, { tags, signal, ...rest }: LookupOptions = {}): Promise<Live<Instance[]>> {
+    rejectUnknown(rest);
+    const stream = this.#stream<InstanceEvent>(route('services', service), { tag: tags, watch: true, differences: true });
+    const copy = new InstanceCopy();
+    stream.digest = () => copy.digest;
+    const decode = decoder((event: InstanceEvent) => copy.update(event), identity);
+    return Live.start(`the service ${JSON.stringify(service)}`, stream, decode, signal);
   }
 
   #read<T>(path: string, query: Query, { signal, ...rest }: Abortable): Promise<T> {
@@ -273,9 +279,8 @@ export class Client implements AsyncDisposable {
     return (await this.#write<{ deleted: number }>({ method: 'DELETE', path: '/v1/keys', query }, options)).deleted;
   }
 
-  #follow<Data, T>(what: string, path: string, query: Query, decode: Decoder<Data, T>, { signal, ...rest }: Abortable): Promise<Live<T>> {
-    rejectUnknown(rest);
-    return Live.start(what, new Stream<Data>(this.#transport, { method: 'GET', path, query }), decode, signal);
+  #stream<Data>(path: string, query: Query): Stream<Data> {
+    return new Stream(this.#transport, { method: 'GET', path, query });
   }
 
   async #acquire(name: string, query: Query, options: WaitOptions): Promise<[Keeper, Schemas['Lock']]> {

@@ -1,5 +1,6 @@
 // Converts the keys of a prefix to the value of a configuration.
 
+import { createHash } from 'node:crypto';
 import { Entry } from './keys.js';
 import type { Abortable } from './signals.js';
 import { decodeText, type Schemas } from './wire.js';
@@ -20,6 +21,8 @@ export interface ConfigOptions extends Abortable {
 /** The settings below a prefix. */
 export class ConfigKeys {
   readonly #texts = new Map<string, string>();
+  /** The hashes of all keys, not only of the settings, by the exact bytes of the key. */
+  readonly #hashes = new Map<string, Buffer>();
   /**
    * The last change of a setting. Locks and jobs do not advance it, because each of them would
    * cause a report.
@@ -31,17 +34,29 @@ export class ConfigKeys {
 
   constructor(readonly prefix: string) {}
 
+  /** Returns the parameter `digest` of /v1/watch. */
+  digest(): string {
+    const sorted = [...this.#hashes].sort(([a], [b]) => (a < b ? -1 : 1));
+    return createHash('sha256').update(Buffer.concat(sorted.map(([, hash]) => hash))).digest('hex');
+  }
+
   /** `position` is the ID of the event. */
   update({ reset, events, revision }: Schemas['Changes'], position = ''): ConfigValues {
     const cluster = position.split('@')[1];
     const replaced = cluster !== this.#cluster || revision <= this.revision;
     this.#cluster = cluster;
     if (this.#texts.size > 0) this.lost = this.#texts.size > 1 || replaced;
-    if (reset) this.#texts.clear();
+    if (reset) {
+      this.#texts.clear();
+      this.#hashes.clear();
+    }
     let changed = Boolean(reset) || this.revision === 0;
     for (const event of events) {
       const entry = new Entry(event);
       const name = entry.key.slice(this.prefix.length);
+      const exactKey = entry.keyBytes.toString('latin1');
+      if (event.type === 'delete') this.#hashes.delete(exactKey);
+      else this.#hashes.set(exactKey, hashOf(entry));
       if (event.type !== 'delete' && isSetting(this.prefix, entry)) {
         this.#texts.set(name, decodeText(entry.value));
         changed = true;
@@ -52,6 +67,12 @@ export class ConfigKeys {
     if (changed) this.revision = revision;
     return Object.fromEntries(this.#texts);
   }
+}
+
+function hashOf({ keyBytes, createRevision, modRevision, lease = '0', value }: Entry): Buffer {
+  const numbers = Buffer.alloc(32);
+  [keyBytes.length, createRevision, modRevision, `0x${lease}`].forEach((n, i) => numbers.writeBigUInt64BE(BigInt(n), 8 * i));
+  return createHash('sha256').update(numbers).update(keyBytes).update(value).digest();
 }
 
 const reserved = '_concord/';

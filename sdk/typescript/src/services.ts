@@ -95,6 +95,25 @@ async function write(keeper: Keeper, request: Request, signal: AbortSignal | und
   return new Presence(keeper, body).start(signal);
 }
 
-export function decodeInstances({ instances }: Schemas['Service']): Instance[] {
+/** A member of 0.6.0 or earlier sends all instances in each event, and no digest. */
+export type InstanceEvent = Schemas['Service' | 'ServiceDifferences'];
+
+/** The instances that a stream of differences has delivered. */
+export class InstanceCopy {
+  readonly #byID = new Map<string, Instance>();
+  digest: string | undefined;
+
+  update(event: InstanceEvent): Instance[] {
+    const { reset, removed = [], digest } = 'digest' in event ? event : { reset: true, removed: [], digest: undefined };
+    this.digest = digest;
+    if (reset) this.#byID.clear();
+    for (const id of removed) this.#byID.delete(id);
+    for (const instance of decodeInstances(event)) this.#byID.set(instance.id, instance);
+    const sorted = [...this.#byID.values()].sort((a, b) => (a.id < b.id ? -1 : 1));
+    return structuredClone(sorted); // a program that modifies the result must not change this copy
+  }
+}
+
+export function decodeInstances({ instances }: InstanceEvent): Instance[] {
   return instances.map(({ id = '', address, port, tags = [], meta = {}, weight = 1 }) => ({ id, address, port, tags, meta, weight }));
 }

@@ -1,7 +1,7 @@
 // Server-sent events that continue at another member.
 
-import { AccessError, fromJSON, hasReason, isTemporary, toError, unavailable } from './errors.js';
-import type { Response } from './http.js';
+import { AccessError, ConcordError, fromJSON, hasReason, isTemporary, toError, unavailable } from './errors.js';
+import type { Attempt, Response } from './http.js';
 import type { Endpoint } from './members.js';
 import { Scope, sleep } from './signals.js';
 import type { Transport } from './transport.js';
@@ -9,6 +9,8 @@ import { withQuery, type Request, type Schemas } from './wire.js';
 
 const heartbeat = '1s';
 const silenceMs = 3000;
+/** These parameters only save data. Members of 0.6.0 and earlier reject them. */
+const optional = ['differences', 'digest'];
 
 interface Event {
   id: string | undefined;
@@ -20,6 +22,11 @@ export class Stream<Data> {
   readonly scope: Scope;
   /** Since when and why the stream has no connection. */
   interruption: { since: number; error: Error } | undefined;
+  /**
+   * Returns the digest of the state that the events so far have built. After a lost connection, a
+   * member sends the whole state again unless it finds that the digest is correct.
+   */
+  digest: (() => string | undefined) | undefined;
   readonly #request: Request;
   #source: { endpoint: Endpoint; events: AsyncGenerator<Event, never> } | undefined;
 
@@ -56,14 +63,26 @@ export class Stream<Data> {
       }
       await sleep(50, signal);
     }
-    const request = withQuery(this.#request, { heartbeat, after: this.position });
+    const digest = this.interruption && this.digest?.();
+    const request = withQuery(this.#request, { heartbeat, after: this.position, digest });
     return this.transport.retry({ signal }, async (attempt) => {
-      const events = readEvents(await this.transport.connections.open(request, attempt));
+      const events = readEvents(await this.#open(request, attempt));
       const first = await events.next();
       this.#source = { endpoint: attempt.endpoint, events };
       this.interruption = undefined;
       return first.value;
     });
+  }
+
+  async #open(request: Request, attempt: Attempt): Promise<Response> {
+    const { connections } = this.transport;
+    try {
+      return await connections.open(request, attempt);
+    } catch (error) {
+      const isRejected = error instanceof ConcordError && error.code === 'invalid_argument';
+      if (!isRejected || !optional.some((name) => request.query?.[name])) throw error;
+    }
+    return connections.open(withQuery(request, Object.fromEntries(optional.map((name) => [name, undefined]))), attempt);
   }
 }
 

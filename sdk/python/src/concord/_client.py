@@ -19,7 +19,7 @@ from ._locks import AsyncLeadership, AsyncLease, AsyncLock, Leader, decode_leade
 from ._queues import AsyncQueue
 from ._report import Report
 from ._resource import Opening, Resource, opening
-from ._services import AsyncRegistration, Instance, decode_instances, tag_list
+from ._services import AsyncRegistration, Instance, InstanceCopy, decode_instances, tag_list
 from ._settings import Options, Settings, resolve
 from ._stream import Stream
 from ._threads import in_thread
@@ -210,7 +210,8 @@ class AsyncClient(Resource):
         keys = ConfigKeys(prefix)
         reports = Report(str(report), keys) if report else None
         request = Request("GET", "/v1/watch", {"prefix": to_bytes(prefix), "initial": True})
-        return await AsyncLive(f"the configuration {prefix!r}", request, keys.update, convert, reports)._start(self._transport())
+        live = AsyncLive(f"the configuration {prefix!r}", request, keys.update, convert, reports, keys.digest)
+        return await live._start(self._transport())
 
     @opening
     async def lease(self, *, ttl: float = 10) -> AsyncLease:
@@ -293,8 +294,9 @@ class AsyncClient(Resource):
     @opening
     async def follow_instances(self, service: str, *, tags: Sequence[str] = ()) -> AsyncLive[list[Instance]]:
         """Follow the result of ``instances``."""
-        request = Request("GET", route("services", service), {"tag": tag_list(tags), "watch": True})
-        return await AsyncLive(f"the service {service!r}", request, decode_instances)._start(self._transport())
+        request = Request("GET", route("services", service), {"tag": tag_list(tags), "watch": True, "differences": True})
+        copy = InstanceCopy()
+        return await AsyncLive(f"the service {service!r}", request, copy.update, digest=copy.digest)._start(self._transport())
 
     def _transport(self) -> Transport:
         """Return the transport of this event loop. A forked process has a new loop, and so its own sockets and request IDs."""

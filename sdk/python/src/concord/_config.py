@@ -1,13 +1,16 @@
 """Converts the keys of a prefix to the value of a configuration."""
 
+import hashlib
 import json
 import math
 import re
+import struct
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any, TypeVar
 
 from ._keys import Entry, entry_fields
+from ._wire import to_bytes
 
 T = TypeVar("T")
 _OTHER_NUMBER = re.compile(r"0x[0-9a-fA-F_]+|0o[0-7_]+|[1-9][0-9]*(_[0-9]+)+|\+[0-9.]+|-?\.[0-9]+")  # of YAML and TOML
@@ -27,6 +30,11 @@ class ConfigKeys:
         self.lost = False
         """The last settings have vanished at once, or together with their cluster."""
         self._cluster = ""
+        self._hashes: dict[bytes, bytes] = {}  # of all keys, not only of the settings
+
+    def digest(self) -> str:
+        """Return the parameter ``digest`` of /v1/watch."""
+        return hashlib.sha256(b"".join(self._hashes[key] for key in sorted(self._hashes))).hexdigest()
 
     async def update(self, data: Any) -> dict[str, str]:
         cluster, before = data["position"].partition("@")[2], len(self.texts)
@@ -34,10 +42,15 @@ class ConfigKeys:
         self._cluster = cluster
         if data.get("reset"):
             self.texts.clear()
+            self._hashes.clear()
         changed = data.get("reset") or not self.revision
         for event in data["events"]:
             entry = Entry(**entry_fields(event))
             name = entry.key.removeprefix(self.prefix)
+            if event["type"] == "delete":
+                self._hashes.pop(to_bytes(entry.key), None)
+            else:
+                self._hashes[to_bytes(entry.key)] = _hash(entry)
             if event["type"] != "delete" and _is_setting(self.prefix, entry):
                 self.texts[name] = entry.value.decode("utf-8-sig", "surrogateescape")
                 changed = True
@@ -49,6 +62,12 @@ class ConfigKeys:
         if changed:
             self.revision = data["revision"]
         return dict(self.texts)
+
+
+def _hash(entry: Entry) -> bytes:
+    key = to_bytes(entry.key)
+    numbers = struct.pack(">4Q", len(key), entry.create_revision, entry.mod_revision, int(entry.lease or "0", 16))
+    return hashlib.sha256(numbers + key + entry.value).digest()
 
 
 def _is_setting(prefix: str, entry: Entry) -> bool:

@@ -8,7 +8,7 @@ from typing import Any, Generic, Self, TypeVar
 from ._errors import ClosedError, ConcordError, unavailable
 from ._report import Report, Reporter
 from ._resource import Resource
-from ._stream import Stream
+from ._stream import Digest, Stream
 from ._transport import PATIENCE, Transport, log, now
 from ._wire import Request
 
@@ -31,13 +31,16 @@ class AsyncLive(Resource, Generic[T]):
         state_of: Callable[[Any], Awaitable[Any]],
         parse: Callable[[Any, Any], Awaitable[T]] | None = None,
         report: Report | None = None,
+        digest: Digest | None = None,
     ) -> None:
         """``state_of`` receives the data of an event, with its ID as "position".
 
         ``parse`` receives a new state, and the last valid one of this cluster or None.
+
+        After a lost connection, a member sends the whole state again unless it finds that ``digest`` is correct.
         """
         self._what = what
-        self._request = request
+        self._request, self._digest = request, digest
         self._state_of, self._parse, self._report = state_of, parse, report
         self._state: object = object()
         self._valid_state: object = None
@@ -71,7 +74,7 @@ class AsyncLive(Resource, Generic[T]):
             await changed.wait()
 
     async def _start(self, transport: Transport) -> Self:
-        stream = Stream(transport, self._request)
+        stream = Stream(transport, self._request, digest=self._digest)
         try:
             await self._update(await stream.read(), stream)
             transport.check_open()
@@ -85,7 +88,7 @@ class AsyncLive(Resource, Generic[T]):
     async def _restart(self, transport: Transport) -> None:
         """Continue in a forked process. The inherited value can be old, so wait briefly for the current one."""
         self._disconnected = unavailable("the value is from before the fork, and no member has responded since")
-        self._follow(transport, Stream(transport, self._request))
+        self._follow(transport, Stream(transport, self._request, digest=self._digest))
         try:
             await asyncio.wait_for(self._received.wait(), 3 * PATIENCE)  # long enough to pass two paused members
         except TimeoutError:

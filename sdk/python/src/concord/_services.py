@@ -88,6 +88,26 @@ class AsyncRegistration(Resource):
                 await asyncio.sleep(self._ttl / 4)
 
 
+class InstanceCopy:
+    """The instances that a stream of differences has delivered."""
+
+    def __init__(self) -> None:
+        self._by_id: dict[str, Instance] = {}
+        self._digest: str | None = None
+
+    def digest(self) -> str | None:
+        return self._digest
+
+    async def update(self, data: Any) -> list[Instance]:
+        self._digest = data.get("digest")
+        if data.get("reset") or not self._digest:  # a member of 0.6.0 or earlier sends all instances in each event
+            self._by_id.clear()
+        for removed in data.get("removed", ()):
+            self._by_id.pop(removed, None)
+        self._by_id |= {instance.id: instance for instance in await decode_instances(data)}
+        return [self._by_id[id] for id in sorted(self._by_id)]
+
+
 def tag_list(tags: Sequence[str]) -> list[str]:
     return [tags] if isinstance(tags, str) else list(tags)
 

@@ -3,6 +3,7 @@
 import asyncio
 import json
 from collections import deque
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
@@ -13,6 +14,11 @@ from ._transport import Transport, now
 from ._wire import Request
 
 _HEARTBEAT, _SILENCE_SECONDS = "1s", 3.0
+_OPTIONAL = ("differences", "digest")
+"""These parameters only save data. Members of 0.6.0 and earlier reject them."""
+
+Digest = Callable[[], str | None]
+"""Returns the digest of the state that the events so far have built."""
 
 
 class _Reader:
@@ -60,10 +66,11 @@ class _Reader:
 
 
 class Stream:
-    def __init__(self, transport: Transport, request: Request, position: str | None = None) -> None:
+    def __init__(self, transport: Transport, request: Request, position: str | None = None, digest: Digest | None = None) -> None:
         self.position = position
         self._transport = transport
         self._request = request
+        self._digest = digest
         self._reader: _Reader | None = None
         self._closed = False
         self.interruption: tuple[float, ConcordError] | None = None
@@ -105,7 +112,17 @@ class Stream:
 
     async def _open(self, endpoint: Endpoint, patience: float) -> tuple[str | None, Any]:
         self._check_open()
-        request = replace(self._request, query={**self._request.query, "heartbeat": _HEARTBEAT, "after": self.position})
+        digest = self._digest() if self._digest and self.interruption else None
+        query = {**self._request.query, "heartbeat": _HEARTBEAT, "after": self.position, "digest": digest}
+        try:
+            return await self._connect(endpoint, query, patience)
+        except ConcordError as error:
+            if error.code != "invalid_argument" or not any(query.get(name) for name in _OPTIONAL):
+                raise
+        return await self._connect(endpoint, query | dict.fromkeys(_OPTIONAL), patience)
+
+    async def _connect(self, endpoint: Endpoint, query: dict[str, Any], patience: float) -> tuple[str | None, Any]:
+        request = replace(self._request, query=query)
         async with self._transport.exchange(endpoint, request, patience) as (connection, _):
             reader = _Reader(connection)
             first = await reader.read()
