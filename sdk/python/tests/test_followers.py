@@ -19,7 +19,7 @@ class Followers(Case):
             return data
 
         def send(transport: Transport, endpoint: Any, request: Request, patience: float) -> Any:
-            # The member rejects an unknown name in the same way as an old member rejects the original.
+            # The member rejects an unknown name as an old member rejects the original.
             query = {f"unknown-{name}" if name in self.unknown else name: value for name, value in request.query.items()}
             self.streams += "heartbeat" in query
             return exchange(transport, endpoint, replace(request, query=query), patience)

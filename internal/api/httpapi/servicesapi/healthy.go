@@ -71,7 +71,7 @@ func (l *healthyList) apply(u update) (changed bool) {
 			l.set(in.ID, &listed{instance: in, text: text, hash: sha256.Sum256(text)})
 		}
 	}
-	// A stream that has missed more changes than there are instances receives the instances instead.
+	// A stream that has missed more changes than there are instances receives all instances.
 	if keep := max(len(l.byID), minLog); len(l.log) > 2*keep {
 		l.log = slices.Clone(l.log[len(l.log)-keep:])
 	}
