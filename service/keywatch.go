@@ -46,7 +46,7 @@ func (in *registered) needsRead() bool {
 func (in *registered) isFullCheck() bool { return in.renewals%renewalsPerRead == 1 }
 
 // watchKey starts a watch for changes after in.present, if one is due. The watch ends with ctx. The
-// caller holds r.mu.
+// caller has the turn.
 func (r *Registration) watchKey(ctx context.Context, in *registered) {
 	if in.watch != nil || !in.isFullCheck() || len(r.instances) > maxWatchedInstances {
 		return
