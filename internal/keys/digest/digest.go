@@ -25,7 +25,7 @@ const (
 	OnlyValues Scope = 2
 )
 
-// Of returns the hash of one key.
+// Of returns the hash of one key. Both APIs define it for their clients, so it must never change.
 func Of(k *kv.KeyValue, scope Scope) Sum {
 	numbers := binary.BigEndian.AppendUint64(make([]byte, 0, 32), uint64(len(k.Key)))
 	if scope == WholeKeys {

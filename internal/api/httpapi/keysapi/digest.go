@@ -2,25 +2,25 @@ package keysapi
 
 import (
 	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/keys/digest"
 	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/kv"
 )
 
 // parseDigest returns the digest of the client's copy of the keys, or nil if the request has none.
 func parseDigest(p *httpapi.Params) (*httpapi.Digest, error) {
-	digest := p.Digest("digest")
-	if digest == nil {
+	copied := p.Digest("digest")
+	if copied == nil {
 		return nil, p.Err()
 	}
 	if !p.Flag("initial") {
 		return nil, httpapi.Invalid(`the parameter "digest" needs "initial"`, "add initial, or remove digest")
 	}
 	p.Exclude("digest", "where", "changed", "keys-only") // the client would not have all keys and values
-	return digest, p.Err()
+	return copied, p.Err()
 }
 
 // findCopy returns a revision at which the keys have the digest of the client's copy. found is
@@ -29,9 +29,9 @@ func parseDigest(p *httpapi.Params) (*httpapi.Digest, error) {
 // The position of the client proves nothing by itself: if all members were rolled back, the cluster
 // has the same ID, and has used the same revisions for other changes.
 func findCopy(r *httpapi.Request, ranges []keyRange, copied httpapi.Digest, position kv.Revision) (_ kv.Revision, found bool, _ error) {
-	digest, rev, err := digestAt(r, ranges, position)
+	stored, rev, err := digestAt(r, ranges, position)
 	if errors.Is(err, kv.ErrCompacted) { // the keys may be the same as before the outage
-		digest, rev, err = digestAt(r, ranges, 0)
+		stored, rev, err = digestAt(r, ranges, 0)
 	}
 	if errors.Is(err, kv.ErrCompacted) || errors.Is(err, kv.ErrFutureRevision) {
 		return 0, false, nil
@@ -39,7 +39,7 @@ func findCopy(r *httpapi.Request, ranges []keyRange, copied httpapi.Digest, posi
 	if err != nil {
 		return 0, false, err
 	}
-	return rev, digest == copied, nil
+	return rev, stored == copied, nil
 }
 
 // digestAt returns the digest of the keys at a revision, and this revision. 0 means the latest one.
@@ -55,22 +55,11 @@ func digestAt(r *httpapi.Request, ranges []keyRange, rev kv.Revision) (httpapi.D
 				return httpapi.Digest{}, 0, err
 			}
 			for i := range page.KVs {
-				all.Write(hashKey(&page.KVs[i]))
+				sum := digest.Of(&page.KVs[i], digest.WholeKeys)
+				all.Write(sum[:])
 			}
 			more = page.More
 		}
 	}
 	return httpapi.Digest(all.Sum(nil)), p.Rest.Revision, nil
-}
-
-// hashKey returns the hash that api/openapi.yaml defines for the parameter "digest". Clients
-// compute it too, so it must never change.
-func hashKey(k *kv.KeyValue) []byte {
-	h := sha256.New()
-	for _, n := range []int64{int64(len(k.Key)), int64(k.CreateRevision), int64(k.ModRevision), int64(k.Lease)} {
-		h.Write(binary.BigEndian.AppendUint64(nil, uint64(n)))
-	}
-	h.Write(k.Key)
-	h.Write(k.Value)
-	return h.Sum(nil)
 }
