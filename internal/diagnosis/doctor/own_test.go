@@ -5,8 +5,8 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"testing/fstest"
+	"testing/synctest"
 	"time"
 
 	"github.com/concord-kv/concord/internal/diagnosis/logged"
