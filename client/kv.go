@@ -33,6 +33,9 @@ func (c *Client) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) 
 	if !pager.SameOrigin(ctx, r.Level, kv.ClusterID(resp.cluster), resp.Revision) {
 		return kv.RangeResult{}, kv.Errorf(kv.OutOfRange, "%w since the first page was read", keymirror.ErrReplaced)
 	}
+	if serverKind(c.server.Load()) == etcdServer {
+		pager.MarkEtcd(ctx)
+	}
 	return resp.RangeResult, nil
 }
 

@@ -42,8 +42,10 @@ func followConfig(ctx context.Context, c *client.Client) iter.Seq2[map[string]st
 	}
 }
 
-func followEvents(where string) follower {
-	w := client.FilteredWatch{WatchRequest: kv.WatchRequest{Key: []byte("a"), End: []byte("b")}, Where: where, Initial: true}
+func followEvents(where string) follower { return followFiltered(client.FilteredWatch{Where: where}) }
+
+func followFiltered(w client.FilteredWatch) follower {
+	w.Key, w.End, w.Initial = []byte("a"), []byte("b"), true
 	return func(ctx context.Context, c *client.Client) iter.Seq2[map[string]string, error] {
 		return func(yield func(map[string]string, error) bool) {
 			values := map[string]string{}

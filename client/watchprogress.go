@@ -25,7 +25,9 @@ func (f *watch) startProgress(ctx context.Context) {
 	f.yielded = make(chan struct{}, 1)
 	var ownInterval time.Duration
 	callerAsksOften := f.req.Progress > 0 && f.req.Progress <= resumeInterval
-	if retry.Resumes(ctx) && !callerAsksOften {
+	// A [retry.ResumeCheck] covers only the last yielded revision. A watch that resumed at a later
+	// one could skip a change of a restored cluster.
+	if retry.ResumesUnchecked(ctx) && !callerAsksOften {
 		ownInterval = resumeInterval + rand.N(resumeInterval/10) // a change reaches all its watches at once
 	}
 	if ownInterval > 0 || f.yieldsProgress() {

@@ -77,6 +77,34 @@ func TestFollowerNoticesRestoreByItsValues(t *testing.T) {
 	}
 }
 
+// The histories are equal up to the last change that the follower has seen, and differ in the
+// revisions during which its keys were quiet.
+func TestQuietFollowerNoticesRestore(t *testing.T) {
+	rareProgress := followFiltered(client.FilteredWatch{WatchRequest: kv.WatchRequest{Progress: time.Hour}})
+	for name, follow := range map[string]follower{"config": followConfig, "rare progress": rareProgress} {
+		virtual.Subtest(t, name, func(t *testing.T) {
+			old, restored := kvtest.NewModel(kv.Limits{}), kvtest.NewModel(kv.Limits{})
+			oldAddr, _ := serve(t, old, server.Config{})
+			restoredAddr, _ := serve(t, restored, server.Config{})
+			write(t, old, "a1=old")
+			write(t, restored, "a1=old", "a9=on", "a1=new", "x=1", "x=2")
+			p := newProxy(t, oldAddr)
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+			defer cancel()
+			next, stop := iter.Pull2(follow(ctx, open(t, client.Config{Endpoints: []string{p.addr()}})))
+			defer stop()
+			f := following{t, next}
+			f.running(old, "a1=old")
+			write(t, old, "x=1", "x=2", "x=3")
+			time.AfterFunc(15*time.Second, func() {
+				p.setTarget(restoredAddr)
+				p.cut()
+			})
+			f.expect("a1=new a9=on")
+		})
+	}
+}
+
 // A cluster with another ID and a higher revision replaces the first one before the watch starts.
 func TestFollowerNoticesOtherClusterBeforeItsWatch(t *testing.T) {
 	virtual.Run(t, func(t *testing.T) {

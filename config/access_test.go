@@ -14,6 +14,8 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/config"
+	"github.com/concord-kv/concord/internal/config/render"
+	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/test/harness/logtest"
@@ -174,5 +176,49 @@ func TestLastingDenialHasLimitedCost(t *testing.T) {
 				t.Errorf("cached: %t: the log has %q %d times, want %d:\n%s", cached, line, got, want, &logged)
 			}
 		}
+	}
+}
+
+// scoped is a store that permits only reads below app/.
+type scoped struct{ kv.Store }
+
+func (s scoped) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
+	if !strings.HasPrefix(string(r.Key), "app/") {
+		return kv.RangeResult{}, kv.ErrPermissionDenied
+	}
+	return s.Store.Range(ctx, r)
+}
+
+func TestTemplatePauseGrowsOnlyAfterDenial(t *testing.T) {
+	for text, grows := range map[string]bool{
+		`{{ key "/app/x" }}`:                   false,
+		`{{ key "/app/v" }}{{ key "app/x" }}`:  false,
+		`{{ key "/other/x" }}`:                 true,
+		`{{ key "app/v" }}{{ key "other/x" }}`: true,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := scoped{kvtest.NewModel(kv.Limits{})}
+			putValue(t, s, "app/v", "1")
+			template, err := render.Parse("test", []byte(text), render.Delimiters{})
+			must(t, err)
+			keys := keymirror.NewTracker(s)
+			defer keys.Close()
+			var pause time.Duration
+			for range 6 {
+				err := keys.Read(t.Context(), func(snapshot *keymirror.Snapshot) error {
+					_, err := template.Render(t.Context(), snapshot)
+					return err
+				})
+				if err == nil {
+					t.Fatalf("%s was rendered, want an error", text)
+				}
+				began := time.Now()
+				<-keys.Changed()
+				pause = time.Since(began)
+			}
+			if (pause > time.Second) != grows {
+				t.Errorf("%s: the last pause is %v; want more than 1s: %t", text, pause, grows)
+			}
+		})
 	}
 }

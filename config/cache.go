@@ -134,6 +134,10 @@ func (f *cachedFollower[T]) update(ctx context.Context, keys *keymirror.Tracker,
 		if !retry.Temporary(err) && !errors.Is(err, kv.ErrCompacted) && !errors.Is(err, kv.ErrFutureRevision) {
 			return b.survive(err)
 		}
+		if errors.Is(err, retry.ErrOtherCluster) && b.hasValue.Load() {
+			// This is no outage for watchStore, because the other cluster responds.
+			return b.survive(f.explainCached(err))
+		}
 		if starting {
 			_ = f.fallback(ctx, b, err, nil) // if the cache has no usable values, the start keeps waiting for the store
 		}
@@ -151,8 +155,8 @@ func (f *cachedFollower[T]) update(ctx context.Context, keys *keymirror.Tracker,
 	if err == nil {
 		f.cache.Save(snapshot)
 		f.saved = time.Time{}
-	} else if !f.saved.IsZero() {
-		err = &CachedError{Saved: f.saved, Err: err}
+	} else {
+		err = f.explainCached(err)
 	}
 	errorIsOutdated := b.failures.IsFailing() || err == nil && b.Err() != nil
 	changed := !sameKeys(f.last, view) || errorIsOutdated
@@ -163,6 +167,14 @@ func (f *cachedFollower[T]) update(ctx context.Context, keys *keymirror.Tracker,
 		b.setResult(value, view, err)
 	}
 	return nil
+}
+
+// explainCached wraps err in a [CachedError] if the value of the binding is from the cache.
+func (f *cachedFollower[T]) explainCached(err error) error {
+	if f.saved.IsZero() {
+		return err
+	}
+	return &CachedError{Saved: f.saved, Err: err}
 }
 
 // fallback gives b the saved value. If needed is not nil, it is called after the guard has seen the

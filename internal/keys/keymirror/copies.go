@@ -151,6 +151,12 @@ type spanCopy struct {
 	listed   time.Time // see state.listed
 }
 
+func (c *spanCopy) isFromEtcd() bool {
+	c.all.mu.Lock()
+	defer c.all.mu.Unlock()
+	return c.origin.IsEtcd()
+}
+
 func (c *spanCopy) Keys() iter.Seq[string] { return maps.Keys(c.keys) }
 
 func (c *spanCopy) Compare(k *kv.KeyValue) (exists, same bool) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/pager"
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
@@ -49,6 +50,7 @@ type Snapshot struct {
 	cluster  kv.ClusterID
 	revision kv.Revision
 	first    []byte
+	last     span // of the last read
 	spans    map[span][]kv.KeyValue
 	denied   map[span]error
 	prefixes []string // the keys of the spans that are prefixes
@@ -77,6 +79,16 @@ func (s *Snapshot) Revision() kv.Revision { return s.revision }
 // Failed reports whether a read has failed for a reason other than a missing permission.
 func (s *Snapshot) Failed() bool { return s.failed }
 
+// isRefusal reports whether the error of the reader of s is a denial or a lasting failure of the
+// store. A denial does not count if the reader has continued with a permitted key: the creation of
+// that key can clear the error.
+func (s *Snapshot) isRefusal(err error) bool {
+	if s.failed {
+		return !retry.Temporary(err)
+	}
+	return kv.CodeOf(err) == kv.PermissionDenied && s.denied[s.last] != nil
+}
+
 // FirstKey returns the first key or prefix that s has read successfully. Use it if you need a key
 // that this client is known to have read permission for.
 func (s *Snapshot) FirstKey() []byte { return s.first }
@@ -92,6 +104,7 @@ func (s *Snapshot) Prefix(ctx context.Context, prefix string) ([]kv.KeyValue, er
 }
 
 func (s *Snapshot) read(ctx context.Context, sp span) ([]kv.KeyValue, error) {
+	s.last = sp
 	keys, known := s.spans[sp]
 	if err := s.denied[sp]; known || err != nil {
 		return keys, err

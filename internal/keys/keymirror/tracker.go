@@ -12,8 +12,8 @@ import (
 )
 
 // Tracker reads a configuration that depends on several ranges of keys, and detects its changes. It
-// keeps a copy of each range, so that it reads a range from the store only once. Its methods are
-// not safe for concurrent use.
+// keeps a copy of each range, so that it reads a range from the store only once. With etcd, each
+// Read reads the keys again. Its methods are not safe for concurrent use.
 type Tracker struct {
 	// Review is an optional hook that can inspect the result of each [Tracker.Read] and replace its
 	// error. It is also called, with a nil snapshot, when an error ends a watch. Set it before the
@@ -72,7 +72,7 @@ func (t *Tracker) Read(ctx context.Context, read func(*Snapshot) error) error {
 	if err != nil && (s.failed || len(s.denied) > 0) {
 		// The store has failed or denied a read. Instead of starting watches, tell the caller to
 		// try again after a pause.
-		t.repeatLater(err)
+		t.repeatLater(s.isRefusal(err))
 		return err
 	}
 	t.pause.Reset()
@@ -113,6 +113,10 @@ func (t *Tracker) readCopies(ctx context.Context) (*state, error) {
 	some := t.anyCopy()
 	switch {
 	case some == nil:
+		return nil, nil
+	case some.isFromEtcd():
+		// etcd checks the permissions of a watch only at its creation, so only a read notices a
+		// revocation.
 		return nil, nil
 	case t.single != nil:
 		return t.copies.received(some, t.revision), nil
@@ -190,10 +194,11 @@ func (t *Tracker) review(s *Snapshot, err error) error {
 	return t.Review(s, err)
 }
 
-// repeatLater signals a change after a pause. The pause grows unless err is temporary: the end of
-// an outage must be noticed soon, and the client already slows down the attempts during one.
-func (t *Tracker) repeatLater(err error) {
-	if retry.Temporary(err) {
+// repeatLater signals a change after a pause. The pause grows only if the store has refused a read.
+// The end of an outage or the creation of a missing key must be noticed soon, and the client
+// already slows down the attempts during an outage.
+func (t *Tracker) repeatLater(refused bool) {
+	if !refused {
 		t.pause.Reset()
 	}
 	t.cancelRepeat()

@@ -11,11 +11,15 @@ import (
 type Origin struct {
 	cluster  kv.ClusterID
 	revision kv.Revision // the highest current revision in a linearizable response
+	isEtcd   bool
 }
 
 // Cluster returns the ID of the cluster that has answered the reads, or 0 before the first
 // response.
 func (o *Origin) Cluster() kv.ClusterID { return o.cluster }
+
+// IsEtcd reports whether etcd has answered one of the reads; see [MarkEtcd].
+func (o *Origin) IsEtcd() bool { return o.isEtcd }
 
 type originKey struct{}
 
@@ -44,4 +48,11 @@ func SameOrigin(ctx context.Context, level kv.ReadLevel, cluster kv.ClusterID, r
 	}
 	o.cluster = cluster
 	return true
+}
+
+// MarkEtcd records in the [Origin] of ctx, if it has one, that etcd has answered a read.
+func MarkEtcd(ctx context.Context) {
+	if o, _ := ctx.Value(originKey{}).(*Origin); o != nil {
+		o.isEtcd = true
+	}
 }

@@ -30,11 +30,9 @@ func WithoutResume(ctx context.Context) context.Context {
 	return context.WithValue(ctx, resumeKey{}, noResume{})
 }
 
-// Resumes reports whether a watch with this context may continue after a lost connection.
-func Resumes(ctx context.Context) bool {
-	_, never := ctx.Value(resumeKey{}).(noResume)
-	return !never
-}
+// ResumesUnchecked reports whether a watch with this context continues after a lost connection
+// without a [ResumeCheck].
+func ResumesUnchecked(ctx context.Context) bool { return ctx.Value(resumeKey{}) == nil }
 
 // Resumed runs the check that [OnResume] has stored in ctx, if any. A watch calls it before it
 // continues on a new connection.
