@@ -18,8 +18,8 @@ const (
 	// longReadsPerCore limits the reads that compete with Raft for the CPU. It is above 1, so that
 	// a few very long reads do not block all others.
 	longReadsPerCore = 4
-	// longReadsAtBarrier limits the reads that wait for the barrier or for a core. The barrier wakes
-	// its reads together, and Raft would wait for the CPU behind thousands of them.
+	// longReadsAtBarrier limits the reads that wait for the barrier or for a core. The barrier
+	// wakes its reads together, and Raft would wait for the CPU behind thousands of them.
 	longReadsAtBarrier = 256
 	// A read is long if it visits more than shortRead keys.
 	shortRead = 256

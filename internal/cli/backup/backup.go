@@ -7,12 +7,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/cli/backupinput"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/daemon/backupsource"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/internal/input/usererr"
-	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
@@ -96,7 +96,7 @@ func runBackupRestore(std cmdutil.Streams, opts restoreOptions, file string) err
 		return err
 	}
 	// The directory may be meant for 'concord etcd', whose old unit could still start etcd.
-	if err := datadir.KeepEtcdOut(dir); err != nil {
+	if err := backup.KeepEtcdOut(dir); err != nil {
 		fmt.Fprintf(std.Err, "warning: etcd would start without data in this directory: %v\n", err)
 	}
 	flags := "--data-dir " + quote.Shell(opts.dataDir)

@@ -6,12 +6,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/concord-kv/concord/internal/storage/datadir"
+	"github.com/concord-kv/concord/internal/backup"
 )
 
 func TestEtcdCannotCreateItsDirectory(t *testing.T) {
 	dir := t.TempDir()
-	if err := datadir.KeepEtcdOut(dir); err != nil {
+	if err := backup.KeepEtcdOut(dir); err != nil {
 		t.Fatal(err)
 	}
 	if os.MkdirAll(filepath.Join(dir, "member", "snap"), 0o700) == nil {

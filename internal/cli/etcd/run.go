@@ -23,7 +23,6 @@ import (
 	"github.com/concord-kv/concord/internal/daemon/process"
 	"github.com/concord-kv/concord/internal/diagnosis/startnote"
 	"github.com/concord-kv/concord/internal/input/usererr"
-	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/internal/sys/logqueue"
 	"github.com/concord-kv/concord/kv"
@@ -75,7 +74,7 @@ func runEtcd(
 		Dir: v.text("data-dir"), Server: v.serverConfig(log), Limits: limits,
 		Cluster: func(node *concord.Node) kv.Cluster { return etcdCluster{node, v} },
 		Serving: func(node *concord.Node) []process.Task {
-			if err := datadir.KeepEtcdOut(v.text("data-dir")); err != nil {
+			if err := backup.KeepEtcdOut(v.text("data-dir")); err != nil {
 				log.Warn("etcd would start without data in this data directory", "error", err)
 			}
 			return []process.Task{noteServing, v.logReady(node, log)}

@@ -60,7 +60,8 @@ func TestReadEndsAtTheBacklog(t *testing.T) {
 	if len(p.calls) != stopBacklog {
 		t.Errorf("the first read has started %d calls, want %d", len(p.calls), stopBacklog)
 	}
-	if rest = p.OnRead(rest); len(rest) > 0 || len(p.calls) != calls {
+	rest = p.OnRead(rest)
+	if len(rest) > 0 || len(p.calls) != calls {
 		t.Errorf("a read during a lasting backlog has left %d bytes, and %d calls run", len(rest), len(p.calls))
 	}
 }

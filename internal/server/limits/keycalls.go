@@ -14,7 +14,7 @@ const (
 	// writes to as much again. A call that waits deep in the member has a larger stack, and needs
 	// twice its [CallMemory]. With more calls, the garbage collector would run all the time.
 	keyCallShare = 4
-	// fewUnsent is the number of unsent responses that a connection can have while its client reads.
+	// fewUnsent is how many unsent responses a connection can have while its client reads.
 	fewUnsent = 32
 )
 
