@@ -18,11 +18,12 @@ type Feeds[T any] struct {
 	byName map[string]*Feed[T]
 }
 
-// AuthorizePrefix returns an error unless the caller in ctx may read all keys with a prefix.
-func AuthorizePrefix(ctx context.Context, s kv.KV, prefix string, level kv.ReadLevel) error {
+// AuthorizePrefix returns an error unless the caller in ctx may read all keys with a prefix. It
+// also returns the revision of the store at this read.
+func AuthorizePrefix(ctx context.Context, s kv.KV, prefix string, level kv.ReadLevel) (kv.Revision, error) {
 	first := []byte(prefix)
-	_, err := s.Range(ctx, kv.Range{Key: first, End: kv.Prefix(first), Limit: 1, KeysOnly: true, NoCount: true, Level: level})
-	return err
+	res, err := s.Range(ctx, kv.Range{Key: first, End: kv.Prefix(first), Limit: 1, KeysOnly: true, NoCount: true, Level: level})
+	return res.Revision, err
 }
 
 // Feed is the shared watch of one name.

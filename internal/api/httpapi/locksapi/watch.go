@@ -1,7 +1,9 @@
 package locksapi
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"net/http"
 	"sync"
 	"time"
@@ -24,30 +26,40 @@ func encodeHolders(h coord.Holders) (*holders, error) {
 	return &holders{data: data, revision: h.Revision}, err
 }
 
-// watch streams the holders of a lock. The first event is the result of a linearizable read of the
-// caller. The later ones come from a watch that all streams of the lock share.
+// watch streams the holders of a lock. It starts over if a compaction interrupts a read or a watch.
 func (a *api) watch(w http.ResponseWriter, r *httpapi.Request) error {
 	return r.StreamStates(w, kv.Strong, func(ctx context.Context, send func([]byte) error) error {
-		first, err := sendFirst(ctx, r, send)
-		if err != nil {
-			return err
-		}
-		ctx, stop := whilePermitted(ctx, r)
-		defer stop()
-		feed, leave := a.feeds.Join(r.Name, followHolders(a.member, r.Name))
-		defer leave()
-		for {
-			replaced, err := sendLatest(ctx, r, feed, first, send)
-			if err != nil {
+		for ctx.Err() == nil {
+			if err := a.follow(ctx, r, send); !errors.Is(err, kv.ErrCompacted) {
 				return err
 			}
-			select {
-			case <-ctx.Done():
-				return context.Cause(ctx)
-			case <-replaced:
-			}
 		}
+		return context.Cause(ctx)
 	})
+}
+
+// follow sends the holders until an error occurs. The first event is the result of a linearizable
+// read of the caller. The later ones come from a watch that all streams of the lock share.
+func (a *api) follow(ctx context.Context, r *httpapi.Request, send func([]byte) error) error {
+	first, err := sendFirst(ctx, r, send)
+	if err != nil {
+		return err
+	}
+	ctx, stop := whilePermitted(ctx, r)
+	defer stop()
+	feed, leave := a.feeds.Join(r.Name, followHolders(a.member, r.Name))
+	defer leave()
+	for {
+		replaced, err := sendLatest(ctx, r, feed, first, send)
+		if err != nil {
+			return cmp.Or(context.Cause(ctx), err)
+		}
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-replaced:
+		}
+	}
 }
 
 // sendFirst sends the current holders, and returns the revision of this read.
@@ -80,7 +92,7 @@ func sendLatest(
 		if u.Value == nil || u.Value.revision <= first {
 			return u.Err
 		}
-		if err := httpapi.AuthorizePrefix(ctx, r.Store, r.Name+"/", kv.Eventual); err != nil {
+		if _, err := httpapi.AuthorizePrefix(ctx, r.Store, r.Name+"/", kv.Eventual); err != nil {
 			return err
 		}
 		if err := r.Store.Reserve(int64(len(u.Value.data))); err != nil {
@@ -129,6 +141,7 @@ func followHolders(member kv.Store, name string) httpapi.Source[holders] {
 			if err != nil {
 				return err
 			}
+			h.Clients = nil // the wait below would keep them in memory
 			rested := time.Now().Add(httpapi.Rest(began))
 			publish(event)
 			if err := p.WaitHolders(ctx, h); err != nil {

@@ -32,9 +32,15 @@ func newDifferenceSender(stream *httpapi.Stream, q *query) *differenceSender {
 
 func (s *differenceSender) bytes(list *healthyList) int64 { return list.bytesAfter(s.version) }
 
-func (s *differenceSender) send(list *healthyList) error {
-	isFirst := s.version == noVersion
+func (*differenceSender) updater(list *healthyList) *updater { return list.updater }
+
+func (s *differenceSender) take(list *healthyList) (send func() error) {
 	m := list.after(s.version)
+	return func() error { return s.send(m) }
+}
+
+func (s *differenceSender) send(m missed) error {
+	isFirst := s.version == noVersion
 	s.version = m.version
 	d := s.query.difference(s.digest, m)
 	if s.hasCopy && d.digest == s.digest {

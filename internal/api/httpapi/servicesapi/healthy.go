@@ -14,6 +14,8 @@ import (
 // healthyList contains the healthy instances of a service, and their recent changes. All streams of
 // differences share it. Its methods are safe for concurrent use.
 type healthyList struct {
+	updater *updater // set before the list is published
+
 	mu          sync.Mutex
 	byID        map[string]*listed
 	bytes       int64 // the size of all instances as JSON

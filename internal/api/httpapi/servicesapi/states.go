@@ -4,17 +4,21 @@ import (
 	"context"
 	"fmt"
 	"hash/maphash"
+	"reflect"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )
 
 // snapshot is one state of a watched service.
 type snapshot struct {
+	updater *updater
 	service *service.Service
 	bytes   int64        // the approximate size of the longest event
 	seed    maphash.Seed // the same in all snapshots of a feed
@@ -50,17 +54,31 @@ func eventBytes(s *service.Service) (n int64) {
 	return n + names*int64(len(s.Invalid))
 }
 
+// pausePerInstance limits the rate of snapshots. Without it, a change of all n instances would take
+// O(n²) time.
+const pausePerInstance = 20 * time.Microsecond
+
 // followStates returns the source of the feed that contains the complete states of a service.
+// Unlike [service.Watch], it can tell a stream when a revision is published.
 func followStates(store kv.Store, name string) httpapi.Source[snapshot] {
 	return func(ctx context.Context, publish func(*snapshot)) error {
 		seed := maphash.MakeSeed()
-		for s, err := range service.Watch(ctx, store, name, feedLevel) {
-			if err != nil {
-				return err
+		u := newUpdater(store, name)
+		var last service.Service
+		return u.run(ctx, func() time.Duration {
+			s := u.tracker.takeService()
+			mayBeRetained := len(last.Instances) >= massFailureSize && !s.MassFailure
+			if mayBeRetained && 2*len(s.Healthy()) < len(last.Healthy()) {
+				retry.SleepWhileOpen(ctx, store, massFailureDelay)
+				s = u.tracker.takeService()
 			}
-			publish(&snapshot{service: &s, bytes: eventBytes(&s), seed: seed, encoded: map[string]encoded{}})
-		}
-		return nil
+			if reflect.DeepEqual(last, s) {
+				return 0
+			}
+			last = s
+			publish(&snapshot{updater: u, service: &s, bytes: eventBytes(&s), seed: seed, encoded: map[string]encoded{}})
+			return time.Duration(len(s.Instances)+len(s.Crashed)) * pausePerInstance
+		})
 	}
 }
 
@@ -96,6 +114,12 @@ type stateSender struct {
 }
 
 func (*stateSender) bytes(latest *snapshot) int64 { return latest.bytes }
+
+func (*stateSender) updater(latest *snapshot) *updater { return latest.updater }
+
+func (s *stateSender) take(latest *snapshot) (send func() error) {
+	return func() error { return s.send(latest) } // a snapshot never changes
+}
 
 func (s *stateSender) send(latest *snapshot) error {
 	e := latest.encode(s.query)

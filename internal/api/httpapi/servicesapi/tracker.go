@@ -25,16 +25,12 @@ const (
 // followHealthy returns the source of the feed that contains the healthy instances of a service.
 // Unlike [service.Watch], it does not visit the instances that have not changed.
 func followHealthy(store kv.Store, name string) httpapi.Source[healthyList] {
-	return func(ctx context.Context, publish func(*healthyList)) (err error) {
-		t := newTracker(name)
-		changed := make(chan struct{}, 1)
-		go func() {
-			defer close(changed)
-			err = t.follow(ctx, store, changed)
-		}()
+	return func(ctx context.Context, publish func(*healthyList)) error {
 		list := newHealthyList()
+		list.updater = newUpdater(store, name)
+		t := list.updater.tracker
 		published := false
-		for range changed {
+		return list.updater.run(ctx, func() time.Duration {
 			u, ok := t.takeUnlessHalved(list.count())
 			if !ok {
 				retry.SleepWhileOpen(ctx, store, massFailureDelay)
@@ -45,9 +41,8 @@ func followHealthy(store kv.Store, name string) httpapi.Source[healthyList] {
 				publish(list)
 				published = true
 			}
-			retry.SleepWhileOpen(ctx, store, max(eventPause, httpapi.Rest(began)))
-		}
-		return err
+			return max(eventPause, httpapi.Rest(began))
+		})
 	}
 }
 
@@ -76,22 +71,6 @@ func newTracker(name string) *tracker {
 	return &tracker{name: name, up: map[string]bool{}, retained: map[string]bool{}, touched: map[string]bool{}}
 }
 
-// follow signals each change of the keys, until ctx ends or an error occurs.
-func (t *tracker) follow(ctx context.Context, store kv.Store, changed chan<- struct{}) error {
-	prefix := servicekey.ServicePrefix(t.name)
-	for view, err := range keymirror.Views(ctx, store, prefix, keymirror.Prefix(prefix, feedLevel)) {
-		if err != nil {
-			return err
-		}
-		t.record(prefix, view)
-		select {
-		case changed <- struct{}{}:
-		default:
-		}
-	}
-	return nil
-}
-
 func (t *tracker) record(prefix string, view *keymirror.View) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -116,6 +95,14 @@ func setMember(set map[string]bool, id string, isMember bool) {
 	} else {
 		delete(set, id)
 	}
+}
+
+// takeService returns the whole service. A feed uses either this method or take.
+func (t *tracker) takeService() service.Service {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.touched = map[string]bool{}
+	return t.catalog.Service(t.name)
 }
 
 // takeUnlessHalved is like take, unless most of the instances that were healthy before have failed

@@ -1,7 +1,6 @@
 package servicesapi
 
 import (
-	"cmp"
 	"context"
 	"net/http"
 	"time"
@@ -41,7 +40,9 @@ func (a *api) watch(w http.ResponseWriter, r *httpapi.Request, name string, q qu
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), httpapi.CallTimeout)
 	defer cancel()
-	if err := f.authorize(ctx, q.level); err != nil {
+	var err error
+	f.start, err = httpapi.AuthorizePrefix(ctx, f.store, servicekey.ServicePrefix(name), q.level)
+	if err != nil {
 		return err
 	}
 	stream, err := r.Stream(w, httpapi.Hooks{Memory: streamBytes + int64(len(r.URL.RawQuery)), KeepAlive: f.requestKeepAlive})
@@ -72,13 +73,15 @@ type follower struct {
 	store   kv.KV
 	name    string
 	level   kv.ReadLevel
+	start   kv.Revision // the first event includes all changes up to this revision
 	reserve func(ctx context.Context, bytes int64) (release func(), err error)
 	idle    chan struct{} // has an element while a keep-alive is due
 	stream  *httpapi.Stream
 }
 
-func (f *follower) authorize(ctx context.Context, level kv.ReadLevel) error {
-	return httpapi.AuthorizePrefix(ctx, f.store, servicekey.ServicePrefix(f.name), level)
+func (f *follower) authorize(ctx context.Context) error {
+	_, err := httpapi.AuthorizePrefix(ctx, f.store, servicekey.ServicePrefix(f.name), kv.Eventual)
+	return err
 }
 
 func (f *follower) requestKeepAlive() {
@@ -92,8 +95,11 @@ func (f *follower) requestKeepAlive() {
 type sender[T any] interface {
 	// bytes estimates the size of the event for a value.
 	bytes(latest *T) int64
-	// send sends the event for a value, unless it would tell the client nothing new.
-	send(latest *T) error
+	// updater returns the updater that has published a value.
+	updater(latest *T) *updater
+	// take fixes the content of the event for a value. The returned function sends this event,
+	// unless it would tell the client nothing new.
+	take(latest *T) (send func() error)
 }
 
 // relay passes the values of a feed to s, until an error occurs.
@@ -102,6 +108,9 @@ func relay[T any](f *follower, feed *httpapi.Feed[T], s sender[T]) error {
 	defer cancel(nil)
 	if f.level != kv.Eventual {
 		defer f.member.RequireLeader(cancel)()
+	}
+	if err := awaitStart(ctx, f, feed, s); err != nil {
+		return err
 	}
 	for {
 		replaced, err := relayLatest(ctx, f, feed, s)
@@ -112,6 +121,24 @@ func relay[T any](f *follower, feed *httpapi.Feed[T], s sender[T]) error {
 			return err
 		}
 	}
+}
+
+// awaitStart waits until the feed has published all changes up to f.start.
+func awaitStart[T any](ctx context.Context, f *follower, feed *httpapi.Feed[T], s sender[T]) error {
+	u := feed.Latest()
+	for ; u.Value == nil; u = feed.Latest() {
+		if u.Err != nil {
+			return u.Err
+		}
+		if err := f.wait(ctx, u.Replaced); err != nil {
+			return err
+		}
+	}
+	published, err := s.updater(u.Value).reach(ctx, f.start)
+	if err != nil {
+		return err
+	}
+	return f.wait(ctx, published)
 }
 
 // relayLatest passes the latest value to s. The returned channel is closed at the next change.
@@ -130,24 +157,30 @@ func relayLatest[T any](ctx context.Context, f *follower, feed *httpapi.Feed[T],
 	// Get the service's latest state only after the wait for memory above, so that a waiting stream
 	// does not keep an outdated state from being freed.
 	u := feed.Latest()
-	replaced = u.Replaced
-	if err := cmp.Or(u.Err, f.authorize(ctx, kv.Eventual)); err != nil || u.Value == nil {
-		return replaced, err
+	if u.Err != nil {
+		return nil, u.Err
 	}
-	return replaced, s.send(u.Value)
+	// Check the permission after taking the event, which then contains no change that follows a
+	// revocation.
+	replaced = u.Replaced
+	send := s.take(u.Value)
+	if err := f.authorize(ctx); err != nil {
+		return nil, err
+	}
+	return replaced, send()
 }
 
-// wait sends keep-alives until replaced is closed.
-func (f *follower) wait(ctx context.Context, replaced <-chan struct{}) error {
+// wait sends keep-alives until done is closed.
+func (f *follower) wait(ctx context.Context, done <-chan struct{}) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
-		case <-replaced:
+		case <-done:
 			return nil
 		case <-f.idle:
 		}
-		if err := f.authorize(ctx, kv.Eventual); err != nil {
+		if err := f.authorize(ctx); err != nil {
 			return err
 		}
 		if err := f.stream.Send(httpapi.Event{}); err != nil {
