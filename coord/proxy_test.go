@@ -159,3 +159,32 @@ func TestPlaceCacheKeepsOnlyUsedEntries(t *testing.T) {
 		}
 	})
 }
+
+// beforeTxn is a store that calls a function before each transaction.
+type beforeTxn struct {
+	kv.Store
+	call func()
+}
+
+func (s beforeTxn) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
+	s.call()
+	return s.Store.Txn(ctx, t)
+}
+
+func TestRepeatedClaimFindsTheJobOfItsCopy(t *testing.T) {
+	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+		ctx, first := t.Context(), newProxy(t, c.Node(0), nil)
+		if _, err := NewQueue(first.Store, "q").Add(ctx, []byte("only")); err != nil {
+			t.Fatal(err)
+		}
+		repeated := first
+		repeated.Store = beforeTxn{Store: first.Store, call: func() { // its search begins with a transaction
+			if j, err := first.Claim(ctx, "q"); j == nil {
+				t.Errorf("the first copy has no job: %v", err)
+			}
+		}}
+		if j, err := repeated.Claim(ctx, "q"); j == nil || string(j.Data) != "only" {
+			t.Errorf("got %v and %v, want the job that the lease holds", j, err)
+		}
+	})
+}

@@ -27,6 +27,9 @@ func (p Proxy) Claim(ctx context.Context, name string, opts ...Option) (*Job, er
 	defer cancel()
 	for {
 		j, at, err := q.claim(ctx, func(ctx context.Context, entry string) (*Job, error) { return p.tryClaim(ctx, q, entry) })
+		if j == nil && err == nil { // a concurrent copy of the call can have claimed the last free job
+			j, err = p.resume(ctx, q)
+		}
 		if j != nil || err != nil || waiting.Err() != nil {
 			return j, err
 		}
