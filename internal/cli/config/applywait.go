@@ -64,7 +64,7 @@ func newRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *appl
 	}
 	if len(o.undoIf) > 0 && !slices.ContainsFunc(r.readers, r.selects) {
 		if slices.ContainsFunc(r.readers, seenReader.isRefusal) {
-			return nil, usererr.WithHint(errors.New("no reader matches --undo-if, but the cluster refuses some reports; nothing was written"),
+			return nil, usererr.WithHint(errors.New("no reader matches --undo-if, but the cluster has refused some reports; nothing was written"),
 				refusalHint)
 		}
 		return nil, usererr.WithHint(errors.New("no reader matches --undo-if; nothing was written"),
@@ -148,6 +148,8 @@ type verdicts struct {
 	accepted, pending int
 	problems          []string
 	undo              bool
+	// mayUndo is true if a pending program would cause an undo by rejecting the change.
+	mayUndo bool
 	// refusals describes refused reports, whose programs may have rejected the change.
 	refusals []string
 	// The set "used" contains the configuration keys whose values at least one application runs
@@ -185,7 +187,8 @@ func (v *verdicts) addRunning(reader *seenReader, versions map[string]kv.Revisio
 func (v *verdicts) final() bool {
 	hasVerdict := v.accepted+len(v.problems)+len(v.untested) > 0
 	decided := v.pending == 0 && hasVerdict
-	return decided || v.undo
+	onlyFailureRemains := len(v.refusals) > 0 && !v.mayUndo
+	return decided || v.undo || onlyFailureRemains
 }
 
 // judgePlan determines which applications have accepted or rejected a configuration change.
@@ -227,6 +230,7 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 			}
 		}
 		problem := "has not accepted the change"
+		canUndo := needed == int64(written) && r.selects(reader)
 		switch {
 		case needed == 0:
 			continue
@@ -235,7 +239,7 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 			continue
 		case reader.Rejected >= needed:
 			problem = fmt.Sprintf("has rejected revision %d: %s", reader.Rejected, reader.Reason)
-			v.undo = v.undo || needed == int64(written) && r.selects(reader)
+			v.undo = v.undo || canUndo
 		// The application has accepted the change. Rejected must be 0: if the application has
 		// rejected a revision below reader.Revision, then reader.Revision is left over from a
 		// previous cluster.
@@ -248,9 +252,10 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 			continue
 		case reader.gone: // the reader may still run, because its report also expires during an outage
 			problem = "has ended or is disconnected, and has not accepted the change"
-			v.pending++
+			fallthrough
 		default:
 			v.pending++
+			v.mayUndo = v.mayUndo || canUndo
 		}
 		v.problems = append(v.problems, quote.OneLine(reader.label()+" "+problem))
 	}
@@ -303,7 +308,8 @@ func (r *rollout) await(ctx context.Context, p *apply.Plan, written kv.Revision)
 		}
 		return fmt.Errorf("a reader has rejected the change, so it was undone at revision %d", revision)
 	case len(v.refusals) > 0:
-		return usererr.WithHint(errors.New("the change remains, but the cluster refuses the reports of some programs that read it"), refusalHint)
+		return usererr.WithHint(errors.New("the change remains, but the cluster has refused the reports of some programs that read it"),
+			refusalHint)
 	case len(v.problems) > 0:
 		return fmt.Errorf("the change remains, but %d of %s accepted it", v.accepted, total)
 	case len(v.untested) > 0:

@@ -1,0 +1,34 @@
+package config
+
+import (
+	"testing"
+
+	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/kv"
+)
+
+func TestRefusalEndsTheWaitUnlessAnUndoCanFollow(t *testing.T) {
+	const written = 7
+	refusal := seenReader{ConfigReader: kv.ConfigReader{ID: wiring.RefusalID + "1", Prefixes: []string{"a/"}}}
+	elsewhere := seenReader{ConfigReader: kv.ConfigReader{ID: wiring.RefusalID + "2", Prefixes: []string{"b/"}}}
+	pending := seenReader{ConfigReader: kv.ConfigReader{ID: "1", Name: "web", Prefixes: []string{"a/"}, Revision: written - 1}}
+	gone := seenReader{ConfigReader: pending.ConfigReader, gone: true}
+	for name, c := range map[string]struct {
+		readers []seenReader
+		undoIf  []string
+		final   bool
+	}{
+		"only a refusal":             {readers: []seenReader{refusal}, final: true},
+		"a pending reader":           {readers: []seenReader{refusal, pending}, final: true},
+		"undo for another reader":    {readers: []seenReader{refusal, pending}, undoIf: []string{"db"}, final: true},
+		"undo for a pending reader":  {readers: []seenReader{refusal, pending}, undoIf: []string{"web"}},
+		"undo for a vanished reader": {readers: []seenReader{refusal, gone}, undoIf: []string{"web"}},
+		"a refusal for other keys":   {readers: []seenReader{elsewhere, pending}},
+	} {
+		r := rollout{applyOptions: &applyOptions{undoIf: c.undoIf}, readers: c.readers}
+		v := r.judge(map[string]kv.Revision{"a/n": written}, written)
+		if v.final() != c.final {
+			t.Errorf("%s: final is %v, want %v", name, v.final(), c.final)
+		}
+	}
+}
