@@ -349,3 +349,59 @@ func testRefusedReportsAreListed(t *testing.T) {
 		t.Errorf("the refusals %q have not expired", got)
 	}
 }
+
+func TestRefusalOfManyKeysIsSmall(t *testing.T) { virtual.Run(t, testRefusalOfManyKeysIsSmall) }
+
+func testRefusalOfManyKeysIsSmall(t *testing.T) {
+	f := newTeamCluster(t)
+	large := kv.ConfigReader{ID: "a", Name: "web"}
+	for i := range 200 {
+		large.Keys = append(large.Keys, fmt.Sprintf("in/%0100d", i))
+	}
+	if err := f.clientWith(1, f.secret).ReportReader(t.Context(), large); kv.CodeOf(err) != kv.InvalidArgument {
+		t.Fatalf("a large report: got %v, want a refusal", err)
+	}
+	if got := f.refusals(""); !slices.Equal(got, []string{"in/"}) {
+		t.Errorf("got refusals for the prefixes %q, want one for in/", got)
+	}
+}
+
+func TestReportsAboveTheRateAreListed(t *testing.T) {
+	virtual.Run(t, testReportsAboveTheRateAreListed)
+}
+
+func testReportsAboveTheRateAreListed(t *testing.T) {
+	f := newTeamCluster(t)
+	f.change(kv.TokenChange{Rate: new(int64(1))})
+	const programs = 30
+	var rejected atomic.Int64
+	var fleet sync.WaitGroup
+	for i := range programs {
+		fleet.Go(func() {
+			target := fmt.Sprintf("%s/v1/readers?id=%d", f.members[1].base, i)
+			body := strings.NewReader(`{"name":"web","prefixes":["in/web/","out/"]}`)
+			req, _ := http.NewRequestWithContext(t.Context(), http.MethodPut, target, body)
+			req.Header.Set("Authorization", "Bearer "+f.secret)
+			resp, err := f.members[1].web.Do(req)
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			defer resp.Body.Close()
+			if resp.StatusCode == http.StatusTooManyRequests && resp.Header.Get("Retry-After") != "" {
+				rejected.Add(1)
+			}
+		})
+	}
+	fleet.Wait()
+	if got := f.refusals(""); !slices.Equal(got, []string{"in/web/"}) {
+		t.Errorf("got the refusals %q after %d rejections, want one for in/web/", got, rejected.Load())
+	}
+	all, err := f.admin.Readers(t.Context(), "")
+	if want := programs - int(rejected.Load()) + 1; err != nil || len(all) != want {
+		t.Errorf("got %d entries and %v, want %d: the admitted reports and the refusal", len(all), err, want)
+	}
+	if got := f.usage().Rejected; got != rejected.Load() {
+		t.Errorf("the member has counted %d rejections, want %d", got, rejected.Load())
+	}
+}

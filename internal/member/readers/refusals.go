@@ -7,6 +7,8 @@ import (
 	"encoding/json"
 	"slices"
 	"sort"
+	"sync"
+	"time"
 	"unicode/utf8"
 
 	"github.com/concord-kv/concord/internal/keys/wiring"
@@ -22,7 +24,35 @@ const (
 	// maxExactRefusals is the number of refusals per caller that name exactly the keys of a report.
 	// Further ones name all that a permission covers, so the permissions limit their number.
 	maxExactRefusals = 64
+	// refusalRenewal is how often a member renews a refusal. No rate limit applies to refused
+	// reports, so most of them must cause no request to other members.
+	refusalRenewal = 2 * time.Second
 )
+
+// renewedRefusals has the keys of the refusals that this member has stored or renewed in the
+// current period of refusalRenewal.
+type renewedRefusals struct {
+	mu    sync.Mutex
+	since time.Time
+	keys  map[string]bool
+}
+
+func (r *renewedRefusals) has(key []byte) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if time.Since(r.since) > refusalRenewal {
+		r.since = time.Now()
+		r.keys = map[string]bool{}
+	}
+	return r.keys[string(key)]
+}
+
+// add must follow a call of has.
+func (r *renewedRefusals) add(key []byte) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.keys[string(key)] = true
+}
 
 // recordRefusal stores or renews a refusal for the report r. ctx has the caller of the report.
 func (h *Host) recordRefusal(ctx context.Context, r *kv.ConfigReader, cause error) error {
@@ -36,8 +66,10 @@ func (h *Host) recordRefusal(ctx context.Context, r *kv.ConfigReader, cause erro
 	exact := scope{Prefixes: r.Prefixes, Keys: r.Keys}
 	exactKey := string(h.keyOf(ctx, exact.refusalID()))
 	exists := slices.ContainsFunc(stored.KVs, func(k kv.KeyValue) bool { return string(k.Key) == exactKey })
+	tooMany := !exists && len(stored.KVs) >= maxExactRefusals
+	tooLarge := len(exact.encode()) > maxReportBytes // refusals do not count towards maxCallerBytes
 	scopes := []scope{exact}
-	if !exists && len(stored.KVs) >= maxExactRefusals {
+	if tooMany || tooLarge {
 		scopes = h.widen(ctx, exact)
 	}
 	for _, s := range scopes {
@@ -45,6 +77,9 @@ func (h *Host) recordRefusal(ctx context.Context, r *kv.ConfigReader, cause erro
 			ID: s.refusalID(), Caller: r.Caller, Name: refusalName, Instance: cause.Error(), Prefixes: s.Prefixes, Keys: s.Keys,
 		}
 		key := h.keyOf(ctx, refusal.ID)
+		if h.renewed.has(key) {
+			continue
+		}
 		old, _, err := h.load(own, key)
 		if err != nil {
 			return err
@@ -52,6 +87,7 @@ func (h *Host) recordRefusal(ctx context.Context, r *kv.ConfigReader, cause erro
 		if err := h.store(own, key, old, encode(&refusal)); err != nil {
 			return err
 		}
+		h.renewed.add(key)
 	}
 	return nil
 }
@@ -59,9 +95,13 @@ func (h *Host) recordRefusal(ctx context.Context, r *kv.ConfigReader, cause erro
 // scope is what a program reads.
 type scope struct{ Prefixes, Keys []string }
 
-func (s scope) refusalID() string {
+func (s scope) encode() []byte {
 	text, _ := json.Marshal(s) // cannot fail for this type
-	sum := sha256.Sum256(text)
+	return text
+}
+
+func (s scope) refusalID() string {
+	sum := sha256.Sum256(s.encode())
 	return wiring.RefusalID + hex.EncodeToString(sum[:16])
 }
 
