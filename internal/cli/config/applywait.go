@@ -64,8 +64,8 @@ func newRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *appl
 	}
 	if len(o.undoIf) > 0 && !slices.ContainsFunc(r.readers, r.selects) {
 		if slices.ContainsFunc(r.readers, seenReader.isRefusal) {
-			return nil, usererr.WithHint(errors.New("no reader matches --undo-if, but the cluster has refused some reports; nothing was written"),
-				refusalHint)
+			err := errors.New("no reader matches --undo-if, but the cluster has refused some reports; nothing was written")
+			return nil, usererr.WithHint(err, refusalHint)
 		}
 		return nil, usererr.WithHint(errors.New("no reader matches --undo-if; nothing was written"),
 			"'concord readers PREFIX' lists them. If the programs are down and this change repairs them, omit --undo-if.")

@@ -147,7 +147,7 @@ func (p *Router) LimitRate(next http.Handler) http.Handler {
 			isReport := r.Method == wire.ReportReader.Method && r.URL.Path == wire.ReportReader.Path
 			switch {
 			case isReport && errors.Is(err, kv.ErrRateLimited):
-				// Without a record of the refusal, 'concord apply --wait' would overlook the program.
+				// Without a record, 'concord apply --wait' would overlook the program.
 				next.ServeHTTP(w, r.WithContext(overrate.Mark(r.Context(), err)))
 			case p.IsEventPath(r.URL.Path):
 				httpapi.WriteStreamError(w, r, err)
