@@ -75,7 +75,10 @@ func (b *Binding[T]) watchStore(ctx context.Context) {
 		Attrs: []any{"prefix", b.source.prefix},
 	}
 	for retry.Sleep(ctx, retry.Jitter(probeInterval)) {
-		timeout := b.awaitMissingReport(ctx)
+		timeout := probeInterval
+		if !outages.IsFailing() { // otherwise only a probe logs the end of the outage
+			timeout = b.awaitMissingReport(ctx)
+		}
 		b.mu.Lock()
 		seen, outage := b.seen, b.outage
 		b.mu.Unlock()

@@ -26,8 +26,8 @@ type keyWatch struct {
 	changed kv.Revision
 }
 
-// needsRead counts a renewal, and reports whether the key may have changed. The caller holds
-// Registration.mu.
+// needsRead counts a renewal, and reports whether the key may have changed. The caller has the
+// turn of the Registration.
 func (in *registered) needsRead() bool {
 	in.renewals++
 	if in.watch == nil {

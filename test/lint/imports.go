@@ -45,7 +45,7 @@ var mayImport = map[string]string{
 		"internal/state/... internal/layout/... internal/storage/...",
 	"internal/member": helpers + "kv observe internal/layout/... internal/member/... internal/cluster/... " +
 		"internal/keys/clusterclock internal/keys/wiring internal/journal internal/replica internal/state/... internal/storage/... " +
-		"internal/diagnosis/doctor internal/keys/localfault internal/keys/overrate",
+		"internal/diagnosis/doctor internal/keys/localfault",
 	"internal/member/leader": "kv internal/replica internal/state/machine internal/sys/attempts internal/sys/backoff internal/sys/bounds",
 	"internal/member/writepath": "kv observe internal/member/events internal/member/leader/consistency internal/replica " +
 		"internal/state/machine internal/storage/memberfile internal/storage/wal",

@@ -18,7 +18,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/internal/keys/overrate"
 	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/internal/state/machine"
@@ -39,8 +38,7 @@ type Host struct {
 	Machine *machine.Machine
 	Caller  func(context.Context) *kv.Caller
 
-	space   space
-	renewed renewedRefusals
+	space space
 }
 
 // asMember returns a context for requests that the member makes on its own behalf. The context ends
@@ -91,12 +89,6 @@ func (h *Host) ReportReader(ctx context.Context, r kv.ConfigReader) error {
 		return kv.Errorf(kv.InvalidArgument, "a report needs an ID of 1 to 64 letters and digits, a name, and a prefix or key")
 	case r.Reads(string(key)):
 		return kv.Errorf(kv.InvalidArgument, "a program that reads %s cannot report, because each report would be a change", keyPrefix)
-	}
-	if rejection := overrate.Rejection(ctx); rejection != nil {
-		if err := h.keepPermitted(ctx, &r); err != nil {
-			return err
-		}
-		return cmp.Or(h.recordRefusal(ctx, &r, kv.ErrRateLimited), rejection)
 	}
 	own, cancel := asMember(ctx)
 	defer cancel()

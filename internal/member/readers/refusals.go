@@ -7,8 +7,6 @@ import (
 	"encoding/json"
 	"slices"
 	"sort"
-	"sync"
-	"time"
 	"unicode/utf8"
 
 	"github.com/concord-kv/concord/internal/keys/wiring"
@@ -24,35 +22,7 @@ const (
 	// maxExactRefusals is the number of refusals per caller that name exactly the keys of a report.
 	// Further ones name all that a permission covers, so the permissions limit their number.
 	maxExactRefusals = 64
-	// refusalRenewal is how often a member renews a refusal. No rate limit applies to refused
-	// reports, so most of them must cause no request to other members.
-	refusalRenewal = 2 * time.Second
 )
-
-// renewedRefusals has the keys of the refusals that this member has stored or renewed in the
-// current period of refusalRenewal.
-type renewedRefusals struct {
-	mu    sync.Mutex
-	since time.Time
-	keys  map[string]bool
-}
-
-func (r *renewedRefusals) has(key []byte) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if time.Since(r.since) > refusalRenewal {
-		r.since = time.Now()
-		r.keys = map[string]bool{}
-	}
-	return r.keys[string(key)]
-}
-
-// add must follow a call of has.
-func (r *renewedRefusals) add(key []byte) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.keys[string(key)] = true
-}
 
 // recordRefusal stores or renews a refusal for the report r. ctx has the caller of the report.
 func (h *Host) recordRefusal(ctx context.Context, r *kv.ConfigReader, cause error) error {
@@ -77,9 +47,6 @@ func (h *Host) recordRefusal(ctx context.Context, r *kv.ConfigReader, cause erro
 			ID: s.refusalID(), Caller: r.Caller, Name: refusalName, Instance: cause.Error(), Prefixes: s.Prefixes, Keys: s.Keys,
 		}
 		key := h.keyOf(ctx, refusal.ID)
-		if h.renewed.has(key) {
-			continue
-		}
 		old, _, err := h.load(own, key)
 		if err != nil {
 			return err
@@ -87,7 +54,6 @@ func (h *Host) recordRefusal(ctx context.Context, r *kv.ConfigReader, cause erro
 		if err := h.store(own, key, old, encode(&refusal)); err != nil {
 			return err
 		}
-		h.renewed.add(key)
 	}
 	return nil
 }

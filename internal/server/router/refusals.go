@@ -8,16 +8,10 @@ import (
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/diagnosis"
 	"github.com/concord-kv/concord/internal/diagnosis/kinds"
-	"github.com/concord-kv/concord/internal/keys/overrate"
 )
 
 // Failed counts the error of a request for 'concord doctor'.
-func (p *Router) Failed(r *http.Request, err error) {
-	wasCounted := overrate.Rejection(r.Context()) != nil // by LimitRate
-	if !wasCounted {
-		p.limits.FailedIn(r.Pattern, p.client(r), err)
-	}
-}
+func (p *Router) Failed(r *http.Request, err error) { p.limits.FailedIn(r.Pattern, p.client(r), err) }
 
 // streamFailed returns a function like Failed that does not keep r in memory.
 func (p *Router) streamFailed(r *httpapi.Request) func(error) {

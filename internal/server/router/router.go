@@ -14,8 +14,6 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/api/httpapi"
-	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/keys/overrate"
 	"github.com/concord-kv/concord/internal/server/limits"
 	"github.com/concord-kv/concord/internal/telemetry/metrics"
 	"github.com/concord-kv/concord/kv"
@@ -139,22 +137,15 @@ func (p *Router) LimitRate(next http.Handler) http.Handler {
 		switch page {
 		case "health", "livez", "readyz", "ui", "v3", "v3alpha", "v3beta": // gateway requests are counted as gRPC calls
 		default:
-			wait, err := p.limits.AdmitHTTP(r, client)
-			if err == nil {
-				break
+			if wait, err := p.limits.AdmitHTTP(r, client); err != nil {
+				w.Header().Set("Retry-After", strconv.Itoa(int(wait/time.Second)+1))
+				if p.IsEventPath(r.URL.Path) {
+					httpapi.WriteStreamError(w, r, err)
+				} else {
+					httpapi.WriteError(w, err)
+				}
+				return
 			}
-			w.Header().Set("Retry-After", strconv.Itoa(int(wait/time.Second)+1))
-			isReport := r.Method == wire.ReportReader.Method && r.URL.Path == wire.ReportReader.Path
-			switch {
-			case isReport && errors.Is(err, kv.ErrRateLimited):
-				// Without a record, 'concord apply --wait' would overlook the program.
-				next.ServeHTTP(w, r.WithContext(overrate.Mark(r.Context(), err)))
-			case p.IsEventPath(r.URL.Path):
-				httpapi.WriteStreamError(w, r, err)
-			default:
-				httpapi.WriteError(w, err)
-			}
-			return
 		}
 		p.limits.MeterHTTP(next, w, r, client)
 	})
