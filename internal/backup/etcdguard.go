@@ -16,5 +16,5 @@ func KeepEtcdOut(dir string) error {
 	if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() {
 		return nil
 	}
-	return os.WriteFile(path, []byte(guardText), 0o600)
+	return os.WriteFile(path, []byte(guardText), 0o644) // root can restore for the user of the service
 }

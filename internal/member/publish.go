@@ -69,10 +69,8 @@ func (n *Node) publishEntry(ctx context.Context) error {
 	}
 	entry := n.memberEntry()
 	entry.PeerAddrs, entry.ClientAddrs = n.addresses.Own()
-	// Such members call each other only at the listed addresses, so the own one works. As in etcd,
-	// only the operator changes it, and the setting can be outdated.
-	if n.cfg.OperatorManaged && len(n.machine.Members()) > 1 && len(n.listedAddrs(n.id)) > 0 {
-		entry.PeerAddrs = n.listedAddrs(n.id)
+	if n.operatorOwnsAddr() {
+		entry.PeerAddrs = nil // unchanged
 	}
 	pauseErr := n.Backups.PauseCopy(ctx)
 	if pauseErr != nil {
@@ -81,6 +79,15 @@ func (n *Node) publishEntry(ctx context.Context) error {
 		entry.PeerAddrs = n.listedAddrs(n.id)
 	}
 	return cmp.Or(n.updateEntry(ctx, entry), pauseErr)
+}
+
+// operatorOwnsAddr reports whether, as in etcd, only the operator changes the listed peer address.
+// The setting can then be outdated. The listed address works, because such members call each other
+// at no other, unless it is that of the Helm release from which this one was copied.
+func (n *Node) operatorOwnsAddr() bool {
+	listed := n.listedAddrs(n.id)
+	isOwn := len(listed) > 0 && !slices.ContainsFunc(listed, n.cfg.release.isForeign)
+	return n.cfg.OperatorManaged && len(n.machine.Members()) > 1 && isOwn
 }
 
 // updateEntry stores entry in the member list. If this member has swapped its address with another

@@ -79,6 +79,9 @@ func TestCopyOfNamespaceIsASeparateCluster(t *testing.T) {
 				}
 				drill.open(2)
 				drill.put(2, "drill")
+				for _, n := range drill.nodes {
+					drill.waitEntry(n.id, func(m kv.Member) bool { return !strings.Contains(fmt.Sprint(m.PeerAddrs), "prod") })
+				}
 				checkValue(t, drill.nodes[0], "before", "1")
 				_, err = prod.nodes[0].Get(t.Context(), "drill", kv.Strong)
 				checkErr(t, "read the key of the copy in the original", err, kv.ErrKeyNotFound)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/internal/sys/workqueue"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -49,10 +50,11 @@ func (l *Limits) ReserveOps(ctx context.Context, n int) (release func(), err err
 	if n <= fewOps {
 		return func() {}, nil
 	}
-	r, err := l.elements.Admit(ctx, l.open.get(etcdapi.OriginOf(ctx).Conn), int64(n)*elementBytes)
+	from := l.open.get(etcdapi.OriginOf(ctx).Conn)
+	// The reservation ends before the response is sent, so it has no holder.
+	r, err := l.elements.reserve(ctx, from, nil, int64(n)*elementBytes, (*workqueue.Queue).Enter)
 	if err != nil { // also after the end of ctx, nothing was done
 		return nil, etcdapi.StatusOf(kv.ErrOverloaded)
 	}
-	l.elements.forgetConn(r) // r ends before the response is sent, so a slow link cannot prolong it
 	return func() { l.elements.Release(r) }, nil
 }

@@ -77,13 +77,6 @@ func (p *Pool) Waiting() int64 { return p.waiting.Load() }
 // count as too slow in sending it.
 func (r *Reservation) Transferred() { r.uploading.Store(false) }
 
-// forgetConn exempts the connection of r from being closed as a slow transfer because of r.
-func (p *Pool) forgetConn(r *Reservation) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	r.conn = nil
-}
-
 // shareOf returns how much of the pool a reservation of the given size takes.
 func (p *Pool) shareOf(size int64) int64 {
 	if left := p.largest.Load(); left > 0 && left < p.max {
@@ -106,13 +99,13 @@ func (p *Pool) TryReserve(c *Account, size int64) *Reservation {
 
 // Reserve is like TryReserve, but waits for the memory until ctx ends.
 func (p *Pool) Reserve(ctx context.Context, c *Account, size int64) (*Reservation, error) {
-	return p.reserve(ctx, c, size, (*workqueue.Queue).Wait)
+	return p.reserve(ctx, c, c, size, (*workqueue.Queue).Wait)
 }
 
 // Admit is like Reserve, for a call that has not started its work. It returns [kv.ErrOverloaded]
 // if the call would miss its deadline.
 func (p *Pool) Admit(ctx context.Context, c *Account, size int64) (*Reservation, error) {
-	r, err := p.reserve(ctx, c, size, (*workqueue.Queue).Enter)
+	r, err := p.reserve(ctx, c, c, size, (*workqueue.Queue).Enter)
 	if errors.Is(err, workqueue.ErrFull) {
 		return nil, kv.ErrOverloaded
 	}
@@ -122,7 +115,9 @@ func (p *Pool) Admit(ctx context.Context, c *Account, size int64) (*Reservation,
 // enterFunc is a method of [workqueue.Queue] that waits.
 type enterFunc func(q *workqueue.Queue, ctx context.Context, weight int64) error
 
-func (p *Pool) reserve(ctx context.Context, c *Account, size int64, enter enterFunc) (*Reservation, error) {
+// reserve waits in the queue of the connection c. holder is c, or nil if the client cannot prolong
+// the reservation; its connection is then never closed as a slow transfer.
+func (p *Pool) reserve(ctx context.Context, c, holder *Account, size int64, enter enterFunc) (*Reservation, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -141,7 +136,7 @@ func (p *Pool) reserve(ctx context.Context, c *Account, size int64, enter enterF
 	if err := enter(p.free, ctx, share); err != nil {
 		return nil, err
 	}
-	return p.add(c, size, share), nil
+	return p.add(holder, size, share), nil
 }
 
 // joinQueue returns the queue in which the calls from one client address take turns to request
