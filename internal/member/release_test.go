@@ -79,11 +79,10 @@ func TestCopyOfNamespaceIsASeparateCluster(t *testing.T) {
 				}
 				drill.open(2)
 				drill.put(2, "drill")
-				if name == "serve" {
-					return // its addresses change only after a backup scheduler has paused
-				}
-				for _, n := range drill.nodes {
-					drill.waitEntry(n.id, func(m kv.Member) bool { return !strings.Contains(fmt.Sprint(m.PeerAddrs), "prod") })
+				if name == "etcd" { // with serve, the addresses change only after a backup scheduler has paused
+					for _, n := range drill.nodes {
+						drill.waitEntry(n.id, func(m kv.Member) bool { return !strings.Contains(fmt.Sprint(m.PeerAddrs), "prod") })
+					}
 				}
 				checkValue(t, drill.nodes[0], "before", "1")
 				_, err = prod.nodes[0].Get(t.Context(), "drill", kv.Strong)
