@@ -18,8 +18,8 @@ var (
 		"root-token-file,token-file,tls-ca,tls-cert,tls-key,tls-client-ca,peer-tls-ca,peer-tls-cert,peer-tls-key,"+
 		"jwt-source,issuer,audience,issuer-ca,keys-url,series,after,position-file,backup-to,cluster-id,s3-ca,s3-credentials,etcd-cacert,etcd-cert,etcd-key,profile,restore,cache,schema,ready,concord run --check,template --check,template --reload", ",")
 	combineValues = []string{"apply --file", "run --prefix"}
-	useLastValue  = strings.Fields(`address allow at auth-token check client-addr cluster consistency dns-addr from endpoints endpoint-order env
-		zone leader-zone
+	useLastValue  = strings.Fields(`address allow at auth-token check client-addr cluster consistency dns-addr from endpoints
+		endpoint-order env zone leader-zone
 		compare-user etcd-user exec format gossip-addr id log-format log-level memory-limit metrics-addr metrics-endpoint metrics-protocol name
 		mode message on-lost order output owner peer-addr rate-limit s3-endpoint s3-region secret separator signal sort tls-min-version tls-server-name token trace-endpoint
 		trace-protocol trace-sample user value
