@@ -158,7 +158,8 @@ func (f *cachedFollower[T]) update(ctx context.Context, keys *keymirror.Tracker,
 	} else {
 		err = f.explainCached(err)
 	}
-	errorIsOutdated := b.failures.IsFailing() || err == nil && b.Err() != nil
+	hasRecovered := err == nil && b.Err() != nil
+	errorIsOutdated := b.failures.IsFailing() || hasRecovered
 	changed := !sameKeys(f.last, view) || errorIsOutdated
 	f.last = view
 	if starting && err != nil {

@@ -63,7 +63,8 @@ func (q *Queue) claim(ctx context.Context, try claimFunc) (*Job, kv.Revision, er
 	defer q.claims.endSearch()
 	for {
 		own, other, at, err := s.choose(ctx)
-		if err != nil || own == nil && other == nil {
+		noneIsFree := own == nil && other == nil
+		if err != nil || noneIsFree {
 			return nil, at, err
 		}
 		if own == nil {

@@ -29,6 +29,9 @@ type claimAttempt struct {
 	number uint64
 }
 
+// endedBy reports whether a is among the first n attempts that have ended.
+func (a *claimAttempt) endedBy(n uint64) bool { return a.number != 0 && a.number <= n }
+
 func (s *SharedClaims) beginSearch() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -70,8 +73,7 @@ func (s *SharedClaims) begin(free *freeJobs, window int) (own, other *claimAttem
 	var candidates []string
 	for _, entry := range free.entries {
 		a := cmp.Or(s.recent[entry], s.older[entry])
-		isConcurrent := a != nil && (a.number == 0 || a.number > free.seen)
-		if isConcurrent {
+		if a != nil && !a.endedBy(free.seen) {
 			other = a
 			continue
 		}

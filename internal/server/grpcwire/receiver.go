@@ -105,7 +105,8 @@ func (r *Receiver) limitKeyCalls(handle grpc.StreamHandler) grpc.StreamHandler {
 
 func (r *Receiver) wrap(m grpc.StreamDesc, mayHold bool) grpc.StreamDesc {
 	handle, single := m.Handler, !m.ClientStreams
-	isWrite := single && (m.StreamName == "Put" || m.StreamName == "Txn")
+	isPutOrTxn := m.StreamName == "Put" || m.StreamName == "Txn"
+	isWrite := single && isPutOrTxn
 	m.ClientStreams = true
 	m.Handler = func(srv any, stream grpc.ServerStream) (err error) {
 		c := &call{ServerStream: stream, receiver: r, single: single, isWrite: isWrite, sequential: mayHold, mayHold: mayHold}

@@ -90,7 +90,10 @@ func (d *difference) toggle(l *listed) { subtle.XORBytes(d.digest[:], d.digest[:
 
 // selects reports whether l is an instance with the ID and the tags of the query.
 func (q *query) selects(l *listed) bool {
-	if l == nil || q.id != "" && q.id != l.instance.ID {
+	if l == nil {
+		return false
+	}
+	if q.id != "" && q.id != l.instance.ID {
 		return false
 	}
 	return !slices.ContainsFunc(q.tags, func(tag string) bool { return !l.instance.HasTag(tag) })

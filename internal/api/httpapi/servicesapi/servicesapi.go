@@ -107,7 +107,7 @@ func (q *query) parseDifferences(p *httpapi.Params, stream bool) error {
 		return httpapi.Invalid(`the parameter "digest" needs "differences"`, "add differences, or remove digest")
 	case q.differences && !stream:
 		return httpapi.Invalid(`the parameter "differences" needs "watch"`, "add watch, or remove differences")
-	case q.differences && (q.all || q.format != wire.FormatJSON):
+	case q.differences && q.all, q.differences && q.format != wire.FormatJSON:
 		return httpapi.Invalid(`the parameter "differences" reports only healthy instances, as JSON`, "remove all and format")
 	}
 	return nil
