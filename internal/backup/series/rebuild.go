@@ -202,6 +202,11 @@ func (r *Reader) findStop(ctx context.Context, target moment, at time.Time) (sto
 	if err != nil || at.Sub(target.To) <= tolerance || target.Last == r.Series.Newest().Last {
 		return stop, err
 	}
+	// A later full backup of the same state proves that nothing was written in between.
+	isUnchanged := func(full Object) bool { return full.Last == target.Last && !full.To.Before(at) }
+	if slices.ContainsFunc(r.Series.Fulls, isUnchanged) {
+		return stop, nil
+	}
 	// Check that the log entry after target.Last was backed up too. The backup file ends before the
 	// requested time, so without that entry the restore could silently miss a write.
 	logs := r.Series.chain().follow(target.Object, target.Last+1)
