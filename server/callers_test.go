@@ -365,3 +365,44 @@ func testRefusalOfManyKeysIsSmall(t *testing.T) {
 		t.Errorf("got refusals for the prefixes %q, want one for in/", got)
 	}
 }
+
+func TestReportsAboveTheRateAreListed(t *testing.T) {
+	virtual.Run(t, testReportsAboveTheRateAreListed)
+}
+
+func testReportsAboveTheRateAreListed(t *testing.T) {
+	f := newTeamCluster(t)
+	f.change(kv.TokenChange{Rate: new(int64(1))})
+	before := f.cluster.Node(1).Status().Applied
+	const programs = 200
+	var rejected atomic.Int64
+	var fleet sync.WaitGroup
+	for i := range programs {
+		fleet.Go(func() {
+			target := fmt.Sprintf("%s/v1/readers?id=%d", f.members[1].base, i)
+			body := strings.NewReader(fmt.Sprintf(`{"name":"web","prefixes":["in/%d/"]}`, i))
+			req, _ := http.NewRequestWithContext(t.Context(), http.MethodPut, target, body)
+			req.Header.Set("Authorization", "Bearer "+f.secret)
+			resp, err := f.members[1].web.Do(req)
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			defer resp.Body.Close()
+			if resp.StatusCode == http.StatusTooManyRequests {
+				rejected.Add(1)
+			}
+		})
+	}
+	fleet.Wait()
+	if got := f.refusals(""); !slices.Equal(got, []string{"in/"}) {
+		t.Errorf("got the refusals %q after %d rejections, want one for in/", got, rejected.Load())
+	}
+	if entries := f.cluster.Node(1).Status().Applied - before; entries > programs/4 {
+		t.Errorf("%d reports, of which %d were rejected, have caused %d log entries", programs, rejected.Load(), entries)
+	}
+	time.Sleep(25 * time.Second)
+	if got := f.refusals(""); len(got) > 0 {
+		t.Errorf("the refusals %q have not expired", got)
+	}
+}

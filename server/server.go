@@ -203,6 +203,7 @@ func (s *Server) auditLogLevel(ctx context.Context, level string) {
 func (s *Server) newHTTPServer() *http.Server {
 	cfg := s.cfg.HTTP
 	s.router = router.New(s.gate, s.limits, s.metrics)
+	s.router.Readers = s.member.Wiring.Readers
 	s.samples = pages.NewLoadRecorder(pages.LoadSource{Status: s.member.Cluster.Status, Member: s.member.Caps.Stats, Server: s.serverStats})
 	more := adminapi.LogRoutes(s.cfg.LogLevel, s.cfg.Logger, s.auditLogLevel)
 	more = append(more, adminapi.SamplesRoute(s.samples.Recent), s.loginPageRoute(), adminapi.DiagnosisRoute(s.member.Wiring.Doctor))

@@ -31,10 +31,3 @@ type Doctor interface {
 	// NoteJoin records why the cluster has refused a new member, or nil if it has accepted it.
 	NoteJoin(kv.Member, error)
 }
-
-// ReadersPrefix begins the keys in which a member stores each [kv.ConfigReader], as JSON.
-const ReadersPrefix = kv.ReservedPrefix + "readers/"
-
-// RefusalID begins the ID of a [kv.ConfigReader] that stands for reports that a member has refused.
-// The ID of a program cannot contain a dash.
-const RefusalID = "refused-"

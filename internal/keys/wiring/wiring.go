@@ -32,7 +32,7 @@ type Member struct {
 	Doctor Doctor
 	// Readers records which configuration each client application uses. It is nil if the store is
 	// not a cluster member, or if a wrapper rewrites the keys or values of requests.
-	Readers kv.ReaderRegistry
+	Readers Readers
 	// Hidden names the fields of Capabilities that are nil only because the store is a wrapper
 	// around the member, and not the member itself.
 	Hidden []string

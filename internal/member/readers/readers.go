@@ -31,7 +31,7 @@ const (
 
 var validID = regexp.MustCompile(`^[A-Za-z0-9]{1,64}$`)
 
-// Host implements [kv.ReaderRegistry]. Applications report which configuration they use, and Host
+// Host implements [wiring.Readers]. Applications report which configuration they use, and Host
 // stores and lists these reports.
 type Host struct {
 	Store   kv.Store

@@ -1,12 +1,12 @@
 package readers
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"slices"
-	"sort"
 	"unicode/utf8"
 
 	"github.com/concord-kv/concord/internal/keys/wiring"
@@ -20,7 +20,7 @@ import (
 const (
 	refusalName = "(refused reports)"
 	// maxExactRefusals is the number of refusals per caller that name exactly the keys of a report.
-	// Further ones name all that a permission covers, so the permissions limit their number.
+	// Further ones become one refusal for all keys that the caller may read.
 	maxExactRefusals = 64
 )
 
@@ -38,24 +38,33 @@ func (h *Host) recordRefusal(ctx context.Context, r *kv.ConfigReader, cause erro
 	exists := slices.ContainsFunc(stored.KVs, func(k kv.KeyValue) bool { return string(k.Key) == exactKey })
 	tooMany := !exists && len(stored.KVs) >= maxExactRefusals
 	tooLarge := len(exact.encode()) > maxReportBytes // refusals do not count towards maxCallerBytes
-	scopes := []scope{exact}
 	if tooMany || tooLarge {
-		scopes = h.widen(ctx, exact)
+		return h.RecordUnreadReport(ctx, cause)
 	}
-	for _, s := range scopes {
-		refusal := kv.ConfigReader{
-			ID: s.refusalID(), Caller: r.Caller, Name: refusalName, Instance: cause.Error(), Prefixes: s.Prefixes, Keys: s.Keys,
-		}
-		key := h.keyOf(ctx, refusal.ID)
-		old, _, err := h.load(own, key)
-		if err != nil {
-			return err
-		}
-		if err := h.store(own, key, old, encode(&refusal)); err != nil {
-			return err
-		}
+	return h.storeRefusal(ctx, exact, cause)
+}
+
+// RecordUnreadReport implements [wiring.Readers].
+func (h *Host) RecordUnreadReport(ctx context.Context, cause error) error {
+	readable, err := h.readableScope(ctx)
+	if err != nil || len(readable.Prefixes)+len(readable.Keys) == 0 {
+		return err
 	}
-	return nil
+	return h.storeRefusal(ctx, readable, cause)
+}
+
+func (h *Host) storeRefusal(ctx context.Context, s scope, cause error) error {
+	own, cancel := asMember(ctx)
+	defer cancel()
+	refusal := kv.ConfigReader{
+		ID: s.refusalID(), Caller: h.user(ctx), Name: refusalName, Instance: cause.Error(), Prefixes: s.Prefixes, Keys: s.Keys,
+	}
+	key := h.keyOf(ctx, refusal.ID)
+	old, _, err := h.load(own, key)
+	if err != nil {
+		return err
+	}
+	return h.store(own, key, old, encode(&refusal))
 }
 
 // scope is what a program reads.
@@ -71,24 +80,37 @@ func (s scope) refusalID() string {
 	return wiring.RefusalID + hex.EncodeToString(sum[:16])
 }
 
-// widen returns scopes that cover s, with the shortest prefixes that the caller may read. Shorter
-// ones would let a caller block the changes of other teams.
-func (h *Host) widen(ctx context.Context, s scope) (wide []scope) {
-	seen := map[string]bool{}
-	for _, name := range slices.Concat(s.Prefixes, s.Keys) {
-		covering := scope{Keys: []string{name}}
-		length := sort.Search(len(name)+1, func(n int) bool { return h.authorize(ctx, []string{name[:n]}, nil) == nil })
-		for length < len(name) && !utf8.RuneStart(name[length]) { // JSON cannot store half of a character
-			length++
-		}
-		if length <= len(name) {
-			covering = scope{Prefixes: []string{name[:length]}}
-		}
-		id := covering.refusalID()
-		if !seen[id] {
-			seen[id] = true
-			wide = append(wide, covering)
+// readableScope returns a scope that covers all keys that the caller may read. A wider one would
+// let the caller block the changes of other teams.
+func (h *Host) readableScope(ctx context.Context) (s scope, _ error) {
+	subject := h.Machine.Subject(h.Caller(ctx))
+	roles, permissions, err := subject.Permissions()
+	if slices.Contains(roles, kv.RootName) {
+		return scope{Prefixes: []string{""}}, nil
+	}
+	for _, p := range permissions {
+		switch {
+		case p.Access == kv.WriteAccess:
+		case len(p.End) == 0:
+			s.Keys = append(s.Keys, string(p.Key))
+		default:
+			s.Prefixes = append(s.Prefixes, coveringPrefix(p.Key, p.End))
 		}
 	}
-	return wide
+	return s, err
+}
+
+// coveringPrefix returns the longest prefix that all keys from key to end have. It is valid UTF-8,
+// because JSON cannot store half of a character.
+func coveringPrefix(key, end []byte) string {
+	if kv.FromKey(end) {
+		return ""
+	}
+	for length := len(key); length > 0; length-- {
+		prefix := key[:length]
+		if utf8.Valid(prefix) && bytes.Compare(end, kv.Prefix(prefix)) <= 0 {
+			return string(prefix)
+		}
+	}
+	return ""
 }

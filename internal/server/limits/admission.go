@@ -19,9 +19,22 @@ import (
 type logTime struct{ atomic.Int64 }
 
 // due returns true at most once per minute.
-func (t *logTime) due() bool {
+func (t *logTime) due() bool { return t.dueAfter(time.Minute) }
+
+// dueAfter returns true at most once per interval, which must consist of whole seconds.
+func (t *logTime) dueAfter(interval time.Duration) bool {
 	last, now := t.Load(), time.Now().Unix()
-	return (now-last >= 60 || now < last) && t.CompareAndSwap(last, now)
+	hasPassed := now-last >= int64(interval/time.Second) || now < last
+	return hasPassed && t.CompareAndSwap(last, now)
+}
+
+// RecordInterval is the shortest time between two records of a caller's rejected requests.
+const RecordInterval = 2 * time.Second
+
+// MayRecordRejection reports whether the member may store a record of a rejected request of c. The
+// interval keeps rejections cheap: otherwise a caller could cause writes at any rate.
+func (l *Limits) MayRecordRejection(c gate.Client) bool {
+	return l.recognize(c).lastRecord.dueAfter(RecordInterval)
 }
 
 // mayLog reports whether another log line about a caller may be written. It allows one line per

@@ -40,6 +40,7 @@ type caller struct {
 
 	requests, rejected, streams, watches atomic.Int64
 	lastRejection, lastDelay, lastShed   logTime
+	lastRecord                           logTime
 
 	cost
 	// These fields explain a request until its refusal is counted. The error must not do that.

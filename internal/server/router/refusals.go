@@ -1,13 +1,19 @@
 package router
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
 
+	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/diagnosis"
 	"github.com/concord-kv/concord/internal/diagnosis/kinds"
+	"github.com/concord-kv/concord/internal/server/limits"
+	"github.com/concord-kv/concord/kv"
 )
 
 // Failed counts the error of a request for 'concord doctor'.
@@ -17,6 +23,22 @@ func (p *Router) Failed(r *http.Request, err error) { p.limits.FailedIn(r.Patter
 func (p *Router) streamFailed(r *httpapi.Request) func(error) {
 	pattern, client := r.Pattern, p.client(r.Request)
 	return func(err error) { p.limits.FailedIn(pattern, client, err) }
+}
+
+// recordRejectedReport leaves a record if r is a program's report, and a rate limit has rejected
+// it. Without the record, 'concord apply --wait' would overlook the program.
+func (p *Router) recordRejectedReport(r *http.Request, client gate.Client, rejection error) {
+	isReport := r.Method == wire.ReportReader.Method && r.URL.Path == wire.ReportReader.Path
+	needsRecord := isReport && p.Readers != nil && errors.Is(rejection, kv.ErrRateLimited)
+	if !needsRecord || !p.limits.MayRecordRejection(client) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), limits.RecordInterval)
+	defer cancel()
+	ctx, err := p.gate.Identify(ctx, client.Credentials)
+	if err == nil {
+		_ = p.Readers.RecordUnreadReport(ctx, kv.ErrRateLimited) // a later rejection tries again
+	}
 }
 
 // countUnknownRoute repeats the path only in the detail, because it can contain a key.

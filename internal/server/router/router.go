@@ -14,6 +14,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/server/limits"
 	"github.com/concord-kv/concord/internal/telemetry/metrics"
 	"github.com/concord-kv/concord/kv"
@@ -23,6 +24,9 @@ import (
 // the right that its callers need while authentication is on. Register them before the first
 // request.
 type Router struct {
+	// Readers is nil, or records the reports that a rate limit rejects.
+	Readers wiring.Readers
+
 	gate    *gate.Gate
 	limits  *limits.Limits
 	metrics *metrics.Metrics
@@ -138,6 +142,7 @@ func (p *Router) LimitRate(next http.Handler) http.Handler {
 		case "health", "livez", "readyz", "ui", "v3", "v3alpha", "v3beta": // gateway requests are counted as gRPC calls
 		default:
 			if wait, err := p.limits.AdmitHTTP(r, client); err != nil {
+				p.recordRejectedReport(r, client, err)
 				w.Header().Set("Retry-After", strconv.Itoa(int(wait/time.Second)+1))
 				if p.IsEventPath(r.URL.Path) {
 					httpapi.WriteStreamError(w, r, err)
