@@ -16,7 +16,7 @@ import (
 // Limits limits the resources of a member, in total and per caller. A caller is a user or an
 // access token. Requests without authentication are counted per client address.
 type Limits struct {
-	Memory      string        `set:"memory-limit" usage:"memory limit of this member, as a share of the memory of its cgroup or machine (75%) or in bytes (4GiB); above the limit, writes that increase the state are rejected; off disables the limit"`
+	Memory      string        `set:"memory-limit" usage:"memory limit of this member, as a share of the memory of its cgroup or machine (75%) or in bytes (4GiB); at 87.5% of the limit, writes that increase the state are rejected; off disables the limit"`
 	Rate        string        `set:"rate-limit" usage:"requests per second of one user, access token or client address; with a burst limit after a slash, for example 1000/5000 (default: no limit)"`
 	Connections int           `set:"max-connections" usage:"maximum number of client connections (default 20000)"`
 	PerAddress  int           `set:"max-connections-per-address" usage:"maximum number of connections from one client address (default: three quarters of --max-connections)"`
