@@ -39,10 +39,10 @@ eventsource: ## test event streams with Chromium while the leader is killed (as 
 console: browser-tools ## test the web console in Chromium, with axe-core, nginx and killed members; SCREENSHOTS=DIR saves pictures (needs Node.js 20)
 	node --test --test-concurrency=1 test/browser/*.test.js
 
-telemetry: ## check and test the alert rules (installs Debian's prometheus, which needs root)
+telemetry: ## test the alert rules and the dashboard (installs Debian's prometheus, which needs root)
 	command -v promtool >/dev/null || apt-get install -y --no-install-recommends prometheus
 	promtool check rules deploy/prometheus/alerts.yaml
-	promtool test rules deploy/prometheus/alerts_test.yaml
+	promtool test rules deploy/prometheus/alerts_test.yaml deploy/grafana/concord_test.yaml
 	go test ./internal/telemetry/metrics ./internal/telemetry/docgen -count=1
 
 kubernetes: ## check the Helm chart, and run its manual on a real Kubernetes, with random failures and seed SEED (1); needs root

@@ -76,10 +76,12 @@ func dashboardJSON() ([]byte, error) {
 		}
 		y += (len(r.panels) + columns - 1) / columns * height
 	}
+	// Without an allValue, "All" means the listed values. A pattern would also select the process
+	// metrics of other programs.
 	variable := func(name, query string) object {
 		return object{
 			"name": name, "type": "query", "datasource": source, "query": query, "refresh": 2, "multi": true,
-			"includeAll": true, "allValue": ".+", "current": object{"text": "All", "value": "$__all"}, "sort": 1,
+			"includeAll": true, "current": object{"text": "All", "value": "$__all"}, "sort": 1,
 		}
 	}
 	return json.MarshalIndent(object{

@@ -1,4 +1,4 @@
-// Command docgen writes the Grafana dashboard and the tables of metrics in the manual.
+// Command docgen writes the Grafana dashboard, its tests, and the tables of metrics in the manual.
 //
 //	go generate ./internal/telemetry/...
 package main
@@ -14,7 +14,11 @@ import (
 // root is the path from this package to the root of the repository.
 const root = "../../.."
 
-const manualFile, dashboardFile = "docs/reference/telemetry.md", "deploy/grafana/concord.json"
+const (
+	manualFile     = "docs/reference/telemetry.md"
+	dashboardFile  = "deploy/grafana/concord.json"
+	queryTestsFile = "deploy/grafana/concord_test.yaml"
+)
 
 func main() {
 	log.SetFlags(0)
@@ -42,5 +46,5 @@ func generate() (map[string][]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return map[string][]byte{manualFile: page, dashboardFile: append(board, '\n')}, nil
+	return map[string][]byte{manualFile: page, dashboardFile: append(board, '\n'), queryTestsFile: queryTests()}, nil
 }

@@ -40,8 +40,8 @@ var dashboard = []row{
 		{"Membership changes per hour", "", "none", []series{
 			{`sum by (change) (increase(concord_membership_changes_total$S[1h]))`, "{{change}}"},
 		}},
-		{"Clocks", "Difference between the clock of each machine and the clock of Prometheus.", "s", []series{
-			{`concord_clock_seconds$S - timestamp(concord_clock_seconds$S)`, legendInstance},
+		{"Clocks", "Difference between the clock of each machine and that of Prometheus, in either direction.", "s", []series{
+			{`abs(concord_clock_seconds$S - timestamp(concord_clock_seconds$S))`, legendInstance},
 		}},
 		{"Speed of the cluster time", "Seconds of cluster time per second. The value is 1 while clients write.", "none", []series{
 			{`deriv(concord_cluster_time_seconds$S[5m])`, legendInstance},
@@ -121,7 +121,7 @@ var dashboard = []row{
 			"Committed entries that a member has not acknowledged to the leader, and committed entries that it has not applied.",
 			"none", []series{
 				{`concord_peer_lag_entries$S`, "{{peer}} not acknowledged"},
-				{`max(concord_committed_index$S) - concord_applied_index$S`, legendInstance + " not applied"},
+				{`max by (job) (concord_committed_index$S) - on (job) group_right concord_applied_index$S`, legendInstance + " not applied"},
 			},
 		},
 		{"Connections between members", "", "none", []series{
