@@ -148,7 +148,7 @@ func (s *Service) redeem(ctx context.Context, i trust.Issuer, config *oauth2.Con
 	if e, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
 		if status := e.Response.StatusCode; e.ErrorCode != "" && status < http.StatusTooManyRequests {
 			err := issuerError(e.ErrorCode, e.ErrorDescription)
-			if e.ErrorCode == "invalid_client" { // only this endpoint receives the secret
+			if rejectsSecret(status, e.ErrorCode) { // only this endpoint receives the secret
 				s.setRejectedSecret(i, &secret)
 				err = fmt.Errorf("%w; %s", err, checkSecret)
 			}
@@ -170,6 +170,15 @@ func (s *Service) redeem(ctx context.Context, i trust.Issuer, config *oauth2.Con
 		return "", refuse("the response of the issuer has no ID token")
 	}
 	return text, nil
+}
+
+// rejectsSecret reports whether an error of the token endpoint concerns the client secret. Keycloak
+// reports a wrong secret as unauthorized_client, with the status 401.
+func rejectsSecret(status int, code string) bool {
+	if code == "invalid_grant" { // any caller can cause this error, with a wrong authorization code
+		return false
+	}
+	return code == "invalid_client" || status == http.StatusUnauthorized
 }
 
 const checkSecret = "check the client secret in the directory issuer-secrets-dir of each member"

@@ -26,17 +26,43 @@ type oneIssuer struct {
 
 func (s oneIssuer) Issuers() []trust.Issuer { return []trust.Issuer{s.issuer} }
 
-func TestRejectedClientSecretIsAFinding(t *testing.T) {
+// refusingIssuer returns the configuration for a token endpoint that always reports this error.
+func refusingIssuer(t *testing.T, status int, code string) *oauth2.Config {
 	provider := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
-		w.WriteHeader(http.StatusUnauthorized)
-		_, _ = io.WriteString(w, `{"error": "invalid_client"}`)
+		w.WriteHeader(status)
+		_, _ = io.WriteString(w, `{"error": "`+code+`"}`)
 	}))
-	defer provider.Close()
+	t.Cleanup(provider.Close)
+	return &oauth2.Config{Endpoint: oauth2.Endpoint{TokenURL: provider.URL}}
+}
+
+func TestErrorsThatRejectTheClientSecret(t *testing.T) {
+	for _, c := range []struct {
+		status int
+		code   string
+		want   bool
+	}{
+		{status: http.StatusBadRequest, code: "invalid_client", want: true},
+		{status: http.StatusUnauthorized, code: "unauthorized_client", want: true},
+		{status: http.StatusBadRequest, code: "unauthorized_client"},
+		{status: http.StatusBadRequest, code: "invalid_grant"},
+		{status: http.StatusUnauthorized, code: "invalid_grant"},
+	} {
+		i := trust.Issuer{Name: "company"}
+		s := New(oneIssuer{issuer: i}, t.TempDir(), slog.New(slog.DiscardHandler))
+		_, err := s.redeem(t.Context(), i, refusingIssuer(t, c.status, c.code), "code", "verifier")
+		if err == nil || strings.Contains(err.Error(), checkSecret) != c.want || s.hasRejectedSecret(i) != c.want {
+			t.Errorf("%d %s: got %v and the findings %v, want a rejected secret: %v", c.status, c.code, err, s.Findings("n2"), c.want)
+		}
+	}
+}
+
+func TestRejectedClientSecretIsAFinding(t *testing.T) {
 	dir, i := t.TempDir(), trust.Issuer{Name: "company"}
 	s := New(oneIssuer{issuer: i}, dir, slog.New(slog.DiscardHandler))
 
-	_, err := s.redeem(t.Context(), i, &oauth2.Config{Endpoint: oauth2.Endpoint{TokenURL: provider.URL}}, "code", "verifier")
+	_, err := s.redeem(t.Context(), i, refusingIssuer(t, http.StatusUnauthorized, "invalid_client"), "code", "verifier")
 	if found := s.Findings("n2"); err == nil || !strings.Contains(err.Error(), checkSecret) || len(found) != 1 {
 		t.Errorf("without a secret: %v, findings %v", err, found)
 	}
