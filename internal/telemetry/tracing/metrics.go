@@ -7,6 +7,7 @@ import (
 	"math"
 	"net/url"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -38,6 +39,10 @@ func SendMetrics(ctx context.Context, cfg Config, interval time.Duration, source
 	attributes, err := cfg.resource(ctx)
 	if err != nil {
 		return nil, err
+	}
+	preference := os.Getenv("OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE")
+	if preference != "" && !strings.EqualFold(preference, "cumulative") {
+		cfg.logger().Warn("ignoring OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE: the metrics are always cumulative", "value", preference)
 	}
 	producer := &gathererProducer{source, cfg.Version, time.Now()}
 	reader := metric.NewPeriodicReader(exporter, metric.WithInterval(interval), metric.WithProducer(producer))
@@ -72,8 +77,9 @@ func (m *MetricExporter) Shutdown(ctx context.Context) error { return m.provider
 // c or in the environment. The variables OTEL_SDK_DISABLED and OTEL_METRICS_EXPORTER can turn the
 // export off.
 func (c Config) SendsMetrics() bool {
-	kind := os.Getenv("OTEL_METRICS_EXPORTER")
-	return c.enabled("METRICS") && (kind == "" || kind == "otlp")
+	exporters := strings.Split(cmp.Or(os.Getenv("OTEL_METRICS_EXPORTER"), "otlp"), ",")
+	isOTLP := func(name string) bool { return strings.EqualFold(strings.TrimSpace(name), "otlp") }
+	return c.enabled("METRICS") && slices.ContainsFunc(exporters, isOTLP)
 }
 
 // enabled reports whether an endpoint is set for a signal, which is TRACES or METRICS.

@@ -3,8 +3,10 @@ package tracing
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"net"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -247,6 +249,9 @@ func TestSendsMetrics(t *testing.T) {
 		{all: "http://x:1", exporter: "none"},
 		{all: "http://x:1", exporter: "prometheus"},
 		{all: "http://x:1", exporter: "otlp", want: true},
+		{all: "http://x:1", exporter: "otlp,prometheus", want: true},
+		{all: "http://x:1", exporter: "console, OTLP", want: true},
+		{all: "http://x:1", exporter: "console,prometheus"},
 		{endpoint: "http://x:1", disabled: "true"},
 	} {
 		t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", c.all)
@@ -255,6 +260,25 @@ func TestSendsMetrics(t *testing.T) {
 		t.Setenv("OTEL_SDK_DISABLED", c.disabled)
 		if got := (Config{Endpoint: c.endpoint}).SendsMetrics(); got != c.want {
 			t.Errorf("SendsMetrics with %+v: got %v, want %v", c, got, c.want)
+		}
+	}
+}
+
+func TestIgnoredTemporalityIsLogged(t *testing.T) {
+	const variable = "OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE"
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	for preference, want := range map[string]bool{"": false, "Cumulative": false, "delta": true, "lowmemory": true} {
+		t.Setenv(variable, preference)
+		var log strings.Builder
+		cfg := Config{Endpoint: "http://" + loopback.For(t), Logger: slog.New(slog.NewTextHandler(&log, nil))}
+		exporter, err := SendMetrics(t.Context(), cfg, time.Hour, prometheus.NewRegistry())
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = exporter.Shutdown(ended) // no collector listens
+		if strings.Contains(log.String(), variable) != want {
+			t.Errorf("preference %q: got the log %q, want a warning: %v", preference, log.String(), want)
 		}
 	}
 }
