@@ -53,7 +53,7 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: concord-keys-e7526
+  name: concord-keys-6d041
 spec:
   template:
     spec:
