@@ -170,6 +170,29 @@ func TestJobMetadata(t *testing.T) {
 	}
 }
 
+func TestJobHasOnlyTheNodeAffinity(t *testing.T) {
+	const (
+		nodes = "affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms[0].matchExpressions[0].key=disk"
+		pods  = "affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution[0].topologyKey=zone"
+	)
+	o := mustRender(t, "concord", "--set", nodes+","+pods)
+	want := &corev1.Affinity{NodeAffinity: o.set.Spec.Template.Spec.Affinity.NodeAffinity}
+	if diff := cmp.Diff(want, o.job.Spec.Template.Spec.Affinity); diff != "" {
+		t.Errorf("affinity of the job (-want +got):\n%s", diff)
+	}
+	if o.job.Name == mustRender(t, "concord").job.Name {
+		t.Errorf("got the name %s with and without an affinity, but the pod of a job is immutable", o.job.Name)
+	}
+}
+
+func TestServiceOmitsOnlyEmptyFields(t *testing.T) {
+	spec := mustRender(t, "concord", "--set",
+		"service.type=LoadBalancer,service.allocateLoadBalancerNodePorts=false,service.loadBalancerClass=").clients.Spec
+	if allocate := spec.AllocateLoadBalancerNodePorts; allocate == nil || *allocate || spec.LoadBalancerClass != nil {
+		t.Errorf("got %v, want allocateLoadBalancerNodePorts false, and no loadBalancerClass", &spec)
+	}
+}
+
 func TestZones(t *testing.T) {
 	for value, want := range map[string]string{
 		"zones.list={a,b,c}":                         "CONCORD_ZONE_LIST=a,b,c",

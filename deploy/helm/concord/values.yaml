@@ -119,6 +119,7 @@ zones:
   # The zones of the pods 0, 1 and so on; the list is repeated for more pods. It must match the zones of the volumes.
   list: []
 
+# These four values also apply to the job that creates the keys; of affinity, it uses only nodeAffinity.
 nodeSelector: {}
 tolerations: []
 affinity: {}

@@ -18,6 +18,8 @@
 {{- $args = append $args "--formed" }}
 {{- end }}
 {{- $pod := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
+{{- /* The members wait for the job, so their rules about other pods could leave it without a node. */}}
+{{- with get (get .Values "affinity" | default dict) "nodeAffinity" }}{{ $_ := set $pod "affinity" (dict "nodeAffinity" .) }}{{ end }}
 {{- $metadata := dict }}
 {{- with get .Values.keys "podLabels" }}{{ $_ := set $metadata "labels" . }}{{ end }}
 {{- with get .Values.keys "podAnnotations" }}{{ $_ := set $metadata "annotations" . }}{{ end }}

@@ -14,8 +14,9 @@ metadata:
 spec:
   type: {{ get $service "type" | default "ClusterIP" }}
   {{- range $key, $value := omit $service "type" "labels" "annotations" "port" "nodePort" }}
-  {{- with $value }}
-  {{- dict $key . | toYaml | nindent 2 }}
+  {{- /* 'with' would also omit false and 0. */}}
+  {{- if not (has (toJson $value) (list "null" `""` "[]" "{}")) }}
+  {{- dict $key $value | toYaml | nindent 2 }}
   {{- end }}
   {{- end }}
   selector:
