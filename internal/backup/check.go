@@ -56,7 +56,7 @@ func (e *DamageError) Unwrap() error { return e.Err }
 
 const (
 	nextRejoin = "if the cluster has other members, " +
-		"restart this one with 'concord serve --rejoin' and its --peers to copy the data from them; " +
+		"add --rejoin to this one, or 'rejoin: true' to its settings file, and start it to copy the data from them; " +
 		"a single member needs a backup: 'concord backup restore FILE --data-dir NEW-DIRECTORY'; " +
 		"without a backup, 'concord cluster recover DIRECTORY' shows which data can be recovered"
 	nextSnapshot = "the member can start without it, from another snapshot and the log, and will write a new one later"

@@ -29,6 +29,7 @@ func TestCheckReportsWhatAStartRefuses(t *testing.T) {
 			}
 			return err
 		},
+		"'rejoin: true'":         func(dir string) error { return os.RemoveAll(filepath.Join(dir, "wal")) },
 		"member.json is missing": func(dir string) error { return os.Remove(filepath.Join(dir, memberfile.Name)) },
 		"branches.json is damaged": func(dir string) error {
 			return os.WriteFile(filepath.Join(dir, memberfile.BranchesName), []byte("{"), 0o600)

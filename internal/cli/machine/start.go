@@ -248,8 +248,8 @@ func notReady(s *daemon.Settings, cause error) error {
 		next = "if the token in the profile of this machine was revoked, " + renewProfile + ". Otherwise, " + next
 	}
 	if errors.Is(cause, concord.ErrClusterConflict) {
-		next = "stop all members whose data is not needed, move their data directories away, and start them again; " +
-			"if the remaining member still rejects writes, start it once with 'keep-data: true' in its settings file"
+		next = kv.NextStep(cause) + "; for --rejoin or --keep-data, add 'rejoin: true' or 'keep-data: true' to the settings file, " +
+			"and remove the line when all members have joined"
 	}
 	return kv.WithNextStep(kv.Errorf(kv.Unavailable, "the member was started with the peer address %s, but is not ready after %v: %v",
 		addrs, startTimeout, cause), next)
@@ -284,7 +284,8 @@ func (m *started) accept(status client.ClusterStatus) error {
 }
 
 // statusError returns the error for a member that is not ready. If one of the members reports a
-// conflict with a second cluster, the error describes that conflict. Otherwise its text is reason.
+// conflict with a second cluster, the error has that member's description and advice. Otherwise its
+// text is reason.
 func statusError(reason string, members ...client.MemberStatus) error {
 	for _, m := range members {
 		if m.Report == nil {
@@ -292,7 +293,8 @@ func statusError(reason string, members ...client.MemberStatus) error {
 		}
 		for _, problem := range m.Wrong {
 			if problem.Name == "cluster_conflict" && !problem.Minor {
-				return &kv.Error{Code: kv.FailedPrecondition, Message: problem.Reason, Err: concord.ErrClusterConflict}
+				conflict := &kv.Error{Code: kv.FailedPrecondition, Message: problem.Reason, Err: concord.ErrClusterConflict}
+				return kv.WithNextStep(conflict, problem.Next)
 			}
 		}
 	}

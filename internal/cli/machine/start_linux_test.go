@@ -83,13 +83,15 @@ func TestUnusableProfileNamesItsRenewal(t *testing.T) {
 }
 
 func TestConflictAtStartHasItsOwnAdvice(t *testing.T) {
-	conflict := &wire.Report{Wrong: []wire.Problem{{Name: "cluster_conflict", Reason: "found cluster 1"}}}
+	const advice = "rename their data directories, and then start them with --rejoin"
+	conflict := &wire.Report{Wrong: []wire.Problem{{Name: "cluster_conflict", Reason: "found cluster 1", Next: advice}}}
 	var s daemon.Settings
 	s.Peers.Addr, s.ClientAddr = loopback.For(t), loopback.For(t)
 	var out strings.Builder
 	clierr.Report(&out, notReady(&s, new(started).accept(wire.Status{Members: []wire.MemberStatus{{}, {Report: conflict}}})))
-	if got := out.String(); !strings.Contains(got, "move their data directories away") || strings.Contains(got, "--peer-addr") {
-		t.Errorf("got %q, want the advice for two clusters", got)
+	got := strings.ToLower(out.String())
+	if !strings.Contains(got, advice) || !strings.Contains(got, "'rejoin: true'") || strings.Contains(got, "--peer-addr") {
+		t.Errorf("got %q, want the member's advice for two clusters, and the setting for its flag", got)
 	}
 }
 
