@@ -202,9 +202,7 @@ func (r *Reader) findStop(ctx context.Context, target moment, at time.Time) (sto
 	if err != nil || at.Sub(target.To) <= tolerance || target.Last == r.Series.Newest().Last {
 		return stop, err
 	}
-	// A later full backup of the same state proves that nothing was written in between.
-	isUnchanged := func(full Object) bool { return full.Last == target.Last && !full.To.Before(at) }
-	if slices.ContainsFunc(r.Series.Fulls, isUnchanged) {
+	if r.wasUnchangedUntil(at, target.Last) {
 		return stop, nil
 	}
 	// Check that the log entry after target.Last was backed up too. The backup file ends before the
@@ -214,6 +212,22 @@ func (r *Reader) findStop(ctx context.Context, target moment, at time.Time) (sto
 		return stop, r.gap(target.Last)
 	}
 	return stop, nil
+}
+
+// wasUnchangedUntil reports whether a full backup proves that the log still ended with index at the
+// time at. A backup proves nothing if a later state has an earlier time: its clock was ahead.
+func (r *Reader) wasUnchangedUntil(at time.Time, index uint64) bool {
+	all := slices.Concat(r.Series.Fulls, r.Series.Logs)
+	for _, full := range r.Series.Fulls {
+		if full.Last != index || full.To.Before(at) {
+			continue
+		}
+		contradicts := func(o Object) bool { return o.Last > index && o.To.Before(full.To) }
+		if !slices.ContainsFunc(all, contradicts) {
+			return true
+		}
+	}
+	return false
 }
 
 func (r *Reader) marks(ctx context.Context, upload Object) (marks []Mark, err error) {

@@ -20,3 +20,16 @@ func TestIdleTimeBeforeAGapCanBeRestored(t *testing.T) {
 		}
 	}
 }
+
+func TestBackupWithAClockAheadDoesNotHideAGap(t *testing.T) {
+	full := func(index uint64, hour int) Object {
+		at := time.Date(2026, 1, 1, hour, 0, 0, 0, time.UTC)
+		return Object{Full: true, Last: index, From: at, To: at}
+	}
+	r := Reader{Series: &Series{Fulls: []Object{full(7, 10), full(7, 15), full(32, 12)}}}
+	at := time.Date(2026, 1, 1, 11, 30, 0, 0, time.UTC)
+	target, _ := r.target(t.Context(), at)
+	if stop, err := r.findStop(t.Context(), target, at); err == nil {
+		t.Errorf("got index %d, want a gap", stop.Index)
+	}
+}
