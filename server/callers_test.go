@@ -366,6 +366,29 @@ func testRefusalOfManyKeysIsSmall(t *testing.T) {
 	}
 }
 
+func TestRefusalStaysInsideARange(t *testing.T) { virtual.Run(t, testRefusalStaysInsideARange) }
+
+func testRefusalStaysInsideARange(t *testing.T) {
+	f := newTeamCluster(t)
+	permitted := []kv.Permission{
+		{Key: []byte("teams/a"), End: []byte("teams/c")},
+		{Access: kv.WriteAccess, Key: []byte("teams/w/"), End: kv.Prefix([]byte("teams/w/"))},
+	}
+	secret := f.accessToken(kv.NewAccessToken{Name: "range", Permissions: permitted})
+	large := kv.ConfigReader{ID: "a", Name: "web"}
+	for i := range 200 {
+		large.Keys = append(large.Keys, fmt.Sprintf("teams/b/%0100d", i))
+	}
+	if err := f.clientWith(1, secret).ReportReader(t.Context(), large); kv.CodeOf(err) != kv.InvalidArgument {
+		t.Fatalf("a large report: got %v, want a refusal", err)
+	}
+	for prefix, isAffected := range map[string]bool{"teams/": true, "teams/b/": true, "teams/c/": false, "teams/w/": false, "in/": false} {
+		if got := f.refusals(prefix); slices.Contains(got, prefix) != isAffected {
+			t.Errorf("got the refusals %q for %s, want one: %t", got, prefix, isAffected)
+		}
+	}
+}
+
 func TestReportsAboveTheRateAreListed(t *testing.T) {
 	virtual.Run(t, testReportsAboveTheRateAreListed)
 }
@@ -378,6 +401,7 @@ func testReportsAboveTheRateAreListed(t *testing.T) {
 	var rejected atomic.Int64
 	var fleet sync.WaitGroup
 	for i := range programs {
+		time.Sleep(time.Millisecond) // the listener has a short queue
 		fleet.Go(func() {
 			target := fmt.Sprintf("%s/v1/readers?id=%d", f.members[1].base, i)
 			body := strings.NewReader(fmt.Sprintf(`{"name":"web","prefixes":["in/%d/"]}`, i))

@@ -15,7 +15,6 @@ import (
 	"net/url"
 	"regexp"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/wiring"
@@ -97,14 +96,14 @@ func (h *Host) ReportReader(ctx context.Context, r kv.ConfigReader) error {
 		return err
 	}
 	forgetForeignRevisions(&r, revision)
-	value := encode(&r)
+	value := encode(storedReport{ConfigReader: r})
 	if err := h.space.admit(h.Machine, h.keyOf(ctx, ""), old, value); err != nil {
 		return cmp.Or(h.recordRefusal(ctx, &r, err), err)
 	}
 	return h.store(own, key, old, value)
 }
 
-func encode(r *kv.ConfigReader) []byte {
+func encode(r storedReport) []byte {
 	value, _ := json.Marshal(r) // cannot fail for this type
 	return value
 }
@@ -175,10 +174,9 @@ func (h *Host) Readers(ctx context.Context, prefix string) ([]kv.ConfigReader, e
 	}
 	all := []kv.ConfigReader{}
 	for _, k := range stored.KVs {
-		var r kv.ConfigReader
-		_ = json.Unmarshal(k.Value, &r) // an invalid report reads nothing
-		r.Keys = slices.DeleteFunc(r.Keys, func(key string) bool { return !strings.HasPrefix(key, prefix) })
-		r.Prefixes = slices.DeleteFunc(r.Prefixes, func(p string) bool { return !strings.HasPrefix(p, prefix) && !strings.HasPrefix(prefix, p) })
+		var whole storedReport
+		_ = json.Unmarshal(k.Value, &whole) // an invalid report reads nothing
+		r := whole.within(prefix)
 		if len(r.Keys)+len(r.Prefixes) > 0 {
 			all = append(all, r)
 		}

@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"slices"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/concord-kv/concord/internal/keys/wiring"
@@ -47,7 +48,7 @@ func (h *Host) recordRefusal(ctx context.Context, r *kv.ConfigReader, cause erro
 // RecordUnreadReport implements [wiring.Readers].
 func (h *Host) RecordUnreadReport(ctx context.Context, cause error) error {
 	readable, err := h.readableScope(ctx)
-	if err != nil || len(readable.Prefixes)+len(readable.Keys) == 0 {
+	if err != nil || len(readable.Prefixes)+len(readable.Keys)+len(readable.Ranges) == 0 {
 		return err
 	}
 	return h.storeRefusal(ctx, readable, cause)
@@ -56,7 +57,8 @@ func (h *Host) RecordUnreadReport(ctx context.Context, cause error) error {
 func (h *Host) storeRefusal(ctx context.Context, s scope, cause error) error {
 	own, cancel := asMember(ctx)
 	defer cancel()
-	refusal := kv.ConfigReader{
+	refusal := storedReport{Ranges: s.Ranges}
+	refusal.ConfigReader = kv.ConfigReader{
 		ID: s.refusalID(), Caller: h.user(ctx), Name: refusalName, Instance: cause.Error(), Prefixes: s.Prefixes, Keys: s.Keys,
 	}
 	key := h.keyOf(ctx, refusal.ID)
@@ -64,11 +66,36 @@ func (h *Host) storeRefusal(ctx context.Context, s scope, cause error) error {
 	if err != nil {
 		return err
 	}
-	return h.store(own, key, old, encode(&refusal))
+	return h.store(own, key, old, encode(refusal))
 }
 
-// scope is what a program reads.
-type scope struct{ Prefixes, Keys []string }
+// scope is what a program reads, or what a caller may read.
+type scope struct {
+	Prefixes, Keys []string
+	Ranges         []keyRange `json:",omitempty"`
+}
+
+type keyRange struct {
+	Key []byte `json:"key"`
+	End []byte `json:"end"`
+}
+
+// storedReport is a report or a refusal. Only a refusal has ranges.
+type storedReport struct {
+	kv.ConfigReader
+	Ranges []keyRange `json:"ranges,omitempty"`
+}
+
+// within returns the part of r that concerns the keys with a prefix. A range that contains some of
+// these keys counts as the whole prefix.
+func (r storedReport) within(prefix string) kv.ConfigReader {
+	r.Keys = slices.DeleteFunc(r.Keys, func(key string) bool { return !strings.HasPrefix(key, prefix) })
+	r.Prefixes = slices.DeleteFunc(r.Prefixes, func(p string) bool { return !strings.HasPrefix(p, prefix) && !strings.HasPrefix(prefix, p) })
+	if slices.ContainsFunc(r.Ranges, func(k keyRange) bool { return kv.OverlapsPrefix(k.Key, k.End, prefix) }) {
+		r.Prefixes = append(r.Prefixes, prefix)
+	}
+	return r.ConfigReader
+}
 
 func (s scope) encode() []byte {
 	text, _ := json.Marshal(s) // cannot fail for this type
@@ -80,8 +107,8 @@ func (s scope) refusalID() string {
 	return wiring.RefusalID + hex.EncodeToString(sum[:16])
 }
 
-// readableScope returns a scope that covers all keys that the caller may read. A wider one would
-// let the caller block the changes of other teams.
+// readableScope returns the keys that the caller may read. More would let the caller block the
+// changes of other teams.
 func (h *Host) readableScope(ctx context.Context) (s scope, _ error) {
 	subject := h.Machine.Subject(h.Caller(ctx))
 	roles, permissions, err := subject.Permissions()
@@ -89,28 +116,16 @@ func (h *Host) readableScope(ctx context.Context) (s scope, _ error) {
 		return scope{Prefixes: []string{""}}, nil
 	}
 	for _, p := range permissions {
+		isPrefix := utf8.Valid(p.Key) && bytes.Equal(p.End, kv.Prefix(p.Key)) // JSON can store only UTF-8 as text
 		switch {
 		case p.Access == kv.WriteAccess:
 		case len(p.End) == 0:
 			s.Keys = append(s.Keys, string(p.Key))
+		case isPrefix:
+			s.Prefixes = append(s.Prefixes, string(p.Key))
 		default:
-			s.Prefixes = append(s.Prefixes, coveringPrefix(p.Key, p.End))
+			s.Ranges = append(s.Ranges, keyRange{Key: p.Key, End: p.End})
 		}
 	}
 	return s, err
-}
-
-// coveringPrefix returns the longest prefix that all keys from key to end have. It is valid UTF-8,
-// because JSON cannot store half of a character.
-func coveringPrefix(key, end []byte) string {
-	if kv.FromKey(end) {
-		return ""
-	}
-	for length := len(key); length > 0; length-- {
-		prefix := key[:length]
-		if utf8.Valid(prefix) && bytes.Compare(end, kv.Prefix(prefix)) <= 0 {
-			return string(prefix)
-		}
-	}
-	return ""
 }
