@@ -9,6 +9,11 @@ scale: ## under load, restart, extend, back up and restore three members with KE
 	$(MAKE) build
 	go -C test/bench run ./scale -binary "$(CURDIR)/bin/concord" -keys $(KEYS)
 
+MACHINES ?= 200,2000
+fleet: ## run fleets of MACHINES (200,2000) machines on three members, and the same work on etcd (downloads etcd)
+	$(MAKE) build
+	go -C test/bench run ./fleet -binary "$(CURDIR)/bin/concord" -machines $(MACHINES) -etcd build
+
 SUSTAINED ?= 20m
 sustained: ## compare three members with etcd at 1,000 puts per second with watches, for SUSTAINED (20m) each (downloads etcd)
 	$(MAKE) build

@@ -1,0 +1,129 @@
+// Command fleet runs a fleet of simulated machines on three members with TLS and one token. Each
+// machine has its own Go client, reports its configuration, registers an instance, follows a
+// service, and waits for a lock. The fleet passes a change of the configuration, a deployment, a
+// killed leader and a rolling restart. The program prints the costs of each phase, and fails if a
+// lease is lost or 'concord doctor' finds a problem. It needs Linux.
+//
+//	go run ./fleet -machines 200,2000 -etcd build
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"runtime/debug"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/concord-kv/concord/test/harness/cluster"
+)
+
+// timeout limits each wait for the cluster or the fleet.
+const timeout = 2 * time.Minute
+
+// settings contains the values of the flags.
+type settings struct {
+	cluster.Workspace
+	sizes       []int
+	etcd        string
+	profiles    string
+	memoryLimit string
+	pace        int
+	largeEvery  int
+	idle        time.Duration
+}
+
+func main() {
+	s := settings{sizes: []int{200, 2000}}
+	s.AddFlags()
+	flag.Func("machines", "comma-separated sizes of the fleet (default 200,2000)", s.parseSizes)
+	flag.StringVar(&s.etcd, "etcd", "", "also run each fleet on this etcd program; 'build' builds the version in go.mod")
+	flag.StringVar(&s.profiles, "profiles", "", "save heap, goroutine and CPU profiles of the idle members in this directory; "+
+		"the members then sample their heap more often, which costs CPU time and memory")
+	flag.StringVar(&s.memoryLimit, "memory-limit", "", "memory limit of each Concord member, such as 512MiB; it also limits the garbage")
+	flag.IntVar(&s.pace, "pace", 50, "machines that start per second")
+	flag.IntVar(&s.largeEvery, "large-every", 10, "one of this many machines follows the large service")
+	flag.DurationVar(&s.idle, "idle", 30*time.Second, "duration of the phases 'idle' and 'one member down'")
+	flag.Parse()
+	debug.SetGCPercent(400) // the clients should leave as much CPU time as possible to the members
+	if err := s.run(context.Background()); err != nil {
+		fmt.Fprintln(os.Stderr, err) // package log writes to the log file of the clients
+		os.Exit(1)
+	}
+}
+
+func (s *settings) parseSizes(list string) error {
+	s.sizes = nil
+	for text := range strings.SplitSeq(list, ",") {
+		size, err := strconv.Atoi(text)
+		if err != nil || size < 2 {
+			return fmt.Errorf("%q is not a number of at least 2", text)
+		}
+		s.sizes = append(s.sizes, size)
+	}
+	return nil
+}
+
+func (s *settings) run(ctx context.Context) error {
+	if s.pace < 1 || s.largeEvery < 1 || s.idle <= 0 {
+		return errors.New("-pace, -large-every and -idle must be positive")
+	}
+	if err := s.prepare(ctx); err != nil {
+		return err
+	}
+	clientLog, err := os.Create(filepath.Join(s.Dir, "clients.log"))
+	if err != nil {
+		return err
+	}
+	defer clientLog.Close()
+	slog.SetDefault(slog.New(slog.NewTextHandler(clientLog, nil)))
+	fmt.Print(legend)
+	var errs []error
+	for _, size := range s.sizes {
+		errs = append(errs, s.measure(ctx, "concord", size, new(concordStore)))
+		if s.etcd != "" {
+			errs = append(errs, s.measure(ctx, "etcd", size, &etcdStore{program: s.etcd}))
+		}
+	}
+	if err := errors.Join(errs...); err != nil {
+		return fmt.Errorf("%w\ndata and logs: %s", err, s.Dir)
+	}
+	return s.Remove()
+}
+
+// prepare builds the programs, and creates the keys that both stores use.
+func (s *settings) prepare(ctx context.Context) error {
+	if err := s.Prepare(ctx); err != nil {
+		return err
+	}
+	if s.etcd == "build" {
+		s.etcd = filepath.Join(s.Dir, "etcd")
+		if err := cluster.Build(ctx, "test/bench", cluster.EtcdPackage, s.etcd, "-ldflags=-s -w"); err != nil {
+			return err
+		}
+	}
+	_, err := cluster.Run(s.Program, "init", s.keyFile(""), "--host", "127.0.0.1")
+	return err
+}
+
+// keyFile returns the path of a file that 'concord init' has created.
+func (s *settings) keyFile(name string) string { return filepath.Join(s.Dir, "keys", name) }
+
+// measure runs one fleet on a new cluster. After a failure, it still prints the completed phases.
+func (s *settings) measure(ctx context.Context, name string, size int, st store) error {
+	b := &benchmark{settings: s, name: fmt.Sprintf("%s-%d", name, size), store: st}
+	b.fleet = newFleet(plan{machines: size, largeEvery: s.largeEvery})
+	fmt.Printf("\n## %s with %d machines\n\n%s\n\n", name, size, b.fleet.plan)
+	err := b.run(ctx)
+	b.print()
+	if err := errors.Join(append(b.failures, err)...); err != nil {
+		return fmt.Errorf("%s with %d machines: %w", name, size, err)
+	}
+	fmt.Println("\nNo lease was lost.")
+	return nil
+}
