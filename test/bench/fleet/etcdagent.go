@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strconv"
 	"time"
 
@@ -17,8 +18,12 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// reportTTL is the time after which Concord forgets a report.
-const reportTTL = 20 * time.Second
+const (
+	// reportTTL is the time after which Concord forgets a report.
+	reportTTL = 20 * time.Second
+	// retryPause precedes the repetition of a watch or a wait that etcd's client has given up.
+	retryPause = 500 * time.Millisecond
+)
 
 var errSessionEnded = errors.New("the lease is lost")
 
@@ -43,12 +48,24 @@ func (a etcdAgent) follow(ctx context.Context, prefix string, apply func([]*clie
 	if err := apply(puts); err != nil {
 		return err
 	}
-	for response := range a.client.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(first.Header.Revision+1)) {
-		if err := errors.Join(response.Err(), apply(response.Events)); err != nil {
+	// etcd's client logs in for each new stream, and ends its watches if that fails in an election.
+	for next := first.Header.Revision + 1; ; {
+		for response := range a.client.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(next)) {
+			if err := response.Err(); err != nil {
+				slog.Warn("a watch of etcd has failed", "error", err)
+				continue
+			}
+			if err := apply(response.Events); err != nil {
+				return err
+			}
+			for _, event := range response.Events {
+				next = event.Kv.ModRevision + 1
+			}
+		}
+		if err := cluster.Pause(ctx, retryPause); err != nil {
 			return err
 		}
 	}
-	return nil
 }
 
 func (a etcdAgent) followConfig(ctx context.Context, seen func(version int)) error {
@@ -111,9 +128,15 @@ func (a etcdAgent) holdLock(ctx context.Context, name string) error {
 		return err
 	}
 	// The context of the session also ends the wait, which does not notice a lost lease itself.
-	err = concurrency.NewMutex(session, name).Lock(session.Ctx())
-	if err != nil && session.Ctx().Err() == nil {
-		return err
+	for session.Ctx().Err() == nil {
+		err := concurrency.NewMutex(session, name).Lock(session.Ctx())
+		if err == nil {
+			break
+		}
+		slog.Warn("the wait for a lock of etcd has failed", "error", err)
+		if err := cluster.Pause(ctx, retryPause); err != nil {
+			return err
+		}
 	}
 	select {
 	case <-session.Done():

@@ -16,6 +16,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/debug"
+	"runtime/pprof"
 	"strconv"
 	"strings"
 	"time"
@@ -43,14 +44,14 @@ func main() {
 	s.AddFlags()
 	flag.Func("machines", "comma-separated sizes of the fleet (default 200,2000)", s.parseSizes)
 	flag.StringVar(&s.etcd, "etcd", "", "also run each fleet on this etcd program; 'build' builds the version in go.mod")
-	flag.StringVar(&s.profiles, "profiles", "", "save heap, goroutine and CPU profiles of the idle members in this directory; "+
-		"the members then sample their heap more often, which costs CPU time and memory")
+	flag.StringVar(&s.profiles, "profiles", "", "save heap, goroutine and CPU profiles of the idle members in this directory, "+
+		"and a CPU profile of the clients; the members then sample their heap more often, which costs CPU time and memory")
 	flag.StringVar(&s.memoryLimit, "memory-limit", "", "memory limit of each Concord member, such as 512MiB; it also limits the garbage")
 	flag.IntVar(&s.pace, "pace", 50, "machines that start per second")
 	flag.IntVar(&s.largeEvery, "large-every", 10, "one of this many machines follows the large service")
 	flag.DurationVar(&s.idle, "idle", 30*time.Second, "duration of the phases 'idle' and 'one member down'")
 	flag.Parse()
-	debug.SetGCPercent(400) // the clients should leave as much CPU time as possible to the members
+	debug.SetGCPercent(200) // the clients should leave as much CPU time as possible to the members
 	if err := s.run(context.Background()); err != nil {
 		fmt.Fprintln(os.Stderr, err) // package log writes to the log file of the clients
 		os.Exit(1)
@@ -83,6 +84,13 @@ func (s *settings) run(ctx context.Context) error {
 	defer clientLog.Close()
 	slog.SetDefault(slog.New(slog.NewTextHandler(clientLog, nil)))
 	fmt.Print(legend)
+	if s.profiles != "" {
+		stop, err := profileClients(s.profiles)
+		if err != nil {
+			return err
+		}
+		defer stop()
+	}
 	var errs []error
 	for _, size := range s.sizes {
 		errs = append(errs, s.measure(ctx, "concord", size, new(concordStore)))
@@ -94,6 +102,24 @@ func (s *settings) run(ctx context.Context) error {
 		return fmt.Errorf("%w\ndata and logs: %s", err, s.Dir)
 	}
 	return s.Remove()
+}
+
+// profileClients creates the directory of the profiles, and records the CPU time of this process.
+func profileClients(dir string) (stop func(), err error) {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return nil, err
+	}
+	file, err := os.Create(filepath.Join(dir, "clients-cpu.pprof"))
+	if err != nil {
+		return nil, err
+	}
+	if err := pprof.StartCPUProfile(file); err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	return func() {
+		pprof.StopCPUProfile()
+		_ = file.Close() // the profile is only for analysis
+	}, nil
 }
 
 // prepare builds the programs, and creates the keys that both stores use.

@@ -92,9 +92,6 @@ func (c *members) leader(ctx context.Context) (leader *cluster.Member, err error
 
 // saveProfiles writes the profiles of each member to files whose paths start with prefix.
 func (c *members) saveProfiles(ctx context.Context, prefix string) error {
-	if err := os.MkdirAll(filepath.Dir(prefix), 0o755); err != nil {
-		return err
-	}
 	pages := map[string]string{"heap": "heap?gc=1", "goroutine": "goroutine", "cpu": "profile?seconds=5"}
 	for _, m := range c.Members {
 		for name, page := range pages {

@@ -100,16 +100,27 @@ func (b *benchmark) put(ctx context.Context, key, value string) error {
 	return cluster.Retry(ctx, timeout, func(ctx context.Context) error { return b.store.put(ctx, key, value) })
 }
 
-func (b *benchmark) measure(ctx context.Context, p phase) (err error) {
-	r := result{phase: p.name}
+func (b *benchmark) measure(ctx context.Context, p phase) error {
 	if err := b.meter.begin(ctx); err != nil {
 		return err
 	}
 	began := time.Now()
-	if err := p.run(ctx); err != nil {
+	runErr := p.run(ctx)
+	// The figures of a failed phase show whether CPU time was short.
+	if err := errors.Join(runErr, b.record(ctx, p.name, time.Since(began))); err != nil {
 		return err
 	}
-	r.duration = time.Since(began)
+	if err := b.checkLeases(ctx); err != nil {
+		b.failures = append(b.failures, fmt.Errorf("%s: %w", p.name, err))
+	}
+	if p.after == nil {
+		return nil
+	}
+	return p.after(ctx)
+}
+
+func (b *benchmark) record(ctx context.Context, phase string, duration time.Duration) (err error) {
+	r := result{phase: phase, duration: duration}
 	if r.usage, err = b.meter.end(ctx); err != nil {
 		return err
 	}
@@ -120,13 +131,7 @@ func (b *benchmark) measure(ctx context.Context, p phase) (err error) {
 		return err
 	}
 	b.results = append(b.results, r)
-	if err := b.checkLeases(ctx); err != nil {
-		b.failures = append(b.failures, fmt.Errorf("%s: %w", p.name, err))
-	}
-	if p.after == nil {
-		return nil
-	}
-	return p.after(ctx)
+	return nil
 }
 
 // checkLeases asks both sides for losses. A lock counts as lost before its lease expires, and a
