@@ -44,6 +44,15 @@ func (s *Server) receiveBytes() int64 {
 // gets a new goroutine. See design decision 9 in docs/contributing/adr.
 const streamWorkers, gatewayWorkers = 256, 32
 
+// readBufferBytes returns the size of the buffer that gRPC keeps for each connection. It saves
+// system calls, but TLS has a buffer of its own.
+func (s *Server) readBufferBytes() int {
+	if s.cfg.TLS != nil {
+		return 4 << 10
+	}
+	return 32 << 10
+}
+
 func (s *Server) setUpGRPC() {
 	api := etcdapi.New(s.gate, etcdapi.Options{
 		MinLeaseTTL: s.cfg.Etcd.MinLeaseTTL, Progress: s.cfg.Etcd.WatchProgress, ClientScheme: s.scheme(), PeerScheme: s.peerScheme(),
@@ -65,6 +74,7 @@ func (s *Server) setUpGRPC() {
 		grpcwire.KeepCompressed(),
 		grpc.UnknownServiceHandler(s.refuseUnknownMethod),
 		grpc.NumStreamWorkers(streamWorkers),
+		grpc.ReadBufferSize(s.readBufferBytes()),
 		grpc.MaxConcurrentStreams(s.cfg.Streams),
 		grpc.ConnectionTimeout(s.cfg.Handshake),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
