@@ -30,9 +30,15 @@ export interface ClientOptions extends ConnectionOptions {
   timeoutMs?: number;
   /**
    * Receives the errors after which background work continues, such as a failed job. The default
-   * prints them to standard error.
+   * prints them to standard error. A lasting failure is reported at its start, and then every ten
+   * minutes.
    */
   onError?: (error: Error) => void;
+  /**
+   * Receives a message at the end of a lasting failure. The default prints it to standard error,
+   * unless `onError` is set.
+   */
+  onRecovery?: (message: string) => void;
 }
 
 /**
@@ -45,9 +51,9 @@ export class Client implements AsyncDisposable {
 
   constructor(all: ClientOptions = {}) {
     if (typeof all !== 'object' || Array.isArray(all)) throw new SettingsError("write the addresses as in { endpoints: 'HOST:PORT' }");
-    const { timeoutMs = 15_000, onError = printError, ...options } = all;
+    const { timeoutMs = 15_000, onError = printError, onRecovery = all.onError ? undefined : printRecovery, ...options } = all;
     if (typeof timeoutMs !== 'number' || !(timeoutMs > 0)) throw new RangeError('timeoutMs must be a positive number');
-    this.#transport = new Transport(resolve(options), timeoutMs, onError);
+    this.#transport = new Transport(resolve(options), timeoutMs, onError, onRecovery);
   }
 
   /** Releases all locks, jobs and leases, deregisters all instances, and ends all watches. */
@@ -297,6 +303,10 @@ function ignoreMissing(error: unknown): undefined {
 
 function identity<T>(value: T): T {
   return value;
+}
+
+function printRecovery(message: string): void {
+  console.warn('concord:', message);
 }
 
 function printError(error: Error): void {

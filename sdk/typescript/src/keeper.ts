@@ -5,7 +5,8 @@
 
 import { randomBytes } from 'node:crypto';
 import { LockHeldError, LostError, toError, UnavailableError } from './errors.js';
-import { leaseNow, maxDelayMs, Scope, sleep, type Abortable } from './signals.js';
+import { Failures } from './failures.js';
+import { leaseNow, maxDelayMs, Scope, sleep, unlessAborted, type Abortable } from './signals.js';
 import { defaultPatienceMs, type Transport } from './transport.js';
 import { duration, rejectUnknown, withQuery, type Request, type Schemas } from './wire.js';
 
@@ -157,9 +158,13 @@ export class Keeper {
   }
 }
 
-/** Waits for a lock or a job. Returns its lease and the response, or undefined after `waitMs`. */
+/**
+ * Waits for a lock or a job. Returns its lease and the response, or undefined after `waitMs`. A
+ * caller that repeats the call after errors passes its own `failures`.
+ */
 export async function acquire<T extends object>(
   transport: Transport, what: string, request: Request, { waitMs = Infinity, ...options }: WaitOptions, undo?: Request,
+  failures = new Failures(transport, `the wait for ${what} continues after an error`, `the wait for ${what} works again`),
 ): Promise<[Keeper, T] | undefined> {
   if (typeof waitMs !== 'number' || Number.isNaN(waitMs)) throw new TypeError('waitMs must be a number');
   const deadline = performance.now() + waitMs;
@@ -168,11 +173,11 @@ export async function acquire<T extends object>(
     try {
       keeper = await Keeper.start(transport, what, options);
       keeper.undo = undo && keeper.withLease(undo);
-      const body = await poll<T>(keeper, keeper.withLease(request), deadline, options.signal);
+      const body = await poll<T>(keeper, keeper.withLease(request), deadline, failures, options.signal);
       keeper.renewal = keeper.withLease({ method: 'PUT', path: request.path });
       keeper.delivered = body !== undefined;
       if (body) return [keeper, body];
-      await keeper.close();
+      await unlessAborted(keeper.close(), options.signal);
       return undefined;
     } catch (error) {
       void keeper?.close();
@@ -181,7 +186,7 @@ export async function acquire<T extends object>(
       const temporary = error instanceof LostError || error instanceof UnavailableError;
       // Without any response, the settings are probably wrong.
       if (!temporary || performance.now() >= deadline || !transport.lastSuccess) throw error;
-      transport.warn(`the wait for ${what} continues after an error`, error);
+      failures.record(error);
       await sleep(100, options.signal);
     }
   }
@@ -191,13 +196,16 @@ export async function acquire<T extends object>(
  * Uses short waits, which reveal a paused member. The lease keeps the place among the waiting
  * clients.
  */
-async function poll<T extends object>(keeper: Keeper, request: Request, deadline: number, signal?: AbortSignal): Promise<T | undefined> {
+async function poll<T extends object>(
+  keeper: Keeper, request: Request, deadline: number, failures: Failures, signal?: AbortSignal,
+): Promise<T | undefined> {
   do {
     const waitMs = Math.min(pollMs, Math.max(0, deadline - performance.now()));
     const response = await keeper.transport.send<T>({ ...request, waitMs }, { signal }).catch((error: unknown) => {
       if (!(error instanceof LockHeldError)) throw error;
     });
     keeper.signal.throwIfAborted();
+    failures.end();
     if (response && Object.keys(response.body).length > 0) return response.body;
   } while (performance.now() < deadline);
   return undefined;

@@ -3,6 +3,7 @@
 
 import { isDeepStrictEqual } from 'node:util';
 import { ClosedError, toError } from './errors.js';
+import { Failures } from './failures.js';
 import { sleep, unlessAborted } from './signals.js';
 import type { Stream } from './stream.js';
 import { defaultPatienceMs } from './transport.js';
@@ -32,7 +33,7 @@ export class Live<T> implements AsyncIterable<T>, Disposable {
     try {
       for (;;) {
         const next = stream.read().then((data) => data && decode(data));
-        const first = await (signal ? unlessAborted(next, signal) : next);
+        const first = await unlessAborted(next, signal);
         if (!first) continue;
         const live = new Live(stream, first);
         void live.#follow(what, stream, decode);
@@ -77,15 +78,18 @@ export class Live<T> implements AsyncIterable<T>, Disposable {
 
   async #follow<Data>(what: string, stream: Stream<Data>, decode: Decoder<Data, T>): Promise<void> {
     const { signal } = this.#stream.scope;
+    const failures = new Failures(stream.transport, `cannot follow ${what}; the last value remains in use`, `can follow ${what} again`);
     while (!signal.aborted) {
       let data: Data | undefined;
       try {
         data = await stream.read();
         this.#disconnected = undefined;
+        failures.end();
       } catch (error) {
-        if (!this.#disconnected && !signal.aborted) stream.transport.warn(`cannot follow ${what}; the last value remains in use`, error);
+        if (!signal.aborted) failures.record(error);
         this.#disconnected = toError(error);
-        await sleep(1000, signal);
+        await sleep(failures.pauseMs(), signal);
+        if (signal.aborted) this.#disconnected = toError(signal.reason);
       }
       try {
         const next = data && (await decode(data));

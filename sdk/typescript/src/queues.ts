@@ -1,8 +1,9 @@
-import { ClosedError, toError, UnavailableError } from './errors.js';
+import { ClosedError, hasReason, toError, UnavailableError } from './errors.js';
+import { Failures } from './failures.js';
 import { acquire, type Keeper, type WaitOptions } from './keeper.js';
 import { writeHeaders, type WriteOptions } from './keys.js';
 import { Lock } from './locks.js';
-import type { Abortable } from './signals.js';
+import { Scope, sleep, type Abortable } from './signals.js';
 import type { Transport } from './transport.js';
 import { decodeField, decodeText, duration, encodeField, rejectUnknown, route } from './wire.js';
 import type { Bytes, Query, Request, Schemas } from './wire.js';
@@ -128,11 +129,16 @@ export class Queue {
 
   /** Waits for a job. Returns undefined if `waitMs` passes first. */
   async claim(options: WaitOptions = {}): Promise<Job | undefined> {
+    return this.#claim(options);
+  }
+
+  async #claim(options: WaitOptions, failures?: Failures): Promise<Job | undefined> {
     const path = route('queue-claims', this.name);
     const request: Request = { method: 'POST', path, query: { 'max-attempts': this.#retries['max-attempts'] } };
     const undo: Request = { method: 'PATCH', path, query: { interrupted: true }, once: true };
     const what = `the job in ${JSON.stringify(this.name)}`;
-    const claimed = await acquire<Required<Schemas['Claim']>>(this.#transport, what, request, { ttlMs: this.#ttlMs, ...options }, undo);
+    const wait = { ttlMs: this.#ttlMs, ...options };
+    const claimed = await acquire<Required<Schemas['Claim']>>(this.#transport, what, request, wait, undo, failures);
     return claimed && new Job(claimed[0], claimed[1].job, this.#retries);
   }
 
@@ -143,14 +149,19 @@ export class Queue {
    */
   async work(handler: (job: Job) => unknown, { signal, ...rest }: Abortable = {}): Promise<void> {
     rejectUnknown(rest);
+    const worker = `the worker of ${JSON.stringify(this.name)}`;
+    const failures = new Failures(this.#transport, `${worker} waits for the cluster`, `${worker} can receive jobs again`);
     for (;;) {
       try {
-        for (let job; (job = await this.claim({ signal })); ) await this.#run(job, handler, signal);
+        for (let job; (job = await this.#claim({ signal }, failures)); ) await this.#run(job, handler, signal);
       } catch (error) {
         if (signal?.aborted || error instanceof ClosedError) return;
-        if (!(error instanceof UnavailableError)) throw error;
-        this.#transport.warn(`the worker of ${JSON.stringify(this.name)} waits for the cluster`, error);
+        if (!(error instanceof UnavailableError) && !hasReason(error, 'NO_SPACE')) throw error;
+        failures.record(error);
       }
+      const pause = new Scope(signal, this.#transport.closing.signal);
+      await sleep(failures.pauseMs(), pause.signal);
+      pause.detach();
     }
   }
 

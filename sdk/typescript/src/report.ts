@@ -6,6 +6,7 @@ import { hostname } from 'node:os';
 import { isDeepStrictEqual } from 'node:util';
 import { issuesOf, type ConfigValues } from './config.js';
 import { toError } from './errors.js';
+import { Failures } from './failures.js';
 import { Scope, sleep } from './signals.js';
 import { defaultPatienceMs, type Transport } from './transport.js';
 import type { Request } from './wire.js';
@@ -59,11 +60,16 @@ export class Reporter {
     // The renewals have a random phase, which a change does not move. One change reaches all
     // programs at once, and would otherwise synchronize their renewals.
     const phaseMs = Math.random() * renewalMs;
-    for (let failures = 0; !signal.aborted; this.#pause.abort()) {
+    const what = 'the state of the configuration';
+    const failures = new Failures(transport, `cannot report ${what}`, `can report ${what} again`);
+    for (; !signal.aborted; this.#pause.abort()) {
       this.#pause = new Scope(signal);
-      await transport.send({ ...this.#request, body: this.#state }, { signal, timeoutMs: renewalMs }).catch((error: unknown) => {
-        if (!signal.aborted && failures++ === 0) transport.warn('cannot report the state of the configuration', error);
-      });
+      try {
+        await transport.send({ ...this.#request, body: this.#state }, { signal, timeoutMs: renewalMs });
+        failures.end();
+      } catch (error) {
+        if (!signal.aborted) failures.record(error);
+      }
       await sleep(renewalMs - ((performance.now() + phaseMs) % renewalMs), this.#pause.signal);
     }
     await transport.send({ ...this.#request, method: 'DELETE' }, { timeoutMs: defaultPatienceMs }).catch(() => undefined); // it expires

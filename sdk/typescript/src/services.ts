@@ -1,7 +1,8 @@
 import { LostError } from './errors.js';
+import { Failures } from './failures.js';
 import { Keeper, type LeaseOptions } from './keeper.js';
 import { Presence } from './presence.js';
-import { Scope, sleep, type Abortable } from './signals.js';
+import { Scope, sleep, unlessAborted, type Abortable } from './signals.js';
 import type { Transport } from './transport.js';
 import { route, type Request, type Schemas } from './wire.js';
 
@@ -21,7 +22,7 @@ export interface LookupOptions extends Abortable {
 type Register = (signal: AbortSignal | undefined) => Promise<Presence>;
 
 /**
- * Keeps an instance registered, and registers it again after an outage, unless another client has
+ * Keeps an instance registered, and registers it again after any failure, unless another client has
  * deregistered it.
  */
 export class Registration implements AsyncDisposable {
@@ -45,7 +46,8 @@ export class Registration implements AsyncDisposable {
         keeper.cleanup.push(keeper.withLease({ method: 'DELETE', path: route('services', `${service}/${presence.id}`) }));
         return presence;
       } catch (error) {
-        await keeper.close();
+        // The first call ends with its signal. Later, `close` waits until the instance is removed.
+        await unlessAborted(keeper.close(), signal === options.signal ? signal : undefined);
         throw error;
       }
     };
@@ -64,30 +66,38 @@ export class Registration implements AsyncDisposable {
 
   async #run(presence: Presence, request: Request, register: Register): Promise<void> {
     const { signal } = this.#scope;
-    for (;;) {
+    const { transport, what } = presence.keeper;
+    const failures = new Failures(transport, `cannot repeat ${what}`, `${what} works again`);
+    await untilNextCheck(presence, signal);
+    while (!signal.aborted) {
       const { keeper } = presence;
-      const pause = new Scope(signal, keeper.signal);
-      await sleep(presence.ttlMs / 4, pause.signal);
-      pause.detach();
-      if (signal.aborted) return keeper.close();
       try {
         const state = await presence.check(signal);
         if (state === 'deregistered') {
-          keeper.transport.warn(`${keeper.what} has ended`, new LostError('another client has deregistered the instance'));
+          transport.warn(`${what} has ended`, new LostError('another client has deregistered the instance'));
           return await keeper.close();
         }
         if (keeper.signal.aborted) {
           presence = await register(signal);
-          keeper.transport.resources.delete(keeper);
+          transport.resources.delete(keeper);
         } else if (state === 'missing') {
           presence = await write(keeper, request, signal);
         }
+        failures.end();
+        await untilNextCheck(presence, signal);
       } catch (error) {
-        if (!signal.aborted) keeper.transport.warn(`cannot repeat ${keeper.what}`, error);
-        await sleep(1000, signal);
+        if (!signal.aborted) failures.record(error);
+        await sleep(failures.pauseMs(), signal);
       }
     }
+    await presence.keeper.close();
   }
+}
+
+async function untilNextCheck({ keeper, ttlMs }: Presence, signal: AbortSignal): Promise<void> {
+  const pause = new Scope(signal, keeper.signal);
+  await sleep(ttlMs / 4, pause.signal);
+  pause.detach();
 }
 
 async function write(keeper: Keeper, request: Request, signal: AbortSignal | undefined): Promise<Presence> {

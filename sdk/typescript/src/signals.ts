@@ -53,7 +53,8 @@ export async function sleep(ms: number, signal?: AbortSignal): Promise<void> {
 }
 
 /** Waits for a promise that other callers share, or rejects when the signal aborts. */
-export async function unlessAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
+export async function unlessAborted<T>(promise: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
+  if (!signal) return promise;
   const scope = new Scope(signal);
   await Promise.race([promise, aborted(scope.signal)]).finally(() => scope.detach());
   signal.throwIfAborted();
@@ -76,7 +77,7 @@ export class Semaphore {
   async run<T>(action: () => Promise<T>, signal?: AbortSignal): Promise<T> {
     const turn = this.#free-- > 0 ? Promise.resolve() : new Promise<void>((resolve) => this.#waiting.add(resolve));
     try {
-      await (signal ? unlessAborted(turn, signal) : turn);
+      await unlessAborted(turn, signal);
       return await action();
     } finally {
       void turn.then(() => this.#release());

@@ -2,6 +2,7 @@
 
 import { randomUUID } from 'node:crypto';
 import { AccessError, ClosedError, ConcordError, hasReason, isTemporary, toError, unavailable } from './errors.js';
+import { Failures, type Log } from './failures.js';
 import { Connections, type Attempt } from './http.js';
 import { jwtSource } from './jwt.js';
 import { Members, type Endpoint } from './members.js';
@@ -21,7 +22,7 @@ interface Limits extends Abortable {
   patienceMs?: number;
 }
 
-export class Transport {
+export class Transport implements Log {
   readonly connections: Connections;
   readonly resources = new Set<{ close(): Promise<void> }>();
   /** Aborts at the start of `close`. Requests that release resources are still possible then. */
@@ -38,13 +39,18 @@ export class Transport {
   readonly #logsIn: boolean;
   #renewal: NodeJS.Timeout | undefined;
   #token: string;
-  #login: Promise<void> | undefined;
+  #needsLogin: boolean;
+  readonly #logins = new Map<Endpoint, Promise<void>>();
+  readonly #tokenFailures = new Failures(this, 'the client keeps its old token', 'the client can read its token again');
 
-  constructor(settings: Settings, readonly timeoutMs: number, readonly onError: (error: Error) => void) {
+  constructor(
+    settings: Settings, readonly timeoutMs: number,
+    readonly onError: (error: Error) => void, readonly onRecovery?: (message: string) => void,
+  ) {
     this.#members = new Members(settings);
     this.#token = readToken(settings);
     this.#readJWT = settings.jwtSource ? jwtSource(settings.jwtSource) : undefined;
-    this.#logsIn = Boolean(settings.user || settings.jwtSource);
+    this.#logsIn = this.#needsLogin = Boolean(settings.user || settings.jwtSource);
     this.connections = new Connections(this.#members);
   }
 
@@ -59,6 +65,11 @@ export class Transport {
   /** Reports an error after which background work continues. */
   warn(message: string, cause: unknown): void {
     queueMicrotask(() => this.onError(new Error(`${message}: ${toError(cause).message}`, { cause })));
+  }
+
+  /** Reports the end of a failure of background work. */
+  recovered(message: string): void {
+    queueMicrotask(() => this.onRecovery?.(message));
   }
 
   /**
@@ -124,7 +135,10 @@ export class Transport {
       const leastMs = Math.min(patienceMs, timeoutMs / Math.min(3, endpoints.length));
       const attempt = { endpoint, signal, token: '', patienceMs: Math.min(timeoutMs - elapsed(), Math.max(leastMs, elapsed() / 2)) };
       try {
-        if (this.#logsIn) await unlessAborted((this.#login ??= this.#logIn(attempt)), signal);
+        if (this.#needsLogin) {
+          await this.#awaitLogin(attempt, timeoutMs - elapsed());
+          attempt.patienceMs = Math.min(attempt.patienceMs, timeoutMs - elapsed());
+        }
         attempt.token = lastToken = this.#token;
         const result = await run(attempt);
         this.lastSuccess = performance.now();
@@ -159,16 +173,28 @@ export class Transport {
     return this.#members.settings;
   }
 
+  /**
+   * Calls share the login at a member. It outlives a call whose timeout ends, so that a later call
+   * can use it.
+   */
+  async #awaitLogin(attempt: Attempt, timeoutMs: number): Promise<void> {
+    const { endpoint, signal } = attempt;
+    const login = this.#logins.get(endpoint) ?? this.#logIn(attempt).finally(() => this.#logins.delete(endpoint));
+    this.#logins.set(endpoint, login);
+    const wait = new Scope(signal);
+    void sleep(timeoutMs, wait.signal).then(() => wait.abort(unavailable('the login has not finished')));
+    await unlessAborted(login, wait.signal).finally(() => wait.abort());
+  }
+
   async #logIn({ endpoint, patienceMs }: Attempt): Promise<void> {
     const attempt = { endpoint, patienceMs: Math.max(patienceMs, defaultPatienceMs), token: '', signal: this.#closed.signal };
     try {
       await (this.#readJWT ? this.#sendJWT(attempt) : this.#sendPassword(attempt));
     } catch (error) {
-      if (hasReason(error, 'AUTH_NOT_ENABLED')) return;
       if (error instanceof ConcordError) error.outcomeUnknown = false; // the request of the caller was not sent
-      this.#login = undefined;
-      throw error;
+      if (!hasReason(error, 'AUTH_NOT_ENABLED')) throw error;
     }
+    this.#needsLogin = false;
   }
 
   async #sendPassword(attempt: Attempt): Promise<void> {
@@ -207,13 +233,14 @@ export class Transport {
   #replaceToken(rejected: string, error: AccessError): boolean {
     if (this.#logsIn) {
       if (['AUTH_FAILED', 'LOGIN_REFUSED'].includes(error.reason) || (error.code === 'permission_denied' && rejected)) return false;
-      if (this.#token === rejected) [this.#token, this.#login] = ['', undefined];
+      if (this.#token === rejected) [this.#token, this.#needsLogin] = ['', true];
       return true;
     }
     try {
       this.#token = readToken(reloaded(this.#settings));
+      this.#tokenFailures.end();
     } catch (cause) {
-      this.warn('the client keeps its old token', cause);
+      this.#tokenFailures.record(cause);
     }
     return this.#token !== rejected;
   }

@@ -1,4 +1,5 @@
 import { ClosedError, ConcordError, hasReason, PositionLostError, UnavailableError } from './errors.js';
+import { Failures } from './failures.js';
 import { Entry } from './keys.js';
 import type { Abortable } from './signals.js';
 import type { Stream } from './stream.js';
@@ -79,9 +80,11 @@ export class Watch implements AsyncIterableIterator<Batch>, Disposable {
 
   async *#run(first: Batch | undefined): AsyncGenerator<Batch, undefined> {
     if (first) yield first;
+    const failures = new Failures(this.#stream.transport, 'a watch waits for the cluster', 'a watch continues');
     for (;;) {
       try {
         const batch = await readBatch(this.#stream);
+        failures.end();
         if (batch) yield batch;
       } catch (error) {
         if (error instanceof ClosedError) return;
@@ -89,7 +92,7 @@ export class Watch implements AsyncIterableIterator<Batch>, Disposable {
           this.close();
           throw error;
         }
-        this.#stream.transport.warn('a watch waits for the cluster', error);
+        failures.record(error);
       }
     }
   }

@@ -230,7 +230,7 @@ class Queue:
 
 
 class Registration(_Handle[AsyncRegistration]):
-    """Keeps an instance registered, and registers it again after an outage. ``close`` deregisters it."""
+    """Keeps an instance registered, and registers it again after any failure. ``close`` deregisters it."""
 
     @property
     def id(self) -> str:

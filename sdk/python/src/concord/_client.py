@@ -12,6 +12,7 @@ from typing import Any, ClassVar, Literal, TypeVar, Unpack, overload
 from . import _keys
 from ._config import ConfigKeys, parse_nested
 from ._errors import ClosedError, ConcordError, ConditionFailedError, LockHeldError, is_orderly_stop
+from ._failures import log
 from ._keeper import Keeper, acquire
 from ._keys import Condition, Entry, Fence, Operation, OperationResult, Reading, TxnResult, write_headers
 from ._live import AsyncLive
@@ -23,7 +24,7 @@ from ._services import AsyncRegistration, Instance, InstanceCopy, decode_instanc
 from ._settings import Options, Settings, resolve
 from ._stream import Stream
 from ._threads import in_thread
-from ._transport import Transport, log, now
+from ._transport import Transport, now
 from ._watch import AsyncWatch
 from ._wire import Request, Value, duration, route, seconds, to_bytes, without_none
 

@@ -14,8 +14,9 @@ from dataclasses import replace
 from typing import Any, Self
 
 from ._errors import ConcordError, LockHeldError, LostError, UnavailableError
+from ._failures import Failures, log
 from ._resource import Resource
-from ._transport import PATIENCE, Transport, log, now
+from ._transport import PATIENCE, Transport, now
 from ._wire import Request, duration, seconds
 
 _TRUSTED_SHARE = 0.8
@@ -141,9 +142,20 @@ def with_lease(request: Request, keeper: Keeper) -> Request:
 
 
 async def acquire(
-    transport: Transport, what: str, request: Request, *, ttl: float, wait: float | None, undo: Request | None = None
+    transport: Transport,
+    what: str,
+    request: Request,
+    *,
+    ttl: float,
+    wait: float | None,
+    undo: Request | None = None,
+    failures: Failures | None = None,
 ) -> tuple[Keeper, Any] | None:
-    """Wait for a lock or a job. Return its lease and the response, or None after ``wait`` seconds."""
+    """Wait for a lock or a job. Return its lease and the response, or None after ``wait`` seconds.
+
+    A caller that repeats the call after errors passes its own ``failures``.
+    """
+    failures = failures or Failures(f"the wait for {what} continues after an error", f"the wait for {what} works again")
     deadline = math.inf if wait is None else now() + seconds(wait)
     while True:
         try:
@@ -152,7 +164,7 @@ async def acquire(
                 keeper.undo = with_lease(undo, keeper)
             body = None
             try:
-                body = await _poll(keeper, with_lease(request, keeper), deadline)
+                body = await _poll(keeper, with_lease(request, keeper), deadline, failures)
             finally:
                 if not body:
                     await keeper.close()
@@ -162,11 +174,11 @@ async def acquire(
             transport.check_open()
             if now() >= deadline or not transport.last_success:  # without any response, the settings are probably wrong
                 raise
-            log.warning("the wait for %s continues after an error: %s", what, error)
+            failures.record(error)
             await asyncio.sleep(0.1)
 
 
-async def _poll(keeper: Keeper, request: Request, deadline: float) -> Any:
+async def _poll(keeper: Keeper, request: Request, deadline: float, failures: Failures) -> Any:
     """Use short waits, which reveal a paused member. The lease keeps the place among the waiting clients."""
     while True:
         body = None
@@ -174,5 +186,6 @@ async def _poll(keeper: Keeper, request: Request, deadline: float) -> Any:
             body, _ = await keeper.transport.send(replace(request, wait=min(_POLL_SECONDS, max(0, deadline - now()))))
         if not keeper.remaining:
             raise keeper.lost_error()
+        failures.end()
         if body or now() >= deadline:
             return body

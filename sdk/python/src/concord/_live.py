@@ -5,11 +5,12 @@ import copy
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, Generic, Self, TypeVar
 
-from ._errors import ClosedError, ConcordError, unavailable
+from ._errors import ClosedError, unavailable
+from ._failures import Failures, log
 from ._report import Report, Reporter
 from ._resource import Resource
 from ._stream import Digest, Stream
-from ._transport import PATIENCE, Transport, log, now
+from ._transport import PATIENCE, Transport, now
 from ._wire import Request
 
 T = TypeVar("T")
@@ -113,15 +114,18 @@ class AsyncLive(Resource, Generic[T]):
         transport.resources.add(self)
 
     async def _run(self) -> None:
+        failures = Failures(f"cannot follow {self._what}; the last value remains in use", f"can follow {self._what} again")
         while True:
             try:
                 data = await self._stream.read()
-            except ConcordError as error:
-                if not self._disconnected and not self._transport.closing:
-                    log.warning("cannot follow %s; the last value remains in use: %s", self._what, error)
+            except Exception as error:
+                if self._transport.closing.is_set():
+                    return
                 self._disconnected = error
-                await asyncio.sleep(1)
+                failures.record(error)
+                await asyncio.sleep(failures.pause())
                 continue
+            failures.end()
             if data is not None:
                 await self._apply(data)
                 self._reporter.record(self._invalid)

@@ -8,10 +8,11 @@ from contextlib import contextmanager, suppress
 from typing import Any, Protocol
 
 from ._errors import ClosedError, ConcordError, LostError, UnavailableError, is_orderly_stop
+from ._failures import Failures, log, sleep
 from ._keeper import Keeper, acquire, with_lease
 from ._keys import Fence, write_headers
 from ._locks import AsyncLock
-from ._transport import Transport, log
+from ._transport import Transport
 from ._wire import Request, Value, decode_field, duration, encode_field, route
 
 
@@ -107,10 +108,14 @@ class AsyncQueue:
 
     async def claim(self, *, wait: float | None = None) -> AsyncJob | None:
         """Wait for a job. Return None if ``wait`` seconds pass first."""
+        return await self._claim(wait)
+
+    async def _claim(self, wait: float | None, failures: Failures | None = None) -> AsyncJob | None:
         path = route("queue-claims", self.name)
         request = Request("POST", path, {"max-attempts": self._retries["max-attempts"]})
         undo = Request("PATCH", path, {"interrupted": True}, once=True)
-        claimed = await acquire(self._transport(), f"the job in {self.name!r}", request, ttl=self._ttl, wait=wait, undo=undo)
+        what = f"the job in {self.name!r}"
+        claimed = await acquire(self._transport(), what, request, ttl=self._ttl, wait=wait, undo=undo, failures=failures)
         return AsyncJob(claimed[0], claimed[1]["job"], self._retries) if claimed else None
 
     async def work(self, handler: Callable[[AsyncJob], Awaitable[object]], *, stop: Stop | None = None) -> None:
@@ -125,16 +130,21 @@ class AsyncQueue:
                     await _handle(handler, job)
 
     async def _next(self, stop: Stop | None) -> AsyncJob | None:
-        """Wait for a job, also during an outage. Return None when the worker must end."""
+        """Wait for a job, also during an outage and while the disks are full. Return None when the worker must end."""
+        worker = f"the worker of {self.name!r}"
+        failures = Failures(f"{worker} waits for the cluster", f"{worker} can receive jobs again")
         with suppress(ClosedError, TimeoutError):
             async with asyncio.timeout(None) as limit:
                 watcher = asyncio.create_task(_expire_at(stop, limit))
                 try:
                     while not (stop and stop.is_set()):
                         try:
-                            return await self.claim()
-                        except UnavailableError as error:
-                            log.warning("the worker of %r waits for the cluster: %s", self.name, error)
+                            return await self._claim(None, failures)
+                        except ConcordError as error:
+                            if not isinstance(error, UnavailableError) and error.reason != "NO_SPACE":
+                                raise
+                            failures.record(error)
+                        await sleep(failures.pause(), unless=self._transport().closing)
                 finally:
                     watcher.cancel()
         return None

@@ -12,7 +12,8 @@ from typing import Any
 
 from ._config import ConfigKeys, rejected_keys
 from ._errors import ConcordError
-from ._transport import PATIENCE, Transport, log
+from ._failures import Failures, sleep
+from ._transport import PATIENCE, Transport
 from ._wire import Request
 
 _RENEWAL_SECONDS = 5
@@ -59,7 +60,7 @@ class Reporter:
                 await self._transport.send(replace(self._request, method="DELETE", body=b""), timeout=PATIENCE)
 
     async def _run(self) -> None:
-        warned = False
+        failures = Failures("cannot report the state of the configuration", "can report the state of the configuration again")
         # The renewals have a random phase, which a change does not move. One change reaches all
         # programs at once, and would otherwise synchronize their renewals.
         phase = random.uniform(0, _RENEWAL_SECONDS)
@@ -67,10 +68,7 @@ class Reporter:
             self._changed.clear()
             try:
                 await self._transport.send(replace(self._request, body=dict(self._state)), timeout=_RENEWAL_SECONDS)
-            except ConcordError as error:
-                if not warned:
-                    log.warning("cannot report the state of the configuration: %s", error)
-                warned = True
-            with suppress(TimeoutError):
-                async with asyncio.timeout(_RENEWAL_SECONDS - (monotonic() + phase) % _RENEWAL_SECONDS):
-                    await self._changed.wait()
+                failures.end()
+            except Exception as error:
+                failures.record(error)
+            await sleep(_RENEWAL_SECONDS - (monotonic() + phase) % _RENEWAL_SECONDS, unless=self._changed)

@@ -2,15 +2,14 @@
 
 import asyncio
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Self
 
-from ._errors import ConcordError
+from ._failures import Failures, log, sleep
 from ._keeper import Keeper, with_lease
 from ._presence import Presence
 from ._resource import Resource
-from ._transport import Transport, log
+from ._transport import Transport
 from ._wire import Request, route
 
 
@@ -27,7 +26,7 @@ class Instance:
 
 
 class AsyncRegistration(Resource):
-    """Keeps an instance registered, and registers it again after an outage, unless another client has deregistered it."""
+    """Keeps an instance registered, and registers it again after any failure, unless another client has deregistered it."""
 
     id: str
 
@@ -66,16 +65,14 @@ class AsyncRegistration(Resource):
         self._presence = await Presence(keeper, body).start()
 
     async def _run(self) -> None:
-        while True:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(self._ttl / 4):
-                    await self._keeper.ended.wait()
-            if self._transport.closing:
-                return
+        what = f"{self.id!r} in {self._service!r}"
+        failures = Failures(f"cannot register {what} again", f"{what} is registered again")
+        await sleep(self._ttl / 4, unless=self._keeper.ended)
+        while not self._transport.closing.is_set():
             try:
                 state = await self._presence.check()
                 if state == "deregistered":
-                    log.warning("another client has deregistered %r in %r", self.id, self._service)
+                    log.warning("another client has deregistered %s", what)
                     await self._keeper.close()
                     return
                 if self._keeper.ended.is_set():
@@ -83,9 +80,13 @@ class AsyncRegistration(Resource):
                     await self._register()
                 elif state == "missing":
                     await self._write(self._keeper)
-            except ConcordError as error:
-                log.warning("cannot register %r in %r again: %s", self.id, self._service, error)
-                await asyncio.sleep(self._ttl / 4)
+            except Exception as error:
+                if not self._transport.closing.is_set():
+                    failures.record(error)
+                await asyncio.sleep(failures.pause())
+            else:
+                failures.end()
+                await sleep(self._ttl / 4, unless=self._keeper.ended)
 
 
 class InstanceCopy:

@@ -1,9 +1,9 @@
 """Sends requests to the members: failover, retries, request IDs and logins."""
 
 import asyncio
+import copy
 import itertools
 import json
-import logging
 import random
 import secrets
 import sys
@@ -19,6 +19,7 @@ import h11
 
 from ._connection import Connection
 from ._errors import AccessError, ClosedError, ConcordError, SettingsError, from_json, is_temporary, unavailable
+from ._failures import log, sleep
 from ._jwt import JWTSource
 from ._members import Members
 from ._resource import Resource, close_after
@@ -26,7 +27,6 @@ from ._settings import Endpoint, Settings
 from ._wire import Request
 
 T = TypeVar("T")
-log = logging.getLogger("concord")
 
 PATIENCE = 2.0
 """The seconds without data after which a member counts as paused. The time grows if all members are that slow."""
@@ -58,10 +58,11 @@ class Transport:
         self.timeout = timeout
         self.last_success = 0.0
         self.resources: set[Resource] = set()
-        self.closing = False
+        self.closing = asyncio.Event()
+        """Is set at the start of ``close``. Requests that release resources are still possible then."""
         self.failed = False
         """An exception of the program closes the client, so its jobs count their attempts."""
-        self._closed = False
+        self._closed = asyncio.Event()
         self._members = Members(settings)
         self._tls = settings.read_tls() if any(endpoint.tls for endpoint in settings.members()) else None
         self._tls_read_at, self._tls_settings = now(), settings
@@ -70,7 +71,7 @@ class Transport:
         self._renewal: asyncio.TimerHandle | None = None
         self._renewing: asyncio.Task[None] | None = None
         self._logs_in = self._needs_login = bool(settings.user or self._jwt)
-        self._login_lock = asyncio.Lock()
+        self._logins: dict[Endpoint, asyncio.Task[ConcordError | None]] = {}
         self._connections: WeakSet[Connection] = WeakSet()
         self._idle: dict[Endpoint, list[Connection]] = {}
         # Members retain only the latest results of each client ID, so each sequence has one open
@@ -88,18 +89,18 @@ class Transport:
         return self
 
     def check_open(self) -> None:
-        if self.closing:
+        if self.closing.is_set():
             raise ClosedError("the client is closed")
 
     async def close(self) -> None:
-        self.closing = True
+        self.closing.set()
         try:
             await asyncio.gather(*(resource.close() for resource in self.resources))
         finally:
-            self._closed = True
-            for renewal in (self._renewal, self._renewing):
-                if renewal:
-                    renewal.cancel()
+            self._closed.set()
+            for work in (self._renewal, self._renewing, *self._logins.values()):
+                if work:
+                    work.cancel()
             self._members.close()
             _close_all(self._connections)
         await asyncio.sleep(0)  # the loop closes the sockets
@@ -146,12 +147,12 @@ class Transport:
         tried: set[Endpoint] = set()  # the failures of other calls must not keep this call from a member
         while True:
             endpoints = await self._members.best_first(started + timeout - now())
-            if (left := started + timeout - now()) <= 0 or self._closed:
+            if (left := started + timeout - now()) <= 0 or self._closed.is_set():
                 break
             tries += 1
             if not (endpoint := next((endpoint for endpoint in endpoints if endpoint not in tried), None)):
                 tried.clear()
-                await asyncio.sleep(min(0.02 * tries, patience / 2, left) * random.uniform(0.5, 1))
+                await sleep(min(0.02 * tries, patience / 2, left) * random.uniform(0.5, 1), unless=self._closed)
                 continue
             if unknown and request and request.once and token != self._token and not self._logs_in:
                 # Members store the result of a request ID for one token or user, so another token
@@ -160,8 +161,10 @@ class Transport:
             token = self._token
             limit = min(left, max(min(patience, timeout / min(3, len(endpoints))), (now() - started) / 2))
             try:
-                token = await self._log_in(endpoint, limit)
-                result = await attempt(endpoint, limit)
+                if self._needs_login:
+                    await self._await_login(endpoint, limit, timeout=left)
+                token = self._token
+                result = await attempt(endpoint, min(limit, started + timeout - now()))
             except ConcordError as error:
                 unknown |= request is not None and request.method != "GET" and error.outcome_unknown
                 if isinstance(error, AccessError) and (rejections := rejections + 1) <= 3 and self._replace_token(token, error):
@@ -178,7 +181,7 @@ class Transport:
                 self.last_success, self._members.failures[endpoint] = now(), 0
                 return result
             tried.add(endpoint)
-        if self._closed:
+        if self._closed.is_set():
             raise ClosedError("the client is closed", outcome_unknown=unknown)
         outcome = "; the write may or may not have happened" if unknown else ""
         causes = "".join(f"; {endpoint}: {error}" for endpoint, error in (self._members.problems() | failures).items())
@@ -241,36 +244,42 @@ class Transport:
             with suppress(SettingsError):  # another program is replacing the files
                 self._tls, self._tls_read_at, self._tls_settings = self._settings.read_tls(), now(), self._settings
         connection = await Connection.open(endpoint, self._tls if endpoint.tls else None, self._settings.tls_server_name, patience)
-        if self._closed:
+        if self._closed.is_set():
             connection.close()
             raise unavailable("the client is closed")
         self._connections.add(connection)
         return connection
 
-    async def _log_in(self, endpoint: Endpoint, patience: float) -> str:
-        """Return the token, after a login if one is due."""
-        failures = self._members.failures[endpoint]
-        async with self._login_lock:
-            if not self._needs_login:
-                return self._token
-            if self._members.failures[endpoint] > failures:
-                raise unavailable("the login of another call has failed")
-            try:
-                if self._jwt:
-                    await self._send_jwt(self._jwt, endpoint, patience)
-                else:
-                    await self._send_password(endpoint, patience)
-            except ConcordError as error:
-                if error.reason != "AUTH_NOT_ENABLED":
-                    error.outcome_unknown = False  # the request of the caller was not sent
-                    raise
-            self._needs_login = False
-            return self._token
+    async def _await_login(self, endpoint: Endpoint, patience: float, *, timeout: float) -> None:
+        """Calls share the login at a member. It outlives a call whose timeout ends, so that a later call can use it."""
+        if not (login := self._logins.get(endpoint)):
+            login = self._logins[endpoint] = asyncio.create_task(self._log_in(endpoint, max(patience, PATIENCE)))
+        await asyncio.wait([login], timeout=timeout)
+        if not login.done() or login.cancelled():
+            raise unavailable("the login has not finished")
+        if error := login.result():
+            raise copy.copy(error)  # each call sets its own outcome
+
+    async def _log_in(self, endpoint: Endpoint, patience: float) -> ConcordError | None:
+        """Return the error, because no call may be left to catch it."""
+        try:
+            if self._jwt:
+                await self._send_jwt(self._jwt, endpoint, patience)
+            else:
+                await self._send_password(endpoint, patience)
+        except ConcordError as error:
+            if error.reason != "AUTH_NOT_ENABLED":
+                error.outcome_unknown = False  # the request of the caller was not sent
+                return error
+        finally:
+            del self._logins[endpoint]
+        self._needs_login = False
+        return None
 
     async def _send_password(self, endpoint: Endpoint, patience: float) -> None:
         credentials = {"user": self._settings.user, "password": self._settings.password}
         request = Request("POST", "/v1/login", body=credentials, headers={"Concord-Cookie": "true"})
-        async with self.exchange(endpoint, request, max(patience, PATIENCE)) as (connection, response):
+        async with self.exchange(endpoint, request, patience) as (connection, response):
             await self._read_json(connection, response, patience)
         cookies = (value.decode() for name, value in response.headers if name == b"set-cookie" and value.startswith(b"concord"))
         self._token = next(cookies, "").partition(";")[0].partition("=")[2]
@@ -289,7 +298,7 @@ class Transport:
         owner = ref(self)  # the timer must not retain a client that was never closed
 
         def start() -> None:
-            if (transport := owner()) and not transport._closed:
+            if (transport := owner()) and not transport._closed.is_set():
                 transport._renewing = asyncio.ensure_future(transport._renew(source, ttl))
 
         if self._renewal:

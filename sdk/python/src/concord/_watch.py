@@ -5,10 +5,10 @@ from dataclasses import dataclass
 from typing import Self
 
 from ._errors import ClosedError, ConcordError, PositionLostError, UnavailableError
+from ._failures import Failures
 from ._keys import Entry, entry_fields
 from ._resource import Resource, close_after
 from ._stream import Stream
-from ._transport import log
 
 
 @dataclass(frozen=True)
@@ -38,6 +38,7 @@ class AsyncWatch(Resource):
         self._pending: asyncio.Task[Batch | None] | None = None
         self._reading = asyncio.Lock()
         self._batch: Batch | None = None
+        self._failures = Failures("a watch waits for the cluster", "a watch continues")
         close_after(self, stream.close)
 
     async def _start(self) -> Self:
@@ -67,8 +68,9 @@ class AsyncWatch(Resource):
                 self._pending = None
                 try:
                     self._batch = read.result()
+                    self._failures.end()
                 except UnavailableError as error:
-                    log.warning("a watch waits for the cluster: %s", error)
+                    self._failures.record(error)
 
     async def close(self) -> None:
         """End the watch."""
