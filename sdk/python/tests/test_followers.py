@@ -1,11 +1,15 @@
 """What followed values download after a change and after a lost connection."""
 
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from typing import Any
 from unittest import mock
 
 from support import Case, Relay, until
 
+from concord import ConcordError, UnavailableError
 from concord._stream import Stream
 from concord._transport import Transport
 from concord._wire import Request
@@ -18,16 +22,24 @@ class Followers(Case):
                 self.events.append(data)
             return data
 
-        def send(transport: Transport, endpoint: Any, request: Request, patience: float) -> Any:
+        @asynccontextmanager
+        async def send(transport: Transport, endpoint: Any, request: Request, patience: float) -> AsyncIterator[Any]:
             # The member rejects an unknown name as an old member rejects the original.
             query = {f"unknown-{name}" if name in self.unknown else name: value for name, value in request.query.items()}
             self.streams += "heartbeat" in query
-            return exchange(transport, endpoint, replace(request, query=query), patience)
+            async with exchange(transport, endpoint, replace(request, query=query), patience) as response:
+                if query.get("digest") and self.digests == "slow":
+                    await asyncio.sleep(patience)
+                    raise UnavailableError("no response", code="unavailable", outcome_unknown=True)
+                if query.get("digest") and self.digests == "failing":
+                    raise ConcordError("cannot compute the digest", code="internal")
+                yield response
 
         super().setUp()
         self.events: list[Any] = []
         self.unknown: list[str] = []
         self.streams = 0
+        self.digests = "working"
         read, exchange = Stream.read, Transport.exchange
         self.enterContext(mock.patch.object(Stream, "read", record))
         self.enterContext(mock.patch.object(Transport, "exchange", send))
@@ -104,6 +116,11 @@ class Followers(Case):
             until(lambda: config.value["port"] == "3")
         self.assertEqual(reconnect("4"), [True])
         self.assertEqual(reconnect("5"), [False])
+
+        for self.digests in ("slow", "failing"):
+            self.assertEqual(reconnect(self.digests), [True])
+        self.digests = "working"
+        self.assertEqual(reconnect("working"), [False])
 
         self.unknown = ["digest"]
         self.assertEqual(reconnect("6"), [False])

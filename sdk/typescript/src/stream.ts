@@ -11,6 +11,8 @@ const heartbeat = '1s';
 const silenceMs = 3000;
 /** These parameters only save data. Members of 0.6.0 and earlier reject them. */
 const optional = ['differences', 'digest'];
+/** Requests the whole state. A position without a digest would hide a restore. */
+const download = { digest: undefined, after: undefined };
 
 interface Event {
   id: string | undefined;
@@ -28,6 +30,11 @@ export class Stream<Data> {
    */
   digest: (() => string | undefined) | undefined;
   readonly #request: Request;
+  /**
+   * The members that have not compared the digest in time. The next attempt there downloads the
+   * state.
+   */
+  readonly #slowDigests = new Set<Endpoint>();
   #source: { endpoint: Endpoint; events: AsyncGenerator<Event, never> } | undefined;
 
   constructor(readonly transport: Transport, request: Request, signal?: AbortSignal, public position?: string) {
@@ -70,19 +77,30 @@ export class Stream<Data> {
       const first = await events.next();
       this.#source = { endpoint: attempt.endpoint, events };
       this.interruption = undefined;
+      this.#slowDigests.clear();
       return first.value;
     });
   }
 
   async #open(request: Request, attempt: Attempt): Promise<Response> {
     const { connections } = this.transport;
+    // If the download fails too, the digest was not the cause.
+    if (this.#slowDigests.delete(attempt.endpoint)) request = withQuery(request, download);
+    const started = performance.now();
     try {
       return await connections.open(request, attempt);
     } catch (error) {
-      const isRejected = error instanceof ConcordError && error.code === 'invalid_argument';
-      if (!isRejected || !optional.some((name) => request.query?.[name])) throw error;
+      if (!(error instanceof ConcordError)) throw error;
+      const hasDigest = Boolean(request.query?.digest);
+      const isSlow = error.outcomeUnknown && performance.now() - started > attempt.patienceMs / 2;
+      const isRefused = !isTemporary(error) && !(error instanceof AccessError);
+      if (hasDigest && isSlow) this.#slowDigests.add(attempt.endpoint);
+      if (error.code === 'invalid_argument' && optional.some((name) => request.query?.[name])) {
+        return connections.open(withQuery(request, Object.fromEntries(optional.map((name) => [name, undefined]))), attempt);
+      }
+      if (hasDigest && isRefused) return connections.open(withQuery(request, download), attempt);
+      throw error;
     }
-    return connections.open(withQuery(request, Object.fromEntries(optional.map((name) => [name, undefined]))), attempt);
   }
 }
 

@@ -2,6 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { after, test, type TestContext } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { ConcordError, unavailable } from '../src/errors.js';
 import { Connections } from '../src/http.js';
 import { Stream } from '../src/stream.js';
 import { open, relayed, until } from './support.js';
@@ -18,7 +20,10 @@ interface Event {
 /** Returns a client whose events are recorded, and whose member does not know some parameters. */
 async function observed(t: TestContext) {
   const { relay, client } = await relayed(t, []);
-  const seen = { events: [] as Event[], unknown: [] as string[], streams: 0, alter: undefined as ((event: Event) => void) | undefined };
+  const seen = {
+    events: [] as Event[], unknown: [] as string[], streams: 0, digests: 'working',
+    alter: undefined as ((event: Event) => void) | undefined,
+  };
   const read = Reflect.get(Stream.prototype, 'read');
   t.mock.method(Stream.prototype, 'read', async function (this: Stream<Event>) {
     const event = (await read.call(this)) as Event | undefined;
@@ -29,12 +34,17 @@ async function observed(t: TestContext) {
     return event;
   });
   const send = Reflect.get(Connections.prototype, 'open');
-  t.mock.method(Connections.prototype, 'open', function (this: Connections, ...[request, attempt]: Parameters<typeof send>) {
+  t.mock.method(Connections.prototype, 'open', async function (this: Connections, ...[request, attempt]: Parameters<typeof send>) {
     // The member rejects an unknown name in the same way as an old member rejects the original.
     const rename = (name: string) => (seen.unknown.includes(name) ? `unknown-${name}` : name);
     const query = Object.fromEntries(Object.entries(request.query ?? {}).map(([name, value]) => [rename(name), value]));
     if (query.heartbeat) seen.streams++;
-    return send.call(this, { ...request, query }, attempt);
+    const response = await send.call(this, { ...request, query }, attempt);
+    if (!query.digest || seen.digests === 'working') return response;
+    response.close();
+    if (seen.digests === 'failing') throw new ConcordError('cannot compute the digest', { code: 'internal' });
+    await sleep(attempt.patienceMs);
+    throw unavailable('no response', { outcomeUnknown: true });
   });
   const reconnect = async (meanwhile?: () => Promise<unknown>) => {
     const { streams } = seen;
@@ -101,6 +111,11 @@ test('a configuration', async (t) => {
   seen.alter = undefined;
   assert.deepEqual(await resets('4'), [true]);
   assert.deepEqual(await resets('5'), [false]);
+
+  for (const digests of ['slow', 'failing', 'working']) {
+    seen.digests = digests;
+    assert.deepEqual(await resets(digests), [digests !== 'working']);
+  }
 
   seen.unknown = ['digest'];
   assert.deepEqual(await resets('6'), [false]);

@@ -16,6 +16,8 @@ from ._wire import Request
 _HEARTBEAT, _SILENCE_SECONDS = "1s", 3.0
 _OPTIONAL = ("differences", "digest")
 """These parameters only save data. Members of 0.6.0 and earlier reject them."""
+_DOWNLOAD = {"digest": None, "after": None}
+"""Requests the whole state. A position without a digest would hide a restore."""
 
 Digest = Callable[[], str | None]
 """Returns the digest of the state that the events so far have built."""
@@ -34,8 +36,11 @@ class _Reader:
     async def read(self) -> tuple[str | None, Any]:
         """Return the ID and the data of the next event. The parts of a large state are joined."""
         while True:
-            fields = await self._read_fields()
-            data = json.loads(fields["data"]) if "data" in fields else None
+            try:
+                fields = await self._read_fields()
+                data = json.loads(fields["data"]) if "data" in fields else None
+            except ValueError as error:  # the stream must not continue behind the event
+                raise unavailable(f"the stream contains a damaged event: {error}") from error
             if fields.get("event") == "failed":
                 raise from_json(data)
             if data and data.get("more"):
@@ -73,6 +78,8 @@ class Stream:
         self._digest = digest
         self._reader: _Reader | None = None
         self._closed = False
+        self._slow_digests: set[Endpoint] = set()
+        """The members that have not compared the digest in time. The next attempt there downloads the state."""
         self.interruption: tuple[float, ConcordError] | None = None
         """Since when and why the stream has no connection."""
 
@@ -114,12 +121,25 @@ class Stream:
         self._check_open()
         digest = self._digest() if self._digest and self.interruption else None
         query = {**self._request.query, "heartbeat": _HEARTBEAT, "after": self.position, "digest": digest}
+        if endpoint in self._slow_digests:
+            self._slow_digests.remove(endpoint)  # if the download fails too, the digest was not the cause
+            query |= _DOWNLOAD
+        started = now()
         try:
             return await self._connect(endpoint, query, patience)
         except ConcordError as error:
-            if error.code != "invalid_argument" or not any(query.get(name) for name in _OPTIONAL):
+            has_digest = bool(query["digest"])
+            is_slow = error.outcome_unknown and now() - started > patience / 2
+            is_refused = not is_temporary(error) and not isinstance(error, AccessError | ClosedError)
+            if has_digest and is_slow:
+                self._slow_digests.add(endpoint)
+            if error.code == "invalid_argument" and any(query.get(name) for name in _OPTIONAL):
+                query |= dict.fromkeys(_OPTIONAL)
+            elif has_digest and is_refused:
+                query |= _DOWNLOAD
+            else:
                 raise
-        return await self._connect(endpoint, query | dict.fromkeys(_OPTIONAL), patience)
+        return await self._connect(endpoint, query, patience)
 
     async def _connect(self, endpoint: Endpoint, query: dict[str, Any], patience: float) -> tuple[str | None, Any]:
         request = replace(self._request, query=query)
@@ -128,4 +148,5 @@ class Stream:
             first = await reader.read()
             self._check_open()
         self._reader, self.interruption = reader, None
+        self._slow_digests.clear()
         return first
