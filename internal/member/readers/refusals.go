@@ -16,7 +16,8 @@ import (
 
 // A refusal is a report that the member writes in place of those that it has refused. It names the
 // same keys, and never accepts a revision. Each command that waits for the readers of these keys
-// therefore fails, at any member and in any release. Programs with the same keys share a refusal.
+// therefore fails at any member, but those of 0.6.0 ignore the field Ranges. Programs with the same
+// keys share a refusal.
 
 const (
 	refusalName = "(refused reports)"
@@ -121,6 +122,8 @@ func (h *Host) readableScope(ctx context.Context) (s scope, _ error) {
 		case p.Access == kv.WriteAccess:
 		case len(p.End) == 0:
 			s.Keys = append(s.Keys, string(p.Key))
+		case kv.FromKey(p.End) && string(p.Key) <= "\x00":
+			s.Prefixes = append(s.Prefixes, "")
 		case isPrefix:
 			s.Prefixes = append(s.Prefixes, string(p.Key))
 		default:

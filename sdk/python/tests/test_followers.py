@@ -123,4 +123,4 @@ class Followers(Case):
         self.assertEqual(reconnect("working"), [False])
 
         self.unknown = ["digest"]
-        self.assertEqual(reconnect("6"), [False])
+        self.assertEqual(reconnect("6"), [True])

@@ -96,7 +96,8 @@ export class Stream<Data> {
       const isRefused = !isTemporary(error) && !(error instanceof AccessError);
       if (hasDigest && isSlow) this.#slowDigests.add(attempt.endpoint);
       if (error.code === 'invalid_argument' && optional.some((name) => request.query?.[name])) {
-        return connections.open(withQuery(request, Object.fromEntries(optional.map((name) => [name, undefined]))), attempt);
+        const withoutOptional = Object.fromEntries(optional.map((name) => [name, undefined]));
+        return connections.open(withQuery(request, { ...withoutOptional, ...download }), attempt);
       }
       if (hasDigest && isRefused) return connections.open(withQuery(request, download), attempt);
       throw error;

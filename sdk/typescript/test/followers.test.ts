@@ -118,5 +118,5 @@ test('a configuration', async (t) => {
   }
 
   seen.unknown = ['digest'];
-  assert.deepEqual(await resets('6'), [false]);
+  assert.deepEqual(await resets('6'), [true]);
 });

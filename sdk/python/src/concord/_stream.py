@@ -134,7 +134,7 @@ class Stream:
             if has_digest and is_slow:
                 self._slow_digests.add(endpoint)
             if error.code == "invalid_argument" and any(query.get(name) for name in _OPTIONAL):
-                query |= dict.fromkeys(_OPTIONAL)
+                query |= dict.fromkeys(_OPTIONAL) | _DOWNLOAD
             elif has_digest and is_refused:
                 query |= _DOWNLOAD
             else:
