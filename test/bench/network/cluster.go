@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
 	"os"
 	"os/exec"
@@ -21,6 +22,12 @@ import (
 // connections is the number of connections that etcd's Go client opens to each cluster.
 const connections = 10
 
+// Concord and etcd get these election settings whenever both run with etcd's flags.
+const (
+	heartbeatInterval = 100 * time.Millisecond
+	electionTimeout   = time.Second
+)
+
 // servers contains the server processes of one store, and the connections of the clients.
 type servers struct {
 	*cluster.Cluster
@@ -28,6 +35,8 @@ type servers struct {
 	program   string
 	endpoints []string // URLs
 	conns     []*clientv3.Client
+	// certificates is nil unless the layout is secure.
+	certificates *certificates
 	// These fields hold the test data and the clients for benchmarks that use Concord's Go client
 	// instead of etcd's. The first such benchmark sets them.
 	own        *bench.Data
@@ -38,9 +47,18 @@ type servers struct {
 type layout struct {
 	members   int
 	roundTrip time.Duration // added between the members
-	// retention, if not 0, is the value of --auto-compaction-retention. Concord then runs as
-	// 'concord etcd', with the same flags as etcd.
-	retention time.Duration
+	retention time.Duration // if not 0, the value of --auto-compaction-retention
+	secure    bool          // TLS for clients, mutual TLS between the members, and authentication
+}
+
+// needsEtcdFlags reports whether Concord runs as 'concord etcd', with the same flags as etcd.
+func (l layout) needsEtcdFlags() bool { return l.retention > 0 || l.secure }
+
+func (l layout) scheme() string {
+	if l.secure {
+		return "https"
+	}
+	return "http"
 }
 
 // withCluster starts a new cluster of the named product, such as etcd or Concord, and calls f.
@@ -58,10 +76,15 @@ func (s *settings) withCluster(ctx context.Context, name string, l layout, f fun
 		return err
 	}
 	defer c.stop()
+	if l.secure {
+		if c.certificates, err = newCertificates(dir); err != nil {
+			return err
+		}
+	}
 	for _, m := range c.Members {
 		m.Args = append(c.args(m, l), "--log-level", "error")
 		m.BeforeStart = prepareCommand
-		c.endpoints = append(c.endpoints, "http://"+m.ClientAddr)
+		c.endpoints = append(c.endpoints, l.scheme()+"://"+m.ClientAddr)
 	}
 	if l.roundTrip > 0 {
 		if err := c.addDistance(ctx, l.roundTrip); err != nil {
@@ -71,22 +94,31 @@ func (s *settings) withCluster(ctx context.Context, name string, l layout, f fun
 	if err := c.Launch(); err != nil {
 		return err
 	}
-	if err := c.connect(ctx); err != nil {
+	if err := c.connect(ctx, account{}); err != nil {
 		return err
+	}
+	if l.secure {
+		if err := c.enableAuth(ctx); err != nil {
+			return err
+		}
 	}
 	return f(ctx, c)
 }
 
 func (c *servers) args(m *cluster.Member, l layout) []string {
-	etcd := append(c.EtcdArgs(m, "http", "http"), "--quota-backend-bytes", "8589934592")
+	etcd := append(c.EtcdArgs(m, l.scheme(), l.scheme()), "--quota-backend-bytes", "8589934592",
+		"--heartbeat-interval", fmt.Sprint(heartbeatInterval.Milliseconds()), "--election-timeout", fmt.Sprint(electionTimeout.Milliseconds()))
+	if l.secure {
+		etcd = append(etcd, c.certificates.memberFlags()...)
+	}
 	if l.retention > 0 {
 		etcd = append(etcd, "--auto-compaction-retention", l.retention.String())
 	}
 	switch {
 	case c.name == "etcd":
 		return etcd
-	case l.retention > 0:
-		return append([]string{"etcd"}, etcd...)
+	case l.needsEtcdFlags():
+		return append([]string{"etcd", "--enable-pprof"}, etcd...) // 'concord serve' always offers profiles
 	case l.members == 1:
 		return m.ServeArgs()
 	}
@@ -113,12 +145,9 @@ func (c *servers) leader(ctx context.Context) int {
 
 // connect opens the connections and waits until the members accept writes. The first
 // connection goes to the first member, the second to the second, and so on.
-func (c *servers) connect(ctx context.Context) error {
+func (c *servers) connect(ctx context.Context, a account) error {
 	for i := range connections {
-		client, err := clientv3.New(clientv3.Config{
-			Endpoints: []string{c.endpoints[i%len(c.endpoints)]}, DialTimeout: 30 * time.Second,
-			MaxCallRecvMsgSize: 1 << 30, Logger: zap.NewNop(), // a logger would print every call that fails while the members start
-		})
+		client, err := c.dial(a, c.endpoints[i%len(c.endpoints)])
 		if err != nil {
 			return err
 		}
@@ -132,6 +161,21 @@ func (c *servers) connect(ctx context.Context) error {
 	return nil
 }
 
+func (c *servers) dial(a account, endpoints ...string) (*clientv3.Client, error) {
+	return clientv3.New(clientv3.Config{
+		Endpoints: endpoints, DialTimeout: 30 * time.Second, TLS: c.clientTLS(), Username: a.name, Password: a.password,
+		MaxCallRecvMsgSize: 1 << 30, Logger: zap.NewNop(), // a logger would print every call that fails while the members start
+	})
+}
+
+// clientTLS returns nil unless the layout is secure.
+func (c *servers) clientTLS() *tls.Config {
+	if c.certificates == nil {
+		return nil
+	}
+	return c.certificates.client.Clone()
+}
+
 func waitForPut(ctx context.Context, client *clientv3.Client) error {
 	return cluster.Retry(ctx, time.Minute, func(ctx context.Context) error {
 		_, err := client.Put(ctx, "ready", "")
@@ -139,10 +183,15 @@ func waitForPut(ctx context.Context, client *clientv3.Client) error {
 	})
 }
 
-func (c *servers) stop() {
+func (c *servers) disconnect() {
 	for _, conn := range c.conns {
-		_ = conn.Close() // errors no longer matter after the measurement
+		_ = conn.Close() // its calls have ended
 	}
+	c.conns = nil
+}
+
+func (c *servers) stop() {
+	c.disconnect()
 	for _, own := range c.ownClients {
 		_ = own.Close()
 	}

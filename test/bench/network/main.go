@@ -3,6 +3,7 @@
 // run in alternating rounds.
 //
 //	go run ./network -concord ../../bin/concord -releases 72494a3f
+//	go run ./network -concord ../../bin/concord -releases= -rows 'TLS: put' -profiles profiles
 //	go run ./network -concord ../../bin/concord -zookeeper
 //	go run ./network -concord ../../bin/concord -sustained 20m
 package main
@@ -14,6 +15,7 @@ import (
 	"log"
 	"os"
 	"path/filepath"
+	"regexp"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -32,26 +34,33 @@ type settings struct {
 	rounds    int
 	duration  time.Duration
 	dir       string
-	only      string // part of the names of the rows to measure
+	rows      *regexp.Regexp // matches the names of the rows to measure
+	profiles  string         // directory for CPU profiles; empty means no profiles
 }
 
 func main() {
-	var s settings
+	s := settings{rows: regexp.MustCompile("")}
+	compareReleases := false
 	concord := flag.String("concord", "concord", "path of the concord program")
-	flag.Func("releases", "compare Concord with etcd and with these comma-separated commit hashes, newest first", func(list string) error {
-		s.releases = strings.Split(list, ",")
+	flag.Func("releases", "compare Concord with etcd and with these comma-separated commits, if any, newest first", func(list string) error {
+		compareReleases = true
+		s.releases = strings.FieldsFunc(list, func(r rune) bool { return r == ',' })
 		return nil
 	})
 	flag.BoolVar(&s.zooKeeper, "zookeeper", false, "compare Concord with Debian's ZooKeeper")
 	flag.DurationVar(&s.sustained, "sustained", 0, "compare Concord with etcd under steady writes, for this time each")
 	flag.IntVar(&s.rounds, "rounds", 5, "number of measurements per store; the stores alternate")
 	flag.DurationVar(&s.duration, "duration", 5*time.Second, "duration of one measurement")
-	flag.StringVar(&s.only, "rows", "", "with -releases: measure only the rows whose name contains this text")
+	flag.Func("rows", "with -releases: measure only the rows whose name matches this regular expression", func(pattern string) (err error) {
+		s.rows, err = regexp.Compile(pattern)
+		return err
+	})
+	flag.StringVar(&s.profiles, "profiles", "", "with -releases: save CPU profiles of Concord's leader and of a follower in this directory")
 	flag.StringVar(&s.dir, "dir", "", "data directory on a real disk, not in memory (default: a temporary directory)")
 	flag.Parse()
 	debug.SetGCPercent(800) // the clients should leave as much CPU time as possible to the servers
 	s.programs = map[string]string{"concord": *concord}
-	modes := slices.DeleteFunc([]bool{s.releases != nil, s.zooKeeper, s.sustained > 0}, func(set bool) bool { return !set })
+	modes := slices.DeleteFunc([]bool{compareReleases, s.zooKeeper, s.sustained > 0}, func(set bool) bool { return !set })
 	if len(modes) != 1 {
 		log.Fatal("set one of -releases, -zookeeper and -sustained")
 	}

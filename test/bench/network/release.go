@@ -28,7 +28,8 @@ func (s *settings) releaseRows() []releaseRow {
 	one, three := []layout{{members: 1}}, []layout{{members: 3}}
 	both := slices.Concat(one, three)
 	all := slices.Concat([]string{"concord"}, s.releases, []string{"etcd"})
-	own, last := []string{"concord", "etcd"}, all[:2]
+	own := []string{"concord", "etcd"}
+	last := all[:1+min(1, len(s.releases))]
 	rows := []releaseRow{
 		{"put, 1 caller", three, all, s.etcdClient(put, 1)},
 		{"put, 3 callers", three, all, s.etcdClient(put, 3)},
@@ -43,7 +44,7 @@ func (s *settings) releaseRows() []releaseRow {
 		{"concord bench put", both, last, s.benchCommand("put", 1000)},
 		{"concord bench get", both, last, s.benchCommand("get", 1000)},
 	}
-	return append(rows, s.distanceRows(all)...)
+	return slices.Concat(rows, s.secureRows(all), s.distanceRows(all))
 }
 
 // measureReleases compares Concord with earlier commits and with etcd.
@@ -65,7 +66,8 @@ func (s *settings) measureReleases(ctx context.Context) (err error) {
 		"| context switches | median latency in ms | 99th percentile in ms |")
 	fmt.Println("|---|---|---|---|---|---|---|---|---|---|")
 	for _, r := range s.releaseRows() {
-		if !strings.Contains(r.name, s.only) {
+		hasComparison := len(r.stores) > 1 // some rows need an earlier commit
+		if !hasComparison || !s.rows.MatchString(r.name) {
 			continue
 		}
 		for _, l := range r.layouts {
@@ -74,17 +76,36 @@ func (s *settings) measureReleases(ctx context.Context) (err error) {
 			}
 		}
 	}
-	var lines []string
-	if strings.Contains("concord get", s.only) {
-		lines, err = s.measureStart(ctx)
-	}
-	if err == nil && strings.Contains("memory", s.only) {
-		lines, err = s.measureLists(ctx, lines)
-	}
-	if err == nil && len(lines) > 0 {
+	lines, err := s.measureOtherRows(ctx)
+	if len(lines) > 0 {
 		fmt.Println("\n| measurement | Concord | etcd | ratio |\n|---|---|---|---|\n" + strings.Join(lines, "\n"))
 	}
 	return err
+}
+
+// measureOtherRows returns the rows of the second table, which compares Concord only with etcd.
+func (s *settings) measureOtherRows(ctx context.Context) (lines []string, err error) {
+	if s.rows.MatchString("concord get") {
+		if lines, err = s.measureStart(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if s.rows.MatchString("memory") {
+		if lines, err = s.measureLists(ctx, lines); err != nil {
+			return nil, err
+		}
+	}
+	for _, fault := range leaderFaults {
+		if !s.rows.MatchString(fault.row) {
+			continue
+		}
+		measured, err := s.measureFailover(ctx, fault)
+		if err != nil {
+			return nil, err
+		}
+		lines = append(lines, measured...)
+	}
+	return lines, nil
 }
 
 // compareStores runs one benchmark against each store, and prints the results. The argument
@@ -110,6 +131,9 @@ func (s *settings) compareStores(ctx context.Context, r releaseRow, l layout, cl
 	}
 	for i := 1; i < len(results); i++ {
 		fmt.Printf("| %d | %s | %s | %s |\n", l.members, r.name, r.stores[i], compareCells(results[0], results[i]))
+	}
+	if s.profiles != "" { // after the rounds, because a profile costs CPU time
+		return s.saveProfiles(ctx, r, clusters[0])
 	}
 	return nil
 }

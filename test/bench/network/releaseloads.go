@@ -16,6 +16,9 @@ func (c *servers) runClient(ctx context.Context, program, args string) (out []by
 	defer cancel()
 	var log strings.Builder
 	cmd := exec.CommandContext(ctx, program, append(strings.Fields(args), "--endpoints", strings.Join(c.endpoints, ","))...)
+	if c.certificates != nil {
+		cmd.Args = append(cmd.Args, c.certificates.clientFlags()...)
+	}
 	cmd.Stderr = &log
 	before, err := c.usage()
 	if err != nil {
