@@ -102,6 +102,7 @@ func (c *servers) failOver(ctx context.Context, fault leaderFault) (time.Duratio
 		}
 		return nil
 	})
+	c.Kill() // first, because etcd logs a warning for each canceled put
 	cancel()
 	writer.Wait()
 	return p.pauses.longest, err
