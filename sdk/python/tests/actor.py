@@ -4,9 +4,13 @@ import os
 import signal
 import sys
 import time
+from collections.abc import Callable
 from pathlib import Path
+from typing import TypeVar
 
 import concord
+
+T = TypeVar("T")
 
 
 def report(line: str) -> None:
@@ -30,6 +34,16 @@ def run_job(job: concord.Job) -> None:
     hold(job)
 
 
+def follow(live: concord.Live[T], number_of: Callable[[T], object]) -> None:
+    last = ""
+    while True:
+        state = "outdated" if live.error else f"value-{number_of(live.value)}"
+        if state != last:
+            report(state)
+        last = state
+        time.sleep(0.1)
+
+
 def act(client: concord.Client, action: str, name: str, ttl: float) -> None:
     match action:
         case "put":
@@ -44,10 +58,16 @@ def act(client: concord.Client, action: str, name: str, ttl: float) -> None:
         case "work":
             client.queue(name, ttl=ttl).work(run_job)
         case "register" | "register-checked":
-            address, port = os.environ["CONCORD_ENDPOINTS"].split(":")
+            address, port = os.environ["CONCORD_ENDPOINTS"].split(",")[0].split(":")
             check = None if action == "register" else {"url": "tcp", "remove_after": "1h"}
             with client.register(name, address, int(port), id="a", check=check, ttl=ttl):
                 hold(None)
+        case "config":
+            follow(client.config(f"{name}/", report=name), lambda values: values.get("value", 0))
+        case "instances":
+            follow(client.follow_instances(name), lambda instances: instances[0].port if instances else 0)
+        case "leader":
+            follow(client.follow_leader(name), lambda leader: leader.value if leader else 0)
         case _:
             raise ValueError(f"unknown action {action!r}")
 

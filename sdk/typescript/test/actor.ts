@@ -2,7 +2,7 @@
 
 import { existsSync, readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Client, ConcordError, type Lock, type NewInstance } from '../src/index.js';
+import { Client, ConcordError, type Live, type Lock, type NewInstance } from '../src/index.js';
 
 const [action = '', name = '', seconds] = process.argv.slice(2);
 const ttlMs = 1000 * Number(seconds);
@@ -22,10 +22,20 @@ async function hold(lock?: Lock) {
 }
 
 async function register(more: Partial<NewInstance>) {
-  const { hostname, port } = new URL(`http://${process.env.CONCORD_ENDPOINTS ?? ''}`);
+  const { hostname, port } = new URL(`http://${process.env.CONCORD_ENDPOINTS?.split(',')[0] ?? ''}`);
   const registration = await client.register(name, { id: 'a', address: hostname, port: Number(port), ...more }, { ttlMs });
   await hold();
   await registration.close();
+}
+
+async function follow<T>(live: Live<T>, numberOf: (value: T) => string | number | undefined) {
+  let last = '';
+  for (;;) {
+    const state = live.error ? 'outdated' : `value-${numberOf(live.value) ?? 0}`;
+    if (state !== last) console.log(state);
+    last = state;
+    await sleep(100);
+  }
 }
 
 const actions: Partial<Record<string, () => Promise<unknown>>> = {
@@ -39,6 +49,9 @@ const actions: Partial<Record<string, () => Promise<unknown>>> = {
   }),
   register: () => register({}),
   'register-checked': () => register({ check: { url: 'tcp', remove_after: '1h' } }),
+  config: async () => follow(await client.config(`${name}/`, undefined, { report: name }), (values) => values.value),
+  instances: async () => follow(await client.followInstances(name), (instances) => instances[0]?.port),
+  leader: async () => follow(await client.followLeader(name), (leader) => leader?.value),
 };
 
 const act = actions[action];

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/concord-kv/concord/client"
@@ -26,7 +27,11 @@ import (
 //   - lock acquires a lock, and holds it; see [hold].
 //   - work prints "job-BYTES" for each job, and holds it. This action never ends.
 //   - register keeps the instance "a" registered while it calls hold. register-checked adds a
-//     health check that can remove the instance. Its address is that of CONCORD_ENDPOINTS.
+//     health check that can remove the instance. Its address is the first of CONCORD_ENDPOINTS.
+//   - config, cached, instances and leader follow a number until the actor ends: the key NAME/value,
+//     the same key with the file "cache", the port of an instance, and the value of a leader. They
+//     print "value-NUMBER" after each change, with 0 for no value, and "outdated" when the value has
+//     an error. config and cached also report their revision under the name NAME.
 //
 // An actor then prints the outcome: "ok", "unknown" or "failed". A library keeps its client open,
 // so that the end of the process does not hide a key that was left behind.
@@ -40,12 +45,13 @@ type actor struct {
 
 func runActor(ctx context.Context, action, name, seconds string) error {
 	ttl, ttlErr := time.ParseDuration(seconds + "s")
-	endpoint, endpointErr := netip.ParseAddrPort(os.Getenv("CONCORD_ENDPOINTS"))
+	endpoints := strings.Split(os.Getenv("CONCORD_ENDPOINTS"), ",")
+	endpoint, endpointErr := netip.ParseAddrPort(endpoints[0])
 	data, dataErr := os.ReadFile("data")
 	if err := errors.Join(ttlErr, endpointErr, dataErr); err != nil {
 		return err
 	}
-	c, err := client.New(client.Config{Endpoints: []string{endpoint.String()}, Timeout: ttl})
+	c, err := client.New(client.Config{Endpoints: endpoints, Timeout: ttl, Token: loadToken(), LoadToken: loadToken})
 	if err != nil {
 		return err
 	}
@@ -62,6 +68,11 @@ func runActor(ctx context.Context, action, name, seconds string) error {
 	}
 	<-ctx.Done()
 	return nil
+}
+
+func loadToken() string {
+	token, _ := os.ReadFile(os.Getenv("CONCORD_TOKEN_FILE")) // most rows need no token
+	return string(token)
 }
 
 func (a *actor) act(ctx context.Context, action string) (err error) {
@@ -86,6 +97,12 @@ func (a *actor) act(ctx context.Context, action string) (err error) {
 		err = a.register(ctx, nil)
 	case "register-checked":
 		err = a.register(ctx, &service.Check{URL: "tcp", RemoveAfter: time.Hour})
+	case "config":
+		err = a.bind(ctx)
+	case "cached":
+		err = a.bindCached(ctx)
+	case "instances":
+		err = a.resolve(ctx)
 	default:
 		err = fmt.Errorf("unknown action %q", action)
 	}

@@ -35,10 +35,10 @@ func withPort(hosts ...string) (all []string) {
 }
 
 // enterNamespace executes this program again in new user, network and mount namespaces, unless it
-// already runs there.
+// already runs there. The new network has only the loopback device.
 func enterNamespace() error {
 	if os.Getenv(insideMark) != "" {
-		return nil
+		return command("ip", "link", "set", "lo", "up")
 	}
 	unshare, lookErr := exec.LookPath("unshare")
 	self, err := os.Executable()
@@ -55,8 +55,7 @@ func command(line ...string) error {
 }
 
 func (s *scenario) prepareName() error {
-	return errors.Join(s.writeHosts(addresses[:3]), command("ip", "link", "set", "lo", "up"),
-		command("mount", "--bind", s.path("hosts"), "/etc/hosts"))
+	return errors.Join(s.writeHosts(addresses[:3]), command("mount", "--bind", s.path("hosts"), "/etc/hosts"))
 }
 
 func (s *scenario) writeHosts(ips []string) error {

@@ -21,7 +21,7 @@
 // second instance, and prints "stopped -". It ends after any error except the loss of its lock.
 //
 // With -table, the command instead runs the table of failures in table.go: each client alone,
-// behind a proxy that loses, delays or rejects its calls.
+// behind a proxy that loses, delays or rejects its calls, or on a cluster with a lasting failure.
 package main
 
 import (
@@ -78,7 +78,7 @@ func main() {
 }
 
 func run(ctx context.Context, o options) error {
-	if o.failover {
+	if o.failover || o.table != "" {
 		if err := enterNamespace(); err != nil {
 			return err
 		}

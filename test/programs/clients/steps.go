@@ -7,7 +7,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"strings"
+	"fmt"
+	"os"
 	"sync/atomic"
 	"time"
 
@@ -99,18 +100,18 @@ func writtenOnce(ctx context.Context, t *trial) error {
 }
 
 func revokeLease(ctx context.Context, t *trial) error {
-	return t.withKey(ctx, func(k kv.KeyValue) error { return errorOf(t.run.Client.Revoke(ctx, k.Lease)) })
+	return t.withKey(ctx, func(k kv.KeyValue) error { return errorOf(t.Client.Revoke(ctx, k.Lease)) })
 }
 
 // deleteKey does what 'lock break' does to a lock, and what the leader does to a failed instance.
 func deleteKey(ctx context.Context, t *trial) error {
 	return t.withKey(ctx, func(k kv.KeyValue) error {
-		return errorOf(t.run.Client.Txn(ctx, kv.Txn{Success: []kv.Op{{Kind: kv.OpDelete, Key: k.Key}}}))
+		return errorOf(t.Client.Txn(ctx, kv.Txn{Success: []kv.Op{{Kind: kv.OpDelete, Key: k.Key}}}))
 	})
 }
 
 func putCounter(ctx context.Context, t *trial) error {
-	return errorOf(t.run.Client.Put(ctx, t.name, "0", kv.WithTTL(time.Hour)))
+	return errorOf(t.Client.Put(ctx, t.name, "0", kv.WithTTL(time.Hour)))
 }
 
 func countedOnce(ctx context.Context, t *trial) error {
@@ -120,25 +121,25 @@ func countedOnce(ctx context.Context, t *trial) error {
 }
 
 func addUser(ctx context.Context, t *trial) error {
-	c := t.run.Client
+	c := t.Client
 	return errors.Join(errorOf(c.AddUser(ctx, kv.NewUser{Name: t.name, NoPassword: true})), errorOf(c.AddRole(ctx, t.name)))
 }
 
 func revokeRole(ctx context.Context, t *trial) error {
-	return errorOf(t.run.Client.RevokeRole(ctx, t.name, t.name))
+	return errorOf(t.Client.RevokeRole(ctx, t.name, t.name))
 }
 
 func hasNoRole(ctx context.Context, t *trial) error {
-	user, _, err := t.run.Client.User(ctx, t.name)
+	user, _, err := t.Client.User(ctx, t.name)
 	return errors.Join(err, expect("roles", len(user.Roles), 0))
 }
 
 // takeLock holds the lock until the end of the table.
 func takeLock(ctx context.Context, t *trial) error {
-	return errorOf(coord.Acquire(ctx, t.run.Client, t.name, coord.TTL(time.Hour), coord.Try()))
+	return errorOf(coord.Acquire(ctx, t.Client, t.name, coord.TTL(time.Hour), coord.Try()))
 }
 
-func (t *trial) queue() *coord.Queue { return coord.NewQueue(t.run.Client, t.name) }
+func (t *trial) queue() *coord.Queue { return coord.NewQueue(t.Client, t.name) }
 
 func addJob(size int) step {
 	return func(ctx context.Context, t *trial) error { return errorOf(t.queue().Add(ctx, make([]byte, size))) }
@@ -160,17 +161,50 @@ func hasJobs(want int64) step {
 }
 
 func deregister(ctx context.Context, t *trial) error {
-	return service.Deregister(ctx, t.run.Client, t.name, t.instance().ID)
-}
-
-func logsDeregistration(_ context.Context, t *trial) error {
-	return expect("a warning about the deregistration", strings.Contains(t.actor.Output(), "has deregistered"), true)
+	return service.Deregister(ctx, t.Client, t.name, t.instance().ID)
 }
 
 func registerBriefly(ctx context.Context, t *trial) error {
-	r, err := service.Register(ctx, t.run.Client, service.Instance{Service: t.name, ID: t.instance().ID, Address: "127.0.0.1", Port: 1})
+	r, err := service.Register(ctx, t.Client, service.Instance{Service: t.name, ID: t.instance().ID, Address: "127.0.0.1", Port: 1})
 	if err != nil {
 		return err
 	}
 	return r.Close(ctx)
+}
+
+// publish sets the number that the actor follows. It tries again, because members need a moment to
+// notice a repair.
+func publish(n int) step {
+	return eventually(func(ctx context.Context, t *trial) error {
+		switch t.action {
+		case "instances":
+			in := service.Instance{Service: t.name, ID: t.instance().ID, Address: "127.0.0.1", Port: n}
+			return errorOf(service.Put(ctx, t.Client, in, time.Hour))
+		case "leader":
+			if t.election == nil {
+				t.election = coord.NewElection(t.Client, t.name, coord.TTL(time.Hour))
+			}
+			return errorOf(t.election.Campaign(ctx, fmt.Sprint(n)))
+		}
+		// The second key keeps the prefix from becoming empty.
+		return cmp.Or(errorOf(t.Client.Put(ctx, t.name+"/other", "0")), errorOf(t.Client.Put(ctx, t.name+"/value", fmt.Sprint(n))))
+	})
+}
+
+// isReported checks that the cluster has a report with the newest value.
+func isReported(ctx context.Context, t *trial) error {
+	readers, err := t.Client.Readers(ctx, t.name+"/")
+	if err := cmp.Or(err, expect("reports", len(readers), 1)); err != nil {
+		return err
+	}
+	return t.withKey(ctx, func(k kv.KeyValue) error {
+		return expect("the report has the newest value", readers[0].Revision >= int64(k.ModRevision), true)
+	})
+}
+
+func cacheIsErased(want bool) step {
+	return func(_ context.Context, t *trial) error {
+		cache, err := os.ReadFile(t.path("cache"))
+		return cmp.Or(err, expect("the cache is erased", bytes.Contains(cache, []byte(`"Erased":true`)), want))
+	}
 }

@@ -14,6 +14,7 @@ type row struct {
 	bytes   int      // of the value or the job; 0 means 1
 	without []string // the clients to which the row does not apply
 	fault   fault    // if set, the row runs once for each call, which then has this fault
+	members int      // if set, the size of the row's own cluster; see [lasting]
 	steps   []step
 }
 
@@ -30,7 +31,8 @@ func table() []row {
 			rows = append(rows, r)
 		}
 	}
-	return slices.Concat(rows, outcomeRows(), ownerRows(), registrationRows())
+	return slices.Concat(rows, outcomeRows(), ownerRows(), registrationRows(),
+		oneFullDiskRows(), noSpaceRows(fullDisks), noSpaceRows(alarm), accessRows(lostPermission), accessRows(revokedToken))
 }
 
 // callRows returns the rules that hold after a fault in any single call.
@@ -111,7 +113,7 @@ func registrationRows() []row {
 		return row{title: title, action: action, steps: append([]step{start, prints("held")}, steps...)}
 	}
 	returns := eventually(hasKeys(1))
-	staysRemoved := []step{deregister, eventually(logsDeregistration), cut, outlastLease, heal, outlastLease, hasKeys(0)}
+	staysRemoved := []step{deregister, logs("has deregistered"), cut, outlastLease, heal, outlastLease, hasKeys(0)}
 	return []row{
 		registration("an instance returns after a lost lease", "register", revokeLease, returns),
 		registration("an instance returns after an outage", "register", cut, eventually(hasKeys(0)), heal, returns),
@@ -123,4 +125,81 @@ func registrationRows() []row {
 		registration("a deregistered instance stays removed", "register", staysRemoved...),
 		registration("a deregistered instance with a check stays removed", "register-checked", staysRemoved...),
 	}
+}
+
+// followerRows returns one row for each kind of followed value. The steps start when the actor has
+// the value 1, and must publish the value 2.
+func followerRows(rule string, steps ...step) []row {
+	all := slices.Concat([]step{publish(1), start, prints("value-1")}, steps, []step{prints("value-2")})
+	return []row{
+		{title: "a configuration with a report " + rule, action: "config", steps: slices.Concat(all, []step{eventually(isReported)})},
+		{title: "a cached configuration " + rule, action: "cached", without: withoutCache, steps: all},
+		{title: "a followed service " + rule, action: "instances", steps: all},
+		{title: "a followed leader " + rule, action: "leader", without: []string{"go", "shell"}, steps: all},
+	}
+}
+
+var withoutCache = []string{"python", "typescript"}
+
+// oneFullDiskRows returns the rules for a full disk on the first endpoint: the others take over.
+func oneFullDiskRows() []row {
+	f := oneFullDisk
+	rows := f.apply(append(followerRows("continues", f.begin, publish(2)), []row{
+		{title: "a put succeeds", action: "put", steps: []step{f.begin, start, prints("ok"), writtenOnce}},
+		{title: "an instance returns after a lost lease", action: "register", steps: []step{
+			start, prints("held"), f.begin, revokeLease, eventually(hasKeys(1)),
+		}},
+		{title: "a job runs", action: "work", steps: []step{
+			f.begin, addJob(1), start, prints("held"), create("stop"), eventually(hasJobs(0)),
+		}},
+		{title: "a lock is held, and then free", action: "lock", steps: []step{
+			f.begin, start, prints("held"), outlastLease, hasKeys(1), create("stop"), prints("ok"), hasKeys(0),
+		}},
+	}...)...)
+	for i := range rows { // a member that has freed space by itself would let each row pass
+		rows[i].steps = append(rows[i].steps, hasFullDisks(1))
+	}
+	return rows
+}
+
+// noSpaceRows returns the rules for a cluster that accepts deletes, but no puts.
+func noSpaceRows(f lasting) []row {
+	followers := followerRows("continues", f.begin, deleteKey, prints("value-0"), printed("outdated", 0), f.repair, publish(2))
+	return f.apply(append(followers, []row{
+		{title: "a put fails", action: "put", steps: []step{f.begin, start, prints("failed"), logs(f.cause), hasKeys(0)}},
+		{title: "an instance returns after the repair", action: "register", steps: []step{
+			start, prints("held"), f.begin, revokeLease, logs(f.cause), hasKeys(0), f.repair, eventually(hasKeys(1)),
+		}},
+		{title: "a worker waits for the repair", action: "work", steps: []step{
+			addJob(1), f.begin, start, logs(f.cause), printed("held", 0), f.repair, prints("held"), create("stop"), eventually(hasJobs(0)),
+		}},
+		{title: "a lock stays held, and is then free", action: "lock", steps: []step{
+			start, prints("held"), f.begin, outlastLease, hasKeys(1), create("stop"), prints("ok"), hasKeys(0),
+		}},
+	}...)...)
+}
+
+// accessRows returns the rules for access that ends and returns. Only a blocking call may end.
+func accessRows(f lasting) []row {
+	expired := eventually(hasKeys(0))
+	followers := followerRows("resumes",
+		f.begin, prints("outdated"), logs(f.cause), publish(2), outlastLease, printed("value-2", 0), printed("value-0", 0), f.repair)
+	return f.apply(append(followers, []row{
+		{title: "a report resumes", action: "config", steps: []step{
+			publish(1), start, eventually(isReported), f.begin, logs("cannot report"), publish(2), f.repair, eventually(isReported),
+		}},
+		{title: "a cache is erased, and saved again", action: "cached", without: withoutCache, steps: []step{
+			publish(1), start, eventually(cacheIsErased(false)), f.begin, eventually(cacheIsErased(true)),
+			f.repair, eventually(cacheIsErased(false)),
+		}},
+		{title: "an instance returns", action: "register", steps: []step{
+			start, prints("held"), f.begin, expired, logs(f.cause), f.repair, eventually(hasKeys(1)),
+		}},
+		{title: "a lock ends before it is free", action: "lock", steps: []step{
+			start, prints("held"), f.begin, expired, create("taken"), prints("lost"), prints("failed"),
+		}},
+		{title: "a job ends before it is free, and its worker fails", action: "work", steps: []step{
+			addJob(1), start, prints("held"), f.begin, expired, create("taken"), prints("lost"), prints("failed"), logs(f.cause), hasJobs(1),
+		}},
+	}...)...)
 }

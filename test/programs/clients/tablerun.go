@@ -16,17 +16,21 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 const (
-	parallelTrials = 16
+	// parallelProcesses limits the actors and their own members that run at the same time.
+	parallelProcesses = 16
 	// maxCalls ends a row whose actor sends ever more calls.
 	maxCalls = 30
 )
 
-// tableRun runs the table of failures on one member.
+var memberFlags = []string{"--dns-addr", "off"}
+
+// tableRun runs the table of failures. The rows without a [lasting] failure share one member.
 type tableRun struct {
 	options
 	*cluster.Cluster
@@ -41,7 +45,7 @@ func runTable(ctx context.Context, o options) error {
 	if err := errors.Join(patternErr, rootErr, selfErr); err != nil {
 		return err
 	}
-	c, err := cluster.New(cluster.Config{Program: o.Program, Dir: o.Dir, Size: 1, Flags: []string{"--dns-addr", "off"}})
+	c, err := cluster.New(cluster.Config{Program: o.Program, Dir: o.Dir, Size: 1, Flags: memberFlags})
 	if err != nil {
 		return err
 	}
@@ -57,13 +61,21 @@ func runTable(ctx context.Context, o options) error {
 	}
 	run := &tableRun{options: o, Cluster: c, root: root}
 	var group errgroup.Group
-	group.SetLimit(parallelTrials)
+	processes := semaphore.NewWeighted(parallelProcesses)
 	for _, r := range table() {
 		for client, command := range actors { // the order has no effect
 			title := client + ": " + r.title
-			if ctx.Err() == nil && selected.MatchString(title) && !slices.Contains(r.without, client) {
-				group.Go(func() error { return run.report(title, run.row(ctx, r, command)) })
+			if !selected.MatchString(title) || slices.Contains(r.without, client) {
+				continue
 			}
+			needed := int64(1 + r.members)
+			if processes.Acquire(ctx, needed) != nil {
+				break
+			}
+			group.Go(func() error {
+				defer processes.Release(needed)
+				return run.report(title, run.row(ctx, r, command))
+			})
 		}
 	}
 	if cmp.Or(group.Wait(), ctx.Err()) != nil || run.trials.Load() == 0 {
@@ -84,7 +96,7 @@ func (run *tableRun) report(title string, err error) error {
 // row runs one row with one client. It moves the fault from call to call, until no call has it.
 func (run *tableRun) row(ctx context.Context, r row, command []string) error {
 	for call := 1; call <= maxCalls; call++ {
-		t := &trial{run: run, row: r, command: command, name: fmt.Sprint("trial", run.trials.Add(1)), ttl: ttl}
+		t := &trial{run: run, Cluster: run.Cluster, row: r, command: command, name: fmt.Sprint("trial", run.trials.Add(1)), ttl: ttl}
 		if r.fault != "" {
 			t.proxy.fault = r.fault
 			t.proxy.target = call

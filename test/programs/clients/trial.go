@@ -10,11 +10,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
 
+	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/internal/layout/queuekey"
 	"github.com/concord-kv/concord/internal/layout/servicekey"
@@ -28,13 +30,15 @@ const trialTimeout = time.Minute
 // trial is one execution of a row, with its own actor, proxy, directory and keys.
 type trial struct {
 	row
-	run     *tableRun
-	command []string
-	name    string
-	ttl     time.Duration
-	proxy   faultProxy
-	abort   context.CancelCauseFunc
-	actor   *cluster.Process // nil before start
+	*cluster.Cluster
+	run      *tableRun
+	command  []string
+	name     string
+	ttl      time.Duration
+	proxy    faultProxy
+	abort    context.CancelCauseFunc
+	actor    *cluster.Process // nil before start
+	election *coord.Election  // nil before the first leader
 }
 
 // step is a part of a row. It changes the surroundings of the actor, or checks a rule.
@@ -46,6 +50,12 @@ var errFinished = errors.New("finished")
 func (t *trial) execute(ctx context.Context) error {
 	if err := errors.Join(os.Mkdir(t.path(""), 0o700), os.WriteFile(t.path("data"), t.data(), 0o600)); err != nil {
 		return err
+	}
+	if t.members > 0 {
+		defer t.stopCluster()
+		if err := t.startCluster(ctx); err != nil {
+			return err
+		}
 	}
 	defer t.stop()
 	ctx, t.abort = context.WithCancelCause(ctx)
@@ -67,12 +77,19 @@ func (t *trial) path(file string) string { return filepath.Join(t.run.Dir, t.nam
 func (t *trial) data() []byte { return bytes.Repeat([]byte("x"), max(t.bytes, 1)) }
 
 func start(_ context.Context, t *trial) (err error) {
-	t.proxy.start(t.run.Endpoints()[0])
+	endpoints := t.Endpoints()
+	if t.members == 0 {
+		t.proxy.start(endpoints[0])
+		endpoints = []string{t.proxy.server.Listener.Addr().String()}
+	}
 	cmd := exec.Command(t.command[0], t.command[1], t.action, t.name, fmt.Sprint(t.ttl.Seconds()))
 	cmd.Dir = t.path("")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.Env = append(os.Environ(), "CONCORD="+t.run.Program, "CONCORD_ENDPOINTS="+t.proxy.server.Listener.Addr().String(),
+	cmd.Env = append(os.Environ(), "CONCORD="+t.run.Program, "CONCORD_ENDPOINTS="+strings.Join(endpoints, ","),
 		"CONCORD_PROFILE_DIR="+t.path("profiles"), "PYTHONPATH="+filepath.Join(t.run.root, "sdk/python/src"))
+	if exists(t.path("token")) {
+		cmd.Env = append(cmd.Env, "CONCORD_TOKEN_FILE="+t.path("token"))
+	}
 	t.actor, err = cluster.Start(cmd, t.path("log"))
 	return err
 }
@@ -100,7 +117,7 @@ func (t *trial) count(lines ...string) (n int) {
 
 func (t *trial) instance() servicekey.Ref { return servicekey.Ref{Service: t.name, ID: "a"} }
 
-// keys returns the keys that the action creates.
+// keys returns the keys that the action creates or follows.
 func (t *trial) keys(ctx context.Context) ([]kv.KeyValue, error) {
 	r := kv.Range{Key: []byte(t.name)}
 	switch t.action {
@@ -108,12 +125,14 @@ func (t *trial) keys(ctx context.Context) ([]kv.KeyValue, error) {
 		r = pager.Prefix(t.name + queuekey.Jobs)
 	case "work":
 		r = pager.Prefix(t.name + queuekey.Claims)
-	case "lock":
+	case "config", "cached":
+		r.Key = []byte(t.name + "/value")
+	case "lock", "leader":
 		r = pager.Prefix(t.name + "/")
-	case "register", "register-checked":
+	case "register", "register-checked", "instances":
 		r.Key = t.instance().InstanceKey()
 	}
-	res, err := t.run.Client.Range(ctx, r)
+	res, err := t.Client.Range(ctx, r)
 	return res.KVs, err
 }
 
@@ -129,6 +148,17 @@ func prints(lines ...string) step {
 	return eventually(func(_ context.Context, t *trial) error {
 		if t.count(lines...) == 0 {
 			return fmt.Errorf("the actor has printed none of %q, but %q", lines, t.actor.Output())
+		}
+		return nil
+	})
+}
+
+// logs waits until the output of the actor matches a regular expression.
+func logs(pattern string) step {
+	compiled := regexp.MustCompile(pattern)
+	return eventually(func(_ context.Context, t *trial) error {
+		if !compiled.MatchString(t.actor.Output()) {
+			return fmt.Errorf("the actor has not logged %q, but %q", pattern, t.actor.Output())
 		}
 		return nil
 	})
