@@ -35,7 +35,7 @@ type lasting struct {
 }
 
 var (
-	oneFullDisk = lasting{name: "one full disk", members: 3, prepare: leadFromLast, begin: fillDisks(1)}
+	oneFullDisk = lasting{name: "one full disk", members: 3, prepare: eventually(leadFromLast), begin: fillDisks(1)}
 	fullDisks   = lasting{name: "all disks full", members: 3, begin: fillDisks(3), repair: emptyDisks, cause: "disk .* full"}
 	alarm       = lasting{name: "alarm", members: 1, begin: raiseAlarm, repair: clearAlarm, cause: "no space left"}
 
@@ -96,9 +96,7 @@ func (t *trial) stopCluster() {
 
 // leadFromLast makes the first endpoint of the actor a follower.
 func leadFromLast(ctx context.Context, t *trial) error {
-	return eventually(func(ctx context.Context, t *trial) error {
-		return errorOf(t.Client.ClusterMoveLeader(ctx, t.Members[t.members-1].Name))
-	})(ctx, t)
+	return errorOf(t.Client.ClusterMoveLeader(ctx, t.Members[t.members-1].Name))
 }
 
 // fillDisks fills the disks of the first n members. A member notices that only when its log needs

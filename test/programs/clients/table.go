@@ -166,7 +166,13 @@ func oneFullDiskRows() []row {
 func noSpaceRows(f lasting) []row {
 	followers := followerRows("continues", f.begin, deleteKey, prints("value-0"), printed("outdated", 0), f.repair, publish(2))
 	return f.apply(append(followers, []row{
-		{title: "a put fails", action: "put", steps: []step{f.begin, start, prints("failed"), logs(f.cause), hasKeys(0)}},
+		{title: "a put fails", action: "put", without: []string{"shell"}, steps: []step{
+			f.begin, start, prints("failed"), logs(f.cause), hasKeys(0),
+		}},
+		// A command has one exit code for a limit and for an outage.
+		{title: "a put exits with code 5", action: "put", without: []string{"go", "python", "typescript"}, steps: []step{
+			f.begin, start, prints("unknown"), logs(f.cause), hasKeys(0),
+		}},
 		{title: "an instance returns after the repair", action: "register", steps: []step{
 			start, prints("held"), f.begin, revokeLease, logs(f.cause), hasKeys(0), f.repair, eventually(hasKeys(1)),
 		}},
@@ -192,8 +198,8 @@ func accessRows(f lasting) []row {
 			publish(1), start, eventually(cacheIsErased(false)), f.begin, eventually(cacheIsErased(true)),
 			f.repair, eventually(cacheIsErased(false)),
 		}},
-		{title: "an instance returns", action: "register", steps: []step{
-			start, prints("held"), f.begin, expired, logs(f.cause), f.repair, eventually(hasKeys(1)),
+		{title: "an instance returns, and the failure is logged once", action: "register", steps: []step{
+			start, prints("held"), f.begin, expired, outlastLease, f.repair, eventually(hasKeys(1)), loggedOnce(f.cause),
 		}},
 		{title: "a lock ends before it is free", action: "lock", steps: []step{
 			start, prints("held"), f.begin, expired, create("taken"), prints("lost"), prints("failed"),

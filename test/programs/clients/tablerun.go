@@ -104,6 +104,9 @@ func (run *tableRun) row(ctx context.Context, r row, command []string) error {
 		}
 		err := t.execute(ctx)
 		calls := t.proxy.recorded()
+		if err != nil && r.members > 0 { // no proxy has recorded the calls
+			return fmt.Errorf("%s: %w", t.name, err)
+		}
 		if err != nil {
 			return fmt.Errorf("%s: %w\nfault in call %d of: %s", t.name, err, t.proxy.target, strings.Join(calls[:min(len(calls), maxCalls)], ", "))
 		}

@@ -164,6 +164,13 @@ func logs(pattern string) step {
 	})
 }
 
+func loggedOnce(pattern string) step {
+	line := regexp.MustCompile(".*(" + pattern + ").*")
+	return func(_ context.Context, t *trial) error {
+		return expect("lines with "+pattern, len(line.FindAllString(t.actor.Output(), -1)), 1)
+	}
+}
+
 func printed(line string, want int) step {
 	return func(_ context.Context, t *trial) error { return expect("lines "+line, t.count(line), want) }
 }
