@@ -64,6 +64,9 @@ func (t *tree) at(f *file, n ast.Node, format string, args ...any) finding {
 // files.
 const largestText = 1 << 20
 
+// ignoredDirectories contain no source code.
+var ignoredDirectories = []string{".git", "bin", "data", "sdk/typescript/build"}
+
 // load reads the files of a repository. It does not parse Go files in subdirectories that have
 // their own go.mod. The exception is programsModule, which is parsed.
 func load(fsys fs.FS) (*tree, error) {
@@ -73,7 +76,7 @@ func load(fsys fs.FS) (*tree, error) {
 		switch {
 		case err != nil:
 			return err
-		case d.IsDir() && (name == ".git" || name == "bin" || name == "data" || d.Name() == "node_modules"):
+		case d.IsDir() && (slices.Contains(ignoredDirectories, name) || d.Name() == "node_modules"):
 			return fs.SkipDir
 		case d.IsDir() && name != "." && name != programsModule && exists(fsys, name+"/go.mod"):
 			nested = append(nested, name+"/")
