@@ -77,11 +77,18 @@ export class Registration implements AsyncDisposable {
           transport.warn(`${what} has ended`, new LostError('another client has deregistered the instance'));
           return await keeper.close();
         }
-        if (keeper.signal.aborted) {
+        let hasLease = !keeper.signal.aborted;
+        if (hasLease && state === 'missing') {
+          try {
+            presence = await write(keeper, request, signal);
+          } catch (error) {
+            if (!(error instanceof LostError)) throw error;
+            hasLease = false; // it has expired since its last renewal
+          }
+        }
+        if (!hasLease) {
           presence = await register(signal);
           transport.resources.delete(keeper);
-        } else if (state === 'missing') {
-          presence = await write(keeper, request, signal);
         }
         failures.end();
         await untilNextCheck(presence, signal);

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Self
 
+from ._errors import LostError
 from ._failures import Failures, log, sleep
 from ._keeper import Keeper, with_lease
 from ._presence import Presence
@@ -75,11 +76,15 @@ class AsyncRegistration(Resource):
                     log.warning("another client has deregistered %s", what)
                     await self._keeper.close()
                     return
-                if self._keeper.ended.is_set():
+                has_lease = not self._keeper.ended.is_set()
+                if has_lease and state == "missing":
+                    try:
+                        await self._write(self._keeper)
+                    except LostError:  # the lease has expired since its last renewal
+                        has_lease = False
+                if not has_lease:
                     self._transport.resources.discard(self._keeper)  # revoking the old lease would remove the instance for a moment
                     await self._register()
-                elif state == "missing":
-                    await self._write(self._keeper)
             except Exception as error:
                 if not self._transport.closing.is_set():
                     failures.record(error)
