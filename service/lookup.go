@@ -131,7 +131,17 @@ func (s Service) clone() Service {
 // halved reports whether a service has just lost over half of its healthy instances. This is an
 // early sign of a [Service.MassFailure].
 func halved(before, after Service) bool {
-	return len(before.Instances) >= 5 && !after.MassFailure && 2*len(after.Healthy()) < len(before.Healthy())
+	if len(before.Instances) < 5 || after.MassFailure {
+		return false
+	}
+	up := 0
+	for i := range after.Instances {
+		if after.Instances[i].State == Up {
+			up++
+		}
+	}
+	mostAreUp := 2*up >= len(before.Instances) // the usual case needs no copies of the instances
+	return !mostAreUp && 2*len(after.Healthy()) < len(before.Healthy())
 }
 
 // watcher keeps a local copy of one service up to date for Watch. It runs in the background, so it
