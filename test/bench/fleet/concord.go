@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/config"
@@ -136,6 +137,10 @@ func (a concordAgent) followConfig(ctx context.Context, seen func(version int)) 
 	return binding.Err()
 }
 
+// pausePerInstance lets a follower of 1,000 instances take one state per second. Each state is a
+// list of all instances, and this one process builds those of all followers.
+const pausePerInstance = time.Millisecond
+
 func (a concordAgent) followService(ctx context.Context, name string, seen func(digest)) error {
 	for state, err := range service.Watch(ctx, a.client, name) {
 		if err != nil {
@@ -146,6 +151,7 @@ func (a concordAgent) followService(ctx context.Context, name string, seen func(
 			sum += digestOf(in.ID)
 		}
 		seen(sum)
+		_ = cluster.Pause(ctx, time.Duration(len(state.Instances))*pausePerInstance) // the watch ends with ctx
 	}
 	return nil
 }
