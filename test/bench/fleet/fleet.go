@@ -61,11 +61,19 @@ func (f *fleet) start(ctx context.Context, s store, interval time.Duration) erro
 		f.runTask(ctx, m, "follow the configuration", func() error {
 			return m.agent.followConfig(ctx, func(version int) { m.version.Store(int64(version)) })
 		})
+		f.runTask(ctx, m, "wait for a lock or hold it", func() error { return m.agent.holdLock(ctx, f.plan.lock(m.number)) })
+		return m.register(ctx, f.plan.instance(m.number, 1))
+	})
+}
+
+// follow lets one machine per interval follow its service until ctx ends. It is separate from
+// start, because this process cannot deliver the start of a whole fleet to all followers in time.
+func (f *fleet) follow(ctx context.Context, interval time.Duration) error {
+	return paced(ctx, f.machines, interval, func(m *machine) error {
 		f.runTask(ctx, m, "follow a service", func() error {
 			return m.agent.followService(ctx, f.plan.followed(m.number), func(d digest) { m.followed.Store(uint64(d)) })
 		})
-		f.runTask(ctx, m, "wait for a lock or hold it", func() error { return m.agent.holdLock(ctx, f.plan.lock(m.number)) })
-		return m.register(ctx, f.plan.instance(m.number, 1))
+		return nil
 	})
 }
 

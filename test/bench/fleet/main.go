@@ -47,7 +47,7 @@ func main() {
 	flag.StringVar(&s.profiles, "profiles", "", "save heap, goroutine and CPU profiles of the idle members in this directory, "+
 		"and a CPU profile of the clients; the members then sample their heap more often, which costs CPU time and memory")
 	flag.StringVar(&s.memoryLimit, "memory-limit", "", "memory limit of each Concord member, such as 512MiB; it also limits the garbage")
-	flag.IntVar(&s.pace, "pace", 50, "machines that start per second")
+	flag.IntVar(&s.pace, "pace", 40, "machines that start per second")
 	flag.IntVar(&s.largeEvery, "large-every", 10, "one of this many machines follows the large service")
 	flag.DurationVar(&s.idle, "idle", 30*time.Second, "duration of the phases 'idle' and 'one member down'")
 	flag.Parse()

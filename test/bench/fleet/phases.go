@@ -166,7 +166,11 @@ func (b *benchmark) note(format string, args ...any) {
 }
 
 func (b *benchmark) startFleet(ctx context.Context) error {
-	if err := b.fleet.start(ctx, b.store, time.Second/time.Duration(b.settings.pace)); err != nil {
+	interval := time.Second / time.Duration(b.settings.pace)
+	if err := b.fleet.start(ctx, b.store, interval); err != nil {
+		return err
+	}
+	if err := b.fleet.follow(ctx, interval/2); err != nil {
 		return err
 	}
 	if err := b.fleet.awaitVersion(ctx, b.version); err != nil {

@@ -18,8 +18,8 @@ const (
 	smallInstances  = 20
 	machinesPerLock = 10
 
-	maxReplaced     = 100 // instances in a deployment
-	replacementTime = 100 * time.Millisecond
+	maxReplaced     = 40 // instances in a deployment
+	replacementTime = 250 * time.Millisecond
 )
 
 // plan assigns services and locks to the machines, which are numbered from 0. The first machines
