@@ -37,16 +37,14 @@ func (f *watch) startProgress(ctx context.Context) {
 
 func (f *watch) runProgress(ctx context.Context, ownInterval time.Duration) {
 	forCaller, own := newPeriod(f.req.Progress), newPeriod(ownInterval)
-	var again period
-	if f.yieldsProgress() {
-		again = newPeriod(progressRetryInterval)
-	}
+	var again <-chan time.Time // only while a request of the caller is unanswered
 	requests := f.req.ProgressRequests
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-again.ticks:
+		case <-again:
+			again = nil
 			f.repeatProgressRequest()
 		case <-f.yielded:
 			forCaller.restart()
@@ -61,6 +59,9 @@ func (f *watch) runProgress(ctx context.Context, ownInterval time.Duration) {
 			} else {
 				requests = nil
 			}
+		}
+		if again == nil && f.isProgressPending() {
+			again = time.After(progressRetryInterval)
 		}
 	}
 }
@@ -89,6 +90,12 @@ func (p period) restart() {
 // mayIgnoreRequests reports whether the server can be etcd, which ignores progress requests while a
 // watch has unsent events.
 func (f *watch) mayIgnoreRequests() bool { return serverKind(f.client.server.Load()) != concordServer }
+
+func (f *watch) isProgressPending() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.progressPending
+}
 
 // repeatProgressRequest sends the caller's unanswered progress request again, if necessary.
 func (f *watch) repeatProgressRequest() {
