@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/concord-kv/concord/internal/storage/raftlog"
 )
 
 // A follower that has committed more than its leader learns of the loss only from entries. The
@@ -57,5 +59,49 @@ func TestReadsThatNeedFollowerWithoutEntries(t *testing.T) {
 	if c := leader.core; !c.isLeader() || !c.takesNoEntries(hung.id) || len(c.reads.pending) > 0 {
 		t.Errorf("role %v, rationed %t, %d pending reads; want a leader that rations, and none",
 			c.state.Role, c.takesNoEntries(hung.id), len(c.reads.pending))
+	}
+}
+
+func TestEntriesAreSentOnceUntilFollowerAcceptsThem(t *testing.T) {
+	t.Parallel()
+	c := newFollowerInTerm2(t, Options{})
+	hasEntries := func(previous uint64) bool {
+		m := appendMessage(raftlog.Position{Index: previous, Term: 2}, 2, nil)
+		m.To = new(uint64(2))
+		c.omitRepeatedEntries(m)
+		return len(m.GetEntries()) > 0
+	}
+	if !hasEntries(4) || !hasEntries(5) {
+		t.Fatal("new entries are omitted")
+	}
+	for name, response := range map[string]*raftpb.Message{
+		"rejection":               {Index: new(uint64(5)), Reject: new(true)},
+		"earlier acknowledgement": {Index: new(uint64(4))},
+	} {
+		response.From, response.Term = new(uint64(2)), new(uint64(2))
+		c.appendAnswered(response)
+		if hasEntries(5) {
+			t.Errorf("%s: the entries are sent again", name)
+		}
+	}
+}
+
+// Each read causes a heartbeat response, which must not cost the leader a read of its log.
+func TestFollowerWithoutEntriesGetsOneAppendPerInterval(t *testing.T) {
+	t.Parallel()
+	s, leader, followers := newIdleCluster(t, 3)
+	hung := followers[0]
+	hung.diskBusy = s.now + int64(time.Hour)
+	leader.step(Input{Kind: InputUnreachable, Peer: hung.id}) // raft probes it
+	leader.propose("x")
+	s.run(time.Second)
+	appends := 0
+	for range 10 {
+		if sends(t, answerHeartbeatOf(leader.core, hung.id), raftpb.MsgApp, hung.id) {
+			appends++
+		}
+	}
+	if appends > 1 {
+		t.Errorf("the leader sends %d appends, want at most 1", appends)
 	}
 }

@@ -2,6 +2,7 @@ package core
 
 import (
 	"testing"
+	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -186,4 +187,275 @@ func TestPausedFollowerGetsOnlyNewSnapshotThatFits(t *testing.T) {
 	s.Memory = room
 	c.Step(Input{Kind: InputSnapshotMeasured, Snapshot: s})
 	wantTransfers("with a snapshot that fits", 1)
+}
+
+func TestRoomWithoutMemberNeedsEveryMajority(t *testing.T) {
+	t.Parallel()
+	simple := &raftpb.ConfState{Voters: []uint64{1, 2, 3}}
+	joint := &raftpb.ConfState{Voters: []uint64{1, 2, 3}, VotersOutgoing: []uint64{1, 2, 4}}
+	for _, test := range []struct {
+		conf     *raftpb.ConfState
+		withRoom *[]uint64
+		want     bool
+	}{
+		{simple, nil, false},
+		{simple, &[]uint64{1, 2}, false},
+		{simple, &[]uint64{2, 3}, true},
+		{joint, &[]uint64{2, 3}, false},
+		{joint, &[]uint64{2, 4}, false},
+		{joint, &[]uint64{2, 3, 4}, true},
+	} {
+		s := State{confState: test.conf, withRoom: test.withRoom}
+		if got := s.HasRoomWithout(1); got != test.want {
+			t.Errorf("%v with room on %v: HasRoomWithout(1) is %t, want %t", test.conf, test.withRoom, got, test.want)
+		}
+	}
+}
+
+// pausesWith reports whether c is paused after the measurement m.
+func pausesWith(c *Core, m Memory) bool {
+	c.Step(Input{Kind: InputMemory, Memory: &m})
+	c.detector.CheckSoon()
+	return c.Take().State.Paused
+}
+
+func TestOnlyFullMemberPausesWhileOthersHaveRoom(t *testing.T) {
+	t.Parallel()
+	_, _, followers := newIdleCluster(t, 3)
+	for _, full := range []bool{false, true} {
+		if got := pausesWith(followers[0].core, Memory{Size: 10, Limit: 100, MaxSize: 90, Full: full}); got != full {
+			t.Errorf("full is %t, but paused is %t", full, got)
+		}
+	}
+	if pausesWith(newFollower(t, Options{}), Memory{Size: 10, Limit: 100, MaxSize: 90, Full: true}) {
+		t.Error("a full member pauses, although no other one has reported room")
+	}
+}
+
+func TestStateWithinLimitStartsNoPause(t *testing.T) {
+	t.Parallel()
+	c := newLimitedFollower(t)
+	if deliverNotice(c, 2, noticeMessage{memory: uint64(c.memory.MaxSize + 1)}).State.Paused {
+		t.Error("the member has paused")
+	}
+}
+
+// The state had 120 bytes under the previous leader. A paused leader has yet to apply that size.
+func TestRunningLeaderForgetsSizeOfPreviousLeader(t *testing.T) {
+	t.Parallel()
+	for _, paused := range []bool{false, true} {
+		_, leader, _ := newIdleCluster(t, 3)
+		c := leader.core
+		c.memory.leaderSize = 120
+		c.state.Paused = paused
+		if got := pausesWith(c, Memory{Size: 50, Limit: 100, MaxSize: 90}); got != paused {
+			t.Errorf("paused has changed from %t to %t", paused, got)
+		}
+	}
+}
+
+func TestPauseLastsUntilNewLeaderStatesItsSize(t *testing.T) {
+	t.Parallel()
+	small := noticeMessage{memory: 50}
+	for name, test := range map[string]struct {
+		notices []noticeMessage
+		age     time.Duration
+		paused  bool
+	}{
+		"recent size":      {[]noticeMessage{small}, 0, false},
+		"outdated size":    {[]noticeMessage{small}, 3 * time.Second, true},
+		"no size":          {[]noticeMessage{{}}, 0, true},
+		"leader is paused": {[]noticeMessage{small, {condition: detector.Condition{Paused: true}, memory: 50}}, 0, true},
+	} {
+		c := newLimitedFollower(t)
+		deliverNotice(c, 2, noticeMessage{memory: 120})
+		for _, notice := range test.notices {
+			deliverNotice(c, 3, notice)
+		}
+		for end := c.now + int64(test.age); c.now < end; {
+			c.Step(Input{Kind: InputTick, Now: c.now + int64(c.options.HeartbeatInterval)})
+		}
+		c.Step(raftInput(c, 3, messageInTerm(raftpb.MsgHeartbeat, c.state.Term+1)))
+		c.detector.CheckSoon()
+		if got := c.Take().State.Paused; got != test.paused {
+			t.Errorf("%s: paused is %t, want %t", name, got, test.paused)
+		}
+	}
+}
+
+func TestRefusedSnapshotMakesMemberAnnounceItsRoom(t *testing.T) {
+	t.Parallel()
+	c := newLimitedFollower(t)
+	if got := c.announcedMemory(); got != uint64(c.memory.Size) {
+		t.Errorf("the running member announces %d bytes, want %d", got, c.memory.Size)
+	}
+	deliverNotice(c, 2, noticeMessage{applied: 9, memory: 50})
+	c.Step(Input{Kind: InputSnapshotRefused, Snapshot: SnapshotInfo{Size: 120}})
+	if paused, announced := c.Take().State.Paused, c.announcedMemory(); !paused || announced != uint64(c.memory.Room) {
+		t.Errorf("paused is %t, and the member announces %d bytes; want a pause and %d", paused, announced, c.memory.Room)
+	}
+}
+
+func TestPausedFollowerGetsOnlyHeartbeats(t *testing.T) {
+	t.Parallel()
+	c, follower := newLeaderWithOutdatedFollower(t)
+	deliverNotice(c, follower, noticeMessage{condition: detector.Condition{Paused: true}})
+	for kind, want := range map[raftpb.MessageType]bool{raftpb.MsgApp: false, raftpb.MsgHeartbeat: true} {
+		c.send(&raftpb.Message{Type: kind.Enum(), To: new(follower)})
+		if got := sends(t, c.Take(), kind, follower); got != want {
+			t.Errorf("%v is sent: %t, want %t", kind, got, want)
+		}
+	}
+	if !c.takesNoEntries(follower) {
+		t.Error("the leader reads its log for each response of the paused follower")
+	}
+	if n := len(answerHeartbeatOf(c, follower).Snapshots); n != 0 {
+		t.Errorf("the leader sends %d snapshots during the pause, want 0", n)
+	}
+	deliverNotice(c, follower, noticeMessage{})
+	if n := len(answerHeartbeatOf(c, follower).Snapshots); n != 1 {
+		t.Errorf("the leader sends %d snapshots after the pause, want 1", n)
+	}
+}
+
+func TestSnapshotForPausedMemberIsTakenOnlyIfItHelps(t *testing.T) {
+	t.Parallel()
+	const room = 100
+	for name, test := range map[string]struct {
+		prepare func(c *Core, paused *noticeMessage)
+		want    bool
+	}{
+		"state fits":           {func(*Core, *noticeMessage) {}, true},
+		"state is too large":   {func(c *Core, _ *noticeMessage) { c.memory.Size = room + 1 }, false},
+		"member lacks nothing": {func(c *Core, m *noticeMessage) { m.applied = c.state.Applied }, false},
+		"leader is paused":     {func(c *Core, _ *noticeMessage) { pause(c) }, false},
+		"leader steps down":    {func(c *Core, _ *noticeMessage) { c.stepDown() }, false},
+		"transfer runs": {func(c *Core, _ *noticeMessage) {
+			c.snapshots.sending = []outgoingSnapshot{{to: c.conf.otherVoter(c.id)}}
+		}, false},
+		"one was just taken": {func(c *Core, _ *noticeMessage) { c.peer(c.conf.otherVoter(c.id)).memory.requestedAt = c.runTime() }, false},
+	} {
+		_, leader, _ := newIdleCluster(t, 3)
+		c, notice := leader.core, noticeMessage{condition: detector.Condition{Paused: true}, memory: room}
+		test.prepare(c, &notice)
+		if got := startsSnapshot(deliverNotice(c, c.conf.otherVoter(c.id), notice).Tasks); got != test.want {
+			t.Errorf("%s: a snapshot starts: %t, want %t", name, got, test.want)
+		}
+	}
+}
+
+// The leader compacts old revisions early to fit into this size.
+func TestLeaderPublishesRoomOfPausedVoter(t *testing.T) {
+	t.Parallel()
+	s, leader, followers := newIdleCluster(t, 3)
+	learner, voter := followers[0].id, followers[1].id
+	leader.appendChange(MemberChange{AddLearner, learner})
+	s.run(time.Second)
+	paused := detector.Condition{Paused: true}
+	deliverNotice(leader.core, learner, noticeMessage{condition: paused, memory: 200})
+	if got := deliverNotice(leader.core, voter, noticeMessage{condition: paused, memory: 100}).State.PausedRoom; got != 100 {
+		t.Errorf("PausedRoom is %d, want 100", got)
+	}
+}
+
+// newPausedFollowerWithBacklog returns a paused follower of member 2 in term 2. Its log ends at
+// entry 5, and the entries 2 and 3 wait to be applied.
+func newPausedFollowerWithBacklog(t *testing.T) *Core {
+	t.Helper()
+	c := newFollowerInTerm2(t, Options{})
+	pause(c)
+	heartbeat := messageInTerm(raftpb.MsgHeartbeat, 2)
+	heartbeat.Commit = new(uint64(3))
+	c.Step(raftInput(c, 2, heartbeat))
+	if tasks := finishWrites(t, c); len(tasks) != 0 {
+		t.Fatalf("the paused member starts the tasks %+v", tasks)
+	}
+	return c
+}
+
+func TestFittingSnapshotIsLoadedInsteadOfBacklog(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct{ index, term, lastIndex uint64 }{
+		"entry is in the log":    {4, 2, 5},
+		"entry has another term": {4, 3, 4},
+		"log is shorter":         {9, 2, 9},
+	} {
+		c := newPausedFollowerWithBacklog(t)
+		s := SnapshotInfo{Index: test.index, Term: test.term, ConfState: c.conf.state}
+		c.Step(asFitting(receivedSnapshot(c, s.Term, s)))
+		if tasks := finishWrites(t, c); len(tasks) != 1 || tasks[0].Install != s || c.storage.last != test.lastIndex {
+			t.Errorf("%s: tasks %+v and a log up to %d, want only the installation and %d", name, tasks, c.storage.last, test.lastIndex)
+		}
+	}
+}
+
+func TestUnusableSnapshotKeepsBacklog(t *testing.T) {
+	t.Parallel()
+	for name, prepare := range map[string]func(c *Core, s *SnapshotInfo) (senderTerm uint64){
+		"too large":       func(c *Core, s *SnapshotInfo) uint64 { s.Memory = 2 * c.memory.Room; return 2 },
+		"already applied": func(_ *Core, s *SnapshotInfo) uint64 { s.Index, s.Term = 1, 1; return 2 },
+		"other history":   func(_ *Core, s *SnapshotInfo) uint64 { s.Term = 1; return 2 },
+		"term not stored": func(*Core, *SnapshotInfo) uint64 { return 3 },
+		"refused by raft": func(_ *Core, s *SnapshotInfo) uint64 {
+			s.Index, s.ConfState = 9, &raftpb.ConfState{Voters: []uint64{2, 3}}
+			return 2
+		},
+		"member campaigns": func(c *Core, _ *SnapshotInfo) uint64 {
+			deliver(t, c, 2, messageInTerm(raftpb.MsgTimeoutNow, 2))
+			return 2
+		},
+	} {
+		c := newPausedFollowerWithBacklog(t)
+		s := SnapshotInfo{Index: 3, Term: 2, ConfState: c.conf.state}
+		term := prepare(c, &s)
+		c.Step(asFitting(receivedSnapshot(c, term, s)))
+		tasks := finishWrites(t, c)
+		c.state.Paused = false
+		tasks = append(tasks, finishWrites(t, c)...)
+		if len(tasks) != 1 || len(tasks[0].Entries) != 2 {
+			t.Errorf("%s: tasks are %+v, want only the entries 2 and 3", name, tasks)
+		}
+	}
+}
+
+// The installation restarts raft, which would forget entries that it has not yet handed to the log.
+func TestFittingSnapshotWaitsForUnstoredEntries(t *testing.T) {
+	t.Parallel()
+	c := newFollowerInTerm2(t, Options{})
+	c.Step(raftInput(c, 2, appendMessage(lastEntry(t, c), 2, nil)))
+	pause(c)
+	c.Step(asFitting(receivedSnapshot(c, 2, SnapshotInfo{Index: 3, Term: 2, ConfState: c.conf.state})))
+	finishWrites(t, c)
+	finishWrites(t, c)
+	if snapshot, end := c.storage.snapshot.Index, c.storage.last; snapshot != 3 || end != 6 {
+		t.Errorf("snapshot %d and a log up to %d, want 3 and 6", snapshot, end)
+	}
+}
+
+// The result of the running task could change the configuration after the snapshot has replaced it.
+func TestFittingSnapshotWaitsForRunningTask(t *testing.T) {
+	t.Parallel()
+	c := newFollower(t, Options{})
+	commitChangeOn(t, c, changeOf(raftpb.ConfChangeAddNode, 4))
+	s := SnapshotInfo{Index: 9, Term: 2, ConfState: c.conf.state}
+	pause(c)
+	c.Step(asFitting(receivedSnapshot(c, s.Term, s)))
+	finishWrites(t, c)
+	c.Step(Input{Kind: InputApplied, Applied: &Applied{Index: 2, ConfChanged: true}})
+	finishWrites(t, c)
+	finishWrites(t, c)
+	if c.storage.snapshot.Index != s.Index || c.conf.isVoter(4) {
+		t.Errorf("snapshot %d and the configuration %v, want %d and %v", c.storage.snapshot.Index, c.conf.state, s.Index, s.ConfState)
+	}
+}
+
+func TestRefusalOfRaftDoesNotEndPause(t *testing.T) {
+	t.Parallel()
+	c := newLimitedFollower(t)
+	deliverNotice(c, 2, noticeMessage{applied: 9, memory: 120})
+	withoutMember := SnapshotInfo{Index: 9, Term: 2, ConfState: &raftpb.ConfState{Voters: []uint64{2, 3}}}
+	c.Step(asFitting(receivedSnapshot(c, 2, withoutMember)))
+	if !pausesWith(c, c.memory.Memory) {
+		t.Error("the member has resumed without a smaller state")
+	}
 }

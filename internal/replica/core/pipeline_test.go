@@ -2,6 +2,7 @@ package core
 
 import (
 	"fmt"
+	"math"
 	"testing"
 	"time"
 )
@@ -45,5 +46,25 @@ func TestGapIsFilledOnce(t *testing.T) {
 	}
 	if got := len(c.out.Messages); got != groups {
 		t.Errorf("the follower has resent %d groups, want %d", got, groups)
+	}
+}
+
+// No other batch would end the wait.
+func TestEmptyPipelineAcceptsOneRequest(t *testing.T) {
+	var p pipeline
+	p.add(sentBatch{count: 100})
+	p.finish(0, 1)
+	if got := p.minBatch(); got != 1 {
+		t.Errorf("a batch needs %d requests, want 1", got)
+	}
+}
+
+func TestPipelineIsBounded(t *testing.T) {
+	p := pipeline{roundTrip: int64(time.Second)}
+	for range maxPipelined {
+		p.add(sentBatch{count: 1})
+	}
+	if got := p.minBatch(); got != math.MaxInt {
+		t.Errorf("a full pipeline accepts a batch of %d requests", got)
 	}
 }

@@ -18,6 +18,7 @@ func (l *recordingLogger) Errorf(format string, args ...any) {
 
 func TestLoggerReceivesMessagesOfRaft(t *testing.T) {
 	t.Parallel()
+	raftLogger{}.Error("a core without a logger must not panic")
 	var got recordingLogger
 	l := raftLogger{&got}
 	l.Debug("debug")

@@ -126,3 +126,13 @@ func FuzzReports(f *testing.F) {
 		}
 	})
 }
+
+func TestTruncatedProbeIsRejected(t *testing.T) {
+	t.Parallel()
+	report := appendReport(nil, &exampleProbe.Reports[0], 10)
+	for n := range report {
+		if _, err := parseReports(report[:n], 1, 10); !errors.Is(err, errInvalidMessage) {
+			t.Errorf("%d of %d bytes: got %v, want %v", n, len(report), err, errInvalidMessage)
+		}
+	}
+}

@@ -3,6 +3,8 @@ package core
 import (
 	"testing"
 	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
 )
 
 // Neither the appends of a leader nor the campaigns after its end add to the messages that wait for
@@ -27,4 +29,79 @@ func TestMessagesBehindHungWriteAreBounded(t *testing.T) {
 	hung.propose("after")
 	s.runUntil("both commands are acknowledged", func() bool { return len(s.acknowledged) == 2 })
 	s.checkCommands()
+}
+
+// The member knows the term already. After a crash, it could otherwise vote for a second candidate.
+func TestVoteIsDurableBeforeItIsSent(t *testing.T) {
+	t.Parallel()
+	c := newFollower(t, Options{})
+	deliver(t, c, 3, messageInTerm(raftpb.MsgAppResp, 2))
+	request := messageInTerm(raftpb.MsgVote, 2)
+	request.Index, request.LogTerm = new(uint64(1)), new(uint64(1))
+	c.Step(raftInput(c, 2, request))
+	o := c.Take()
+	if len(o.Writes) != 1 || o.Writes[0].Batch.State.Vote != 2 || sends(t, o, raftpb.MsgVoteResp, 2) {
+		t.Fatalf("writes are %+v, want one with the vote, and no response yet", o.Writes)
+	}
+	c.Step(Input{Kind: InputWritten, Seq: o.Writes[0].Seq})
+	if !sends(t, c.Take(), raftpb.MsgVoteResp, 2) {
+		t.Error("the durable vote is not sent")
+	}
+}
+
+func TestEntriesAreAcknowledgedOnlyAfterTheirOwnWrite(t *testing.T) {
+	t.Parallel()
+	c := newFollower(t, Options{})
+	c.Step(raftInput(c, 2, messageInTerm(raftpb.MsgHeartbeat, 2)))
+	term := c.Take().Writes[0]
+	c.Step(raftInput(c, 2, appendMessage(lastEntry(t, c), 2, nil)))
+	entry := c.Take().Writes[0]
+	for _, w := range []Write{term, entry} {
+		c.Step(Input{Kind: InputWritten, Seq: w.Seq})
+		if got, want := sends(t, c.Take(), raftpb.MsgAppResp, 2), w.Seq == entry.Seq; got != want {
+			t.Errorf("after write %d, the entry of write %d is acknowledged: %t", w.Seq, entry.Seq, got)
+		}
+	}
+}
+
+func TestCleanStopSavesNewCommitIndex(t *testing.T) {
+	t.Parallel()
+	c := newFollowerInTerm2(t, Options{})
+	if b, necessary := c.FinalWrite(); necessary {
+		t.Errorf("the write %+v is necessary without a new commit", b)
+	}
+	deliver(t, c, 2, appendMessage(lastEntry(t, c), 2))
+	if b, necessary := c.FinalWrite(); !necessary || b.State.Commit != 5 {
+		t.Errorf("got the write %+v (necessary: %t), want the commit index 5", b, necessary)
+	}
+}
+
+func TestMessagesOfOtherTypeOrReceiverAreNotSuperseded(t *testing.T) {
+	t.Parallel()
+	c := newFollower(t, Options{})
+	c.Step(raftInput(c, 2, messageInTerm(raftpb.MsgHeartbeat, 2)))
+	write := c.Take().Writes[0]
+	messages := []*raftpb.Message{
+		{Type: raftpb.MsgAppResp.Enum(), To: new(uint64(2))},
+		{Type: raftpb.MsgVoteResp.Enum(), To: new(uint64(2))},
+		{Type: raftpb.MsgVoteResp.Enum(), To: new(uint64(3))},
+	}
+	c.deliverWhenDurable(messages)
+	c.Step(Input{Kind: InputWritten, Seq: write.Seq})
+	o := c.Take()
+	for _, m := range messages {
+		if !sends(t, o, m.GetType(), m.GetTo()) {
+			t.Errorf("%v to member %d is not sent", m.GetType(), m.GetTo())
+		}
+	}
+}
+
+func TestAppliedChangeIsSavedAsCommittedAtOnce(t *testing.T) {
+	t.Parallel()
+	c := newFollower(t, Options{})
+	commitChangeOn(t, c, changeOf(raftpb.ConfChangeAddNode, 4))
+	c.Step(Input{Kind: InputApplied, Applied: &Applied{Index: 2, ConfChanged: true}})
+	if writes := c.Take().Writes; len(writes) != 1 || writes[0].Batch.State.Commit != 2 {
+		t.Errorf("writes are %+v, want one with the commit index 2", writes)
+	}
 }
