@@ -64,3 +64,17 @@ func TestDelayedCommitSurvivesAppendToOtherFollower(t *testing.T) {
 		t.Error("the commit message was not sent after the maximum delay")
 	}
 }
+
+// The leader closes the connection to a removed member when it applies the change.
+func TestCommitOfChangeIsNotDelayed(t *testing.T) {
+	t.Parallel()
+	s := newSoloLeader(t, 3, 0, Options{})
+	s.requestMembers(1, MemberChange{AddLearner, 9})
+	s.commits.sequential = true
+	commit := appendMessage(lastEntry(t, s.Core), s.state.Term)
+	commit.To = &s.played[0].id
+	s.send(commit)
+	if !sends(t, s.Take(), raftpb.MsgApp, s.played[0].id) {
+		t.Error("the leader delays a commit message during a membership change")
+	}
+}

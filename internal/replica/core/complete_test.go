@@ -191,3 +191,62 @@ func TestFinalWrite(t *testing.T) {
 		t.Errorf("the write has the state %+v and is necessary: %t; want %+v", b.State, necessary, want)
 	}
 }
+
+func TestLeaderDoesNotCompleteJointConfiguration(t *testing.T) {
+	t.Parallel()
+	s := newSoloLeader(t, 3, 0, Options{})
+	s.requestMembers(1, MemberChange{AddLearner, s.played[0].id}, MemberChange{AddLearner, 9})
+	enter := s.writes.lastIndex + 1 // follows the test entry
+	for _, p := range s.played {
+		p.storesUpTo = enter
+	}
+	s.run(time.Second)
+	if !s.conf.isJoint() || s.state.Complete >= enter {
+		t.Errorf("the configuration is %v, and complete up to %d; want it joint and incomplete from %d", s.conf.state, s.state.Complete, enter)
+	}
+}
+
+func TestOlderLeaderDoesNotCompleteJointConfiguration(t *testing.T) {
+	t.Parallel()
+	s, leader, third := newSoloFollower(t)
+	change := changeOf(raftpb.ConfChangeRemoveNode, third)
+	change.Transition = raftpb.ConfChangeTransitionJointImplicit.Enum()
+	m := s.changeAppend(change)
+	m.Commit = m.Entries[0].Index
+	s.hearRaft(leader, m)
+	s.run(500*time.Millisecond, func() {
+		s.hearRaft(leader, &raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), Term: m.Term})
+	})
+	if !s.conf.isJoint() || s.state.Complete >= m.GetCommit() {
+		t.Errorf("the configuration is %v, and complete up to %d; want it joint and incomplete", s.conf.state, s.state.Complete)
+	}
+}
+
+// The time in such a response can be from the clock of an earlier process.
+func TestResponseOfEarlierTermCompletesNoChange(t *testing.T) {
+	t.Parallel()
+	s := newSoloLeader(t, 3, 0, Options{})
+	s.requestMembers(1, MemberChange{AddLearner, 9})
+	index, older := s.writes.lastIndex, s.played[0].id
+	s.hearRaft(older, &raftpb.Message{Type: raftpb.MsgAppResp.Enum(), Term: new(s.state.Term), Index: &index})
+	m := &raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: &older, To: &s.id, Term: new(s.state.Term - 1)}
+	s.hear(older, encodeRaft(raftHeader{kind: wireHeartbeatResp, sentAt: uint64(time.Hour)}, m))
+	if s.state.Applied != index || s.state.Complete >= index {
+		t.Errorf("the leader has applied %d and completed %d, want entry %d applied only", s.state.Applied, s.state.Complete, index)
+	}
+}
+
+func TestFollowerCompletesChangeOnlyWithItsLeader(t *testing.T) {
+	t.Parallel()
+	s, leader, third := newSoloFollower(t)
+	m := s.changeAppend(changeOf(raftpb.ConfChangeRemoveNode, third))
+	index := m.Entries[0].GetIndex()
+	m.Commit = &index
+	s.hearRaft(leader, m)
+	for _, complete := range []uint64{index - 1, index} {
+		s.hearRaft(leader, &raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), Term: m.Term, Index: &complete})
+		if got := s.state.Complete; got != complete {
+			t.Errorf("the changes are complete up to %d, want %d as on the leader", got, complete)
+		}
+	}
+}

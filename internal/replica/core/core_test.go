@@ -5,10 +5,13 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/concord-kv/concord/internal/replica/detector"
 	"github.com/concord-kv/concord/internal/storage/raftlog"
+	"github.com/concord-kv/concord/test/harness/fakereplica"
 )
 
 // deliver steps a message of member from into c, and reports the resulting writes as
@@ -399,5 +402,149 @@ func TestYoungGroupOutlivesOldGroup(t *testing.T) {
 	}
 	if len(out.Messages) != 2 {
 		t.Errorf("%d messages were sent, want the cancellation and the young group", len(out.Messages))
+	}
+}
+
+func TestMemberCannotStartWithReservedID(t *testing.T) {
+	t.Parallel()
+	for _, id := range []uint64{raft.None, raft.LocalAppendThread, raft.LocalApplyThread} {
+		if _, err := New(Config{ID: id, Log: fakereplica.NewLog()}); err == nil {
+			t.Errorf("a member has started with the ID %x", id)
+		}
+	}
+}
+
+// Until then, its commit index can be below an acknowledged write.
+func TestLeaderServesNoReadsBeforeItsFirstCommit(t *testing.T) {
+	t.Parallel()
+	s := newSoloLeader(t, 3, 0, Options{ReadLease: true})
+	s.stopStoring(s.played...)
+	s.leadNextTerm()
+	s.hearRaft(s.played[0].id, readAttemptMessage(raftpb.MsgReadIndex, 1, 1))
+	s.run(time.Second)
+	if sends(t, s.output, raftpb.MsgReadIndexResp, s.played[0].id) {
+		t.Error("the leader has answered the read of a follower")
+	}
+	if state := s.state; state.TermCommitted || state.LeaseUntil != 0 || state.LeaderSince != 0 {
+		t.Errorf("the state before the first commit is %+v", state)
+	}
+	s.played[0].storesUpTo = noIndex
+	s.run(s.options.HeartbeatInterval)
+	committedAt := s.now
+	s.run(time.Second)
+	if state := s.state; !state.TermCommitted || state.LeaseUntil <= s.now || state.LeaderSince != committedAt || state.OnlyVoter {
+		t.Errorf("the state after the first commit at %d is %+v", committedAt, state)
+	}
+}
+
+func TestOnlyVoterServesNoReadsBeforeItsFirstCommit(t *testing.T) {
+	t.Parallel()
+	s := newSimulation(t, 1, 1, Options{})
+	c := s.members[0].core
+	s.runUntil("the member leads", c.isLeader)
+	c.Step(Input{Kind: InputRead, ID: 1, Count: 1})
+	o := c.Take()
+	if o.State.Commit >= c.termStart {
+		t.Fatal("the first entry is already committed")
+	}
+	if o.State.OnlyVoter || len(o.Responses) > 0 {
+		t.Errorf("OnlyVoter is %t, and the responses are %+v; want false and none", o.State.OnlyVoter, o.Responses)
+	}
+	s.runUntil("the member serves reads", func() bool { return c.state.OnlyVoter && len(c.reads.pending) == 0 })
+}
+
+func TestVoteRequestsWaitForTheDisk(t *testing.T) {
+	t.Parallel()
+	s, leader, third := newSoloFollower(t)
+	s.syncTime = s.options.HeartbeatInterval
+	s.hearRaft(leader, &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), Term: new(s.state.Term)})
+	if sends(t, s.output, raftpb.MsgVote, third) {
+		t.Error("the candidate requests a vote before its term is durable")
+	}
+	s.run(s.syncTime)
+	if !sends(t, s.output, raftpb.MsgVote, third) {
+		t.Error("the candidate requests no vote")
+	}
+}
+
+// A committed removal would keep the commit index on the disk below its entry.
+func TestReplacedRemovalHasNoEffect(t *testing.T) {
+	t.Parallel()
+	s, leader, third := newSoloFollower(t)
+	last, term := lastEntry(t, s.Core), s.state.Term
+	s.hearRaft(leader, s.changeAppend(changeOf(raftpb.ConfChangeRemoveNode, s.id)))
+	replacement := appendMessage(last, term+1, nil)
+	replacement.Commit = new(last.Index + 1)
+	s.hearRaft(third, replacement)
+	s.run(500 * time.Millisecond)
+	if stored := s.member.log.State().Commit; s.isRemoved() || stored != last.Index+1 {
+		t.Errorf("the member is removed: %t, and has stored the commit index %d, want %d", s.isRemoved(), stored, last.Index+1)
+	}
+}
+
+// changeAppend returns a MsgApp of the current term that appends a change to the log of s.
+func (s *solo) changeAppend(change *raftpb.ConfChangeV2) *raftpb.Message {
+	s.t.Helper()
+	change.Context = appendChange(nil, encodedChange{time: 50_000})
+	data, err := proto.Marshal(change)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	m := appendMessage(lastEntry(s.t, s.Core), s.state.Term, data)
+	m.Entries[0].Type = raftpb.EntryConfChangeV2.Enum()
+	return m
+}
+
+func TestMemberStopsIfTermOrCommitIndexFalls(t *testing.T) {
+	t.Parallel()
+	for name, raise := range map[string]func(*State){
+		"term":         func(s *State) { s.Term++ },
+		"commit index": func(s *State) { s.Commit++ },
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newFollower(t, Options{})
+			raise(&c.state)
+			defer func() {
+				if recover() == nil {
+					t.Error("the core continues")
+				}
+			}()
+			c.Take()
+		})
+	}
+}
+
+func TestCallsFailOnlyAfterLongTimeWithoutLeader(t *testing.T) {
+	t.Parallel()
+	s, leader, third := newSoloFollower(t)
+	last, term := lastEntry(t, s.Core), s.state.Term
+	s.run(s.options.NoLeaderTimeout, func() { s.hearRaft(leader, appendMessage(last, term)) })
+	s.input(Input{Kind: InputPeerDown, Peer: leader})
+	s.input(Input{Kind: InputRead, ID: 1, Count: 1})
+	s.run(2 * time.Second)
+	term++ // a term without a leader does not restart the timeout
+	s.hearRaft(third, &raftpb.Message{Type: raftpb.MsgAppResp.Enum(), Term: new(term)})
+	s.run(s.options.NoLeaderTimeout - 3*time.Second)
+	s.requireResponses("before the timeout")
+	s.run(time.Second)
+	s.requireResponses("after the timeout", Response{Kind: ResponseRead, ID: 1, Err: ErrNoLeader})
+
+	s.hearRaft(third, &raftpb.Message{Type: raftpb.MsgVote.Enum(), Term: new(term + 1), Index: &last.Index, LogTerm: &last.Term})
+	s.hearRaft(third, appendMessage(last, term+1))
+	s.input(Input{Kind: InputRead, ID: 2, Count: 1})
+	s.requireResponses("with a new leader")
+}
+
+func TestLeaderSendsNoEntriesToPausedPeer(t *testing.T) {
+	t.Parallel()
+	s := newSoloLeader(t, 3, 0, Options{})
+	s.played[0].condition = detector.Condition{Fault: detector.FaultMemory, Paused: true}
+	s.run(s.options.HeartbeatInterval)
+	s.output = Output{}
+	s.appendEmptyEntry()
+	for _, p := range s.played {
+		if got := sends(t, s.output, raftpb.MsgApp, p.id); got == p.condition.Paused {
+			t.Errorf("member %d is paused: %t, and gets the entry: %t", p.id, p.condition.Paused, got)
+		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/concord-kv/concord/internal/replica/detector"
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
@@ -157,5 +158,88 @@ func TestVoterCampaignsOnlyAfterItsReplay(t *testing.T) {
 	c.Step(Input{Kind: InputApplied, Applied: &Applied{Index: c.state.Commit}})
 	if !campaignsWithin(c.options.ElectionTimeout / 2) {
 		t.Error("the voter does not campaign after it has applied its log")
+	}
+}
+
+// It waits only for a limited time, because it may be the only voter with a complete log.
+func TestBadLeaderLetsOthersCampaignFirst(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		resignedFor time.Duration
+		fault       detector.Fault
+		waits       bool
+	}{
+		"has just resigned":     {resignedFor: time.Second, waits: true},
+		"has resigned long ago": {resignedFor: resignMemory * time.Second},
+		"has a fault":           {fault: detector.FaultFull, waits: true},
+	} {
+		_, leader, f := newIdleCluster(t, 3)
+		s := newSolo(f[0], f[1])
+		if test.resignedFor != 0 {
+			s.state.Resigned = s.now - int64(test.resignedFor)
+		}
+		s.input(Input{Kind: InputFault, ID: uint64(test.fault)})
+		s.input(Input{Kind: InputPeerDown, Peer: leader.id})
+		s.run((CampaignDelay - 1) * time.Second)
+		if got := !sends(t, s.output, raftpb.MsgPreVote, f[1].id); got != test.waits {
+			t.Errorf("a voter that %s waits: %t, want %t", name, got, test.waits)
+		}
+		s.run(3 * time.Second)
+		if !sends(t, s.output, raftpb.MsgPreVote, f[1].id) {
+			t.Errorf("a voter that %s never campaigns", name)
+		}
+	}
+}
+
+func TestCandidateCannotTakeFollowerFromItsLeader(t *testing.T) {
+	t.Parallel()
+	s, leader, third := newSoloFollower(t)
+	last, term := lastEntry(t, s.Core), s.state.Term
+	for _, kind := range []raftpb.MessageType{raftpb.MsgPreVote, raftpb.MsgVote} {
+		s.hearRaft(third, &raftpb.Message{Type: kind.Enum(), Term: new(term + 1), Index: &last.Index, LogTerm: &last.Term})
+		if s.state.Leader != leader || s.state.Term != term {
+			t.Errorf("after %v, the leader is %d in term %d, want %d in term %d", kind, s.state.Leader, s.state.Term, leader, term)
+		}
+	}
+}
+
+func TestLearnerKeepsLeaderThatItHears(t *testing.T) {
+	t.Parallel()
+	s, leader, followers := newIdleCluster(t, 2)
+	leader.appendChange(MemberChange{AddLearner, followers[0].id})
+	s.run(3 * time.Second)
+	followers[0].tick()
+	if got := followers[0].core.state.Leader; got != leader.id {
+		t.Errorf("the learner has the leader %d, want %d", got, leader.id)
+	}
+}
+
+func TestFollowerForwardsTransferOnlyToLeader(t *testing.T) {
+	t.Parallel()
+	s, _, f := newIdleCluster(t, 3)
+	f[0].step(Input{Kind: InputTransferLeader, Peer: f[1].id})
+	s.runUntil("the requested voter leads", f[1].core.isLeader)
+
+	c := newFollower(t, Options{})
+	c.Step(Input{Kind: InputTransferLeader, Peer: 2})
+	if got := c.Take().Messages; len(got) != 0 {
+		t.Errorf("a member without a leader sends %+v", got)
+	}
+}
+
+func TestImpossibleOrOutdatedTransferIsIgnored(t *testing.T) {
+	t.Parallel()
+	s := newSoloLeader(t, 2, 1, Options{ReadLease: true})
+	voter, learner := s.played[0].id, s.played[1].id
+	for name, m := range map[string]transferMessage{
+		"to a learner":       {term: s.state.Term, newLeader: learner},
+		"to a stranger":      {term: s.state.Term, newLeader: 9},
+		"to the leader":      {term: s.state.Term, newLeader: s.id},
+		"of an earlier term": {term: s.state.Term - 1, newLeader: voter},
+	} {
+		s.hear(voter, m.encode())
+		if s.conf.transferring || s.state.LeaseUntil == 0 {
+			t.Fatalf("a request %s has started a transfer or ended the lease", name)
+		}
 	}
 }

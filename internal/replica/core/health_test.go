@@ -1,9 +1,15 @@
 package core
 
 import (
+	"maps"
+	"slices"
 	"testing"
 	"time"
 
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/concord-kv/concord/internal/cluster/channel"
 	"github.com/concord-kv/concord/internal/replica/detector"
 )
 
@@ -52,4 +58,68 @@ func TestLearnerReportsItsFault(t *testing.T) {
 	s.run(time.Second)
 	learner.step(Input{Kind: InputFault, ID: uint64(detector.FaultFull)})
 	s.runUntil("the leader knows the fault", func() bool { return leader.core.Peers().List[0].Fault == detector.FaultFull })
+}
+
+func TestMemberWithOwnFaultIsFailing(t *testing.T) {
+	t.Parallel()
+	s, _, _ := newSoloFollower(t)
+	s.input(Input{Kind: InputFault, ID: uint64(detector.FaultFull)})
+	if !s.state.Failing {
+		t.Error("a follower with a full disk is not failing")
+	}
+}
+
+func TestOnlyAckOfCurrentTermCountsAsStoredEntry(t *testing.T) {
+	t.Parallel()
+	s := newSoloLeader(t, 3, 0, Options{})
+	behind := s.played[0]
+	s.stopStoring(behind)
+	s.run(3*time.Second, s.appendEmptyEntry)
+	s.hearRaft(behind.id, &raftpb.Message{
+		Type: raftpb.MsgAppResp.Enum(), Term: new(s.state.Term), Index: new(s.writes.lastIndex), Reject: new(true),
+	})
+	if s.detector.KeepsUp(behind.id) {
+		t.Error("a follower that rejects the newest entry keeps up")
+	}
+	s.hearRaft(behind.id, &raftpb.Message{Type: raftpb.MsgAppResp.Enum(), Term: new(s.state.Term - 1), Index: new(s.writes.lastIndex)})
+	if s.detector.KeepsUp(behind.id) {
+		t.Error("a follower that has acknowledged the entry of an earlier leader keeps up")
+	}
+}
+
+// Voters relay the reports of voters, because a leader cannot judge the links of others without
+// them.
+func TestVoterSendsProbeToEachOtherMember(t *testing.T) {
+	t.Parallel()
+	s := newSoloLeader(t, 3, 1, Options{})
+	s.sendHealth()
+	got := map[uint64]int{}
+	for _, m := range s.Take().Messages {
+		e, err := parseEnvelope(m.Payload)
+		if err != nil || m.Channel != channel.Bulk {
+			continue
+		}
+		e.readHealthKind()
+		reports, err := decodeProbe(e, s.runTime())
+		if err != nil {
+			t.Fatal(err)
+		}
+		got[m.To] = len(reports)
+	}
+	if want := map[uint64]int{s.played[0].id: 3, s.played[1].id: 3, s.played[2].id: 1}; !maps.Equal(got, want) {
+		t.Errorf("the numbers of reports by receiver are %v, want %v", got, want)
+	}
+}
+
+// A paused member applies no membership changes, so its leader can be a stranger to it.
+func TestPausedMemberReportsToUnknownLeader(t *testing.T) {
+	t.Parallel()
+	for leader, want := range map[uint64]bool{9: true, raft.None: false} {
+		c := newFollower(t, Options{})
+		c.state.Paused, c.state.Leader = true, leader
+		c.sendHealth()
+		if got := slices.ContainsFunc(c.out.Messages, func(m Message) bool { return m.To == leader }); got != want {
+			t.Errorf("the member sends a notice to the leader %d: %t, want %t", leader, got, want)
+		}
+	}
 }

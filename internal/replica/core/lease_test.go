@@ -183,3 +183,67 @@ func TestOnlyPromiseOfCurrentTermExtendsTheLease(t *testing.T) {
 		}
 	}
 }
+
+func TestTransferOverridesThePromise(t *testing.T) {
+	_, _, f := newLeaseCluster(t)
+	c := f[0].core
+	last := lastEntry(t, c)
+	deliver(t, c, f[1].id, &raftpb.Message{
+		Type: raftpb.MsgVote.Enum(), Term: new(c.state.Term + 1), Index: &last.Index, LogTerm: &last.Term, Context: []byte(campaignTransfer),
+	})
+	if got := c.writes.hardState.Vote; got != f[1].id {
+		t.Errorf("the follower has voted for %d, want %d", got, f[1].id)
+	}
+}
+
+// The heartbeats of two leaders can arrive before the first response is sent.
+func TestPromiseIsSentOnlyToItsLeaderAndTerm(t *testing.T) {
+	t.Parallel()
+	c := newFollower(t, Options{ReadLease: true})
+	c.heartbeatReceived(&raftpb.Message{From: new(uint64(2)), Term: new(uint64(5))}, raftHeader{sentAt: 1, lease: 1})
+	for _, test := range []struct {
+		to, term uint64
+		want     bool
+	}{{2, 5, true}, {3, 5, false}, {2, 4, false}, {3, 4, false}} {
+		if got := c.heartbeatRespHeader(&raftpb.Message{To: &test.to, Term: &test.term}).promised; got != test.want {
+			t.Errorf("the response to member %d in term %d has a promise: %t, want %t", test.to, test.term, got, test.want)
+		}
+	}
+}
+
+func TestResponseToUnsentHeartbeatGivesNoLease(t *testing.T) {
+	t.Parallel()
+	s := newSoloLeader(t, 3, 0, Options{ReadLease: true})
+	before, from := s.state.LeaseUntil, s.played[0].id
+	m := &raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: &from, To: &s.id, Term: new(s.state.Term)}
+	s.hear(from, encodeRaft(raftHeader{kind: wireHeartbeatResp, sentAt: uint64(s.now + int64(time.Hour)), promised: true}, m))
+	s.played = nil
+	s.run(500 * time.Millisecond)
+	if s.state.LeaseUntil > before {
+		t.Errorf("the lease was extended by %v", time.Duration(s.state.LeaseUntil-before))
+	}
+}
+
+// After a restart, a member without the setting would not keep its promise.
+func TestLeaseNeedsFollowersThatEnableIt(t *testing.T) {
+	t.Parallel()
+	s, leader, _ := newIdleCluster(t, 3)
+	leader.step(Input{Kind: InputSetReadLease, OK: true})
+	s.run(time.Second)
+	if got := leader.core.state.LeaseUntil; got != 0 {
+		t.Errorf("the leader has a lease until %d, want none", got)
+	}
+}
+
+func TestStalledLeaderHasNoLease(t *testing.T) {
+	t.Parallel()
+	s := newSoloLeader(t, 1, 0, Options{ReadLease: true})
+	s.syncTime = time.Hour
+	s.appendEmptyEntry()
+	for _, stalled := range []bool{false, true} {
+		if hasLease := s.state.LeaseUntil != 0; hasLease == stalled {
+			t.Errorf("the disk is stalled: %t; the leader has a lease: %t", stalled, hasLease)
+		}
+		s.run(1500 * time.Millisecond)
+	}
+}

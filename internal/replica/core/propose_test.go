@@ -1,6 +1,10 @@
 package core
 
-import "testing"
+import (
+	"fmt"
+	"testing"
+	"time"
+)
 
 // With many callers and near members, a few small commands wait for the previous commit, but large
 // or many commands do not.
@@ -36,4 +40,62 @@ func TestLeaderTakesNoCommandsDuringTransfer(t *testing.T) {
 		t.Error("the leader takes commands that it cannot propose")
 	}
 	s.runUntil("the leader takes commands after the failed transfer", isReady)
+}
+
+func TestFewCallersCannotExceedTheBytesInFlight(t *testing.T) {
+	c := &Core{options: Options{MaxEntryBytes: 1 << 20}}
+	c.flow.forwards = pipeline{batches: make([]sentBatch, 2), bytes: 1 << 20}
+	for bytes, want := range map[int64]bool{1 << 20: true, 1<<20 + 1: false} {
+		if got := c.mayStartBatch(1, bytes); got != want {
+			t.Errorf("%d more bytes may start: %t, want %t", bytes, got, want)
+		}
+	}
+}
+
+// Two of these commands exceed one entry. Two large ones also exceed raft's limit on uncommitted
+// entries, so raft refuses a proposal.
+func TestCommandsThatDoNotFitWaitForLaterEntry(t *testing.T) {
+	t.Parallel()
+	for _, size := range []int{60, 1000} {
+		s := newSoloLeader(t, 3, 0, Options{MaxEntryBytes: 100, MaxCommandBytes: 1000})
+		before := s.writes.lastIndex
+		var commands []string
+		for i := range uint64(3) {
+			local, forwarded := fmt.Sprintf("l%*d", size-1, i), fmt.Sprintf("f%*d", size-1, i)
+			commands = append(commands, local, forwarded)
+			s.Step(Input{Kind: InputPropose, Group: s.groupOf(local)})
+			g := new(Group)
+			g.Add([]byte(forwarded))
+			m := forwardMessage{term: s.state.Term, stream: i + 1, seq: i + 1, count: 1, data: g.Data}
+			s.Step(Input{Kind: InputMessage, Peer: s.played[0].id, Payload: m.encode()})
+		}
+		s.run(time.Second)
+		for i, command := range commands {
+			if got := s.member.machine.Executions(command); got != 1 {
+				t.Errorf("%d bytes: command %d was executed %d times, want 1", size, i, got)
+			}
+		}
+		if got := int(s.writes.lastIndex - before); got != len(commands) {
+			t.Errorf("%d bytes: the leader has appended %d entries, want %d", size, got, len(commands))
+		}
+	}
+}
+
+func TestCommandForOneTermRunsOnlyInThatTerm(t *testing.T) {
+	t.Parallel()
+	s := newSoloLeader(t, 3, 0, Options{})
+	proposeForTerm := func(command string) {
+		g := s.groupOf(command)
+		g.RequiredTerm = s.state.Term
+		s.input(Input{Kind: InputPropose, Group: g})
+	}
+	s.input(Input{Kind: InputTransferLeader}) // makes the next command wait
+	proposeForTerm("old")
+	s.leadNextTerm()
+	proposeForTerm("new")
+	s.run(time.Second)
+	s.requireResponses("in the next term", Response{Kind: ResponseGroup, ID: 1, Err: ErrNotLeader})
+	if m := s.member.machine; m.Executions("old") != 0 || m.Executions("new") != 1 {
+		t.Errorf("the executed commands are %v, want only the new one", m.State.Executions)
+	}
 }

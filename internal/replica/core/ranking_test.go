@@ -4,6 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/raft/v3"
+
 	"github.com/concord-kv/concord/internal/replica/detector"
 )
 
@@ -131,6 +133,41 @@ func TestLaggingVoterIsTheLastChoice(t *testing.T) {
 		leader.detector.AckReceived(other.id, leader.state.Commit, leader.state.Commit)
 		if id, _ := leader.successor(); id != other.id {
 			t.Errorf("departure %d: the successor is %d, want %d", departure, id, other.id)
+		}
+	}
+}
+
+func TestSuccessorIsAnotherVoter(t *testing.T) {
+	t.Parallel()
+	if id, _ := newSoloLeader(t, 1, 1, Options{}).successor(); id != raft.None {
+		t.Errorf("the successor of the only voter is %d, want none", id)
+	}
+}
+
+func TestOnlyReplacedLeaderHasSetback(t *testing.T) {
+	t.Parallel()
+	s, old, f := newIdleCluster(t, 3)
+	heir, observer := f[0], f[1]
+	s.moveLeader(heir)
+	observer.step(Input{Kind: InputPeerDown, Peer: heir.id})
+	observer.step(Input{Kind: InputPeerUp, Peer: heir.id})
+	s.run(time.Second)
+	for _, m := range s.members {
+		hasSetback := observer.core.detector.RemainingPause(m.id) > detector.FirstPause*time.Second
+		knowsIt := m.core.state.FailedAsLeader(s.now)
+		if want := m == old; hasSetback != want || knowsIt != want {
+			t.Errorf("member %d has a setback: %t, and knows of one: %t; want %t", m.id, hasSetback, knowsIt, want)
+		}
+	}
+}
+
+func TestRankDecidesBetweenEqualVoters(t *testing.T) {
+	t.Parallel()
+	s := newSoloLeader(t, 3, 0, Options{})
+	for _, preferred := range s.played {
+		s.rank = func(id uint64) int { return int(oneIf(id != preferred.id)) }
+		if id, _ := s.successor(); id != preferred.id {
+			t.Errorf("the successor is %d, want %d", id, preferred.id)
 		}
 	}
 }
