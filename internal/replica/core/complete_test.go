@@ -202,7 +202,7 @@ func TestLeaderDoesNotCompleteJointConfiguration(t *testing.T) {
 	}
 	s.run(time.Second)
 	if !s.conf.isJoint() || s.state.Complete >= enter {
-		t.Errorf("the configuration is %v, and complete up to %d; want it joint and incomplete from %d", s.conf.state, s.state.Complete, enter)
+		t.Errorf("the configuration is %v, and complete up to %d; want it joint and incomplete", s.conf.state, s.state.Complete)
 	}
 }
 

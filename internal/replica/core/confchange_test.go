@@ -220,7 +220,8 @@ func TestLeaderTakesCommandsAgainIfItsRemovalIsRejected(t *testing.T) {
 	t.Parallel()
 	s := newSoloLeader(t, 3, 0, Options{})
 	before := s.conf.lastChange
-	s.input(Input{Kind: InputConfChange, ID: 1, Change: &ConfChange{Members: []MemberChange{{RemoveMember, s.id}}, Context: []byte("reject")}})
+	removal := ConfChange{Members: []MemberChange{{RemoveMember, s.id}}, Context: []byte("reject")}
+	s.input(Input{Kind: InputConfChange, ID: 1, Change: &removal})
 	for _, p := range s.played {
 		p.storesUpTo = s.writes.lastIndex // the test entry
 	}

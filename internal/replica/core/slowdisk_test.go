@@ -46,7 +46,8 @@ func TestOnlyEarlyAcksOfTimedWritesShowFasterDisk(t *testing.T) {
 		for seq := uint64(1); seq <= slowDiskScore; seq++ {
 			if seq <= test.timedWrites {
 				c.comparison.start(&pendingWrite{seq: seq, started: c.now, entries: []*raftpb.Entry{{Index: new(index)}}})
-				c.comparison.ackReceived(c.now+int64(test.ackAfter), &raftpb.Message{From: new(voter), Index: &test.acked, Reject: &test.rejects})
+				ack := &raftpb.Message{From: new(voter), Index: &test.acked, Reject: &test.rejects}
+				c.comparison.ackReceived(c.now+int64(test.ackAfter), ack)
 			}
 			c.now += int64(syncTime)
 			c.finishComparison(seq)
