@@ -18,7 +18,7 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// concordStore runs Concord with its default limits and TTLs.
+// concordStore runs Concord with its default limits.
 type concordStore struct {
 	members *members
 	token   string // of all machines
@@ -104,14 +104,17 @@ func (s *concordStore) connect() (agent, error) {
 	if err != nil {
 		return nil, err
 	}
-	return concordAgent{client: c}, nil
+	return concordAgent{client: c, ttl: s.members.settings.ttl}, nil
 }
 
 // close does nothing, because the cluster owns the client of the operator.
 func (s *concordStore) close() {}
 
 // concordAgent uses Concord's Go libraries.
-type concordAgent struct{ client *client.Client }
+type concordAgent struct {
+	client *client.Client
+	ttl    time.Duration
+}
 
 // appConfig is the configuration of the machines.
 type appConfig struct {
@@ -157,7 +160,7 @@ func (a concordAgent) followService(ctx context.Context, name string, seen func(
 }
 
 func (a concordAgent) holdLock(ctx context.Context, name string) error {
-	lock, err := coord.Acquire(ctx, a.client, name)
+	lock, err := coord.Acquire(ctx, a.client, name, coord.TTL(a.ttl))
 	if err != nil {
 		return err
 	}
@@ -170,7 +173,7 @@ func (a concordAgent) holdLock(ctx context.Context, name string) error {
 }
 
 func (a concordAgent) register(ctx context.Context, in service.Instance) (func(context.Context) error, error) {
-	registration, err := service.Register(ctx, a.client, in)
+	registration, err := service.Register(ctx, a.client, in, service.TTL(a.ttl))
 	if err != nil {
 		return nil, err
 	}

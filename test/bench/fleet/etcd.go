@@ -163,7 +163,7 @@ func (s *etcdStore) connect() (agent, error) {
 	if err != nil {
 		return nil, err
 	}
-	return etcdAgent{client: c}, nil
+	return etcdAgent{client: c, ttl: s.members.settings.ttl}, nil
 }
 
 func (s *etcdStore) close() {

@@ -13,7 +13,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 
-	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/service"
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
@@ -29,7 +28,10 @@ var errSessionEnded = errors.New("the lease is lost")
 
 // etcdAgent does the work of concordAgent with etcd's Go client. The report, the instance and the
 // lock each have a lease with Concord's TTL.
-type etcdAgent struct{ client *clientv3.Client }
+type etcdAgent struct {
+	client *clientv3.Client
+	ttl    time.Duration
+}
 
 func (a etcdAgent) newSession(ttl time.Duration) (*concurrency.Session, error) {
 	return concurrency.NewSession(a.client, concurrency.WithTTL(int(ttl.Seconds())))
@@ -123,7 +125,7 @@ func (a etcdAgent) followService(ctx context.Context, name string, seen func(dig
 }
 
 func (a etcdAgent) holdLock(ctx context.Context, name string) error {
-	session, err := a.newSession(coord.DefaultTTL)
+	session, err := a.newSession(a.ttl)
 	if err != nil {
 		return err
 	}
@@ -151,7 +153,7 @@ func (a etcdAgent) register(ctx context.Context, in service.Instance) (func(cont
 	if err != nil {
 		return nil, err
 	}
-	session, err := a.newSession(service.DefaultTTL)
+	session, err := a.newSession(a.ttl)
 	if err != nil {
 		return nil, err
 	}

@@ -21,6 +21,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
@@ -36,7 +37,7 @@ type settings struct {
 	memoryLimit string
 	pace        int
 	largeEvery  int
-	idle        time.Duration
+	idle, ttl   time.Duration
 }
 
 func main() {
@@ -50,6 +51,7 @@ func main() {
 	flag.IntVar(&s.pace, "pace", 40, "machines that start per second")
 	flag.IntVar(&s.largeEvery, "large-every", 10, "one of this many machines follows the large service")
 	flag.DurationVar(&s.idle, "idle", 30*time.Second, "duration of the phases 'idle' and 'one member down'")
+	flag.DurationVar(&s.ttl, "ttl", coord.DefaultTTL, "TTL of the registrations and the locks, in whole seconds")
 	flag.Parse()
 	debug.SetGCPercent(200) // the clients should leave as much CPU time as possible to the members
 	if err := s.run(context.Background()); err != nil {

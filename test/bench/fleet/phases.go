@@ -57,6 +57,7 @@ func (b *benchmark) run(ctx context.Context) (err error) {
 	if err := b.form(ctx); err != nil {
 		return fmt.Errorf("form the cluster: %w", err)
 	}
+	longestTTL := max(reportTTL, b.settings.ttl)
 	for _, p := range []phase{
 		{name: "start", run: b.startFleet},
 		{name: idlePhase, run: b.stayIdle, after: b.saveProfiles},
@@ -67,7 +68,7 @@ func (b *benchmark) run(ctx context.Context) (err error) {
 		{name: "return of the member", run: b.startStopped},
 		{name: "rolling restart", run: b.restartAll},
 		// A lease that was not renewed during the restarts needs its TTL to expire.
-		{name: "afterwards", run: func(ctx context.Context) error { return cluster.Pause(ctx, reportTTL) }, after: b.examineFinally},
+		{name: "afterwards", run: func(ctx context.Context) error { return cluster.Pause(ctx, longestTTL) }, after: b.examineFinally},
 	} {
 		fmt.Fprintf(os.Stderr, "%s %s: %s\n", time.Now().Format(time.TimeOnly), b.name, p.name)
 		if err := b.measure(ctx, p); err != nil {
