@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -283,6 +284,8 @@ func (s *scanner) readWrite(x *entryIndex, ops []op, chainKnown bool) ([]op, err
 	return ops, nil
 }
 
+var zeroSector [sectorSize]byte
+
 // countZeros returns the number of consecutive zero sectors in the buffer, starting at
 // the sector with the given number.
 func (w *sectorReader) countZeros(number int64) (int64, error) {
@@ -291,24 +294,9 @@ func (w *sectorReader) countZeros(number int64) (int64, error) {
 	}
 	rest := w.buf[number*sectorSize-w.off : w.n]
 	n := int64(0)
-	for len(rest) > 0 && allZero(rest[:sectorSize]) {
+	for len(rest) > 0 && bytes.Equal(rest[:sectorSize], zeroSector[:]) {
 		rest = rest[sectorSize:]
 		n++
 	}
 	return n, nil
-}
-
-func allZero(b []byte) bool {
-	for ; len(b) >= 32; b = b[32:] {
-		le := binary.LittleEndian
-		if le.Uint64(b)|le.Uint64(b[8:])|le.Uint64(b[16:])|le.Uint64(b[24:]) != 0 {
-			return false
-		}
-	}
-	for _, c := range b {
-		if c != 0 {
-			return false
-		}
-	}
-	return true
 }
