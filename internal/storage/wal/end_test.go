@@ -370,3 +370,59 @@ func TestExists(t *testing.T) {
 		check(fs, true, "only the end record")
 	}
 }
+
+func TestFirstWriteOfANewLogIsRecorded(t *testing.T) {
+	fs, _ := stoppedLog(t, smallSegments, false, 1, 100)
+	wantDamage(t, fs, clearLastWrite(t, fs))
+}
+
+func TestEndRecordOfAnotherFormatIsIgnored(t *testing.T) {
+	for _, offset := range []int{0, len(endMagic)} { // of the magic bytes and the version
+		fs, _ := stoppedLog(t, smallSegments, true, 3, 100)
+		record := endRecord{Log: 1, Seq: 9}.encode()
+		record[offset]++
+		sealSector(record, sectorPlace{}, sectorHeader)
+		must(t, fs.WriteFile(endPath, record))
+		wantIntact(t, fs, 3)
+	}
+}
+
+func TestLogWithoutEndRecordExists(t *testing.T) {
+	fs, _ := stoppedLog(t, smallSegments, true, 3, 100)
+	must(t, fs.Remove(endPath))
+	if exists, err := Exists(fs, "wal"); !exists || err != nil {
+		t.Errorf("Exists returned %v, %v; want true", exists, err)
+	}
+}
+
+func TestSegmentThatEndsInsideASectorIsDamage(t *testing.T) {
+	fs, file := stoppedLog(t, smallSegments, true, 3, 100)
+	must(t, fs.Remove(endPath))
+	editFile(t, fs, file, func(b []byte) []byte { return b[:len(b)-1] })
+	wantDamage(t, fs, file)
+}
+
+func TestEndIsRecordedWithoutFreeDescriptors(t *testing.T) {
+	fs := &vfs.Mem{}
+	l := mustOpen(t, fs, smallSegments)
+	appendEach(t, l, 3, 100)
+	failCalls(fs, vfs.OpOpen, "", syscall.EMFILE)
+	must(t, l.Close())
+	wantDamage(t, fs, clearLastWrite(t, fs))
+}
+
+func TestLogWorksIfEndFileCannotBeCreated(t *testing.T) {
+	fs, _ := stoppedLog(t, smallSegments, true, 3, 100)
+	must(t, fs.Remove(endPath))
+	fs.Hook = func(op vfs.Op) error {
+		if op.Kind == vfs.OpSync { // Open has read the log
+			failCalls(fs, vfs.OpOpen, endPath, syscall.ENOSPC)
+		}
+		return nil
+	}
+	l := mustOpen(t, fs, smallSegments)
+	appendEach(t, l, 1, 100)
+	must(t, l.Close())
+	fs.Hook = nil
+	wantIntact(t, fs, 4)
+}

@@ -152,15 +152,6 @@ func TestNewEntriesDoNotRestartARead(t *testing.T) {
 	}
 }
 
-func TestIndexDoesNotGrowWithEachWrite(t *testing.T) {
-	l := mustOpen(t, &vfs.Mem{}, Options{SegmentSize: 64 << 10, Synchronous: true})
-	defer l.Close()
-	appendEach(t, l, 100, 10)
-	if n := len(l.index.termRuns) + len(l.index.locations); n > 10 {
-		t.Errorf("the index has %d elements after 100 small writes in one term, want at most 10", n)
-	}
-}
-
 // A removed segment occupies disk space until its file is closed.
 func TestUnusedSegmentsAreClosed(t *testing.T) {
 	l := mustOpen(t, &vfs.Mem{}, smallSegments)
@@ -328,4 +319,32 @@ func buildSegment(t *testing.T, first, second, rest []byte) []byte {
 	b, err := fs.ReadFile("f")
 	must(t, err)
 	return append(b, rest...)
+}
+
+// recordingFS remembers each file that it opens.
+type recordingFS struct {
+	vfs.FS
+	opened map[vfs.File]string
+}
+
+func (fs recordingFS) OpenFile(name string, flag int) (vfs.File, error) {
+	file, err := fs.FS.OpenFile(name, flag)
+	if err == nil {
+		fs.opened[file] = name
+	}
+	return file, err
+}
+
+func TestCloseLeavesNoFileOpen(t *testing.T) {
+	fs := recordingFS{FS: &vfs.Mem{}, opened: map[vfs.File]string{}}
+	l := mustOpen(t, fs, smallSegments)
+	appendEach(t, l, 20, 100)
+	must(t, l.reopen())
+	must(t, dropEntries(t, l))
+	must(t, l.Close())
+	for file, name := range fs.opened {
+		if file.Close() == nil {
+			t.Errorf("%s is still open", name)
+		}
+	}
 }

@@ -3,8 +3,11 @@ package wal
 import (
 	"errors"
 	"os"
+	"path/filepath"
+	"syscall"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
@@ -131,4 +134,176 @@ func TestFullDiskAfterDeletedReserve(t *testing.T) {
 	if _, err := fs.ReadFile("wal/" + reserveName); err != nil {
 		t.Errorf("no new reserve when the disk has space again: %v", err)
 	}
+}
+
+func TestFailedPreparationIsNotRepeatedAtOnce(t *testing.T) {
+	for _, cause := range []error{syscall.ENOSPC, syscall.EIO} {
+		synctest.Test(t, func(t *testing.T) {
+			fs, _ := stoppedLog(t, smallSegments, true, 3, 100)
+			must(t, fs.Remove(segmentPath("wal", 2)))
+			must(t, fs.Remove(reservePath))
+			attempts := 0
+			fs.Hook = func(op vfs.Op) error {
+				if op.Kind == vfs.OpAllocate && attempts < 10 {
+					attempts++
+					return cause
+				}
+				return nil
+			}
+			l := mustOpen(t, fs, Options{SegmentSize: smallSegments.SegmentSize})
+			defer l.Close()
+			synctest.Wait() // never returns if the goroutine stays busy
+			if attempts != 1 {
+				t.Errorf("%v: %d attempts, want 1", cause, attempts)
+			}
+			l.RetryAllocation()
+			if retried := attempts > 1; retried != vfs.IsNoSpace(cause) {
+				t.Errorf("%v: %d attempts after RetryAllocation, which must try again only on a full disk", cause, attempts)
+			}
+		})
+	}
+}
+
+func TestRetryPreparesOnlyMissingFiles(t *testing.T) {
+	fs := new(vfs.Mem)
+	l := mustOpen(t, fs, smallSegments)
+	forbidCalls(t, fs)
+	l.RetryAllocation()
+}
+
+func TestFailedRemovalStopsTheLog(t *testing.T) {
+	fs := new(vfs.Mem)
+	l := mustOpen(t, fs, smallSegments)
+	defer l.Close()
+	full := true // so that a successful preparation could follow the removal
+	fs.Hook = func(op vfs.Op) error {
+		if op.Kind == vfs.OpRemove && op.Name == segmentPath("wal", 1) {
+			full = false
+			return syscall.EIO
+		}
+		if op.Kind == vfs.OpAllocate && full {
+			return syscall.ENOSPC
+		}
+		return nil
+	}
+	appendEach(t, l, 15, 100)
+	wantError(t, dropEntries(t, l), ErrFailed)
+}
+
+func TestDeletedTemporaryFileIsCreatedAgain(t *testing.T) {
+	fs := new(vfs.Mem)
+	l := mustOpen(t, fs, smallSegments)
+	defer l.Close()
+	fs.Hook = func(op vfs.Op) error {
+		if op.Kind != vfs.OpRename {
+			return nil
+		}
+		fs.Hook = nil
+		must(t, fs.Remove(op.Name))
+		return syscall.ENOENT
+	}
+	appendEach(t, l, 40, 100)
+}
+
+func TestReusedFilesDoNotAccumulate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fs := new(vfs.Mem)
+		l := mustOpen(t, fs, Options{SegmentSize: smallSegments.SegmentSize})
+		for range 10 {
+			appendEach(t, l, 20, 100)
+			synctest.Wait()
+			must(t, dropEntries(t, l))
+			synctest.Wait()
+		}
+		must(t, l.Close())
+		// Two segments, a file for reuse, the reserve and the end record.
+		if names, err := fs.ReadDir("wal"); err != nil || len(names) > 5 {
+			t.Errorf("the directory has the files %v (error: %v), want at most 5", names, err)
+		}
+		wantIntact(t, fs, 200)
+	})
+}
+
+// The zeros of the next segment wait for writes to the current one, which is too small.
+func TestLargeWriteDoesNotWaitForZeros(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const segment = 2 * zeroLead
+		l := mustOpen(t, new(vfs.Mem), Options{SegmentSize: segment})
+		defer l.Close()
+		synctest.Wait()
+		must(t, l.Append(Batch{Entries: []Entry{{Index: 1, Term: 1, Data: make([]byte, segment)}}}))
+		if number := l.current.header.number; number != 2 { // the log would never remove a skipped segment
+			t.Errorf("the write is in segment %d, want 2", number)
+		}
+	})
+}
+
+// Otherwise, a segment with zeros in place of its header could reappear.
+func TestReusedFileLosesItsNameBeforeItsData(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		overwritten, crashed := false, false
+		fs := new(vfs.Mem)
+		fs.Hook = func(op vfs.Op) error {
+			if filepath.Ext(op.Name) == freeSuffix && !crashed {
+				if overwritten {
+					crashed = true
+					fs.LoseUnsynced()
+				}
+				overwritten = op.Kind == vfs.OpSync
+			}
+			return nil
+		}
+		l := mustOpen(t, fs, Options{SegmentSize: smallSegments.SegmentSize})
+		appendEach(t, l, 15, 100)
+		synctest.Wait()
+		must(t, dropEntries(t, l))
+		synctest.Wait()
+		p := l.preparer.Load()
+		_, err := p.take(1) // starts the preparation of the next segment
+		must(t, err)
+		synctest.Wait()
+		must(t, p.close())
+		if !crashed {
+			t.Fatal("the log has reused no file")
+		}
+		wantIntact(t, fs, 15)
+	})
+}
+
+func TestDamagedFileIsNotReused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fs := new(vfs.Mem)
+		l := mustOpen(t, fs, Options{SegmentSize: smallSegments.SegmentSize})
+		defer l.Close()
+		appendEach(t, l, 3, 100)
+		l.markDamaged(1)
+		appendEach(t, l, 1, 100)
+		synctest.Wait() // the next segment is ready, so a file for reuse would remain
+		must(t, dropEntries(t, l))
+		synctest.Wait()
+		_, err := fs.ReadFile(segmentPath("wal", 1) + freeSuffix)
+		wantError(t, err, os.ErrNotExist)
+	})
+}
+
+func TestCloseRemovesDamagedObsoleteSegment(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fs := new(vfs.Mem)
+		l := mustOpen(t, fs, Options{SegmentSize: smallSegments.SegmentSize})
+		appendEach(t, l, 3, 100)
+		synctest.Wait()
+		fs.Hook = func(op vfs.Op) error {
+			if op.Kind == vfs.OpAllocate { // keeps the goroutine busy until Close waits for it
+				time.Sleep(time.Second)
+			}
+			return nil
+		}
+		must(t, fs.Flip(l.current.path, 0, 1))
+		l.markDamaged(1)
+		appendEach(t, l, 1, 100)
+		synctest.Wait()
+		must(t, dropEntries(t, l))
+		must(t, l.Close())
+		wantIntact(t, fs, 4)
+	})
 }

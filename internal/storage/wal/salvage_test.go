@@ -12,6 +12,7 @@ func TestEntriesAfter(t *testing.T) {
 	// write returns a batch with the entries from lo to hi-1.
 	write := func(lo, hi, term uint64) Batch { return Batch{Entries: entries(lo, hi, term, 20)} }
 	start := Position{Index: 4, Term: 1}
+	older := Batch{Snapshot: Position{Index: 2, Term: 1}}
 	stateOnly := Batch{State: State{Term: 2}}
 	commit := func(index uint64) Batch { return Batch{State: State{Term: 2, Commit: index}} }
 	withCommit := func(b Batch, index uint64) Batch { return Batch{Entries: b.Entries, State: commit(index).State} }
@@ -39,6 +40,11 @@ func TestEntriesAfter(t *testing.T) {
 		"damaged other history":    {[]Batch{write(1, 4, 1), write(4, 5, 2), commit(4), commit(4), write(5, 7, 2)}, []int{3}, nil},
 		"reset that fits":          {[]Batch{write(1, 6, 1), {Snapshot: Position{Index: 5, Term: 1}, Reset: true}, write(6, 7, 2)}, nil, []uint64{1, 2}},
 		"reset after the end":      {[]Batch{write(1, 6, 1), {Snapshot: Position{Index: 6, Term: 1}, Reset: true}}, nil, []uint64{1}},
+		"older snapshot":           {[]Batch{write(1, 7, 1), older}, nil, []uint64{1, 1}},
+		"older snapshot after gap": {[]Batch{write(1, 4, 1), write(4, 5, 2), older, write(5, 7, 2)}, []int{1}, nil},
+		"snapshot after gap":       {[]Batch{write(1, 6, 1), write(5, 6, 2), {Snapshot: start}, write(6, 7, 2)}, []int{1}, []uint64{1}},
+		"commit before the start":  {[]Batch{write(1, 6, 1), commit(3), write(5, 6, 2), commit(5), write(6, 7, 2)}, []int{2}, []uint64{1}},
+		"same leader after gap":    {[]Batch{write(1, 5, 1), write(5, 6, 2), stateOnly, write(6, 7, 2)}, []int{2}, []uint64{2, 2}},
 		"log of another history":   {[]Batch{write(1, 4, 1), write(4, 5, 2), commit(4), write(5, 7, 2)}, nil, nil},
 	} {
 		fs := &vfs.Mem{}
@@ -74,5 +80,28 @@ func TestEntriesAfterReadsPastDamagedHeader(t *testing.T) {
 	got, err := EntriesAfter(fs, "wal", Position{Index: 17, Term: 1})
 	if err != nil || len(got) != 3 {
 		t.Errorf("got %d entries and the error %v, want the last 3 entries", len(got), err)
+	}
+}
+
+func TestEntriesAfterSkipsSegmentOfAnotherLog(t *testing.T) {
+	fs, _ := stoppedLog(t, smallSegments, true, 3, 100)
+	other, file := stoppedLog(t, smallSegments, true, 8, 100)
+	must(t, fs.WriteFile(segmentPath("wal", 2), readFiles(t, other)[file]))
+	got, err := EntriesAfter(fs, "wal", Position{})
+	if err != nil || len(got) != 3 {
+		t.Errorf("got %d entries and the error %v, want the 3 entries of this log", len(got), err)
+	}
+}
+
+func TestEntriesAfterReadsPastWriteThatExceedsItsBuffer(t *testing.T) {
+	fs := &vfs.Mem{}
+	l := mustOpen(t, fs, Options{Synchronous: true})
+	must(t, l.Append(Batch{Entries: []Entry{{Index: 1, Term: 1, Data: make([]byte, maxScanBuffer)}}}))
+	must(t, fs.Flip(l.current.path, l.Size()-sectorSize, 1))
+	appendEach(t, l, 2, 100)
+	must(t, l.Close())
+	got, err := EntriesAfter(fs, "wal", Position{Index: 1, Term: 1})
+	if err != nil || len(got) != 2 {
+		t.Errorf("got %d entries and the error %v, want the last 2 entries", len(got), err)
 	}
 }

@@ -229,7 +229,7 @@ func TestVerifyReportsTheEntriesOfASegment(t *testing.T) {
 }
 
 func TestOpenIgnoresFilesThatAreNoSegments(t *testing.T) {
-	for _, name := range []string{"0000000000000000.wal", "000000000000000x.wal", "1.wal", "0000000000000001.wal.copy"} {
+	for _, name := range []string{"0000000000000000.wal", "000000000000000x.wal", "9.wal", "0000000000000001.wal.copy", "0000000000000009"} {
 		t.Run(name, func(t *testing.T) {
 			fs, _ := stoppedLog(t, smallSegments, true, 3, 100)
 			path := filepath.Join("wal", name)
