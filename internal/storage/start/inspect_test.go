@@ -1,7 +1,9 @@
 package start
 
 import (
+	"errors"
 	"path/filepath"
+	"syscall"
 	"testing"
 
 	"github.com/concord-kv/concord/internal/storage/memberfile"
@@ -64,4 +66,51 @@ func TestOtherBranchIsAConflict(t *testing.T) {
 	expect("member on another branch", true)
 	must(t, fs.WriteFile(filepath.Join("data", memberfile.BranchesName), []byte("{")))
 	expect("damaged file", true)
+}
+
+func TestDamagedIdentityIsNeverNew(t *testing.T) {
+	fs := diskWith(t, memberfile.File{ID: 1})
+	must(t, fs.WriteFile(filepath.Join("data", memberfile.Name), []byte("{")))
+	facts, identityErr, err := Inspect(fs, "data")
+	if err != nil || identityErr == nil || Decide(facts, Options{}).State != LostIdentity {
+		t.Errorf("got %+v with the errors %v and %v, want a lost identity", facts, identityErr, err)
+	}
+}
+
+// The file may be intact, so the member must neither discard its data nor count as new.
+func TestFailedReadOfIdentityEndsTheStart(t *testing.T) {
+	fs := diskWith(t, memberfile.File{ID: 1, ClusterID: 2})
+	fs.Hook = func(op vfs.Op) error {
+		if filepath.Base(op.Name) == memberfile.Name {
+			return syscall.EMFILE
+		}
+		return nil
+	}
+	if _, _, err := Inspect(fs, "data"); !errors.Is(err, syscall.EMFILE) {
+		t.Errorf("got the error %v, want that of the read", err)
+	}
+}
+
+func TestValidIdentityWinsOverThePreviousOne(t *testing.T) {
+	fs := diskWith(t, memberfile.File{ID: 1, ClusterID: 2})
+	must(t, memberfile.Save(fs, "data", memberfile.File{ID: 1, ClusterID: 2, LogLost: true}))
+	facts, _, err := Inspect(fs, "data")
+	if err != nil || !facts.File.LogLost {
+		t.Errorf("got %+v and the error %v, want the current file", facts.File, err)
+	}
+}
+
+func TestOtherFilesShowThatDirectoryWasUsed(t *testing.T) {
+	for name, want := range map[string]State{
+		"wal/a": LostIdentity, "snap/a": LostIdentity, memberfile.BranchesName: LostIdentity, "history/1.seg": LostIdentity, "notes": New,
+	} {
+		fs, path := &vfs.Mem{}, filepath.Join("data", name)
+		must(t, fs.MkdirAll(filepath.Dir(path)))
+		must(t, fs.WriteFile(path, nil))
+		facts, _, err := Inspect(fs, "data")
+		must(t, err)
+		if got := Decide(facts, Options{}).State; got != want {
+			t.Errorf("%s: state %d, want %d", name, got, want)
+		}
+	}
 }

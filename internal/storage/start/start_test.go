@@ -18,6 +18,7 @@ func TestDecisions(t *testing.T) {
 		named  = Options{HasPeers: true, Discovers: true}
 		server = Options{HasPeers: true, Heal: true}
 		rejoin = Options{HasPeers: true, Heal: true, Rejoin: true}
+		keep   = Options{HasPeers: true, Heal: true, KeepData: true}
 		etcd   = Options{HasPeers: true, Heal: true, OperatorManaged: true}
 
 		intact   = member(func(*Facts) {})
@@ -31,6 +32,9 @@ func TestDecisions(t *testing.T) {
 		damaged  = member(func(f *Facts) { f.Damage = DamagedFiles })
 		replaced = member(func(f *Facts) { f.Damage, f.Answer = DamagedFiles, Replaceable })
 		needed   = member(func(f *Facts) { f.Damage, f.Answer = DamagedFiles, MayBeNeeded })
+		unique   = member(func(f *Facts) { f.Damage, f.Answer, f.File.DataMismatch = DamagedFiles, Replaceable, true })
+		split    = member(func(f *Facts) { f.Damage, f.Answer, f.Conflict = DamagedFiles, Replaceable, true })
+		cutOff   = member(func(f *Facts) { f.File.Left, f.Conflict = true, true })
 		twice    = member(func(f *Facts) { f.Damage, f.Answer, f.HealedRecently = DamagedFiles, Replaceable, true })
 	)
 	for name, tc := range map[string]struct {
@@ -61,6 +65,13 @@ func TestDecisions(t *testing.T) {
 		"damaged with rejoin":     {damaged, rejoin, Decision{Discard, Damaged, false}},
 		"damaged and replaceable": {replaced, server, Decision{Discard, Damaged, true}},
 		"damaged and needed":      {needed, server, Decision{Refuse, Damaged, false}},
+		"damaged and kept":        {replaced, keep, Decision{Refuse, Damaged, false}},
+		"damaged and different":   {unique, server, Decision{Refuse, Damaged, false}},
+		"damaged after a split":   {split, server, Decision{Refuse, Damaged, false}},
+		"removed after a split":   {cutOff, named, Decision{Discard, Removed, false}},
+		"discardable with rejoin": {member(func(f *Facts) { f.Discardable = true }), rejoin, Decision{Discard, Differs, false}},
+		"other owner":             {member(func(f *Facts) { f.OtherOwner = true }), rejoin, Decision{Refuse, OtherOwner, false}},
+		"joining at an address":   {Facts{File: memberfile.File{ID: 1, RejoinAt: []string{"a"}}}, list, Decision{Wait, Joining, false}},
 		"damaged twice":           {twice, server, Decision{Refuse, Damaged, false}},
 	} {
 		if got := Decide(tc.facts, tc.options); got != tc.want {
