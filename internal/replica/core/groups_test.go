@@ -181,3 +181,21 @@ func TestOnlyLeaderOfRequiredTermAppendsGroup(t *testing.T) {
 		t.Errorf("got the responses %+v and %d writes, want only one write", o.Responses, len(o.Writes))
 	}
 }
+
+// The log now ends before the index that the demotion had. An idle cluster never reaches it.
+func TestFormerLeaderTakesGroupsAfterItsDemotionIsLost(t *testing.T) {
+	t.Parallel()
+	s := newSoloLeader(t, 3, 0, Options{UncheckedRemovals: true})
+	last := lastEntry(t, s.Core)
+	s.appendEmptyEntry()
+	s.input(Input{Kind: InputConfChange, ID: 1, Change: &ConfChange{Members: []MemberChange{{AddLearner, s.id}}}})
+	if s.ReadyForGroup(1, 1) {
+		t.Fatal("the leader takes groups during its demotion")
+	}
+	m := appendMessage(last, s.state.Term+1, nil)
+	m.Commit = new(last.Index + 1)
+	s.hearRaft(s.played[0].id, m)
+	if !s.ReadyForGroup(1, 1) {
+		t.Error("the follower takes no groups")
+	}
+}

@@ -1,9 +1,15 @@
 package core
 
 import (
+	"bytes"
 	"fmt"
+	"math"
+	"slices"
+	"strings"
 	"testing"
 	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
 )
 
 // With many callers and near members, a few small commands wait for the previous commit, but large
@@ -64,10 +70,7 @@ func TestCommandsThatDoNotFitWaitForLaterEntry(t *testing.T) {
 			local, forwarded := fmt.Sprintf("l%*d", size-1, i), fmt.Sprintf("f%*d", size-1, i)
 			commands = append(commands, local, forwarded)
 			s.Step(Input{Kind: InputPropose, Group: s.groupOf(local)})
-			g := new(Group)
-			g.Add([]byte(forwarded))
-			m := forwardMessage{term: s.state.Term, stream: i + 1, seq: i + 1, count: 1, data: g.Data}
-			s.Step(Input{Kind: InputMessage, Peer: s.played[0].id, Payload: m.encode()})
+			s.Step(s.forwardedBy(s.played[0], i+1, forwarded))
 		}
 		s.run(time.Second)
 		for i, command := range commands {
@@ -97,5 +100,54 @@ func TestCommandForOneTermRunsOnlyInThatTerm(t *testing.T) {
 	s.requireResponses("in the next term", Response{Kind: ResponseGroup, ID: 1, Err: ErrNotLeader})
 	if m := s.member.machine; m.Executions("old") != 0 || m.Executions("new") != 1 {
 		t.Errorf("the executed commands are %v, want only the new one", m.State.Executions)
+	}
+}
+
+// forwardedBy returns the input with which a follower forwards command as its nth group.
+func (s *solo) forwardedBy(p *playedPeer, n uint64, command string) Input {
+	g := new(Group)
+	g.Add([]byte(command))
+	m := forwardMessage{term: s.state.Term, stream: n, seq: n, count: 1, data: g.Data}
+	return Input{Kind: InputMessage, Peer: p.id, Payload: m.encode()}
+}
+
+// An entry has room for only one of these commands.
+func TestLocalAndForwardedCommandsTakeTurns(t *testing.T) {
+	t.Parallel()
+	s := newSoloLeader(t, 3, 0, Options{MaxEntryBytes: 100})
+	first := s.writes.lastIndex + 1
+	local, forwarded := strings.Repeat("l", 60), strings.Repeat("f", 60)
+	for i := range uint64(5) {
+		s.Step(Input{Kind: InputPropose, Group: s.groupOf(local)})
+		s.Step(s.forwardedBy(s.played[0], i+1, forwarded))
+	}
+	s.run(time.Second)
+	entries, err := s.storage.Entries(first, first+2, math.MaxUint64)
+	if err != nil {
+		t.Fatal(err)
+	}
+	data := slices.Concat(entries[0].GetData(), entries[1].GetData())
+	for _, command := range []string{local, forwarded} {
+		if !bytes.Contains(data, []byte(command)) {
+			t.Errorf("the first two entries lack the command %s", command)
+		}
+	}
+}
+
+// The replica asks before Take, which would give the free room to the forwarded commands alone.
+func TestCommitMakesRoomForLocalCommandsAtOnce(t *testing.T) {
+	t.Parallel()
+	s := newSoloLeader(t, 3, 0, Options{MaxEntryBytes: 100})
+	for i := range uint64(3) {
+		s.input(s.forwardedBy(s.played[0], i+1, strings.Repeat("f", 150)))
+	}
+	if !s.HasForwardedCommands() || s.ReadyForGroup(1, 1) {
+		t.Fatal("the leader has room for another entry before the commit")
+	}
+	stored := messageInTerm(raftpb.MsgAppResp, s.state.Term)
+	stored.Index = new(s.writes.lastIndex)
+	s.Step(raftInput(s.Core, s.played[0].id, stored))
+	if !s.ReadyForGroup(1, 1) {
+		t.Error("the leader takes no local command after the commit")
 	}
 }

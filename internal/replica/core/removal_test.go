@@ -69,6 +69,43 @@ func TestRemovedMemberNeedsNoTicks(t *testing.T) {
 	}
 }
 
+// No message wakes such a member, so only its own timer can end the wait for a leader.
+func TestRequestsOnRemovedMemberEnd(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		request Input
+		kind    ResponseKind
+	}{
+		"write": {proposalOf(&Group{Seq: 1}), ResponseGroup},
+		"read":  {Input{Kind: InputRead, ID: 1, Count: 1}, ResponseRead},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newRemovedFollower(t)
+			end := c.now + 2*int64(c.options.NoLeaderTimeout)
+			tick := func() {
+				next := c.NextTick(0)
+				if next == 0 || next > end {
+					t.Fatalf("the next tick is at %d, want one until %d", next, end)
+				}
+				c.Step(Input{Kind: InputTick, Now: next})
+			}
+			for c.state.Leader != 0 {
+				tick()
+				finishWrites(t, c)
+			}
+			c.Step(test.request)
+			responses := c.Take().Responses
+			for len(responses) == 0 {
+				tick()
+				responses = c.Take().Responses
+			}
+			if want := (Response{Kind: test.kind, ID: 1, Err: ErrNoLeader}); len(responses) != 1 || responses[0] != want {
+				t.Errorf("the responses are %+v, want %+v", responses, want)
+			}
+		})
+	}
+}
+
 // newRemovedFollower returns a follower that has applied its own removal.
 func newRemovedFollower(t *testing.T) *Core {
 	t.Helper()

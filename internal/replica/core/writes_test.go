@@ -105,3 +105,21 @@ func TestAppliedChangeIsSavedAsCommittedAtOnce(t *testing.T) {
 		t.Errorf("writes are %+v, want one with the commit index 2", writes)
 	}
 }
+
+// Otherwise, the queue of writes would grow without limit while the disk hangs.
+func TestEmptyAppendsCauseNoWrites(t *testing.T) {
+	t.Parallel()
+	c := newFollowerInTerm2(t, Options{})
+	last := lastEntry(t, c)
+	c.Step(raftInput(c, 2, appendMessage(last, 2, nil)))
+	c.Take()
+	for range 100 {
+		c.Step(raftInput(c, 2, appendMessage(last, 2)))
+		if o := c.Take(); len(o.Rejected) != 0 {
+			t.Fatalf("the follower rejects the append: %v", o.Rejected)
+		}
+	}
+	if got := len(c.writes.pending); got != 1 {
+		t.Errorf("%d writes wait for the disk, want 1", got)
+	}
+}
