@@ -76,8 +76,8 @@ type Status struct {
 	// ClusterLevel is the feature level that the cluster uses. Programs with a lower feature level
 	// cannot be members. It is 0 if unknown.
 	ClusterLevel uint32
-	// Blocked is true if the member cannot accept new log entries, because it cannot write its log
-	// or lacks memory. It may still know a leader. The client package does not set this field.
+	// Blocked is true if the member cannot accept new log entries, because its disk, its memory
+	// or its link fails. It may still know a leader. The client package does not set this field.
 	Blocked bool
 }
 

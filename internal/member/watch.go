@@ -32,8 +32,8 @@ func (n *Node) Watch(ctx context.Context, r kv.WatchRequest) iter.Seq2[kv.WatchB
 }
 
 // cancelWithoutLeader calls cancel if this member cannot receive changes for several election
-// timeouts. The cause can be a missing leader, a log that cannot be written, or a lack of memory.
-// The function returns when ctx ends.
+// timeouts. The cause can be a missing leader, or that the member is blocked; see
+// [kv.Status.Blocked]. The function returns when ctx ends.
 func (n *Node) cancelWithoutLeader(ctx context.Context, cancel context.CancelCauseFunc) {
 	const blockedTimeouts = 3
 	blocked := 0 // consecutive checks at which the member was blocked

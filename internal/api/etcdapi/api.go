@@ -242,8 +242,7 @@ func (a *API) guard(method string, cancel context.CancelCauseFunc, serve func())
 // interruption returns the error to send to a client whose stream has ended with err.
 func (a *API) interruption(err error) error {
 	if isNoLeader(err) && a.cluster.Status().Blocked {
-		// Replace "no leader" with the real cause: this member lacks memory or cannot write its
-		// log.
+		// Replace "no leader" with the real cause; see [gate.ErrBlocked].
 		return blockedStatus()
 	}
 	return err

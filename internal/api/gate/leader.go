@@ -14,16 +14,18 @@ func (g *Gate) RequireLeader(cancel context.CancelCauseFunc) (done func()) {
 	return g.leader.watch(cancel)
 }
 
-// ErrBlocked means that this member cannot follow the leader, because it lacks memory or cannot
-// write its Raft log. It wraps [kv.ErrNoLeader], so that clients try another member.
+// ErrBlocked means that this member cannot follow the leader, because it lacks memory, cannot
+// write its Raft log, or receives no entries. It wraps [kv.ErrNoLeader], so that clients try
+// another member.
 var ErrBlocked = &kv.Error{
 	Code: kv.Unavailable, Err: kv.ErrNoLeader,
-	Message: "this member cannot follow the leader, because its memory or its disk is full, or its disk is stalled; use another member",
+	Message: "this member cannot follow the leader, because its memory or its disk is full, or its disk or its link is stalled; " +
+		"use another member",
 }
 
-// RequireProgress calls cancel([ErrBlocked]) if this member is out of memory, or cannot write its
-// log, for the duration [Config.NoLeader]. This keeps a client from waiting on a stuck member. See
-// also [Gate.RequireLeader].
+// RequireProgress calls cancel([ErrBlocked]) if [kv.Status.Blocked] is true for the duration
+// [Config.NoLeader]. This keeps a client from waiting on a stuck member. See also
+// [Gate.RequireLeader].
 func (g *Gate) RequireProgress(cancel context.CancelCauseFunc) (done func()) {
 	return g.progress.watch(cancel)
 }

@@ -98,7 +98,7 @@ func (rep *Reporter) Status() kv.Status {
 	}
 	s.Version = rep.host.Version
 	isStalledFollower := r.DiskStalled && r.Role != replica.Leader
-	s.Blocked = r.Paused || isStalledFollower
+	s.Blocked = r.Paused || isStalledFollower || r.LeftBehind
 	return s
 }
 

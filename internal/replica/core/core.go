@@ -70,6 +70,7 @@ type Core struct {
 	memory     memoryState
 	writes     logWrites
 	comparison diskComparison
+	following  following
 	tasks      taskQueue
 	snapshots  snapshots
 	queue      groupQueue

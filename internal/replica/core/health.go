@@ -36,12 +36,34 @@ func (c *Core) checkHealth() {
 	})
 	c.state.Stuck = c.detector.IsStuck()
 	c.state.Failing = c.detector.OwnCondition().Fault != detector.NoFault || !c.detector.Linked(c.id, c.state.Leader)
+	c.checkFollowing()
 	if send {
 		c.sendHealth()
 	}
 	if c.isLeader() {
 		c.checkLeadership()
 	}
+}
+
+// leftBehindLimit is the number of election timeouts until [State.LeftBehind] is set.
+const leftBehindLimit = 2
+
+// following records when this member last had no reason to think that it is left behind.
+type following struct {
+	commit uint64
+	at     int64 // from [Core.runTime]
+}
+
+// checkFollowing sets [State.LeftBehind]. Raft shows nothing in this case: heartbeats still pass,
+// and their commit index ends at the last entry that the follower has acknowledged.
+func (c *Core) checkFollowing() {
+	leader := c.state.Leader
+	isBehind := leader != raft.None && c.detector.AppliedBy(leader) > c.state.Commit
+	isWaitingInVain := isBehind && !c.detector.Linked(c.id, leader) && c.state.Commit == c.following.commit
+	if !isWaitingInVain {
+		c.following = following{commit: c.state.Commit, at: c.runTime()}
+	}
+	c.state.LeftBehind = !c.detector.Within(leftBehindLimit, c.following.at)
 }
 
 // Fault returns the fault that this member has found in itself at its last health check.

@@ -123,3 +123,45 @@ func TestPausedMemberReportsToUnknownLeader(t *testing.T) {
 		}
 	}
 }
+
+// Only the leader's small messages arrive, as on a link with a wrong MTU.
+func TestFollowerNoticesThatItIsLeftBehind(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		isLinked, receivesEntries, want bool
+		lead                            uint64
+	}{
+		"the leader has committed more": {lead: 1, want: true},
+		"the cluster is idle":           {},
+		"the link works":                {lead: 1, isLinked: true},
+		"entries still arrive":          {lead: 5, receivesEntries: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, leader, _ := newSoloFollower(t)
+			receiveEntry := func() {
+				m := appendMessage(lastEntry(t, s.Core), s.state.Term, nil)
+				m.Commit = m.Entries[0].Index
+				s.hearRaft(leader, m)
+			}
+			playLeader := func() {
+				if test.isLinked {
+					s.playHealth(&playedPeer{id: leader, receivesFrom: s.conf.members})
+				}
+				if test.receivesEntries {
+					receiveEntry()
+				}
+				s.hearRaft(leader, &raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), Term: new(s.state.Term)})
+				s.hear(leader, noticeMessage{applied: s.state.Commit + test.lead}.encode())
+			}
+			s.run(10*time.Second, playLeader)
+			if s.state.Leader != leader || s.state.LeftBehind != test.want {
+				t.Errorf("the leader is %d, and LeftBehind is %t; want %d and %t", s.state.Leader, s.state.LeftBehind, leader, test.want)
+			}
+			test.receivesEntries = true
+			s.run(time.Second, playLeader)
+			if s.state.LeftBehind {
+				t.Error("the follower is still left behind, although entries arrive")
+			}
+		})
+	}
+}

@@ -291,6 +291,9 @@ type State struct {
 	// Failing means that this member has a [detector.Fault], or that large messages to or from the
 	// leader do not arrive.
 	Failing bool
+	// LeftBehind means that this follower hears its leader, but has received none of the leader's
+	// new commits for several election timeouts, because their link fails.
+	LeftBehind bool
 	// Paused means that this member accepts and applies no entries, because it lacks the memory. It
 	// is false without a memory limit.
 	Paused bool
