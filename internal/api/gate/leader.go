@@ -19,8 +19,8 @@ func (g *Gate) RequireLeader(cancel context.CancelCauseFunc) (done func()) {
 // another member.
 var ErrBlocked = &kv.Error{
 	Code: kv.Unavailable, Err: kv.ErrNoLeader,
-	Message: "this member cannot follow the leader, because its memory or its disk is full, or its disk or its link is stalled; " +
-		"use another member",
+	Message: "this member cannot follow the leader, because its memory or its disk is full, its disk is stalled, " +
+		"or it is far behind; use another member",
 }
 
 // RequireProgress calls cancel([ErrBlocked]) if [kv.Status.Blocked] is true for the duration

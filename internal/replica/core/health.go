@@ -46,7 +46,7 @@ func (c *Core) checkHealth() {
 }
 
 // leftBehindLimit is the number of election timeouts until [State.LeftBehind] is set.
-const leftBehindLimit = 2
+const leftBehindLimit = 3
 
 // following records when this member last had no reason to think that it is left behind.
 type following struct {
@@ -59,8 +59,7 @@ type following struct {
 func (c *Core) checkFollowing() {
 	leader := c.state.Leader
 	isBehind := leader != raft.None && c.detector.AppliedBy(leader) > c.state.Commit
-	isWaitingInVain := isBehind && !c.detector.Linked(c.id, leader) && c.state.Commit == c.following.commit
-	if !isWaitingInVain {
+	if !isBehind || c.state.Commit != c.following.commit {
 		c.following = following{commit: c.state.Commit, at: c.runTime()}
 	}
 	c.state.LeftBehind = !c.detector.Within(leftBehindLimit, c.following.at)

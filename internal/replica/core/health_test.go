@@ -133,7 +133,7 @@ func TestFollowerNoticesThatItIsLeftBehind(t *testing.T) {
 	}{
 		"the leader has committed more": {lead: 1, want: true},
 		"the cluster is idle":           {},
-		"the link works":                {lead: 1, isLinked: true},
+		"probes arrive, but no entries": {lead: 1, isLinked: true, want: true},
 		"entries still arrive":          {lead: 5, receivesEntries: true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -145,7 +145,9 @@ func TestFollowerNoticesThatItIsLeftBehind(t *testing.T) {
 			}
 			playLeader := func() {
 				if test.isLinked {
-					s.playHealth(&playedPeer{id: leader, receivesFrom: s.conf.members})
+					report := detector.Report{Member: leader, Number: s.rounds, At: s.runTime(), ReceivesFrom: s.conf.members}
+					s.hear(leader, encodePing())
+					s.hear(leader, encodeProbe(detector.Probe{Reports: []detector.Report{report}}, s.runTime()))
 				}
 				if test.receivesEntries {
 					receiveEntry()

@@ -292,7 +292,8 @@ type State struct {
 	// leader do not arrive.
 	Failing bool
 	// LeftBehind means that this follower hears its leader, but has received none of the leader's
-	// new commits for several election timeouts, because their link fails.
+	// new commits for several election timeouts. Their link may lose large messages, or the
+	// follower may wait for a snapshot.
 	LeftBehind bool
 	// Paused means that this member accepts and applies no entries, because it lacks the memory. It
 	// is false without a memory limit.
