@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/need"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 // TestFullDisk checks that a member with a full disk rejects puts but serves reads and deletes, and
@@ -258,4 +259,27 @@ func TestLackOfDescriptorsIsNoFullDisk(t *testing.T) {
 	if errors.Is(err, kv.ErrNoSpace) || !strings.Contains(fmt.Sprint(err), "too many open files") {
 		t.Errorf("put: %v", err)
 	}
+}
+
+// DNS marks the responses of a member without a leader as stale.
+func TestBlockedFollowerHasNoLeaderForDNS(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		const leader, follower = 0, 1
+		c := newTestCluster(t, 3)
+		c.openAll()
+		c.close(follower)
+		disk := &stallingDisk{FS: vfs.OS(), resume: make(chan struct{})}
+		c.open(follower, withFS(disk))
+		defer close(disk.resume)
+		c.lead(leader)
+		host := RegistryHost{Node: c.nodes[follower]}
+		poll.Until(t, "the follower has a leader", host.HasLeader)
+
+		disk.stalled.Store(true)
+		c.put(leader, "k")
+		poll.Until(t, "the follower is blocked", func() bool { return host.Status().Blocked })
+		if host.HasLeader() {
+			t.Error("a blocked follower counts as current")
+		}
+	})
 }

@@ -28,7 +28,8 @@ func (h RegistryHost) Serves() bool { return h.path.CheckServing() == nil }
 // HasLeader reports whether the member knows a leader, and is able to append the leader's entries
 // to its Raft log.
 func (h RegistryHost) HasLeader() bool {
-	return h.replica.Status().Leader != 0 && h.path.CheckBlocked() == nil
+	s := h.Status()
+	return s.Leader != 0 && !s.Blocked
 }
 
 // Limits returns the limits for requests.
