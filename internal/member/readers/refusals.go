@@ -46,7 +46,6 @@ func (h *Host) recordRefusal(ctx context.Context, r *kv.ConfigReader, cause erro
 	return h.storeRefusal(ctx, exact, cause)
 }
 
-// RecordUnreadReport implements [wiring.Readers].
 func (h *Host) RecordUnreadReport(ctx context.Context, cause error) error {
 	readable, err := h.readableScope(ctx)
 	if err != nil || len(readable.Prefixes)+len(readable.Keys)+len(readable.Ranges) == 0 {
