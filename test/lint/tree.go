@@ -64,8 +64,10 @@ func (t *tree) at(f *file, n ast.Node, format string, args ...any) finding {
 // files.
 const largestText = 1 << 20
 
-// ignoredDirectories contain no source code.
-var ignoredDirectories = []string{".git", "bin", "data", "sdk/typescript/build"}
+// isIgnoredDirectory reports whether a directory contains no source code of the project.
+func isIgnoredDirectory(name string) bool {
+	return slices.Contains([]string{".git", "bin", "data", "sdk/typescript/build"}, name) || path.Base(name) == "node_modules"
+}
 
 // load reads the files of a repository. It does not parse Go files in subdirectories that have
 // their own go.mod. The exception is programsModule, which is parsed.
@@ -76,7 +78,7 @@ func load(fsys fs.FS) (*tree, error) {
 		switch {
 		case err != nil:
 			return err
-		case d.IsDir() && (slices.Contains(ignoredDirectories, name) || d.Name() == "node_modules"):
+		case d.IsDir() && isIgnoredDirectory(name):
 			return fs.SkipDir
 		case d.IsDir() && name != "." && name != programsModule && exists(fsys, name+"/go.mod"):
 			nested = append(nested, name+"/")
