@@ -11,7 +11,7 @@ import (
 const (
 	// resumeInterval is how long a watch can be quiet before it requests a progress notification
 	// for itself. Without one, it would resume at its last event, which may be compacted by then.
-	resumeInterval = 10 * time.Second
+	resumeInterval = 30 * time.Second
 	// progressRetryInterval is the time until an unanswered request is repeated.
 	progressRetryInterval = 250 * time.Millisecond
 )

@@ -28,7 +28,7 @@ type View struct {
 
 // progress is the interval between progress notifications. A failed watch resumes at the revision
 // of the last notification. This revision is recent, so it has rarely been compacted.
-const progress = 10 * time.Second
+const progress = 30 * time.Second
 
 // Prefix returns a [Request] to mirror all keys with the given prefix. With the level
 // [kv.Eventual], mirroring works without a quorum.
