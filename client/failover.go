@@ -187,11 +187,11 @@ func hasQuorum(ctx context.Context, e *endpoint) bool {
 }
 
 // whileResponsive returns a context for a request to e, which ends if e fails a health check. Only
-// a slow request causes this check.
+// a slow request causes this check, because one change makes a whole fleet send such requests.
 func (c *Client) whileResponsive(ctx context.Context, e *endpoint) (_ context.Context, release func()) {
 	patience := c.patience(ctx)
 	ctx, cancel := context.WithCancel(ctx)
-	timer := time.AfterFunc(patience/4, func() {
+	timer := time.AfterFunc(patience, func() {
 		if !responds(ctx, e.conn.Load(), patience) {
 			cancel()
 		}

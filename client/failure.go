@@ -9,9 +9,6 @@ import (
 	"net"
 	"net/http"
 	"strings"
-	"sync/atomic"
-
-	"google.golang.org/grpc/credentials"
 
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/setup/certs"
@@ -86,8 +83,9 @@ func classify(err error) error {
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, errTimeout):
 		return ErrNoResponse
 	}
+	text := err.Error()
 	for _, f := range libraryFailures {
-		if strings.Contains(err.Error(), f.text) {
+		if strings.Contains(text, f.text) {
 			return f.reason
 		}
 	}
@@ -147,18 +145,3 @@ const (
 	nothingDone = "nothing was done: "
 	noneReached = "no endpoint can be reached; " + nothingDone
 )
-
-// recordingTransport stores the result of each handshake, because gRPC passes on only the text of
-// an error.
-type recordingTransport struct {
-	credentials.TransportCredentials
-	result *atomic.Pointer[error]
-}
-
-func (t recordingTransport) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	conn, info, err := t.TransportCredentials.ClientHandshake(ctx, authority, raw)
-	t.result.Store(&err)
-	return conn, info, err
-}
-
-func (t recordingTransport) Clone() credentials.TransportCredentials { return t }

@@ -168,10 +168,8 @@ func (e *endpoint) newHTTPEndpoint(cfg *Config, secure bool) httpEndpoint {
 		if err != nil {
 			return nil, err
 		}
-		ctx, cancel := context.WithTimeout(ctx, cfg.DialTimeout)
-		defer cancel()
 		conn := tls.Client(raw, tlsFor(e.target, cfg.tls()))
-		if err := conn.HandshakeContext(ctx); err != nil {
+		if err := e.handshake(ctx, cfg.DialTimeout, conn.HandshakeContext); err != nil {
 			_ = raw.Close() // it is unused
 			return nil, err
 		}

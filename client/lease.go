@@ -9,6 +9,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
@@ -83,22 +85,27 @@ func (c *Client) lease(h *pb.ResponseHeader, m protoreflect.ProtoMessage, ttl, l
 // KeepAlive implements [kv.Leaser]. It fails over quickly, so that the lease does not expire while
 // one member hangs.
 //
-// Each attempt times out after twice [Config.Stall]. With several endpoints, the first attempt also
-// gets at most a quarter of the time until the deadline of ctx.
+// Each attempt times out after twice [Config.Stall]. This limit doubles after as many timeouts as
+// there are endpoints. With several endpoints, the first attempt also gets at most a quarter of the
+// time until the deadline of ctx.
 func (c *Client) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, error) {
 	req := &pb.LeaseKeepAliveRequest{ID: int64(id)}
 	extension.Set(req, &extension.Request{Wanted: true})
-	limit := 2 * c.cfg.Stall
+	limit, timeouts := 2*c.cfg.Stall, 0
 	if deadline, ok := ctx.Deadline(); ok && len(c.endpoints()) > 1 {
 		limit = min(limit, time.Until(deadline)/4)
 	}
 	renew := func(ctx context.Context, conn *connection, opts ...grpc.CallOption) (*pb.LeaseKeepAliveResponse, error) {
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
-		limit = 2 * c.cfg.Stall // only the first attempt has the shorter limit
 		// Call the streaming method KeepAlive as a unary method, which needs fewer packets.
 		resp := new(pb.LeaseKeepAliveResponse)
-		return resp, conn.Invoke(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, req, resp, opts...)
+		err := conn.Invoke(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, req, resp, opts...)
+		if status.Code(err) == codes.DeadlineExceeded {
+			timeouts++
+		}
+		limit = 2 * c.cfg.Stall << min(timeouts/len(c.endpoints()), maxDoublings)
+		return resp, err
 	}
 	resp, err := callNow(ctx, c, harmless, renew)
 	if err != nil {

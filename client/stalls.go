@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"google.golang.org/grpc/connectivity"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 )
 
@@ -26,6 +27,9 @@ func (c *Client) watchStalls(ctx context.Context) {
 				c.probe(ctx, e)
 				answers = e.answeredCalls.Load()
 			}
+			if unused := !waiting && answers == e.seenAnswers; unused {
+				c.stopDialing(e)
+			}
 			e.seenAnswers = answers
 			e.wasWaiting = waiting
 		}
@@ -35,8 +39,20 @@ func (c *Client) watchStalls(ctx context.Context) {
 // probe sends a health check to the endpoint e, and reconnects if e does not respond.
 func (c *Client) probe(ctx context.Context, e *endpoint) {
 	conn := e.conn.Load()
-	if !responds(ctx, conn, 2*c.cfg.Stall) && ctx.Err() == nil {
+	if !responds(ctx, conn, c.slow.extend(2*c.cfg.Stall)) && ctx.Err() == nil {
+		c.slow.limitExpired()
 		_ = e.reconnect(conn) // an error can only come from closing conn, and the calls end anyway
+	}
+}
+
+// stopDialing ends gRPC's attempts to connect to an endpoint that the client has left. All former
+// clients of a member would otherwise greet its return with handshakes that they do not need. A
+// learned endpoint stays ready, because the check of its identity needs a quorum.
+func (c *Client) stopDialing(e *endpoint) {
+	conn := e.conn.Load()
+	isLeft := e != c.current.Load() && !e.isLearned()
+	if isLeft && conn.GetState() == connectivity.TransientFailure {
+		_ = e.reconnect(conn) // the new connection is idle until its first call
 	}
 }
 

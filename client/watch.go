@@ -7,6 +7,7 @@ import (
 	"iter"
 	"strings"
 	"sync"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -26,7 +27,7 @@ import (
 // continues at another endpoint after the last yielded revision. Each change is yielded exactly
 // once. Each watch has its own stream, so a slow watch does not block others.
 //
-// A quiet watch asks the member for its revision about every ten seconds. It can thus continue even
+// A quiet watch asks the member for its revision about every 30 seconds. It can thus continue even
 // if the revision of its last change has been compacted.
 //
 // If the cluster is restored or created again, the revisions of the watch have no meaning in the
@@ -175,6 +176,7 @@ func (f *watch) runStream(ctx context.Context, e *endpoint) error {
 	// With this metadata, a member ends the stream when it has no leader.
 	ctx, cancel := context.WithCancel(metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader))
 	defer cancel()
+	started := time.Now()
 	e.callsInProgress.Add(1) // watchStalls also checks the creation of a watch
 	counted := true
 	answered := func() {
@@ -207,6 +209,7 @@ func (f *watch) runStream(ctx context.Context, e *endpoint) error {
 		answered()
 		if r.Created && !r.Canceled {
 			f.accepted = true
+			e.slow.responded(started)
 			if err := f.checkCluster(ctx, r.Header); err != nil {
 				return err
 			}
