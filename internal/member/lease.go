@@ -60,7 +60,7 @@ func (n *Node) grant(ctx context.Context, g kv.Grant, acceptsWhenFull func(size 
 // other commands. It waits only if the caller allows this, and the lease's remaining TTL is at
 // least minLeftForDelay.
 const (
-	renewalDelay    = 250 * time.Millisecond
+	renewalDelay    = 100 * time.Millisecond
 	minLeftForDelay = 5 * time.Second
 )
 

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/internal/member/readers"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 )
@@ -33,6 +34,25 @@ func TestRenewalDelay(t *testing.T) {
 			renewed := must[kv.LeaseResult](t)(n.KeepAlive(test.ctx, lease.ID))
 			if took := time.Since(start); took != test.want || renewed.Left != ttl {
 				t.Errorf("the renewal after %v took %v and left %v, want %v and %v", test.age, took, renewed.Left, test.want, ttl)
+			}
+		}
+	})
+}
+
+// A report waits for other commands only if it says nothing new.
+func TestOnlyRenewedReportsWait(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		n, _ := openRecorded(t, new(vfs.Mem))
+		defer n.Close()
+		reports := &readers.Host{Store: n, Machine: n.machine, Caller: n.Caller}
+		for i, want := range []time.Duration{0, renewalDelay, 0, renewalDelay} {
+			start := time.Now()
+			report := kv.ConfigReader{ID: "a", Name: fmt.Sprint("release-", i/2), Prefixes: []string{"app/"}}
+			if err := reports.ReportReader(t.Context(), report); err != nil {
+				t.Fatal(err)
+			}
+			if took := time.Since(start); took != want {
+				t.Errorf("report %d took %v, want %v", i, took, want)
 			}
 		}
 	})

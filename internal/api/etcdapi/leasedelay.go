@@ -17,15 +17,18 @@ const (
 	// minRenewingConns is how many connections must renew leases within one renewalPeriod before
 	// the member starts to batch renewals.
 	minRenewingConns = 40
+	// maxDelayedRenewals is how many recent renewals of one connection may be delayed. A program
+	// often has a few leases, and one renewal that cannot wait ends the delay of all others.
+	maxDelayedRenewals = 4
 )
 
 // renewingConns tracks the connections that recently renewed a lease, to decide which renewals may
 // be delayed and batched; see [kv.AllowDelay]. The zero value is ready for use.
 type renewingConns struct {
 	mu sync.Mutex
-	// current and previous contain the connections that have renewed a lease in the current and in
-	// the previous time window. [renewalPeriod] is the length of a window.
-	current, previous map[netip.AddrPort]struct{}
+	// current and previous count the renewals of each connection in the current and in the previous
+	// time window. [renewalPeriod] is the length of a window.
+	current, previous map[netip.AddrPort]int
 	since             time.Time // start of the current period
 }
 
@@ -35,21 +38,19 @@ func (r *renewingConns) add(conn netip.AddrPort, now time.Time) (canWait bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if age := now.Sub(r.since); age >= renewalPeriod {
-		r.current, r.previous, r.since = map[netip.AddrPort]struct{}{}, r.current, now
+		r.current, r.previous, r.since = map[netip.AddrPort]int{}, r.current, now
 		if age >= 2*renewalPeriod {
 			r.previous = nil
 		}
 	}
-	// Do not delay the lease renewal if this connection has recently sent another one. The client
-	// may be renewing many leases one by one, and the delays would add up.
-	if _, ok := r.current[conn]; ok {
+	r.current[conn]++
+	// This client may be renewing many leases one by one, and the delays would add up.
+	if r.current[conn]+r.previous[conn] > maxDelayedRenewals {
 		return false
 	}
-	r.current[conn] = struct{}{}
-	_, recent := r.previous[conn]
 	// Delay the renewal only if many connections are renewing leases. With few, there would be
 	// nothing to batch.
-	return !recent && len(r.previous) >= minRenewingConns
+	return len(r.previous) >= minRenewingConns
 }
 
 // remoteAddr returns the address of the client of a call. It is the zero value unless the call uses

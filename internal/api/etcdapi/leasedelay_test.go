@@ -20,6 +20,11 @@ func TestRenewingConns(t *testing.T) {
 			t.Fatalf("renewal %d of the sequential client can wait", i)
 		}
 	}
+	for i := range 2 * maxDelayedRenewals {
+		if got, want := r.add(conn(2000), now), i < maxDelayedRenewals; got != want {
+			t.Fatalf("renewal %d of a program with several leases can wait: %v, want %v", i, got, want)
+		}
+	}
 	// 100 clients renew every 10 s.
 	now = now.Add(2 * renewalPeriod)
 	for i := range 250 {

@@ -91,16 +91,39 @@ func (h *Host) ReportReader(ctx context.Context, r kv.ConfigReader) error {
 	}
 	own, cancel := asMember(ctx)
 	defer cancel()
-	old, revision, err := h.load(own, key)
-	if err = cmp.Or(err, h.keepPermitted(ctx, &r)); err != nil {
+	if h.isStored(ctx, own, key, r) {
+		// The renewal passes through the log, so the second comparison is linearizable without a
+		// further request to the leader.
+		err := h.renew(kv.AllowDelay(own), key)
+		if err == nil && h.isStored(ctx, own, key, r) {
+			return nil
+		}
+	}
+	old, value, err := h.prepare(ctx, own, key, &r, kv.Strong)
+	if err != nil {
 		return err
 	}
-	forgetForeignRevisions(&r, revision)
-	value := encode(storedReport{ConfigReader: r})
 	if err := h.space.admit(h.Machine, h.keyOf(ctx, ""), old, value); err != nil {
 		return cmp.Or(h.recordRefusal(ctx, &r, err), err)
 	}
 	return h.store(own, key, old, value)
+}
+
+// prepare returns the report in a key, and the value that r should give it. ctx contains the
+// caller, and own is the result of asMember.
+func (h *Host) prepare(ctx, own context.Context, key []byte, r *kv.ConfigReader, level kv.ReadLevel) (old, value []byte, _ error) {
+	old, revision, err := h.load(own, key, level)
+	if err = cmp.Or(err, h.keepPermitted(ctx, r)); err != nil {
+		return nil, nil, err
+	}
+	forgetForeignRevisions(r, revision)
+	return old, encode(storedReport{ConfigReader: *r}), nil
+}
+
+// isStored reports whether r would leave this member's copy of the key unchanged.
+func (h *Host) isStored(ctx, own context.Context, key []byte, r kv.ConfigReader) bool {
+	old, value, err := h.prepare(ctx, own, key, &r, kv.Eventual)
+	return err == nil && bytes.Equal(old, value)
 }
 
 func encode(r storedReport) []byte {
@@ -109,19 +132,28 @@ func encode(r storedReport) []byte {
 }
 
 // load returns the report in a key, or nil, and the current revision.
-func (h *Host) load(ctx context.Context, key []byte) ([]byte, kv.Revision, error) {
-	res, err := h.Store.Range(ctx, kv.Range{Key: key})
+func (h *Host) load(ctx context.Context, key []byte, level kv.ReadLevel) ([]byte, kv.Revision, error) {
+	res, err := h.Store.Range(ctx, kv.Range{Key: key, Level: level})
 	if len(res.KVs) == 0 {
 		return nil, res.Revision, err
 	}
 	return res.KVs[0].Value, res.Revision, err
 }
 
+func leaseOf(key []byte) kv.LeaseID {
+	sum := sha256.Sum256(key)
+	return kv.LeaseID(binary.BigEndian.Uint64(sum[:])>>1 | 1)
+}
+
+func (h *Host) renew(ctx context.Context, key []byte) error {
+	_, err := h.Store.KeepAlive(ctx, leaseOf(key))
+	return err
+}
+
 // store renews the lease of a report, and writes the report if it is new or differs from old.
 func (h *Host) store(ctx context.Context, key, old, value []byte) error {
-	sum := sha256.Sum256(key)
-	lease := kv.LeaseID(binary.BigEndian.Uint64(sum[:])>>1 | 1)
-	_, err := h.Store.KeepAlive(ctx, lease)
+	lease := leaseOf(key)
+	err := h.renew(ctx, key)
 	if err == nil && bytes.Equal(old, value) {
 		return nil
 	}

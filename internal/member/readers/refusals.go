@@ -62,7 +62,7 @@ func (h *Host) storeRefusal(ctx context.Context, s scope, cause error) error {
 		ID: s.refusalID(), Caller: h.user(ctx), Name: refusalName, Instance: cause.Error(), Prefixes: s.Prefixes, Keys: s.Keys,
 	}
 	key := h.keyOf(ctx, refusal.ID)
-	old, _, err := h.load(own, key)
+	old, _, err := h.load(own, key, kv.Strong)
 	if err != nil {
 		return err
 	}
