@@ -42,7 +42,8 @@ func Unwrap(l net.Listener, fallback *tls.Config) (net.Listener, *tls.Config) {
 }
 
 // WithProtocols returns a copy of cfg with the ALPN protocols that the listener needs: HTTP/2 for
-// gRPC, HTTP/1.1 for the rest. It returns nil if cfg is nil.
+// gRPC, HTTP/1.1 for the rest. Its handshakes take turns; see [handshakeTurns]. It returns nil if
+// cfg is nil.
 func WithProtocols(cfg *tls.Config, what Serving) *tls.Config {
 	if cfg == nil {
 		return nil
@@ -59,15 +60,17 @@ func WithProtocols(cfg *tls.Config, what Serving) *tls.Config {
 	}
 	cfg = cfg.Clone()
 	cfg.NextProtos = protocols
-	if perClient := cfg.GetConfigForClient; perClient != nil {
-		cfg.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-			cfg, err := perClient(hello)
-			if cfg != nil {
-				cfg = cfg.Clone()
-				cfg.NextProtos = protocols
-			}
-			return cfg, err
+	perClient := cfg.GetConfigForClient
+	cfg.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		if err := awaitTurn(hello); err != nil || perClient == nil {
+			return nil, err
 		}
+		cfg, err := perClient(hello)
+		if cfg != nil {
+			cfg = cfg.Clone()
+			cfg.NextProtos = protocols
+		}
+		return cfg, err
 	}
 	return cfg
 }

@@ -40,6 +40,7 @@ type Config struct {
 type Splitter struct {
 	cfg        Config
 	grpc, http *connQueue
+	turns      handshakeTurns
 	rejected   atomic.Uint64 // connections with a TLS error
 	distrust   distrust
 	traffic    traffic
@@ -50,7 +51,7 @@ type traffic struct{ received, sent atomic.Uint64 }
 
 // NewSplitter returns a Splitter whose two listeners report the address addr.
 func NewSplitter(cfg Config, addr net.Addr) *Splitter {
-	return &Splitter{cfg: cfg, grpc: newConnQueue(addr), http: newConnQueue(addr)}
+	return &Splitter{cfg: cfg, grpc: newConnQueue(addr), http: newConnQueue(addr), turns: newHandshakeTurns()}
 }
 
 // GRPC returns the listener for gRPC connections. Their TLS handshake is already done, so the gRPC
@@ -177,8 +178,8 @@ func (s *Splitter) detectProtocol(ctx context.Context, c *conn, from *listener) 
 		c.Conn = &replayConn{raw, first}
 	}
 	if encrypted {
-		t := tls.Server(c.Conn, from.tls)
-		if err := t.HandshakeContext(ctx); err != nil {
+		t, err := s.turns.handshake(ctx, c.Conn, from.tls)
+		if err != nil {
 			answerPlainHTTP(err)
 			return err
 		}
