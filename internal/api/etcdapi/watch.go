@@ -91,6 +91,7 @@ func (s *watchServer) Watch(stream pb.Watch_WatchServer) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
+	defer s.gate.OnDismiss(OriginOf(ctx).Conn, func() { cancel(rpctypes.ErrGRPCStopped) })()
 	ws := &watchStream{
 		api: s.API, stream: stream, ctx: ctx, cancel: cancel, callerCtx: ctx,
 		createDone: make(chan struct{}, 1), mu: newSendLock(), watches: map[int64]*watch{},

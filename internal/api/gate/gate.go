@@ -59,9 +59,10 @@ type Gate struct {
 	identified, renewing kv.Store
 
 	// Safe for concurrent use.
-	inFlight byteLimit
-	leader   monitor
-	progress monitor
+	inFlight    byteLimit
+	leader      monitor
+	progress    monitor
+	dismissible dismissible
 }
 
 // New returns the gate to a store.

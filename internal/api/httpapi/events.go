@@ -40,6 +40,9 @@ type Streams struct {
 	AddMemory func(ctx context.Context, bytes int64) (remove func(), err error)
 	// FailedFunc returns the function that receives the error of a started stream. It may be nil.
 	FailedFunc func(r *Request) func(error)
+	// OnDismiss registers the function that ends a started stream before the member stops. It may
+	// be nil.
+	OnDismiss func(conn net.Conn, end func()) (done func())
 
 	mu     sync.Mutex
 	open   map[*Stream]struct{}
@@ -226,6 +229,10 @@ func (s *Stream) Start(w http.ResponseWriter) error {
 }
 
 func (s *Stream) waitForEnd(conn net.Conn) {
+	if s.streams.OnDismiss != nil {
+		// Closing a TLS connection can block, but its deadline ends the read at once.
+		defer s.streams.OnDismiss(conn, func() { _ = conn.SetReadDeadline(time.Unix(1, 0)) })()
+	}
 	_, _ = conn.Read(make([]byte, 1)) // clients send nothing
 	s.cancel()
 	_ = conn.Close()

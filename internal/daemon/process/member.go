@@ -79,8 +79,29 @@ func (m Member) Run(ctx context.Context, sd *Systemd) (wasReady bool, err error)
 		AdjustHeapLimit(ctx, memoryLimit, func() int64 { return node.Status().MemoryBytes })
 		return nil
 	}
-	err = ServeClients(ctx, node, cluster, m.Server, append(m.Serving(node), watch, adjustHeap)...)
+	tasks := append(m.Serving(node), watch, adjustHeap)
+	if !m.SharesProcess { // an embedding program needs the time of a stop for itself
+		var dismiss Task
+		ctx, dismiss = afterDismissal(ctx)
+		tasks = append(tasks, dismiss)
+	}
+	err = ServeClients(ctx, node, cluster, m.Server, tasks...)
 	return wasReady, err
+}
+
+// afterDismissal returns a context for [ServeClients] that outlasts a request to stop, until the
+// returned task has dismissed the clients.
+func afterDismissal(requested context.Context) (context.Context, Task) {
+	serving, stop := context.WithCancelCause(context.WithoutCancel(requested))
+	return serving, func(ctx context.Context, srv *server.Server) error {
+		select {
+		case <-requested.Done():
+			srv.Dismiss(ctx)
+		case <-ctx.Done():
+		}
+		stop(context.Cause(requested))
+		return nil
+	}
 }
 
 // startTraces enables tracing for the member and its server, if a trace collector is configured.

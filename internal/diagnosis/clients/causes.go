@@ -46,6 +46,8 @@ func IsNormal(operation string, err error) bool {
 	switch code := kv.CodeOf(err); {
 	case code == kv.Canceled, errors.Is(err, context.DeadlineExceeded), errors.Is(err, io.EOF): // the end of a wait or stream
 		return true
+	case errors.Is(err, kv.ErrClosed): // a member that stops sends its clients to the others
+		return true
 	case errors.Is(err, kv.ErrLeaseNotFound): // normal unless the program relies on the lease
 		verb, _, _ := strings.Cut(operation, " ")
 		return slices.Contains([]string{"GET", "DELETE", "LeaseRevoke", "LeaseTimeToLive"}, verb)

@@ -6,6 +6,7 @@ package router
 import (
 	"context"
 	"errors"
+	"net"
 	"net/http"
 	"slices"
 	"strconv"
@@ -51,6 +52,7 @@ func New(g *gate.Gate, l *limits.Limits, m *metrics.Metrics) *Router {
 	p.streams = &httpapi.Streams{
 		Admit:      func(r *httpapi.Request) (func(), error) { return l.OpenEvents(r.Context(), p.client(r.Request)) },
 		FailedFunc: p.streamFailed,
+		OnDismiss:  func(c net.Conn, end func()) func() { return g.OnDismiss(gate.ConnOf(c.LocalAddr()), end) },
 		AddMemory:  func(ctx context.Context, bytes int64) (func(), error) { return p.streamMemory(ctx).Add(bytes) },
 	}
 	p.member = &httpapi.Member{

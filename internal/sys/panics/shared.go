@@ -31,6 +31,7 @@ var shared = []string{
 	"internal/api/etcdapi.(*lastBatch)",
 	"internal/api/etcdapi.(*renewingConns)",
 	"internal/api/etcdapi/kvstream.(*workers)",
+	"internal/api/gate.(*dismissible)",
 	"internal/api/gate.(*monitor)",
 	"internal/api/gate.(*verifiedTokens)",
 	"internal/api/httpapi.(*Feed",
