@@ -4,7 +4,7 @@
 // killed leader and a rolling restart. The program prints the costs of each phase, and fails if a
 // lease is lost or 'concord doctor' finds a problem. It needs Linux.
 //
-//	go run ./fleet -machines 200,2000 -etcd build
+//	go run ./fleet -machines 200,1000 -etcd build
 package main
 
 import (
@@ -33,6 +33,7 @@ type settings struct {
 	cluster.Workspace
 	sizes       []int
 	etcd        string
+	onlyEtcd    bool
 	profiles    string
 	memoryLimit string
 	pace        int
@@ -41,10 +42,11 @@ type settings struct {
 }
 
 func main() {
-	s := settings{sizes: []int{200, 2000}}
+	s := settings{sizes: []int{200, 1000}}
 	s.AddFlags()
-	flag.Func("machines", "comma-separated sizes of the fleet (default 200,2000)", s.parseSizes)
+	flag.Func("machines", "comma-separated sizes of the fleet (default 200,1000)", s.parseSizes)
 	flag.StringVar(&s.etcd, "etcd", "", "also run each fleet on this etcd program; 'build' builds the version in go.mod")
+	flag.BoolVar(&s.onlyEtcd, "only-etcd", false, "with -etcd: omit the runs on Concord")
 	flag.StringVar(&s.profiles, "profiles", "", "save heap, goroutine and CPU profiles of the idle members in this directory, "+
 		"and a CPU profile of the clients; the members then sample their heap more often, which costs CPU time and memory")
 	flag.StringVar(&s.memoryLimit, "memory-limit", "", "memory limit of each Concord member, such as 512MiB; it also limits the garbage")
@@ -95,7 +97,9 @@ func (s *settings) run(ctx context.Context) error {
 	}
 	var errs []error
 	for _, size := range s.sizes {
-		errs = append(errs, s.measure(ctx, "concord", size, new(concordStore)))
+		if !s.onlyEtcd {
+			errs = append(errs, s.measure(ctx, "concord", size, new(concordStore)))
+		}
 		if s.etcd != "" {
 			errs = append(errs, s.measure(ctx, "etcd", size, &etcdStore{program: s.etcd}))
 		}

@@ -18,7 +18,7 @@ const legend = `A cell with three values has those of n1, n2 and n3. A KB has 1,
 - Requests are gRPC calls, messages from clients on gRPC streams, and calls of the HTTP API, as the members count them.
 - Traffic from and to the clients includes TLS. Traffic between members counts only their messages. Loopback is all traffic
   of this computer, with the headers of TCP and IP.
-- Disk counts the bytes that a member causes Linux to write, in whole pages.
+- Disk counts the pages that a member changes. With large folios, Linux counts many times what it writes.
 - Connections and memory are those at the end of a phase. Resident memory includes garbage. Live memory is the heap after a
   garbage collection, plus the stacks of the goroutines. Neither includes the socket buffers of Linux.
 - Memory per machine is the growth of all running members since they were empty, divided by the machines. It is thus the cost
