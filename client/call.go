@@ -188,7 +188,6 @@ func withSession[R any](ctx context.Context, e *endpoint, do func() (R, bool, er
 // callOnce sends the request to one endpoint, without a login or a retry.
 func callOnce[R any](ctx context.Context, e *endpoint, f request[R]) (res R, sent bool, err error) {
 	var p peer.Peer // stays empty if there was no connection for the call
-	started := time.Now()
 	e.callsInProgress.Add(1)
 	res, err = f(ctx, e.conn.Load(), grpc.Peer(&p))
 	e.callsInProgress.Add(-1)
@@ -202,9 +201,6 @@ func callOnce[R any](ctx context.Context, e *endpoint, f request[R]) (res R, sen
 		if !sent && errors.Is(err, kv.ErrUnavailable) {
 			err = e.notSent(err)
 		}
-	}
-	if sent && !errors.Is(err, kv.ErrUnavailable) {
-		e.slow.responded(started)
 	}
 	return res, sent, err
 }

@@ -60,9 +60,7 @@ type Config struct {
 	// Timeout is the time limit of a call with all its retries, if the context of the
 	// call has no deadline; default 10 s. It does not apply to watches.
 	Timeout time.Duration
-	// DialTimeout is the time limit of one attempt to connect; default 2 s. The TLS handshake has
-	// the same limit. If handshakes or the health checks of Stall time out repeatedly, their limits
-	// double, at most twice, until a member responds within Stall again.
+	// DialTimeout is the time limit of one attempt to connect; default 2 s.
 	DialTimeout time.Duration
 	// ConnectTimeout is the time limit of a call while no endpoint accepts a connection. The
 	// default is the value of Timeout. The client tries each endpoint at least once.
@@ -211,7 +209,6 @@ type Client struct {
 	current atomic.Pointer[endpoint]    // the endpoint in use
 	server  atomic.Int32                // serverKind
 	ids     requestIDs
-	slow    slowness
 	running sync.WaitGroup
 	// acceptsExpires is true if the last response has said that all members accept [kv.Op.Expires].
 	acceptsExpires atomic.Bool
@@ -229,7 +226,7 @@ func New(cfg Config) (_ *Client, err error) {
 	if len(cfg.Endpoints) == 0 {
 		return nil, kv.Errorf(kv.InvalidArgument, "client: no endpoints; set at least one host:port")
 	}
-	c := &Client{cfg: cfg, slow: slowness{stall: cfg.Stall}}
+	c := &Client{cfg: cfg}
 	c.all.Store(new([]*endpoint))
 	c.ctx, c.stop = context.WithCancel(context.Background())
 	c.ids.random = func() (id [16]byte) {

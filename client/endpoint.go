@@ -34,7 +34,6 @@ type endpoint struct {
 	target  string // host:port or unix://path
 	author  authorHeaders
 	session *session
-	slow    *slowness
 	dial    func() (*connection, error)
 	http    httpEndpoint // for Concord's HTTP API
 
@@ -81,20 +80,15 @@ const (
 	connWindow   = 16 << 20
 )
 
-func newEndpoint(address string, cfg *Config, session *session, slow *slowness) (*endpoint, error) {
+func newEndpoint(address string, cfg *Config, session *session) (*endpoint, error) {
 	target, security, err := parseEndpoint(address, cfg.tls)
 	if err != nil {
 		return nil, err
 	}
-	e := &endpoint{address: address, target: target, session: session, slow: slow, author: authorHeaders(cfg.Author)}
+	e := &endpoint{address: address, target: target, session: session, author: authorHeaders(cfg.Author)}
 	_, secure := security.(tlsCredentials)
 	e.http = e.newHTTPEndpoint(cfg, secure)
-	// With TLS, gRPC's fixed limit must leave room for the growing limit of the handshake.
-	connectLimit := cfg.DialTimeout
-	if secure {
-		connectLimit <<= maxDoublings
-	}
-	security = limitedTransport{TransportCredentials: security, endpoint: e, limit: cfg.DialTimeout}
+	security = recordingTransport{TransportCredentials: security, result: &e.handshakeError}
 	check := clusterCheck{endpoint: e, want: cfg.ClusterID}
 	if check.want != 0 {
 		security = checkedTransport{TransportCredentials: security}
@@ -104,11 +98,7 @@ func newEndpoint(address string, cfg *Config, session *session, slow *slowness) 
 		opts := []grpc.DialOption{
 			grpc.WithTransportCredentials(security),
 			grpc.WithPerRPCCredentials(e.author),
-			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
-				ctx, cancel := context.WithTimeout(ctx, cfg.DialTimeout)
-				defer cancel()
-				return e.connect(ctx, 0)
-			}),
+			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return e.connect(ctx, 0) }),
 			grpc.WithNoProxy(),
 			grpc.WithDisableServiceConfig(),
 			grpc.WithStaticStreamWindowSize(streamWindow),
@@ -116,7 +106,7 @@ func newEndpoint(address string, cfg *Config, session *session, slow *slowness) 
 			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32)),
 			grpc.WithConnectParams(grpc.ConnectParams{
 				Backoff:           backoff.Config{BaseDelay: cfg.Backoff, Multiplier: 2, Jitter: 0.5, MaxDelay: cfg.MaxBackoff},
-				MinConnectTimeout: connectLimit,
+				MinConnectTimeout: cfg.DialTimeout,
 			}),
 			// These pings detect that the connection of a watch is lost. For other calls, the
 			// method watchStalls detects a lost connection earlier.
@@ -213,37 +203,6 @@ func (c tlsCredentials) ClientHandshake(ctx context.Context, authority string, c
 }
 
 func (c tlsCredentials) Clone() credentials.TransportCredentials { return c }
-
-// limitedTransport limits the time of each handshake, and records its result.
-type limitedTransport struct {
-	credentials.TransportCredentials
-	endpoint *endpoint
-	limit    time.Duration
-}
-
-func (t limitedTransport) ClientHandshake(
-	ctx context.Context, authority string, raw net.Conn,
-) (conn net.Conn, info credentials.AuthInfo, err error) {
-	err = t.endpoint.handshake(ctx, t.limit, func(ctx context.Context) (err error) {
-		conn, info, err = t.TransportCredentials.ClientHandshake(ctx, authority, raw)
-		return err
-	})
-	t.endpoint.handshakeError.Store(&err)
-	return conn, info, err
-}
-
-func (t limitedTransport) Clone() credentials.TransportCredentials { return t }
-
-// handshake runs a TLS handshake with a time limit that grows while the cluster is slow.
-func (e *endpoint) handshake(ctx context.Context, limit time.Duration, run func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, e.slow.extend(limit))
-	defer cancel()
-	err := run(ctx)
-	if errors.Is(err, context.DeadlineExceeded) {
-		e.slow.limitExpired()
-	}
-	return err
-}
 
 // notSent returns the error for a call that could not be sent because the endpoint has no
 // connection. It also saves that error in e.notSentReason.

@@ -9,6 +9,9 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync/atomic"
+
+	"google.golang.org/grpc/credentials"
 
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/setup/certs"
@@ -145,3 +148,18 @@ const (
 	nothingDone = "nothing was done: "
 	noneReached = "no endpoint can be reached; " + nothingDone
 )
+
+// recordingTransport stores the result of each handshake, because gRPC passes on only the text of
+// an error.
+type recordingTransport struct {
+	credentials.TransportCredentials
+	result *atomic.Pointer[error]
+}
+
+func (t recordingTransport) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	conn, info, err := t.TransportCredentials.ClientHandshake(ctx, authority, raw)
+	t.result.Store(&err)
+	return conn, info, err
+}
+
+func (t recordingTransport) Clone() credentials.TransportCredentials { return t }

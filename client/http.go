@@ -168,8 +168,10 @@ func (e *endpoint) newHTTPEndpoint(cfg *Config, secure bool) httpEndpoint {
 		if err != nil {
 			return nil, err
 		}
+		ctx, cancel := context.WithTimeout(ctx, cfg.DialTimeout)
+		defer cancel()
 		conn := tls.Client(raw, tlsFor(e.target, cfg.tls()))
-		if err := e.handshake(ctx, cfg.DialTimeout, conn.HandshakeContext); err != nil {
+		if err := conn.HandshakeContext(ctx); err != nil {
 			_ = raw.Close() // it is unused
 			return nil, err
 		}

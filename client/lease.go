@@ -85,9 +85,9 @@ func (c *Client) lease(h *pb.ResponseHeader, m protoreflect.ProtoMessage, ttl, l
 // KeepAlive implements [kv.Leaser]. It fails over quickly, so that the lease does not expire while
 // one member hangs.
 //
-// Each attempt times out after twice [Config.Stall]. This limit doubles after as many timeouts as
-// there are endpoints. With several endpoints, the first attempt also gets at most a quarter of the
-// time until the deadline of ctx.
+// Each attempt times out after twice [Config.Stall]. After three timeouts, this limit doubles.
+// With several endpoints, the first attempt also gets at most a quarter of the time until the
+// deadline of ctx.
 func (c *Client) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, error) {
 	req := &pb.LeaseKeepAliveRequest{ID: int64(id)}
 	extension.Set(req, &extension.Request{Wanted: true})
@@ -104,7 +104,10 @@ func (c *Client) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, 
 		if status.Code(err) == codes.DeadlineExceeded {
 			timeouts++
 		}
-		limit = 2 * c.cfg.Stall << min(timeouts/len(c.endpoints()), maxDoublings)
+		limit = 2 * c.cfg.Stall
+		if timeouts >= 3 { // probably the whole cluster is slow, and each attempt adds to its load
+			limit *= 2
+		}
 		return resp, err
 	}
 	resp, err := callNow(ctx, c, harmless, renew)

@@ -279,7 +279,7 @@ func (f *memberFinder) connect(ctx context.Context, id identity, address string,
 	if verify(ctx) != nil {
 		return nil
 	}
-	e, err := newEndpoint(address, cfg, f.client.session, &f.client.slow)
+	e, err := newEndpoint(address, cfg, f.client.session)
 	if err != nil {
 		return nil
 	}
@@ -299,7 +299,7 @@ var errOtherMember = kv.Errorf(kv.Unavailable, "the address no longer belongs to
 // checkIdentity returns an error unless the member with the given ID responds at the given address.
 // It sends no token and no password.
 func (f *memberFinder) checkIdentity(ctx context.Context, id identity, address string, cfg *Config) (err error) {
-	e, err := newEndpoint(address, cfg, nil, &f.client.slow)
+	e, err := newEndpoint(address, cfg, nil)
 	if err != nil {
 		return err
 	}

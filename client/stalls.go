@@ -39,8 +39,7 @@ func (c *Client) watchStalls(ctx context.Context) {
 // probe sends a health check to the endpoint e, and reconnects if e does not respond.
 func (c *Client) probe(ctx context.Context, e *endpoint) {
 	conn := e.conn.Load()
-	if !responds(ctx, conn, c.slow.extend(2*c.cfg.Stall)) && ctx.Err() == nil {
-		c.slow.limitExpired()
+	if !responds(ctx, conn, 2*c.cfg.Stall) && ctx.Err() == nil {
 		_ = e.reconnect(conn) // an error can only come from closing conn, and the calls end anyway
 	}
 }

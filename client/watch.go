@@ -7,7 +7,6 @@ import (
 	"iter"
 	"strings"
 	"sync"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -176,7 +175,6 @@ func (f *watch) runStream(ctx context.Context, e *endpoint) error {
 	// With this metadata, a member ends the stream when it has no leader.
 	ctx, cancel := context.WithCancel(metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader))
 	defer cancel()
-	started := time.Now()
 	e.callsInProgress.Add(1) // watchStalls also checks the creation of a watch
 	counted := true
 	answered := func() {
@@ -209,7 +207,6 @@ func (f *watch) runStream(ctx context.Context, e *endpoint) error {
 		answered()
 		if r.Created && !r.Canceled {
 			f.accepted = true
-			e.slow.responded(started)
 			if err := f.checkCluster(ctx, r.Header); err != nil {
 				return err
 			}

@@ -2,7 +2,6 @@ package client_test
 
 import (
 	"context"
-	"crypto/tls"
 	"net"
 	"sync/atomic"
 	"testing"
@@ -13,48 +12,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
-	"github.com/concord-kv/concord/test/harness/certstest"
 	"github.com/concord-kv/concord/test/harness/virtual"
 )
-
-// slowHandshakes serves a store on three members whose TLS handshakes take the given time.
-type slowHandshakes struct {
-	config client.Config
-	delay  atomic.Int64
-	count  atomic.Int64
-}
-
-func serveWithSlowHandshakes(t *testing.T, delay time.Duration) *slowHandshakes {
-	cert, pool := certstest.New(t, "slow")
-	s := &slowHandshakes{config: client.Config{TLS: &tls.Config{RootCAs: pool}, Timeout: time.Minute}}
-	s.delay.Store(int64(delay))
-	secure := &tls.Config{GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-		if hello.Conn != nil { // otherwise the server only reads the expiry
-			s.count.Add(1)
-			retry.Sleep(hello.Context(), time.Duration(s.delay.Load()))
-		}
-		return &cert, nil
-	}}
-	store := kvtest.NewModel(kv.Limits{})
-	for range 3 {
-		addr, _ := serve(t, store, server.Config{TLS: secure})
-		s.config.Endpoints = append(s.config.Endpoints, addr)
-	}
-	return s
-}
-
-// With a fixed limit of 2 s, the client would repeat these handshakes forever.
-func TestClientOutwaitsSlowHandshakes(t *testing.T) { virtual.Run(t, testClientOutwaitsSlowHandshakes) }
-
-func testClientOutwaitsSlowHandshakes(t *testing.T) {
-	s := serveWithSlowHandshakes(t, 3*time.Second)
-	if _, err := kv.Put(t.Context(), open(t, s.config), "a", "b"); err != nil {
-		t.Fatal(err)
-	}
-	if n := s.count.Load(); n > 6 {
-		t.Errorf("the put has caused %d handshakes, want at most two per member", n)
-	}
-}
 
 // slowRenewals is a store under heavy load.
 type slowRenewals struct{ kv.Store }
@@ -72,7 +31,7 @@ func testKeepAliveOutwaitsSlowCluster(t *testing.T) {
 	store := slowRenewals{kvtest.NewModel(kv.Limits{})}
 	first, _ := serve(t, store, server.Config{})
 	second, _ := serve(t, store, server.Config{})
-	c := open(t, client.Config{Endpoints: []string{first, second}})
+	c := open(t, client.Config{Endpoints: []string{first, second}, Timeout: 20 * time.Second})
 	lease, err := c.Grant(t.Context(), kv.Grant{TTL: time.Minute})
 	if err != nil {
 		t.Fatal(err)
