@@ -60,6 +60,8 @@ func (d *dismissible) byConn() map[ConnID][]func() {
 // The member still accepts everything, because a client with only one address returns to it.
 // Dismiss does nothing if few connections have watches, or if no other member can serve them.
 func (g *Gate) Dismiss(ctx context.Context, log *slog.Logger) {
+	ctx, cancel := context.WithTimeout(ctx, maxDismissal)
+	defer cancel()
 	conns := g.dismissible.byConn()
 	if len(conns) <= fewConns || !g.hasOtherMembers(ctx) {
 		return

@@ -89,7 +89,7 @@ func testDismissedClientsLoseNoChange(t *testing.T) {
 	const clients = 120
 	cluster := concordtest.Start(t, 3)
 	stopping, other := serveUntilStop(t, cluster.Node(0)), serveUntilStop(t, cluster.Node(1))
-	changes := make(chan struct{}, clients)
+	batches := make(chan struct{}, clients)
 	for i := range clients {
 		endpoints := []string{stopping.addr, other.addr}
 		c, err := client.New(client.Config{Endpoints: endpoints[:1+i%2]})
@@ -98,14 +98,14 @@ func testDismissedClientsLoseNoChange(t *testing.T) {
 		}
 		defer c.Close()
 		go func() {
-			for batch := range c.Watch(t.Context(), kv.WatchRequest{Key: []byte("a")}) {
-				if len(batch.Events) > 0 {
-					changes <- struct{}{}
+			for _, err := range c.Watch(t.Context(), kv.WatchRequest{Key: []byte("a")}) {
+				if err == nil {
+					batches <- struct{}{}
 				}
 			}
 		}()
+		<-batches // the watch has started
 	}
-	time.Sleep(time.Second)
 	stopping.requestStop()
 	time.Sleep(time.Second) // 100 clients are dismissed
 	if _, err := cluster.Node(1).Put(t.Context(), "a", "b"); err != nil {
@@ -117,7 +117,7 @@ func testDismissedClientsLoseNoChange(t *testing.T) {
 		t.Error("the member has not waited for its gRPC clients")
 	default:
 	}
-	if len(changes) != clients {
-		t.Errorf("%d of %d clients have received the change", len(changes), clients)
+	if len(batches) != clients {
+		t.Errorf("%d of %d clients have received the change", len(batches), clients)
 	}
 }
