@@ -9,8 +9,8 @@ scale: ## under load, restart, extend, back up and restore three members with KE
 	$(MAKE) build
 	go -C test/bench run ./scale -binary "$(CURDIR)/bin/concord" -keys $(KEYS)
 
-MACHINES ?= 200,1000
-fleet: ## run fleets of MACHINES (200,1000) machines on three members, and the same work on etcd (downloads etcd)
+MACHINES ?= 200,2000
+fleet: ## run fleets of MACHINES (200,2000) machines on three members, and the same work on etcd (downloads etcd)
 	$(MAKE) build
 	go -C test/bench run ./fleet -binary "$(CURDIR)/bin/concord" -machines $(MACHINES) -etcd build
 

@@ -4,7 +4,7 @@
 // killed leader and a rolling restart. The program prints the costs of each phase, and fails if a
 // lease is lost or 'concord doctor' finds a problem. It needs Linux.
 //
-//	go run ./fleet -machines 200,1000 -etcd build
+//	go run ./fleet -machines 200,2000 -etcd build
 package main
 
 import (
@@ -42,9 +42,9 @@ type settings struct {
 }
 
 func main() {
-	s := settings{sizes: []int{200, 1000}}
+	s := settings{sizes: []int{200, 2000}}
 	s.AddFlags()
-	flag.Func("machines", "comma-separated sizes of the fleet (default 200,1000)", s.parseSizes)
+	flag.Func("machines", "comma-separated sizes of the fleet (default 200,2000)", s.parseSizes)
 	flag.StringVar(&s.etcd, "etcd", "", "also run each fleet on this etcd program; 'build' builds the version in go.mod")
 	flag.BoolVar(&s.onlyEtcd, "only-etcd", false, "with -etcd: omit the runs on Concord")
 	flag.StringVar(&s.profiles, "profiles", "", "save heap, goroutine and CPU profiles of the idle members in this directory, "+
