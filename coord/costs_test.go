@@ -188,9 +188,10 @@ func TestCostsOfWaitersDoNotGrow(t *testing.T) {
 				}
 			}
 			many := costs(t, 200, scenario)
+			const rare = 0.1 // few clients often avoid a race that costs one in ten of them a request
 			for unit := range few {
-				if many[unit] > 2*few[unit] {
-					t.Errorf("%s per client: %.1f with 20 clients, but %.1f with 200", unit, few[unit], many[unit])
+				if many[unit] > 2*max(few[unit], rare) {
+					t.Errorf("%s per client: %.2f with 20 clients, but %.2f with 200", unit, few[unit], many[unit])
 				}
 			}
 		})
