@@ -40,7 +40,7 @@ type Config struct {
 type Splitter struct {
 	cfg        Config
 	grpc, http *connQueue
-	turns      handshakeTurns
+	turns      *handshakeTurns
 	rejected   atomic.Uint64 // connections with a TLS error
 	distrust   distrust
 	traffic    traffic

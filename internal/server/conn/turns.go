@@ -1,11 +1,13 @@
 package conn
 
 import (
+	"container/list"
 	"context"
 	"crypto/tls"
 	"errors"
 	"net"
 	"runtime"
+	"sync"
 	"time"
 )
 
@@ -16,24 +18,68 @@ const maxTurn = 20 * time.Millisecond
 // handshakeTurns limits the TLS handshakes that compute at the same time to half of the cores.
 // Go runs ready goroutines in order, so Raft and the connected clients would otherwise wait for the
 // handshakes of all clients that arrive together.
-type handshakeTurns chan struct{}
-
-func newHandshakeTurns() handshakeTurns {
-	return make(handshakeTurns, max(1, runtime.GOMAXPROCS(0)/2))
+//
+// The newest handshake gets the next turn. Clients give up after some time and connect again, so
+// the front of a long queue would contain only handshakes whose clients have left.
+type handshakeTurns struct {
+	mu      sync.Mutex
+	free    int
+	waiting list.List // of channels, which are closed to pass a turn; the newest is last
 }
 
-func (turns handshakeTurns) take(ctx context.Context) (end func(), _ error) {
-	select {
-	case turns <- struct{}{}:
-	case <-ctx.Done():
-		return nil, ctx.Err()
+func newHandshakeTurns() *handshakeTurns {
+	return &handshakeTurns{free: max(1, runtime.GOMAXPROCS(0)/2)}
+}
+
+func (turns *handshakeTurns) take(ctx context.Context) (end func(), _ error) {
+	if err := turns.wait(ctx); err != nil {
+		return nil, err
 	}
-	expiry := time.AfterFunc(maxTurn, func() { <-turns })
+	expiry := time.AfterFunc(maxTurn, turns.pass)
 	return func() {
 		if expiry.Stop() {
-			<-turns
+			turns.pass()
 		}
 	}, nil
+}
+
+// wait returns nil when the caller has a turn.
+func (turns *handshakeTurns) wait(ctx context.Context) error {
+	turns.mu.Lock()
+	if turns.free > 0 {
+		turns.free--
+		turns.mu.Unlock()
+		return nil
+	}
+	passed := make(chan struct{})
+	place := turns.waiting.PushBack(passed)
+	turns.mu.Unlock()
+
+	select {
+	case <-passed:
+		return nil
+	case <-ctx.Done():
+	}
+	turns.mu.Lock()
+	defer turns.mu.Unlock()
+	select {
+	case <-passed: // just after the end of ctx
+		return nil
+	default:
+		turns.waiting.Remove(place)
+		return ctx.Err()
+	}
+}
+
+// pass ends a turn.
+func (turns *handshakeTurns) pass() {
+	turns.mu.Lock()
+	defer turns.mu.Unlock()
+	if newest := turns.waiting.Back(); newest != nil {
+		close(turns.waiting.Remove(newest).(chan struct{}))
+	} else {
+		turns.free++
+	}
 }
 
 var errNoTurn = errors.New("too many TLS handshakes are waiting")
@@ -45,13 +91,13 @@ var errNoTurn = errors.New("too many TLS handshakes are waiting")
 // Only the goroutine of the handshake changes the fields.
 type turnConn struct {
 	net.Conn
-	turns   handshakeTurns
+	turns   *handshakeTurns
 	endTurn func() // nil without a turn
 	gaveUp  bool   // the handshake has timed out in the queue
 }
 
 // handshake runs the server's side of a TLS handshake. cfg must come from [WithProtocols].
-func (turns handshakeTurns) handshake(ctx context.Context, raw net.Conn, cfg *tls.Config) (*tls.Conn, error) {
+func (turns *handshakeTurns) handshake(ctx context.Context, raw net.Conn, cfg *tls.Config) (*tls.Conn, error) {
 	c := &turnConn{Conn: raw, turns: turns}
 	defer c.release()
 	secure := tls.Server(c, cfg)

@@ -60,6 +60,8 @@ var shared = []string{
 	"internal/keys/filter.(*turns).enter",
 	"internal/keys/filter.(*turns).leave",
 	"internal/server/conn.(*distrust)",
+	"internal/server/conn.(*handshakeTurns).pass",
+	"internal/server/conn.(*handshakeTurns).wait",
 	"internal/server/grpcwire.(*Parser)",
 	"internal/server/limits.(*Limits).Callers",
 	"internal/server/limits.(*Limits).countRefusal",
