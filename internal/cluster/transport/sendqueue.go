@@ -138,7 +138,7 @@ func (b *sendQueue) writeTo(conn net.Conn) error {
 			_, err = conn.Write(segs[0])
 		} else {
 			bufs = segs
-			_, err = bufs.WriteTo(conn)
+			err = writeBuffers(conn, &bufs)
 		}
 		if err != nil {
 			return err
@@ -147,4 +147,14 @@ func (b *sendQueue) writeTo(conn net.Conn) error {
 		b.sent.Add(uint64(n))
 		b.written(n)
 	}
+}
+
+// writeBuffers writes bufs with few system calls. [net.Buffers] does that only for the connection
+// types of package net, so a connection with TLS offers a method for it.
+func writeBuffers(conn net.Conn, bufs *net.Buffers) error {
+	if c, ok := conn.(interface{ WriteBuffers(net.Buffers) error }); ok {
+		return c.WriteBuffers(*bufs)
+	}
+	_, err := bufs.WriteTo(conn)
+	return err
 }

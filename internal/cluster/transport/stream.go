@@ -157,14 +157,13 @@ func writeFrame(conn net.Conn, k kind, payload []byte) error {
 		return err
 	}
 	bufs := net.Buffers{h[:], payload}
-	if p, ok := conn.(*timeoutConn); ok { // net.Buffers is efficient only with connection types of package net
+	if p, ok := conn.(*timeoutConn); ok { // writeBuffers needs the connection itself
 		if err := p.extendWriteDeadline(); err != nil {
 			return err
 		}
 		conn = p.Conn
 	}
-	_, err := bufs.WriteTo(conn)
-	return err
+	return writeBuffers(conn, &bufs)
 }
 
 // readResponse reads the response of the other side's handler. It skips pings, which only

@@ -59,7 +59,8 @@ func (l listener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return l.tls.track(tls.Server(raw, l.tls.server), raw), nil
+	below := &batchConn{Conn: raw}
+	return l.tls.track(tls.Server(below, l.tls.server), below), nil
 }
 
 // Dial connects to the member at addr. It calls the function dial to open the TCP connection.
@@ -75,12 +76,13 @@ func (t *TLS) Dial(ctx context.Context, addr string, dial func(ctx context.Conte
 			return nil, err
 		}
 	}
-	c := tls.Client(raw, cfg)
+	below := &batchConn{Conn: raw}
+	c := tls.Client(below, cfg)
 	if err := c.HandshakeContext(ctx); err != nil {
 		_ = raw.Close()
 		return nil, t.explain(err)
 	}
-	tracked := t.track(c, raw)
+	tracked := t.track(c, below)
 	tracked.used.Store(true)
 	return tracked, nil
 }
@@ -90,8 +92,9 @@ func (t *TLS) Dial(ctx context.Context, addr string, dial func(ctx context.Conte
 // without that message.
 type conn struct {
 	*tls.Conn
-	raw net.Conn
-	tls *TLS
+	raw      *batchConn
+	tls      *TLS
+	batching sync.Mutex // held during [conn.WriteBuffers]
 	// The flag "used" is set when the connection has proven to work. For an outbound connection,
 	// this is after the TLS handshake. For an inbound connection, it is when the first data
 	// arrives.
@@ -185,7 +188,7 @@ func (c *conn) Close() error {
 	return c.raw.Close()
 }
 
-func (t *TLS) track(tlsConn *tls.Conn, raw net.Conn) *conn {
+func (t *TLS) track(tlsConn *tls.Conn, raw *batchConn) *conn {
 	c := &conn{Conn: tlsConn, raw: raw, tls: t}
 	t.mu.Lock()
 	defer t.mu.Unlock()
