@@ -20,7 +20,9 @@ const (
 	minPooledBits, maxPooledBits = 15, 20
 	// Values of at least minSharedValue bytes are not copied into the encoded response. The
 	// response points to their memory instead.
-	minSharedValue = 8 << 10
+	minSharedValue = 2 << 10
+	// usualPairBytes suffices for most encoded key-value pairs without their value.
+	usualPairBytes = 128
 )
 
 // largeCodec is a codec for large messages that avoids the cost of zeroing their buffers.
@@ -59,36 +61,54 @@ func (c *largeCodec) Marshal(v any) (mem.BufferSlice, error) {
 	return mem.BufferSlice{mem.NewBuffer(data, pool)}, nil
 }
 
+// hasLargeValues reports whether the values of r have minSharedValue bytes on average.
 func hasLargeValues(r *pb.RangeResponse) bool {
+	total := 0
 	for _, pair := range r.GetKvs() {
-		if len(pair.GetValue()) < minSharedValue {
-			return false
-		}
+		total += len(pair.GetValue())
 	}
-	return len(r.GetKvs()) > 0
+	return total > 0 && total/len(r.GetKvs()) >= minSharedValue
 }
 
 // Field numbers of etcdserverpb.RangeResponse and mvccpb.KeyValue.
 const fieldKvs, fieldValue protowire.Number = 2, 5
 
-// marshalSharingValues encodes r without copying its values, so the values must not change
+// marshalSharingValues encodes r without copying its large values, so they must not change
 // afterwards.
-func marshalSharingValues(r *pb.RangeResponse) (data mem.BufferSlice, err error) {
+func marshalSharingValues(r *pb.RangeResponse) (mem.BufferSlice, error) {
 	// Encode the key-value pairs last. Protobuf allows any order of fields.
 	pairs := r.Kvs
 	r.Kvs = nil
-	head, err := proto.Marshal(r)
+	copied, err := proto.Marshal(r) // the bytes since the last shared value
 	r.Kvs = pairs
-	for i := 0; i < len(pairs) && err == nil; i++ {
-		pair, value := pairs[i], pairs[i].Value
-		head = protowire.AppendVarint(protowire.AppendTag(head, fieldKvs, protowire.BytesType), uint64(proto.Size(pair)))
-		pair.Value = nil
-		head, err = proto.MarshalOptions{}.MarshalAppend(head, pair)
-		pair.Value = value
-		head = protowire.AppendVarint(protowire.AppendTag(head, fieldValue, protowire.BytesType), uint64(len(value)))
-		data, head = append(data, mem.SliceBuffer(head), mem.SliceBuffer(value)), nil
+	if err != nil {
+		return nil, err
 	}
-	return data, err
+	var data mem.BufferSlice
+	for _, pair := range pairs {
+		copied = protowire.AppendTag(copied, fieldKvs, protowire.BytesType)
+		copied = protowire.AppendVarint(copied, uint64(proto.Size(pair)))
+		value := pair.Value
+		isShared := len(value) >= minSharedValue
+		if isShared {
+			pair.Value = nil
+		}
+		copied, err = proto.MarshalOptions{}.MarshalAppend(copied, pair)
+		pair.Value = value
+		if err != nil {
+			return nil, err
+		}
+		if isShared {
+			copied = protowire.AppendTag(copied, fieldValue, protowire.BytesType)
+			copied = protowire.AppendVarint(copied, uint64(len(value)))
+			data = append(data, mem.SliceBuffer(copied), mem.SliceBuffer(value))
+			copied = make([]byte, 0, usualPairBytes)
+		}
+	}
+	if len(copied) > 0 {
+		data = append(data, mem.SliceBuffer(copied))
+	}
+	return data, nil
 }
 
 func (c *largeCodec) Unmarshal(data mem.BufferSlice, v any) error {

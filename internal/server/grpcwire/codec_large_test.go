@@ -19,6 +19,7 @@ func TestLargeCodec(t *testing.T) {
 	c := &largeCodec{CodecV2: encoding.GetCodecV2("proto")}
 	extension := protowire.AppendVarint(protowire.AppendTag(nil, 1000, protowire.VarintType), 7)
 	lists := [][]int{{}, {0}, {300}, {2000}, {minSharedValue - 1}, {minSharedValue}, {64 << 10, 2 << 20}, {2 << 20, 1}}
+	lists = append(lists, []int{0, 1, 64 << 10, 300, 0, minSharedValue, minSharedValue - 1}, []int{0, 0, minSharedValue})
 	for _, limit := range []int{1 << minPooledBits, 1 << 16, 1 << maxPooledBits} {
 		for size := limit - 70; size <= limit; size++ {
 			lists = append(lists, []int{size, 1})

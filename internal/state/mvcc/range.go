@@ -255,7 +255,7 @@ func (s *Store) copyRecords(all []keyVersion, keysOnly bool, reserve func(int64)
 // minOwnValue is the minimum size in bytes of a value that is copied separately, with
 // [bytes.Clone]. Unlike the built-in function make, bytes.Clone does not first fill the new memory
 // with zeros.
-const minOwnValue = 32 << 10
+const minOwnValue = 2 << 10
 
 func copyBytes(kvs []kv.KeyValue, size int, keysOnly bool) {
 	for i := 0; size >= minOwnValue && i < len(kvs); i++ {
