@@ -117,7 +117,7 @@ func New(g *gate.Gate, o Options) *API {
 		gate:       g, stopped: g.Stopping(), opts: o.withDefaults(),
 		cluster: cfg.Cluster, caps: cfg.Capabilities, identity: cfg.Capabilities.Identity, limits: cfg.Limits, callerLimits: cfg.CallerLimits,
 	}
-	a.store = waitingStore{Store: authorStore{g.Store(CredentialsOf), cfg.Capabilities.Auth}, api: a, policy: likeEtcd}
+	a.store = waitingStore{Store: g.Store(CredentialsOf), api: a, policy: likeEtcd}
 	if a.identity == nil {
 		a.identity = func() (kv.ClusterID, kv.MemberID, kv.Term) {
 			s := a.cluster.Status()
@@ -129,9 +129,7 @@ func New(g *gate.Gate, o Options) *API {
 
 // Register registers etcd's services with s. The services check the rights of each caller.
 func (a *API) Register(s grpc.ServiceRegistrar) {
-	keepStream := func(string, *grpc.StreamDesc) {}
-	s = grpcwrap.Wrap(s, a.redirectWrites, keepStream)
-	s = grpcwrap.Wrap(s, a.checkLeaderFirst, keepStream)
+	s = grpcwrap.Wrap(s, a.reportNoLeader, func(string, *grpc.StreamDesc) {})
 	s = a.CheckRights(s)
 	pb.RegisterKVServer(s, &kvServer{API: a})
 	pb.RegisterWatchServer(s, &watchServer{API: a})
@@ -173,17 +171,21 @@ func (a *API) checkLeader(ctx context.Context) error {
 	return nil
 }
 
-// checkLeaderFirst adds [API.checkLeader] to a method.
-func (a *API) checkLeaderFirst(service string, m *grpc.MethodDesc) {
-	isStatus := "/"+service+"/"+m.MethodName == pb.Maintenance_Status_FullMethodName
-	enter := m.Handler
+// reportNoLeader adds [API.checkLeader] and [API.redirectWrite] to a method.
+func (a *API) reportNoLeader(service string, m *grpc.MethodDesc) {
+	name, handle := "/"+service+"/"+m.MethodName, m.Handler
+	isStatus := name == pb.Maintenance_Status_FullMethodName
 	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {
 		// Concord's client requests the cluster ID with the headers of the watch that it starts.
 		isExempt := isStatus && mayBeOwnClient(ctx)
 		if err := a.checkLeader(ctx); err != nil && !isExempt {
 			return nil, err
 		}
-		return enter(srv, ctx, decode, by)
+		response, err := handle(srv, ctx, decode, by)
+		if isNoLeader(err) {
+			return nil, a.redirectWrite(ctx, name, err)
+		}
+		return response, err
 	}
 }
 

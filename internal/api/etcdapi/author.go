@@ -20,24 +20,11 @@ func withAuthor(ctx context.Context) context.Context {
 	return kv.WithAuthor(ctx, OriginOf(ctx).Author(stated))
 }
 
-// authorStore wraps a store and adds the author, the client that makes the call, to the context of
-// each write. The history records this author. [API.authorize] and [authServer.change] add the
-// author to administrative calls.
-type authorStore struct {
-	kv.Store
-	auth kv.AuthStore // can be nil
-}
-
-func (s authorStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
-	return s.Store.Txn(withAuthor(ctx), t)
-}
-
-// Range reads keys.
-func (s authorStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
-	if s.auth != nil && s.auth.Auth().Enabled {
-		// Record who makes the call, so that the client's address can be reported if the read is
-		// denied.
-		ctx = withAuthor(ctx)
+// withAddress is [withAuthor] for a read. Only the report of a denied read uses the author, and it
+// needs only the address.
+func (a *API) withAddress(ctx context.Context) context.Context {
+	if a.caps.Auth == nil || !a.caps.Auth.Auth().Enabled || kv.AuthorOf(ctx) != nil {
+		return ctx
 	}
-	return s.Store.Range(ctx, r)
+	return kv.WithAuthor(ctx, OriginOf(ctx).Author(kv.Author{}))
 }

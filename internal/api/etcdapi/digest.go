@@ -31,7 +31,7 @@ func (s *kvServer) digest(ctx context.Context, r *pb.RangeRequest, x *extension.
 	memory := s.resultMemory(ctx)
 	defer memory.Release()
 	q.Reserve = memory.Reserve
-	var store pager.Reader = s.store.Store
+	var store pager.Reader = s.store.atOnce()
 	if x.Where != "" {
 		where, err := s.compileFilter(ctx, x.Where, q)
 		if err != nil {
@@ -42,7 +42,7 @@ func (s *kvServer) digest(ctx context.Context, r *pb.RangeRequest, x *extension.
 			if err := page.Reserve(0); err != nil {
 				return kv.RangeResult{}, err
 			}
-			res, err := filter.Find(ctx, s.store.Store, page, where)
+			res, err := filter.Find(ctx, s.store.atOnce(), page, where)
 			return res.RangeResult, err
 		})
 	}

@@ -5,7 +5,6 @@ import (
 	"errors"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
@@ -30,22 +29,14 @@ func isNoLeader(err error) bool {
 	return status.Code(err) == codes.Unavailable && errors.Is(wire.FromStatus(status.Convert(err)), kv.ErrNoLeader)
 }
 
-// redirectWrites wraps a gRPC method, so that etcd's Go client retries at another member while this
-// one cannot write: it is blocked ([kv.Status.Blocked]), or only its own disk is full.
-func (a *API) redirectWrites(service string, m *grpc.MethodDesc) {
-	name, enter := "/"+service+"/"+m.MethodName, m.Handler
-	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {
-		response, err := enter(srv, ctx, decode, by)
-		if !isNoLeader(err) {
-			return response, err
-		}
-		expectsError := len(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey)) > 0
-		cannotWrite := wire.IsBlocked(status.Convert(err)) || a.cluster.Status().Blocked
-		if cannotWrite && !expectsError && wire.NeedsRepeatStatus(ctx, name) {
-			// Return a status that makes etcd's Go client retry at its next endpoint. Otherwise the
-			// client would keep using this member, which is running but cannot write.
-			return nil, wire.RepeatStatus()
-		}
-		return response, err
+// redirectWrite returns the status for a call that has failed with noLeader. While this member
+// cannot write, because it is blocked ([kv.Status.Blocked]) or only its own disk is full, the status
+// makes etcd's Go client retry at its next endpoint. The client would otherwise stay at this member.
+func (a *API) redirectWrite(ctx context.Context, method string, noLeader error) error {
+	expectsError := len(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey)) > 0
+	cannotWrite := wire.IsBlocked(status.Convert(noLeader)) || a.cluster.Status().Blocked
+	if cannotWrite && !expectsError && wire.NeedsRepeatStatus(ctx, method) {
+		return wire.RepeatStatus()
 	}
+	return noLeader
 }

@@ -15,7 +15,7 @@ import (
 
 // compileFilter compiles the filter of a call that reads or watches r.
 func (a *API) compileFilter(ctx context.Context, where string, r kv.Range) (*filter.Filter, error) {
-	return a.filters.CompileFor(ctx, a.store.Store, fmt.Sprint(OriginOf(ctx).Addr), where, r)
+	return a.filters.CompileFor(ctx, a.store.atOnce(), fmt.Sprint(OriginOf(ctx).Addr), where, r)
 }
 
 // reserveForSearch returns a [kv.Range.Reserve] for the matches of a search. It also reserves
@@ -42,7 +42,7 @@ func (s *kvServer) find(ctx context.Context, r *pb.RangeRequest, x *extension.Re
 		if err := q.Reserve(0); err != nil {
 			return filter.Result{}, err
 		}
-		return filter.Find(ctx, s.store.Store, q, where)
+		return filter.Find(ctx, s.store.atOnce(), q, where)
 	})
 	if err != nil {
 		return nil, err

@@ -41,7 +41,7 @@ func (s *maintenanceServer) Snapshot(r *pb.SnapshotRequest, stream pb.Maintenanc
 	}
 	// Do a test read, because a member whose data may be wrong rejects reads and must not send a
 	// snapshot either. A permission error from this read is ignored.
-	_, err = s.store.Store.Range(stream.Context(), kv.Range{Key: []byte{0}, CountOnly: true, Level: kv.Eventual})
+	_, err = s.store.atOnce().Range(stream.Context(), kv.Range{Key: []byte{0}, CountOnly: true, Level: kv.Eventual})
 	if kv.CodeOf(err) == kv.Unavailable || errors.Is(err, kv.ErrCorrupt) {
 		return toStatus(err)
 	}

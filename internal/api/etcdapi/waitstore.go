@@ -6,7 +6,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// waitingStore applies a [waitPolicy] to each call of a store. Watches need no leader.
+// waitingStore applies a [waitPolicy] to each call of a store. Watches need no leader. It also adds
+// the author to reads and transactions; [API.authorize] and [authServer.change] add it to other
+// calls.
 type waitingStore struct {
 	kv.Store
 	api    *API
@@ -16,10 +18,15 @@ type waitingStore struct {
 // storeFor returns the store for a request. Concord's clients of all releases set the field wanted
 // in each request for keys and leases.
 func (a *API) storeFor(wanted bool) waitingStore {
-	s := a.store
 	if wanted {
-		s.policy = noWait
+		return a.store.atOnce()
 	}
+	return a.store
+}
+
+// atOnce returns a store that never waits for a leader.
+func (s waitingStore) atOnce() waitingStore {
+	s.policy = noWait
 	return s
 }
 
@@ -36,7 +43,7 @@ func (s waitingStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, er
 	if s.policy == likeEtcd && r.Level == kv.Eventual {
 		s.policy = leaderOnly // saves a timer
 	}
-	return withLeader(ctx, s.api, s.policy, readCall, func(ctx context.Context) (kv.RangeResult, error) {
+	return withLeader(s.api.withAddress(ctx), s.api, s.policy, readCall, func(ctx context.Context) (kv.RangeResult, error) {
 		return s.Store.Range(ctx, r)
 	})
 }
@@ -46,7 +53,7 @@ func (s waitingStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	if t.ReadOnly() {
 		kind = readCall
 	}
-	return withLeader(ctx, s.api, s.policy, kind, func(ctx context.Context) (kv.TxnResult, error) {
+	return withLeader(withAuthor(ctx), s.api, s.policy, kind, func(ctx context.Context) (kv.TxnResult, error) {
 		return s.Store.Txn(ctx, t)
 	})
 }

@@ -218,7 +218,7 @@ func (ws *watchStream) startFeed(w *watch, r kv.WatchRequest, x *extension.Watch
 // localStart returns the next revision of this member, or 0 if it cannot read the key. etcd starts
 // a watch there, whereas the store needs a leader to find the latest revision.
 func (ws *watchStream) localStart(ctx context.Context, key []byte) kv.Revision {
-	local, err := ws.api.store.Store.Range(ctx, kv.Range{Key: key, CountOnly: true, Level: kv.Eventual})
+	local, err := ws.api.store.atOnce().Range(ctx, kv.Range{Key: key, CountOnly: true, Level: kv.Eventual})
 	if err != nil {
 		return 0
 	}
