@@ -23,6 +23,8 @@ const (
 	minSharedValue = 2 << 10
 	// usualPairBytes suffices for most encoded key-value pairs without their value.
 	usualPairBytes = 128
+	// maxCopiedPiece ends a buffer of small values, because it is copied whenever it grows.
+	maxCopiedPiece = 8 << 10
 )
 
 // largeCodec is a codec for large messages that avoids the cost of zeroing their buffers.
@@ -79,7 +81,7 @@ func marshalSharingValues(r *pb.RangeResponse) (mem.BufferSlice, error) {
 	// Encode the key-value pairs last. Protobuf allows any order of fields.
 	pairs := r.Kvs
 	r.Kvs = nil
-	copied, err := proto.Marshal(r) // the bytes since the last shared value
+	copied, err := proto.Marshal(r) // the bytes that follow data
 	r.Kvs = pairs
 	if err != nil {
 		return nil, err
@@ -103,6 +105,9 @@ func marshalSharingValues(r *pb.RangeResponse) (mem.BufferSlice, error) {
 			copied = protowire.AppendVarint(copied, uint64(len(value)))
 			data = append(data, mem.SliceBuffer(copied), mem.SliceBuffer(value))
 			copied = make([]byte, 0, usualPairBytes)
+		} else if len(copied) >= maxCopiedPiece {
+			data = append(data, mem.SliceBuffer(copied))
+			copied = nil
 		}
 	}
 	if len(copied) > 0 {

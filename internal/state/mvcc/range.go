@@ -219,8 +219,8 @@ func (s *Store) resultSize(all []keyVersion, keysOnly bool) int64 {
 	return size
 }
 
-// copyRecords copies keys and values out of the store, with one allocation per copyBlockSize bytes.
-// For the parameter reserve, see [kv.Range.Reserve].
+// copyRecords copies keys and values out of the store, with one allocation per copyBlockSize bytes
+// of keys and small values. For the parameter reserve, see [kv.Range.Reserve].
 func (s *Store) copyRecords(all []keyVersion, keysOnly bool, reserve func(int64) error) ([]kv.KeyValue, error) {
 	if reserve != nil && len(all) > minReserve/keyValueSize {
 		if err := reserve(s.resultSize(all, keysOnly)); err != nil {
