@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"log"
 	"os/exec"
 	"strings"
 	"time"
@@ -14,18 +15,18 @@ import (
 func (c *servers) runClient(ctx context.Context, program, args string) (out []byte, used usage, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
-	var log strings.Builder
+	var stderr strings.Builder
 	cmd := exec.CommandContext(ctx, program, append(strings.Fields(args), "--endpoints", strings.Join(c.endpoints, ","))...)
 	if c.certificates != nil {
 		cmd.Args = append(cmd.Args, c.certificates.clientFlags()...)
 	}
-	cmd.Stderr = &log
+	cmd.Stderr = &stderr
 	before, err := c.usage()
 	if err != nil {
 		return nil, usage{}, err
 	}
 	if out, err = cmd.Output(); err != nil {
-		return nil, usage{}, fmt.Errorf("%s: %w: %s", cmd, err, &log)
+		return nil, usage{}, fmt.Errorf("%s: %w: %s", cmd, err, &stderr)
 	}
 	after, err := c.usage()
 	return out, after.since(before), err
@@ -37,6 +38,10 @@ func (c *servers) runClient(ctx context.Context, program, args string) (out []by
 func (s *settings) etcdTool(operations float64, args string) measureRound {
 	return func(ctx context.Context, c *servers) (r result, err error) {
 		out, used, err := c.runClient(ctx, s.programs["benchmark"], args)
+		if err != nil && c.name == "etcd" && strings.Contains(err.Error(), "invalid auth token") {
+			log.Print("etcd has rejected the token of a new login; repeating the round")
+			out, used, err = c.runClient(ctx, s.programs["benchmark"], args)
+		}
 		if err != nil {
 			return r, err
 		}
