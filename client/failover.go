@@ -153,12 +153,10 @@ func (c *Client) betterThan(ctx context.Context, e *endpoint) *endpoint {
 	if works(limited, e) {
 		return nil
 	}
-	all := c.endpoints()
-	position := slices.Index(all, e)
-	others := slices.Concat(all[position+1:], all[:max(position, 0)])
+	others := c.othersThan(e)
 	// Each endpoint has a head start on the next one. Otherwise all clients would move to the
 	// member that responds fastest, which is usually the leader.
-	headStart := c.patience(ctx) / time.Duration(2*len(all))
+	headStart := c.patience(ctx) / time.Duration(2*(len(others)+1))
 	found := make(chan *endpoint, len(others))
 	for i, other := range others {
 		go func() {
@@ -174,6 +172,13 @@ func (c *Client) betterThan(ctx context.Context, e *endpoint) *endpoint {
 		}
 	}
 	return nil
+}
+
+// othersThan returns all endpoints except e, starting with the one after it.
+func (c *Client) othersThan(e *endpoint) []*endpoint {
+	all := c.endpoints()
+	position := slices.Index(all, e)
+	return slices.Concat(all[position+1:], all[:max(position, 0)])
 }
 
 // hasQuorum reports whether the member at e can reach a quorum. It tests this with a linearizable

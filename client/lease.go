@@ -9,8 +9,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
@@ -85,32 +83,18 @@ func (c *Client) lease(h *pb.ResponseHeader, m protoreflect.ProtoMessage, ttl, l
 // KeepAlive implements [kv.Leaser]. It fails over quickly, so that the lease does not expire while
 // one member hangs.
 //
-// Each attempt times out after twice [Config.Stall]. After three timeouts, this limit doubles.
-// With several endpoints, the first attempt also gets at most a quarter of the time until the
-// deadline of ctx.
+// After twice [Config.Stall] without a response, it also sends the renewal to the next endpoint, and
+// the first response counts. With several endpoints, it does so after at most a quarter of the time
+// until the deadline of ctx.
 func (c *Client) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, error) {
 	req := &pb.LeaseKeepAliveRequest{ID: int64(id)}
 	extension.Set(req, &extension.Request{Wanted: true})
-	limit, timeouts := 2*c.cfg.Stall, 0
-	if deadline, ok := ctx.Deadline(); ok && len(c.endpoints()) > 1 {
-		limit = min(limit, time.Until(deadline)/4)
-	}
 	renew := func(ctx context.Context, conn *connection, opts ...grpc.CallOption) (*pb.LeaseKeepAliveResponse, error) {
-		ctx, cancel := context.WithTimeout(ctx, limit)
-		defer cancel()
 		// Call the streaming method KeepAlive as a unary method, which needs fewer packets.
 		resp := new(pb.LeaseKeepAliveResponse)
-		err := conn.Invoke(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, req, resp, opts...)
-		if status.Code(err) == codes.DeadlineExceeded {
-			timeouts++
-		}
-		limit = 2 * c.cfg.Stall
-		if timeouts >= 3 { // probably the whole cluster is slow, and each attempt adds to its load
-			limit *= 2
-		}
-		return resp, err
+		return resp, conn.Invoke(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, req, resp, opts...)
 	}
-	resp, err := callNow(ctx, c, harmless, renew)
+	resp, err := callHedged(ctx, c, renew)
 	if err != nil {
 		return kv.LeaseResult{}, err
 	}

@@ -2,6 +2,8 @@ package client_test
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"net"
 	"sync/atomic"
 	"testing"
@@ -16,28 +18,83 @@ import (
 )
 
 // slowRenewals is a store under heavy load.
-type slowRenewals struct{ kv.Store }
+type slowRenewals struct {
+	kv.Store
+	delay    time.Duration
+	requests atomic.Int64
+}
 
-func (s slowRenewals) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, error) {
-	if !retry.Sleep(ctx, 3*time.Second) {
+func (s *slowRenewals) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, error) {
+	s.requests.Add(1)
+	if !retry.Sleep(ctx, s.delay) {
 		return kv.LeaseResult{}, ctx.Err()
 	}
 	return s.Store.KeepAlive(ctx, id)
 }
 
-func TestKeepAliveOutwaitsSlowCluster(t *testing.T) { virtual.Run(t, testKeepAliveOutwaitsSlowCluster) }
+// A lock with the default TTL has 4.6 s for a renewal.
+func TestKeepAliveOutwaitsSlowCluster(t *testing.T) {
+	for _, members := range []int{1, 3} {
+		t.Run(fmt.Sprint(members, " members"), func(t *testing.T) {
+			virtual.Run(t, func(t *testing.T) { testKeepAliveOutwaitsSlowCluster(t, members) })
+		})
+	}
+}
 
-func testKeepAliveOutwaitsSlowCluster(t *testing.T) {
-	store := slowRenewals{kvtest.NewModel(kv.Limits{})}
-	first, _ := serve(t, store, server.Config{})
-	second, _ := serve(t, store, server.Config{})
-	c := open(t, client.Config{Endpoints: []string{first, second}, Timeout: 20 * time.Second})
+func testKeepAliveOutwaitsSlowCluster(t *testing.T, members int) {
+	model := kvtest.NewModel(kv.Limits{})
+	var stores []*slowRenewals
+	var endpoints []string
+	for i := range members {
+		stores = append(stores, &slowRenewals{Store: model, delay: 4 * time.Second})
+		address, _ := serve(t, stores[i], server.Config{})
+		endpoints = append(endpoints, address)
+	}
+	c := open(t, client.Config{Endpoints: endpoints})
 	lease, err := c.Grant(t.Context(), kv.Grant{TTL: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.KeepAlive(t.Context(), lease.ID); err != nil {
-		t.Error(err)
+	ctx, cancel := context.WithTimeout(t.Context(), 4600*time.Millisecond)
+	defer cancel()
+	if _, err := c.KeepAlive(ctx, lease.ID); err != nil {
+		t.Fatal(err)
+	}
+	var requests int64
+	for _, s := range stores {
+		requests += s.requests.Load()
+	}
+	if requests > 3 {
+		t.Errorf("the renewal has sent %d requests, want at most 3", requests)
+	}
+	before := stores[0].requests.Load()
+	early, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer time.AfterFunc(time.Second, cancel).Stop()
+	if _, _ = c.KeepAlive(early, lease.ID); stores[0].requests.Load() != before+1 {
+		t.Error("the client has left a member that is as fast as the others")
+	}
+}
+
+func TestKeepAliveSkipsFaultyMembers(t *testing.T) { virtual.Run(t, testKeepAliveSkipsFaultyMembers) }
+
+func testKeepAliveSkipsFaultyMembers(t *testing.T) {
+	model := kvtest.NewModel(kv.Limits{})
+	hanging, _ := serve(t, &slowRenewals{Store: model, delay: time.Hour}, server.Config{})
+	down, stop := serve(t, model, server.Config{})
+	stop()
+	working, _ := serve(t, model, server.Config{})
+	lease, err := model.Grant(t.Context(), kv.Grant{TTL: time.Hour})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for id, want := range map[kv.LeaseID]error{lease.ID: nil, lease.ID + 1: kv.ErrLeaseNotFound} {
+		c := open(t, client.Config{Endpoints: []string{hanging, down, working}})
+		for _, limit := range []time.Duration{2500 * time.Millisecond, 500 * time.Millisecond} { // the client stays at the working member
+			began := time.Now()
+			if _, err := c.KeepAlive(t.Context(), id); !errors.Is(err, want) || time.Since(began) > limit {
+				t.Errorf("got the error %v after %v, want %v within %v", err, time.Since(began), want, limit)
+			}
+		}
 	}
 }
 
