@@ -38,7 +38,7 @@ def some(value: T | None) -> T:
 
 
 class Relay(socketserver.ThreadingTCPServer):
-    """Forwards connections to the member. It can discard all data, or close a connection instead of forwarding a response."""
+    """Forwards connections to the member. It can discard or delay data, or close a connection instead of forwarding a response."""
 
     daemon_threads = True
 
@@ -46,6 +46,7 @@ class Relay(socketserver.ThreadingTCPServer):
         super().__init__(("127.0.0.1", 0), socketserver.BaseRequestHandler)
         self.address = f"127.0.0.1:{self.server_address[1]}"
         self.silent = self.loses_responses = False
+        self.delay = 0.0
         threading.Thread(target=self.serve_forever, args=(0.02,), daemon=True).start()
 
     def __exit__(self, *error: object) -> None:
@@ -60,6 +61,8 @@ class Relay(socketserver.ThreadingTCPServer):
                 data = source.recv(1 << 16)
                 if not data or (source is member and self.loses_responses):
                     return
+                if source is request:
+                    time.sleep(self.delay)
                 if not self.silent:
                     (request if source is member else member).sendall(data)
 

@@ -2,6 +2,7 @@ import asyncio
 import multiprocessing
 import tempfile
 import threading
+import time
 import warnings
 from contextlib import suppress
 from pathlib import Path
@@ -29,6 +30,14 @@ class Failures(Case):
         with some(queue.claim()):
             relay.loses_responses = True
         self.assertIsNone(queue.claim(wait=0))
+
+    def test_lock_outwaits_slow_cluster(self) -> None:
+        relay, client = self.relayed()
+        with client.lock(self.name, ttl=10) as lock:
+            relay.delay = 2.2
+            time.sleep(8.5)  # beyond the deadline of a lock without a renewal
+            self.assertTrue(lock.held)
+            relay.delay = 0
 
     def test_job_is_not_held_while_its_result_is_sent(self) -> None:
         async def delay_result(transport: Transport, request: Request, **options: Any) -> Any:

@@ -134,8 +134,7 @@ export class Keeper {
       try {
         const jitter = 1 - Math.random() / 20; // clients that have started together drift apart
         await sleep(this.#renewedAt + (jitter * this.#ttlMs) / 4 - leaseNow(), signal);
-        const limits = { signal, timeoutMs: Infinity, patienceMs: this.#patienceMs };
-        const { sentAt } = await this.transport.send(this.renewal, limits);
+        const sentAt = await this.transport.sendRenewal(this.renewal, signal, this.#patienceMs);
         if (this.#isRenewing()) this.#renewedAt = sentAt;
       } catch (error) {
         this.#end(toError(error).message);

@@ -7,7 +7,7 @@ import { Connections, type Attempt } from './http.js';
 import { jwtSource } from './jwt.js';
 import { Members, type Endpoint } from './members.js';
 import { readToken, reloaded, type Settings } from './settings.js';
-import { leaseNow, Scope, Semaphore, sleep, unlessAborted, type Abortable } from './signals.js';
+import { leaseNow, maxDelayMs, Scope, Semaphore, sleep, unlessAborted, type Abortable } from './signals.js';
 import { delayMs, withQuery, type Request, type Schemas } from './wire.js';
 
 /**
@@ -96,15 +96,42 @@ export class Transport implements Log {
     const scope = new Scope(limits.signal, this.#closed.signal);
     const timeoutMs = (limits.timeoutMs ?? this.timeoutMs) + delayMs(request);
     try {
-      return await this.retry({ ...limits, timeoutMs, signal: scope.signal, request }, async (attempt) => {
-        const sentAt = leaseNow();
-        const response = await this.connections.open(request, attempt);
-        return { body: await response.json<T>(attempt.patienceMs), sentAt };
-      });
+      return await this.retry({ ...limits, timeoutMs, signal: scope.signal, request }, (attempt) => this.#sendOnce<T>(request, attempt));
     } finally {
       scope.detach();
       if (sequence) this.#sequences.push(sequence);
     }
+  }
+
+  /**
+   * Like `send` without a timeout, but slow attempts stay open, and the first response counts. If
+   * the whole cluster is slow, no later attempt would end earlier. Returns `leaseNow` before the
+   * successful attempt.
+   */
+  async sendRenewal(request: Request, signal: AbortSignal, patienceMs: number): Promise<number> {
+    const scope = new Scope(signal, this.#closed.signal);
+    let succeed: (sentAt: number) => void;
+    const firstSuccess = new Promise<number>((resolve) => (succeed = resolve));
+    try {
+      return await this.retry({ signal: scope.signal, timeoutMs: Infinity, patienceMs, request }, (attempt) => {
+        const newest = this.#sendOnce(request, { ...attempt, patienceMs: maxDelayMs }).then(({ sentAt }) => {
+          succeed(sentAt);
+          return sentAt;
+        });
+        const noResponse = sleep(attempt.patienceMs, scope.signal).then(() => {
+          throw unavailable('no response', { outcomeUnknown: true });
+        });
+        return Promise.race([firstSuccess, newest, noResponse]);
+      });
+    } finally {
+      scope.abort();
+    }
+  }
+
+  async #sendOnce<T>(request: Request, attempt: Attempt): Promise<{ body: T; sentAt: number }> {
+    const sentAt = leaseNow();
+    const response = await this.connections.open(request, attempt);
+    return { body: await response.json<T>(attempt.patienceMs), sentAt };
   }
 
   /**

@@ -26,6 +26,15 @@ test('a job with a lost response is done', async (t) => {
   assert.equal(await queue.claim({ waitMs: 0 }), undefined);
 });
 
+test('a lock outwaits a slow cluster', async (t) => {
+  const { relay, client } = await relayed(t, []);
+  const lock = await client.lock(t.name, { ttlMs: 10_000 });
+  relay.delayMs = 2200;
+  await sleep(8500); // beyond the deadline of a lock without a renewal
+  relay.delayMs = 0;
+  assert.equal(lock.held, true);
+});
+
 test('a job is not held while its result is sent', async (t) => {
   const queue = direct.queue(t.name, { ttlMs: 4000, retryDelayMs: 0 });
   await queue.add('');

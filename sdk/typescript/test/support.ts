@@ -28,16 +28,20 @@ export async function until(condition: () => unknown): Promise<void> {
 }
 
 /**
- * Returns a client with an open connection through a relay, which can discard all data, or lose
- * responses.
+ * Returns a client with an open connection through a relay, which can discard all data, delay
+ * requests, or lose responses.
  */
 export async function relayed(t: TestContext, others: string[], options: ClientOptions = {}) {
-  const relay = { silent: false, losesResponses: false };
+  const relay = { silent: false, losesResponses: false, delayMs: 0 };
   const server = createServer((socket) => {
     const member = connect(Number(address.split(':')[1]), '127.0.0.1');
     for (const [from, to] of [[socket, member], [member, socket]] as const) {
       from.on('error', () => to.destroy()).on('close', () => to.destroy());
-      from.on('data', (data) => (from === member && relay.losesResponses ? to.destroy() : relay.silent || to.write(data)));
+      from.on('data', (data) => {
+        if (from === member && relay.losesResponses) to.destroy();
+        else if (from === socket && relay.delayMs) void sleep(relay.delayMs).then(() => to.write(data));
+        else if (!relay.silent) to.write(data);
+      });
     }
   });
   await once(server.listen(0, '127.0.0.1'), 'listening');

@@ -113,7 +113,7 @@ class Keeper(Resource):
                 jitter = random.uniform(0.95, 1)  # clients that have started together drift apart
                 await asyncio.sleep(self._renewed_at + jitter * self._ttl / 4 - now())
                 async with asyncio.timeout(self._lease_remaining):
-                    _, sent = await self.transport.send(self.renewal, timeout=self._lease_remaining, patience=self._patience)
+                    sent = await self.transport.send_renewal(self.renewal, timeout=self._lease_remaining, patience=self._patience)
                 if not self._lease_remaining:  # a late response must not revive the lease
                     return
                 self._renewed_at = sent

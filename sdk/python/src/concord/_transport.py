@@ -20,6 +20,7 @@ import h11
 from ._connection import Connection
 from ._errors import AccessError, ClosedError, ConcordError, SettingsError, from_json, is_temporary, unavailable
 from ._failures import log, sleep
+from ._hedge import OpenAttempts
 from ._jwt import JWTSource
 from ._members import Members
 from ._resource import Resource, close_after
@@ -114,13 +115,6 @@ class Transport:
 
     async def send(self, request: Request, *, timeout: float | None = None, patience: float = PATIENCE) -> tuple[Any, float]:
         """Return the JSON response, and the start time of the successful attempt. The request does not wait behind others."""
-
-        async def attempt(endpoint: Endpoint, patience: float) -> tuple[Any, float]:
-            sent = now()
-            async with self.exchange(endpoint, request, patience + request.delay) as (connection, response):
-                body = await self._read_json(connection, response, patience)
-            return body, sent
-
         ids = None
         if request.once:
             ids = self._sequences.pop() if self._sequences else _request_ids()
@@ -128,10 +122,29 @@ class Transport:
             request = replace(request, query={**request.query, "request-id": next(ids)})
         try:
             limit = (self.timeout if timeout is None else timeout) + request.delay
-            return await self.retry(attempt, timeout=limit, patience=patience, request=request)
+            return await self.retry(partial(self._send_once, request), timeout=limit, patience=patience, request=request)
         finally:
             if ids:
                 self._sequences.append(ids)
+
+    async def send_renewal(self, request: Request, *, timeout: float, patience: float) -> float:
+        """Like ``send``, but slow attempts stay open, and the first response counts. Return the start time of its attempt."""
+        attempts: OpenAttempts[tuple[Any, float]] = OpenAttempts()
+
+        async def attempt(endpoint: Endpoint, patience: float) -> tuple[Any, float]:
+            return await attempts.add(self._send_once(request, endpoint, timeout), patience)
+
+        try:
+            _, sent = await self.retry(attempt, timeout=timeout, patience=patience, request=request)
+        finally:
+            await attempts.close()
+        return sent
+
+    async def _send_once(self, request: Request, endpoint: Endpoint, patience: float) -> tuple[Any, float]:
+        sent = now()
+        async with self.exchange(endpoint, request, patience + request.delay) as (connection, response):
+            body = await self._read_json(connection, response, patience)
+        return body, sent
 
     async def retry(
         self,
