@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/concord-kv/concord/internal/api/extension"
@@ -96,12 +97,19 @@ func (c *connection) combine(
 		return errNotSent
 	}
 	err := s.call(ctx, kind, encode, decode)
-	for _, o := range opts {
-		if o, ok := o.(grpc.PeerCallOption); ok && !errors.Is(err, errNotSent) {
-			*o.PeerAddr = *s.peer
-		}
+	if !errors.Is(err, errNotSent) {
+		setPeer(opts, s.peer)
 	}
 	return err
+}
+
+// setPeer serves the option [grpc.Peer] of a call.
+func setPeer(opts []grpc.CallOption, p *peer.Peer) {
+	for _, o := range opts {
+		if o, ok := o.(grpc.PeerCallOption); ok {
+			*o.PeerAddr = *p
+		}
+	}
 }
 
 // expectsSmallResult reports whether the response to r is probably small enough to share a

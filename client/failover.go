@@ -153,10 +153,12 @@ func (c *Client) betterThan(ctx context.Context, e *endpoint) *endpoint {
 	if works(limited, e) {
 		return nil
 	}
-	others := c.othersThan(e)
+	all := c.endpoints()
+	position := slices.Index(all, e)
+	others := slices.Concat(all[position+1:], all[:max(position, 0)])
 	// Each endpoint has a head start on the next one. Otherwise all clients would move to the
 	// member that responds fastest, which is usually the leader.
-	headStart := c.patience(ctx) / time.Duration(2*(len(others)+1))
+	headStart := c.patience(ctx) / time.Duration(2*len(all))
 	found := make(chan *endpoint, len(others))
 	for i, other := range others {
 		go func() {
@@ -172,13 +174,6 @@ func (c *Client) betterThan(ctx context.Context, e *endpoint) *endpoint {
 		}
 	}
 	return nil
-}
-
-// othersThan returns all endpoints except e, starting with the one after it.
-func (c *Client) othersThan(e *endpoint) []*endpoint {
-	all := c.endpoints()
-	position := slices.Index(all, e)
-	return slices.Concat(all[position+1:], all[:max(position, 0)])
 }
 
 // hasQuorum reports whether the member at e can reach a quorum. It tests this with a linearizable

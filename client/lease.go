@@ -8,7 +8,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
@@ -84,17 +83,12 @@ func (c *Client) lease(h *pb.ResponseHeader, m protoreflect.ProtoMessage, ttl, l
 // one member hangs.
 //
 // After twice [Config.Stall] without a response, it also sends the renewal to the next endpoint, and
-// the first response counts. With several endpoints, it does so after at most a quarter of the time
-// until the deadline of ctx.
+// the first response counts. With several endpoints, it waits for the first one for at most a
+// quarter of the time until the deadline of ctx.
 func (c *Client) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, error) {
 	req := &pb.LeaseKeepAliveRequest{ID: int64(id)}
 	extension.Set(req, &extension.Request{Wanted: true})
-	renew := func(ctx context.Context, conn *connection, opts ...grpc.CallOption) (*pb.LeaseKeepAliveResponse, error) {
-		// Call the streaming method KeepAlive as a unary method, which needs fewer packets.
-		resp := new(pb.LeaseKeepAliveResponse)
-		return resp, conn.Invoke(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, req, resp, opts...)
-	}
-	resp, err := callHedged(ctx, c, renew)
+	resp, err := c.renew(ctx, req)
 	if err != nil {
 		return kv.LeaseResult{}, err
 	}

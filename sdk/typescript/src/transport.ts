@@ -1,7 +1,7 @@
 // Sends requests to the members: failover, retries, request IDs and logins.
 
 import { randomUUID } from 'node:crypto';
-import { AccessError, ClosedError, ConcordError, hasReason, isTemporary, toError, unavailable } from './errors.js';
+import { AccessError, ClosedError, ConcordError, hasReason, isTemporary, LostError, toError, unavailable } from './errors.js';
 import { Failures, type Log } from './failures.js';
 import { Connections, type Attempt } from './http.js';
 import { jwtSource } from './jwt.js';
@@ -16,6 +16,11 @@ import { delayMs, withQuery, type Request, type Schemas } from './wire.js';
  */
 export const defaultPatienceMs = 2000;
 const maxCalls = 32;
+/**
+ * Each open attempt of a renewal needs a connection. Two suffice for a slow cluster with one paused
+ * member.
+ */
+const maxSlowAttempts = 2;
 
 interface Limits extends Abortable {
   timeoutMs?: number;
@@ -110,18 +115,25 @@ export class Transport implements Log {
    */
   async sendRenewal(request: Request, signal: AbortSignal, patienceMs: number): Promise<number> {
     const scope = new Scope(signal, this.#closed.signal);
-    let succeed: (sentAt: number) => void;
-    const firstSuccess = new Promise<number>((resolve) => (succeed = resolve));
+    const open = new Set<Promise<number>>();
+    const send = async (attempt: Attempt) => {
+      const { sentAt } = await this.#sendOnce(request, attempt);
+      attempt.endpoint.failures = 0; // retry has counted a slow attempt as a failure
+      return sentAt;
+    };
+    let settle: (result: Promise<number>) => void;
+    const firstResponse = new Promise<number>((resolve) => (settle = resolve));
+    firstResponse.catch(() => undefined); // a rejection can come between two attempts
     try {
       return await this.retry({ signal: scope.signal, timeoutMs: Infinity, patienceMs, request }, (attempt) => {
-        const newest = this.#sendOnce(request, { ...attempt, patienceMs: maxDelayMs }).then(({ sentAt }) => {
-          succeed(sentAt);
-          return sentAt;
+        const mayStayOpen = open.size < maxSlowAttempts;
+        const newest = send(mayStayOpen ? { ...attempt, patienceMs: maxDelayMs - delayMs(request) } : attempt);
+        open.add(newest);
+        void newest.then(() => true, (error) => error instanceof LostError).then((isDecisive) => {
+          open.delete(newest);
+          if (isDecisive) settle(newest);
         });
-        const noResponse = sleep(attempt.patienceMs, scope.signal).then(() => {
-          throw unavailable('no response', { outcomeUnknown: true });
-        });
-        return Promise.race([firstSuccess, newest, noResponse]);
+        return unlessSlow(Promise.race([firstResponse, newest]), attempt.patienceMs);
       });
     } finally {
       scope.abort();
@@ -271,6 +283,13 @@ export class Transport implements Log {
     }
     return this.#token !== rejected;
   }
+}
+
+/** Rejects after a time, but lets the work behind `result` continue. */
+async function unlessSlow<T>(result: Promise<T>, patienceMs: number): Promise<T> {
+  const wait = new Scope();
+  const timer = setTimeout(() => wait.abort(unavailable('no response', { outcomeUnknown: true })), patienceMs);
+  return unlessAborted(result, wait.signal).finally(() => clearTimeout(timer));
 }
 
 /**

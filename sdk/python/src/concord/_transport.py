@@ -17,10 +17,10 @@ from weakref import WeakSet, ref
 
 import h11
 
+from ._attempts import OpenAttempts
 from ._connection import Connection
 from ._errors import AccessError, ClosedError, ConcordError, SettingsError, from_json, is_temporary, unavailable
 from ._failures import log, sleep
-from ._hedge import OpenAttempts
 from ._jwt import JWTSource
 from ._members import Members
 from ._resource import Resource, close_after
@@ -32,6 +32,8 @@ T = TypeVar("T")
 PATIENCE = 2.0
 """The seconds without data after which a member counts as paused. The time grows if all members are that slow."""
 _MAX_CALLS = 32
+_MAX_SLOW_ATTEMPTS = 2
+"""Each open attempt of a renewal needs a connection. Two suffice for a slow cluster with one paused member."""
 _TLS_RELOAD_SECONDS = 5
 
 
@@ -129,16 +131,21 @@ class Transport:
 
     async def send_renewal(self, request: Request, *, timeout: float, patience: float) -> float:
         """Like ``send``, but slow attempts stay open, and the first response counts. Return the start time of its attempt."""
-        attempts: OpenAttempts[tuple[Any, float]] = OpenAttempts()
+        attempts: OpenAttempts[float] = OpenAttempts()
 
-        async def attempt(endpoint: Endpoint, patience: float) -> tuple[Any, float]:
-            return await attempts.add(self._send_once(request, endpoint, timeout), patience)
+        async def send(endpoint: Endpoint, patience: float) -> float:
+            _, sent = await self._send_once(request, endpoint, patience)
+            self._members.failures[endpoint] = 0  # retry has counted a slow attempt as a failure
+            return sent
+
+        async def attempt(endpoint: Endpoint, patience: float) -> float:
+            may_stay_open = len(attempts) < _MAX_SLOW_ATTEMPTS
+            return await attempts.add(send(endpoint, timeout if may_stay_open else patience), patience)
 
         try:
-            _, sent = await self.retry(attempt, timeout=timeout, patience=patience, request=request)
+            return await self.retry(attempt, timeout=timeout, patience=patience, request=request)
         finally:
             await attempts.close()
-        return sent
 
     async def _send_once(self, request: Request, endpoint: Endpoint, patience: float) -> tuple[Any, float]:
         sent = now()

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any, Generic, TypeVar
 
-from ._errors import unavailable
+from ._errors import LostError, unavailable
 
 T = TypeVar("T")
 
@@ -13,8 +13,11 @@ class OpenAttempts(Generic[T]):
     def __init__(self) -> None:
         self._tasks: set[asyncio.Task[T]] = set()
 
+    def __len__(self) -> int:
+        return len(self._tasks)
+
     async def add(self, attempt: Coroutine[Any, Any, T], patience: float) -> T:
-        """Start an attempt, and return the first result of any attempt. Only the error of this one is raised."""
+        """Start an attempt, and return the first result of any attempt. An older one can raise only LostError."""
         newest = asyncio.create_task(attempt)
         self._tasks.add(newest)
         try:
@@ -23,7 +26,7 @@ class OpenAttempts(Generic[T]):
                     done, _ = await asyncio.wait(self._tasks, return_when=asyncio.FIRST_COMPLETED)
                     task = done.pop()
                     self._tasks.remove(task)
-                    if task is newest or not task.exception():
+                    if task is newest or isinstance(task.exception(), LostError | None):
                         return task.result()
         except TimeoutError:
             raise unavailable("no response", outcome_unknown=True) from None
