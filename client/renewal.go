@@ -18,7 +18,7 @@ import (
 
 // maxOpenStalls is the lifetime of a request of a renewal, as a multiple of [Config.Stall]. It
 // limits the number of open requests during an outage.
-const maxOpenStalls = 16
+const maxOpenStalls = 8
 
 // renewal is one call of [Client.KeepAlive]. Its attempts time out early, so that it fails over in
 // time. Their requests stay open, and the first response counts: if the whole cluster is slow, no

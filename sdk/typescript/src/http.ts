@@ -61,6 +61,7 @@ export class Connections {
     const head = new Promise<IncomingMessage>((resolve, reject) => outgoing.on('response', resolve).on('error', reject).end(content));
     const response = new Response(await within(patienceMs + delayMs(request), head, outgoing, () => sent));
     if (response.status >= 300) throw fromJSON(await response.json<Schemas['Error']>(patienceMs));
+    endpoint.failures = 0;
     return response;
   }
 

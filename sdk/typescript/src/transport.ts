@@ -116,11 +116,7 @@ export class Transport implements Log {
   async sendRenewal(request: Request, signal: AbortSignal, patienceMs: number): Promise<number> {
     const scope = new Scope(signal, this.#closed.signal);
     const open = new Set<Promise<number>>();
-    const send = async (attempt: Attempt) => {
-      const { sentAt } = await this.#sendOnce(request, attempt);
-      attempt.endpoint.failures = 0; // retry has counted a slow attempt as a failure
-      return sentAt;
-    };
+    const send = async (attempt: Attempt) => (await this.#sendOnce(request, attempt)).sentAt;
     let settle: (result: Promise<number>) => void;
     const firstResponse = new Promise<number>((resolve) => (settle = resolve));
     firstResponse.catch(() => undefined); // a rejection can come between two attempts
@@ -181,7 +177,6 @@ export class Transport implements Log {
         attempt.token = lastToken = this.#token;
         const result = await run(attempt);
         this.lastSuccess = performance.now();
-        endpoint.failures = 0;
         return result;
       } catch (error) {
         if (!(error instanceof ConcordError)) throw error;

@@ -57,7 +57,10 @@ test('a call tries each member, although other calls fail', async ({ signal }) =
   const call = async (failures: number, during?: () => Promise<unknown>) => {
     const ports: string[] = [];
     await transport.retry({ signal }, async ({ endpoint }) => {
-      if (ports.push(endpoint.url.port) > failures) return;
+      if (ports.push(endpoint.url.port) > failures) {
+        endpoint.failures = 0; // as after a response
+        return;
+      }
       if (ports.length === 2) await during?.();
       throw unavailable('no response');
     });

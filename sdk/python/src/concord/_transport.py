@@ -131,21 +131,17 @@ class Transport:
 
     async def send_renewal(self, request: Request, *, timeout: float, patience: float) -> float:
         """Like ``send``, but slow attempts stay open, and the first response counts. Return the start time of its attempt."""
-        attempts: OpenAttempts[float] = OpenAttempts()
+        attempts: OpenAttempts[tuple[Any, float]] = OpenAttempts()
 
-        async def send(endpoint: Endpoint, patience: float) -> float:
-            _, sent = await self._send_once(request, endpoint, patience)
-            self._members.failures[endpoint] = 0  # retry has counted a slow attempt as a failure
-            return sent
-
-        async def attempt(endpoint: Endpoint, patience: float) -> float:
+        async def attempt(endpoint: Endpoint, patience: float) -> tuple[Any, float]:
             may_stay_open = len(attempts) < _MAX_SLOW_ATTEMPTS
-            return await attempts.add(send(endpoint, timeout if may_stay_open else patience), patience)
+            return await attempts.add(self._send_once(request, endpoint, timeout if may_stay_open else patience), patience)
 
         try:
-            return await self.retry(attempt, timeout=timeout, patience=patience, request=request)
+            _, sent = await self.retry(attempt, timeout=timeout, patience=patience, request=request)
         finally:
             await attempts.close()
+        return sent
 
     async def _send_once(self, request: Request, endpoint: Endpoint, patience: float) -> tuple[Any, float]:
         sent = now()
@@ -198,7 +194,7 @@ class Transport:
                     failures[endpoint] = error
                 self.record_failure(endpoint, error)
             else:
-                self.last_success, self._members.failures[endpoint] = now(), 0
+                self.last_success = now()
                 return result
             tried.add(endpoint)
         if self._closed.is_set():
@@ -229,6 +225,7 @@ class Transport:
         try:
             response = await connection.request(request.method, target, headers, content, patience)
             if response.status_code < 300:
+                self._members.failures[endpoint] = 0
                 yield connection, response
                 return
             body = await self._read_json(connection, response, patience)
