@@ -219,8 +219,8 @@ func (s *Store) resultSize(all []keyVersion, keysOnly bool) int64 {
 	return size
 }
 
-// copyRecords copies keys and values out of the store, with one allocation per copyBlockSize bytes
-// of keys and small values. For the parameter reserve, see [kv.Range.Reserve].
+// copyRecords copies keys and values out of the store, with one allocation per copyBlockSize bytes.
+// For the parameter reserve, see [kv.Range.Reserve].
 func (s *Store) copyRecords(all []keyVersion, keysOnly bool, reserve func(int64) error) ([]kv.KeyValue, error) {
 	if reserve != nil && len(all) > minReserve/keyValueSize {
 		if err := reserve(s.resultSize(all, keysOnly)); err != nil {
@@ -255,7 +255,7 @@ func (s *Store) copyRecords(all []keyVersion, keysOnly bool, reserve func(int64)
 // minOwnValue is the minimum size in bytes of a value that is copied separately, with
 // [bytes.Clone]. Unlike the built-in function make, bytes.Clone does not first fill the new memory
 // with zeros.
-const minOwnValue = 2 << 10
+const minOwnValue = 32 << 10
 
 func copyBytes(kvs []kv.KeyValue, size int, keysOnly bool) {
 	for i := 0; size >= minOwnValue && i < len(kvs); i++ {
