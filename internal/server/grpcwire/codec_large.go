@@ -20,11 +20,7 @@ const (
 	minPooledBits, maxPooledBits = 15, 20
 	// Values of at least minSharedValue bytes are not copied into the encoded response. The
 	// response points to their memory instead.
-	minSharedValue = 2 << 10
-	// usualPairBytes suffices for most encoded key-value pairs without their value.
-	usualPairBytes = 128
-	// maxCopiedPiece ends a buffer of small values, because it is copied whenever it grows.
-	maxCopiedPiece = 8 << 10
+	minSharedValue = 8 << 10
 )
 
 // largeCodec is a codec for large messages that avoids the cost of zeroing their buffers.
@@ -63,57 +59,36 @@ func (c *largeCodec) Marshal(v any) (mem.BufferSlice, error) {
 	return mem.BufferSlice{mem.NewBuffer(data, pool)}, nil
 }
 
-// hasLargeValues reports whether the values of r have minSharedValue bytes on average.
 func hasLargeValues(r *pb.RangeResponse) bool {
-	total := 0
 	for _, pair := range r.GetKvs() {
-		total += len(pair.GetValue())
+		if len(pair.GetValue()) < minSharedValue {
+			return false
+		}
 	}
-	return total > 0 && total/len(r.GetKvs()) >= minSharedValue
+	return len(r.GetKvs()) > 0
 }
 
 // Field numbers of etcdserverpb.RangeResponse and mvccpb.KeyValue.
 const fieldKvs, fieldValue protowire.Number = 2, 5
 
-// marshalSharingValues encodes r without copying its large values, so they must not change
+// marshalSharingValues encodes r without copying its values, so the values must not change
 // afterwards.
-func marshalSharingValues(r *pb.RangeResponse) (mem.BufferSlice, error) {
+func marshalSharingValues(r *pb.RangeResponse) (data mem.BufferSlice, err error) {
 	// Encode the key-value pairs last. Protobuf allows any order of fields.
 	pairs := r.Kvs
 	r.Kvs = nil
-	copied, err := proto.Marshal(r) // the bytes that follow data
+	head, err := proto.Marshal(r)
 	r.Kvs = pairs
-	if err != nil {
-		return nil, err
-	}
-	var data mem.BufferSlice
-	for _, pair := range pairs {
-		copied = protowire.AppendTag(copied, fieldKvs, protowire.BytesType)
-		copied = protowire.AppendVarint(copied, uint64(proto.Size(pair)))
-		value := pair.Value
-		isShared := len(value) >= minSharedValue
-		if isShared {
-			pair.Value = nil
-		}
-		copied, err = proto.MarshalOptions{}.MarshalAppend(copied, pair)
+	for i := 0; i < len(pairs) && err == nil; i++ {
+		pair, value := pairs[i], pairs[i].Value
+		head = protowire.AppendVarint(protowire.AppendTag(head, fieldKvs, protowire.BytesType), uint64(proto.Size(pair)))
+		pair.Value = nil
+		head, err = proto.MarshalOptions{}.MarshalAppend(head, pair)
 		pair.Value = value
-		if err != nil {
-			return nil, err
-		}
-		if isShared {
-			copied = protowire.AppendTag(copied, fieldValue, protowire.BytesType)
-			copied = protowire.AppendVarint(copied, uint64(len(value)))
-			data = append(data, mem.SliceBuffer(copied), mem.SliceBuffer(value))
-			copied = make([]byte, 0, usualPairBytes)
-		} else if len(copied) >= maxCopiedPiece {
-			data = append(data, mem.SliceBuffer(copied))
-			copied = nil
-		}
+		head = protowire.AppendVarint(protowire.AppendTag(head, fieldValue, protowire.BytesType), uint64(len(value)))
+		data, head = append(data, mem.SliceBuffer(head), mem.SliceBuffer(value)), nil
 	}
-	if len(copied) > 0 {
-		data = append(data, mem.SliceBuffer(copied))
-	}
-	return data, nil
+	return data, err
 }
 
 func (c *largeCodec) Unmarshal(data mem.BufferSlice, v any) error {

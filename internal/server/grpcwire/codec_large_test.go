@@ -19,13 +19,9 @@ func TestLargeCodec(t *testing.T) {
 	c := &largeCodec{CodecV2: encoding.GetCodecV2("proto")}
 	extension := protowire.AppendVarint(protowire.AppendTag(nil, 1000, protowire.VarintType), 7)
 	lists := [][]int{{}, {0}, {300}, {2000}, {minSharedValue - 1}, {minSharedValue}, {64 << 10, 2 << 20}, {2 << 20, 1}}
-	lists = append(lists, []int{0, 1, 64 << 10, 300, 0, minSharedValue, minSharedValue - 1}, []int{0, 0, minSharedValue})
-	lists = append(lists, append(slices.Repeat([]int{minSharedValue - 1}, 50), 1<<20))
-	const emptyPairBytes = 12
 	for _, limit := range []int{1 << minPooledBits, 1 << 16, 1 << maxPooledBits} {
 		for size := limit - 70; size <= limit; size++ {
-			// Many small values keep the codec from sharing the large one.
-			lists = append(lists, []int{size, 1}, append(make([]int, limit>>10), size-(limit>>10)*emptyPairBytes))
+			lists = append(lists, []int{size, 1})
 		}
 	}
 	for i, sizes := range lists {
