@@ -185,9 +185,10 @@ func (s *server) startRenewers(concord string) (check func()) {
 	return func() {
 		for id, renewer := range renewers {
 			lease, err := leases.LeaseTimeToLive(s.t.Context(), &pb.LeaseTimeToLiveRequest{ID: id})
-			s.must(err)
 			renewer.Kill()
-			if lease.TTL < 0 {
+			if err != nil {
+				s.fault("cannot read the lease %x: %v", id, err)
+			} else if lease.TTL < 0 {
 				s.fault("the lease %x has expired:\n%s", id, renewer.Output())
 			}
 		}
