@@ -82,9 +82,9 @@ func (c *Client) lease(h *pb.ResponseHeader, m protoreflect.ProtoMessage, ttl, l
 // KeepAlive implements [kv.Leaser]. It fails over quickly, so that the lease does not expire while
 // one member hangs.
 //
-// After twice [Config.Stall] without a response, it also sends the renewal to the next endpoint, and
-// the first response counts. With several endpoints, it waits for the first one for at most a
-// quarter of the time until the deadline of ctx.
+// After twice [Config.Stall] without a response, it also sends the renewal to the next endpoint,
+// and the first response counts. With several endpoints, it first does so after at most a quarter
+// of the time until the deadline of ctx.
 func (c *Client) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, error) {
 	req := &pb.LeaseKeepAliveRequest{ID: int64(id)}
 	extension.Set(req, &extension.Request{Wanted: true})

@@ -30,8 +30,8 @@ func isNoLeader(err error) bool {
 }
 
 // redirectWrite returns the status for a call that has failed with noLeader. While this member
-// cannot write, because it is blocked ([kv.Status.Blocked]) or only its own disk is full, the status
-// makes etcd's Go client retry at its next endpoint. The client would otherwise stay at this member.
+// cannot write, because it is blocked ([kv.Status.Blocked]) or only its own disk is full, the
+// status makes etcd's Go client retry at its next endpoint. It would otherwise stay at this member.
 func (a *API) redirectWrite(ctx context.Context, method string, noLeader error) error {
 	expectsError := len(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey)) > 0
 	cannotWrite := wire.IsBlocked(status.Convert(noLeader)) || a.cluster.Status().Blocked
