@@ -70,7 +70,8 @@ func testKeepAliveOutwaitsSlowCluster(t *testing.T, members int) {
 	before := stores[0].requests.Load()
 	early, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer time.AfterFunc(time.Second, cancel).Stop()
-	if _, _ = c.KeepAlive(early, lease.ID); stores[0].requests.Load() != before+1 {
+	_, _ = c.KeepAlive(early, lease.ID) // canceled before it tries another member
+	if stores[0].requests.Load() != before+1 {
 		t.Error("the client has left a member that is as fast as the others")
 	}
 }
