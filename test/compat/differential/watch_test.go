@@ -87,6 +87,7 @@ type watchPair struct {
 	member        *grpc.ClientConn // the Concord member of this stream
 	cancel        context.CancelFunc
 	ids           []int64
+	latestStart   int64 // the highest start revision that a watch has requested
 	// seen is the number of responses without events that have been compared.
 	seen int
 }
@@ -154,6 +155,9 @@ func (r *runner) watch() {
 			CancelRequest: &pb.WatchCancelRequest{WatchId: id},
 		}})
 		r.settle()
+	case w.latestStart > r.revision:
+		// etcd ignores progress requests while a watch starts in the future. Concord answers them
+		// one revision earlier.
 	default:
 		r.sync()
 		r.sendWatch(w, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{
@@ -176,6 +180,7 @@ func (r *runner) createWatch(w *watchPair) (compacted bool) {
 	if r.chance(60) {
 		c.StartRevision, r.lastOldWatch = r.oldRevision(), time.Now()
 	}
+	w.latestStart = max(w.latestStart, c.StartRevision)
 	if r.chance(15) {
 		c.WatchId = 1 + r.Int64N(20)
 	}
