@@ -291,7 +291,12 @@ func doRootLease(t *testing.T, ctx context.Context, w *world) {
 	root, _ := w.enableAuth(t, ctx)
 	kept := grant(t, ctx, root, 600)
 	put(t, ctx, root, "kept", "x", clientv3.WithLease(kept))
-	_, err := root.KeepAliveOnce(ctx, kept)
+	renewer := root
+	if w.Server == processes.Etcd {
+		// The client logs in for each stream, and a lagging member of etcd rejects the new token.
+		renewer = w.as(t, "root", 0)
+	}
+	_, err := renewer.KeepAliveOnce(ctx, kept)
 	must(t, err)
 	wantValue(t, ctx, root, "kept", "x")
 	short := grant(t, ctx, root, 2)
