@@ -52,6 +52,23 @@ func TestSymptomsFollowTheirCause(t *testing.T) {
 	}
 }
 
+// 'concord doctor' hides an info, so a warning below it would appear without its cause and advice.
+func TestInfoExplainsNoWarning(t *testing.T) {
+	const began, ended = now - 60_000, now - 40_000
+	warning := kv.NewFinding(kinds.ClientPort, "n3", "", "")
+	warning.Began, warning.Ended = began, ended
+	for _, c := range []struct {
+		infoEnded int64
+		first     string
+	}{{ended, kinds.ClientPort}, {0, kinds.MemberDown}} {
+		restart := kv.Finding{Kind: kinds.MemberDown, Subject: "n3", Severity: kv.SeverityInfo, Began: began, Ended: c.infoEnded}
+		got := ranking.Rank([]kv.Finding{restart, warning}, nil, now)
+		if got[0].Kind != c.first || got[1].Symptom {
+			t.Errorf("got %#v, want %s first, and no symptom", got, c.first)
+		}
+	}
+}
+
 func TestOldDeadLetterFollowsLiveProblem(t *testing.T) {
 	for age, want := range map[time.Duration]string{time.Minute: "queue", 4 * time.Minute: "failed_requests"} {
 		dead := kv.NewFinding("queue", "mails", "", "")

@@ -33,7 +33,7 @@ incident_lost_majority() {
 	grep 'start n2 or n3 again' output
 	start 2 && await c put k v
 	start 3 && recovers
-	first 'member_down:n[23]' 'n[23].* ended: ' --since "$((SECONDS - began))s"
+	first 'no_majority|leader' 'n2.*n3.* ended: ' --since "$((SECONDS - began))s"
 }
 incident_peer_port() {
 	drop 3 tcp dport 2380 && drop 3 tcp sport 2380 && expect peer_port:n3 'n3 runs.*peer port' 'open this port' unblock 3

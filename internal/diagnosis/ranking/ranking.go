@@ -108,6 +108,10 @@ func (g *grouping) groupOf(f kv.Finding) int {
 		if f.Kind == kinds.MemberDown && group[0].Severity == kv.SeverityWarning {
 			return false
 		}
+		// An info is not shown by default, so it must not be the cause of what is shown.
+		if group[0].Severity == kv.SeverityInfo && f.Severity != kv.SeverityInfo {
+			return false
+		}
 		return slices.ContainsFunc(group, func(cause kv.Finding) bool { return g.explains(cause, f) })
 	})
 }
@@ -133,6 +137,7 @@ const (
 	justOver         // see [diagnosis.Linger]
 	informative
 	over
+	informativeOver
 )
 
 func urgencyOf(f kv.Finding, isMeasured bool) urgency {
@@ -140,6 +145,8 @@ func urgencyOf(f kv.Finding, isMeasured bool) urgency {
 	isOldRepair := f.Kind == kinds.Healed && f.Millis > (15*time.Minute).Milliseconds()
 	isOldJob := f.Kind == kinds.Queue && f.Millis > (3*time.Minute).Milliseconds() // a dead letter can stay for weeks
 	switch {
+	case f.Ended != 0 && f.Severity == kv.SeverityInfo:
+		return informativeOver
 	case f.Ended != 0:
 		return over
 	case f.Severity == kv.SeverityInfo:
