@@ -23,6 +23,7 @@ type testCluster struct {
 	network  *cluster.Network
 	disk     *slowDisk // of the last member
 	stopLoad func()
+	kills    int // the number of faults that have killed members
 }
 
 // memberCount is the number of members.

@@ -58,6 +58,14 @@ var faults = map[string]func(*testCluster, context.Context) (*fault, error){
 
 func faultNames() []string { return slices.Sorted(maps.Keys(faults)) }
 
+func (c *testCluster) kill(members ...*cluster.Member) error {
+	c.kills++
+	for _, m := range members {
+		m.Kill()
+	}
+	return nil
+}
+
 func (c *testCluster) killLeader(ctx context.Context) (*fault, error) {
 	leader, err := c.Leader(ctx)
 	if err != nil {
@@ -66,7 +74,7 @@ func (c *testCluster) killLeader(ctx context.Context) (*fault, error) {
 	others := c.Others(leader)
 	return &fault{
 		description: "kill -9 of the leader, " + leader.Name,
-		inject:      func(context.Context) error { leader.Kill(); return nil },
+		inject:      func(context.Context) error { return c.kill(leader) },
 		heal:        func(context.Context) error { return leader.Start() },
 		alerts:      []alert{{"ConcordMemberDown", about(leader)}, {"ConcordMajorityAtRisk", nil}},
 		readyzOf:    others[0], readyz: "[+]leader ok",
@@ -82,7 +90,7 @@ func (c *testCluster) killMajority(ctx context.Context) (*fault, error) {
 	others := c.Others(leader)
 	return &fault{
 		description: fmt.Sprintf("kill -9 of the leader, %s, and of %s", leader.Name, others[0].Name),
-		inject:      func(context.Context) error { leader.Kill(); others[0].Kill(); return nil },
+		inject:      func(context.Context) error { return c.kill(leader, others[0]) },
 		heal:        func(context.Context) error { return errors.Join(leader.Start(), others[0].Start()) },
 		alerts:      []alert{{"ConcordNoLeader", nil}},
 		readyzOf:    others[1], readyz: "[-]leader failed: no leader for ",
@@ -93,7 +101,7 @@ func (c *testCluster) killMajority(ctx context.Context) (*fault, error) {
 func (c *testCluster) killAll(context.Context) (*fault, error) {
 	return &fault{
 		description: "kill -9 of all members",
-		inject:      func(context.Context) error { c.Kill(); return nil },
+		inject:      func(context.Context) error { return c.kill(c.Members...) },
 		heal:        func(context.Context) error { return c.Launch() },
 		alerts:      []alert{{"ConcordDown", nil}},
 	}, nil

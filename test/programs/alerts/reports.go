@@ -129,6 +129,9 @@ func (c *testCluster) waitHealthy(ctx context.Context) error {
 			return err
 		}
 		alerts, err := firingAlerts(ctx)
+		if c.kills > 1 { // the second crash of a member remains a finding for 15 minutes
+			alerts = slices.DeleteFunc(alerts, func(labels map[string]string) bool { return labels["kind"] == "crash" })
+		}
 		if err == nil && len(alerts) > 0 {
 			err = fmt.Errorf("alerts fire: %v", alerts)
 		}
