@@ -118,8 +118,8 @@ type Hooks struct {
 	WrapTransport func(replica.Transport) replica.Transport
 	// SegmentSize, if not 0, replaces the maximum size in bytes of a file of the log.
 	SegmentSize int64
-	// SecretPoll and SecretGrace replace the constants secretPoll and secretGrace in tests.
-	SecretPoll, SecretGrace time.Duration
+	// SecretPoll replaces the constant secretPoll in tests.
+	SecretPoll time.Duration
 }
 
 const (

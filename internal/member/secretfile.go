@@ -117,7 +117,7 @@ func (n *Node) watchSecretFile(ctx context.Context) {
 				logged = err.Error()
 			}
 			if changed {
-				closeOld.Reset(cmp.Or(n.cfg.Hooks.SecretGrace, secretGrace))
+				closeOld.Reset(secretGrace)
 			}
 		}
 	}

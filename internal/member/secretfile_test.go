@@ -38,7 +38,7 @@ func newSecretFileCluster(t *testing.T, first string) *secretFileCluster {
 		group.Go(func() {
 			fast := func(c *Config) {
 				c.Cluster.Secret = ""
-				c.Hooks.SecretPoll, c.Hooks.SecretGrace = 5*time.Millisecond, time.Second
+				c.Hooks.SecretPoll = 5 * time.Millisecond
 			}
 			// The long election timeout prevents elections on a slow machine.
 			n, err := r.tryOpen(ctx, i, fast, SecretFile(r.files[i]), Timing(100*time.Millisecond, 20*time.Second))
