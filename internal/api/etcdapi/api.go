@@ -171,6 +171,21 @@ func (a *API) checkLeader(ctx context.Context) error {
 	return nil
 }
 
+// checkLeaderOfStream is [API.checkLeader] for a new stream, and first waits for an election.
+//
+// etcd's client moves its streams as soon as the leader is killed, and gives them up after the
+// error "no leader". A follower of etcd has not noticed the loss by then, but this member has.
+func (a *API) checkLeaderOfStream(ctx context.Context) error {
+	if a.checkLeader(ctx) == nil {
+		return nil
+	}
+	limited, cancel := context.WithTimeout(ctx, electionWait)
+	defer cancel()
+	// A linearizable read ends with the election, or at once if the leader is missing for long.
+	_, _ = a.cluster.Members(limited)
+	return a.checkLeader(ctx)
+}
+
 // reportNoLeader adds [API.checkLeader] and [API.redirectWrite] to a method.
 func (a *API) reportNoLeader(service string, m *grpc.MethodDesc) {
 	name, handle := "/"+service+"/"+m.MethodName, m.Handler

@@ -27,7 +27,7 @@ func (a *API) registerLockAndElection(s grpc.ServiceRegistrar) {
 	desc.Streams = []grpc.StreamDesc{{
 		StreamName: string(observe.Name()), ServerStreams: true,
 		Handler: func(_ any, stream grpc.ServerStream) error {
-			if err := a.checkLeader(stream.Context()); err != nil {
+			if err := a.checkLeaderOfStream(stream.Context()); err != nil {
 				return err
 			}
 			r := lockpb.NewMessage(observe.Input())

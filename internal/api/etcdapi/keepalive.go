@@ -22,7 +22,7 @@ const streamRenewals, maxRenewals = 256, 1024
 
 // LeaseKeepAlive renews the leases that the client sends on the stream.
 func (s *leaseServer) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
-	if err := s.checkLeader(stream.Context()); err != nil {
+	if err := s.checkLeaderOfStream(stream.Context()); err != nil {
 		return s.interruption(err)
 	}
 	lifetime := s.whileUseful

@@ -16,6 +16,9 @@ const (
 	// leaderCacheTime is how long writes assume that a leader still exists, because the status of
 	// the member is too expensive for each write.
 	leaderCacheTime = 100 * time.Millisecond
+	// electionWait is how long a new stream that requires a leader waits for one. With its default
+	// election timeout, etcd accepts such a stream for at least this long after the loss.
+	electionWait = time.Second
 )
 
 // DefaultRequestTimeout is etcd's request timeout with its default election timeout.

@@ -163,7 +163,7 @@ func (ws *watchStream) create(r *pb.WatchCreateRequest) error {
 	// As in etcd, a missing leader refuses only a new stream. Concord's client always requires a
 	// leader, but its watches start without one.
 	if !ws.isUsed && !x.GetWanted() {
-		if err := ws.api.checkLeader(ws.ctx); err != nil {
+		if err := ws.api.checkLeaderOfStream(ws.ctx); err != nil {
 			return err
 		}
 	}
