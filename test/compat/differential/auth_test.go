@@ -304,8 +304,8 @@ func (r *authRunner) call(who tokens, name string, req proto.Message, do call) r
 		}
 		withToken := metadata.AppendToOutgoingContext(ctx, field, prefix+token)
 		got := do(withToken, c)
-		// A member ignores old tokens until it has applied AuthEnable, so the cluster rejects the call
-		// as anonymous. Followers of etcd do the same, but here etcd has only one member.
+		// A member ignores old tokens until it has applied AuthEnable, so the cluster rejects the
+		// call as anonymous. Followers of etcd do the same, but here etcd has only one member.
 		if c != r.pair.etcd.Conns[0] && len(r.pair.concord.Conns) > 1 && errors.Is(got.err, rpctypes.ErrGRPCUserEmpty) {
 			if _, err := pb.NewAuthClient(c).AuthStatus(ctx, new(pb.AuthStatusRequest)); err != nil { // updates the member
 				return response{err: err}
