@@ -225,6 +225,9 @@ func (route *Route) WriteError(w http.ResponseWriter, r *http.Request, err error
 	if r.Header.Get("Expect") != "" { // otherwise net/http waits for the body, while the client waits for "100 Continue"
 		w.Header().Set("Connection", "close")
 	}
+	if err == context.DeadlineExceeded { // not errors.Is: a wrapper has its own message or outcome
+		err = kv.ErrTimeout
+	}
 	if r.Method == http.MethodGet || r.Method == http.MethodHead {
 		err = wire.WithOutcome(wire.ForRead(err), wire.OutcomeNone)
 	}
