@@ -142,17 +142,23 @@ func (b *badClients) evaluateConditions(ctx context.Context) error {
 	const where = "len(a) == len(value.a) + 1"
 	return errors.Join(
 		b.requestAtOnce(ctx, b.readers/5, served, http.MethodGet, "/v1/keys?prefix=objects&where="+url.QueryEscape(where), ""),
-		b.requestAtOnce(ctx, 4, served, http.MethodGet, "/v1/keys?prefix=fields/&where="+url.QueryEscape("last == 1"), ""),
-		b.readAtOnce(ctx, b.readers/5, served, func(ctx context.Context) (int64, string, error) {
-			c, err := client.New(client.Config{Endpoints: []string{b.ClientAddr}, Timeout: timeout})
-			if err != nil {
-				return 0, "", err
-			}
-			defer c.Close()
-			_, err = c.Find(ctx, kv.Range{Key: []byte("objects")}, where)
-			return 0, "0", err
-		}),
+		b.readAtOnce(ctx, b.readers/5, served, b.find(kv.Range{Key: []byte("objects")}, where)),
+		// These queries take turns. Together, they can take longer than an HTTP request may.
+		b.readAtOnce(ctx, 4, served, b.find(kv.Range{Key: []byte("fields/"), End: []byte("fields0")}, "last == 1")),
 	)
+}
+
+// find returns a read with a filter, by a new Go client.
+func (b *badClients) find(keys kv.Range, where string) read {
+	return func(ctx context.Context) (int64, string, error) {
+		c, err := client.New(client.Config{Endpoints: []string{b.ClientAddr}, Timeout: timeout})
+		if err != nil {
+			return 0, "", err
+		}
+		defer c.Close()
+		_, err = c.Find(ctx, keys, where)
+		return 0, "0", err
+	}
 }
 
 // patchValues sends HTTP PATCH requests for two JSON values: one with very many fields, and one
