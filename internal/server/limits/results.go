@@ -26,12 +26,13 @@ const (
 // [gate.StreamMemory].
 type clientMemory struct {
 	limits  *Limits
-	conn    *Account // nil if it is unknown
-	gateway bool     // the calls come from the JSON gateway
+	id      gate.ConnID // 0 if the connection is unknown
+	conn    *Account    // nil if the connection is unknown, or was closed before the call
+	gateway bool        // the calls come from the JSON gateway
 }
 
 func (l *Limits) memoryOf(from gate.Origin) clientMemory {
-	return clientMemory{l, l.open.get(from.Conn), from.Interface == gate.Gateway}
+	return clientMemory{l, from.Conn, l.open.get(from.Conn), from.Interface == gate.Gateway}
 }
 
 func (l *Limits) StreamMemory(from gate.Origin) gate.StreamMemory { return l.memoryOf(from) }
@@ -81,6 +82,12 @@ func (m clientMemory) reserve(ctx context.Context, bytes int64, wait bool, next 
 		if r, err = p.Reserve(ctx, m.conn, size); err != nil {
 			return nil, err
 		}
+	}
+	// gRPC can drop the responses of a closed connection without releasing their memory.
+	// [Account.Release] does that, but only for the reservations that exist at that time.
+	if m.id != 0 && m.limits.open.get(m.id) == nil {
+		p.Release(r)
+		return nil, context.Canceled
 	}
 	return func() { p.Release(r) }, nil
 }

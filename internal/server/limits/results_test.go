@@ -1,39 +1,45 @@
 package limits
 
 import (
+	"context"
+	"errors"
 	"testing"
 	"testing/synctest"
 
 	"github.com/concord-kv/concord/internal/api/gate"
 )
 
-// TestResultOfClosedConnection checks that a call of the JSON gateway releases its memory if the
-// connection is closed while the call waits for this memory.
-func TestResultOfClosedConnection(t *testing.T) {
+// gRPC can drop the responses of a closed connection without releasing their memory. A result that
+// needs the whole pool would then wait forever, and all others behind it.
+func TestClosedConnectionGetsNoResultMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := New(Options{})
 		l.Results = NewPool(1 << 20)
-		c := new(Account)
+		c := &Account{limits: l, forget: func() {}}
 		l.open.add(c)
-		from := gate.Origin{Conn: gate.ConnID(c.id), Interface: gate.Gateway}
-		other := l.Results.TryReserve(nil, 1<<20)
-		released := make(chan error, 1)
-		go func() {
-			release, err := l.ReserveResult(t.Context(), from, 50<<10, true)
-			if err == nil {
-				release()
+		from := gate.Origin{Conn: gate.ConnID(c.id)}
+		stream := l.StreamMemory(from)
+		const wholePool = 1 << 20 / resultCopies
+		reserve := func(name string, f func() (func(), error)) {
+			if _, err := f(); !errors.Is(err, context.Canceled) {
+				t.Errorf("%s: got the error %v, want %v", name, err, context.Canceled)
 			}
-			released <- err
-		}()
-		synctest.Wait()
-		l.open.remove(c)
-		l.Results.releaseConn(c)
-		l.Results.Release(other)
-		if err := <-released; err != nil {
+			if used := l.Results.Used(); used != 0 {
+				t.Errorf("%s: %d bytes are still reserved", name, used)
+				l.Results = NewPool(1 << 20)
+			}
+		}
+		events := func() (func(), error) { return stream.ReserveEvents(t.Context(), wholePool) }
+		result := func() (func(), error) { return l.ReserveResult(t.Context(), from, wholePool, true) }
+
+		if _, err := result(); err != nil {
 			t.Fatal(err)
 		}
-		if used := l.Results.used.Load(); used != 0 {
-			t.Errorf("%d bytes are still reserved", used)
-		}
+		go reserve("waiting call", result)
+		synctest.Wait()
+		c.Release()
+		synctest.Wait()
+		reserve("later events", events)
+		reserve("later call", result)
 	})
 }
