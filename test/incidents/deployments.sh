@@ -142,6 +142,8 @@ configure_systemd_backup_dir_mode() {
 incident_systemd_backup_dir_mode() {
 	c backup schedule /dist/backups && await prints kept c backup dump /run/dist/backups
 	chmod 600 /run/dist/backups && c put late 1
+	# After the repair, the backups can resume before the followers repeat their test.
+	later='(backups fail|test of the backup destination fails).*permission denied'
 	expect backups 'backups fail.*permission denied' 'let the user of the members read and write it' chmod 700 /run/dist/backups
 	await prints '"late"' c backup dump /run/dist/backups
 }
