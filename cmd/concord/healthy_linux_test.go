@@ -119,6 +119,7 @@ func TestHealthyClusterLooksHealthy(t *testing.T) {
 	for _, m := range machines {
 		s.repeat(func() { m.sendNormalErrors(web) })
 		s.repeat(m.checkLikeABalancer)
+		s.repeat(m.loginPages(30)) // ConcordAuthDenied counts them, so a slow run must not open more
 	}
 	work := func(jobs int) {
 		count := func() int {
@@ -193,7 +194,16 @@ func (m *siteMachine) sendNormalErrors(token string) {
 	m.call(token, "GET", "/v1/keys/app/maintenance", "")
 	m.call(token, "PUT", "/v1/keys/app/first", "1", "If-None-Match", "*")
 	m.call(token, "PUT", "/v1/leases/7", "") // a session that has ended
-	m.call("", "GET", "/v1/auth/self", "")   // the login page
+}
+
+// loginPages returns a function that opens the console's login page in each of its first n calls.
+func (m *siteMachine) loginPages(n int) func() {
+	return func() {
+		if n > 0 {
+			n--
+			m.call("", "GET", "/v1/auth/self", "")
+		}
+	}
 }
 
 // checkLikeABalancer sends the checks of HAProxy: HTTP, TCP and ssl-hello-chk.
