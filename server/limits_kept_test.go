@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"net"
+	"net/http"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -16,6 +17,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
@@ -59,6 +61,39 @@ func TestOpenCallsCountTheirRequest(t *testing.T) {
 				}
 				cancel()
 				awaitRelease(t, p.Server)
+			}
+		}
+	})
+}
+
+// If these calls count less memory than they use, they can fill a member, which then rejects the
+// writes of all clients. The suite 'limits' tests that with a real process.
+func TestOpenCallsOfTheGatewayCountTheirMemory(t *testing.T) {
+	const measured = 106 << 10 // growth of concord_memory_used_bytes per idle keep-alive stream
+	virtual.Run(t, func(t *testing.T) {
+		p := newMemberServer(t, concordtest.Start(t, 1, concord.MemoryLimit(16<<30)).Node(0))
+		defer func() { must(t, p.end()) }()
+		const held = `{"name":"YQ=="}`
+		must(t, p.conn.Invoke(t.Context(), "/v3lockpb.Lock/Lock", paddedRequest("\x0a\x01a", 0), new(emptypb.Empty)))
+		countedMemory := func() int64 {
+			time.Sleep(5 * time.Second) // the member sums it periodically
+			return queuedMemory(p.Server)
+		}
+		before := countedMemory()
+		for path, body := range map[string]string{
+			"/v3/watch":             `{"create_request":{"key":"YQ=="}}`,
+			"/v3/election/observe":  held,
+			"/v3/election/campaign": held,
+			"/v3/lock/lock":         held,
+		} {
+			ctx, cancel := context.WithCancel(t.Context())
+			go p.exchange(ctx, http.MethodPost, path, strings.NewReader(body))
+			if counted := countedMemory() - before; counted < measured {
+				t.Errorf("%s counts %d KiB, want at least %d KiB", path, counted>>10, measured>>10)
+			}
+			cancel()
+			if left := countedMemory() - before; left != 0 {
+				t.Errorf("%s counts %d bytes after its end", path, left)
 			}
 		}
 	})

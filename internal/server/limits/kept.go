@@ -23,7 +23,7 @@ func WaitsForOthers(service, method string) bool {
 }
 
 // countKept wraps the decoder of a call. A request counts until the next one replaces it, or until
-// ctx ends.
+// ctx ends. A call of the JSON gateway also counts itself.
 func (l *Limits) countKept(ctx context.Context, decode func(any) error) func(any) error {
 	from := etcdapi.OriginOf(ctx)
 	account, copies := l.open.get(from.Conn), int64(1)
@@ -32,6 +32,7 @@ func (l *Limits) countKept(ctx context.Context, decode func(any) error) func(any
 	}
 	if from.Interface == gate.Gateway {
 		copies = gatewayCopies
+		account.countUntil(ctx, gatewayCallMemory)
 	}
 	forget := func() {}
 	return func(request any) error {
@@ -52,6 +53,10 @@ func (l *Limits) countKept(ctx context.Context, decode func(any) error) func(any
 
 // gatewayCopies counts the handler's request, and the decoded and encoded one in the gateway.
 const gatewayCopies = 3
+
+// gatewayCallMemory is what a call through the JSON gateway needs beyond its HTTP request: both
+// ends of a gRPC stream, and the goroutines between them.
+const gatewayCallMemory = 64 << 10
 
 // countUntil counts bytes for the connection until ctx ends or forget is called.
 func (c *Account) countUntil(ctx context.Context, bytes int64) (forget func()) {
