@@ -54,7 +54,9 @@ func main() {
 	flag.IntVar(&o.slow, "slow", 500, "number of requests that send one header byte per second, and of connections that send nothing")
 	flag.IntVar(&o.incomplete, "hoarders", 300, "number of connections that each send 16 incomplete messages of 1 MiB")
 	flag.StringVar(&o.memoryLimit, "memory-limit", "2GiB", "memory limit of the member; its resident memory must stay below 1.5 times this limit")
-	flag.IntVar(&o.data, "data", 60, "total size of the keys that many clients read at once, in MiB")
+	// The result must fit with a limit of 256 MiB, of which the member uses up to 176 MiB before it
+	// compacts the large values of the first step.
+	flag.IntVar(&o.data, "data", 48, "total size of the keys that many clients read at once, in MiB")
 	flag.IntVar(&o.readers, "readers", 60, "number of clients that read all these keys at once")
 	flag.IntVar(&o.largeValue, "large-value", 30, "size of the values that eight clients write at once, in MiB")
 	flag.IntVar(&o.manyWatches, "many-watches", 500_000, "number of watches on one stream")
