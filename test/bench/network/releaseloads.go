@@ -32,13 +32,22 @@ func (c *servers) runClient(ctx context.Context, program, args string) (out []by
 	return out, after.since(before), err
 }
 
+// maxRepeats limits how often a round is repeated because etcd has rejected a token.
+const maxRepeats = 5
+
+// rejectedNewToken reports whether a client has failed because of a race in etcd: a follower that
+// has not yet applied a login rejects its token. The same error from Concord is a failure.
+func (c *servers) rejectedNewToken(err error) bool {
+	return err != nil && c.name == "etcd" && strings.Contains(err.Error(), "invalid auth token")
+}
+
 // etcdTool returns a measurement that runs etcd's tool "benchmark" with args. The parameter
 // operations is the number of calls or events in that run. It is used to compute the CPU time per
 // operation.
 func (s *settings) etcdTool(operations float64, args string) measureRound {
 	return func(ctx context.Context, c *servers) (r result, err error) {
 		out, used, err := c.runClient(ctx, s.programs["benchmark"], args)
-		if err != nil && c.name == "etcd" && strings.Contains(err.Error(), "invalid auth token") {
+		for repeats := 0; repeats < maxRepeats && c.rejectedNewToken(err); repeats++ {
 			log.Print("etcd has rejected the token of a new login; repeating the round")
 			out, used, err = c.runClient(ctx, s.programs["benchmark"], args)
 		}
