@@ -99,6 +99,28 @@ func TestOpenCallsOfTheGatewayCountTheirMemory(t *testing.T) {
 	})
 }
 
+func TestWaitingCallsOfTheGatewayUseWhatTheyCount(t *testing.T) {
+	virtual.Run(t, func(t *testing.T) {
+		p := newMemberServer(t, concordtest.Start(t, 1, concord.MemoryLimit(16<<30)).Node(0))
+		defer func() { must(t, p.end()) }()
+		must(t, p.conn.Invoke(t.Context(), "/v3lockpb.Lock/Lock", paddedRequest("\x0a\x01a", 0), new(emptypb.Empty)))
+		body := `{"name":"YQ==","value":"` + strings.Repeat("A", 48<<10) + `"}`
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		before := heapBytes()
+		for range 50 {
+			go p.exchange(ctx, http.MethodPost, "/v3/election/campaign", strings.NewReader(body))
+			time.Sleep(100 * time.Millisecond)
+		}
+		time.Sleep(5 * time.Second) // the member sums the memory periodically
+		// The memory in use includes the clients and their network.
+		used, counted := heapBytes()-before, queuedMemory(p.Server)
+		if used > counted {
+			t.Errorf("the calls use %d KiB, but count %d KiB", used>>10, counted>>10)
+		}
+	})
+}
+
 func TestRequestIsAnsweredBeforeItsStreamEnds(t *testing.T) {
 	serveVirtually(t, func(t *testing.T, p *memberServer) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
