@@ -2,11 +2,14 @@ package server_test
 
 import (
 	"net/http"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/virtual"
@@ -31,4 +34,54 @@ func TestNumbersOfRequestsAboveTheMemoryLimit(t *testing.T) {
 		p.expect("PUT /v1/keys/p", awaitContinue, letters(limit/4), 201, "")
 		p.expect("PUT /v1/keys/p", awaitContinue, letters(limit/4+1), 429, "permits requests of 16 MiB")
 	})
+}
+
+// A member spares new connections when it closes some for their memory. So it must refuse a request
+// that does not fit, or a crowd exceeds the memory limit.
+func TestRequestsBeyondTheMemoryOfClientsAreRefused(t *testing.T) {
+	const limit, ofClients = 64 << 20, 8 << 20
+	const size, largeSize = 60 << 10, 300 << 10
+	put := `{"key":"aA==","value":"` + strings.Repeat("A", size) + `"}`
+	campaign := `{"name":"YQ==","value":"` + strings.Repeat("A", largeSize/3*4) + `"}`
+	for name, c := range map[string]struct {
+		bytes int // that one request counts
+		send  func(poolClient) error
+	}{
+		"HTTP":    {4 * size, func(p poolClient) error { return p.send("HTTP", heldKey, size) }},
+		"gateway": {4 * size, func(p poolClient) error { return p.request(http.MethodPost, "/v3/kv/put", strings.NewReader(put)) }},
+		"campaign of the gateway": {3 * largeSize, func(p poolClient) error {
+			return p.request(http.MethodPost, "/v3/election/campaign", strings.NewReader(campaign))
+		}},
+		"campaign": {size, func(p poolClient) error {
+			// Its field 2 is unknown to a campaign, whose name is the key.
+			return p.conn.Invoke(p.t.Context(), "/v3electionpb.Election/Campaign", putOfSize("a", size), new(emptypb.Empty))
+		}},
+	} {
+		virtual.Subtest(t, name, func(t *testing.T) {
+			p := startPools(t, limit)
+			fitting := ofClients / c.bytes
+			ended, refused := make(chan error, 2*fitting), 0
+			for range 2 * fitting {
+				go func() { ended <- c.send(p) }()
+				synctest.Wait()
+			}
+			open := 2*fitting - len(ended)
+			for range len(ended) {
+				switch err := <-ended; {
+				case err == nil: // the winner of the election
+				case strings.Contains(err.Error(), "too many requests"):
+					refused++
+				default:
+					t.Fatal(err)
+				}
+			}
+			// The connections and calls need memory too.
+			if open > fitting || open < fitting/2 {
+				t.Errorf("%d requests are open and %d were refused, but there is memory for %d", open, refused, fitting)
+			}
+			if err := p.send("HTTP", passingKey, 100); err != nil {
+				t.Errorf("a small request: %v", err)
+			}
+		})
+	}
 }

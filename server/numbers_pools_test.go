@@ -63,6 +63,7 @@ func withMemory(used, limit int64) *statsCluster {
 type poolClient struct {
 	*browser
 	addr  net.Addr
+	conn  *grpc.ClientConn
 	calls pb.KVClient
 	store *holdingStore
 }
@@ -72,7 +73,7 @@ func startPools(t *testing.T, memoryLimit int64) poolClient {
 	store := &holdingStore{Store: kvtest.NewModel(kv.Limits{})}
 	addrs, _ := start(t, store, withMemory(0, memoryLimit), server.Config{Clients: server.ClientLimits{InFlightBytes: 4 << 20}})
 	conn := dial(t, addrs[0].String(), insecure.NewCredentials())
-	return poolClient{browser: newBrowser(t, addrs[0].String()), addr: addrs[0], calls: pb.NewKVClient(conn), store: store}
+	return poolClient{browser: newBrowser(t, addrs[0].String()), addr: addrs[0], conn: conn, calls: pb.NewKVClient(conn), store: store}
 }
 
 func putOfSize(key string, size int) *pb.PutRequest {
@@ -106,7 +107,11 @@ func (c poolClient) send(kind, key string, size int) (err error) {
 }
 
 func (c poolClient) upload(key string, body io.Reader) error {
-	r, err := http.NewRequestWithContext(c.t.Context(), http.MethodPut, c.base+"/v1/keys/"+key, body)
+	return c.request(http.MethodPut, "/v1/keys/"+key, body)
+}
+
+func (c poolClient) request(method, path string, body io.Reader) error {
+	r, err := http.NewRequestWithContext(c.t.Context(), method, c.base+path, body)
 	if err != nil {
 		return err
 	}

@@ -73,11 +73,19 @@ func (l *Limits) LimitBody(w http.ResponseWriter, r *http.Request, maxBytes int6
 	if large != nil {
 		large.arriving = held.source
 	}
+	releaseCopies := func() {}
 	if account != nil {
-		held.onEnd = func(bytes int64) { account.countUntil(r.Context(), bytes) }
+		held.onEnd = func(size int64) error {
+			remove, err := account.reserve(requestCopiesJSON * size)
+			if err == nil {
+				releaseCopies = remove
+			}
+			return err
+		}
 	}
 	r.Body = held
 	return func() {
+		releaseCopies()
 		wasRefused := held.source.currentState() == sourceRefused
 		held.source.Release()
 		if wasRefused && large == nil {
@@ -107,8 +115,9 @@ type countedBody struct {
 	read   int64 // bytes of the current message
 	added  bool
 	large  *largeBody // the same body if it can be large, otherwise nil
-	// onEnd, if not nil, takes over the memory of a body that has arrived without a reservation.
-	onEnd func(bytes int64)
+	// onEnd, if not nil, takes over the memory of a body that has arrived without a reservation. It
+	// can refuse the request, which the handler has not yet copied.
+	onEnd func(size int64) error
 }
 
 // jsonBufferFactor estimates how many bytes of memory each received byte of JSON needs. It is 2
@@ -127,8 +136,10 @@ func (b *countedBody) Read(p []byte) (int, error) {
 	case b.large != nil && b.large.memory != nil: // other memory is reserved for the request
 		b.source.set(0)
 	case err != nil:
-		if b.onEnd != nil && b.read > SmallMessage {
-			b.onEnd(jsonBufferFactor * b.read)
+		if b.onEnd != nil && b.read > SmallMessage && errors.Is(err, io.EOF) {
+			if refusal := b.onEnd(b.read); refusal != nil {
+				return n, refusal
+			}
 		}
 		b.MessageComplete()
 	case b.read > SmallMessage:

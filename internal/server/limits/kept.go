@@ -8,6 +8,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/kv"
 )
 
 // Some calls keep a request for any length of time: streams, and those that wait for another
@@ -22,9 +23,12 @@ func WaitsForOthers(service, method string) bool {
 	return name == "v3lockpb.Lock/Lock" || name == "v3electionpb.Election/Campaign"
 }
 
+// countFunc is [Account.count] or [Account.reserve].
+type countFunc func(c *Account, bytes int64) (remove func(), err error)
+
 // countKept wraps the decoder of a call. A request counts until the next one replaces it, or until
 // ctx ends. A call of the JSON gateway also counts itself.
-func (l *Limits) countKept(ctx context.Context, decode func(any) error) func(any) error {
+func (l *Limits) countKept(ctx context.Context, decode func(any) error, count countFunc) func(any) error {
 	from := etcdapi.OriginOf(ctx)
 	account, copies := l.open.get(from.Conn), int64(1)
 	if account == nil {
@@ -32,7 +36,8 @@ func (l *Limits) countKept(ctx context.Context, decode func(any) error) func(any
 	}
 	if from.Interface == gate.Gateway {
 		copies = gatewayCopies
-		account.countUntil(ctx, gatewayCallMemory)
+		account.AddQueued(gatewayCallMemory)
+		context.AfterFunc(ctx, func() { account.AddQueued(-gatewayCallMemory) })
 	}
 	forget := func() {}
 	return func(request any) error {
@@ -42,7 +47,11 @@ func (l *Limits) countKept(ctx context.Context, decode func(any) error) func(any
 		forget()
 		message, _ := request.(proto.Message)
 		if size := int64(proto.Size(message)); size > smallRequest {
-			forget = account.countUntil(ctx, copies*size)
+			remove, err := count(account, copies*size)
+			if err != nil {
+				return etcdapi.StatusOf(err)
+			}
+			forget = atEnd(ctx, remove)
 		}
 		if from.Interface == gate.Gateway && ctx.Err() == nil {
 			l.Requests.releaseConn(account) // an HTTP/1 connection has one request at a time
@@ -58,13 +67,36 @@ const gatewayCopies = 3
 // ends of a gRPC stream, and the goroutines between them.
 const gatewayCallMemory = 64 << 10
 
-// countUntil counts bytes for the connection until ctx ends or forget is called.
-func (c *Account) countUntil(ctx context.Context, bytes int64) (forget func()) {
+// count adds bytes to the memory of the connection. It never fails: if the clients then use too
+// much, [Limits.watchMemory] closes connections.
+func (c *Account) count(bytes int64) (remove func(), err error) {
 	c.AddQueued(bytes)
-	stop := context.AfterFunc(ctx, func() { c.AddQueued(-bytes) })
+	return func() { c.AddQueued(-bytes) }, nil
+}
+
+// reserve is like count, but returns [kv.ErrOverloaded] if the clients would use too much. Closing
+// connections is too slow against a crowd, because it spares new ones.
+func (c *Account) reserve(bytes int64) (remove func(), err error) {
+	t := c.table
+	budget := t.budget.Load()
+	// The last 1/16 is for new connections, and for the callers that use little.
+	leavesRoom := budget == 0 || t.used.Load()+bytes <= budget-budget/16
+	if leavesRoom || t.scarce.Load().spares(c, bytes) {
+		remove = t.addMemory(c, bytes)
+	}
+	if remove == nil {
+		c.limits.limitReached("memory", budget)
+		return nil, kv.ErrOverloaded
+	}
+	return remove, nil
+}
+
+// atEnd calls f once: when ctx ends, or when early is called.
+func atEnd(ctx context.Context, f func()) (early func()) {
+	stop := context.AfterFunc(ctx, f)
 	return func() {
 		if stop() {
-			c.AddQueued(-bytes)
+			f()
 		}
 	}
 }

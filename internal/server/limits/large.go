@@ -24,8 +24,8 @@ const (
 	// RequestCopies is a factor: a large gRPC request needs this many times its size in memory. The
 	// server holds both the received bytes and the decoded message.
 	RequestCopies = 2
-	// requestCopiesJSON is the memory that a large HTTP request needs, as a multiple of the size of
-	// its body.
+	// requestCopiesJSON is the memory that an HTTP request needs, as a multiple of the size of its
+	// body.
 	requestCopiesJSON = 4
 	// peakCopies is RequestCopies plus the copy in which the codec joins the frames of a message.
 	peakCopies = RequestCopies + 1

@@ -189,6 +189,12 @@ func newScarcity(shares callerShares, heaviest *callerShare) *scarcity {
 	return s
 }
 
+// spares reports whether c uses little of the scarce memory, even with more bytes. s is nil if
+// there is no shortage; the result is then false.
+func (s *scarcity) spares(c *Account, more int64) bool {
+	return s != nil && s.heavy[c.callerKey()] == 0 && c.usage.bytes()+more < s.threshold
+}
+
 // admit reports whether a connection may open another stream or watch. During a memory shortage,
 // the connections that use the most memory may not.
 func (t *connTable) admit(c *Account) bool {

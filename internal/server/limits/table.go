@@ -84,6 +84,8 @@ func (t *connTable) remove(c *Account) {
 	defer t.mu.Unlock()
 	if c.aborted.Load() {
 		t.closing.Add(-1)
+	} else if t.budget.Load() > 0 { // see makeRoom
+		t.used.Add(-connMemory)
 	}
 	delete(t.open, c.id)
 	t.markChanged()
@@ -256,7 +258,7 @@ func (t *connTable) makeRoom(c Conn) bool {
 	if n == 0 && t.needsDescriptor(c) {
 		n = t.shedBusiest(causeDescriptors, 0)
 	} else if n == 0 {
-		shares, total, _ := t.sum() // t.used still includes the connections that have ended since the last check
+		shares, total, _ := t.sum() // t.used still includes the calls that have ended since the last check
 		t.used.Store(total + connMemory)
 		if total+connMemory <= t.budget.Load() {
 			return true
@@ -289,7 +291,7 @@ func (t *connTable) addMemory(c *Account, bytes int64) (remove func()) {
 		return func() {}
 	}
 	budget := t.budget.Load()
-	if s := t.scarce.Load(); s != nil && s.heavy[c.callerKey()] == 0 && c.usage.bytes()+bytes < s.threshold {
+	if t.scarce.Load().spares(c, bytes) {
 		// Raise the memory budget slightly for a client that uses little memory. To get back within
 		// the budget, limitMemory later closes connections of the client that uses the most.
 		budget += budget / 16

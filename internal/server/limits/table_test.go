@@ -1,12 +1,14 @@
 package limits
 
 import (
+	"errors"
 	"net"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/kv"
 )
 
 // newTestConns adds a connection to t for each address.
@@ -181,6 +183,42 @@ func TestAddMemory(t *testing.T) {
 	remove()
 	if table.addMemory(c, 1000) == nil {
 		t.Error("the memory is not free after remove")
+	}
+}
+
+// Otherwise short connections would fill the budget between two checks, and correct requests would
+// be refused.
+func TestClosedConnectionFreesItsMemoryAtOnce(t *testing.T) {
+	table := newConnTable()
+	table.limitMemory(100 * connMemory)
+	for range 50 {
+		if !table.makeRoom(nil) {
+			t.Fatal("a connection was rejected")
+		}
+		table.remove(newTestConns(t, table, 1)[0])
+	}
+	if used := table.used.Load(); used != 0 {
+		t.Errorf("closed connections use %d bytes", used)
+	}
+}
+
+func TestLastMemoryIsForCallersThatUseLittle(t *testing.T) {
+	const budget = 1000 * connMemory
+	l := New(Options{})
+	conns := newTestConns(t, l.open, 1, 2)
+	heavy, light := conns[0], conns[1]
+	heavy.limits, light.limits = l, l
+	heavy.SetCalls(1, true)
+	l.open.limitMemory(budget)
+	if _, err := heavy.reserve(935 * connMemory); err != nil {
+		t.Fatal(err)
+	}
+	l.open.limitMemory(budget)
+	if _, err := heavy.reserve(connMemory); !errors.Is(err, kv.ErrOverloaded) {
+		t.Errorf("the caller that uses the most: got %v, want a refusal", err)
+	}
+	if _, err := light.reserve(connMemory); err != nil {
+		t.Errorf("another caller: %v", err)
 	}
 }
 
