@@ -52,10 +52,8 @@ func TestRequestsBeyondTheMemoryOfClientsAreRefused(t *testing.T) {
 		"campaign of the gateway": {3 * largeSize, func(p poolClient) error {
 			return p.request(http.MethodPost, "/v3/election/campaign", strings.NewReader(campaign))
 		}},
-		"campaign": {size, func(p poolClient) error {
-			// Its field 2 is unknown to a campaign, whose name is the key.
-			return p.conn.Invoke(p.t.Context(), "/v3electionpb.Election/Campaign", putOfSize("a", size), new(emptypb.Empty))
-		}},
+		"campaign": {2 * size, func(p poolClient) error { return p.callWithPadding("Campaign", size) }},
+		"stream":   {2 * largeSize, func(p poolClient) error { return p.callWithPadding("Observe", largeSize) }},
 	} {
 		virtual.Subtest(t, name, func(t *testing.T) {
 			p := startPools(t, limit)
@@ -84,4 +82,10 @@ func TestRequestsBeyondTheMemoryOfClientsAreRefused(t *testing.T) {
 			}
 		})
 	}
+}
+
+// callWithPadding calls a method of the election "a", and waits for the first response.
+func (c poolClient) callWithPadding(method string, size int) error {
+	request := putOfSize("a", size) // the method takes the key as its name, and ignores the value
+	return c.conn.Invoke(c.t.Context(), "/v3electionpb.Election/"+method, request, new(emptypb.Empty))
 }

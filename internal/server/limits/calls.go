@@ -70,7 +70,7 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 			decode = s.countDecoded(decode)
 		}
 		if waits {
-			decode = l.countKept(ctx, decode, (*Account).reserve)
+			decode = l.countKept(ctx, decode, smallRequest)
 		}
 		began := l.clock()
 		response, err := handle(srv, ctx, decode, by)
@@ -107,8 +107,8 @@ func (l *Limits) limitStream(service string, m *grpc.StreamDesc) {
 	handle, name := m.Handler, "/"+service+"/"+m.StreamName
 	l.NoteRight(m.StreamName, etcdapi.RightOf(name))
 	m.Handler = func(srv any, stream grpc.ServerStream) error {
-		// The refusal of one message would end the stream, with all its watches or leases.
-		stream = keepingStream{ServerStream: stream, receive: l.countKept(stream.Context(), stream.RecvMsg, (*Account).count)}
+		// A refusal ends the stream with all its watches or leases, whose requests are never large.
+		stream = keepingStream{ServerStream: stream, receive: l.countKept(stream.Context(), stream.RecvMsg, LargeMessage)}
 		return l.openStream(name, func(s grpc.ServerStream) error { return handle(srv, s) }, stream)
 	}
 }

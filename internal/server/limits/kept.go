@@ -23,21 +23,18 @@ func WaitsForOthers(service, method string) bool {
 	return name == "v3lockpb.Lock/Lock" || name == "v3electionpb.Election/Campaign"
 }
 
-// countFunc is [Account.count] or [Account.reserve].
-type countFunc func(c *Account, bytes int64) (remove func(), err error)
-
 // countKept wraps the decoder of a call. A request counts until the next one replaces it, or until
-// ctx ends. A call of the JSON gateway also counts itself.
-func (l *Limits) countKept(ctx context.Context, decode func(any) error, count countFunc) func(any) error {
+// ctx ends. A call of the JSON gateway also counts itself. A request of more than refusable bytes
+// is refused if it does not fit.
+func (l *Limits) countKept(ctx context.Context, decode func(any) error, refusable int64) func(any) error {
 	from := etcdapi.OriginOf(ctx)
-	account, copies := l.open.get(from.Conn), int64(1)
+	account, copies := l.open.get(from.Conn), int64(RequestCopies)
 	if account == nil {
 		return decode
 	}
 	if from.Interface == gate.Gateway {
 		copies = gatewayCopies
-		account.AddQueued(gatewayCallMemory)
-		context.AfterFunc(ctx, func() { account.AddQueued(-gatewayCallMemory) })
+		context.AfterFunc(ctx, account.count(gatewayCallMemory))
 	}
 	forget := func() {}
 	return func(request any) error {
@@ -46,12 +43,15 @@ func (l *Limits) countKept(ctx context.Context, decode func(any) error, count co
 		}
 		forget()
 		message, _ := request.(proto.Message)
-		if size := int64(proto.Size(message)); size > smallRequest {
-			remove, err := count(account, copies*size)
+		switch size := int64(proto.Size(message)); {
+		case size > refusable:
+			remove, err := account.reserve(copies * size)
 			if err != nil {
 				return etcdapi.StatusOf(err)
 			}
 			forget = atEnd(ctx, remove)
+		case size > smallRequest:
+			forget = atEnd(ctx, account.count(copies*size))
 		}
 		if from.Interface == gate.Gateway && ctx.Err() == nil {
 			l.Requests.releaseConn(account) // an HTTP/1 connection has one request at a time
@@ -67,11 +67,11 @@ const gatewayCopies = 3
 // ends of a gRPC stream, and the goroutines between them.
 const gatewayCallMemory = 64 << 10
 
-// count adds bytes to the memory of the connection. It never fails: if the clients then use too
-// much, [Limits.watchMemory] closes connections.
-func (c *Account) count(bytes int64) (remove func(), err error) {
+// count adds bytes to the memory of the connection. If the clients then use too much,
+// [Limits.watchMemory] closes connections.
+func (c *Account) count(bytes int64) (remove func()) {
 	c.AddQueued(bytes)
-	return func() { c.AddQueued(-bytes) }, nil
+	return func() { c.AddQueued(-bytes) }
 }
 
 // reserve is like count, but returns [kv.ErrOverloaded] if the clients would use too much. Closing
