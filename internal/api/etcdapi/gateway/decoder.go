@@ -74,7 +74,8 @@ type messageBody struct {
 	kind    bodyKind
 	cancel  context.CancelCauseFunc
 
-	ahead []byte // was read together with the previous message
+	ahead   []byte // was read together with the previous message
+	nesting nesting
 }
 
 // refusal is the status with which a limit has ended a request. On a stream, grpc-gateway would
@@ -175,7 +176,7 @@ func (b *messageBody) maxMessage() int64 {
 	return b.gateway.limit
 }
 
-// messageReader reads one message, and enforces its size limits.
+// messageReader reads one message, and enforces the limits of its size and depth.
 type messageReader struct {
 	body       *messageBody
 	read       int64
@@ -188,6 +189,9 @@ func (r *messageReader) Read(p []byte) (int, error) {
 	if left <= 0 {
 		return 0, b.refuse(&http.MaxBytesError{})
 	}
+	if b.nesting.isTooDeep() {
+		return 0, errNesting
+	}
 	if r.read > anonymousBytes && !r.authorized {
 		if err := b.gateway.authorize(b.request); err != nil {
 			b.cancel(refusal{wire.ToStatus(err)})
@@ -196,7 +200,11 @@ func (r *messageReader) Read(p []byte) (int, error) {
 		r.authorized = true
 	}
 	n, err := b.Read(p[:min(int64(len(p)), left, shortBody)])
+	n = b.nesting.scan(p[:n])
 	r.read += int64(n)
+	if b.nesting.isTooDeep() {
+		err = errNesting // the decoder first returns the messages before it
+	}
 	return n, err
 }
 
@@ -212,6 +220,9 @@ func countElements(text []byte, most int) (n int, err error) {
 		}
 		if err != nil {
 			return 0, err
+		}
+		if d.StackDepth() > maxNesting {
+			return 0, errNesting
 		}
 		if kind := token.Kind(); kind == '{' || kind == '[' || parent == '[' && kind != ']' {
 			n++

@@ -135,3 +135,25 @@ func TestNestedBodyNeedsLittleStack(t *testing.T) {
 		}
 	}
 }
+
+// The scanners of JSON keep a state for each level, which no limit of the server counts.
+func TestNestedBodyIsRefusedEarly(t *testing.T) {
+	const decodes = 20
+	nested := `{"a":` + strings.Repeat("[", 9990) + strings.Repeat("]", 9990) + "}"
+	valid := `{"ID":1,"a":"\"` + strings.Repeat("[", 999) + `\\","b":` + strings.Repeat("[", 127) + strings.Repeat("]", 127) + "}"
+	var cost uint64
+	for range decodes {
+		d, r := newDecoder(t, fullDuplex, strings.NewReader(valid+valid+nested)), new(pb.LeaseKeepAliveRequest)
+		if err := errors.Join(d.Decode(r), d.Decode(r)); err != nil || r.ID != 1 {
+			t.Fatalf("the earlier messages: %v, %v", r, err)
+		}
+		before := allocatedBytes()
+		if err := d.Decode(r); err == nil || errors.Is(err, io.EOF) {
+			t.Fatalf("got %v, want a refusal", err)
+		}
+		cost += (allocatedBytes() - before) / decodes
+	}
+	if cost > 4*uint64(len(nested)) {
+		t.Errorf("refusing %d bytes used %d bytes of memory", len(nested), cost)
+	}
+}
