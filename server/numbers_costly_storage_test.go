@@ -41,7 +41,8 @@ func (m defaultMember) expectHistoryShare(sixteenths, valueBytes int, write func
 	for i := 0; i < 2*share/valueBytes && !m.t.Failed(); i++ {
 		m.must(random.Read(value))
 		write(i, value)
-		time.Sleep(time.Second)
+		// A file grows by all records of 5 s, and five would exceed 15 % of the smallest share.
+		time.Sleep(6 * time.Second)
 	}
 	time.Sleep(10 * time.Second)
 	got := int(resultOf[wire.HistoryStatus](m.browser, "GET /v1/cluster/history", "").Journal.Bytes)
