@@ -1,0 +1,54 @@
+package gateway
+
+import (
+	"bytes"
+	"encoding/json"
+	"strings"
+	"testing"
+)
+
+// deepest returns the depth of a valid JSON text, as encoding/json sees it.
+func deepest(t *testing.T, text []byte) (most int) {
+	d := json.NewDecoder(bytes.NewReader(text))
+	d.UseNumber()
+	for depth := 0; depth > 0 || d.InputOffset() == 0; most = max(most, depth) {
+		token, err := d.Token()
+		if err != nil {
+			t.Fatal(err)
+		}
+		switch token {
+		case json.Delim('{'), json.Delim('['):
+			depth++
+		case json.Delim('}'), json.Delim(']'):
+			depth--
+		}
+	}
+	return most
+}
+
+// A valid message must leave no state behind, or a long stream would be refused at last.
+func FuzzNesting(f *testing.F) {
+	for _, text := range []string{`1`, `{"a":[{}]}`, `["\"[[","\\",{"]":"\u0022"}]`} {
+		for _, around := range []uint16{0, maxNesting - 2, maxNesting, maxNesting + 1} {
+			f.Add(text, around, uint16(3))
+		}
+	}
+	f.Fuzz(func(t *testing.T, inner string, around, cut uint16) {
+		lists := int(around) % (2 * maxNesting)
+		text := []byte(strings.Repeat("[", lists) + inner + strings.Repeat("]", lists))
+		var n nesting
+		scanned := n.scan(text[:int(cut)%(len(text)+1)])
+		if !n.isTooDeep() {
+			scanned += n.scan(text[scanned:])
+		}
+		if !json.Valid(text) {
+			return
+		}
+		if depth := deepest(t, text); n.isTooDeep() != (depth > maxNesting) {
+			t.Fatalf("%d levels: the state is %+v", depth, n)
+		}
+		if !n.isTooDeep() && (scanned != len(text) || n != nesting{}) {
+			t.Errorf("scanned %d of %d bytes, and left the state %+v", scanned, len(text), n)
+		}
+	})
+}
