@@ -8,7 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/cluster/memnet"
+	"github.com/concord-kv/concord/internal/cluster/secret"
 )
 
 // progressLimit is the time of the guarantee "Progress".
@@ -86,6 +88,22 @@ func TestLeaderWithoutCommitsStepsDownUnderLoad(t *testing.T) {
 			t.Error("there was neither a commit nor an election for seven election timeouts")
 		}
 	})
+}
+
+// TLS delivers nothing of a record of 16 KiB until all of it has arrived. On a very slow link, the
+// followers therefore see the parts of a large message seconds apart.
+func TestLeaderWithoutCommitsStepsDownWithTLS(t *testing.T) {
+	for _, rate := range []int64{15 << 10, 18 << 10} {
+		withCluster(t, 3, []concord.Option{concord.Secret(secret.New())}, func(t *testing.T, c *cluster, members []*member) {
+			leader, healthy := members[0], members[2]
+			clients := c.newLoad()
+			defer clients.stop()
+			c.limitLinks(members, 1, rate)
+			defer c.limitLinks(members, 1, 0)
+			clients.put(leader, 1<<20)
+			c.waitFor("another leader", progressLimit, func(context.Context) error { return checkOtherLeader(healthy, leader) })
+		})
+	}
 }
 
 // Two of five voters share a zone with slow outgoing links. Both lead in turn.

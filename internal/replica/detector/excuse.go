@@ -16,7 +16,7 @@ const (
 // excuse describes this member's wait for a large message on a link of the leader.
 type excuse struct {
 	leader, commit uint64 // at the last check
-	since          int64  // when one of them last changed, or no message was arriving
+	since          int64  // when one of them last changed, or this member waited for no message
 	ended          bool
 }
 
@@ -26,17 +26,28 @@ func (d *Detector) checkExcuse(f OwnFacts) {
 	if e.ended && f.Leader != e.leader {
 		d.peer(e.leader).blamedAt = d.now
 	}
-	isArriving := d.isReceivingFromLeader(f.Leader)
+	isWaiting := d.waitsFor(f.Leader)
 	if f.IsLeader {
-		isArriving = slices.ContainsFunc(d.roster.Voters, d.isReceiving)
+		isWaiting = slices.ContainsFunc(d.roster.Voters, d.waitsFor)
 	}
-	if !isArriving || f.Leader != e.leader || f.Commit != e.commit {
+	if !isWaiting || f.Leader != e.leader || f.Commit != e.commit {
 		e.leader = f.Leader
 		e.commit = f.Commit
 		e.since = d.now
 	}
 	isOverdue := f.Leader != 0 && !d.Within(excuseLimit, e.since)
 	e.ended = isOverdue && d.hasUntriedMajority(f.Leader)
+}
+
+// waitsFor reports whether this member waits for a large message from another. A pause between two
+// parts does not end the wait, or each part would give the leader a new excuse. On a slow link,
+// TLS causes such pauses, because it delivers only complete records of 16 KiB.
+func (d *Detector) waitsFor(from uint64) bool {
+	if from == d.ID {
+		return false
+	}
+	awaitsRest := d.AwaitsRest != nil && d.AwaitsRest(from)
+	return awaitsRest || d.isReceiving(from)
 }
 
 // hasUntriedMajority reports whether the voters could commit without the leader, and without those
