@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,7 +16,6 @@ import (
 	"github.com/concord-kv/concord/internal/member/contacts"
 	"github.com/concord-kv/concord/internal/member/lifecycle"
 	"github.com/concord-kv/concord/internal/member/membership"
-	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/member/reports"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
@@ -53,25 +51,15 @@ func (n *Node) foundAt(ctx context.Context, addrs []string, matches func(ctx con
 	return found.Load()
 }
 
-// askAtStart is callPeer with a time limit. It repeats the call during a slow lookup of the host
-// name, which does not show that the original is down.
+// askAtStart is callPeer with a time limit. The limit begins after the lookup of the host name: a
+// call that a slow lookup has cut short does not show that the original is down.
 func (n *Node) askAtStart(ctx context.Context, addr string, request, response any) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*peercall.Timeout(n.cfg.ElectionTimeout))
-	defer cancel()
-	for {
-		attempt, endAttempt := context.WithTimeout(ctx, n.callLimit(0))
-		err := n.callPeer(attempt, addr, request, response)
-		endAttempt()
-		lookup, ok := errors.AsType[*net.DNSError](err)
-		if !ok || !lookup.IsTimeout {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return err
-		case <-time.After(n.cfg.ElectionTimeout / 10):
-		}
+	if err := n.awaitLookup(ctx, addr); err != nil {
+		return err
 	}
+	ctx, cancel := context.WithTimeout(ctx, n.callLimit(0))
+	defer cancel()
+	return n.callPeer(ctx, addr, request, response)
 }
 
 // originalRuns reports whether another process with this member's ID responds at its address in the

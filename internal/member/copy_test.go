@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -72,28 +73,33 @@ func TestRefusedCopyStaysDownWhileTheOriginalRestarts(t *testing.T) {
 
 // openClone opens a copy of n3 that advertises the address of its original, but listens elsewhere.
 func (c *testCluster) openClone(image string, more ...Option) (*Node, error) {
-	return openWith(c.t.Context(), image, c.options(2, append(more, Peers(c.net.newAddr(), c.peers))...)...)
+	return openWith(c.t.Context(), image, c.options(2, slices.Insert(more, 0, Peers(c.net.newAddr(), c.peers))...)...)
 }
 
+// A lookup can end at any moment of an attempt to connect, also just before its timeout.
 func TestDistantCloneWithTheAddressOfItsOriginalDoesNotStart(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
-		c := openFarApart(t)
+		network := newVirtualNetwork(farRoundTrip / 2)
+		c := newTestClusterOn(t, network, 3, Timing(farRoundTrip/2, 5*farRoundTrip), withHostNames(0))
+		c.openAll()
 		c.close(2)
-		image := c.image(2)
+		stopped := c.image(2)
 		c.open(2)
-		resolved := time.Now().Add(5 * time.Second) // the first name server is down
-		n, err := c.openClone(image, func(cfg *Config) {
+		withHandshake := func(cfg *Config) {
 			cfg.Hooks.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
-				if time.Now().Before(resolved) {
-					return nil, &net.DNSError{IsTimeout: true}
-				}
-				return c.net.dial(ctx, addr)
+				time.Sleep(farRoundTrip)
+				return network.dial(ctx, addr)
 			}
-		})
-		if err == nil {
-			defer n.Close()
 		}
-		checkErr(t, "start beside the original", err, errCopy)
+		for lookupTime := time.Duration(0); lookupTime <= 6*time.Second; lookupTime += farRoundTrip * 3 / 4 {
+			image := filepath.Join(t.TempDir(), "image")
+			checkErr(t, "copy", os.CopyFS(image, os.DirFS(stopped)), nil)
+			n, err := c.openClone(image, withHandshake, withHostNames(lookupTime))
+			if err == nil {
+				defer n.Close()
+			}
+			checkErr(t, fmt.Sprintf("start beside the original, with lookups of %v", lookupTime), err, errCopy)
+		}
 	})
 }
 

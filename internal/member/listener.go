@@ -98,11 +98,10 @@ func (n *Node) dialHost(ctx context.Context, addr string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, peercall.Unit(n.cfg.ElectionTimeout))
 	defer cancel()
 	dial := n.cfg.Hooks.Dial
-	hookTakesNames := dial != nil && n.cfg.Hooks.LookupHost == nil
 	if dial == nil {
 		dial = dialAddr
 	}
-	if hookTakesNames || strings.HasPrefix(addr, unixPrefix) {
+	if !n.usesResolver(addr) {
 		return dial(ctx, addr)
 	}
 	conn, err := n.resolver.Dial(ctx, addr, dial)
@@ -110,6 +109,21 @@ func (n *Node) dialHost(ctx context.Context, addr string) (net.Conn, error) {
 		n.record.Dialed(addr, conn)
 	}
 	return conn, err
+}
+
+func (n *Node) usesResolver(addr string) bool {
+	hookTakesNames := n.cfg.Hooks.Dial != nil && n.cfg.Hooks.LookupHost == nil
+	return !hookTakesNames && !strings.HasPrefix(addr, unixPrefix)
+}
+
+// awaitLookup returns nil when dialPeer can connect to addr without waiting for a name server.
+func (n *Node) awaitLookup(ctx context.Context, addr string) error {
+	if !n.usesResolver(addr) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*peercall.Timeout(n.cfg.ElectionTimeout))
+	defer cancel()
+	return n.resolver.Await(ctx, n.cfg.release.ownAddr(addr))
 }
 
 func dialAddr(ctx context.Context, addr string) (net.Conn, error) {

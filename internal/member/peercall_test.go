@@ -53,19 +53,24 @@ func FuzzPeerRequest(f *testing.F) {
 	})
 }
 
+// withHostNames makes the members reach each other by names, whose lookups take the given time.
+func withHostNames(lookupTime time.Duration) Option {
+	return func(c *Config) {
+		c.Peers = maps.Clone(c.Peers)
+		for name, addr := range c.Peers {
+			c.Peers[name] = strings.Replace(addr, "127.0.0.1", name+".test", 1)
+		}
+		c.Hooks.LookupHost = func(context.Context, string) ([]string, error) {
+			time.Sleep(lookupTime)
+			return []string{"127.0.0.1"}, nil
+		}
+	}
+}
+
 // Each lookup takes longer than an attempt to connect may take.
 func TestJoinWithSlowLookups(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
-		c := newTestCluster(t, 1, func(c *Config) {
-			c.Peers = maps.Clone(c.Peers)
-			for name, addr := range c.Peers {
-				c.Peers[name] = strings.Replace(addr, "127.0.0.1", name+".test", 1)
-			}
-			c.Hooks.LookupHost = func(context.Context, string) ([]string, error) {
-				time.Sleep(5 * time.Second)
-				return []string{"127.0.0.1"}, nil
-			}
-		})
+		c := newTestCluster(t, 1, withHostNames(5*time.Second))
 		c.openAll()
 		c.put(c.openNew(), "k")
 		o, err := c.nodes[0].Overview(t.Context())

@@ -80,13 +80,11 @@ func (r *Resolver) Close() error {
 
 // Dial connects to addr with dial, after it has replaced a host name by an IP address.
 func (r *Resolver) Dial(ctx context.Context, addr string, dial DialFunc) (net.Conn, error) {
-	host, port, err := net.SplitHostPort(addr)
-	_, ipErr := netip.ParseAddr(host)
-	isName := err == nil && host != "" && ipErr != nil
+	host, port, isName := splitName(addr)
 	if !isName {
 		return dial(ctx, addr)
 	}
-	ips, lookupErr := r.resolve(ctx, host, func(string) bool { return true })
+	ips, lookupErr := r.resolve(ctx, host, wantsAny)
 	conn, err := dialAny(ctx, ips, port, dial)
 	if err != nil && lookupErr != nil {
 		// The host may have moved, so a refusal at an old address does not prove a stop.
@@ -94,6 +92,39 @@ func (r *Resolver) Dial(ctx context.Context, addr string, dial DialFunc) (net.Co
 	}
 	return conn, err
 }
+
+// Await returns nil when the host of addr has an IP address, so that the next Dial needs no answer
+// of a name server. It repeats a lookup that has timed out, until ctx ends.
+func (r *Resolver) Await(ctx context.Context, addr string) error {
+	host, _, isName := splitName(addr)
+	if !isName {
+		return nil
+	}
+	for {
+		ips, err := r.resolve(ctx, host, wantsAny)
+		if len(ips) > 0 {
+			return nil
+		}
+		dnsErr, isDNS := errors.AsType[*net.DNSError](err)
+		if !isDNS || !dnsErr.IsTimeout {
+			return cmp.Or(err, errNoAddress)
+		}
+		select {
+		case <-ctx.Done():
+			return err
+		case <-time.After(lookupPatience):
+		}
+	}
+}
+
+// splitName splits an address, and reports whether its host needs a lookup.
+func splitName(addr string) (host, port string, isName bool) {
+	host, port, err := net.SplitHostPort(addr)
+	_, ipErr := netip.ParseAddr(host)
+	return host, port, err == nil && host != "" && ipErr != nil
+}
+
+func wantsAny(string) bool { return true }
 
 // DialOnce connects to addr for a caller that makes no second attempt. The timeout begins after the
 // lookup.

@@ -91,6 +91,42 @@ func TestResolverKeepsItsAnswerWhileLookupsFail(t *testing.T) {
 	}
 }
 
+func TestAwaitRepeatsOnlyLookupsWithoutAnswer(t *testing.T) {
+	timeout, unknown := &net.DNSError{IsTimeout: true}, &net.DNSError{IsNotFound: true}
+	for name, test := range map[string]struct {
+		addr     string
+		failures []error // of the first lookups, each of which takes a second
+		want     error
+		took     time.Duration // in whole seconds
+	}{
+		"IP address":     {addr: "10.0.0.1:1"},
+		"slow answer":    {addr: "n1:1", took: time.Second},
+		"second lookup":  {addr: "n1:1", failures: []error{timeout}, took: 2 * time.Second},
+		"unknown name":   {addr: "n1:1", failures: []error{unknown}, want: unknown, took: time.Second},
+		"no name server": {addr: "n1:1", failures: []error{timeout, timeout, timeout}, want: context.DeadlineExceeded, took: 3 * time.Second},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r := New(func(context.Context, string) ([]string, error) {
+				time.Sleep(time.Second)
+				if len(test.failures) == 0 {
+					return []string{"10.0.0.1"}, nil
+				}
+				err := test.failures[0]
+				test.failures = test.failures[1:]
+				return nil, err
+			})
+			defer r.Close()
+			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+			defer cancel()
+			began := time.Now()
+			err := r.Await(ctx, test.addr)
+			if took := time.Since(began).Truncate(time.Second); !errors.Is(err, test.want) || took != test.took {
+				t.Errorf("%s: got %v after %v, want %v after %v", name, err, took, test.want, test.took)
+			}
+		})
+	}
+}
+
 func TestFindsFollowsTheNewestAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		answers := make(chan string, 1)
