@@ -215,20 +215,28 @@ func TestOpenDataAfterRotation(t *testing.T) {
 // than the backup.
 func TestOpenDirectoryWithAllSections(t *testing.T) {
 	t.Parallel()
-	for version, commit := range map[string]string{"0.4.0": "bdbc6257", "0.5.0": "f068fbe3", "0.6.0": "72494a3f"} {
-		t.Run(version, func(t *testing.T) {
+	for _, release := range []struct {
+		version, commit string
+		level           uint32
+	}{
+		{version: "0.4.0", commit: "bdbc6257", level: 4},
+		{version: "0.5.0", commit: "f068fbe3", level: 4},
+		{version: "0.6.0", commit: "72494a3f", level: 4},
+		{version: "0.7.0", commit: "8b62ebde", level: 5},
+	} {
+		t.Run(release.version, func(t *testing.T) {
 			t.Parallel()
-			checkArchiveWithAllSections(t, commit)
+			checkArchiveWithAllSections(t, release.commit, release.level)
 		})
 	}
 }
 
 // checkArchiveWithAllSections opens the directory and restores the backup of a released commit.
-func checkArchiveWithAllSections(t *testing.T, commit string) {
+func checkArchiveWithAllSections(t *testing.T, commit string, level uint32) {
 	t.Helper()
 	dir := t.TempDir()
 	extract(t, filepath.Join("testdata", commit+".tar.gz"), dir)
-	checkAllSections(t, filepath.Join(dir, "d", "snap"))
+	checkAllSections(t, filepath.Join(dir, "d", "snap"), level)
 	data, err := os.ReadFile(filepath.Join(dir, "file.backup"))
 	checkErr(t, "read the backup", err, nil)
 	_, err = backup.Restore(filepath.Join(dir, "restored"), bytes.NewReader(data), backup.Plan{})
@@ -290,9 +298,26 @@ func TestReleasedRevocationRecords(t *testing.T) {
 	checkValue(t, n, revokedkey.Of(former), "")
 }
 
+// TestReleasedRestoredDirectory opens a directory into which version 0.7.0 has restored a backup.
+// Its file "member" must remain, because it keeps etcd from starting there.
+func TestReleasedRestoredDirectory(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	extract(t, filepath.Join("testdata", "8b62ebde.tar.gz"), dir)
+	dir = filepath.Join(dir, "guarded")
+	n := open(t, dir, func(c *Config) {
+		addr := loopback.For(t)
+		c.Name, c.PeerAddr, c.Peers = "n1", addr, map[string]string{"n1": addr}
+	})
+	checkValue(t, n, "app/port", "80")
+	if info, err := os.Stat(filepath.Join(dir, backup.EtcdDir)); err != nil || !info.Mode().IsRegular() {
+		t.Errorf("got %v and the error %v, want a plain file", info, err)
+	}
+}
+
 // checkAllSections checks the newest snapshot in dir without a member, in which credentials would
 // expire. For a rollback, this version must also write the same bytes.
-func checkAllSections(t *testing.T, dir string) {
+func checkAllSections(t *testing.T, dir string, level uint32) {
 	t.Helper()
 	store, err := snapshot.Open(vfs.OS(), dir, snapshot.Options{})
 	checkErr(t, "open the snapshots", err, nil)
@@ -308,7 +333,7 @@ func checkAllSections(t *testing.T, dir string) {
 	ci := tables.AccessTokens()[slices.IndexFunc(tables.AccessTokens(), func(a kv.AccessToken) bool { return a.Name == "ci" })]
 	for section, found := range map[string]bool{
 		"version":     bytes.HasPrefix(stored, []byte("CONCORDM\x08")),
-		"config":      m.ClusterLevel() == 4 && len(m.Members()) == 1,
+		"config":      m.ClusterLevel() == level && len(m.Members()) == 1,
 		"history":     m.RevisionAt(m.Status().Time) > 1,
 		"leases":      m.LeaseStats().Live == 1,
 		"auth":        slices.Contains(tables.Users(), "alice"),
