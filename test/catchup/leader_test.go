@@ -106,6 +106,34 @@ func TestLeaderWithoutCommitsStepsDownWithTLS(t *testing.T) {
 	}
 }
 
+// A link breaks in the middle of a message, and heals. No leader was slow, so the three voters
+// still have their one trial.
+func TestBrokenLinkUsesNoTrial(t *testing.T) {
+	withCluster(t, 3, nil, func(t *testing.T, c *cluster, members []*member) {
+		clients := c.newLoad()
+		defer clients.stop()
+		first, follower, next := members[0], members[1], members[2]
+		follower.rate.Store(10 << 20) // divides a message into large writes
+		c.network.SetBandwidth(first.addr, follower.addr, 1<<20)
+		clients.put(first, 1<<20)
+		time.Sleep(100 * time.Millisecond)
+		c.network.SetRoute(first.addr, follower.addr, memnet.Route{MaxWrite: 12000})
+		time.Sleep(15 * time.Second)
+		follower.rate.Store(0)
+		c.network.SetRoute(first.addr, follower.addr, memnet.Route{})
+		c.network.SetBandwidth(first.addr, follower.addr, 0)
+		time.Sleep(30 * time.Second)
+
+		c.moveLeader(next)
+		time.Sleep(5 * time.Second)
+		members = []*member{next, first, follower}
+		c.limitLinks(members, 1, 30<<10)
+		defer c.limitLinks(members, 1, 0)
+		clients.put(next, 1<<20)
+		c.waitFor("another leader", progressLimit, func(context.Context) error { return checkOtherLeader(first, next) })
+	})
+}
+
 // Two of five voters share a zone with slow outgoing links. Both lead in turn.
 func TestSecondLeaderInSlowZone(t *testing.T) {
 	withCluster(t, 5, nil, func(t *testing.T, c *cluster, members []*member) {

@@ -26,29 +26,26 @@ func (d *Detector) checkExcuse(f OwnFacts) {
 	if e.ended && f.Leader != e.leader {
 		d.peer(e.leader).blamedAt = d.now
 	}
-	isWaiting := d.waitsFor(f.Leader)
+	senders := []uint64{f.Leader}
 	if f.IsLeader {
-		isWaiting = slices.ContainsFunc(d.roster.Voters, d.waitsFor)
+		senders = d.roster.Voters
 	}
+	isArriving := slices.ContainsFunc(senders, d.isReceiving)
+	// A pause between two parts does not restart the time, or each part would be a new excuse. On
+	// a slow link, TLS causes such pauses, because it delivers only complete records of 16 KiB.
+	isWaiting := isArriving || slices.ContainsFunc(senders, d.awaitsRest)
 	if !isWaiting || f.Leader != e.leader || f.Commit != e.commit {
 		e.leader = f.Leader
 		e.commit = f.Commit
 		e.since = d.now
 	}
 	isOverdue := f.Leader != 0 && !d.Within(excuseLimit, e.since)
-	e.ended = isOverdue && d.hasUntriedMajority(f.Leader)
+	// If no further part arrives, the link is broken, and blame would waste a trial.
+	isSlow := isArriving || e.ended
+	e.ended = isOverdue && isSlow && d.hasUntriedMajority(f.Leader)
 }
 
-// waitsFor reports whether this member waits for a large message from another. A pause between two
-// parts does not end the wait, or each part would give the leader a new excuse. On a slow link,
-// TLS causes such pauses, because it delivers only complete records of 16 KiB.
-func (d *Detector) waitsFor(from uint64) bool {
-	if from == d.ID {
-		return false
-	}
-	awaitsRest := d.AwaitsRest != nil && d.AwaitsRest(from)
-	return awaitsRest || d.isReceiving(from)
-}
+func (d *Detector) awaitsRest(from uint64) bool { return d.AwaitsRest != nil && d.AwaitsRest(from) }
 
 // hasUntriedMajority reports whether the voters could commit without the leader, and without those
 // that were recently given up as leaders. A commit does not clear that blame, because a slow
