@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -34,10 +35,10 @@ import (
 //   - A sole voter has no such peer. The two processes therefore also recognize each other when
 //     they exchange their cards, which is a conflict; see package contacts.
 
-// foundAt reports whether the process at one of the addresses matches. The addresses that this
-// process advertises are no exception: a clone can have the settings of its original, and a
-// starting member does not answer its own request.
-func (n *Node) foundAt(ctx context.Context, addrs []string, matches func(ctx context.Context, addr string) bool) bool {
+// foundAt reports whether the process at one of the addresses matches. It fails if ctx has cut the
+// search short. The addresses that this process advertises are no exception: a clone can have the
+// settings of its original, and a starting member does not answer its own request.
+func (n *Node) foundAt(ctx context.Context, addrs []string, matches func(ctx context.Context, addr string) bool) (bool, error) {
 	var found atomic.Bool
 	var group sync.WaitGroup
 	for _, addr := range addrs {
@@ -48,7 +49,13 @@ func (n *Node) foundAt(ctx context.Context, addrs []string, matches func(ctx con
 		})
 	}
 	group.Wait()
-	return found.Load()
+	if found.Load() {
+		return true, nil
+	}
+	if err := ctx.Err(); err != nil {
+		return false, fmt.Errorf("check that no other process runs as this member: %w", err)
+	}
+	return false, nil
 }
 
 // askAtStart is callPeer with a time limit. The limit begins after the lookup of the host name: a
@@ -59,13 +66,21 @@ func (n *Node) askAtStart(ctx context.Context, addr string, request, response an
 	}
 	ctx, cancel := context.WithTimeout(ctx, n.callLimit(0))
 	defer cancel()
-	return n.callPeer(ctx, addr, request, response)
+	err := n.callPeer(ctx, addr, request, response)
+	if failure, ok := errors.AsType[net.Error](err); ok && failure.Timeout() {
+		// An attempt to connect ends before TCP resends a lost packet; see dialHost.
+		return n.callPeer(ctx, addr, request, response)
+	}
+	return err
 }
 
 // originalRuns reports whether another process with this member's ID responds at its address in the
 // stored member list.
-func (n *Node) originalRuns(ctx context.Context) bool {
-	return n.transport != nil && n.foundAt(ctx, n.listedAddrs(n.id), n.isOriginal)
+func (n *Node) originalRuns(ctx context.Context) (bool, error) {
+	if n.transport == nil {
+		return false, nil
+	}
+	return n.foundAt(ctx, n.listedAddrs(n.id), n.isOriginal)
 }
 
 // cloneOfPeer describes another member whose ID two processes use, or returns "".
@@ -162,13 +177,13 @@ func (n *Node) cardAt(ctx context.Context, addr string) *contacts.Card {
 // successorRuns reports whether a successor of this member is running: a process that has rejoined
 // the cluster with the same name and a new ID. If so, this data directory is only a copy. The
 // argument "next" is the identity with which this process would rejoin.
-func (s *startup) successorRuns(ctx context.Context, next memberfile.File) bool {
+func (s *startup) successorRuns(ctx context.Context, next memberfile.File) (bool, error) {
 	n := s.node
 	name := cmp.Or(n.cfg.Name, next.Name)
 	if name == "" {
 		l, err := n.peerListener()
 		if err != nil {
-			return false // the join reports this error
+			return false, nil // the join reports this error
 		}
 		name = defaultName(l.Addr())
 	}

@@ -103,6 +103,48 @@ func TestDistantCloneWithTheAddressOfItsOriginalDoesNotStart(t *testing.T) {
 	})
 }
 
+// withCloneImage calls test with a running cluster, and a copy of the directory of n3.
+func withCloneImage(t *testing.T, test func(c *testCluster, image string)) {
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 3, withHostNames(0))
+		c.openAll()
+		c.close(2)
+		image := c.image(2)
+		c.open(2)
+		test(c, image)
+	})
+}
+
+func TestCloneDoesNotStartIfItsSearchIsInterrupted(t *testing.T) {
+	withCloneImage(t, func(c *testCluster, image string) {
+		ctx, cancel := context.WithTimeout(c.t.Context(), 3*time.Second)
+		defer cancel()
+		n, err := openWith(ctx, image, c.options(2, Peers(c.net.newAddr(), c.peers), withHostNames(5*time.Second))...)
+		if err == nil {
+			defer n.Close()
+		}
+		checkErr(c.t, "start with an early deadline", err, context.DeadlineExceeded)
+	})
+}
+
+func TestCloneDoesNotStartIfItsFirstPacketIsLost(t *testing.T) {
+	withCloneImage(t, func(c *testCluster, image string) {
+		var lost atomic.Bool
+		n, err := c.openClone(image, withHostNames(0), func(cfg *Config) {
+			cfg.Hooks.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+				if lost.CompareAndSwap(false, true) {
+					<-ctx.Done()
+				}
+				return c.net.dial(ctx, addr)
+			}
+		})
+		if err == nil {
+			defer n.Close()
+		}
+		checkErr(c.t, "start beside the original", err, errCopy)
+	})
+}
+
 // The clone starts while its original is down. Only the peers see both.
 func TestStatusShowsClone(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {

@@ -204,7 +204,11 @@ func (n *Node) startServing(ctx context.Context, id memberfile.File, members []k
 	// This data directory may have been copied from a member that is still running. Check this
 	// before connecting to the peers, because the new connections could displace those of the
 	// original member.
-	if n.originalRuns(ctx) {
+	isClone, err := n.originalRuns(ctx)
+	if err != nil {
+		return err
+	}
+	if isClone {
 		return n.recordCopy(id)
 	}
 	if n.transport != nil && !n.cfg.OperatorManaged {

@@ -98,7 +98,14 @@ func (s *startup) decideAndAct(ctx context.Context) error {
 		return s.refusal(d.State)
 	case start.Discard:
 		discard := s.discard(d)
-		if !s.node.cfg.Rejoin && s.successorRuns(ctx, discard.next) {
+		if s.node.cfg.Rejoin {
+			return discard
+		}
+		isClone, err := s.successorRuns(ctx, discard.next)
+		if err != nil {
+			return err
+		}
+		if isClone {
 			return s.node.recordCopy(s.facts.File)
 		}
 		return discard
