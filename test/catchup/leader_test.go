@@ -91,7 +91,7 @@ func TestLeaderWithoutCommitsStepsDownUnderLoad(t *testing.T) {
 }
 
 // TLS delivers nothing of a record of 16 KiB until all of it has arrived. On a very slow link, the
-// followers therefore see the parts of a large message seconds apart.
+// records of a large message are seconds apart.
 func TestLeaderWithoutCommitsStepsDownWithTLS(t *testing.T) {
 	for _, rate := range []int64{15 << 10, 18 << 10} {
 		withCluster(t, 3, []concord.Option{concord.Secret(secret.New())}, func(t *testing.T, c *cluster, members []*member) {
@@ -116,7 +116,7 @@ func TestBrokenLinkUsesNoTrial(t *testing.T) {
 		follower.rate.Store(10 << 20) // divides a message into large writes
 		c.network.SetBandwidth(first.addr, follower.addr, 1<<20)
 		clients.put(first, 1<<20)
-		time.Sleep(100 * time.Millisecond)
+		time.Sleep(500 * time.Millisecond)
 		c.network.SetRoute(first.addr, follower.addr, memnet.Route{MaxWrite: 12000})
 		time.Sleep(15 * time.Second)
 		follower.rate.Store(0)

@@ -188,6 +188,11 @@ func (l *inboundLink) receive(conn net.Conn, ch Channel) error {
 				p.appends.partReceived(l.t.now())
 			}
 		}
+		// TLS returns nothing of a record until all of it has arrived, which can take seconds. Such
+		// pauses would make a slow link look broken, and renew the excuse of a slow leader.
+		if c, ok := conn.(interface{ OnReceive(func()) }); ok {
+			c.OnReceive(r.partial)
+		}
 		defer l.endArrival()
 	}
 	for first := true; ; first = false {

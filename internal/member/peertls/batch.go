@@ -14,6 +14,7 @@ var batchBuffers = sync.Pool{New: func() any { return new([batchBytes]byte) }}
 // system call of its own. Between begin and end, batchConn collects the records instead.
 type batchConn struct {
 	net.Conn
+	onReceive func() // may be nil; only the reader uses it
 
 	mu     sync.Mutex        // a read of TLS can also write, for example an alert
 	buffer *[batchBytes]byte // nil outside of a batch
@@ -24,6 +25,14 @@ type batchConn struct {
 
 // NetConn returns the connection below c, like the method of [tls.Conn].
 func (c *batchConn) NetConn() net.Conn { return c.Conn }
+
+func (c *batchConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if n > 0 && c.onReceive != nil {
+		c.onReceive()
+	}
+	return n, err
+}
 
 func (c *batchConn) begin() {
 	c.mu.Lock()

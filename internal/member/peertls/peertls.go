@@ -113,6 +113,10 @@ func (c *conn) Read(b []byte) (int, error) {
 	return n, err
 }
 
+// OnReceive makes Read call f whenever bytes arrive, even if they complete no record. Only the
+// goroutine that reads may call OnReceive.
+func (c *conn) OnReceive(f func()) { c.raw.onReceive = f }
+
 // HandshakeError is a failed TLS handshake whose cause is known. Its text tells the operator what
 // to do.
 type HandshakeError struct {

@@ -16,7 +16,7 @@ const (
 // excuse describes this member's wait for a large message on a link of the leader.
 type excuse struct {
 	leader, commit uint64 // at the last check
-	since          int64  // when one of them last changed, or this member waited for no message
+	since          int64  // when one of them last changed, or no message was arriving
 	ended          bool
 }
 
@@ -26,26 +26,18 @@ func (d *Detector) checkExcuse(f OwnFacts) {
 	if e.ended && f.Leader != e.leader {
 		d.peer(e.leader).blamedAt = d.now
 	}
-	senders := []uint64{f.Leader}
+	isArriving := d.isReceivingFromLeader(f.Leader)
 	if f.IsLeader {
-		senders = d.roster.Voters
+		isArriving = slices.ContainsFunc(d.roster.Voters, d.isReceiving)
 	}
-	isArriving := slices.ContainsFunc(senders, d.isReceiving)
-	// A pause between two parts does not restart the time, or each part would be a new excuse. On
-	// a slow link, TLS causes such pauses, because it delivers only complete records of 16 KiB.
-	isWaiting := isArriving || slices.ContainsFunc(senders, d.awaitsRest)
-	if !isWaiting || f.Leader != e.leader || f.Commit != e.commit {
+	if !isArriving || f.Leader != e.leader || f.Commit != e.commit {
 		e.leader = f.Leader
 		e.commit = f.Commit
 		e.since = d.now
 	}
 	isOverdue := f.Leader != 0 && !d.Within(excuseLimit, e.since)
-	// If no further part arrives, the link is broken, and blame would waste a trial.
-	isSlow := isArriving || e.ended
-	e.ended = isOverdue && isSlow && d.hasUntriedMajority(f.Leader)
+	e.ended = isOverdue && d.hasUntriedMajority(f.Leader)
 }
-
-func (d *Detector) awaitsRest(from uint64) bool { return d.AwaitsRest != nil && d.AwaitsRest(from) }
 
 // hasUntriedMajority reports whether the voters could commit without the leader, and without those
 // that were recently given up as leaders. A commit does not clear that blame, because a slow
