@@ -52,6 +52,9 @@ func (n *Node) foundAt(ctx context.Context, addrs []string, matches func(ctx con
 	if found.Load() {
 		return true, nil
 	}
+	if deadline, ok := ctx.Deadline(); ok && !time.Now().Before(deadline) {
+		<-ctx.Done() // a socket notices the deadline before the context does
+	}
 	if err := ctx.Err(); err != nil {
 		return false, fmt.Errorf("check that no other process runs as this member: %w", err)
 	}

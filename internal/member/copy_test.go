@@ -127,6 +127,33 @@ func TestCloneDoesNotStartIfItsSearchIsInterrupted(t *testing.T) {
 	})
 }
 
+// lateContext ends only some time after its deadline, as a context on a busy machine does.
+type lateContext struct {
+	context.Context
+	deadline time.Time
+}
+
+func (c lateContext) Deadline() (time.Time, bool) { return c.deadline, true }
+
+func TestCloneDoesNotStartIfOnlyItsSocketNoticesTheDeadline(t *testing.T) {
+	withCloneImage(t, func(c *testCluster, image string) {
+		deadline := time.Now().Add(400 * time.Millisecond)
+		ctx, cancel := context.WithDeadline(c.t.Context(), deadline.Add(time.Millisecond))
+		defer cancel()
+		dropsPackets := func(cfg *Config) {
+			cfg.Hooks.Dial = func(context.Context, string) (net.Conn, error) {
+				time.Sleep(time.Until(deadline))
+				return nil, os.ErrDeadlineExceeded
+			}
+		}
+		n, err := openWith(lateContext{ctx, deadline}, image, c.options(2, Peers(c.net.newAddr(), c.peers), withHostNames(0), dropsPackets)...)
+		if err == nil {
+			defer n.Close()
+		}
+		checkErr(c.t, "start with an early deadline", err, context.DeadlineExceeded)
+	})
+}
+
 func TestCloneDoesNotStartIfItsFirstPacketIsLost(t *testing.T) {
 	withCloneImage(t, func(c *testCluster, image string) {
 		var lost atomic.Bool
