@@ -2,12 +2,15 @@ package member
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/member/readers"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
@@ -56,6 +59,39 @@ func TestOnlyRenewedReportsWait(t *testing.T) {
 			}
 		}
 	})
+}
+
+// Members up to 0.7.0 derive the ID of a report's lease from its key, and accept any TTL.
+func TestReportExpiresDespiteALeaseOfItsCaller(t *testing.T) {
+	for _, isAttached := range []bool{false, true} {
+		virtualTime(t, func(t *testing.T) {
+			n, _ := openRecorded(t, new(vfs.Mem))
+			defer n.Close()
+			ctx := t.Context()
+			reports := &readers.Host{Store: n, Machine: n.machine, Caller: n.Caller}
+			key := []byte(wiring.ReadersPrefix + "%/a")
+			sum := sha256.Sum256(key)
+			lease := kv.LeaseID(binary.BigEndian.Uint64(sum[:])>>1 | 1)
+			must[kv.LeaseResult](t)(n.Grant(ctx, kv.Grant{ID: lease, TTL: time.Hour}))
+			send := func() {
+				if err := reports.ReportReader(ctx, kv.ConfigReader{ID: "a", Name: "web", Prefixes: []string{"app/"}}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			send()
+			stored := must[kv.KeyValue](t)(kv.Get(ctx, n, key, kv.Strong))
+			if isAttached {
+				if _, err := kv.Put(ctx, n, key, stored.Value, kv.WithLease(lease)); err != nil {
+					t.Fatal(err)
+				}
+				send()
+			}
+			time.Sleep(25 * time.Second)
+			if left := must[[]kv.ConfigReader](t)(reports.Readers(ctx, "app/")); len(left) > 0 {
+				t.Errorf("attached %v: the reports after 25 s are %v, want none", isAttached, left)
+			}
+		})
+	}
 }
 
 // The keys that are due together exceed the size of a command. The limits are the defaults of

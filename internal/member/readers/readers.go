@@ -8,8 +8,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"net/url"
@@ -91,11 +89,11 @@ func (h *Host) ReportReader(ctx context.Context, r kv.ConfigReader) error {
 	}
 	own, cancel := asMember(ctx)
 	defer cancel()
-	if h.isStored(ctx, own, key, r) {
+	if lease, isStored := h.findEqual(ctx, own, key, r); isStored {
 		// The renewal passes through the log, so the second comparison is linearizable without a
 		// further request to the leader.
-		err := h.renew(kv.AllowDelay(own), key)
-		if err == nil && h.isStored(ctx, own, key, r) {
+		renewed, _ := h.renew(kv.AllowDelay(own), lease) // after an error, store tries again
+		if _, isStored = h.findEqual(ctx, own, key, r); renewed && isStored {
 			return nil
 		}
 	}
@@ -103,7 +101,7 @@ func (h *Host) ReportReader(ctx context.Context, r kv.ConfigReader) error {
 	if err != nil {
 		return err
 	}
-	if err := h.space.admit(h.Machine, h.keyOf(ctx, ""), old, value); err != nil {
+	if err := h.space.admit(h.Machine, h.keyOf(ctx, ""), old.Value, value); err != nil {
 		return cmp.Or(h.recordRefusal(ctx, &r, err), err)
 	}
 	return h.store(own, key, old, value)
@@ -111,19 +109,22 @@ func (h *Host) ReportReader(ctx context.Context, r kv.ConfigReader) error {
 
 // prepare returns the report in a key, and the value that r should give it. ctx contains the
 // caller, and own is the result of asMember.
-func (h *Host) prepare(ctx, own context.Context, key []byte, r *kv.ConfigReader, level kv.ReadLevel) (old, value []byte, _ error) {
+func (h *Host) prepare(
+	ctx, own context.Context, key []byte, r *kv.ConfigReader, level kv.ReadLevel,
+) (old kv.KeyValue, value []byte, _ error) {
 	old, revision, err := h.load(own, key, level)
 	if err = cmp.Or(err, h.keepPermitted(ctx, r)); err != nil {
-		return nil, nil, err
+		return kv.KeyValue{}, nil, err
 	}
 	forgetForeignRevisions(r, revision)
 	return old, encode(storedReport{ConfigReader: *r}), nil
 }
 
-// isStored reports whether r would leave this member's copy of the key unchanged.
-func (h *Host) isStored(ctx, own context.Context, key []byte, r kv.ConfigReader) bool {
+// findEqual reports whether r would leave this member's copy of the key unchanged, and returns the
+// lease of that copy.
+func (h *Host) findEqual(ctx, own context.Context, key []byte, r kv.ConfigReader) (kv.LeaseID, bool) {
 	old, value, err := h.prepare(ctx, own, key, &r, kv.Eventual)
-	return err == nil && bytes.Equal(old, value)
+	return old.Lease, err == nil && bytes.Equal(old.Value, value)
 }
 
 func encode(r storedReport) []byte {
@@ -131,37 +132,46 @@ func encode(r storedReport) []byte {
 	return value
 }
 
-// load returns the report in a key, or nil, and the current revision.
-func (h *Host) load(ctx context.Context, key []byte, level kv.ReadLevel) ([]byte, kv.Revision, error) {
+// load returns the key of a report, or the zero value, and the current revision.
+func (h *Host) load(ctx context.Context, key []byte, level kv.ReadLevel) (kv.KeyValue, kv.Revision, error) {
 	res, err := h.Store.Range(ctx, kv.Range{Key: key, Level: level})
 	if len(res.KVs) == 0 {
-		return nil, res.Revision, err
+		return kv.KeyValue{}, res.Revision, err
 	}
-	return res.KVs[0].Value, res.Revision, err
+	return res.KVs[0], res.Revision, err
 }
 
-func leaseOf(key []byte) kv.LeaseID {
-	sum := sha256.Sum256(key)
-	return kv.LeaseID(binary.BigEndian.Uint64(sum[:])>>1 | 1)
-}
-
-func (h *Host) renew(ctx context.Context, key []byte) error {
-	_, err := h.Store.KeepAlive(ctx, leaseOf(key))
-	return err
+// renew renews the lease of a report. It returns false if the report needs a new lease.
+func (h *Host) renew(ctx context.Context, lease kv.LeaseID) (bool, error) {
+	if lease == 0 {
+		return false, nil
+	}
+	res, err := h.Store.KeepAlive(ctx, lease)
+	if errors.Is(err, kv.ErrLeaseNotFound) {
+		return false, nil
+	}
+	// Members up to 0.7.0 can attach a report to a lease that a caller has granted.
+	return err == nil && res.TTL == ttl, err
 }
 
 // store renews the lease of a report, and writes the report if it is new or differs from old.
-func (h *Host) store(ctx context.Context, key, old, value []byte) error {
-	lease := leaseOf(key)
-	err := h.renew(ctx, key)
-	if err == nil && bytes.Equal(old, value) {
+func (h *Host) store(ctx context.Context, key []byte, old kv.KeyValue, value []byte) error {
+	lease := old.Lease
+	renewed, err := h.renew(ctx, lease)
+	if err != nil {
+		return err
+	}
+	if renewed && bytes.Equal(old.Value, value) {
 		return nil
 	}
-	if errors.Is(err, kv.ErrLeaseNotFound) {
-		_, err = h.Store.Grant(ctx, kv.Grant{ID: lease, TTL: ttl})
-	}
-	if err != nil && !errors.Is(err, kv.ErrLeaseExists) {
-		return err
+	if !renewed {
+		// The ID is random. A caller could grant a lease with a predictable ID first, and so give
+		// the report any TTL.
+		granted, err := h.Store.Grant(ctx, kv.Grant{TTL: ttl})
+		if err != nil {
+			return err
+		}
+		lease = granted.ID
 	}
 	_, err = kv.Put(ctx, h.Store, key, value, kv.WithLease(lease))
 	return err
