@@ -8,6 +8,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/diagnosis"
 	"github.com/concord-kv/concord/internal/diagnosis/kinds"
+	"github.com/concord-kv/concord/internal/layout/applyrecord"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -18,10 +19,22 @@ const lossMemory = 5 * time.Minute
 // command takes a denial for a success.
 const healthDenial = `it may not read the key "health", as a health check of etcdctl does`
 
+// probeDenial is the detail of a read with which a command tests whether it may use its optional
+// records. The command continues without them, or explains the missing permission itself.
+const probeDenial = "it may not read the records of 'concord apply' or 'concord load'"
+
+// IsProbe reports whether the failure is a denial that Concord's own commands expect.
+func (f *Failure) IsProbe() bool { return f.Detail == probeDenial }
+
 // DescribeDenial returns the [Failure.Detail] of a request for which a permission is missing.
 func DescribeDenial(by diagnosis.Actor, action string) string {
 	if action == "read" && string(by.Key) == "health" && len(by.End) == 0 {
 		return healthDenial
+	}
+	isRecord := bytes.HasPrefix(by.Key, []byte(applyrecord.Prefix)) || bytes.HasPrefix(by.Key, []byte(kv.ReservedPrefix+"load/"))
+	isNarrow := len(by.End) == 0 || bytes.Equal(by.End, kv.Prefix(by.Key))
+	if action == "read" && isRecord && isNarrow {
+		return probeDenial
 	}
 	return "it may not " + action + " " + describeKeys(by)
 }

@@ -55,6 +55,9 @@ func (l *Limits) refuse(s sender, operation, token string, err error) {
 	} else if errors.Is(err, kv.ErrAuthFailed) || errors.Is(err, kv.ErrTooManyLogins) {
 		f.Detail = take(&l.anonymous(s.from).failedLogin)
 	}
+	if f.IsProbe() {
+		return
+	}
 	subject, r := l.observer.Explain(f)
 	l.countRefusal(s, subject, r)
 	if !kinds.Has(r.Kind, kinds.Occasional) && s.lastRejection.due() && l.mayLog() {
