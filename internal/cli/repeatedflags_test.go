@@ -16,7 +16,7 @@ import (
 var (
 	acceptOneValue = strings.Split("archive,add-prefix,key,author,prefix,to,compare,where,until,with-lock,apply --name,file,files,dir,data-dir,config,join-file,secret-file,"+
 		"root-token-file,token-file,tls-ca,tls-cert,tls-key,tls-client-ca,peer-tls-ca,peer-tls-cert,peer-tls-key,"+
-		"jwt-source,issuer,audience,issuer-ca,keys-url,series,after,position-file,backup-to,cluster-id,s3-ca,s3-credentials,etcd-cacert,etcd-cert,etcd-key,profile,restore,cache,schema,ready,concord run --check,template --check,template --reload", ",")
+		"jwt-source,issuer,audience,issuer-ca,keys-url,series,after,position-file,backup-to,cluster-id,s3-ca,s3-credentials,etcd-cacert,etcd-cert,etcd-key,profile,restore,cache,schema,ready,in-turn,concord run --check,template --check,template --reload", ",")
 	combineValues = []string{"apply --file", "run --prefix"}
 	useLastValue  = strings.Fields(`address allow at auth-token check client-addr cluster consistency dns-addr from endpoints
 		endpoint-order env zone leader-zone

@@ -35,6 +35,7 @@ func NewReadersCommand(std cmdutil.Streams) *cobra.Command {
 	return env.Command(&cobra.Command{
 		Use: "readers [PREFIX]", Short: "List the programs that use a configuration, and what they have rejected",
 		Long: "List the programs that report on keys with a prefix, such as 'concord run --report NAME'.\n" +
+			"The last column also shows which instances of 'concord run --in-turn' wait for their turn.\n" +
 			"The cluster verifies the caller. The programs state the other columns themselves.",
 		Args: cobra.MaximumNArgs(1), Example: "  concord readers app/",
 	}, []string{"table", "json"}, func(ctx context.Context, args []string) error {
@@ -51,6 +52,8 @@ func NewReadersCommand(std cmdutil.Streams) *cobra.Command {
 			rejected := "-"
 			if r.Rejected != 0 {
 				rejected = fmt.Sprintf("revision %d: %s", r.Rejected, r.Reason)
+			} else if report.IsWaiting(&r) {
+				rejected = "- (" + report.WaitingReason + ")"
 			}
 			row := []string{r.Name, cmp.Or(r.Caller, "-"), r.Instance, fmt.Sprint(r.Revision), rejected}
 			for i := range row {

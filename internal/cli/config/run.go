@@ -21,6 +21,7 @@ import (
 	"github.com/concord-kv/concord/internal/config/keyfiles"
 	"github.com/concord-kv/concord/internal/config/lastgood"
 	"github.com/concord-kv/concord/internal/config/reload"
+	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
@@ -44,6 +45,11 @@ new keys are invalid or fail --check, the program continues with the old values.
 a program that fails after a change returns to its previous values. With --cache, it can also
 start with its last good values, even while the cluster is unavailable.
 
+With --in-turn, the instances of a service apply a change one after the other. Each waits for
+the lock with this name, and holds it until --settle and --ready have passed. An instance whose
+program fails keeps the lock until its values change again, so the others keep their old
+values. See 'concord manual guides/last-good'.
+
 Use --once for a job that must run to its end: the command then ignores changes. It also never
 restarts a program that has begun to read a pipe or a file as its standard input, or that runs
 below 'concord lock --once-per'; it only logs the change.
@@ -58,6 +64,7 @@ The command returns the exit code of the program. Additional exit codes:
        or it has exited with 0 just after a change and its remaining processes were stopped
   3    no key starts with the prefix
   5    no member responds, or the cluster has no leader
+  6    the permission for the keys, or for the lock of --in-turn, is missing
   126  the program cannot be executed
   127  the program was not found`
 
@@ -71,6 +78,8 @@ type runOptions struct {
 	separator               string
 	keepNames, once         bool
 	randomDelay, grace      time.Duration
+	inTurn                  string
+	slots                   flagvalue.NonNegative // 0 without the flag
 }
 
 // NewRunCommand returns the command 'concord run'.
@@ -82,7 +91,7 @@ func NewRunCommand(std cmdutil.Streams) *cobra.Command {
 		Long: runHelp, Args: cobra.MinimumNArgs(1),
 		Example: "  concord run --prefix app/ -- ./app --verbose\n  concord run --prefix nginx/ --files /run/web --signal HUP -- " +
 			"nginx -c /run/web/nginx.conf -g 'daemon off;'",
-		Annotations: cmdutil.Properties(cmdutil.LongRunning, cmdutil.SingleValue("files", "check", "cache", "ready")),
+		Annotations: cmdutil.Properties(cmdutil.LongRunning, cmdutil.SingleValue("files", "check", "cache", "ready", "in-turn")),
 	}
 	flags := cmd.Flags()
 	flags.SetInterspersed(false) // flags after PROGRAM belong to the program
@@ -101,6 +110,9 @@ func NewRunCommand(std cmdutil.Streams) *cobra.Command {
 	flags.StringVar(&opts.cacheFile, "cache", "", cacheUsage)
 	flags.Var(duration.Flag(&opts.settle, 0), "settle", "return to the previous values if the program fails within this time after a change")
 	flags.StringVar(&opts.ready, "ready", "", "shell command that must succeed at the end of --settle")
+	flags.StringVar(&opts.inTurn, "in-turn", "", "after a change, wait for the lock with this name, so that the instances restart in turn")
+	flags.Var(&opts.slots, "slots", "with --in-turn, let this number of instances have the turn at the same time (default: 1)")
+	flagvalue.OnZero(flags, flagvalue.Reject, "slots")
 	flags.StringVar(&opts.report, "report", "", reportUsage)
 	env.AddConnectionFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -138,7 +150,39 @@ func (o *runOptions) check() error {
 			return err
 		}
 	}
-	return nil
+	return o.checkTurn()
+}
+
+// checkTurn validates --in-turn and --slots.
+func (o *runOptions) checkTurn() error {
+	switch {
+	case o.inTurn == "" && o.slots != 0:
+		return usererr.Usagef("--slots requires --in-turn")
+	case o.inTurn == "":
+		return nil
+	case o.once:
+		return usererr.Usagef("--once ignores changes, so it cannot be combined with --in-turn")
+	case o.settle == 0:
+		return usererr.Usage(errors.New("--in-turn requires --settle"),
+			"Specify a time that is longer than the start of the program, for example --settle 10s.")
+	}
+	if key := os.Getenv(envvar.Lock); key != "" && canStartLockKey(key, o.inTurn) {
+		return usererr.Usage(fmt.Errorf("an outer command holds the lock %q, so the turn would never come", o.inTurn),
+			"Give --in-turn a lock of its own.")
+	}
+	for _, prefix := range o.prefixes {
+		if strings.HasPrefix(o.inTurn+"/", prefix) || canStartLockKey(prefix, o.inTurn) {
+			return usererr.Usage(fmt.Errorf("the keys of the lock %q lie below --prefix %q, so each turn would be a change", o.inTurn, prefix),
+				"Give --in-turn a name outside of the prefixes, for example turns/web.")
+		}
+	}
+	return cmdutil.CheckKey("value of --in-turn", o.inTurn)
+}
+
+// canStartLockKey reports whether text is the name of the lock, a slash, and at most a lease ID.
+func canStartLockKey(text, lock string) bool {
+	rest, isBelow := strings.CutPrefix(text, lock+"/")
+	return isBelow && strings.Trim(rest, "0123456789abcdef") == ""
 }
 
 func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []string) error {
@@ -184,6 +228,11 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 		r.keys.Review = r.cache.Review
 		r.setLoop(newLoop(ctx, env, s, r.keys, "run", o.report))
 		defer func() { r.loop.Reporter.Close(err != nil && ctx.Err() == nil) }()
+		if o.inTurn != "" {
+			r.turn = &turn{store: s, name: o.inTurn, slots: max(1, int(o.slots)), print: r.loop.Print, acquired: make(chan struct{}, 1)}
+			r.loop.Due = r.turn.acquired
+			defer r.turn.close(ctx)
+		}
 		if err := r.loadFirst(ctx); err != nil {
 			return err
 		}
@@ -216,6 +265,7 @@ type runner struct {
 	keys  *keymirror.Tracker
 	dir   keyfiles.Files
 	cache *lastgood.Cache // nil without --cache
+	turn  *turn           // nil without --in-turn
 	// noted contains the keys about whose file name or variable the user has already been told.
 	noted   map[string]bool
 	program []string

@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord/internal/config/reload"
 	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
+	"github.com/concord-kv/concord/kv"
 )
 
 // loadFirst loads the configuration for the first start of the child process. It reads from the
@@ -21,6 +22,12 @@ func (r *runner) loadFirst(ctx context.Context) error {
 	limited, cancel := r.cache.Limit(ctx)
 	defer cancel()
 	entries, snapshot, err := r.read(limited)
+	hasResponded := !snapshot.Failed() && (err == nil || kv.CodeOf(err) != kv.PermissionDenied)
+	if hasResponded {
+		if err := r.turn.checkPermission(limited); err != nil {
+			return err
+		}
+	}
 	if err == nil {
 		r.entries = entries
 		r.notePrefixes()

@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
+	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -47,6 +48,7 @@ func (r *runner) setLoop(l *reload.Loop) {
 		if s != nil {
 			r.cache.Save(s)
 		}
+		r.passTurn()
 	}
 	if r.ready != "" {
 		l.Ready = func(ctx context.Context) error {
@@ -56,6 +58,14 @@ func (r *runner) setLoop(l *reload.Loop) {
 			}
 			return c.run(ctx, childprocess.RunHelper)
 		}
+	}
+}
+
+// passTurn lets the next instance continue, unless the newest values have failed here. They would
+// then fail there too.
+func (r *runner) passTurn() {
+	if r.failed == nil {
+		r.turn.release()
 	}
 }
 
@@ -120,6 +130,7 @@ func (r *runner) runOnce(ctx context.Context, env []string) (again bool, _ error
 	if err != nil && ctx.Err() == nil {
 		fmt.Fprintf(r.std.Err, "concord: start %s: %v\n", r.program[0], err)
 	}
+	r.turn.close(ctx) // Raise can end this process
 	status.Raise()
 	if status.Code == 0 && failure.err != nil && status.RemainingStopped { // an outer command must not count a job as done
 		return false, errors.New("the program has exited with 0, but its remaining processes were stopped")
@@ -156,6 +167,9 @@ func (r *runner) supervise(ctx context.Context, env []string) (_ childprocess.St
 		if failure.err != nil || r.restarts {
 			stop()
 			return
+		}
+		if alive.Err() == nil { // after a stop signal, the program can run for any time
+			r.turn.release()
 		}
 		r.reportIgnoredChange(alive)
 	}
@@ -250,20 +264,28 @@ func (r *runner) returnToOld(ctx context.Context, cause error) error {
 	if err := r.loadOld(ctx, cause); err != nil {
 		return err
 	}
+	if r.turn != nil && r.turn.held() {
+		fmt.Fprintf(r.std.Err, "note: this instance keeps its turn until its values change, or until 'concord lock break %s'\n",
+			quote.Shell(r.inTurn))
+	}
 	fmt.Fprintln(r.std.Err, "note: if the cause was temporary, restart 'concord run' to try the same values again")
 	return nil
 }
 
 // update reads the configuration from the store. If it has changed and is valid, update passes it
-// to the child process.
+// to the child process, or requests the turn to do so.
 func (r *runner) update(ctx context.Context) (result reload.Result) {
+	// Only a read that begins during the turn is sure to see the undo that has freed the turn.
+	readsInTurn := r.turn.held()
 	entries, snapshot, err := r.read(ctx)
 	if err != nil && kv.CodeOf(err) == kv.Unavailable { // cmdutil.ReportOutages reports it
 		return result
 	} else if err != nil && (snapshot.Failed() || kv.CodeOf(err) == kv.PermissionDenied) {
+		r.passTurn()
 		return reload.Result{Problem: "the new configuration cannot be read yet; the program continues: " + err.Error()}
 	}
 	reject := func(reason string, err error, repeat bool) reload.Result {
+		r.passTurn()
 		problem := "the program continues with the old configuration: " + withoutTemporaryName(err)
 		return reload.Result{Keys: snapshot, Reason: reportedReason(reason, err), Problem: problem, Repeat: repeat}
 	}
@@ -291,6 +313,12 @@ func (r *runner) update(ctx context.Context) (result reload.Result) {
 	}
 	if err := r.starts.Check(); err != nil && r.signal == "" {
 		return reject(reasonRestart, fmt.Errorf("%w; the keys have changed at revision %d", err, revision), false)
+	}
+	if !readsInTurn || !r.turn.held() {
+		if r.turn.request(ctx) {
+			fmt.Fprintf(r.std.Err, "concord run: waiting for the turn after a change at revision %d\n", revision)
+		}
+		return reload.Result{Keys: snapshot, Waiting: true}
 	}
 	if err := r.prepareFiles(entries, revision); err != nil {
 		return reject(reasonFiles, err, true)

@@ -37,6 +37,9 @@ type Result struct {
 	// New is true if the application gets a changed configuration, which starts a trial period; see
 	// [Loop.Settle]. Restart is true if the change requires a restart.
 	New, Restart bool
+	// Waiting is true if the application keeps its old values until [Loop.Due] signals its turn.
+	// The new values are neither accepted nor rejected.
+	Waiting bool
 }
 
 // Loop reloads a configuration whenever its keys change, and passes it to an application or writes
@@ -44,7 +47,9 @@ type Result struct {
 // concurrent use.
 type Loop struct {
 	Changed <-chan struct{}
-	Update  func(context.Context) Result
+	// Due is like Changed, but the delays Quiet and Spread do not apply.
+	Due    <-chan struct{}
+	Update func(context.Context) Result
 	// Print shows a problem to the user. A problem that repeats is printed only once, until it is
 	// solved or a different problem occurs.
 	Print func(problem string)
@@ -97,6 +102,9 @@ func (l *Loop) Run(ctx context.Context) error {
 		case <-ctx.Done():
 		case <-l.Changed:
 			l.noteChange()
+		case <-l.Due:
+			l.noteChange() // the read can find a change whose signal has not arrived yet
+			l.attemptAt = time.Now()
 		case <-at(l.settledAt):
 			if err := l.CheckReady(ctx); err != nil {
 				return err
@@ -178,6 +186,10 @@ func (l *Loop) Record(r Result) {
 	}
 	l.problem = r.Problem
 	if r.Keys == nil {
+		return
+	}
+	if r.Waiting {
+		l.Reporter.Update(func(state *kv.ConfigReader) { state.Rejected, state.Reason = 0, report.WaitingReason })
 		return
 	}
 	reads := r.Keys.Record().Reads

@@ -55,3 +55,15 @@ func TestTiming(t *testing.T) {
 		})
 	}
 }
+
+func TestDueSkipsTheRandomDelay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		due := make(chan struct{}, 1)
+		due <- struct{}{}
+		l := Loop{Due: due, Spread: time.Hour, Update: func(context.Context) Result { return Result{Restart: true} }}
+		began := time.Now()
+		if err := l.Run(t.Context()); err != nil || time.Since(began) != 0 {
+			t.Errorf("Run has returned %v after %v, want nil at once", err, time.Since(began))
+		}
+	})
+}
