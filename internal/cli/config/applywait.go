@@ -49,6 +49,16 @@ func (r *seenReader) label() string {
 	return fmt.Sprintf("%s (%s)", name, r.Instance)
 }
 
+// newestOf returns the newest revision among the keys in versions that r reads, or 0.
+func (r *seenReader) newestOf(versions map[string]kv.Revision) (newest int64) {
+	for key, revision := range versions { // the order has no effect
+		if r.Reads(key) {
+			newest = max(newest, int64(revision))
+		}
+	}
+	return newest
+}
+
 // isRefusal reports whether r stands for programs whose reports the cluster has refused. The field
 // Instance then has the cause.
 func (r seenReader) isRefusal() bool { return strings.HasPrefix(r.ID, wiring.RefusalID) }
@@ -88,7 +98,8 @@ func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *ap
 	// Wait until the applications have accepted or rejected the current configuration. It is what
 	// --undo-if would restore if our change fails.
 	behind := func(reader seenReader) bool {
-		return !reader.gone && r.selects(reader) && p.AwaitsJudgement(&reader.ConfigReader)
+		mayJudge := !reader.gone && !r.isHeldUp(reader)
+		return len(p.Changes) > 0 && mayJudge && r.selects(reader) && p.AwaitsJudgement(&reader.ConfigReader)
 	}
 	if slices.ContainsFunc(r.readers, behind) {
 		fmt.Fprintln(env.Err, "waiting until the readers have judged the previous change, which an undo would restore")
@@ -107,6 +118,13 @@ func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *ap
 		return nil, fmt.Errorf("%w, for example with an undo; nothing was written", err)
 	}
 	return r, nil
+}
+
+// isHeldUp reports whether the reader waits for a turn that an instance of its program may keep
+// after a rejection.
+func (r *rollout) isHeldUp(reader seenReader) bool {
+	rejects := func(other seenReader) bool { return !other.gone && other.Name == reader.Name && other.Rejected != 0 }
+	return report.IsWaiting(&reader.ConfigReader) && slices.ContainsFunc(r.readers, rejects)
 }
 
 func (r *rollout) selects(reader seenReader) bool {
@@ -145,9 +163,15 @@ func (r *rollout) refresh(ctx context.Context) error {
 // verdicts summarizes which programs have accepted a configuration change, have rejected it, or
 // have not responded yet.
 type verdicts struct {
-	accepted, pending int
-	problems          []string
-	undo              bool
+	accepted int
+	// pending counts the programs whose verdict is still expected.
+	pending int
+	// waiting counts the instances that wait for their turn. They have no line in problems.
+	waiting  int
+	problems []string
+	undo     bool
+	// unsettled contains the programs that have rejected the change, or have yet to accept it.
+	unsettled []seenReader
 	// mayUndo is true if a pending program would cause an undo by rejecting the change.
 	mayUndo bool
 	// refusals describes refused reports, whose programs may have rejected the change.
@@ -191,6 +215,18 @@ func (v *verdicts) final() bool {
 	return decided || v.undo || onlyFailureRemains
 }
 
+// progress says how many programs have accepted the change, and how many wait for their turn.
+func (v *verdicts) progress() string {
+	text := fmt.Sprintf("%d of %s accepted it", v.accepted, output.Count(v.accepted+v.waiting+len(v.problems), "reader"))
+	switch v.waiting {
+	case 0:
+		return text
+	case 1:
+		return text + ", and 1 waits for its turn"
+	}
+	return fmt.Sprintf("%s, and %d wait for their turn", text, v.waiting)
+}
+
 // judgePlan determines which applications have accepted or rejected a configuration change.
 func (r *rollout) judgePlan(p *apply.Plan, written kv.Revision) verdicts {
 	changed, unchanged := p.Versions(written)
@@ -222,13 +258,15 @@ func (r *rollout) overrideNotes(p *apply.Plan, written kv.Revision) (notes []str
 
 func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) verdicts {
 	v := verdicts{used: map[string]bool{}, overridden: map[string]bool{}}
+	rejecting := map[string]bool{} // by the name of the program
 	for _, reader := range r.readers {
-		var needed int64
-		for key, revision := range versions { // the order has no effect
-			if reader.Reads(key) {
-				needed = max(needed, int64(revision))
-			}
+		needed := reader.newestOf(versions)
+		if needed != 0 && reader.Rejected >= needed {
+			rejecting[reader.Name] = true
 		}
+	}
+	for _, reader := range r.readers {
+		needed := reader.newestOf(versions)
 		problem := "has not accepted the change"
 		canUndo := needed == int64(written) && r.selects(reader)
 		switch {
@@ -250,6 +288,16 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 			continue
 		case reader.gone && r.hasSuccessor(reader, needed):
 			continue
+		case !reader.gone && report.IsWaiting(&reader.ConfigReader):
+			v.waiting++
+			v.unsettled = append(v.unsettled, reader)
+			// After a rejection, the turn does not come. But a rejection that --undo-if does not
+			// select can stem from a program with another lock, and must not prevent the undo.
+			if canUndo || !rejecting[reader.Name] {
+				v.pending++
+				v.mayUndo = v.mayUndo || canUndo
+			}
+			continue
 		case reader.gone: // the reader may still run, because its report also expires during an outage
 			problem = "has ended or is disconnected, and has not accepted the change"
 			fallthrough
@@ -257,6 +305,7 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 			v.pending++
 			v.mayUndo = v.mayUndo || canUndo
 		}
+		v.unsettled = append(v.unsettled, reader)
 		v.problems = append(v.problems, quote.OneLine(reader.label()+" "+problem))
 	}
 	return v
@@ -280,13 +329,18 @@ func (r *rollout) await(ctx context.Context, p *apply.Plan, written kv.Revision)
 	limited, cancel := context.WithTimeout(ctx, r.wait)
 	defer cancel()
 	v, known := r.judgePlan(p, written), time.Now()
+	shown := ""
 	for !v.final() && retry.Sleep(limited, pollReaders) {
 		if err := r.refresh(limited); err != nil && limited.Err() == nil && !retry.Temporary(err) {
-			return fmt.Errorf("the change remains, but its readers are unknown: %w", err)
+			return r.withUndoHint(fmt.Errorf("the change remains, but its readers are unknown: %w", err), p, written, &v)
 		} else if err == nil {
 			known = time.Now()
 		}
 		v = r.judgePlan(p, written)
+		if v.waiting > 0 && !v.final() && v.progress() != shown {
+			shown = v.progress()
+			fmt.Fprintln(r.env.Err, "rolling out the change: "+shown)
+		}
 	}
 	if age := time.Since(known).Round(time.Second); age > time.Second {
 		fmt.Fprintf(r.env.Err, "warning: the cluster has not responded for %v, so the readers may have accepted the change\n", age)
@@ -294,14 +348,19 @@ func (r *rollout) await(ctx context.Context, p *apply.Plan, written kv.Revision)
 	for _, line := range slices.Concat(r.overrideNotes(p, written), v.problems, slices.Compact(v.refusals)) {
 		fmt.Fprintln(r.env.Err, line)
 	}
-	total := output.Count(v.accepted+len(v.problems), "reader")
 	switch {
 	case ctx.Err() != nil:
-		return ctx.Err()
+		return r.withUndoHint(fmt.Errorf("%w; the change remains", ctx.Err()), p, written, &v)
 	case v.undo:
 		revision, err := p.Revert(ctx, r.client, written)
+		if err != nil && ctx.Err() != nil {
+			return r.withUndoHint(fmt.Errorf("a reader has rejected the change, but the change may remain: %w", err), p, written, &v)
+		}
 		if err != nil {
 			return fmt.Errorf("a reader has rejected the change, but its undo has failed: %w", err)
+		}
+		if v.waiting > 0 {
+			fmt.Fprintln(r.env.Err, "the rollout of the change has stopped: "+v.progress())
 		}
 		if r.unproven {
 			fmt.Fprintln(r.env.Err, "warning: the readers had not accepted the restored values either; apply a good version")
@@ -310,8 +369,8 @@ func (r *rollout) await(ctx context.Context, p *apply.Plan, written kv.Revision)
 	case len(v.refusals) > 0:
 		return usererr.WithHint(errors.New("the change remains, but the cluster has refused the reports of some programs that read it"),
 			refusalHint)
-	case len(v.problems) > 0:
-		return fmt.Errorf("the change remains, but %d of %s accepted it", v.accepted, total)
+	case len(v.unsettled) > 0:
+		return r.withUndoHint(errors.New("the change remains, but "+v.progress()), p, written, &v)
 	case len(v.untested) > 0:
 		return usererr.WithHint(fmt.Errorf("the change remains, but no program has run with the value of %s", someOf(v.untested)),
 			"Delete or change the overriding keys, and repeat the command. To change a default that no program uses, omit --wait.")
@@ -327,6 +386,42 @@ func (r *rollout) await(ctx context.Context, p *apply.Plan, written kv.Revision)
 	if err := p.StillCurrent(ctx, r.client, written); err != nil {
 		return fmt.Errorf("the readers may use other values: %w", err)
 	}
-	fmt.Fprintf(r.env.Err, "accepted by %s\n", total)
+	fmt.Fprintf(r.env.Err, "accepted by %s\n", output.Count(v.accepted, "reader"))
 	return nil
+}
+
+// withUndoHint adds to err that --undo-if has not undone the change, and names the command that
+// does. Without that flag, it returns err.
+func (r *rollout) withUndoHint(err error, p *apply.Plan, written kv.Revision, v *verdicts) error {
+	if len(r.undoIf) == 0 {
+		return err
+	}
+	if written != 0 {
+		return usererr.WithHint(err, "--undo-if no longer applies. To undo the change, run: "+r.env.CommandLine("undo", fmt.Sprint(written)))
+	}
+	const cause = "--undo-if undoes only what the same run has written. "
+	earlier := unacceptedChange(p, v.unsettled)
+	if earlier == 0 {
+		return usererr.WithHint(err, cause+"To find the revision for 'concord undo', run: "+r.env.CommandLine("history", "--prefix", r.prefix))
+	}
+	return usererr.WithHint(err, cause+"To undo the change, run: "+r.env.CommandLine("undo", fmt.Sprint(earlier)))
+}
+
+// unacceptedChange returns the revision of the last change of a configuration, if one of the readers
+// uses older values. Otherwise it returns 0. The plan p has no changes itself.
+func unacceptedChange(p *apply.Plan, readers []seenReader) int64 {
+	_, versions := p.Versions(0)
+	var last int64
+	for _, reader := range readers {
+		changed := reader.newestOf(versions)
+		// A deletion leaves no key with its revision. What was applied after a rejection cannot be
+		// its cause.
+		if applied := int64(p.LastApplied()); reader.Rejected == 0 || applied <= reader.Rejected {
+			changed = max(changed, applied)
+		}
+		if changed > reader.Revision {
+			last = max(last, changed)
+		}
+	}
+	return last
 }

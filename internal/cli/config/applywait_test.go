@@ -3,6 +3,7 @@ package config
 import (
 	"testing"
 
+	"github.com/concord-kv/concord/internal/keys/report"
 	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/kv"
 )
@@ -29,6 +30,34 @@ func TestRefusalEndsTheWaitUnlessAnUndoCanFollow(t *testing.T) {
 		v := r.judge(map[string]kv.Revision{"a/n": written}, written)
 		if v.final() != c.final {
 			t.Errorf("%s: final is %v, want %v", name, v.final(), c.final)
+		}
+	}
+}
+
+func TestRejectionEndsTheWaitForTurnsOfItsProgram(t *testing.T) {
+	const written = 7
+	reader := func(name, caller string, rejected int64, reason string) seenReader {
+		return seenReader{ConfigReader: kv.ConfigReader{
+			Name: name, Caller: caller, Prefixes: []string{"a/"}, Revision: 1, Rejected: rejected, Reason: reason,
+		}}
+	}
+	waiting := reader("web", "prod", 0, report.WaitingReason)
+	for name, c := range map[string]struct {
+		other  seenReader
+		undoIf []string
+		final  bool
+	}{
+		"all wait":                       {other: waiting, undoIf: []string{"web"}},
+		"a rejection":                    {other: reader("web", "prod", written, "failed"), final: true},
+		"a rejection with another token": {other: reader("web", "test", written, "failed"), final: true},
+		"an earlier rejection":           {other: reader("web", "prod", written-1, "failed")},
+		"a rejection of another program": {other: reader("db", "prod", written, "failed")},
+		"an undo can follow":             {other: reader("web", "test", written, "failed"), undoIf: []string{"web@prod"}},
+	} {
+		r := rollout{applyOptions: &applyOptions{undoIf: c.undoIf}, readers: []seenReader{waiting, c.other}}
+		v := r.judge(map[string]kv.Revision{"a/n": written}, written)
+		if v.final() != c.final || v.undo {
+			t.Errorf("%s: final is %v and undo is %v, want %v and false", name, v.final(), v.undo, c.final)
 		}
 	}
 }

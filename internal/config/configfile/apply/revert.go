@@ -32,6 +32,10 @@ func (p *Plan) Versions(written kv.Revision) (changed, unchanged map[string]kv.R
 	return changed, unchanged
 }
 
+// LastApplied returns the revision at which an earlier plan has last written the configuration, or 0
+// if it is unknown. Unlike [Plan.Versions], it also covers a change that has only deleted keys.
+func (p *Plan) LastApplied() kv.Revision { return p.record.revision }
+
 // StillCurrent returns an error if another client has changed one of the configuration's keys. If
 // the plan is committed, pass the revision of that commit, so that the plan's own writes do not
 // count. Otherwise, pass 0.
