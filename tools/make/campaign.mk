@@ -116,8 +116,8 @@ backups-seaweedfs: ## test scheduled backups with SeaweedFS, which micromamba in
 services: ## test service discovery with faults, real DNS clients and proxies, with seed SEED (1); needs root, iproute2 and Debian
 	go -C test/programs run ./services -seed $(SEED)
 
-templates: ## send requests through nginx and HAProxy, which follow a service with concord template, and measure its delay; needs root, iproute2 and Debian
-	go -C test/programs run ./services -parts templates,bench-template
+templates: ## send requests through nginx and HAProxy, which follow a service with concord template, also during restarts in turn, and measure its delay; needs root, iproute2 and Debian
+	go -C test/programs run ./services -parts templates,rollout,bench-template
 
 limits: ## test a member with clients that use many connections, watches, large results and costly requests (needs ulimit -n 20000)
 	go -C test/programs run ./limits -only '^(idle|watches that|slow|incomplete|end)'

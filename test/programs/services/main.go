@@ -69,6 +69,10 @@ var parts = []part{
 		name: "templates", about: "send requests through nginx and HAProxy while instances are disabled and stopped", run: (*test).templates,
 		packages: []string{"nginx", "haproxy", "socat"},
 	},
+	{
+		name: "rollout", about: "send requests through nginx while a change restarts the instances in turn", run: (*test).rollout,
+		packages: []string{"nginx", "curl"},
+	},
 	{name: "bench-template", about: "measure the delay of 'concord template' with 1,000 instances", run: (*test).benchTemplate},
 	{
 		name: "bench-dns", about: "compare DNS queries per second with CoreDNS on etcd", run: (*test).benchDNS,
@@ -80,7 +84,7 @@ var parts = []part{
 
 const (
 	quickParts   = "faults,quorum,mass-failure,checks"
-	defaultParts = quickParts + ",clients,records,partition,proxies,templates"
+	defaultParts = quickParts + ",clients,records,partition,proxies,templates,rollout"
 )
 
 func main() {
