@@ -63,18 +63,19 @@ func TestOnlyRenewedReportsWait(t *testing.T) {
 
 // Members up to 0.7.0 derive the ID of a report's lease from its key, and accept any TTL.
 func TestReportExpiresDespiteALeaseOfItsCaller(t *testing.T) {
-	for _, isAttached := range []bool{false, true} {
-		virtualTime(t, func(t *testing.T) {
-			n, _ := openRecorded(t, new(vfs.Mem))
-			defer n.Close()
-			ctx := t.Context()
-			reports := &readers.Host{Store: n, Machine: n.machine, Caller: n.Caller}
-			key := []byte(wiring.ReadersPrefix + "%/a")
+	virtualTime(t, func(t *testing.T) {
+		n, _ := openRecorded(t, new(vfs.Mem))
+		defer n.Close()
+		ctx := t.Context()
+		reports := &readers.Host{Store: n, Machine: n.machine, Caller: n.Caller}
+		for _, isAttached := range []bool{false, true} {
+			id := fmt.Sprint(isAttached)
+			key := []byte(wiring.ReadersPrefix + "%/" + id)
 			sum := sha256.Sum256(key)
 			lease := kv.LeaseID(binary.BigEndian.Uint64(sum[:])>>1 | 1)
 			must[kv.LeaseResult](t)(n.Grant(ctx, kv.Grant{ID: lease, TTL: time.Hour}))
 			send := func() {
-				if err := reports.ReportReader(ctx, kv.ConfigReader{ID: "a", Name: "web", Prefixes: []string{"app/"}}); err != nil {
+				if err := reports.ReportReader(ctx, kv.ConfigReader{ID: id, Name: "web", Prefixes: []string{"app/"}}); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -90,8 +91,8 @@ func TestReportExpiresDespiteALeaseOfItsCaller(t *testing.T) {
 			if left := must[[]kv.ConfigReader](t)(reports.Readers(ctx, "app/")); len(left) > 0 {
 				t.Errorf("attached %v: the reports after 25 s are %v, want none", isAttached, left)
 			}
-		})
-	}
+		}
+	})
 }
 
 // The keys that are due together exceed the size of a command. The limits are the defaults of
