@@ -407,8 +407,8 @@ func (r *rollout) withUndoHint(err error, p *apply.Plan, written kv.Revision, v 
 	return usererr.WithHint(err, cause+"To undo the change, run: "+r.env.CommandLine("undo", fmt.Sprint(earlier)))
 }
 
-// unacceptedChange returns the revision of the last change of a configuration, if one of the readers
-// uses older values. Otherwise it returns 0. The plan p has no changes itself.
+// unacceptedChange returns the revision of the last change of a configuration, if one of the
+// readers uses older values. Otherwise it returns 0. The plan p has no changes itself.
 func unacceptedChange(p *apply.Plan, readers []seenReader) int64 {
 	_, versions := p.Versions(0)
 	var last int64

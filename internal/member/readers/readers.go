@@ -89,11 +89,13 @@ func (h *Host) ReportReader(ctx context.Context, r kv.ConfigReader) error {
 	}
 	own, cancel := asMember(ctx)
 	defer cancel()
-	if lease, isStored := h.findEqual(ctx, own, key, r); isStored {
+	lease, isStored := h.findEqual(ctx, own, key, r)
+	if isStored {
 		// The renewal passes through the log, so the second comparison is linearizable without a
 		// further request to the leader.
 		renewed, _ := h.renew(kv.AllowDelay(own), lease) // after an error, store tries again
-		if _, isStored = h.findEqual(ctx, own, key, r); renewed && isStored {
+		_, isStored = h.findEqual(ctx, own, key, r)
+		if renewed && isStored {
 			return nil
 		}
 	}

@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -19,12 +18,11 @@ import (
 
 const rolloutGuide = "docs/guides/last-good.md"
 
-// slowServer is the program ./server of the guide. It records each start, needs 5 s, and then fails
+// slowServer is the file server.sh of the guide. It records each start, needs 5 s, and then fails
 // if its greeting is "fatal". %s is the command of an instance.
-const slowServer = `#!/bin/sh
-echo "$GREETING" >> starts
+const slowServer = `echo "$GREETING" >> starts
 sleep 5
-test "$GREETING" != fatal && exec %s -address "$ADDRESS"
+test "$GREETING" != fatal && exec %s -address "$CONCORD_SERVICE_ADDRESS"
 `
 
 // enableAuth turns authentication on, and saves a token of an administrator.
@@ -33,19 +31,32 @@ concord user add root --no-password
 concord user grant root root
 concord auth enable`
 
-// rolloutCommands contains the shell blocks of the guide.
-type rolloutCommands struct{ createToken, startInstance, apply string }
+// rolloutCommands contains the commands of the guide's section about turns.
+type rolloutCommands struct{ prepare, startInstance, apply string }
 
-func readRolloutCommands() (rolloutCommands, error) {
+func readRolloutCommands() (guide rolloutCommands, _ error) {
 	page, err := os.ReadFile(rolloutGuide)
 	if err != nil {
-		return rolloutCommands{}, err
+		return guide, err
 	}
-	blocks := regexp.MustCompile("(?s)```shell\n(.*?)```").FindAllStringSubmatch(string(page), -1)
-	if len(blocks) != 3 {
-		return rolloutCommands{}, fmt.Errorf("%s has %d shell blocks, want 3", rolloutGuide, len(blocks))
+	_, section, _ := strings.Cut(string(page), "## Restart the instances in turn")
+	section, _, _ = strings.Cut(section, "\n## ")
+	for line := range strings.Lines(section) {
+		command, isCommand := strings.CutPrefix(line, "$ ")
+		switch {
+		case !isCommand, strings.HasPrefix(command, "echo "): // the test has its own server and values
+		case strings.Contains(command, "concord run "):
+			guide.startInstance = command
+		case strings.HasPrefix(command, "concord apply "):
+			guide.apply = command
+		default:
+			guide.prepare += command
+		}
 	}
-	return rolloutCommands{createToken: blocks[0][1], startInstance: blocks[1][1], apply: blocks[2][1]}, nil
+	if guide.prepare == "" || guide.startInstance == "" || guide.apply == "" {
+		return guide, fmt.Errorf("%s lacks a command for restarts in turn", rolloutGuide)
+	}
+	return guide, nil
 }
 
 // shell runs a script in the directory of the test, and returns its output.
@@ -84,7 +95,7 @@ func (t *test) rollout(ctx context.Context) error {
 		}
 		return errors.Join(err, cluster.Retry(ctx, patience, func(ctx context.Context) error { return checkProxyWith(ctx, nginxURL, addrs, 40) }))
 	}
-	if err := cluster.Retry(ctx, patience, func(context.Context) error { return settle("old") }); err != nil {
+	if err := cluster.Retry(ctx, patience, func(context.Context) error { return settle("hello") }); err != nil {
 		return err
 	}
 	stop := startRequests(ctx, nginxURL)
@@ -117,14 +128,16 @@ func (t *test) startGuideService(ctx context.Context, guide rolloutCommands, add
 		return err
 	}
 	server := fmt.Appendf(nil, slowServer, self+" "+instanceArgument)
-	if err := os.WriteFile(filepath.Join(t.dir, "server"), server, 0o755); err != nil {
+	if err := os.WriteFile(filepath.Join(t.dir, "server.sh"), server, 0o600); err != nil {
 		return err
 	}
-	if _, err := t.shell(ctx, guide.createToken+"concord put web/greeting old"); err != nil {
+	if _, err := t.shell(ctx, guide.prepare); err != nil {
 		return err
 	}
 	for _, addr := range addrs {
-		script := fmt.Sprintf("cd %s\nexport ADDRESS=%s no_proxy=*\n%s", t.dir, addr, guide.startInstance)
+		// The instances share one machine, so each needs its own address.
+		command := strings.NewReplacer("localhost", addr, "--port", "--address "+addr+" --port").Replace(guide.startInstance)
+		script := fmt.Sprintf("cd %s\nexport no_proxy=*\n%s", t.dir, command)
 		if _, err := t.start(addr, "sh", "-ec", script); err != nil {
 			return err
 		}
@@ -144,7 +157,7 @@ func (t *test) checkStarts(want ...string) error {
 	if err != nil {
 		return err
 	}
-	want = slices.Concat([]string{"old", "old", "old"}, want)
+	want = slices.Concat([]string{"hello", "hello", "hello"}, want)
 	if got := strings.Fields(string(text)); !slices.Equal(got, want) {
 		return fmt.Errorf("the servers have started with %v, want %v", got, want)
 	}

@@ -32,8 +32,8 @@ func (p *Plan) Versions(written kv.Revision) (changed, unchanged map[string]kv.R
 	return changed, unchanged
 }
 
-// LastApplied returns the revision at which an earlier plan has last written the configuration, or 0
-// if it is unknown. Unlike [Plan.Versions], it also covers a change that has only deleted keys.
+// LastApplied returns the revision at which an earlier plan has last written the configuration, or
+// 0 if it is unknown. Unlike [Plan.Versions], it also covers a change that has only deleted keys.
 func (p *Plan) LastApplied() kv.Revision { return p.record.revision }
 
 // StillCurrent returns an error if another client has changed one of the configuration's keys. If
