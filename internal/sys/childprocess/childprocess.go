@@ -30,8 +30,8 @@ type Options struct {
 	// has returned.
 	WholeGroup bool
 	// Supervised means that only the program itself does the work, so that its background
-	// processes cannot replace it. If the program fails, Run terminates its descendants. They would
-	// otherwise keep a lock, or occupy the ports of the next program.
+	// processes cannot replace it. If the program fails, Run terminates the descendants that still
+	// run a second later. They would otherwise keep a lock, or occupy the next program's ports.
 	//
 	// After exit code 0, Run waits for the process group as long as an outer command, such as
 	// concord lock, waits for this process. That command does not know the group.

@@ -217,6 +217,46 @@ func TestBackgroundProcess(t *testing.T) {
 	}
 }
 
+// TestLogFilterOfFailedProgram checks that a helper can finish its work after a failure, unless the
+// lock is lost, and that a process that remains is terminated.
+func TestLogFilterOfFailedProgram(t *testing.T) {
+	const filter = `(while kill -0 $$ 2>/dev/null; do sleep 0.01; done; sleep 0.3; echo reason) & `
+	for name, test := range map[string]struct {
+		script           string
+		cancels, hasLock bool
+		want             string
+		wantStopped      bool
+	}{
+		"failure":           {script: filter, want: "reason\n"},
+		"rejected values":   {script: filter, cancels: true, want: "reason\n"},
+		"failure of leader": {script: filter, hasLock: true, want: "reason\n"},
+		"remaining server":  {script: filter + "sleep 100 & ", want: "reason\n", wantStopped: true},
+		"lost lock":         {script: filter, cancels: true, hasLock: true, wantStopped: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			o := childprocess.Options{Supervised: true}
+			if test.cancels {
+				o.OnResult = func(childprocess.Status) { cancel() }
+			}
+			if test.hasLock {
+				o.Deadline = func() time.Time { return time.Now().Add(time.Hour) }
+			}
+			var out bytes.Buffer
+			cmd := exec.Command("sh", "-c", test.script+"exit 3")
+			cmd.Stdout = &out
+			status, err := childprocess.Run(ctx, cmd, o)
+			if err != nil || status.Code != 3 || status.RemainingStopped != test.wantStopped {
+				t.Errorf("Run = %+v, %v; want code 3 and RemainingStopped %v", status, err, test.wantStopped)
+			}
+			if got := out.String(); got != test.want {
+				t.Errorf("output = %q; want %q", got, test.want)
+			}
+		})
+	}
+}
+
 func TestForwardSignals(t *testing.T) {
 	for _, s := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1} {
 		cmd, out := command(t, os.Args[0], "sh", "-c", `trap "exit 40" INT TERM HUP QUIT USR1; echo ready; while :; do sleep 0.01; done`)

@@ -28,9 +28,9 @@ const (
 	// outputTime is the maximum time to wait for more output after the program has ended. The limit
 	// is needed because another process can keep the output pipe open.
 	outputTime = time.Second
-	// remainingTime is how long to wait after the child process has exited, before OnRemaining
-	// reports descendants that still run. Some helper processes exit just after their parent, as in
-	// Python's multiprocessing, and need no report.
+	// remainingTime is how long descendants may outlive the child process before Run reports them,
+	// or terminates them because of a failure. Some helpers exit just after their parent, such as a
+	// log filter or those of Python's multiprocessing.
 	remainingTime = time.Second
 	// signalWait is how long Run waits, after a signal has killed the child, to see whether this
 	// process is signaled too. systemd sends SIGTERM to both processes, and the stop must not look
@@ -228,7 +228,9 @@ func (p *process) wait(ctx context.Context) {
 			p.extendGuard()
 		case <-canceled:
 			canceled = nil
-			p.cancel()
+			if !p.helpersMayFinish(ctx) { // otherwise a later poll terminates them
+				p.cancel()
+			}
 		case <-p.kill:
 			p.killed = p.killed || !p.allEnded()
 			p.signalAll(syscall.SIGKILL)
@@ -351,7 +353,9 @@ func (p *process) finished(ctx context.Context) bool {
 	}
 	failed := p.status.Code != 0 && !p.stopping() && !p.status.StopRequested && !awaitsSignal
 	canceled := ctx.Err() != nil && !awaitsSignal // OnResult must come first, and can cancel ctx
-	if canceled || failed && p.Supervised {
+	mustTerminate := canceled || failed && p.Supervised
+	awaitsHelpers := mustTerminate && p.helpersMayFinish(ctx)
+	if mustTerminate && !awaitsHelpers {
 		p.cancel()
 	}
 	if p.sparesOthers && p.groupEnded() {
@@ -364,7 +368,7 @@ func (p *process) finished(ctx context.Context) bool {
 	if endedByItself && mayLeaveProcesses {
 		p.announceEnd()
 	}
-	if p.kill == nil && !awaitsSignal && !awaitsGroup {
+	if p.kill == nil && !awaitsSignal && !awaitsHelpers && !awaitsGroup {
 		endsDescendants := p.stopping() || wholeGroup && signaled
 		if !endsDescendants {
 			return true // a normal exit
@@ -375,13 +379,25 @@ func (p *process) finished(ctx context.Context) bool {
 		return true
 	}
 	lingers := time.Since(p.endedAt) >= remainingTime && time.Since(p.stoppingSince) >= remainingTime
-	if p.OnRemaining != nil && p.kill == nil && lingers {
+	if p.OnRemaining != nil && p.kill == nil && lingers && !awaitsHelpers {
 		p.report(p.OnRemaining)
 		p.OnRemaining = nil
 	}
 	p.poll = time.After(p.delay)
 	p.delay = backoff.Next(p.delay, 0, maxPoll)
 	return false
+}
+
+// helpersMayFinish reports whether a supervised program has just ended by itself, and its
+// descendants still have time to do the same. SIGTERM would make a log filter lose the last lines,
+// which explain the failure.
+func (p *process) helpersMayFinish(ctx context.Context) bool {
+	endedByItself := p.ended && p.kill == nil && !p.stopping()
+	lockLost := p.Deadline != nil && ctx.Err() != nil
+	if !p.Supervised || !endedByItself || lockLost {
+		return false
+	}
+	return time.Since(p.endedAt) < remainingTime && !p.allEnded()
 }
 
 // report calls write, a function that prints a message for the user, in another goroutine, because
