@@ -44,7 +44,8 @@ func Zone(name string) Option { return func(c *config) { c.Zone = name } }
 // NeverVote keeps the member a learner, for example in a distant region. It can join an existing
 // cluster, but cannot form one. If the member is already a voter, the autopilot promotes a learner
 // in its place and demotes the member. The option needs feature level 3; otherwise [Open] or
-// [Node.Err] returns [kv.ErrLevelTooLow].
+// [Node.Err] returns [kv.ErrLevelTooLow]. The member runs no health checks of services, unless it
+// is the only voter, as after a recovery.
 func NeverVote() Option { return func(c *config) { c.NeverVote = true } }
 
 // ClientAddrs sets the addresses at which this program serves clients. They are

@@ -115,7 +115,12 @@ func (c *checker) runWithLease(ctx context.Context) error {
 		defer cancel()
 		c.keepAlive(ctx, lease.ID)
 	})
-	host, _ := json.Marshal(c.ownHost()) // never fails for this type
+	own := c.ownHost()
+	tasks.Go(func() {
+		defer cancel() // the next lease publishes the new value
+		c.awaitOtherRole(ctx, own.NoChecks)
+	})
+	host, _ := json.Marshal(own) // never fails for this type
 	if _, err := kv.Put(ctx, c.member, servicekey.Checkers+c.id, host, kv.WithLease(lease.ID)); err != nil {
 		return err
 	}
@@ -140,6 +145,31 @@ func (c *checker) runWithLease(ctx context.Context) error {
 		case <-c.mirror.wakeChecker:
 		}
 	}
+}
+
+// awaitOtherRole returns when the result of runsNoChecks differs from published, or ctx ends.
+func (c *checker) awaitOtherRole(ctx context.Context, published bool) {
+	for range c.member.Follow(ctx) {
+		if c.runsNoChecks() != published {
+			return
+		}
+	}
+}
+
+func (c *checker) runsNoChecks() bool {
+	return c.noChecks || isStandby(c.member.LocalMembers(), c.id)
+}
+
+// isStandby reports whether the member with this ID leaves the checks to others because it never
+// votes: its site may not reach the instances. After a failover, such a member is the only voter,
+// and must notice that the instances of the lost site are down.
+func isStandby(members []kv.Member, id string) bool {
+	i := slices.IndexFunc(members, func(m kv.Member) bool { return m.ID.String() == id })
+	if i < 0 {
+		return true // the member has not applied its own addition yet
+	}
+	otherVotes := slices.ContainsFunc(members, func(m kv.Member) bool { return !m.Learner && m.ID != members[i].ID })
+	return members[i].NeverVote && otherVotes
 }
 
 func (c *checker) keepAlive(ctx context.Context, lease kv.LeaseID) {
@@ -296,7 +326,7 @@ func (c *checker) writeVote(ctx context.Context, ref servicekey.Ref, v vote, lea
 }
 
 func (c *checker) ownHost() target.Host {
-	h := target.Host{NoChecks: c.noChecks}
+	h := target.Host{NoChecks: c.runsNoChecks()}
 	addrs := slices.Concat(c.excluded, c.member.ListenAddrs())
 	for _, m := range c.member.LocalMembers() {
 		if m.ID.String() == c.id {

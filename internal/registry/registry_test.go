@@ -132,6 +132,36 @@ func TestHealthCheck(t *testing.T) {
 	eventually(t, "0 keys", keys(t, s, servicekey.Votes))
 }
 
+// TestStandbyRunsNoChecks also checks the mark from which members of all versions compute who runs
+// a check.
+func TestStandbyRunsNoChecks(t *testing.T) {
+	t.Parallel()
+	opts := []concord.Option{concord.Zone("main")}
+	e, c := startEndpoint(t), concordtest.Start(t, 1, opts...)
+	s := c.Node(0)
+	put(t, s, e.instance, 0)
+	opts[0] = concord.NeverVote() // for the members that start from now on
+	standby := c.Add()
+	expectMark := func(want string) {
+		t.Helper()
+		c.WaitReady()
+		key := servicekey.Checkers + c.Node(standby).Status().Member.String()
+		eventually(t, want, func() string {
+			k, err := kv.Get(t.Context(), s, key, kv.Eventual)
+			return fmt.Sprint(strings.Contains(string(k.Value), `"no_checks":true`), err)
+		})
+	}
+	expectMark("true <nil>")
+	eventually(t, "[up]", states(t, s))
+	eventually(t, "1 keys", keys(t, s, servicekey.Votes))
+
+	c.Kill(standby)
+	opts[0] = concord.Zone("main")
+	c.Restart(standby)
+	expectMark("false <nil>")
+	eventually(t, "2 keys", keys(t, s, servicekey.Votes))
+}
+
 // TestChecksOfOtherClients tests checks that an etcd client writes without validation.
 func TestChecksOfOtherClients(t *testing.T) {
 	t.Parallel()
