@@ -139,16 +139,30 @@ func (c Check) Target() (host string, port uint16, err error) {
 	return host, uint16(number), nil
 }
 
-// quoteURL is like [quote], but omits the user name and the password. The URL can be invalid.
+// hasSameTarget reports whether two valid checks test the same scheme, host, port and path. The
+// rest of a URL does not count, because it often contains a secret that is rotated.
+func (c Check) hasSameTarget(other Check) bool {
+	a, _ := url.Parse(c.URL)
+	b, _ := url.Parse(other.URL)
+	return a.Scheme == b.Scheme && a.Host == b.Host && a.Path == b.Path
+}
+
+// quoteURL is like [quote], but omits the user name, the password and the query. The URL can be
+// invalid.
 func quoteURL(text string) string {
+	shown, _, hasQuery := strings.Cut(text, "?")
 	if at := strings.LastIndexByte(text, '@'); at >= 0 {
-		scheme, _, found := strings.Cut(text[:at], "://")
-		text = "…" + text[at:]
+		at = min(at, len(shown)) // an @ after the ? can belong to the query, or end a password
+		scheme, _, found := strings.Cut(shown[:at], "://")
+		shown = "…" + shown[at:]
 		if found {
-			text = scheme + "://" + text
+			shown = scheme + "://" + shown
 		}
 	}
-	return quote(text)
+	if hasQuery {
+		shown += "?…"
+	}
+	return quote(shown)
 }
 
 type jsonCheck struct {

@@ -29,7 +29,7 @@ var ErrNotRegistered = &kv.Error{Code: kv.NotFound, Message: "the instance is no
 
 // Put registers an instance without automatic renewal, and returns the instance with all defaults.
 // Put replaces an instance with the same ID; the health state remains if the address, the port and
-// the check are the same. Programs that can renew a lease should call [Register] instead.
+// the check's target are the same. Programs that can renew a lease should call [Register] instead.
 //
 // If ttl is not 0, the instance disappears after this time, unless Put is called again. If the
 // instance has not changed, the next call only renews the lease, and watches receive no event. If
@@ -201,7 +201,7 @@ func putOps(in Instance, lease kv.LeaseID, health servicekey.HealthValue) []kv.O
 func write(ctx context.Context, s kv.KV, in Instance, lease kv.LeaseID) (kv.Revision, error) {
 	t := kv.Txn{Success: putOps(in, lease, servicekey.HealthValue{State: string(Unknown)})}
 	if in.Check != nil {
-		same, err := sameCheck(ctx, s, in)
+		same, err := keepHealth(ctx, s, in)
 		if err != nil {
 			return 0, err
 		}
@@ -256,12 +256,12 @@ func detachCheck(ctx context.Context, s kv.KV, in Instance) error {
 	return explainPermission(in, err)
 }
 
-// sameCheck decides whether an updated service instance can keep its health state. That requires
-// the same address, port and health check as before.
+// keepHealth decides whether an updated service instance can keep its health state. That requires
+// the same address, port and target of the health check as before.
 //
 // It returns transaction conditions that protect the update against concurrent changes. The result
 // is nil if the health state cannot be kept, or if read permission is missing.
-func sameCheck(ctx context.Context, s kv.KV, in Instance) ([]kv.Compare, error) {
+func keepHealth(ctx context.Context, s kv.KV, in Instance) ([]kv.Compare, error) {
 	r := in.ref()
 	res, err := kv.GetKeys(ctx, s, 0, r.InstanceKey(), r.CheckKey(), r.HealthKey())
 	if err != nil || slices.Contains(res.KVs, nil) {
@@ -270,7 +270,10 @@ func sameCheck(ctx context.Context, s kv.KV, in Instance) ([]kv.Compare, error) 
 	instance, check, health := res.KVs[0], res.KVs[1], res.KVs[2]
 	stored, invalid := parseInstance(r, instance.Value)
 	current := instance.CreateRevision <= check.ModRevision && check.ModRevision <= health.ModRevision
-	if invalid != nil || !current || stored.HostPort() != in.HostPort() || !bytes.Equal(check.Value, in.Check.value()) {
+	if invalid != nil || !current || stored.HostPort() != in.HostPort() {
+		return nil, nil
+	}
+	if old, invalid := ParseCheck(check.Value); invalid != nil || !old.hasSameTarget(*in.Check) {
 		return nil, nil
 	}
 	return []kv.Compare{

@@ -355,8 +355,16 @@ func TestHealthSurvivesNewRegistration(t *testing.T) {
 	}
 	eventually(t, "[up]", states(t, s))
 	again("up")
+	e.instance.Check.Timeout = 20 * time.Second
+	again("up")
+	e.instance.Check.Headers = "X-Key: rotated"
+	again("up")
+	e.instance.Check.URL = "/?key=rotated"
+	again("up")
 	e.status.Store(http.StatusBadGateway)
 	eventually(t, "[down", states(t, s))
+	again("down")
+	e.instance.Check.DownAfter = 5
 	again("down")
 	e.instance.Check.URL = "/other"
 	again("unknown")
