@@ -10,11 +10,13 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/netip"
 	"net/url"
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 	"unicode"
 	"unicode/utf8"
@@ -64,8 +66,6 @@ func (p prober) run(ctx context.Context, c service.Check) error {
 		return errLocalFailure
 	case ctx.Err() != nil, errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("no response within %v %s", c.Timeout, phaseOf(err))
-	case c.Headers != "" && strings.Contains(err.Error(), "transport connection broken") && strings.Contains(err.Error(), `"`):
-		return errors.New("the response is not valid HTTP") // the error quotes the response, which can repeat secret headers
 	case currentTime.MatchString(err.Error()):
 		err = errors.New(currentTime.ReplaceAllString(err.Error(), "the current time is"))
 	}
@@ -207,6 +207,8 @@ func tlsConfig(c service.Check) *tls.Config {
 const userAgent = "concord-health-check"
 
 func testHTTP(ctx context.Context, client *http.Client, c service.Check, u *url.URL) error {
+	var responded atomic.Bool
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotFirstResponseByte: func() { responded.Store(true) }})
 	request, err := http.NewRequestWithContext(ctx, cmp.Or(c.Method, http.MethodGet), u.String(), nil)
 	if err != nil {
 		return err
@@ -217,24 +219,33 @@ func testHTTP(ctx context.Context, client *http.Client, c service.Check, u *url.
 		request.Header.Set(name, value)
 	}
 	request.Host = cmp.Or(request.Header.Get("Host"), request.Host)
+	hideResponse := func(err error) error {
+		mayQuoteResponse := err != nil && responded.Load() && !errors.Is(err, errNoResponse)
+		if mayQuoteResponse && mayContainSecret(request) {
+			return errors.New("the response is incomplete or not valid HTTP")
+		}
+		return err
+	}
 	response, err := send(client, request)
 	if err != nil {
-		return err
+		return hideResponse(err)
 	}
 	defer response.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(response.Body, maxBody))
 	switch response.StatusCode / 100 {
 	case 2:
-		return err
+		return hideResponse(err)
 	case 3:
 		return fmt.Errorf("HTTP status %d%s; health checks do not follow redirects", response.StatusCode, redirectTarget(request, response))
 	}
 	text := oneLine(body)
-	if text == "" || mayContainSecret(request) { // a response can repeat its request, and all readers of the service see the reason
+	if text == "" || mayContainSecret(request) {
 		return fmt.Errorf("HTTP status %d", response.StatusCode)
 	}
 	return fmt.Errorf("HTTP status %d: %s", response.StatusCode, text)
 }
+
+var errNoResponse = errors.New("the target has closed the connection without a response, and may expect TLS or have crashed")
 
 // send is like client.Do, but explains how a TLS server reacts to a plain request.
 func send(client *http.Client, request *http.Request) (*http.Response, error) {
@@ -245,7 +256,7 @@ func send(client *http.Client, request *http.Request) (*http.Response, error) {
 	_, isReset := errors.AsType[*net.OpError](err)
 	isTLSAlert := strings.Contains(err.Error(), `"\x15\x03`)
 	if isReset || isTLSAlert || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		err = errors.New("the target has closed the connection without a response, and may expect TLS or have crashed")
+		err = errNoResponse
 	}
 	return nil, err
 }
@@ -263,6 +274,8 @@ func redirectTarget(request *http.Request, response *http.Response) string {
 // within the timeout of the check.
 const maxBody = 4 << 10
 
+// mayContainSecret reports whether the reason of a failure must omit all text of the response. A
+// response can repeat its request, and all readers of the service see the reason.
 func mayContainSecret(r *http.Request) bool {
 	others := r.Header.Clone()
 	others.Del("Host")

@@ -62,6 +62,11 @@ func TestReasonKeepsCauseOfResponse(t *testing.T) {
 		{"/", redirect + "https://CANARY@a.test/login;CANARY?CANARY#CANARY\n\n", "301 to https://a.test;"},
 		{"/CANARY/health", redirect + "https://a.test/CANARY/login\n\n", "301 to https://a.test;"},
 		{"/?CANARY", redirect + "/CANARY\n\n", "301;"},
+		{"/?CANARY", "\x15\x03\x01\x00\x02\x02\x46", "may expect TLS"},
+		{"/?CANARY", "GET /?CANARY HTTP/1.1\n\n", "not valid HTTP"},
+		{"/?CANARY", redirect + "/100%?next=CANARY\n\n", "not valid HTTP"},
+		{"/?CANARY", "HTTP/1.1 200 OK\nTransfer-Encoding: chunked\n\n0\r\nCANARY\r\n\r\n", "not valid HTTP"},
+		{"/", "SSH-2.0\n\n", "SSH-2.0"},
 	} {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			conn, _, _ := http.NewResponseController(w).Hijack()
@@ -72,6 +77,16 @@ func TestReasonKeepsCauseOfResponse(t *testing.T) {
 		server.Close()
 		if !strings.Contains(got, c.want) || strings.Contains(got, "CANARY") {
 			t.Errorf("got %q, want %q", got, c.want)
+		}
+	}
+}
+
+// The error of an invalid check, which an etcd client can store, becomes the reason of a failure.
+func TestInvalidCheckShowsNoSecret(t *testing.T) {
+	for _, url := range []string{"http://a:0/?CANARY", "http://a:0/?a@CANARY", "http://u:CANARY?CANARY@a:0", "a/?CANARY://b@c"} {
+		_, err := service.ParseCheck([]byte(`{"url":"` + url + `"}`))
+		if err == nil || strings.Contains(err.Error(), "CANARY") {
+			t.Errorf("%s: got %v, want an error without the secret", url, err)
 		}
 	}
 }
