@@ -46,6 +46,7 @@ func (s *Server) respond(client netip.Addr, packet, buf []byte, via delivery) []
 		r.Rcode = dns.RcodeBadVers
 	case via == overLimit:
 		r.Truncated = true
+		r.Authoritative = true // glibc discards an empty response without AA or RA before it reads TC
 	default:
 		s.answer(r)
 	}

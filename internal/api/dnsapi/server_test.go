@@ -179,7 +179,7 @@ func TestRateLimit(t *testing.T) {
 			for range 30 {
 				if out := s.respondUDP(query, nil, netip.MustParseAddr(client)); len(out) > len(query) {
 					answers++
-				} else if out != nil && unpack(t, out).Truncated {
+				} else if out != nil && unpack(t, out).Truncated && unpack(t, out).Authoritative {
 					slips++
 				}
 			}
