@@ -40,7 +40,8 @@ Only a normal exit of the program leaves its daemons running.
 With --once-per 24h, the program runs on only one of the machines whose cron starts the
 command. The others exit with 0, and print the reason unless --quiet is set. A run that fails
 also counts for its period, but a program that cannot start does not. The key NAME.once-per
-stores the last run; delete it to permit another run.
+stores the last run; delete it to permit another run. Without --wait, a command that still
+waits for the lock gives up when the start of a later period waits too.
 
 Without PROGRAM, the command prints the key of the lock and holds the lock until it is
 interrupted.
@@ -51,8 +52,8 @@ put --with-lock NAME' uses both variables, and writes nothing if the lock is los
 program also receives the connection flags as variables, except for passwords and tokens.
 
 Additional exit codes:
-  4    the lock was not acquired (--try, --wait), or it was lost, or 'concord run', 'elect'
-       or 'queue work' repeats a run of --once-per that has not succeeded
+  4    the lock was not acquired (--try, --wait, --once-per), or it was lost, or 'concord run',
+       'elect' or 'queue work' repeats a run of --once-per that has not succeeded
   5    no member responds at the start, or the cluster has no leader (--try, --wait)
   126  the program cannot be executed
   127  the program was not found
@@ -141,6 +142,8 @@ func (o *lockOptions) coordOptions(program []string) []coord.Option {
 }
 
 func runLock(ctx context.Context, env *cmdutil.Env, opts *lockOptions, name string, program []string) error {
+	plan := newOncePerSchedule(name, opts.oncePer) // before the connection, which can take time
+	plan.yields = opts.wait == 0
 	childprocess.Prepare()
 	return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
 		if err := checkConnection(ctx, c, name); err != nil {
@@ -156,7 +159,7 @@ func runLock(ctx context.Context, env *cmdutil.Env, opts *lockOptions, name stri
 		}
 		if opts.oncePer > 0 {
 			h.quiet = opts.quiet
-			return h.runIfDue(ctx, c, newOncePerSchedule(name, opts.oncePer), acquire, program)
+			return h.runIfDue(ctx, c, plan, acquire, program)
 		}
 		if err := acquire(ctx); err != nil {
 			return err
@@ -213,9 +216,13 @@ func acquireLock(
 		err = kv.Errorf(kv.FailedPrecondition, "the lock was not acquired, because the lease of this client has ended")
 	}
 	if errors.Is(err, coord.ErrHeld) {
-		err = usererr.WithHint(err, "'concord lock ls "+quote.Shell(name)+"' shows the holder.")
+		err = withHolderHint(err, name)
 	}
 	return nil, err
+}
+
+func withHolderHint(err error, name string) error {
+	return usererr.WithHint(err, "'concord lock ls "+quote.Shell(name)+"' shows the holder.")
 }
 
 var errHeldByParent = fmt.Errorf("%w, which has started this command and waits for its end", coord.ErrHeld)

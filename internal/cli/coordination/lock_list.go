@@ -130,9 +130,15 @@ func newLockBreakCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-func listHolders(ctx context.Context, s kv.KV, name string) ([]coord.LockInfo, error) {
+// listClients returns the holders of one lock, and then its waiting clients in their order.
+func listClients(ctx context.Context, s kv.KV, name string) ([]coord.LockInfo, error) {
 	all, err := coord.List(ctx, s, name)
-	return slices.DeleteFunc(all, func(l coord.LockInfo) bool { return l.Name != name || !l.Held }), err
+	return slices.DeleteFunc(all, func(l coord.LockInfo) bool { return l.Name != name }), err
+}
+
+func listHolders(ctx context.Context, s kv.KV, name string) ([]coord.LockInfo, error) {
+	clients, err := listClients(ctx, s, name)
+	return slices.DeleteFunc(clients, func(l coord.LockInfo) bool { return !l.Held }), err
 }
 
 func describeHolder(l *coord.LockInfo) string {

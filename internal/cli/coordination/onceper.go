@@ -29,10 +29,20 @@ type oncePerSchedule struct {
 	key    string
 	lock   string
 	period time.Duration
+	// yields is true if the start of a later period ends the wait for the lock.
+	yields bool
+	// created is when this command started. Only its monotonic reading is used.
+	created time.Time
 }
 
 func newOncePerSchedule(name string, period time.Duration) oncePerSchedule {
-	return oncePerSchedule{name + lockkey.LastRun, name, period}
+	return oncePerSchedule{key: name + lockkey.LastRun, lock: name, period: period, created: time.Now()}
+}
+
+// requested returns when cron has started this command. That time selects the period, so that the
+// wait for the lock does not move the schedule. It follows a correction of the clock in between.
+func (s oncePerSchedule) requested() time.Time {
+	return time.Now().UTC().Add(-time.Since(s.created))
 }
 
 // lastRun records when a command with --once-per last ran. It is stored under oncePerSchedule.key.
@@ -40,8 +50,8 @@ type lastRun struct {
 	// Started comes from the local clock, so that it agrees with cron. The cluster's own clock is
 	// unsuitable, because it stops while there is no leader.
 	Started time.Time `json:"started"`
-	// Period is the start of the --once-per interval to which this run belongs. A run may begin
-	// slightly early, so Period can be later than the field Started.
+	// Period is the start of the --once-per interval to which this run belongs. It is before Started
+	// if the run has waited for the lock, and after Started if the run has begun slightly early.
 	Period time.Time `json:"period"`
 	Host   string    `json:"host,omitempty"`
 	// Unfinished is set until the run has succeeded, if an outer command can start it again.
@@ -52,21 +62,25 @@ type lastRun struct {
 // at least an hour, because daylight saving time can shorten a day to 23 hours.
 const maxEarly = 2 * time.Hour
 
+// minDistance returns the time from which a further start belongs to the next period. It is less
+// than the period, or a cron job that fires a moment too soon would be skipped for a whole period.
+func (s oncePerSchedule) minDistance() time.Duration { return s.period - min(s.period/10, maxEarly) }
+
 // earliest returns the time from which --once-per allows the next run.
-func (s oncePerSchedule) earliest(last lastRun) time.Time {
-	// Allow the next run slightly before the period ends. Otherwise a cron job that fires a moment
-	// too soon would be skipped for a whole period.
-	return last.Period.Add(s.period - min(s.period/10, maxEarly))
-}
+func (s oncePerSchedule) earliest(last lastRun) time.Time { return last.Period.Add(s.minDistance()) }
 
 // next returns the [lastRun] to store if the user's command starts now.
-func (s oncePerSchedule) next(last lastRun, now time.Time) lastRun {
-	run := lastRun{Started: now, Period: now}
-	if due := last.Period.Add(s.period); due.After(now) {
+func (s oncePerSchedule) next(last lastRun) lastRun {
+	run := lastRun{Started: time.Now().UTC(), Period: s.requested()}
+	if due := last.Period.Add(s.period); due.After(run.Period) {
 		// This run starts shortly before it is due. Begin its period at the due time anyway, so
 		// that the schedule does not drift.
 		run.Period = due
 	}
+	// After a wait of whole periods, the run counts for the current one. Otherwise the starts of
+	// all missed periods would run one after the other.
+	missed := run.Started.Sub(run.Period).Truncate(s.period)
+	run.Period = run.Period.Add(missed)
 	return run
 }
 
@@ -83,7 +97,7 @@ func (s oncePerSchedule) isDue(ctx context.Context, store kv.KV) (last lastRun, 
 		return last, false, usererr.WithHint(fmt.Errorf("the key %s does not contain a run of --once-per", output.Printable(k.Key)),
 			"Use another name for the lock, or delete the key.")
 	}
-	return last, !time.Now().Before(s.earliest(last)), nil
+	return last, !s.requested().Before(s.earliest(last)), nil
 }
 
 // startTime is how long the user's command may take to start under 'lock --once-per'. Other clients
@@ -111,9 +125,11 @@ func (s oncePerSchedule) mayBeDue(ctx context.Context, store kv.Store) (last las
 
 // store saves in the cluster when the --once-per command last ran.
 func (s oncePerSchedule) store(ctx context.Context, fenced kv.KV, run lastRun) (err error) {
-	// Store the record of the run with a TTL, so that it expires when its period ends. Otherwise a
-	// record from a machine whose clock is a year ahead would block all runs for a year.
-	if ttl := time.Until(run.Period.Add(s.period)); run.Period.IsZero() || ttl < time.Millisecond {
+	// Without a TTL, a record from a machine whose clock is a year ahead would block all runs for a
+	// year. The record of a late run outlasts its period, so that the other starts of that period,
+	// which still wait, find it.
+	ttl := max(time.Until(run.Period.Add(s.period)), time.Until(run.Started.Add(s.period)))
+	if run.Period.IsZero() || ttl < time.Millisecond {
 		_, err = kv.Delete(ctx, fenced, s.key)
 	} else {
 		value, _ := json.Marshal(run) // never fails for these times
@@ -132,14 +148,35 @@ func (s oncePerSchedule) markFinished(ctx context.Context, fenced kv.KV, run las
 	return s.store(ctx, fenced, run)
 }
 
+// errSuperseded ends a start that waits behind a hung run, so that such starts do not accumulate.
+var errSuperseded = fmt.Errorf("the program has not run in this period, and a later start now waits in its place: %w", coord.ErrHeld)
+
+// isSuperseded reports whether another client has requested the lock in a later period, and waits
+// for it. Only the last client in line counts, so that two clients never yield to each other.
+func (s oncePerSchedule) isSuperseded(ctx context.Context, store kv.KV) bool {
+	if time.Since(s.created) < s.minDistance() { // whatever the clocks of other machines say
+		return false
+	}
+	line, err := listClients(ctx, store, s.lock)
+	if err != nil || len(line) == 0 {
+		return false
+	}
+	newest := line[len(line)-1]
+	host, _ := os.Hostname() // empty if unknown, as in the key of the lock
+	isSelf := newest.Host == host && newest.PID == os.Getpid()
+	isLater := newest.Started.Sub(s.requested()) >= s.minDistance()
+	return isLater && !isSelf && !newest.Held
+}
+
 // acquireWhileDue waits for the lock, but gives up once another machine has started the command in
-// this --once-per period.
+// this --once-per period. If s.yields is set, it can also give up with errSuperseded.
 func (s oncePerSchedule) acquireWhileDue(
 	ctx context.Context, store kv.Store, acquire func(context.Context) error,
 ) (last lastRun, due bool, err error) {
 	waiting, cancel := context.WithCancel(ctx)
 	var polling sync.WaitGroup
 	due = true
+	superseded := false
 	polling.Go(func() {
 		for retry.Sleep(waiting, min(startTime, s.period/10)) {
 			// Errors are ignored here, because the call of acquire below reports them.
@@ -149,14 +186,20 @@ func (s oncePerSchedule) acquireWhileDue(
 				// command at once.
 				last, due = run, false
 				cancel()
+			} else if s.yields && s.isSuperseded(waiting, store) {
+				superseded = true
+				cancel()
 			}
 		}
 	})
 	err = acquire(waiting)
 	cancel()
 	polling.Wait()
-	if !due {
+	switch {
+	case !due:
 		err = nil
+	case superseded && err != nil && ctx.Err() == nil:
+		err = withHolderHint(fmt.Errorf("lock %s: %w", output.Printable([]byte(s.lock)), errSuperseded), s.lock)
 	}
 	return last, due, err
 }
@@ -210,7 +253,7 @@ func (h *holder) recordAndRun(ctx context.Context, fenced kv.KV, plan oncePerSch
 				h.what, quote.Shell(plan.key), err)
 		}
 	}
-	run := plan.next(last, time.Now().UTC())
+	run := plan.next(last)
 	run.Host, _ = os.Hostname() // empty if unknown
 	run.Unfinished = cmdutil.InheritedStartID()
 	if run.Unfinished != "" {
