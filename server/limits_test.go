@@ -110,10 +110,8 @@ func TestStreamAndWatchLimits(t *testing.T) {
 		}
 	}
 	r, err := watch(two)
-	if err == nil && !r.Canceled {
-		r, err = two.Recv() // the first response announces the watch
-	}
-	if err != nil || !r.Canceled || !strings.Contains(r.CancelReason, "too many requests") {
+	// etcd's Go client reports the reason only if one response confirms and cancels the watch.
+	if err != nil || !r.Created || !r.Canceled || !strings.Contains(r.CancelReason, "too many requests") {
 		t.Errorf("a watch above the limit: response %v, error %v", r, err)
 	}
 	if _, err := open().Recv(); status.Code(err) != codes.ResourceExhausted {

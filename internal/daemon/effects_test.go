@@ -6,7 +6,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -98,13 +97,7 @@ func TestEffectOfClientLimits(t *testing.T) {
 		defer cancel()
 		stream, err := pb.NewWatchClient(conn).Watch(ctx)
 		succeed(t, err)
-		for range 1001 { // the server announces a watch before it checks the limit
-			addWatch(stream)
-			synctest.Wait()
-		}
-		if r, err := stream.Recv(); !r.GetCanceled() || r.WatchId != 1000 {
-			t.Errorf("got %v and the error %v, want the end of the last watch", r, err)
-		}
+		expectSuccesses(t, 1000, func() bool { return addWatch(stream) })
 	})
 	withServer(t, "--max-streams=500", func(t *testing.T, conn *grpc.ClientConn) {
 		expectSuccesses(t, 500, func() bool {

@@ -474,7 +474,8 @@ func (ws *watchStream) fail(w *watch, err error) {
 		ws.drop(w)
 	case w.wanted: // Concord's clients receive only the cancellation
 		ws.signalCreateDone()
-	case code == kv.PermissionDenied || code == kv.Unauthenticated:
+	case code == kv.PermissionDenied, code == kv.Unauthenticated, code == kv.ResourceExhausted:
+		// etcd's Go client drops the reason of a cancellation that follows a confirmation.
 		ws.signalCreateDone()
 		ws.rejectCreate(toStatus(err))
 		return
