@@ -50,8 +50,8 @@ type lastRun struct {
 	// Started comes from the local clock, so that it agrees with cron. The cluster's own clock is
 	// unsuitable, because it stops while there is no leader.
 	Started time.Time `json:"started"`
-	// Period is the start of the --once-per interval to which this run belongs. It is before Started
-	// if the run has waited for the lock, and after Started if the run has begun slightly early.
+	// Period is the start of the --once-per interval to which this run belongs. It is before
+	// Started if the run has waited for the lock, and after Started if it has begun slightly early.
 	Period time.Time `json:"period"`
 	Host   string    `json:"host,omitempty"`
 	// Unfinished is set until the run has succeeded, if an outer command can start it again.
