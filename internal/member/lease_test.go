@@ -2,12 +2,15 @@ package member
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/member/readers"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
@@ -53,6 +56,40 @@ func TestOnlyRenewedReportsWait(t *testing.T) {
 			}
 			if took := time.Since(start); took != want {
 				t.Errorf("report %d took %v, want %v", i, took, want)
+			}
+		}
+	})
+}
+
+// Members up to 0.7.0 derive the ID of a report's lease from its key, and accept any TTL.
+func TestReportExpiresDespiteALeaseOfItsCaller(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		n, _ := openRecorded(t, new(vfs.Mem))
+		defer n.Close()
+		ctx := t.Context()
+		reports := &readers.Host{Store: n, Machine: n.machine, Caller: n.Caller}
+		for _, isAttached := range []bool{false, true} {
+			id := fmt.Sprint(isAttached)
+			key := []byte(wiring.ReadersPrefix + "%/" + id)
+			sum := sha256.Sum256(key)
+			lease := kv.LeaseID(binary.BigEndian.Uint64(sum[:])>>1 | 1)
+			must[kv.LeaseResult](t)(n.Grant(ctx, kv.Grant{ID: lease, TTL: time.Hour}))
+			send := func() {
+				if err := reports.ReportReader(ctx, kv.ConfigReader{ID: id, Name: "web", Prefixes: []string{"app/"}}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			send()
+			stored := must[kv.KeyValue](t)(kv.Get(ctx, n, key, kv.Strong))
+			if isAttached {
+				if _, err := kv.Put(ctx, n, key, stored.Value, kv.WithLease(lease)); err != nil {
+					t.Fatal(err)
+				}
+				send()
+			}
+			time.Sleep(25 * time.Second)
+			if left := must[[]kv.ConfigReader](t)(reports.Readers(ctx, "app/")); len(left) > 0 {
+				t.Errorf("attached %v: the reports after 25 s are %v, want none", isAttached, left)
 			}
 		}
 	})
