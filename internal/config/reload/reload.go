@@ -172,6 +172,10 @@ func (l *Loop) Record(r Result) {
 		l.denied = denied
 	}
 	l.attemptAt, l.changedAt = time.Time{}, time.Time{}
+	if r.Waiting { // the attempt continues in the turn, so the backoff and the problem remain
+		l.Reporter.Update(func(state *kv.ConfigReader) { state.Rejected, state.Reason = 0, report.WaitingReason })
+		return
+	}
 	if r.Repeat {
 		l.pause = backoff.Next(l.pause, time.Second, 30*time.Second)
 		l.schedule(l.pause)
@@ -186,10 +190,6 @@ func (l *Loop) Record(r Result) {
 	}
 	l.problem = r.Problem
 	if r.Keys == nil {
-		return
-	}
-	if r.Waiting {
-		l.Reporter.Update(func(state *kv.ConfigReader) { state.Rejected, state.Reason = 0, report.WaitingReason })
 		return
 	}
 	reads := r.Keys.Record().Reads

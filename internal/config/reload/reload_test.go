@@ -67,3 +67,35 @@ func TestDueSkipsTheRandomDelay(t *testing.T) {
 		}
 	})
 }
+
+// Files that cannot be written fail only in the turn, so each repetition begins with a wait.
+func TestWaitForTheTurnKeepsTheBackoff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var events []string
+		began, keys := time.Now(), keymirror.NewSnapshot(nil)
+		note := func(event string) { events = append(events, fmt.Sprint(time.Since(began), " ", event)) }
+		changed, due := make(chan struct{}, 1), make(chan struct{}, 1)
+		hasTurn := false
+		l := Loop{Changed: changed, Due: due, Print: note}
+		l.Update = func(context.Context) Result {
+			if !hasTurn {
+				hasTurn = true
+				due <- struct{}{}
+				return Result{Keys: keys, Waiting: true}
+			}
+			hasTurn = false
+			note("turn")
+			return Result{Keys: keys, Reason: "r", Problem: "full", Repeat: true}
+		}
+		changed <- struct{}{}
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		if err := l.Run(ctx); err != nil {
+			t.Fatal(err)
+		}
+		const want = "0s turn, 0s full, 1s turn, 3s turn, 7s turn"
+		if got := strings.Join(events, ", "); got != want {
+			t.Errorf("%s, want %s", got, want)
+		}
+	})
+}
