@@ -42,6 +42,17 @@ const pollReaders = 250 * time.Millisecond
 type seenReader struct {
 	kv.ConfigReader
 	gone bool
+	// owesVerdict is true from the wait for a turn until the reader has accepted or rejected the
+	// values. The revisions do not show this if the change has only deleted keys.
+	owesVerdict bool
+}
+
+// update records the newest report of the reader.
+func (r *seenReader) update(current *kv.ConfigReader) {
+	hasJudged := current.Revision != r.Revision || current.Rejected != 0
+	r.owesVerdict = report.IsWaiting(current) || r.owesVerdict && !hasJudged
+	r.ConfigReader = *current
+	r.gone = current.Ended
 }
 
 func (r *seenReader) label() string {
@@ -99,7 +110,8 @@ func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *ap
 	// --undo-if would restore if our change fails.
 	behind := func(reader seenReader) bool {
 		mayJudge := !reader.gone && !r.isHeldUp(reader)
-		return len(p.Changes) > 0 && mayJudge && r.selects(reader) && p.AwaitsJudgement(&reader.ConfigReader)
+		hasToJudge := reader.owesVerdict || p.AwaitsJudgement(&reader.ConfigReader)
+		return len(p.Changes) > 0 && mayJudge && r.selects(reader) && hasToJudge
 	}
 	if slices.ContainsFunc(r.readers, behind) {
 		fmt.Fprintln(env.Err, "waiting until the readers have judged the previous change, which an undo would restore")
@@ -151,11 +163,12 @@ func (r *rollout) refresh(ctx context.Context) error {
 		r.readers[i].gone, index[[2]string{old.Caller, old.ID}] = true, i
 	}
 	for _, reader := range current {
-		if i, seen := index[[2]string{reader.Caller, reader.ID}]; seen {
-			r.readers[i] = seenReader{reader, reader.Ended}
-		} else {
-			r.readers = append(r.readers, seenReader{reader, reader.Ended})
+		i, seen := index[[2]string{reader.Caller, reader.ID}]
+		if !seen {
+			i = len(r.readers)
+			r.readers = append(r.readers, seenReader{})
 		}
+		r.readers[i].update(&reader)
 	}
 	return nil
 }
@@ -269,6 +282,8 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 		needed := reader.newestOf(versions)
 		problem := "has not accepted the change"
 		canUndo := needed == int64(written) && r.selects(reader)
+		// After a write, a reader that has accepted it can only wait for a later change.
+		isBehind := reader.Revision < needed || written == 0 && reader.owesVerdict
 		switch {
 		case needed == 0:
 			continue
@@ -281,7 +296,7 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 		// The application has accepted the change. Rejected must be 0: if the application has
 		// rejected a revision below reader.Revision, then reader.Revision is left over from a
 		// previous cluster.
-		case reader.Revision >= needed && reader.Rejected == 0:
+		case !isBehind && reader.Rejected == 0:
 			v.addRunning(&reader, versions)
 			continue
 		case reader.Ended: // the program has exited because it rejected an earlier change

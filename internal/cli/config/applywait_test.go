@@ -61,3 +61,24 @@ func TestRejectionEndsTheWaitForTurnsOfItsProgram(t *testing.T) {
 		}
 	}
 }
+
+// After a deletion, no key is newer than the revision of the reader.
+func TestRepetitionWaitsFromTheQueueUntilTheVerdict(t *testing.T) {
+	r := rollout{applyOptions: &applyOptions{}, readers: make([]seenReader, 1)}
+	for _, step := range []struct {
+		name     string
+		revision int64
+		reason   string
+		accepted int
+	}{
+		{"waiting", 5, report.WaitingReason, 0},
+		{"settling", 5, "", 0},
+		{"settled", 9, "", 1},
+	} {
+		r.readers[0].update(&kv.ConfigReader{Name: "web", Prefixes: []string{"a/"}, Revision: step.revision, Reason: step.reason})
+		v := r.judge(map[string]kv.Revision{"a/n": 3}, 0)
+		if v.accepted != step.accepted || v.pending != 1-step.accepted {
+			t.Errorf("%s: %d accepted and %d pending, want %d accepted", step.name, v.accepted, v.pending, step.accepted)
+		}
+	}
+}
