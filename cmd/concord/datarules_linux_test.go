@@ -39,6 +39,11 @@ var ownershipCases = map[string][]ownershipCase{
 		{"", "del a", "a"}, {"", "del a/ --prefix", "a/x a/y"}, {"", "del '' --prefix", ""}, {"", "del a/x --to a/y", "a/x"},
 		{"", "del --all", "a a/x a/y a0 ab/x"},
 	},
+	"cp": {
+		{"", "cp a a0", ""}, {"concord put a 1", "cp a a0", ""}, {"concord put a 1", "cp a a0 --yes", "a0"},
+		{"", "cp --prefix ab/ a/ --yes", ""}, {"", "cp --prefix ab/ a/ --delete", "a/y"}, {"", "cp --prefix none/ a/ --delete --yes", ""},
+	},
+	"mv": {{"", "mv a new", "a"}, {"", "mv --prefix a/ new/", "a/x a/y"}, {"concord put a 1", "mv a a0", ""}},
 	"apply": {
 		{"", "apply -f x.yaml --prefix a/ --prune", "a/x"}, {"", "apply -f n.yaml --prefix a/ --prune --adopt", ""},
 		{"concord apply -f x.yaml --prefix a/", "apply -f n.yaml --prefix a/ --prune", "_concord/apply/a/"},

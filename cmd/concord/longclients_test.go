@@ -183,7 +183,7 @@ var longClients = []longClient{
 // These commands and Go functions end after a limited number of requests. A name that ends with a
 // space or a dot stands for all names with this start.
 var (
-	shortCommands = strings.Split("alarm ,quota ,schema ,apply,auth ,backup ,can,cluster ,compact,del,du,dump,edit,find,get,import ,issuer ,lease grant,"+
+	shortCommands = strings.Split("alarm ,quota ,schema ,apply,auth ,backup ,can,cluster ,compact,cp,mv,del,du,dump,edit,find,get,import ,issuer ,lease grant,"+
 		"lease ls,lease revoke,lease ttl,load,lock break,lock ls,log-level,ls,put,role ,service deregister,service disable,service enable,"+
 		"service forget,service ls,token ,txn,user ,bench,blame,diff,history,login,purge,queue add,queue ls,queue retry,queue rm,undo,readers,doctor", ",")
 	shortFunctions = strings.Fields(`coord.Barrier.Hold coord.Barrier.Release coord.Counter. coord.FromContext coord.Election.Proclaim

@@ -61,6 +61,7 @@ func TestDifferencesHideSecretValues(t *testing.T) {
 	for _, command := range []string{
 		"history", "history in/key -o jsonl", "diff --prefix in/ --rev 1", "undo --dry-run", "undo --prefix in/ --rev 1 --dry-run",
 		"apply -f - --format env --prefix in/ --check", "apply -f - --format env --prefix new/ --dry-run",
+		"cp in/key in/plain --dry-run", "mv --prefix in/ new/ --dry-run",
 	} {
 		for _, flags := range []string{"", " -o json", " --no-values", " --show-secrets"} {
 			out, shown := run(command+flags, "key=x"+planted), flags == " --show-secrets"

@@ -23,6 +23,8 @@ import (
 // $CHANGE. Each script prints the value.
 var valueCommands = map[string]string{
 	"put":           "concord put p - < v; concord get p -o raw",
+	"cp":            "concord cp k copy --yes > plan; concord get copy -o raw",
+	"mv":            "concord put from - < v; concord mv from to --yes > plan; concord get to -o raw",
 	"get":           "concord get k -o json",
 	"del":           "concord put d - < v; concord del d --prev -o json",
 	"txn":           `printf '\nget k\n\n' | concord txn -o json`,

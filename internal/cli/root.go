@@ -72,8 +72,8 @@ func addCommands(root *cobra.Command, args []string, std cmdutil.Streams) {
 		commands constructors
 	}{
 		{"Keys:", constructors{
-			keys.NewGetCommand, keys.NewPutCommand, keys.NewDelCommand, keys.NewListCommand, keys.NewDiskUsageCommand,
-			keys.NewTxnCommand, keys.NewFindCommand, keys.NewWatchCommand, keys.NewWaitCommand,
+			keys.NewGetCommand, keys.NewPutCommand, keys.NewDelCommand, keys.NewListCommand, config.NewCopyCommand, config.NewMoveCommand,
+			keys.NewDiskUsageCommand, keys.NewTxnCommand, keys.NewFindCommand, keys.NewWatchCommand, keys.NewWaitCommand,
 		}},
 		{"Coordination:", constructors{
 			keys.NewLeaseCommand, coordination.NewLockCommand, coordination.NewElectCommand, coordination.NewQueueCommand,

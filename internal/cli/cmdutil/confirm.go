@@ -17,6 +17,9 @@ func (env *Env) AddYesFlag(flags *pflag.FlagSet) {
 	flags.BoolVar(&env.yes, "yes", false, "do not ask for confirmation on a terminal")
 }
 
+// Confirmed reports whether the user has agreed in advance, with --yes.
+func (env *Env) Confirmed() bool { return env.yes }
+
 // Interactive reports whether the command may prompt the user for confirmation.
 func (env *Env) Interactive() bool { return !env.yes && output.IsTerminal(env.In) }
 

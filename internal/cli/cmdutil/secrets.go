@@ -51,7 +51,7 @@ func (p *Printer) Hides(key []byte) bool {
 // the key.
 func (p *Printer) ValueDiff(key, before, after []byte) string {
 	if p.Hides(key) {
-		return output.ChangeSign(before, after) + output.Printable(key) + " (value hidden)\n"
+		return output.HiddenDiff(string(key), before, after)
 	}
 	return output.ValueDiff(string(key), before, after)
 }

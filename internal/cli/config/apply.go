@@ -275,6 +275,8 @@ type jsonChange struct {
 	// Temporary is true if the existing key has a lease or a TTL. Applying the configuration makes
 	// such a key permanent.
 	Temporary bool `json:"temporary,omitempty"`
+	// TTLMillis is the remaining time of a copied key that expires.
+	TTLMillis int64 `json:"ttl_ms,omitempty"`
 	// Hidden is true if the values are omitted.
 	Hidden bool `json:"hidden,omitempty"`
 }
@@ -293,7 +295,7 @@ func printChanges(printer *cmdutil.Printer, p *apply.Plan, revision kv.Revision)
 	}
 	changes := make([]jsonChange, len(p.Changes))
 	for i, c := range p.Changes {
-		out := jsonChange{Change: "update", Temporary: c.Temporary, Hidden: printer.Hides([]byte(c.Key))}
+		out := jsonChange{Change: "update", Temporary: c.Temporary, TTLMillis: c.TTL.Milliseconds(), Hidden: hidesValues(printer, c)}
 		out.Key, out.KeyBase64 = output.JSONText([]byte(c.Key))
 		if c.Old == nil {
 			out.Change = "create"
@@ -307,9 +309,21 @@ func printChanges(printer *cmdutil.Printer, p *apply.Plan, revision kv.Revision)
 		}
 		changes[i] = out
 	}
-	retained := append([]string{}, slices.Concat(p.Retained, p.Released)...)
-	return output.PrintJSON(printer.Out,
-		map[string]any{"changes": changes, "unchanged": p.Unchanged, "revision": int64(revision), "retained": retained})
+	retained := append([]string{}, slices.Concat(p.Retained, p.Released, p.Extra)...)
+	out := map[string]any{"changes": changes, "unchanged": p.Unchanged, "revision": int64(revision), "retained": retained}
+	var skipped []string
+	for _, skip := range p.Skipped {
+		skipped = append(skipped, skip.Key)
+	}
+	if len(skipped) > 0 {
+		out["skipped"] = skipped
+	}
+	return output.PrintJSON(printer.Out, out)
+}
+
+// hidesValues reports whether the values of c are secret. The copy of a secret is secret too.
+func hidesValues(printer *cmdutil.Printer, c apply.Change) bool {
+	return printer.Hides([]byte(c.Key)) || c.Counterpart != "" && printer.Hides([]byte(c.Counterpart))
 }
 
 func changeText(printer *cmdutil.Printer, c apply.Change) (text string) {
@@ -318,8 +332,17 @@ func changeText(printer *cmdutil.Printer, c apply.Change) (text string) {
 	if c.Old == nil && schemakey.Is([]byte(c.Key)) {
 		return "+ " + output.Printable([]byte(c.Key)) + ": a new schema\n"
 	}
-	if !c.Temporary || !bytes.Equal(c.Old, c.New) {
-		text = printer.ValueDiff([]byte(c.Key), c.Old, c.New)
+	changesLifetime := c.Temporary || c.TTL != 0
+	keepsValue := c.Old != nil && bytes.Equal(c.Old, c.New)
+	switch {
+	case changesLifetime && keepsValue:
+	case hidesValues(printer, c):
+		text = output.HiddenDiff(c.Key, c.Old, c.New)
+	default:
+		text = output.ValueDiff(c.Key, c.Old, c.New)
+	}
+	if c.TTL != 0 {
+		text += fmt.Sprintf("~ %s: expires in %s\n", output.Printable([]byte(c.Key)), c.TTL.Round(time.Second))
 	}
 	if c.Temporary {
 		text += "~ " + output.Printable([]byte(c.Key)) + ": the lease or TTL is removed\n"
@@ -327,14 +350,21 @@ func changeText(printer *cmdutil.Printer, c apply.Change) (text string) {
 	return text
 }
 
-func planSummary(p *apply.Plan) string {
-	var created, deleted int
+func countChanges(p *apply.Plan) (created, replaced, deleted int) {
 	for _, c := range p.Changes {
-		if c.Old == nil {
+		switch {
+		case c.Old == nil:
 			created++
-		} else if c.New == nil {
+		case c.New == nil:
 			deleted++
+		default:
+			replaced++
 		}
 	}
-	return fmt.Sprintf("%d new, %d changed, %d deleted, %d unchanged", created, len(p.Changes)-created-deleted, deleted, p.Unchanged)
+	return created, replaced, deleted
+}
+
+func planSummary(p *apply.Plan) string {
+	created, replaced, deleted := countChanges(p)
+	return fmt.Sprintf("%d new, %d changed, %d deleted, %d unchanged", created, replaced, deleted, p.Unchanged)
 }

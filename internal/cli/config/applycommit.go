@@ -26,12 +26,7 @@ func commitPlan(ctx context.Context, env *cmdutil.Env, s *client.Client, o *appl
 		}
 	}
 	if env.Interactive() && len(p.Changes) > 0 {
-		deletions := 0
-		for _, c := range p.Changes {
-			if c.New == nil {
-				deletions++
-			}
-		}
+		_, _, deletions := countChanges(p)
 		if err := env.Confirm(ctx, output.Effect(len(p.Changes), deletions)); err != nil {
 			return err
 		}
@@ -43,7 +38,11 @@ func commitPlan(ctx context.Context, env *cmdutil.Env, s *client.Client, o *appl
 	if err := o.prepareSchema(ctx, s, p); err != nil {
 		return err
 	}
-	revision, err := commitChecked(ctx, env, s, o, file, p)
+	replan := func() (*apply.Plan, error) { return checkAgain(ctx, env, s, o, file, p) }
+	revision, unchecked, err := commitChecked(ctx, s, p, env.Interactive() || o.schema != nil, replan)
+	if err == nil && unchecked != "" {
+		fmt.Fprintf(env.Err, "note: the check of a schema could not include concurrent changes, because %s\n", unchecked)
+	}
 	switch {
 	case errors.Is(err, apply.ErrConflict):
 		return usererr.WithHint(err, "Run the command again to see the new differences.")
@@ -76,17 +75,17 @@ func cannotWrite(err error) bool {
 	return kv.CodeOf(err) == kv.PermissionDenied || errors.Is(err, kv.ErrNoSpace) || apply.IsTooLarge(err)
 }
 
-// commitChecked commits the changes of 'concord apply'. If another client has written related keys
-// since the schema check, it repeats the check and retries.
-func commitChecked(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions, file *configfile.File,
-	shown *apply.Plan,
-) (revision kv.Revision, err error) {
+// commitChecked commits a plan. If the plan is stale, or another client has written related keys,
+// it commits the result of replan instead, which must fail unless the changes are those shown.
+// unchecked is the reason for which the commit did not depend on the related keys, if any.
+func commitChecked(ctx context.Context, c *client.Client, shown *apply.Plan, stale bool, replan func() (*apply.Plan, error),
+) (revision kv.Revision, unchecked string, err error) {
 	const attempts = 20
 	pause := retry.Backoff{First: 10 * time.Millisecond, Max: 300 * time.Millisecond}
 	for p, attempt := shown, 1; ; attempt++ {
-		if attempt > 1 || env.Interactive() || o.schema != nil {
-			if p, err = checkAgain(ctx, env, c, o, file, shown); err != nil {
-				return 0, err
+		if attempt > 1 || stale {
+			if p, err = replan(); err != nil {
+				return 0, "", err
 			}
 		}
 		revision, err = p.Commit(ctx, c)
@@ -99,15 +98,13 @@ func commitChecked(ctx context.Context, env *cmdutil.Env, c *client.Client, o *a
 		case apply.IsTooLarge(err):
 			reason = "it has too many keys"
 		}
-		// As a last resort, commit the plan without its dependence on the keys that the schema
-		// check has read. Concurrent writes to those keys then go unnoticed.
+		// As a last resort, commit the plan without its dependence on the related keys.
+		// Concurrent writes to those keys then go unnoticed.
 		if reason == "" || !p.DropDependence() {
-			return revision, err
+			return revision, "", err
 		}
-		if revision, err = p.Commit(ctx, c); err == nil {
-			fmt.Fprintf(env.Err, "note: the check of a schema could not include concurrent changes, because %s\n", reason)
-		}
-		return revision, err
+		revision, err = p.Commit(ctx, c)
+		return revision, reason, err
 	}
 }
 

@@ -17,6 +17,11 @@ const (
 	maxDiffBytes = 1 << 20
 )
 
+// HiddenDiff is like [ValueDiff] for values that must not be printed.
+func HiddenDiff(key string, before, after []byte) string {
+	return ChangeSign(before, after) + Printable([]byte(key)) + " (value hidden)\n"
+}
+
 // ValueDiff describes the change of a key for the user. The parameter before is nil for a new key,
 // and the parameter after is nil for a deleted key. Values with several lines are shown as a
 // unified diff. Long values are shortened.

@@ -1,5 +1,5 @@
-// Package apply changes the keys of a store so that they are equal to a configuration. It makes all
-// changes at one revision, and detects changes of other clients.
+// Package apply changes the keys of a store so that they are equal to a configuration, or to other
+// keys. It makes all changes at one revision, and detects changes of other clients.
 package apply
 
 import (
@@ -46,6 +46,10 @@ type Change struct {
 	// Temporary is true if the key currently has a lease or a TTL. Writing the new value removes
 	// both.
 	Temporary bool
+	// Counterpart is the same key on the other side of a copy, and otherwise empty.
+	Counterpart string
+	// TTL is the remaining time of a copied key that expires.
+	TTL time.Duration
 }
 
 // Plan contains the changes that make the store equal to a configuration.
@@ -73,6 +77,13 @@ type Plan struct {
 	// SchemaLacksKey is true if the schema to be replaced is not also stored as a key. An undo
 	// needs that key to restore the schema; see package schemakey.
 	SchemaLacksKey bool
+	// Skipped lists the keys of running programs that a copy leaves alone.
+	Skipped []Skip
+	// Extra lists the keys that only the target of a copy has, and that it keeps.
+	Extra []string
+
+	// versions contains the modification revision of each key that a copy has compared.
+	versions map[string]kv.Revision
 
 	adopt bool
 	clock clusterclock.Reading // from the request with which New read the keys
@@ -86,7 +97,7 @@ type Plan struct {
 	ops      []kv.Op
 	read     []kv.Compare // the conditions for the unchanged keys
 	records  []kv.Compare // the condition for the records of other configurations
-	related  []kv.Compare // the conditions of DependOn
+	related  []kv.Compare // the conditions of DependOn, or for the folders of a copy
 }
 
 // New compares the store with a configuration.
