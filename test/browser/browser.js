@@ -81,6 +81,22 @@ export async function typeInLine(page, line, text) {
   await page.keyboard.type(text);
 }
 
+/** Replaces a value in the table of keys, without saving it. */
+export async function editInTable(page, key, text) {
+  await page.getByTitle(`Edit ${key}`, { exact: true }).click();
+  await page.getByLabel(`Value of ${key}`).fill(text);
+  await page.keyboard.press('Enter');
+}
+
+/** Returns the shell commands of a dialog, even if they are folded. */
+export const commandsOf = (scope) => scope.locator('.command code').allTextContents();
+
+/** Unfolds the shell commands of all views. */
+export async function showCommands(page) {
+  const commands = page.locator('.page-foot details');
+  if (await commands.getAttribute('open') === null) await commands.locator('summary').click();
+}
+
 export async function logInWithToken(page, token) {
   await click(page, 'Access token');
   await page.getByLabel('Token', { exact: true }).fill(token);

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { click, dialog, logInWithToken, openPage, see, typeInLine, visit } from './browser.js';
+import { click, dialog, logInWithToken, openPage, see, showCommands, typeInLine, visit } from './browser.js';
 import { Cluster, eventually } from './cluster.js';
 
 test('a token replaces the client certificate until it ends, and the commands work with both', async (t) => {
@@ -20,6 +20,7 @@ test('a token replaces the client certificate until it ends, and the commands wo
   const sidebar = page.getByRole('complementary');
 
   async function runCommands() {
+    await showCommands(page);
     await click(page, 'Set up a terminal');
     await see(dialog(page), 'CURL_CA_BUNDLE');
     const steps = await dialog(page).locator('code').allTextContents();

@@ -47,13 +47,13 @@ test('forms warn about input that means something else', async (t) => {
   }
 });
 
-test('JSON in one line is compared line by line, and indented only on demand', async (t) => {
+test('JSON in one line is compared line by line, and stored indented only on demand', async (t) => {
   const cluster = await startCluster(t);
   for (const pool of [20, 2]) await cluster.put('a', `\ufeff{"id":9007199254740993,"pool":${pool}}\r\n`);
   const page = await openPage(t, `${cluster.url}/ui/#/keys?key=a&tab=history`);
   assert.equal(await page.locator('.cm-changedLine').textContent(), '  "pool": 2');
   await click(page, 'Edit');
-  await click(page, 'Indent');
+  await page.getByLabel('Store in one line').uncheck();
   await click(page, 'Review and save');
   await page.getByLabel('Message').fill('x'.repeat(300));
   await see(page, 'at most 250 characters instead of 300');

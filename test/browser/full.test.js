@@ -21,6 +21,7 @@ test('the console follows the loss of the leader and of the quorum', async (t) =
     return status.members.find(({ id }) => id === status.leader)?.name;
   };
   const [next, last] = await leader() === 'n2' ? [2, 1] : [1, 2];
+  await click(page, 'Manage members');
   await click(page, `Make leader: n${next + 1}`);
   await confirm(page, 'Make leader');
   assert.equal(await leader(), `n${next + 1}`);
@@ -37,7 +38,7 @@ test('the console follows the loss of the leader and of the quorum', async (t) =
   const second = await openPage(t, cluster.url);
   await logInWithToken(second, cluster.token);
   await see(second, 'Next step');
-  assert.equal(await second.getByRole('button', { name: /^Remove/ }).count(), 0);
+  assert.equal(await second.getByRole('button', { name: 'Manage members' }).count(), 0);
   await visit(second, '#/keys?key=a');
   await see(second, 'new leader');
 
@@ -48,9 +49,10 @@ test('the console follows the loss of the leader and of the quorum', async (t) =
   await see(page, 'restarted');
   await visit(page, '#/');
   await see(page, 'Healthy');
-  await click(page, 'Remove: n3');
+  await click(page, 'Manage members');
+  await click(page, 'Demote: n3');
   await eventually(async () => {
-    await click(dialog(page), 'Remove');
+    await click(dialog(page), 'Demote');
     await page.getByRole('dialog').waitFor({ state: 'detached', timeout: 3000 });
   });
   await see(page, '2 of 2 voters');
@@ -183,7 +185,7 @@ test('a search by name finds a key that is permitted alone', async (t) => {
   const page = await openPage(t, `${cluster.url}/ui/#/keys?q=PORT`);
   await logInWithToken(page, (await cluster.api('POST', 'auth/tokens', { name: 'web', permissions })).secret);
   await see(page, '2 keys');
-  await row(page, 'other/port').waitFor();
+  await see(page.getByRole('table'), 'other/port');
 });
 
 test('binary keys and values, and files in UTF-16, keep their bytes', async (t) => {
@@ -234,7 +236,7 @@ test('an import does not take a key from its lease', async (t) => {
   const { value, lease } = await cluster.get('held');
   assert.deepEqual({ value, lease }, { value: 'owner', lease: id });
   assert.equal((await cluster.get('free')).value, 'file');
-  assert.match(preview, /0 changed, 0 unchanged\.\s+The import skips 1 key with a lease/);
+  assert.match(preview, /0 changed, 0 unchanged\.\s+This skips 1 key of running programs:\s+held it has a lease/);
 });
 
 test('the tree loads pages while the user scrolls, jumps and uses the keyboard', async (t) => {

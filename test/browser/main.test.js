@@ -29,8 +29,8 @@ test('a user creates, finds, deletes and restores keys', async (t) => {
   await page.getByLabel('Kind of search').selectOption('where');
   await page.getByLabel('Search keys').fill('port > 5000');
   await page.keyboard.press('Enter');
-  await row(page, 'app/db.json').waitFor();
-  assert.equal(await page.getByRole('treeitem').count(), 1);
+  await see(page.getByRole('row').filter({ hasText: 'app/db.json' }), '{"port": 5432}');
+  assert.equal(await page.locator('tbody tr').count(), 1);
 
   await visit(page, '#/keys?prefix=app/');
   const [download] = await Promise.all([page.waitForEvent('download'), click(page, 'Export')]);

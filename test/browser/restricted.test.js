@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { click, confirm, dialog, logInWithToken, openPage, see, startCluster, visit } from './browser.js';
+import { click, confirm, dialog, logInWithToken, openPage, see, showCommands, startCluster, visit } from './browser.js';
 import { eventually } from './cluster.js';
 
 async function openWith(t, cluster, name, permissions) {
@@ -29,6 +29,7 @@ test('comparisons and commands cover all permissions of a token', async (t) => {
   for (const text of ['a/ since', 'b/app/ since', 'single since']) await see(page, text);
   for (const name of ['changed b/app/x', 'changed single']) await page.getByRole('button', { name }).waitFor();
 
+  await showCommands(page);
   const views = [
     [`history?tab=compare&at=${at}`, 'diff', ['b/app/x', 'single']], ['locks', 'lock ls', ['b/app/job']],
     ['keys?q=/', 'find', ['a/same', 'b/app/x']],

@@ -36,6 +36,11 @@ export async function addSampleData(cluster) {
   const hosts = Array.from({ length: 120 }, (_, i) =>
     ({ put: `hosts/web-${String(i).padStart(3, '0')}`, value: `{"cores":${4 + i % 4 * 4}}` }));
   await cluster.api('POST', 'txn', { then: hosts });
+  const environments = {
+    'staging/db-host': 'db-test', 'staging/log-level': 'info', 'staging/pool': '50', 'staging/retries': '3', 'staging/timeout': '5s',
+    'prod/db-host': 'db-1', 'prod/log-level': 'info', 'prod/pool': '20', 'prod/legacy-mode': 'on',
+  };
+  await cluster.api('POST', 'txn', { then: Object.entries(environments).map(([put, value]) => ({ put, value })) });
   const changed = JSON.stringify({ ...settings, workers: 24, database: { ...settings.database, pool: 60 } }, null, 2);
   await cluster.run(['put', 'app/checkout/config.json', changed, '--message', 'More workers for the sale']);
   await cluster.api('DELETE', 'keys/flags/old-banner');

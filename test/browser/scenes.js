@@ -1,6 +1,6 @@
 // Every view and dialog, for a cluster with the sample data.
 
-import { click, dialog, see, typeInLine, visit } from './browser.js';
+import { click, confirm, dialog, editInTable, see, showCommands, typeInLine, visit } from './browser.js';
 
 const config = '#/keys?key=app/checkout/config.json';
 
@@ -10,13 +10,41 @@ const config = '#/keys?key=app/checkout/config.json';
  */
 export const scenes = {
   overview: (page) => visit(page, '#/').then(() => see(page, '1 of 3 instances down')).then(() => see(page, '2 dead letters')),
-  'remove-member': (page) => click(page, 'Remove: n3'),
-  terminal: (page) => click(page, 'Set up a terminal'),
-  keys: (page) => visit(page, '#/keys').then(() => see(page, 'app/checkout/log-level')),
+  members: (page) => click(page, 'Manage members').then(() => see(page, 'To remove a member')),
+  demote: (page) => click(page, 'Demote: n3'),
+  terminal: (page) => showCommands(page).then(() => click(page, 'Set up a terminal')),
+  keys: (page) => page.locator('.page-foot summary').click().then(() => visit(page, '#/keys'))
+    .then(() => see(page, 'app/checkout/log-level')),
   key: (page) => visit(page, config).then(() => see(page, 'db-1.internal')),
+  ttl: (page) => click(page, 'TTL').then(() => page.getByLabel('Message').waitFor()),
   yaml: (page) => visit(page, '#/keys?key=app/gateway/routes.yaml').then(() => see(page, 'Public routes')),
   binary: (page) => visit(page, '#/keys?key=app/gateway/icon.png').then(() => see(page, '89 50 4e 47')),
-  search: (page) => visit(page, '#/keys?q=cores%20%3E%208&mode=where&within=hosts/').then(() => see(page, '60 keys')),
+  search: (page) => visit(page, '#/keys?q=cores%20%3E%208&mode=where&within=hosts/').then(() => see(page, '50 keys on this page')),
+  async table(page) {
+    await visit(page, '#/keys?prefix=prod/');
+    await editInTable(page, 'prod/pool', '25');
+    await editInTable(page, 'prod/log-level', 'error');
+    await see(page.getByRole('table'), 'token:test');
+  },
+  'save-values': (page) => click(page, 'Review and save').then(() => dialog(page).locator('.cm-line').first().waitFor()),
+  async 'compare-folders'(page) {
+    await click(page, 'Discard');
+    await confirm(page, 'Discard changes');
+    await visit(page, '#/keys?prefix=staging/');
+    await see(page.getByRole('table'), 'db-test');
+    await click(page, 'Compare');
+    await page.getByLabel('Target').fill('prod/');
+    for (const label of ['Take prod/pool', 'Take all new keys']) await page.getByLabel(label).check();
+    await page.getByLabel('Message').waitFor();
+  },
+  async rename(page) {
+    await visit(page, '#/keys?key=prod/pool');
+    await see(page.getByLabel('Value', { exact: true }), '20');
+    await click(page, 'Rename');
+    await page.getByLabel('Target').fill('prod/pool-size');
+    await see(dialog(page), '1 difference');
+  },
+  'one-line-json': (page) => visit(page, '#/keys?key=app/gateway/rate-limit&edit').then(() => see(page, 'Store in one line')),
   readers: (page) => visit(page, `${config}&tab=access`).then(() => see(page, 'deployer')),
   versions: (page) => visit(page, `${config}&tab=history`).then(() => see(page, 'pool')),
   async editor(page) {

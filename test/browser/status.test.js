@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { click, confirm, dialog, logInWithToken, openPage, row, see, startCluster, visit } from './browser.js';
+import { click, commandsOf, confirm, dialog, logInWithToken, openPage, row, see, startCluster, visit } from './browser.js';
 import { Cluster, eventually } from './cluster.js';
 
 const hour = 3600_000;
@@ -42,6 +42,7 @@ test('a button promotes a learner', async (t) => {
   const page = await openPage(t, cluster.url);
   const n4 = page.getByRole('row').filter({ hasText: 'n4' });
   await see(n4, 'learner');
+  await click(page, 'Manage members');
   await click(page, 'Promote: n4');
   await eventually(async () => { // the cluster refuses until the learner has caught up
     await click(dialog(page), 'Promote');
@@ -93,7 +94,7 @@ test('an alarm replaces the advice to add voters, until the user clears it', asy
   await see(page, 'more voters');
 });
 
-test('the overview names an alarm without a member, and warns of a command that clears several', async (t) => {
+test('the overview names an alarm without a member, and shows no command that clears several', async (t) => {
   const cluster = await startCluster(t);
   const page = await openPage(t, cluster.url);
   for (const alarm of ['NOSPACE', 'CORRUPT']) {
@@ -102,7 +103,8 @@ test('the overview names an alarm without a member, and warns of a command that 
   }
   await see(page, 'The cluster has the alarm CORRUPT');
   await page.getByRole('button', { name: 'Clear alarm' }).first().click();
-  await see(page, 'clears all alarms of the member');
+  await see(dialog(page), 'Remove the cause first');
+  assert.deepEqual((await commandsOf(dialog(page))).map((line) => line.split(' ')[0]), ['curl']);
 });
 
 test('the search by name finds both forms of sigma', async (t) => {

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { click, dialog, logInWithToken, openPage, see, visit } from './browser.js';
+import { click, dialog, logInWithToken, openPage, see, showCommands, visit } from './browser.js';
 import { Cluster, eventually } from './cluster.js';
 
 test('after concord login, the commands of each view work as copied', async (t) => {
@@ -18,6 +18,7 @@ test('after concord login, the commands of each view work as copied', async (t) 
 
   const page = await openPage(t, cluster.url, { ignoreHTTPSErrors: true });
   await logInWithToken(page, code);
+  await showCommands(page);
   await click(page, 'Set up a terminal');
   await see(dialog(page), 'concord login');
   await page.keyboard.press('Escape');

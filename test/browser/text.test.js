@@ -9,7 +9,8 @@ const seed = Number(process.env.SEED ?? 1);
 /** Returns the inputs for which a property does not hold, and quoted arguments with their bytes. */
 async function inPage(state) {
   const paths = [
-    'editor/lineends', 'editor/merge', 'editor/syntax', 'editor/values', 'core/bytes', 'core/commands', 'views/keys/jsonlines',
+    'editor/lineends', 'editor/merge', 'editor/oneline', 'editor/syntax', 'editor/values', 'core/bytes', 'core/commands',
+    'views/keys/jsonlines',
   ];
   const m = Object.assign({}, ...await Promise.all(paths.map((path) => import(new URL(`${path}.js`, location.href).href))));
   const random = (n) => (state = (state * 48271) % 2147483647) % n;
@@ -29,6 +30,13 @@ async function inPage(state) {
     expect('line ends', base, m.storedLike(m.editable(m.toBytes(base)).text, base), base);
     const json = { [base]: [mine, {}, [], -1.5] };
     expect('indentation', json, m.indentJSON(JSON.stringify(json)), JSON.stringify(json, null, 2));
+    const spaced = (object) => JSON.stringify(object, null, 1).replace(/,\n */g, ', ').replace(/\n */g, '');
+    for (const write of [JSON.stringify, spaced]) {
+      const form = `\ufeff${write(json)}\r\n`;
+      const edited = { [mine]: [1, 2], ...json, last: { [base]: null } };
+      expect('one line, unchanged', form, m.joinLike(m.spread(form), form), form);
+      expect('one line, edited', [form, edited], m.joinLike(JSON.stringify(edited, null, 2), form), `\ufeff${write(edited)}\r\n`);
+    }
 
     const line = JSON.stringify({ ...m.toField('key', key), ...m.toField('value', value) });
     const [parsed] = m.parseLines(new TextEncoder().encode(line));

@@ -80,11 +80,11 @@ test('a prefix is not deleted with a key that is newer than the preview, even by
   await cluster.put('p/late', '2');
   await click(dialog(page), 'Delete keys');
   await see(dialog(page), 'p/late');
-  await see(dialog(page), 'nothing was deleted');
+  await see(dialog(page), 'this attempt changed nothing');
   await dialog(page).getByRole('button', { name: 'Delete keys' }).hover();
   await page.mouse.down({ clickCount: 2 });
   await page.mouse.up({ clickCount: 2 });
-  assert.match(await dialog(page).innerText(), /nothing was deleted/);
+  assert.match(await dialog(page).innerText(), /this attempt changed nothing/);
   assert.equal((await cluster.api('GET', 'keys?prefix=p/')).keys.length, 2);
   await confirm(page, 'Delete keys');
   await see(page, 'Deleted 2 keys');
@@ -118,7 +118,7 @@ test('a change that ends after its dialog was closed reports its error, and clos
     await click(page, 'Delete');
     if (conflict) await cluster.put('a', 'theirs');
     release();
-    await see(page, conflict ? 'Replace the value with a file: another client' : 'Saved as revision');
+    await see(page, conflict ? 'Replace the value with a file: the key has changed' : 'Saved as revision');
     await see(page.getByLabel('Value', { exact: true }), conflict ? 'theirs' : 'file');
     await click(dialog(page), 'Cancel');
   }

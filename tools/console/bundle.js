@@ -23,6 +23,27 @@ const withoutYAMLOutput = {
     { contents: `export let ${/^export \{(.*)\};$/m.exec(readFileSync(path, 'utf8'))[1]};` })),
 };
 
+/** These own modules have no state, and only the editor uses them. They load with CodeMirror. */
+const editorModules = ['extensions', 'lineends', 'merge'].map((name) => join(sources, `editor/${name}.js`));
+const withEditorModules = {
+  name: 'with editor modules',
+  setup({ onResolve, onLoad }) {
+    const library = join(here, 'libraries/codemirror.js');
+    onResolve({ filter: /libraries\/codemirror\.js$/ }, ({ kind }) =>
+      (kind === 'entry-point' ? { path: 'codemirror.js', namespace: 'editor' } : undefined));
+    onResolve({ filter: /\/lib\/codemirror\.js$/ }, () => ({ path: library }));
+    onLoad({ filter: /./, namespace: 'editor' }, () => (
+      { contents: [library, ...editorModules].map((path) => `export * from ${JSON.stringify(path)};`).join('\n'), resolveDir: here }));
+  },
+};
+
+// esbuild keeps the indentation inside the templates, which HTML ignores.
+const withoutIndentation = {
+  name: 'without indentation',
+  setup: ({ onLoad }) => onLoad({ filter: /\.js$/, namespace: 'file' }, ({ path }) => (
+    { contents: readFileSync(path, 'utf8').replace(/^ +/gm, '') })),
+};
+
 /**
  * Includes Preact in the console's script. The other libraries remain files, which load when a
  * module first needs them.
@@ -34,6 +55,8 @@ const withLibraries = (preact, exported) => ({
   setup({ onResolve, onLoad }) {
     onResolve({ filter: /./, namespace: 'library' }, () => ({ external: true }));
     onResolve({ filter: /\/lib\/\w+\.js$/ }, ({ path }) => ({ path: basename(path), namespace: 'library' }));
+    onResolve({ filter: /^\./ }, ({ path, resolveDir }) =>
+      (editorModules.includes(join(resolveDir, path)) ? { path: 'codemirror.js', namespace: 'library' } : undefined));
     onLoad({ filter: /./, namespace: 'library' }, ({ path }) => (
       { contents: path === 'preact.js' ? preact : `export const { ${exported.get(path)} } = await import('./${path}');` }));
   },
@@ -46,7 +69,7 @@ async function generate() {
   for (const name of readdirSync(join(here, 'libraries'))) {
     const { outputFiles, metafile } = await build({
       ...options, absWorkingDir: here, entryPoints: [`libraries/${name}`], metafile: true,
-      plugins: [withoutYAMLOutput],
+      plugins: [withoutYAMLOutput, withEditorModules],
       pure: ['console.warn'], // warnings for developers; errors remain
       define: { process: 'undefined' }, // removes the debugging code for Node.js
     });
@@ -59,7 +82,7 @@ async function generate() {
   }
   const own = await build({
     ...options, absWorkingDir: sources, entryPoints: ['main.js', 'main.css'], outdir: target,
-    plugins: [withLibraries(files.get('preact.js'), exported)],
+    plugins: [withLibraries(files.get('preact.js'), exported), withoutIndentation],
   });
   for (const { path, text } of own.outputFiles) files.set(basename(path), text);
   packages.delete(undefined);

@@ -55,6 +55,7 @@ type Sample = Record<'age_ms' | 'reads_per_s' | 'writes_per_s' | 'read_p99_us' |
 interface Item {
   key?: string; key_base64?: string; prefix?: string; prefix_base64?: string; value?: string; value_base64?: string;
   count?: number; value_bytes?: number; create_revision?: number; mod_revision?: number; version?: number; lease?: string; ttl_ms?: number;
+  expires?: number;
 }
 interface KeyList { keys: Item[]; more?: boolean; hint?: string; skipped?: number; hidden?: number; revision: number }
 
@@ -89,11 +90,21 @@ interface Caller { name: string; requests_total: number; rejected_total: number;
 /** A key as the console has read it. The value is missing if it is too large to show. */
 interface Entry { item: Item; value?: Bytes; size: number; readAt: number; cluster: string }
 /** Unsaved text. base is the entry that the user has started from, or null for a new key. */
-interface Draft { base: Entry | null; text: string; name?: string; ttl?: string; message?: string; conflicts?: number }
+interface Draft {
+  base: Entry | null; text: string; name?: string; ttl?: string; message?: string; conflicts?: number;
+  /** The JSON in one line whose spacing the text gets when it is saved, unless indented is set. */
+  form?: string; indented?: boolean;
+  /** The key had a lease or a TTL, and no longer exists. */
+  expired?: boolean;
+  /** The text comes from the table of keys. */
+  inPlace?: boolean;
+}
 
 interface Version { value?: string; value_base64?: string; size?: number; mod_revision: number; lease?: string }
 interface KeyChange { key?: string; key_base64?: string; change: 'create' | 'update' | 'delete'; old?: Version; new?: Version;
-  omitted?: string; class?: string; ttl_ms?: number; expired?: boolean }
+  omitted?: string; class?: string; ttl_ms?: number; expired?: boolean;
+  /** The console sets this field to the other key of a copy. */
+  counterpart?: Item }
 interface Author { user?: string; stated_name?: string; interface?: string; address?: string; message?: string; reverts?: number;
   restores?: number }
 interface HistoryRecord { revision: number; time: string; author: Author; changes?: KeyChange[]; total: number }

@@ -1,6 +1,6 @@
 // Requests to the HTTP API of the member that served the page.
 
-import { queryOf } from './bytes.js';
+import { percentEncode, queryOf } from './bytes.js';
 import { Store } from './store.js';
 
 /** Is true after a response with the status 401, until the next login. */
@@ -64,6 +64,7 @@ export const urlOf = (/** @type {string} */ path, /** @type {Params} */ params =
  * @property {unknown} [json] The body, as JSON.
  * @property {BodyInit} [body]
  * @property {Record<string, string>} [headers]
+ * @property {Bytes} [message] The reason of a change, for the history.
  * @property {AbortSignal} [signal]
  */
 
@@ -71,10 +72,11 @@ export const urlOf = (/** @type {string} */ path, /** @type {Params} */ params =
  * Sends a request, and throws an ApiError unless it succeeds.
  * @param {string} method @param {string} path @param {Options} options
  */
-export async function send(method, path, { params, json, body, headers, signal } = {}) {
+export async function send(method, path, { params, json, body, headers, message, signal } = {}) {
   // Some routes accept a client certificate only with this content type.
   const always = { 'Concord-Cookie': 'true', 'Content-Type': 'application/json', Accept: 'application/json' };
   if (clusterID.value && !anyCluster.includes(path)) headers = { 'Concord-Cluster': clusterID.value, ...headers };
+  if (message) headers = { 'Concord-Message': percentEncode(message), ...headers };
   let response;
   try {
     response = await fetch(urlOf(path, params), {

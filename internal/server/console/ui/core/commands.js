@@ -1,7 +1,7 @@
 // Command lines for a POSIX shell that do the same as the console.
 
 import { urlOf } from './api.js';
-import { hex, invisible, toBytes, toText } from './bytes.js';
+import { hex, invisible, percentEncode, toBytes, toText } from './bytes.js';
 import { byCertificate, certificate, identity, ownMember, self } from './session.js';
 
 /**
@@ -53,15 +53,17 @@ export function concord(command, args = [], flags = {}) {
 /**
  * Returns a call of curl.
  * @param {string} method @param {string} path
- * @param {{params?: Params, json?: unknown, file?: string, header?: string}} request
+ * @param {{params?: Params, json?: unknown, file?: string, header?: string,
+ *   message?: Bytes}} request
  */
-export function curl(method, path, { params, json, file, header } = {}) {
+export function curl(method, path, { params, json, file, header, message } = {}) {
   const profile = profileName();
   const words = profile ? [`concord profile export curl ${quote(profile)} | curl -K -`] : ['curl'];
   if (method !== 'GET') words.push('-X', method);
   if (certificate.value) words.push('--cert "$CONCORD_CLIENT_TLS_CERT" --key "$CONCORD_CLIENT_TLS_KEY"');
   if (!profile && self.value?.auth_enabled && !byCertificate()) words.push('-H', '"Authorization: Bearer $CONCORD_TOKEN"');
   if (header) words.push('-H', quote(toBytes(header)));
+  if (message) words.push('-H', quote(`Concord-Message: ${percentEncode(message)}`));
   if (json !== undefined) words.push('-d', quote(toBytes(JSON.stringify(json))));
   if (file) words.push('--data-binary', `@${file}`);
   const url = profile ? urlOf(path, params).replace(urlOf(''), `${memberOrigin}/v1/`) : urlOf(path, params);

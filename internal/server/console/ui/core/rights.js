@@ -100,6 +100,21 @@ export function readsUnlisted() {
 /** @param {Scope} scope @param {Bytes} key */
 export const contains = (scope, key) => (scope.prefix ? key.startsWith(scope.name) : key === scope.name);
 
+/**
+ * Returns a few narrow scopes that the caller may read, and that contain the keys.
+ * @param {Bytes[]} keys
+ * @returns {Scope[]}
+ */
+export function scopesAround(keys) {
+  if (keys.length === 0) return [];
+  let common = keys[0];
+  for (const key of keys) {
+    while (!key.startsWith(common)) common = common.slice(0, -1);
+  }
+  if (may('read', prefixScope(common))) return [prefixScope(common)];
+  return readableScopes().filter((scope) => keys.some((key) => contains(scope, key)));
+}
+
 export const servicesRoot = '_concord/services/';
 export const readsServices = () =>
   readableScopes().some(({ name, prefix }) => prefix && (name.startsWith(servicesRoot) || servicesRoot.startsWith(name)));

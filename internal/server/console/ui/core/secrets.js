@@ -12,7 +12,7 @@ export function markSecretKeys(expression) {
 }
 
 /** @param {Bytes} key */
-const isMarked = (key) => Boolean(key && marked?.test(new TextDecoder().decode(toArray(key))));
+export const isMarked = (key) => Boolean(key && marked?.test(new TextDecoder().decode(toArray(key))));
 
 /** These patterns apply to a name in lower case, with spaces between its words. */
 const secretNames = [

@@ -17,6 +17,8 @@ export const loginPage = new Store(/** @type {LoginPage | undefined} */ (undefin
 export const certificate = new Store(/** @type {string | undefined} */ (undefined));
 /** The error of the last request for the status. While it is set, the status is outdated. */
 export const outage = new Store(/** @type {unknown} */ (undefined));
+/** The tone of the headline while the overview is open. It also covers services and queues. */
+export const headlineTone = new Store(/** @type {Tone | undefined} */ (undefined));
 /** A problem that no open view or dialog can show. It remains until the user hides it. */
 export const pageProblem = new Store(/** @type {unknown} */ (undefined));
 /**

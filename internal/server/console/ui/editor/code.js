@@ -3,7 +3,7 @@
 import * as cm from '../lib/codemirror.js';
 import { html, useLayoutEffect, useMemo, useRef } from '../lib/preact.js';
 import { Store, useStore } from '../core/store.js';
-import { collapseUnchanged, common, editing, language, mountIn, readOnly, setProblem } from './extensions.js';
+import { collapseUnchanged, common, editing, forgetHistory, language, mountIn, readOnly, setProblem } from './extensions.js';
 import { diffConfig, docOf, keepLayout, layoutOf, setLayout } from './lineends.js';
 import { indentJSON } from './syntax.js';
 import { plain } from './values.js';
@@ -27,6 +27,7 @@ narrow.addEventListener('change', () => oneColumn.set(narrow.matches));
  * @property {(text: string) => void} [onText]
  * @property {SyntaxProblem} [problem] With a position in the text as shown.
  * @property {string} [theirs]
+ * @property {string} [original] The text that the user has started from.
  */
 
 const languageSlot = new cm.Compartment();
@@ -48,7 +49,7 @@ function takeArrow() {
 
 /** Shows the lines of the other version above the own ones. @param {string} theirs */
 const inlineMerge = (theirs) => cm.unifiedMergeView({
-  original: docOf(plain(theirs)), diffConfig, collapseUnchanged,
+  original: docOf(plain(theirs)), diffConfig,
   mergeControls: (type, action) => (type === 'reject' ? takeButton('cm-take', 'Take their lines', action) : document.createElement('span')),
 });
 
@@ -67,7 +68,7 @@ function create(host, { text, lineEnd, format, label, onText: editable, theirs }
   }
   const merge = new cm.MergeView({
     a: { doc: plain(theirs), extensions: [common('Current value'), language(format), readOnly] }, b: config,
-    revertControls: 'a-to-b', renderRevertControl: takeArrow, diffConfig, collapseUnchanged, ...mountIn(host),
+    revertControls: 'a-to-b', renderRevertControl: takeArrow, diffConfig, ...mountIn(host),
   });
   return { view: merge.b, destroy: () => merge.destroy() };
 }
@@ -100,11 +101,12 @@ function useFind(host, editor) {
  * @param {CodeProps} props
  */
 export function Code(props) {
-  const { text, lineEnd, format, onText, problem, theirs } = props;
+  const { text, lineEnd, format, onText, problem, theirs, original } = props;
   const host = useRef(/** @type {HTMLElement | null} */ (null));
   const editor = useRef(/** @type {cm.EditorView | null} */ (null));
   const latest = useRef(props);
   const known = useRef(text); // the text in the editor
+  const knownOriginal = useRef(original);
   const inline = useStore(oneColumn) && theirs !== undefined;
   latest.current = props;
   useFind(host, editor);
@@ -119,12 +121,15 @@ export function Code(props) {
     return destroy;
   }, [Boolean(onText), theirs, inline]);
   useLayoutEffect(() => {
+    const isForeign = original !== knownOriginal.current;
+    knownOriginal.current = original;
     if (text === known.current) return;
     const [before, after] = [editor.current?.state.doc.toString() ?? '', plain(text)];
     const changes = cm.diff(before, after, diffConfig).map((c) => ({ from: c.fromA, to: c.toA, insert: after.slice(c.fromB, c.toB) }));
     known.current = text;
     editor.current?.dispatch({ changes, effects: setLayout.of(layoutOf(text, lineEnd)) }); // keeps the cursor and the scroll position
-  }, [text]);
+    if (isForeign && editor.current) forgetHistory(editor.current); // Ctrl-Z must not revert the change of another client
+  }, [text, original]);
   useLayoutEffect(() => {
     const view = editor.current;
     if (view && languageSlot.get(view.state) !== language(format)) view.dispatch({ effects: languageSlot.reconfigure(language(format)) });

@@ -72,9 +72,17 @@ const problemMarks = cm.StateField.define({
   provide: (field) => cm.EditorView.decorations.from(field),
 });
 
+const historySlot = new cm.Compartment();
+
+/** Empties the history of Ctrl-Z. @param {cm.EditorView} view */
+export function forgetHistory(view) {
+  view.dispatch({ effects: historySlot.reconfigure([]) });
+  view.dispatch({ effects: historySlot.reconfigure(cm.history()) });
+}
+
 /** The extensions for changing text. The tab key is not bound, so that it moves the focus. */
 export const editing = [
-  problemMarks, cm.history(), cm.bracketMatching(),
+  problemMarks, historySlot.of(cm.history()), cm.bracketMatching(),
   cm.keymap.of([...cm.defaultKeymap.filter(({ key }) => key !== 'Mod-Enter'), ...cm.historyKeymap]),
 ];
 

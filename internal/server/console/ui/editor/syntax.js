@@ -15,6 +15,9 @@ function checkJSON(text) {
   }
 }
 
+/** @param {string} text */
+export const isJSON = (text) => !checkJSON(text);
+
 /**
  * Finds a field that occurs twice in one object. JSON.parse silently keeps the last one.
  * @param {string} text Valid JSON. @returns {SyntaxProblem | undefined}

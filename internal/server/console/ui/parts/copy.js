@@ -34,8 +34,15 @@ export const Command = ({ line, label = 'Copy the command' }) => line && html`
     <code title=${line}>${line}</code><${CopyButton} text=${line} label=${label} />
   </div>`;
 
-/** Shows the same operation for a terminal. @param {Equivalent} props */
-export const Commands = ({ concord, curl }) => html`
-  <div class="commands" role="group" aria-label="The same in a terminal">
-    <${Command} line=${concord} label="Copy the concord command" /><${Command} line=${curl} label="Copy the curl command" />
-  </div>`;
+/**
+ * Offers the same operation for a terminal, folded until a person asks for it.
+ * @param {Equivalent & {children?: Children, [attribute: string]: unknown}} props
+ */
+export const Commands = ({ concord, curl, children, ...attributes }) => (concord || curl || children) && html`
+  <details class="shell" ...${attributes}>
+    <summary>Shell commands</summary>
+    <div class="commands">
+      <${Command} line=${concord} label="Copy the concord command" /><${Command} line=${curl} label="Copy the curl command" />
+      ${children}
+    </div>
+  </details>`;

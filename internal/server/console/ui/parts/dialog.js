@@ -41,7 +41,7 @@ export function Dialog({ title, wide, onClose, children }) {
  * @property {string} verb The label of the button.
  * @property {() => Promise<unknown>} run Makes the change. The dialog remains open after an error.
  * @property {() => void} onClose
- * @property {Equivalent} [equivalent]
+ * @property {Equivalent | false} [equivalent] It is missing if no command has the same result.
  * @property {boolean} [danger]
  * @property {boolean} [wide]
  * @property {boolean} [disabled]

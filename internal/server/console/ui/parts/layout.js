@@ -8,6 +8,14 @@ import { Commands } from './copy.js';
 import { Badge, State } from './notices.js';
 import { TerminalSetup } from './terminal.js';
 
+/** The commands of all views remain open until the person folds them again. */
+let showsCommands = false;
+
+/** @param {Event} event */
+function rememberCommands(event) {
+  showsCommands = /** @type {HTMLDetailsElement} */ (event.currentTarget).open;
+}
+
 function LiveState() {
   const state = useStore(liveState);
   if (state === 'off') return null;
@@ -26,7 +34,9 @@ export const Page = ({ title, actions, equivalent, fill, partial, children }) =>
     <div class="actions">${actions}</div>
   </header>
   <div class=${fill ? 'page-body fill' : 'page-body stack'} tabindex=${fill ? undefined : 0}>${children}</div>
-  <footer class="page-foot"><${Commands} ...${equivalent} /><${TerminalSetup} /></footer>`;
+  <footer class="page-foot">
+    <${Commands} ...${equivalent} open=${showsCommands} onToggle=${rememberCommands}><${TerminalSetup} /><//>
+  </footer>`;
 
 /** @param {{title: Children, note?: Children, actions?: Children, children: Children}} props */
 export const Card = ({ title, note, actions, children }) => html`

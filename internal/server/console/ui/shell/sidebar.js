@@ -1,7 +1,7 @@
 import { html } from '../lib/preact.js';
 import { urlOf } from '../core/api.js';
 import { link, route } from '../core/route.js';
-import { byCertificate, logOut, outage, ownMember, self, status, verdict } from '../core/session.js';
+import { byCertificate, headlineTone, logOut, outage, ownMember, self, status, verdict } from '../core/session.js';
 import { useStore } from '../core/store.js';
 import { theme, toggleTheme } from '../core/theme.js';
 import { useDialog } from '../parts/dialog.js';
@@ -19,8 +19,12 @@ const shortName = (name) => /^oidc:\S+ <(\S+)>$/.exec(name)?.[1] ?? name;
 
 function Health() {
   const [cluster, error] = [useStore(status), useStore(outage)];
+  const headline = useStore(headlineTone) ?? 'good';
   if (!cluster) return null;
-  const { tone, word } = verdict(cluster, error);
+  const own = verdict(cluster, error);
+  // Other views do not know the state of services and queues, so the word names its subject.
+  const fine = headline === 'good' ? { tone: headline, word: 'Cluster healthy' } : { tone: headline, word: 'Needs attention' };
+  const { tone, word } = own.tone === 'good' ? fine : own;
   return html`<a class="side-health" href="#/"><${State} tone=${tone}>${word}<//><span class="muted">${ownMember()?.name}</span></a>`;
 }
 

@@ -76,7 +76,8 @@ export function View() {
   const [dialog, open] = useDialog();
   /** @param {Caller} caller @param {string} verb @param {typeof Limits} component */
   const button = (caller, verb, component) => html`
-    <button class="small" aria-label="${verb} ${nameOf(caller)}" onClick=${() => open(component, { caller, done: query.reload })}>
+    <button class="small ${component === Suspend ? 'risky' : ''}" aria-label="${verb} ${nameOf(caller)}"
+      onClick=${() => open(component, { caller, done: query.reload })}>
       ${verb}
     </button>`;
   /** @type {import('../parts/layout.js').Column<Caller>[]} */

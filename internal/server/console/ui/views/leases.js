@@ -6,11 +6,12 @@ import { count, duration, number } from '../core/format.js';
 import { useQuery } from '../core/query.js';
 import { keyScope, may, prefixScope } from '../core/rights.js';
 import { link } from '../core/route.js';
-import { Command } from '../parts/copy.js';
+import { Commands } from '../parts/copy.js';
 import { Confirm, useDialog } from '../parts/dialog.js';
 import { Filter, InternalSwitch, showsInternal } from '../parts/filter.js';
 import { Page, Table } from '../parts/layout.js';
 import { Empty, Loaded, toast } from '../parts/notices.js';
+import { useMessage } from './history/message.js';
 
 /** @typedef {{leases: Lease[], count: number, next?: string}} LeasePage */
 /** @typedef {Lease & {page: Params}} Listed A lease with the parameters of its page. */
@@ -62,6 +63,7 @@ function Revoke({ chosen, done, onClose }) {
   const query = useQuery((signal) => get('leases', chosen.page, signal), [], polling);
   const find = (/** @type {LeasePage | undefined} */ page) => page?.leases.find(({ id }) => id === chosen.id);
   const lease = find(query.data) ?? chosen;
+  const { message, messageField } = useMessage();
   async function run() {
     const now = find(await get('leases', chosen.page));
     if (!now) throw new Error('the lease is no longer in this list; nothing was revoked');
@@ -69,15 +71,15 @@ function Revoke({ chosen, done, onClose }) {
       query.reload();
       throw new Error('the keys of the lease have just changed; nothing was revoked. Check the new list.');
     }
-    await call('DELETE', `leases/${lease.id}`);
+    await call('DELETE', `leases/${lease.id}`, { message });
     toast(`Revoked the lease ${lease.id}`);
     done();
   }
-  const equivalent = { concord: concord('lease revoke', [lease.id]), curl: curl('DELETE', `leases/${lease.id}`) };
+  const equivalent = { concord: concord('lease revoke', [lease.id], { message }), curl: curl('DELETE', `leases/${lease.id}`, { message }) };
   return html`
     <${Confirm} title="Revoke the lease ${lease.id}" verb="Revoke lease" danger ...${{ run, onClose, equivalent }}>
       <p>This deletes ${count(lease.key_count, 'key')}. The client of the lease loses its locks and its registered services.</p>
-      <${Keys} lease=${lease} />
+      <${Keys} lease=${lease} />${messageField}
     <//>`;
 }
 
@@ -100,7 +102,7 @@ export function View({ params: { after, filter, internal } }) {
     {
       name: '',
       cell: (lease) => mayRevoke(lease) && html`
-        <button class="small" aria-label="Revoke ${lease.id}" onClick=${() => open(Revoke, { chosen: lease, done: query.reload })}>
+        <button class="small risky" aria-label="Revoke ${lease.id}" onClick=${() => open(Revoke, { chosen: lease, done: query.reload })}>
           Revoke
         </button>`,
     },
@@ -109,7 +111,7 @@ export function View({ params: { after, filter, internal } }) {
   const list = (page) => (page.count === 0 ? html`
     <${Empty} icon="leases" title="No leases">
       <p>A lease deletes its keys unless a client renews it. Locks and services use leases.</p>
-      <${Command} line=${concord('lease grant', ['10m'])} />
+      <${Commands} concord=${concord('lease grant', ['10m'])} />
     <//>` : html`
     <div class="card">
       <${Table} columns=${columns} rows=${page.leases} id=${(/** @type {Lease} */ lease) => lease.id} />

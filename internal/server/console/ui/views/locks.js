@@ -9,11 +9,12 @@ import { keyScope, mayChange, readablePrefixes, readsEverything } from '../core/
 import { looksSecret } from '../core/secrets.js';
 import { status } from '../core/session.js';
 import { useStore } from '../core/store.js';
-import { Command } from '../parts/copy.js';
+import { Commands } from '../parts/copy.js';
 import { Confirm, useDialog } from '../parts/dialog.js';
 import { Filter, FilteredTable, InternalSwitch, passesFilter, showsInternal } from '../parts/filter.js';
 import { Page } from '../parts/layout.js';
 import { Empty, Loaded, Since, State, toast } from '../parts/notices.js';
+import { useMessage } from './history/message.js';
 
 /**
  * The listed waiting clients per lock. All idle workers of a queue wait for one lock, and would
@@ -46,10 +47,11 @@ function describe({ host, address, process, pid, info, value }) {
  * @param {{client: LockClient, done: () => void, onClose: () => void}} props
  */
 function BreakLock({ client, done, onClose }) {
+  const { message, messageField } = useMessage();
   const json = { if: [{ key: client.key, create_revision: client.token }], then: [{ delete: client.key }] };
   async function run() {
     try {
-      await call('POST', 'txn', { json });
+      await call('POST', 'txn', { json, message });
     } catch (error) {
       throw statusOf(error) === 412 ? new Error('this client has already released the lock; nothing was done') : error;
     }
@@ -57,19 +59,20 @@ function BreakLock({ client, done, onClose }) {
     done();
   }
   // 'lock break' would also end the other holders of a shared lock.
-  const line = client.mode === 'exclusive' ? concord('lock break', [toBytes(client.name)]) : concord('del', [toBytes(client.key)]);
-  const equivalent = { concord: line, curl: curl('POST', 'txn', { json }) };
+  const [command, name] = client.mode === 'exclusive' ? ['lock break', client.name] : ['del', client.key];
+  const equivalent = { concord: concord(command, [toBytes(name)], { message }), curl: curl('POST', 'txn', { json, message }) };
   return html`
     <${Confirm} title="Break the lock ${show(toBytes(client.name))}" verb="Break lock" danger ...${{ run, onClose, equivalent }}>
       <p><strong>${describe(client)}</strong> loses the lock, and the next client acquires it.</p>
       <p>Do this only if the holder does not respond: its program can continue for a moment.</p>
+      ${messageField}
     <//>`;
 }
 
 const NoLocks = () => html`
   <${Empty} icon="locks" title="No client holds a lock">
     <p>Run a program under a lock, in two terminals. The holder and the waiting client then appear here.</p>
-    <${Command} line="${concord('lock', [`${readablePrefixes()[0]?.name ?? ''}deploy`])} -- sleep 60" />
+    <${Commands} concord="${concord('lock', [`${readablePrefixes()[0]?.name ?? ''}deploy`])} -- sleep 60" />
   <//>`;
 
 export function View() {
@@ -97,7 +100,7 @@ export function View() {
       {
         name: '',
         cell: (client) => client.held && mayChange(keyScope(toBytes(client.key))) && html`
-          <button class="small" aria-label="Break ${client.name}" onClick=${() => open(BreakLock, { client, done: query.reload })}>
+          <button class="small risky" aria-label="Break ${client.name}" onClick=${() => open(BreakLock, { client, done: query.reload })}>
             Break
           </button>`,
       },

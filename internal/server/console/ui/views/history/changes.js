@@ -2,7 +2,7 @@
 
 import { html, useMemo, useState } from '../../lib/preact.js';
 import { ApiError } from '../../core/api.js';
-import { field, show, showText, toText } from '../../core/bytes.js';
+import { field, show, showText, toField, toText } from '../../core/bytes.js';
 import { concord } from '../../core/commands.js';
 import { count, duration, sentence, size } from '../../core/format.js';
 import { useQuery } from '../../core/query.js';
@@ -11,7 +11,7 @@ import { looksSecret } from '../../core/secrets.js';
 import { Diff } from '../../editor/lazy.js';
 import { formatOf } from '../../editor/syntax.js';
 import { maxShownBytes } from '../../editor/values.js';
-import { Command } from '../../parts/copy.js';
+import { Commands } from '../../parts/copy.js';
 import { Icon } from '../../parts/icon.js';
 import { Badge, Empty, Loaded } from '../../parts/notices.js';
 import { readChange } from './data.js';
@@ -27,6 +27,17 @@ const reasons = {
   unverified: 'a gap in the history can hide a later change',
   unchecked: 'its service instance would have no health check; register the instance again',
 };
+
+/**
+ * Describes a change that has not been made. A missing value means a missing key.
+ * @param {Bytes} key @param {Bytes | undefined} before @param {Bytes | undefined} after
+ * @returns {KeyChange}
+ */
+export function plannedChange(key, before, after) {
+  const [old, next] = [before, after].map((value) =>
+    (value === undefined ? undefined : { mod_revision: 0, size: value.length, ...toField('value', value) }));
+  return { ...toField('key', key), change: old ? (next ? 'update' : 'delete') : 'create', old, new: next };
+}
 
 /** @param {{change: KeyChange, planned?: boolean}} props A planned change has not been made. */
 export function Kind({ change: { change, expired }, planned }) {
@@ -62,11 +73,25 @@ export const isTooLarge = (change) => [change.old, change.new].some((version) =>
 /** @param {Version | undefined} version */
 const valueOf = (version) => (version ? field(version, 'value') : '');
 
+/** The copy of a secret is secret too. @param {KeyChange} change */
+const isSecret = (change) =>
+  looksSecret(field(change, 'key'), change.old?.value, change.new?.value) || looksSecret(field(change.counterpart ?? {}, 'key'));
+
+const maxInlineLength = 60;
+
+/** Shows short values beside a folded change. @param {{change: KeyChange}} props */
+function InlineValues({ change }) {
+  const texts = [change.old, change.new].filter(Boolean).map((version) => version?.value);
+  const areShort = texts.every((text) => text !== undefined && text.length <= maxInlineLength);
+  return areShort && !isSecret(change) && html`
+    <span class="mono muted cut">${texts.map((text) => showText(text?.replace(/\n$/, '') || '""')).join(' → ')}</span>`;
+}
+
 /** Shows how the value has changed. @param {{change: KeyChange}} props */
 export function ValueDiff({ change }) {
   const key = field(change, 'key');
   const [revealed, setRevealed] = useState(false);
-  const secret = useMemo(() => looksSecret(key, change.old?.value, change.new?.value), [change]);
+  const secret = useMemo(() => isSecret(change), [change]);
   const note = (/** @type {Children} */ text) => html`<p class="diff-note">${text}</p>`;
   const sizes = [change.old, change.new].flatMap((version) => (version ? size(version.size ?? valueOf(version).length) : [])).join(' → ');
   if (change.omitted) return note(`No values: ${reasons[change.omitted] ?? change.omitted}.`);
@@ -94,17 +119,20 @@ function RecordedDiff({ change, rev }) {
 
 /**
  * @param {{change: KeyChange, rev?: number, expanded?: boolean, links?: boolean,
- *   planned?: boolean}} props With rev, the change has no values yet.
+ *   planned?: boolean, word?: string}} props With rev, the change has no values yet. word replaces
+ *   the kind of the change.
  */
-export function Change({ change, rev, expanded = false, links, planned }) {
+export function Change({ change, rev, expanded = false, links, planned, word }) {
   const [open, setOpen] = useState(expanded);
   const key = field(change, 'key');
   return html`
     <div class="change">
       <div class="change-head">
         <button type="button" class="disclosure" aria-expanded=${open} onClick=${() => setOpen(!open)}>
-          <${Icon} name="chevron" /><${Kind} change=${change} planned=${planned} /><span class="mono">${show(key)}</span>
+          <${Icon} name="chevron" />${word ? html`<${Badge}>${word}<//>` : html`<${Kind} change=${change} planned=${planned} />`}
+          <span class="mono">${show(key)}</span>
         </button>
+        ${planned && !open && html`<${InlineValues} change=${change} />`}
         <${ServiceEvent} change=${change} rev=${rev} /><${Traits} change=${change} />
         ${links && html`<a href=${link('keys', { key, tab: 'history' })} aria-label="Versions of ${show(key)}">Versions</a>`}
       </div>
@@ -144,6 +172,6 @@ export function LoadedHistory({ query, children }) {
   return html`
     <${Empty} icon="history" title="The history is off">
       <p>With the history, each member records the author, the time and the old value of each change, so that you can undo it.</p>
-      <${Command} line=${concord('cluster history', [], { enable: true })} />
+      <${Commands} concord=${concord('cluster history', [], { enable: true })} />
     <//>`;
 }

@@ -1,14 +1,16 @@
 import { html, useState } from '../../lib/preact.js';
 import { ApiError, call } from '../../core/api.js';
-import { show, toField } from '../../core/bytes.js';
+import { field, show, toField } from '../../core/bytes.js';
 import { concord, curl } from '../../core/commands.js';
 import { count, sentence } from '../../core/format.js';
 import { announce } from '../../core/live.js';
 import { useQuery } from '../../core/query.js';
 import { Confirm } from '../../parts/dialog.js';
 import { Notice, toast } from '../../parts/notices.js';
+import { Affected } from '../keys/effects.js';
 import { ChangeList, Gaps, LoadedHistory, Omitted } from './changes.js';
 import { selectionOf } from './data.js';
+import { useMessage } from './message.js';
 
 /**
  * Names the effect of a plan. A long plan lists only its first changes.
@@ -38,10 +40,11 @@ export function Undo({ scope, revision, rev, onClose }) {
   /** @type {import('../../core/query.js').Query<UndoPlan>} */
   const query = useQuery((signal) => call('POST', 'history/undo', { json: { ...json, dry_run: true }, signal }), [json]);
   const plan = query.data;
+  const { message, messageField } = useMessage();
   async function run() {
     try {
       /** @type {UndoPlan} */
-      const done = await call('POST', 'history/undo', { json: plan?.request });
+      const done = await call('POST', 'history/undo', { json: plan?.request, message });
       toast(done.warning ?? `${effectOf(done).done}${done.skipped_keys > 0 ? `, skipped ${done.skipped_keys}` : ''}`);
     } catch (error) {
       query.reload();
@@ -65,15 +68,15 @@ export function Undo({ scope, revision, rev, onClose }) {
     <${ChangeList} changes=${p.changes} total=${p.keys} planned />
     ${p.skipped_keys > 0 && html`
       <div><p>${count(p.skipped_keys, 'key')} cannot be restored:</p><${Omitted} keys=${p.skipped} total=${p.skipped_keys} /></div>`}
-    <${Gaps} gaps=${p.gaps} />
+    <${Gaps} gaps=${p.gaps} /><${Affected} keys=${p.changes.map((change) => field(change, 'key'))} />
     ${p.refusal && html`<${Notice} tone="warn">${sentence(p.refusal)}<//>`}
     ${(options.force || p.skipped.some(({ reason }) => reason === 'changed' || reason === 'unverified')) &&
       option('force', 'Also overwrite the later changes')}
     ${(options.partial || p.refusal) && option('partial', 'Skip the keys that cannot be restored')}`;
   const keys = scope.name ? html`${scope.prefix ? 'the keys in' : 'the key'} <code>${show(scope.name)}</code>` : 'the changed keys';
   const equivalent = {
-    concord: concord('undo', revision ? [String(revision)] : [], { ...selectionOf(scope), rev, ...options }),
-    curl: curl('POST', 'history/undo', { json }),
+    concord: concord('undo', revision ? [String(revision)] : [], { ...selectionOf(scope), rev, ...options, message }),
+    curl: curl('POST', 'history/undo', { json, message }),
   };
   return html`
     <${Confirm} title=${revision ? `Undo revision ${revision}` : `Restore revision ${rev}`}
@@ -81,6 +84,6 @@ export function Undo({ scope, revision, rev, onClose }) {
       disabled=${!plan?.keys || Boolean(plan.refusal)} ...${{ run, onClose, equivalent }}>
       <p>This returns ${keys} to the state <strong>${revision ? `before revision ${revision}` : `after revision ${rev}`}</strong>.
         You can undo it again.</p>
-      <${LoadedHistory} query=${query}>${preview}<//>
+      <${LoadedHistory} query=${query}>${preview}<//>${messageField}
     <//>`;
 }

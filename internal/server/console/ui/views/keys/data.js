@@ -1,7 +1,7 @@
 // Reads and writes of keys.
 
 import { ApiError, call, clusterID, jsonOf, send, statusOf } from '../../core/api.js';
-import { field, percentEncode, toBytes } from '../../core/bytes.js';
+import { field } from '../../core/bytes.js';
 import { announce } from '../../core/live.js';
 import { may, prefixScope } from '../../core/rights.js';
 import { consistency } from '../../core/session.js';
@@ -31,6 +31,12 @@ export const isLevel = (item) => item.count !== undefined;
 /** @param {Item} item */
 export const nameOf = (item) => field(item, isLevel(item) ? 'prefix' : 'key');
 
+/** @param {Item} item With its value. @param {number} readAt @returns {Entry} */
+export function entryOf(item, readAt) {
+  const value = field(item, 'value');
+  return { item, value, size: value.length, readAt, cluster: clusterID.value };
+}
+
 /**
  * Returns null if the key does not exist.
  * @param {Bytes} key
@@ -56,13 +62,19 @@ export async function readEntry(key, rev, signal) {
   }
 }
 
+/** Returns the remaining TTL, which is never 0, or undefined. @param {Entry | null} entry */
+export const millisLeft = (entry) => (entry?.item.ttl_ms ? Math.max(1, entry.item.ttl_ms + entry.readAt - Date.now()) : undefined);
+
+/** @param {Entry | null} entry */
+export const isTemporaryEntry = (entry) => Boolean(entry?.item.lease || entry?.item.ttl_ms);
+
 /**
  * Returns the parameters with which a write keeps the lease or the remaining TTL of a key.
  * @param {Entry | null} entry
  */
 export function lifetimeOf(entry) {
-  const { lease, ttl_ms: left } = entry?.item ?? {};
-  return { lease, ttl: entry && left ? `${Math.max(1, Math.ceil((left + entry.readAt - Date.now()) / 1000))}s` : undefined };
+  const left = millisLeft(entry);
+  return { lease: entry?.item.lease, ttl: left && `${Math.ceil(left / 1000)}s` };
 }
 
 /**
@@ -73,31 +85,39 @@ export function lifetimeOf(entry) {
 export const conditionOf = (base) => (base ? ['If-Match', `"${base.item.mod_revision}"`] : ['If-None-Match', '*']);
 
 /**
- * Reads a key again, and fails like a write if it differs from base. The revision alone can repeat
- * in a new cluster, and after a member has started with an old copy of its data.
- * @param {Bytes} key @param {Entry} base
+ * The revision alone can repeat in a new cluster, and after a member has started with an old copy
+ * of its data.
+ * @param {Entry | null} a @param {Entry | null} b
  */
-async function readUnchanged(key, base) {
-  const now = await readEntry(key);
-  if (now?.cluster === base.cluster && now.item.mod_revision === base.item.mod_revision && now.value === base.value) return now;
-  throw new ApiError(412, { message: 'the key has changed' });
-}
+export const isSameEntry = (a, b) => a?.cluster === b?.cluster && a?.item.mod_revision === b?.item.mod_revision && a?.value === b?.value;
 
 /**
  * Replaces or deletes base. The error has the status 412 if the key has changed.
  * @param {'PUT' | 'DELETE'} method @param {Bytes} key @param {Entry | null} base
- * @param {{body?: BodyInit, message?: string, ttl?: string}} options
+ * @param {{body?: BodyInit, message?: Bytes, lifetime?: {ttl?: Bytes}}} options Without lifetime,
+ *   the key keeps its lease or expiry.
  * @returns {Promise<number>} The new revision.
  */
-export async function changeKey(method, key, base, { body, message, ttl } = {}) {
-  const headers = Object.fromEntries([conditionOf(base), ...message ? [['Concord-Message', percentEncode(toBytes(message))]] : []]);
+export async function changeKey(method, key, base, { body, message, lifetime }) {
+  const headers = Object.fromEntries([conditionOf(base)]);
   try {
-    const now = base && await readUnchanged(key, base);
-    const lifetime = method === 'PUT' && { ...lifetimeOf(now), ...(ttl && { ttl }) };
-    return (await call(method, 'keys', { params: { key, ...lifetime }, body, headers })).revision;
+    const now = base && await readEntry(key);
+    if (!isSameEntry(base, now)) throw new ApiError(412, { message: 'the key has changed' });
+    const kept = method === 'PUT' && { ...lifetimeOf(now), expires: now?.item.expires };
+    return (await call(method, 'keys', { params: { key, ...lifetime ?? kept }, body, headers, message })).revision;
   } finally {
     announce([key]);
   }
+}
+
+/**
+ * Throws an error of changeKey in words for a dialog. The earlier change can be the user's own, if
+ * its response was lost.
+ * @param {unknown} error @returns {never}
+ */
+export function explainConflict(error) {
+  if (statusOf(error) !== 412) throw error;
+  throw new Error('the key has changed since you opened this dialog, so this attempt changed nothing. Check the key.');
 }
 
 /** Saves a file with the browser. @param {Blob} blob @param {string} name */

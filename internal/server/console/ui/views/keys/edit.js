@@ -10,16 +10,17 @@ import { useStore } from '../../core/store.js';
 import { Code, Diff } from '../../editor/lazy.js';
 import { check, formatOf } from '../../editor/syntax.js';
 import { editable, lineEndsOf, plain } from '../../editor/values.js';
-import { Confirm, Field, useDialog } from '../../parts/dialog.js';
+import { Confirm, useDialog } from '../../parts/dialog.js';
 import { Notice, Problem, State, toast } from '../../parts/notices.js';
-import { useHistoryEnabled } from '../history/data.js';
-import { changeKey, readEntry } from './data.js';
-import { drafts, setDraft } from './drafts.js';
+import { useMessage } from '../history/message.js';
+import { changeKey, isTemporaryEntry, readEntry } from './data.js';
+import { drafts, editorText, oneLineForm, setDraft, storedText } from './drafts.js';
 import { describe, formatNames, IndentButton, putCommands, useProblem, Validity } from './editparts.js';
+import { Affected, OwnerWarning } from './effects.js';
 import { keysLink } from './links.js';
 import { useSchemas } from './schemas.js';
 
-const maxMessage = 250;
+const expiredText = 'The key has expired or was deleted. Saving creates a permanent key, without its TTL or lease.';
 
 /** @param {Entry | null | undefined} entry */
 const textOf = (entry) => editable(entry?.value)?.stored ?? '';
@@ -32,14 +33,18 @@ async function mergeDraft(name) {
   const [theirs, { merge }] = await Promise.all([readEntry(name), import('../../editor/code.js')]);
   const draft = drafts.value.get(name);
   if (!draft) return;
-  if (editable(theirs?.value)?.stored === draft.text) { // also after a save whose response was lost
+  if (editable(theirs?.value)?.stored === storedText(draft)) { // also after a save whose response was lost
     setDraft(name, undefined);
     toast('The key already has your text');
     return;
   }
-  const merged = editable(theirs?.value) ? merge(textOf(draft.base), draft.text, textOf(theirs)) : { text: draft.text, conflicts: 1 };
+  const isText = Boolean(editable(theirs?.value));
+  const merged = isText ? merge(editorText(name, draft.base), draft.text, editorText(name, theirs)) : { text: draft.text, conflicts: 1 };
+  const form = isText ? oneLineForm(name, theirs?.value) : draft.form;
+  const expired = !theirs && (draft.expired || isTemporaryEntry(draft.base));
   // The overlaps of an earlier merge can still be unresolved.
-  setDraft(name, { ...draft, base: theirs, text: merged.text, conflicts: Math.max(merged.conflicts, draft.conflicts ?? 0) });
+  const conflicts = Math.max(merged.conflicts, draft.conflicts ?? 0);
+  setDraft(name, { ...draft, base: theirs, text: merged.text, conflicts, form, expired, inPlace: false });
 }
 
 /**
@@ -47,14 +52,14 @@ async function mergeDraft(name) {
  *   => void}} props
  */
 function Review({ name, draft, format, onSaved, onClose }) {
-  const { base, text } = draft;
-  const message = useStore(drafts).get(name)?.message ?? '';
-  const setMessage = (/** @type {string} */ value) => setDraft(name, { ...drafts.value.get(name) ?? draft, message: value });
+  const { base } = draft;
+  const text = useMemo(() => storedText(draft), [draft]);
+  const keepMessage = (/** @type {string} */ typed) => setDraft(name, { ...drafts.value.get(name) ?? draft, message: typed });
+  const { message, messageField } = useMessage(draft.message, keepMessage);
   const shown = plain(text);
   const old = plain(textOf(base));
   const [before, after] = old === shown ? [textOf(base), text] : [old, shown]; // shows each CR if only line ends differ
   const problem = useQuery(() => check(format, shown), []).data;
-  const recorded = useHistoryEnabled();
   const schema = useSchemas(() => [{ key: name, value: toBytes(text) }], []);
   async function run() {
     const value = toBytes(text);
@@ -67,21 +72,20 @@ function Review({ name, draft, format, onSaved, onClose }) {
     }
     const item = { ...base?.item, mod_revision: revision, version: (base?.item.version ?? 0) + 1 };
     const saved = { item, value, size: value.length, readAt: base?.readAt ?? Date.now(), cluster: clusterID.value };
-    const newer = drafts.value.get(name)?.text ?? text; // the user may have closed this dialog and continued
+    const newer = drafts.value.get(name)?.text ?? draft.text; // the user may have closed this dialog and continued
     onSaved(saved);
-    setDraft(name, newer === text ? undefined : { base: saved, text: newer });
+    setDraft(name, newer === draft.text ? undefined : { base: saved, text: newer, form: oneLineForm(name, value) });
     return toast(`Saved as revision ${revision}`);
   }
   return html`
     <${Confirm} title="Save ${show(name)}" verb=${problem ? 'Save anyway' : 'Save'} danger=${Boolean(problem)} wide
-      equivalent=${putCommands(name, base)} disabled=${schema.rejected} ...${{ run, onClose }}>
+      equivalent=${putCommands(name, base, { message })} disabled=${schema.rejected} ...${{ run, onClose }}>
       ${schema.notice}
       ${problem && html`<${Notice} tone="warn">The text is not valid ${formatNames[format]}. ${describe(problem, shown)}<//>`}
+      ${draft.expired && html`<${Notice} tone="warn">${expiredText}<//>`}
       ${shown === '' && html`<${Notice} tone="warn">The new value is empty.<//>`}
       <${Diff} ...${{ before, after, format }} />
-      ${recorded && html`
-        <${Field} label="Message" hint="optional, for the history" value=${message} onValue=${setMessage}
-          problem=${message.length > maxMessage ? `Use at most ${maxMessage} characters instead of ${message.length}.` : ''} />`}
+      <${OwnerWarning} item=${base?.item} /><${Affected} keys=${[name]} />${messageField}
     <//>`;
 }
 
@@ -92,17 +96,19 @@ const Discard = ({ name, onClose }) => html`
   <//>`;
 
 /** @param {{name: Bytes, draft: Draft, entry: Entry | null | undefined}} props */
-function Conflict({ name, draft: { base, conflicts }, entry }) {
+function Conflict({ name, draft: { base, conflicts, expired }, entry }) {
   const merging = useAction('Merge');
   const newer = entry && (entry.cluster !== base?.cluster || (entry.item.mod_revision ?? 0) > (base.item.mod_revision ?? 0));
-  const outdated = newer || (entry === null && base !== null);
-  if (outdated) {
+  const isGone = entry === null && base !== null;
+  if (newer || isGone) {
     return html`
       <${Notice} tone="warn" action=${html`<button class="small" onClick=${() => merging.run(() => mergeDraft(name))}>Merge</button>`}>
-        Another client has ${entry ? 'changed' : 'deleted'} this key. Your text is unchanged.
+        ${isGone && isTemporaryEntry(base) ? expiredText : `Another client has ${entry ? 'changed' : 'deleted'} this key.`}
+        ${' '}Your text is unchanged.
       <//><${Problem} error=${merging.error} />`;
   }
   if (conflicts === undefined) return null;
+  if (expired) return html`<${Notice} tone="warn">${expiredText}<//>`;
   if (!base || !editable(base.value)) {
     return html`<${Notice} tone="warn">
       Another client has ${base ? 'stored a value that is no text' : 'deleted the key'}. Saving writes your text.<//>`;
@@ -125,7 +131,9 @@ function Conflict({ name, draft: { base, conflicts }, entry }) {
 export function Editor({ name, entry, onSaved }) {
   const draft = useStore(drafts).get(name);
   const base = draft ? draft.base : entry ?? null;
-  const original = useMemo(() => textOf(base), [base?.value]);
+  const original = useMemo(() => editorText(name, base), [base?.value]);
+  const baseForm = useMemo(() => oneLineForm(name, base?.value), [base?.value]);
+  const { form = baseForm, indented = false } = draft ?? {};
   const text = draft?.text ?? original;
   const shown = useMemo(() => plain(text), [text]);
   const lineEnd = useMemo(() => lineEndsOf(original)[0], [original]);
@@ -133,8 +141,13 @@ export function Editor({ name, entry, onSaved }) {
   const problem = useProblem(format, shown);
   const [dialog, open] = useDialog();
   const merged = draft?.conflicts !== undefined;
-  /** @param {string} changed */
-  const onText = (changed) => setDraft(name, changed === original && !merged ? undefined : { ...draft, base, text: changed });
+  /** @param {Partial<Draft>} changed */
+  function change(changed) {
+    const next = { ...draft, base, text, form, indented, inPlace: false, ...changed };
+    const isUnchanged = next.text === original && !next.indented && !merged;
+    setDraft(name, isUnchanged ? undefined : next);
+  }
+  const onText = (/** @type {string} */ typed) => change({ text: typed });
   function review() {
     if (!draft) return;
     go(keysLink({ key: name, edit: true })); // keeps the editor open after saving
@@ -154,11 +167,15 @@ export function Editor({ name, entry, onSaved }) {
   return html`
     <div class="editor">
       ${draft && html`<${Conflict} ...${{ name, draft, entry }} />`}
-      <${Code} key="code" label="Edit the value" ...${{ text, lineEnd, format, problem, onText }}
+      <${Code} key="code" label="Edit the value" ...${{ text, lineEnd, format, problem, onText, original }}
         theirs=${merged && editable(base?.value) ? original : undefined} />
       <div class="code-bar">
         <${Validity} ...${{ format, problem, text: shown }} onFormat=${setFormat} />
-        <${IndentButton} ...${{ format, text, lineEnd, onText }} />
+        ${form && html`
+          <label class="check">
+            <input type="checkbox" checked=${!indented} onChange=${() => change({ indented: !indented })} />Store in one line
+          </label>`}
+        <${IndentButton} ...${{ format, text, onText }} />
         ${draft
           ? html`<button onClick=${() => open(Discard, { name })}>Discard</button>`
           : html`<a class="button" href=${keysLink({ key: name })}>Done</a>`}

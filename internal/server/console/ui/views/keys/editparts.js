@@ -2,7 +2,8 @@
 
 import { html, useEffect, useMemo, useState } from '../../lib/preact.js';
 import { concord, curl } from '../../core/commands.js';
-import { check, indentJSON } from '../../editor/syntax.js';
+import { spread } from '../../editor/oneline.js';
+import { check } from '../../editor/syntax.js';
 import { valueOf } from '../../parts/dialog.js';
 import { State } from '../../parts/notices.js';
 import { conditionOf, lifetimeOf } from './data.js';
@@ -44,26 +45,21 @@ export const Validity = ({ format, onFormat, problem, text }) => html`
       <${State} tone=${problem ? 'bad' : 'good'}>${problem ? describe(problem, text) : `Valid ${formatNames[format]}`}<//>`}
   </span>`;
 
-/**
- * Spreads JSON in one line over several. A byte order mark and a final line end remain.
- * @param {{format: Format, text: string, lineEnd?: string, onText: (text: string) => void}} props
- */
-export function IndentButton({ format, text, lineEnd = '\n', onText }) {
-  const indented = useMemo(() => format === 'json' && indentJSON(text), [format, text]);
-  if (!indented || indented === text.trim()) return null;
-  const indent = () => onText(text.replace(text.trim(), () => indented.replaceAll('\n', lineEnd)));
-  return html`<button type="button" onClick=${indent}>Indent</button>`;
+/** @param {{format: Format, text: string, onText: (text: string) => void}} props */
+export function IndentButton({ format, text, onText }) {
+  const indented = useMemo(() => format === 'json' && spread(text), [format, text]);
+  return indented && html`<button type="button" onClick=${() => onText(indented)}>Indent</button>`;
 }
 
 /**
  * Returns commands that write a file. They never contain the value, which can be secret.
- * @param {Bytes} key @param {Entry | null} base @param {string} [ttl]
+ * @param {Bytes} key @param {Entry | null} base @param {{ttl?: Bytes, message?: Bytes}} options
  */
-export function putCommands(key, base, ttl) {
+export function putCommands(key, base, { ttl, message }) {
   const lifetime = { ...lifetimeOf(base), ...(ttl && { ttl }) };
-  const line = concord('put', [key], { 'if-rev': base?.item.mod_revision, 'if-absent': !base, ...lifetime });
+  const line = concord('put', [key], { 'if-rev': base?.item.mod_revision, 'if-absent': !base, ...lifetime, message });
   return {
     concord: line && `${line} < value`,
-    curl: curl('PUT', 'keys', { params: { key, ...lifetime }, header: conditionOf(base).join(': '), file: 'value' }),
+    curl: curl('PUT', 'keys', { params: { key, ...lifetime }, header: conditionOf(base).join(': '), file: 'value', message }),
   };
 }

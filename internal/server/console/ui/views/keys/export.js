@@ -3,7 +3,7 @@ import { show } from '../../core/bytes.js';
 import { count } from '../../core/format.js';
 import { consistency } from '../../core/session.js';
 import { toast } from '../../parts/notices.js';
-import { download, nameOf, read, reservedPrefix } from './data.js';
+import { download, nameOf, read } from './data.js';
 
 /** @param {Bytes} name */
 const fileName = (name) => show(name).replace(/\/$/, '').replace(/[^\p{L}\p{N}._-]+/gu, '-').slice(-100) || 'keys';
@@ -12,25 +12,26 @@ const fileName = (name) => show(name).replace(/\/$/, '').replace(/[^\p{L}\p{N}._
  * Saves the keys of a prefix at one revision, as JSON lines for 'concord load'.
  * @param {Bytes} prefix
  * @param {string | undefined} rev
+ * @param {boolean} hides Whether the page omits internal keys.
  */
-export async function exportKeys(prefix, rev) {
+export async function exportKeys(prefix, rev, hides) {
   const parts = [];
-  let [total, omitted] = [0, 0];
+  let total = 0;
+  let omitted = false;
   /** @type {Params} */
-  const params = { prefix, limit: 1000, rev };
+  const params = { prefix, limit: 1000, rev, 'hide-internal': hides };
   for (let more = true; more;) {
     const page = await read(params);
-    const keys = page.keys.filter((item) => prefix !== '' || !nameOf(item).startsWith(reservedPrefix));
-    parts.push(new Blob(keys.map((item) =>
+    parts.push(new Blob(page.keys.map((item) =>
       `${JSON.stringify({ ...item, create_revision: undefined, mod_revision: undefined, version: undefined })}\n`)));
-    total += keys.length;
-    omitted += page.keys.length - keys.length;
+    total += page.keys.length;
+    omitted ||= Boolean(page.hidden);
     more = Boolean(page.more);
     params.rev ??= page.revision;
     params['start-after'] = nameOf(page.keys.at(-1) ?? {});
   }
   download(new Blob(parts, { type: 'application/jsonl' }), `${fileName(prefix)}.jsonl`);
-  toast(`Exported ${count(total, 'key')}${omitted > 0 ? `, without ${count(omitted, 'key')} below ${reservedPrefix}` : ''}`);
+  toast(`Exported ${count(total, 'key')}${omitted ? ', without the internal keys' : ''}`);
 }
 
 /** Saves the bytes of a value. @param {Bytes} key @param {string | undefined} rev */

@@ -3,7 +3,7 @@
 import { field, toField } from '../../core/bytes.js';
 import { repeatedField } from '../../editor/syntax.js';
 
-/** @typedef {{key: Bytes, value: Bytes, ttl?: string, leased: boolean, repeated?: boolean}} Line */
+/** @typedef {{key: Bytes, value: Bytes, ttl?: string, lease?: string, repeated?: boolean}} Line */
 
 const textFields = ['key', 'key_base64', 'value', 'value_base64', 'lease'];
 const numberFields = ['ttl_ms', 'create_revision', 'mod_revision', 'version'];
@@ -43,7 +43,7 @@ function parseLine(text) {
   }
   const key = field(line, 'key');
   if (key === '') throw new Error('the key is empty');
-  return { key, value: field(line, 'value'), ttl: line.ttl_ms ? `${line.ttl_ms}ms` : undefined, leased: Boolean(line.lease) };
+  return { key, value: field(line, 'value'), ttl: line.ttl_ms ? `${line.ttl_ms}ms` : undefined, lease: line.lease || undefined };
 }
 
 /** Names the command for a file in another format. @param {string} content */

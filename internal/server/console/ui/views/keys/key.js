@@ -6,7 +6,7 @@ import { showText } from '../../core/bytes.js';
 import { dateTime, size } from '../../core/format.js';
 import { useLive } from '../../core/live.js';
 import { useAction, useQuery } from '../../core/query.js';
-import { keyScope, managesAuth, mayChange } from '../../core/rights.js';
+import { keyScope, managesAuth, mayChange, mayChangeSomething } from '../../core/rights.js';
 import { go } from '../../core/route.js';
 import { self } from '../../core/session.js';
 import { useStore } from '../../core/store.js';
@@ -18,6 +18,7 @@ import { Empty, Loaded, Notice, Problem } from '../../parts/notices.js';
 import { Undo } from '../history/undo.js';
 import { Versions } from '../history/versions.js';
 import { accessWords, Roles } from '../permissions/grants.js';
+import { CopyKeys } from './copy.js';
 import { historyGap, readEntry } from './data.js';
 import { DeleteKey } from './delete.js';
 import { drafts } from './drafts.js';
@@ -25,6 +26,8 @@ import { Editor } from './edit.js';
 import { exportValue } from './export.js';
 import { Heading } from './heading.js';
 import { keysLink } from './links.js';
+import { ownerOf } from './owners.js';
+import { ChangeTTL } from './ttl.js';
 import { Upload, Value } from './value.js';
 
 /** @param {{name: Bytes}} props */
@@ -95,6 +98,9 @@ export function KeyPane({ name, params: { rev, tab = 'value', edit, from, to } }
   const editing = !rev && (unsaved || (edit !== undefined && changes && isText));
   const tabs = [['value', 'Value'], ['history', 'History'], ...managesAuth() ? [['access', 'Access']] : []]
     .map(([id, label]) => ({ name: label, href: keysLink({ key: name, tab: id !== 'value' && id }), current: id === tab }));
+  const isSetting = entry && !rev && !ownerOf(entry.item);
+  const copyButton = (/** @type {string} */ mode) =>
+    html`<button onClick=${() => open(CopyKeys, { scope: keyScope(name), mode })}>${mode}</button>`;
   const content = () => {
     if (tab === 'history') return html`<${Versions} name=${name} picked=${{ from, to }} />`;
     if (tab === 'access') return html`<${Access} name=${name} />`;
@@ -108,9 +114,11 @@ export function KeyPane({ name, params: { rev, tab = 'value', edit, from, to } }
         <button aria-busy=${exporting.busy} onClick=${() => exporting.run(() => exportValue(name, rev))}>Download</button>
         ${changes && rev && html`
           <button onClick=${() => open(Undo, { scope: keyScope(name), rev: Number(rev) })}>Restore this value</button>`}
+        ${isSetting && [mayChangeSomething() && copyButton('Copy'), changes && copyButton('Rename')]}
         ${changes && !rev && html`
+          ${!entry.item.lease && entry.value !== undefined && html`<button onClick=${() => open(ChangeTTL, { name, entry })}>TTL</button>`}
           <button onClick=${() => open(Upload, { name, entry })}>Upload</button>
-          <button onClick=${() => open(DeleteKey, { name, entry })}>Delete</button>
+          <button class="risky" onClick=${() => open(DeleteKey, { name, entry })}>Delete</button>
           ${isText && html`<button onClick=${() => go(keysLink({ key: name, edit: true }))}><${Icon} name="edit" />Edit</button>`}`}`}
     <//>
     <div class="detail-bar"><${Tabs} label="Key" tabs=${tabs} />${entry && html`<${Facts} entry=${entry} />`}</div>

@@ -1,9 +1,10 @@
 import { link, route } from '../../core/route.js';
 
-/** Keeps the search and the past state. @param {Params} params */
+/** Keeps the past state, and the search unless the link opens a folder. @param {Params} params */
 export function keysLink(params) {
   const { q, mode, within, rev, at, internal } = route.value.params;
-  return link('keys', { q, mode, within, rev, at, internal, ...params });
+  const search = params.prefix === undefined && { q, mode, within };
+  return link('keys', { ...search, rev, at, internal, ...params });
 }
 
 /** @param {Bytes} key */

@@ -11,11 +11,32 @@ import { formatOf } from '../../editor/syntax.js';
 import { Field } from '../../parts/dialog.js';
 import { NameWarning } from '../../parts/names.js';
 import { Notice, Problem, toast } from '../../parts/notices.js';
-import { changeKey } from './data.js';
+import { useMessage } from '../history/message.js';
+import { changeKey, readEntry } from './data.js';
 import { drafts, setDraft } from './drafts.js';
 import { IndentButton, useProblem, Validity } from './editparts.js';
 import { keysLink } from './links.js';
 import { useSchemas } from './schemas.js';
+
+/**
+ * Reports whether a key is as the form would create it, as after a response that was lost.
+ * @param {Bytes} key @param {string} text @param {string} ttl
+ */
+async function exists(key, text, ttl) {
+  const entry = await readEntry(key);
+  return entry?.value === toBytes(text) && Boolean(entry.item.ttl_ms) === (ttl.trim() !== '');
+}
+
+/**
+ * Moves from a field to the value, where Enter would otherwise create the key.
+ * @param {KeyboardEvent} event
+ */
+function enterEditor(event) {
+  if (event.key !== 'Enter' || event.isComposing) return;
+  event.preventDefault();
+  const editor = /** @type {HTMLInputElement} */ (event.target).form?.querySelector('.code')?.shadowRoot;
+  /** @type {HTMLElement | null | undefined} */ (editor?.querySelector('.cm-content'))?.focus();
+}
 
 /** @param {{prefix: Bytes}} props */
 export function NewKey({ prefix }) {
@@ -31,14 +52,18 @@ export function NewKey({ prefix }) {
     form.current?.querySelector('input')?.focus();
     return () => void (drafts.value.get('')?.text === '' && setDraft('', undefined));
   }, []);
+  const { message, messageField } = useMessage(draft.message, (typed) => setDraft('', { ...draft, message: typed }));
   async function create() {
+    let done = `Created ${show(key)}`;
     try {
-      await changeKey('PUT', key, null, { body: text, ttl: toBytes(ttl.trim()) });
+      await changeKey('PUT', key, null, { body: text, lifetime: { ttl: toBytes(ttl.trim()) || undefined }, message });
     } catch (error) {
-      throw statusOf(error) === 412 ? new Error(`the key ${show(key)} already exists; choose another name`) : error;
+      if (statusOf(error) !== 412) throw error;
+      if (!await exists(key, text, ttl)) throw new Error(`the key ${show(key)} already exists; choose another name`, { cause: error });
+      done = `${show(key)} already exists with this value`;
     }
     if (drafts.value.get('')?.text === text) setDraft('', undefined);
-    toast(`Created ${show(key)}`);
+    toast(done);
     if (form.current) go(link('keys', { key })); // unless the user has moved on
   }
   const onText = (/** @type {string} */ value) => setDraft('', { ...draft, name, text: value });
@@ -47,11 +72,12 @@ export function NewKey({ prefix }) {
   return html`
     <form class="editor" ref=${form} onSubmit=${(/** @type {Event} */ event) => { event.preventDefault(); action.run(create); }}>
       <header class="detail-head"><h2>New key</h2></header>
-      <div class="new-key">
+      <div class="new-key" onKeyDown=${enterEditor}>
         <${Field} label="Name" hint="slashes make folders" class="mono" required placeholder="app/config.json" value=${name}
           onValue=${(/** @type {string} */ value) => setDraft('', { ...draft, name: value })} />
         <${Field} label="Delete after" hint="TTL" placeholder="never, or 30m" value=${ttl} problem=${durationProblem(ttl)}
           onValue=${(/** @type {string} */ value) => setDraft('', { ...draft, ttl: value })} />
+        ${messageField}
       </div>
       ${forbidden && html`<${Notice} tone="warn">You may not change a key with this name.<//>`}
       <${NameWarning} name=${name} />

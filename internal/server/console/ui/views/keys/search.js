@@ -12,14 +12,14 @@ import { valueOf } from '../../parts/dialog.js';
 import { showsInternal } from '../../parts/filter.js';
 import { Icon } from '../../parts/icon.js';
 import { Loaded } from '../../parts/notices.js';
-import { nameOf, read, reservedPrefix } from './data.js';
+import { nameOf, readEntry, reservedPrefix } from './data.js';
 import { InternalKeys } from './internal.js';
 import { keysLink } from './links.js';
-import { RowList } from './rowlist.js';
+import { pageKeys, readPage } from './page.js';
+import { KeyTable, Pages } from './table.js';
 
 /** @typedef {{params: Record<string, Bytes | undefined>}} Props */
 
-const pageKeys = 200;
 const modes = [
   { mode: 'name', label: 'Name', hint: 'Search names' },
   { mode: 'value', label: 'Value', hint: 'Search values' },
@@ -28,7 +28,7 @@ const modes = [
 ];
 
 /**
- * Reports whether the list shows the results of a search instead of the tree.
+ * Reports whether the page has a search with results.
  * @param {Props['params']} params
  */
 export const isSearch = ({ q, mode }) => Boolean(q) && mode !== 'jump';
@@ -48,8 +48,8 @@ const prefixesOf = ({ within }) => (within ? [within] : readableScopes().filter(
 export function searchCommands(params) {
   const [where, { rev }] = [conditionOf(params), params];
   return sequence(prefixesOf(params).map((name) => name || undefined).map((prefix) => ({
-    concord: concord('find', prefix ? [prefix, where] : [where], { prefix: Boolean(prefix), 'keys-only': true, rev }),
-    curl: curl('GET', 'keys', { params: { prefix, where, 'keys-only': true, rev } }),
+    concord: concord('find', prefix ? [prefix, where] : [where], { prefix: Boolean(prefix), rev }),
+    curl: curl('GET', 'keys', { params: { prefix, where, rev } }),
   })));
 }
 
@@ -99,40 +99,58 @@ export function SearchForm({ params }) {
     </form>`;
 }
 
-/** @param {Props & {selected: string}} props */
-export function Results({ params, selected }) {
-  const [where, prefixes, { rev, within }] = [conditionOf(params), prefixesOf(params), params];
-  const [limit, setLimit] = useState(pageKeys);
-  const request = { where, 'keys-only': true, 'hide-internal': !showsInternal() && !within?.startsWith(reservedPrefix), rev };
-  const query = useQuery(
-    (signal) => Promise.all(prefixes.map((prefix) => read({ ...request, prefix, limit }, signal))), [request, prefixes], { costly: true });
-  useLayoutEffect(() => void (limit > pageKeys && query.reload()), [limit]);
+/**
+ * Returns the keys with a permission of their own. The member searches only prefixes.
+ * @param {Props['params']} params
+ */
+const singlesOf = ({ within }) => (within ? [] : readableScopes().filter((scope) => !scope.prefix).map((scope) => scope.name));
+
+/** @param {Props['params']} params */
+const isByName = ({ mode = 'name' }) => mode === 'name';
+
+/**
+ * Returns one page of the results from all prefixes and single keys.
+ * @param {Props['params']} params @param {AbortSignal} signal
+ */
+async function readResults(params, signal) {
+  const { rev, within, after, q = '' } = params;
+  const hides = !showsInternal() && !within?.startsWith(reservedPrefix);
+  const request = { where: conditionOf(params), 'hide-internal': hides, 'start-after': after, rev };
+  const prefixes = prefixesOf(params).filter((prefix) => !after || prefix > after || after.startsWith(prefix));
+  const lists = await Promise.all(prefixes.map((prefix) => readPage({ ...request, prefix }, signal)));
+  const matches = (/** @type {Bytes} */ name) => name > (after ?? '') && show(name).toLowerCase().includes(show(q).toLowerCase());
+  const names = isByName(params) ? singlesOf(params).filter(matches) : [];
+  const entries = await Promise.all(names.map((name) => readEntry(name, rev, signal)));
+  const singles = entries.flatMap((entry) => (entry ? { ...entry.item, value_bytes: entry.size } : []));
+  const all = [...lists.flatMap((list) => list.keys), ...singles].sort((a, b) => (nameOf(a) < nameOf(b) ? -1 : 1));
+  const total = (/** @type {'hidden' | 'skipped'} */ name) => lists.reduce((sum, list) => sum + (list[name] ?? 0), 0);
+  return {
+    items: all.slice(0, pageKeys), more: all.length > pageKeys || lists.some((list) => list.more),
+    hidden: total('hidden'), skipped: total('skipped'), hint: lists.find((list) => list.hint)?.hint,
+  };
+}
+
+/** @param {Props} props */
+export function Results({ params }) {
+  const { rev, within, after } = params;
+  const query = useQuery((signal) => readResults(params, signal), [params, readableScopes()], { costly: true });
   useLive(query, (key) => key.startsWith(within ?? ''));
-  // The member searches only prefixes, and a permission for a single key covers none.
-  const singles = within ? [] : readableScopes().filter((scope) => !scope.prefix).map((scope) => scope.name);
-  const byName = (params.mode ?? 'name') === 'name';
-  const matchesName = (/** @type {Bytes} */ name) => byName && show(name).toLowerCase().includes(show(params.q ?? '').toLowerCase());
-  /** @param {KeyList[]} lists */
-  function results(lists) {
-    const names = [...lists.flatMap((list) => list.keys).map(nameOf), ...singles.filter(matchesName)].sort();
-    const rows = names.map((name) => ({ kind: 'key', name, label: show(name), depth: 0 }));
-    const more = lists.some((list) => list.more);
-    const skipped = lists.reduce((sum, list) => sum + (list.skipped ?? 0), 0);
-    const hint = lists.find((list) => list.hint)?.hint;
-    return html`
-      <p class="list-note" role="status">
-        <span class="grow">${more && 'First '}${count(rows.length, 'key')}${within && html` in <code>${show(within)}</code>`}</span>
-        ${within && html`<a href=${keysLink({ within: undefined })}>Search all</a>`}
-        ${more && html`<button class="small" onClick=${() => setLimit(limit * 4)}>Show more</button>`}
-      </p>
-      <${InternalKeys} hidden=${lists.reduce((sum, list) => sum + (list.hidden ?? 0), 0)} more=${more} />
-      ${!byName && singles.length > 0 && html`
-        <p class="list-note">This search omits ${count(singles.length, 'key')} outside of your prefixes.</p>`}
-      ${skipped > 0 && html`<p class="list-note">The search cannot check the value of ${count(skipped, 'key')}.</p>`}
-      ${hint && html`<p class="list-note">${sentence(hint)}</p>`}
-      ${rows.length > 0 && html`
-        <${RowList} label="Results" rows=${rows} selected=${selected}
-          onChoose=${(/** @type {{name: Bytes}} */ row) => go(keysLink({ key: row.name }))} />`}`;
-  }
-  return html`<${Loaded} query=${query}>${results}<//>`;
+  const omitted = isByName(params) ? 0 : singlesOf(params).length;
+  /** @param {Awaited<ReturnType<typeof readResults>>} page */
+  const results = ({ items, more, hidden, skipped, hint }) => html`
+    <p class="list-note" role="status">
+      <span class="grow">
+        ${count(items.length, 'key')}${(more || after) && ' on this page'}${within && html` in <code>${show(within)}</code>`}
+      </span>
+      ${within && html`<a href=${keysLink({ within: undefined })}>Search all</a>`}
+    </p>
+    <${InternalKeys} hidden=${hidden} more=${more || Boolean(after)} />
+    ${omitted > 0 && html`<p class="list-note">This search omits ${count(omitted, 'key')} outside of your prefixes.</p>`}
+    ${skipped > 0 && html`<p class="list-note">The search cannot check the value of ${count(skipped, 'key')}.</p>`}
+    ${hint && html`<p class="list-note">${sentence(hint)}</p>`}
+    ${items.length > 0 && html`<${KeyTable} items=${items} past=${Boolean(rev)} />`}
+    <${Pages} next=${more ? nameOf(items.at(-1) ?? {}) : undefined} />`;
+  return html`
+    <header class="detail-head"><h2>Search results</h2></header>
+    <div class="detail-body" tabindex="0"><${Loaded} query=${query}>${results}<//></div>`;
 }

@@ -1,7 +1,6 @@
 // Shows a value, and replaces it with a file.
 
 import { html, useMemo, useState } from '../../lib/preact.js';
-import { statusOf } from '../../core/api.js';
 import { show, toText } from '../../core/bytes.js';
 import { size } from '../../core/format.js';
 import { looksSecret } from '../../core/secrets.js';
@@ -11,8 +10,10 @@ import { editable, hexDump, lineEndsOf, maxShownBytes } from '../../editor/value
 import { CopyButton } from '../../parts/copy.js';
 import { Confirm, FileField } from '../../parts/dialog.js';
 import { Empty, toast } from '../../parts/notices.js';
-import { changeKey } from './data.js';
+import { useMessage } from '../history/message.js';
+import { changeKey, explainConflict, isTemporaryEntry } from './data.js';
 import { formatNames, putCommands } from './editparts.js';
+import { Affected, OwnerWarning } from './effects.js';
 
 /** Names the characters that the editor hides. @param {string} stored */
 function hiddenIn(stored) {
@@ -58,17 +59,17 @@ export function Value({ name, entry: { value, size: bytes } }) {
 /** @param {{name: Bytes, entry: Entry, onClose: () => void}} props */
 export function Upload({ name, entry, onClose }) {
   const [file, setFile] = useState(/** @type {File | undefined} */ (undefined));
+  const { message, messageField } = useMessage();
   async function run() {
-    try {
-      if (file) toast(`Saved as revision ${await changeKey('PUT', name, entry, { body: file })}`);
-    } catch (error) {
-      throw statusOf(error) === 412 ? new Error('another client has just changed the key; nothing was written') : error;
-    }
+    const revision = await changeKey('PUT', name, entry, { body: file, message }).catch(explainConflict);
+    toast(`Saved as revision ${revision}`);
   }
   return html`
-    <${Confirm} title="Replace the value with a file" verb="Replace value" disabled=${!file} equivalent=${putCommands(name, entry)}
-      ...${{ run, onClose }}>
-      <p><code>${show(name)}</code> has ${size(entry.size)}${file && `, and will have ${size(file.size)}`}.</p>
+    <${Confirm} title="Replace the value with a file" verb="Replace value" disabled=${!file}
+      equivalent=${putCommands(name, entry, { message })} ...${{ run, onClose }}>
+      <p><code>${show(name)}</code> has ${size(entry.size)}${file && `, and will have ${size(file.size)}`}.
+        ${isTemporaryEntry(entry) && ' It keeps its expiry.'}</p>
       <${FileField} onFile=${setFile} />
+      <${OwnerWarning} item=${entry.item} /><${Affected} keys=${[name]} />${messageField}
     <//>`;
 }

@@ -1,4 +1,4 @@
-// The keys: a tree or search results on the left, and a key or prefix on the right.
+// The keys: a tree on the left, and a key, a prefix or search results on the right.
 
 import { html, useEffect } from '../../lib/preact.js';
 import { get } from '../../core/api.js';
@@ -23,6 +23,7 @@ import { Folder } from './folder.js';
 import { KeyPane } from './key.js';
 import { keysLink, parentOf } from './links.js';
 import { NewKey } from './newkey.js';
+import { SaveValues } from './savevalues.js';
 import { isSearch, Results, searchCommands, SearchForm } from './search.js';
 import { Import } from './import.js';
 import { Tree } from './tree.js';
@@ -33,8 +34,9 @@ import { Tree } from './tree.js';
 function commandsOf(params, prefix) {
   const { key, rev, tab, from, to } = params;
   if (params.new !== undefined) {
-    const { name, ttl = '' } = drafts.value.get('') ?? {};
-    return putCommands(name ? toBytes(name) : `${params.prefix ?? ''}NAME`, null, toBytes(ttl.trim()));
+    const { name, ttl = '', message = '' } = drafts.value.get('') ?? {};
+    return putCommands(name ? toBytes(name) : `${params.prefix ?? ''}NAME`, null,
+      { ttl: toBytes(ttl.trim()), message: toBytes(message) || undefined });
   }
   if (key && tab === 'history' && from && to) {
     const revisions = { rev: from, 'to-rev': to };
@@ -64,9 +66,14 @@ function PastNotice({ params: { rev, at, key, prefix } }) {
     <//>`;
 }
 
-/** Links to unsaved text other than the open one. @param {{open: Bytes | undefined}} props */
-function Unsaved({ open }) {
-  const keys = [...useStore(drafts)].filter(([key, draft]) => key !== open && (key !== '' || draft.text !== '')).map(([key]) => key);
+/**
+ * Links to unsaved text that the page does not show.
+ * @param {{open: Bytes | undefined, inTable: boolean}} props
+ */
+function Unsaved({ open, inTable }) {
+  const isShown = (/** @type {Bytes} */ key, /** @type {Draft} */ draft) => key === open || (inTable && draft.inPlace);
+  const keys = [...useStore(drafts)].filter(([key, draft]) => !isShown(key, draft) && (key !== '' || draft.text !== ''))
+    .map(([key]) => key);
   return keys.length > 0 && html`
     <${Notice} tone="warn">
       Unsaved:${keys.map((key) => html` <a class="mono" href=${link('keys', key ? { key } : { new: true })}>${show(key) || 'new key'}</a>`)}
@@ -87,7 +94,7 @@ export const View = ({ params }) => html`<${params.at && !params.rev ? FindRevis
 
 /** @param {Props} props */
 function Keys({ params }) {
-  const { key, rev } = params;
+  const { key, rev, after } = params;
   const roots = readableScopes();
   const prefix = params.prefix ?? params.within ?? roots.find((scope) => scope.prefix)?.name;
   const creates = params.new !== undefined;
@@ -107,12 +114,14 @@ function Keys({ params }) {
       <button onClick=${() => open(Import)}>Import</button>
       <a class="button primary" href=${keysLink({ new: true, prefix: start || undefined })}><${Icon} name="plus" />New key</a>`}`;
   const selected = key ? `key:${key}` : `folder:${params.prefix}`;
-  const target = key ?? params.prefix ?? params.q ?? '';
+  const searches = isSearch(params);
+  const target = key ?? params.prefix ?? (searches ? params.within : params.q) ?? '';
+  const inTable = !creates && !key && !rev;
   const detail = () => {
     if (creates) return html`<${NewKey} prefix=${params.prefix ?? ''} />`;
     if (key) return html`<${KeyPane} key=${`${rev}:${key}`} name=${key} params=${params} />`;
-    if (isSearch(params)) return html`<${Empty} icon="search" title="Choose a result"><p>Clear the search to return to the tree.</p><//>`;
-    if (prefix !== undefined) return html`<${Folder} key=${prefix} prefix=${prefix} rev=${rev} />`;
+    if (searches) return html`<${Results} key=${after} params=${params} />`;
+    if (prefix !== undefined) return html`<${Folder} key=${JSON.stringify([prefix, after])} ...${{ prefix, rev, after }} />`;
     return html`
       <${Empty} icon="keys" title=${roots.length > 0 ? 'Choose a key' : 'You may not read any keys'}>
         <p><a href=${link('permissions', { tab: 'self' })}>Show your permissions</a></p>
@@ -121,13 +130,13 @@ function Keys({ params }) {
   return html`
     <${Page} title="Keys" fill partial=${!readsEverything()} actions=${actions} equivalent=${commandsOf(params, prefix ?? '')}>
       ${rev && html`<${PastNotice} params=${params} />`}
-      <${Unsaved} open=${creates ? '' : rev ? undefined : key} />
-      <div class="panes ${key || creates ? 'with-detail' : ''}">
+      <${Unsaved} open=${creates ? '' : rev ? undefined : key} inTable=${inTable} />
+      <div class="panes ${key || creates ? 'with-detail' : ''} ${searches ? 'with-results' : ''}">
         <section class="list-pane" aria-label="List of keys">
           <${SearchForm} params=${params} />
-          ${isSearch(params) ? html`<${Results} ...${{ params, selected }} />` : html`<${Tree} ...${{ selected, target, rev }} />`}
+          <${Tree} ...${{ selected, target, rev }} />
         </section>
-        <section class="detail-pane" aria-label="Details">${detail()}</section>
+        <section class="detail-pane" aria-label="Details">${detail()}${inTable && html`<${SaveValues} />`}</section>
       </div>
       ${dialog}
     <//>`;

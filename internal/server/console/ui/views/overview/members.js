@@ -1,12 +1,12 @@
 // The table of the members, and the changes of the cluster.
 
-import { html } from '../../lib/preact.js';
+import { html, useState } from '../../lib/preact.js';
 import { call } from '../../core/api.js';
 import { toBytes } from '../../core/bytes.js';
 import { concord, curl } from '../../core/commands.js';
 import { count, duration, number, size } from '../../core/format.js';
 import { managesCluster } from '../../core/rights.js';
-import { outage, refreshCluster, status } from '../../core/session.js';
+import { outage, refreshCluster } from '../../core/session.js';
 import { Confirm } from '../../parts/dialog.js';
 import { Card, Table } from '../../parts/layout.js';
 import { Badge, State, toast } from '../../parts/notices.js';
@@ -20,10 +20,6 @@ const changes = {
   demote: {
     verb: 'Demote', done: 'is a learner',
     text: 'The member loses its vote until you promote it. Without another learner, the cluster then has fewer voters.',
-  },
-  remove: {
-    verb: 'Remove', done: 'was removed',
-    text: 'The member leaves the cluster permanently. The cluster refuses this if the other members would have no quorum.',
   },
 };
 
@@ -39,20 +35,23 @@ function ChangeMember({ member, change, onClose }) {
   const equivalent = { concord: concord(`cluster ${change}`, [toBytes(labelOf(member))]),
     curl: curl('POST', `cluster/${change}`, { json }) };
   return html`
-    <${Confirm} title="${verb}: ${labelOf(member)}" verb=${verb} danger=${change === 'remove'} ...${{ run, onClose, equivalent }}>
+    <${Confirm} title="${verb}: ${labelOf(member)}" verb=${verb} danger=${change === 'demote'} ...${{ run, onClose, equivalent }}>
       <p>${text}</p>
-      ${change === 'remove' && member.id === status.value?.asked && html`<p>This member serves this page, which then stops working.</p>`}
     <//>`;
 }
 
-/** @param {{alarm: Alarm, name: string, onClose: () => void}} props */
-export function ClearAlarm({ alarm, name, onClose }) {
+/**
+ * @param {{alarm: Alarm, name: string, alone: boolean, onClose: () => void}} props alone means that
+ *   the member has no other alarm, which the concord command would clear too.
+ */
+export function ClearAlarm({ alarm, name, alone, onClose }) {
   const run = () => call('POST', 'cluster/clear-alarm', { json: alarm }).then(refreshCluster);
-  const equivalent = { concord: concord('alarm clear', [toBytes(name)]), curl: curl('POST', 'cluster/clear-alarm', { json: alarm }) };
+  const equivalent = {
+    concord: alone ? concord('alarm clear', [toBytes(name)]) : undefined, curl: curl('POST', 'cluster/clear-alarm', { json: alarm }),
+  };
   return html`
     <${Confirm} title="Clear the alarm ${alarm.type}" verb="Clear alarm" ...${{ run, onClose, equivalent }}>
       <p>Remove the cause first. Otherwise the alarm is raised again.</p>
-      <p>The concord command clears all alarms of the member.</p>
     <//>`;
 }
 
@@ -97,17 +96,20 @@ function ZoneSummary({ zones }) {
  *   props
  */
 export function Members({ cluster, open }) {
+  const [expanded, setExpanded] = useState(false);
+  const mayManage = managesCluster() && cluster.health.serving && !outage.value;
+  const managing = mayManage && expanded;
   /** @param {Member} member @param {keyof changes} change */
   const button = (member, change) => html`
-    <button class="small" aria-label="${changes[change].verb}: ${labelOf(member)}" onClick=${() => open(ChangeMember, { member, change })}>
+    <button class="small ${change === 'demote' ? 'risky' : ''}" aria-label="${changes[change].verb}: ${labelOf(member)}"
+      onClick=${() => open(ChangeMember, { member, change })}>
       ${changes[change].verb}
     </button>`;
   const canDemote = cluster.members.some((m) => (m.cluster_level ?? 0) >= 3);
   /** @param {Member} m */
-  const buttons = (m) => managesCluster() && cluster.health.serving && !outage.value && [
+  const buttons = (m) => [
     m.answered && m.id !== cluster.leader && !m.never_vote && button(m, m.learner ? 'promote' : 'move-leader'),
     !m.learner && cluster.health.voters > 1 && canDemote && button(m, 'demote'),
-    (m.learner || cluster.health.voters > 1) && button(m, 'remove'),
   ];
   /** @param {Member} m */
   const role = (m) => (m.id === cluster.leader ? 'leader' : m.role ?? (m.learner ? 'learner' : 'voter'));
@@ -122,11 +124,17 @@ export function Members({ cluster, open }) {
     { name: 'Memory', kind: 'number', cell: (m) => size(m.memory?.resident_bytes) },
     { name: 'Disk free', kind: 'number', cell: (m) => size(m.disk?.free_bytes) },
     { name: 'Version', cell: (m) => m.version ?? '–' },
-    { name: '', cell: buttons },
+    ...(managing ? [{ name: '', cell: buttons }] : []),
   ];
+  const toggle = mayManage && cluster.members.length > 1 && html`
+    <button class="small" aria-expanded=${expanded} onClick=${() => setExpanded(!expanded)}>Manage members</button>`;
   return html`
-    <${Card} title="Members" note="${cluster.health.voters_up} of ${count(cluster.health.voters, 'voter')} up">
+    <${Card} title="Members" note="${cluster.health.voters_up} of ${count(cluster.health.voters, 'voter')} up" actions=${toggle}>
       <${ZoneSummary} zones=${cluster.zones} />
       <${Table} columns=${columns} rows=${cluster.members} id=${(/** @type {Member} */ m) => m.id} />
+      ${managing && html`
+        <p class="card-foot">
+          <span>To remove a member, run <code>concord cluster remove NAME</code>. It also revokes the token of the machine.</span>
+        </p>`}
     <//>`;
 }

@@ -1,10 +1,10 @@
 // The first page: is anything broken?
 
-import { html } from '../../lib/preact.js';
+import { html, useLayoutEffect } from '../../lib/preact.js';
 import { concord, curl } from '../../core/commands.js';
 import { ago, count, number, sentence, size } from '../../core/format.js';
 import { managesCluster } from '../../core/rights.js';
-import { outage, ownMember, self, status, useClusterName, verdict } from '../../core/session.js';
+import { headlineTone, outage, ownMember, self, status, useClusterName, verdict } from '../../core/session.js';
 import { useStore } from '../../core/store.js';
 import { useDialog } from '../../parts/dialog.js';
 import { Icon } from '../../parts/icon.js';
@@ -24,8 +24,13 @@ function Verdict({ cluster, workloads }) {
   const onlyWorkloads = own.tone === 'good' && failures !== '';
   const problems = useProblems();
   const other = failures || (problems?.some(needsAction) && 'Needs attention');
+  /** @type {Tone} */
   const otherTone = workloads.some((workload) => workload.outage) ? 'bad' : 'warn';
   const { tone, word } = own.tone === 'good' && other ? { tone: otherTone, word: other } : own;
+  useLayoutEffect(() => {
+    headlineTone.set(tone);
+    return () => headlineTone.set(undefined);
+  }, [tone]);
   const { summary, next, notes, serving, voters, voters_up: up } = cluster.health;
   // Findings and notes have their own next steps, which precede the advice to add voters.
   const secondary = onlyWorkloads || (serving && problems?.some(needsAction)) || (serving && up === voters && notes.length > 0);
@@ -81,8 +86,9 @@ export function View() {
   const alarms = cluster.alarms.map((alarm) => {
     const member = cluster.members.find(({ id }) => id === alarm.member);
     const name = member ? labelOf(member) : alarm.member;
+    const alone = cluster.alarms.filter((other) => other.member === alarm.member).length === 1;
     const button = managesCluster() && cluster.health.serving && html`
-      <button class="small" onClick=${() => open(ClearAlarm, { alarm, name })}>Clear alarm</button>`;
+      <button class="small" onClick=${() => open(ClearAlarm, { alarm, name, alone })}>Clear alarm</button>`;
     return html`<${Notice} tone="bad" action=${button}>
       ${name === '0' ? 'The cluster' : `Member ${name}`} has the alarm <strong>${alarm.type}</strong>.<//>`;
   });

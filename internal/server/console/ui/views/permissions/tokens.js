@@ -118,7 +118,7 @@ export function Tokens() {
     {
       name: '',
       cell: (token) => (isRoot() || !token.roles.includes('root')) && html`
-        <button class="small" aria-label="Revoke ${labelOf(token)}" onClick=${() => open(RevokeToken, { token, done: query.reload })}>
+        <button class="small risky" aria-label="Revoke ${labelOf(token)}" onClick=${() => open(RevokeToken, { token, done: query.reload })}>
           Revoke
         </button>`,
     },

@@ -6,7 +6,7 @@ import { useQuery } from '../../core/query.js';
 import { managesAuth } from '../../core/rights.js';
 import { link } from '../../core/route.js';
 import { self } from '../../core/session.js';
-import { Command } from '../../parts/copy.js';
+import { Command, Commands } from '../../parts/copy.js';
 import { Filter, FilteredTable, passesFilter } from '../../parts/filter.js';
 import { Card, Page, Tabs } from '../../parts/layout.js';
 import { Empty, Loaded, Notice } from '../../parts/notices.js';
@@ -31,7 +31,7 @@ function Users() {
         rows=${users.filter((u) => passesFilter(u.name, ...u.roles))} id=${nameOf} />
     </div>` : html`
     <${Empty} icon="permissions" title="No users">
-      <p>People log in as users, and receive their permissions through roles.</p><${Command} line=${concord('user add', ['alice'])} />
+      <p>People log in as users, and receive their permissions through roles.</p><${Commands} concord=${concord('user add', ['alice'])} />
     <//>`);
   return html`<${Loaded} query=${query}>${list}<//>`;
 }
@@ -53,7 +53,7 @@ function RoleList() {
         rows=${roles.filter((role) => passesFilter(role.name, ...role.permissions.map(({ key }) => key)))} id=${nameOf} />
     </div>` : html`
     <${Empty} icon="permissions" title="No roles">
-      <p>A role is a named set of permissions for keys.</p><${Command} line=${concord('role add', ['app'])} />
+      <p>A role is a named set of permissions for keys.</p><${Commands} concord=${concord('role add', ['app'])} />
     <//>`);
   return html`<${Loaded} query=${query}>${list}<//>`;
 }
@@ -75,11 +75,11 @@ function OwnAccess() {
 const AuthOff = () => html`
   <${Notice} tone="warn">
     <p><strong>Authentication is off.</strong> Every client may do everything, whatever this page lists. To turn it on:</p>
-    <div class="commands">
+    <${Commands}>
       <${Command} line=${concord('user add', ['root'])} />
       <${Command} line=${concord('user grant', ['root', 'root'])} />
       <${Command} line=${concord('auth enable')} />
-    </div>
+    <//>
   <//>`;
 
 const allTabs = [

@@ -13,6 +13,7 @@ import { Confirm, useDialog } from '../../parts/dialog.js';
 import { Icon } from '../../parts/icon.js';
 import { Page, Table, Tabs } from '../../parts/layout.js';
 import { Empty, Loaded, None, Notice, Since, State, toast } from '../../parts/notices.js';
+import { useMessage } from '../history/message.js';
 import { useQueues, workersOf } from './data.js';
 
 const maxDataBytes = 4096;
@@ -56,44 +57,55 @@ function Data({ job: { data, size: bytes } }) {
 function ChangeJob({ queue, job, verb, reload, onClose }) {
   const { method, done, text } = changes[verb];
   const [path, params] = [pathOf('failed-jobs', queue), { entry: toBytes(job.entry) }];
+  const { message, messageField } = useMessage();
   async function run() {
-    await call(method, path, { params }).finally(reload);
+    await call(method, path, { params, message }).finally(reload);
     toast(`${done} the job ${showText(job.id)}`);
   }
-  const line = verb === 'Retry' && job.state === 'dead' ? concord('queue retry', [queue, toBytes(job.id)]) : undefined;
+  const line = verb === 'Retry' && job.state === 'dead' ? concord('queue retry', [queue, toBytes(job.id)], { message }) : undefined;
   return html`
     <${Confirm} title="${verb} the job ${showText(job.id)}" verb="${verb} job" danger=${verb === 'Delete'} ...${{ run, onClose }}
-      equivalent=${{ concord: line, curl: curl(method, path, { params }) }}>
-      <p>${text}</p><${Data} job=${job} />
+      equivalent=${{ concord: line, curl: curl(method, path, { params, message }) }}>
+      <p>${text}</p><${Data} job=${job} />${messageField}
     <//>`;
 }
 
-/** @param {{queue: Bytes, total: number, reload: () => void, onClose: () => void}} props */
-function RetryAll({ queue, total, reload, onClose }) {
-  /**
-   * The list is complete before the first retry, so that a job that fails again is not retried
-   * again.
-   */
+/** @param {Bytes} queue @param {AbortSignal} signal */
+async function readDeadEntries(queue, signal) {
+  const entries = [];
+  let after;
+  do {
+    /** @type {Params} */
+    const params = { state: 'dead', limit: 1000, 'data-bytes': 0, 'start-after': after };
+    /** @type {{jobs: Job[], next?: string}} */
+    const { jobs, next } = await get(pathOf('queues', queue), params, signal);
+    entries.push(...jobs.map((job) => toBytes(job.entry)));
+    after = next && toBytes(next);
+  } while (after);
+  return entries;
+}
+
+/**
+ * Retries the jobs that the dialog has counted, and none that fails later.
+ * @param {{queue: Bytes, reload: () => void, onClose: () => void}} props
+ */
+function RetryAll({ queue, reload, onClose }) {
+  const query = useQuery((signal) => readDeadEntries(queue, signal), [queue]);
+  const entries = query.data ?? [];
+  const { message, messageField } = useMessage();
   async function retry() {
-    const entries = [];
-    let after;
-    do {
-      /** @type {{jobs: Job[], next?: string}} */
-      const { jobs, next } = await get(pathOf('queues', queue), { state: 'dead', limit: 1000, 'data-bytes': 0, 'start-after': after });
-      entries.push(...jobs.map((job) => toBytes(job.entry)));
-      after = next && toBytes(next);
-    } while (after);
     for (const entry of entries) {
-      await call('POST', pathOf('failed-jobs', queue), { params: { entry } }).catch((error) => {
+      await call('POST', pathOf('failed-jobs', queue), { params: { entry }, message }).catch((error) => {
         if (error.reason !== 'JOB_NOT_FAILED') throw error; // otherwise another client was faster
       });
     }
     toast(`Retried ${count(entries.length, 'job')}`);
   }
   return html`
-    <${Confirm} title="Retry ${count(total, 'dead letter')}" verb="Retry all" run=${() => retry().finally(reload)} onClose=${onClose}
-      equivalent=${{ concord: concord('queue retry', [queue], { all: true }) }}>
-      <p>The jobs return to the queue, and a worker runs them again.</p>
+    <${Confirm} title="Retry ${query.data ? count(entries.length, 'dead letter') : 'dead letters'}" verb="Retry all"
+      disabled=${entries.length === 0} run=${() => retry().finally(reload)} onClose=${onClose}
+      equivalent=${{ concord: concord('queue retry', [queue], { all: true, message }) }}>
+      <${Loaded} query=${query}>${() => html`<p>The jobs return to the queue, and a worker runs them again.</p>`}<//>${messageField}
     <//>`;
 }
 
@@ -132,7 +144,8 @@ export function Jobs({ name, state, after }) {
   const [dialog, open] = useDialog();
   /** @param {Job} job @param {keyof changes} verb */
   const button = (job, verb) => mayChange(prefixScope(`${name}/`)) && html`
-    <button class="small" aria-label="${verb} ${job.id}" onClick=${() => open(ChangeJob, { queue: name, job, verb, reload })}>
+    <button class="small ${verb === 'Delete' ? 'risky' : ''}" aria-label="${verb} ${job.id}"
+      onClick=${() => open(ChangeJob, { queue: name, job, verb, reload })}>
       ${verb}
     </button>`;
   /** @type {import('../../parts/layout.js').Column<Job>[]} */
@@ -166,7 +179,7 @@ export function Jobs({ name, state, after }) {
   const actions = html`
     ${queue && html`<span class="muted small">${count(workersOf(queue), 'worker')}</span>`}
     ${Boolean(queue?.dead) && mayChange(prefixScope(`${name}/`)) && html`
-      <button onClick=${() => open(RetryAll, { queue: name, total: queue?.dead, reload })}>Retry all dead letters</button>`}
+      <button onClick=${() => open(RetryAll, { queue: name, reload })}>Retry all dead letters</button>`}
     <a class="button" href=${link('queues')}><${Icon} name="back" />All queues</a>`;
   return html`
     <${Page} title="Queue ${show(name)}" actions=${actions}

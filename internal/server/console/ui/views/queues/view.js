@@ -5,7 +5,7 @@ import { showText } from '../../core/bytes.js';
 import { concord, curl, sequence } from '../../core/commands.js';
 import { number } from '../../core/format.js';
 import { readablePrefixes, readsEverything } from '../../core/rights.js';
-import { Command } from '../../parts/copy.js';
+import { Commands } from '../../parts/copy.js';
 import { Filter, FilteredTable, passesFilter } from '../../parts/filter.js';
 import { Page } from '../../parts/layout.js';
 import { Badge, Empty, Loaded, None, Since, State } from '../../parts/notices.js';
@@ -31,7 +31,7 @@ const columns = [
 const list = (all) => (all.length === 0 ? html`
   <${Empty} icon="queues" title="No queue has jobs">
     <p>A queue appears here while it has jobs or dead letters.</p>
-    <${Command} line=${concord('queue add', [`${readablePrefixes()[0]?.name ?? ''}mail`, 'hello'])} />
+    <${Commands} concord=${concord('queue add', [`${readablePrefixes()[0]?.name ?? ''}mail`, 'hello'])} />
   <//>` : html`
   <div class="card">
     <${FilteredTable} kind="queues" noun="queue" total=${all.length} columns=${columns} id=${(/** @type {Queue} */ queue) => queue.name}

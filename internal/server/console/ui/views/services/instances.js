@@ -18,6 +18,7 @@ import { Icon } from '../../parts/icon.js';
 import { Card, Page, Tabs } from '../../parts/layout.js';
 import { Badge, Empty, Loaded, None, Notice, Since, State, toast } from '../../parts/notices.js';
 import { AuthorName } from '../history/changes.js';
+import { useMessage } from '../history/message.js';
 import { stateOf, states, useService } from './data.js';
 
 /** @typedef {import('./data.js').JudgedService} JudgedService */
@@ -27,8 +28,11 @@ const maxInstances = 200;
 /** @param {string} route @param {string} service @param {string} id */
 const pathOf = (route, service, id) => `${route}/${service}/${percentEncode(id).replaceAll('/', '%2F')}`;
 
-/** @param {{service: string, id: string, disabled: boolean, onClose: () => void}} props */
-function Maintenance({ service, id, disabled, onClose }) {
+/**
+ * @param {{service: string, id: string, disabled: boolean, isLast: boolean, onClose: () => void}}
+ *   props isLast means that no other instance is healthy.
+ */
+function Maintenance({ service, id, disabled, isLast, onClose }) {
   const [reason, setReason] = useState('');
   const [verb, method] = disabled ? ['Enable', 'DELETE'] : ['Disable', 'PUT'];
   const path = pathOf('service-maintenance', service, id);
@@ -40,10 +44,11 @@ function Maintenance({ service, id, disabled, onClose }) {
   }
   const equivalent = { concord: concord(`service ${verb.toLowerCase()}`, [service, id], params), curl: curl(method, path, { params }) };
   return html`
-    <${Confirm} title="${verb} ${id}" ...${{ verb, run, onClose, equivalent }}>
+    <${Confirm} title="${verb} ${id}" danger=${isLast} ...${{ verb, run, onClose, equivalent }}>
       <p>
         ${disabled ? 'Clients receive the instance again when it is healthy.' : 'Clients no longer receive the instance, by DNS or HTTP.'}
       </p>
+      ${isLast && html`<${Notice} tone="warn">This is the last healthy instance. Clients then find none for this service.<//>`}
       ${!disabled && html`<${Field} label="Reason" hint="optional" value=${reason} onValue=${setReason} />`}
     <//>`;
 }
@@ -51,15 +56,17 @@ function Maintenance({ service, id, disabled, onClose }) {
 /** @param {{service: string, id: string, onClose: () => void}} props */
 function Deregistration({ service, id, onClose }) {
   const path = pathOf('services', service, id);
+  const { message, messageField } = useMessage();
   async function run() {
-    await call('DELETE', path);
+    await call('DELETE', path, { message });
     toast(`Deregistered ${id}`);
     announce();
   }
-  const equivalent = { concord: concord('service deregister', [service, id]), curl: curl('DELETE', path) };
+  const equivalent = { concord: concord('service deregister', [service, id], { message }), curl: curl('DELETE', path, { message }) };
   return html`
     <${Confirm} title="Deregister ${id}" verb="Deregister" danger ...${{ run, onClose, equivalent }}>
       <p>The instance leaves the list with its health check. It returns only when it is registered again, even if it recovers.</p>
+      ${messageField}
     <//>`;
 }
 
@@ -148,18 +155,24 @@ function propertiesOf(instance) {
 
 /**
  * @param {string} service
+ * @param {number} up The number of healthy instances.
  * @param {Map<Bytes, Check> | undefined} checks
  * @param {ReturnType<typeof useDialog>[1]} open
  * @returns {import('../../parts/layout.js').Column<Instance>[]}
  */
-function columnsOf(service, checks, open) {
+function columnsOf(service, up, checks, open) {
   /**
    * @param {string} verb
    * @param {Instance} instance
    * @param {import('preact').ComponentType<any>} dialog
    */
-  const button = (verb, { id, disabled }, dialog) => mayChange(prefixScope(`${servicesRoot}${service}/`)) && html`
-    <button class="small" aria-label="${verb} ${id}" onClick=${() => open(dialog, { service, id, disabled })}>${verb}</button>`;
+  function button(verb, instance, dialog) {
+    const { id, disabled } = instance;
+    const isLast = up === 1 && stateOf(instance) === 'up';
+    return mayChange(prefixScope(`${servicesRoot}${service}/`)) && html`
+      <button class="small ${dialog === Deregistration ? 'risky' : ''}" aria-label="${verb} ${id}"
+        onClick=${() => open(dialog, { service, id, disabled, isLast })}>${verb}</button>`;
+  }
   return [
     {
       name: 'State',
@@ -212,7 +225,7 @@ export function Instances({ name, state, filter }) {
           <//>`}
         ${invalid.map(({ key, reason }) => html`<${Notice} tone="warn">The key <code>${key}</code> is no valid instance: ${reason}<//>`)}
         <${FilteredTable} kind="instances" noun="instance" total=${instances.length} limit=${maxInstances} rows=${rows}
-          columns=${columnsOf(name, checks, open)} id=${(/** @type {Instance} */ i) => i.id} />
+          columns=${columnsOf(name, service.up, checks, open)} id=${(/** @type {Instance} */ i) => i.id} />
       <//>
       ${rows.slice(0, maxInstances).filter((i) => i.output).map((i) => html`<${LastOutput} key=${i.id} instance=${i} />`)}`;
   }

@@ -5,7 +5,7 @@ import { concord, curl, sequence } from '../../core/commands.js';
 import { link } from '../../core/route.js';
 import { status } from '../../core/session.js';
 import { useStore } from '../../core/store.js';
-import { Command } from '../../parts/copy.js';
+import { Commands } from '../../parts/copy.js';
 import { Filter, FilteredTable, passesFilter } from '../../parts/filter.js';
 import { Page } from '../../parts/layout.js';
 import { Badge, Empty, Loaded, None, Since, State } from '../../parts/notices.js';
@@ -35,7 +35,7 @@ const columns = [
 const NoServices = () => html`
   <${Empty} icon="services" title="No services">
     <p>Register an instance. Clients then find it by DNS or HTTP, as long as it is healthy.</p>
-    <${Command} line=${concord('service register', ['web'], { port: 8080, check: 'tcp' })} />
+    <${Commands} concord=${concord('service register', ['web'], { port: 8080, check: 'tcp' })} />
   <//>`;
 
 /** @param {{state?: string, filter?: Bytes}} props */
