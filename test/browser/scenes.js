@@ -64,7 +64,7 @@ export const scenes = {
     await click(page, 'Import');
     const buffer = Buffer.from('{"key":"app/search/replicas","value":"5"}\n{"key":"app/search/shards","value":"12"}\n');
     await page.locator('[type=file]').setInputFiles({ name: 'keys.jsonl', mimeType: 'text/plain', buffer });
-    await see(dialog(page), '12');
+    await dialog(page).locator('.cm-line').getByText('12').waitFor();
   },
   'delete-prefix': (page) => visit(page, '#/keys?prefix=app/').then(() => click(page, 'Delete prefix')).then(() => see(page, '7 keys')),
   'past-time': (page) => click(page, 'Past time'),

@@ -1,9 +1,11 @@
 // The table of the keys of a folder or of a search.
 
-import { html } from '../../lib/preact.js';
+import { html, useMemo } from '../../lib/preact.js';
 import { show } from '../../core/bytes.js';
 import { duration, size } from '../../core/format.js';
 import { link, route } from '../../core/route.js';
+import { status } from '../../core/session.js';
+import { useStore } from '../../core/store.js';
 import { Table } from '../../parts/layout.js';
 import { Badge, None, Since } from '../../parts/notices.js';
 import { AuthorName, messageOf } from '../history/changes.js';
@@ -32,6 +34,7 @@ export function Pages({ next }) {
 
 /** @param {{record: HistoryRecord | null | undefined}} props */
 function LastChange({ record }) {
+  useStore(status); // advances the age
   if (!record) return record === null && html`<${None} />`;
   return html`
     <span class="cut small" title=${messageOf(record.author)}>
@@ -39,8 +42,12 @@ function LastChange({ record }) {
     </span>`;
 }
 
-/** @param {Item} item */
-const lifetimeBadge = ({ lease, ttl_ms: left }) => (lease || left) && html` <${Badge}>${left ? `TTL ${duration(left)}` : 'lease'}<//>`;
+/** @param {{item: Item}} props The key has a lease or a TTL. */
+function Lifetime({ item }) {
+  const readAt = useMemo(Date.now, [item]);
+  useStore(status); // advances the TTL
+  return html` <${Badge}>${item.ttl_ms ? `TTL ${duration(item.ttl_ms + readAt - Date.now())}` : 'lease'}<//>`;
+}
 
 /**
  * @param {{items: Item[], start?: number, past: boolean}} props The names omit their first start
@@ -55,7 +62,7 @@ export function KeyTable({ items, start = 0, past }) {
       cell: (item) => html`
         <span>
           <a class="mono" href=${keysLink({ key: nameOf(item) })}>${show(nameOf(item).slice(start) || nameOf(item))}</a>
-          ${!past && lifetimeBadge(item)}
+          ${!past && (item.lease || item.ttl_ms) && html`<${Lifetime} item=${item} />`}
         </span>`,
     },
     { name: 'Value', kind: 'mono', cell: (item) => html`<${ValueCell} ...${{ item, past }} />` },
