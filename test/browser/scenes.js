@@ -46,7 +46,7 @@ export const scenes = {
   },
   'one-line-json': (page) => visit(page, '#/keys?key=app/gateway/rate-limit&edit').then(() => see(page, 'Store in one line')),
   readers: (page) => visit(page, `${config}&tab=access`).then(() => see(page, 'deployer')),
-  versions: (page) => visit(page, `${config}&tab=history`).then(() => see(page, 'pool')),
+  versions: (page) => visit(page, `${config}&tab=history`).then(() => see(page.getByLabel('Difference'), 'pool')),
   async editor(page) {
     await visit(page, `${config}&edit`);
     await typeInLine(page, 1, ' oops');

@@ -23,8 +23,8 @@ function Health() {
   if (!cluster) return null;
   const own = verdict(cluster, error);
   // Other views do not know the state of services and queues, so the word names its subject.
-  const fine = headline === 'good' ? { tone: headline, word: 'Cluster healthy' } : { tone: headline, word: 'Needs attention' };
-  const { tone, word } = own.tone === 'good' ? fine : own;
+  const healthy = html`<span><span class="side-subject">Cluster </span>healthy</span>`;
+  const { tone, word } = own.tone === 'good' ? { tone: headline, word: headline === 'good' ? healthy : 'Needs attention' } : own;
   return html`<a class="side-health" href="#/"><${State} tone=${tone}>${word}<//><span class="muted">${ownMember()?.name}</span></a>`;
 }
 

@@ -87,6 +87,8 @@ function refusalOf(plan, chosen, move) {
 function Effects({ chosen, move }) {
   const where = (/** @type {(pair: Pair) => unknown} */ test) => chosen.filter(test).map(({ to }) => to);
   return html`
+    ${move && chosen.length > 0 && html`
+      <p>The old ${chosen.length > 1 ? 'names are' : 'name is'} deleted. Programs do not follow a rename.</p>`}
     <${KeyWarning} text="The expiry of the source also applies to" keys=${where(({ source }) => source?.item.ttl_ms)} />
     <${KeyWarning} text="This removes the TTL of"
       keys=${where(({ source, target }) => source && !source.item.ttl_ms && target?.item.ttl_ms)} />
