@@ -72,9 +72,10 @@ func addCommands(root *cobra.Command, args []string, std cmdutil.Streams) {
 		commands constructors
 	}{
 		{"Keys:", constructors{
-			keys.NewGetCommand, keys.NewPutCommand, keys.NewDelCommand, keys.NewListCommand, config.NewCopyCommand, config.NewMoveCommand,
-			keys.NewDiskUsageCommand, keys.NewTxnCommand, keys.NewFindCommand, keys.NewWatchCommand, keys.NewWaitCommand,
+			keys.NewGetCommand, keys.NewPutCommand, keys.NewDelCommand, keys.NewListCommand, keys.NewDiskUsageCommand,
+			keys.NewTxnCommand, keys.NewFindCommand, keys.NewWatchCommand, keys.NewWaitCommand,
 		}},
+		{"Copy, rename and compare:", constructors{config.NewCopyCommand, config.NewMoveCommand}},
 		{"Coordination:", constructors{
 			keys.NewLeaseCommand, coordination.NewLockCommand, coordination.NewElectCommand, coordination.NewQueueCommand,
 		}},

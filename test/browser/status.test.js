@@ -112,7 +112,7 @@ test('the search by name finds both forms of sigma', async (t) => {
   await cluster.put('ΟΔΟΣ', '1');
   await cluster.put('οδος', '2');
   const page = await openPage(t, `${cluster.url}/ui/#/keys?mode=name&q=${encodeURIComponent('οδος')}`);
-  await see(page.getByRole('region', { name: 'List of keys' }), '2 keys');
+  await see(page.getByRole('region', { name: 'Details' }), '2 keys');
 });
 
 test('the console names missing permissions, outer spaces, single keys and the hour of last use', async (t) => {

@@ -227,7 +227,7 @@ func commitCopy(ctx context.Context, env *cmdutil.Env, c *client.Client, o *copy
 		return err
 	}
 	if unchecked != "" {
-		fmt.Fprintf(env.Err, "note: a key that was created in a folder at the same moment is not included, because %s\n", unchecked)
+		fmt.Fprintf(env.Err, "note: the transaction could not check the folders for new keys, because %s\n", unchecked)
 	}
 	if env.Format == "json" {
 		return printChanges(&env.Printer, shown, revision)
