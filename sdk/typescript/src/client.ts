@@ -179,7 +179,7 @@ export class Client implements AsyncDisposable {
         hadSettings = !missing;
         return value;
       };
-      return reporter ? reporter.judge(texts, convert) : convert();
+      return reporter ? reporter.judge(convert) : convert();
     });
     const what = `the configuration ${JSON.stringify(prefix)}`;
     return Live.start(what, stream, (data) => decode(data).finally(() => reporter?.record(keys.revision)), signal);

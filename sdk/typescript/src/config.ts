@@ -145,7 +145,7 @@ function ownIssues(error: unknown): Issue[] {
 }
 
 /** Returns the problems in an error of zod, with their paths as names of keys. */
-export function issuesOf(error: unknown, parent: unknown[] = []): { name: string; code: string }[] {
+function issuesOf(error: unknown, parent: unknown[] = []): { name: string; code: string }[] {
   return ownIssues(error).flatMap(({ code = '', path = [], errors = [], unionErrors = [] }) => [
     { name: parent.concat(path).map(String).join('/'), code },
     ...issuesOf({ issues: errors.flat() }, parent.concat(path)),

@@ -4,10 +4,10 @@
 import http, { type IncomingMessage } from 'node:http';
 import https from 'node:https';
 import { isIP } from 'node:net';
-import { checkServerIdentity, type ConnectionOptions, type SecureContext } from 'node:tls';
+import { checkServerIdentity, type ConnectionOptions } from 'node:tls';
 import { ConcordError, fromJSON, toError, unavailable } from './errors.js';
 import { hostOf, type Endpoint, type Members } from './members.js';
-import { readTLS, type Settings } from './settings.js';
+import { readTLS, type Settings, type TLS } from './settings.js';
 import { contentOf, delayMs, target, type Request, type Schemas } from './wire.js';
 
 const tlsReloadMs = 5000;
@@ -20,10 +20,16 @@ export interface Attempt {
   signal: AbortSignal;
 }
 
+/** The options of a request without a body, as data that can be passed to another thread. */
+export interface PlainRequest extends https.RequestOptions {
+  /** The expected name in the certificate of the member. Only a request with TLS has one. */
+  serverName?: string;
+}
+
 /** The connections of a client. They use no proxy, and idle ones do not keep the process alive. */
 export class Connections {
   readonly #members: Members;
-  #tls: { context: SecureContext; settings: Settings; readAt: number };
+  #tls: TLS & { settings: Settings; readAt: number };
 
   constructor(members: Members) {
     this.#members = members;
@@ -33,21 +39,11 @@ export class Connections {
   /** Sends a request, and returns a successful response whose body is unread. */
   async open(request: Request, { endpoint, token, patienceMs, signal }: Attempt): Promise<Response> {
     signal.throwIfAborted();
-    const { method, body } = request;
     const content = contentOf(request);
-    const headers = {
-      'Host': endpoint.url.host,
-      'Accept': 'application/json',
-      'User-Agent': 'concord-node',
-      'Content-Length': content.length,
-      ...(body && { 'Content-Type': body === content ? 'application/octet-stream' : 'application/json' }),
-      ...(token && { Authorization: `Bearer ${token}` }),
-      ...request.headers,
-    };
-    const { url, address } = endpoint;
+    const { url } = endpoint;
     const secure = url.protocol === 'https:';
     endpoint.agent ??= secure ? new https.Agent({ keepAlive: true, maxCachedSessions: 0 }) : new http.Agent({ keepAlive: true });
-    const options = { method, host: address, port: url.port, path: target(request), headers, agent: endpoint.agent };
+    const options = { ...httpOptions(request, content, endpoint, token), agent: endpoint.agent };
     const outgoing = secure ? https.request({ ...options, ...this.#tlsOptions(url) }) : http.request(options);
     const abort = () => outgoing.destroy();
     signal.addEventListener('abort', abort);
@@ -65,13 +61,24 @@ export class Connections {
     return response;
   }
 
+  describe(request: Request, endpoint: Endpoint, token: string): PlainRequest {
+    const options = httpOptions(request, contentOf(request), endpoint, token);
+    if (endpoint.url.protocol !== 'https:') return options;
+    const serverName = this.#serverName(endpoint.url);
+    return { ...options, ...this.#tls.options, serverName, servername: isIP(serverName) ? '' : serverName };
+  }
+
+  #serverName(url: URL): string {
+    return this.#members.settings.tlsServerName || hostOf(url);
+  }
+
   #readTLS() {
     const { settings } = this.#members;
-    return { context: readTLS(settings), settings, readAt: performance.now() };
+    return { ...readTLS(settings), settings, readAt: performance.now() };
   }
 
   #tlsOptions(url: URL): ConnectionOptions {
-    const { authorities, tlsCa, tlsCert, tlsServerName } = this.#members.settings;
+    const { authorities, tlsCa, tlsCert } = this.#members.settings;
     if (authorities !== this.#tls.settings.authorities || ((tlsCa || tlsCert) && performance.now() - this.#tls.readAt > tlsReloadMs)) {
       try {
         this.#tls = this.#readTLS();
@@ -79,12 +86,26 @@ export class Connections {
         this.#tls.readAt = performance.now(); // another program is replacing the files
       }
     }
-    const name = tlsServerName || hostOf(url);
+    const name = this.#serverName(url);
     const options: ConnectionOptions = { secureContext: this.#tls.context };
     if (isIP(name)) options.checkServerIdentity = (_, certificate) => checkServerIdentity(name, certificate);
     else options.servername = name;
     return options;
   }
+}
+
+function httpOptions(request: Request, content: Uint8Array, { url, address }: Endpoint, token: string): http.RequestOptions {
+  const { method, body } = request;
+  const headers = {
+    'Host': url.host,
+    'Accept': 'application/json',
+    'User-Agent': 'concord-node',
+    'Content-Length': content.length,
+    ...(body && { 'Content-Type': body === content ? 'application/octet-stream' : 'application/json' }),
+    ...(token && { Authorization: `Bearer ${token}` }),
+    ...request.headers,
+  };
+  return { method, host: address, port: url.port, path: target(request), headers };
 }
 
 export class Response {

@@ -49,6 +49,11 @@ export class Members {
     return this.#names.flatMap((name) => name.endpoints);
   }
 
+  /** The known endpoints, with the fewest failures first. */
+  get ranked(): Endpoint[] {
+    return this.known.sort((a, b) => a.failures - b.failures);
+  }
+
   /** Describes the names without an address. */
   get problems(): string[] {
     const missing = this.#names.filter((name) => name.endpoints.length === 0);
@@ -61,7 +66,7 @@ export class Members {
     for (;;) {
       const lookups = this.#names.flatMap((name) => name.lookup ?? []);
       const leftMs = Math.min(deadline, this.known.length > 0 ? this.#startedAt + lookupGraceMs : deadline) - performance.now();
-      if (lookups.length === 0 || leftMs <= 0 || signal.aborted) return this.known.sort((a, b) => a.failures - b.failures);
+      if (lookups.length === 0 || leftMs <= 0 || signal.aborted) return this.ranked;
       const timer = new Scope(signal);
       await Promise.race([...lookups, sleep(leftMs, timer.signal)]);
       timer.abort();

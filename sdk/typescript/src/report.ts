@@ -4,8 +4,8 @@
 import { randomBytes } from 'node:crypto';
 import { hostname } from 'node:os';
 import { isDeepStrictEqual } from 'node:util';
-import { issuesOf, type ConfigValues } from './config.js';
 import { toError } from './errors.js';
+import { sendAtExit } from './exit.js';
 import { Failures } from './failures.js';
 import { Scope, sleep } from './signals.js';
 import { defaultPatienceMs, type Transport } from './transport.js';
@@ -27,17 +27,16 @@ export class Reporter {
   }
 
   /**
-   * Returns the result of `parse`, and notes the reason of its failure. The message of an error can
-   * contain values.
+   * Returns the result of `parse`, and notes the reason of its failure. The reason omits values
+   * and key names, because a reader of only one of the keys sees it.
    */
-  async judge<T>(texts: ConfigValues, parse: () => T): Promise<Awaited<T>> {
+  async judge<T>(parse: () => T): Promise<Awaited<T>> {
     try {
       const value = await parse();
       this.#reason = '';
       return value;
     } catch (error) {
-      const keys = new Set(issuesOf(error).map(({ name }) => name).filter((name) => Object.hasOwn(texts, name)));
-      this.#reason = (toError(error).name || 'Error') + (keys.size > 0 ? ` for ${JSON.stringify([...keys].join(', ').slice(0, 150))}` : '');
+      this.#reason = toError(error).name || 'Error';
       throw error;
     }
   }
@@ -57,6 +56,8 @@ export class Reporter {
   async #run(): Promise<void> {
     const { transport, signal } = this;
     transport.resources.add(this);
+    const withdrawal: Request = { ...this.#request, method: 'DELETE' };
+    const cancelAtExit = sendAtExit(() => transport.describe(withdrawal));
     // The renewals have a random phase, which a change does not move. One change reaches all
     // programs at once, and would otherwise synchronize their renewals.
     const phaseMs = Math.random() * renewalMs;
@@ -72,7 +73,8 @@ export class Reporter {
       }
       await sleep(renewalMs - ((performance.now() + phaseMs) % renewalMs), this.#pause.signal);
     }
-    await transport.send({ ...this.#request, method: 'DELETE' }, { timeoutMs: defaultPatienceMs }).catch(() => undefined); // it expires
+    await transport.send(withdrawal, { timeoutMs: defaultPatienceMs }).catch(() => undefined); // it expires
+    cancelAtExit();
     transport.resources.delete(this);
   }
 }

@@ -4,7 +4,7 @@ import { createHash } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { dirname, isAbsolute, join, resolve as absolute } from 'node:path';
-import { createSecureContext, type SecureContext } from 'node:tls';
+import { createSecureContext, type SecureContext, type SecureContextOptions } from 'node:tls';
 import { SettingsError, toError } from './errors.js';
 
 /** The options have the meaning of the flags with the same names. */
@@ -136,11 +136,18 @@ export function readToken(settings: Settings): string {
   return token;
 }
 
-export function readTLS({ authorities, tlsCa, tlsCert, tlsKey }: Settings): SecureContext {
+export interface TLS {
+  context: SecureContext;
+  /** The source of the context. Unlike a context, it can be passed to another thread. */
+  options: SecureContextOptions;
+}
+
+export function readTLS({ authorities, tlsCa, tlsCert, tlsKey }: Settings): TLS {
   const [ca = authorities || undefined, cert, key] = [tlsCa, tlsCert, tlsKey].map((path) => (path ? readText(path) : undefined));
   try {
     if (ca?.includes('-----BEGIN CERTIFICATE-----') === false) throw new Error('no authority in the PEM format');
-    return createSecureContext({ ca, cert, key, allowPartialTrustChain: true }); // as in Go, an intermediate authority can be trusted
+    const options = { ca, cert, key, allowPartialTrustChain: true }; // as in Go, an intermediate authority can be trusted
+    return { context: createSecureContext(options), options };
   } catch (cause) {
     const files = [tlsCa, tlsCert, tlsKey].filter(Boolean).join(', ');
     throw new SettingsError(`cannot load the certificates in ${files || 'the profile'}: ${toError(cause).message}`, { cause });

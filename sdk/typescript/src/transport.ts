@@ -3,7 +3,7 @@
 import { randomUUID } from 'node:crypto';
 import { AccessError, ClosedError, ConcordError, hasReason, isTemporary, LostError, toError, unavailable } from './errors.js';
 import { Failures, type Log } from './failures.js';
-import { Connections, type Attempt } from './http.js';
+import { Connections, type Attempt, type PlainRequest } from './http.js';
 import { jwtSource } from './jwt.js';
 import { Members, type Endpoint } from './members.js';
 import { readToken, reloaded, type Settings } from './settings.js';
@@ -195,6 +195,12 @@ export class Transport implements Log {
       tried.add(endpoint);
     }
     throw signal.aborted ? abortReason(signal, outcomeUnknown) : timeoutError(failures, this.#members.problems, outcomeUnknown);
+  }
+
+  /** Returns one attempt of a request at the best member, or none if no member has an address. */
+  describe(request: Request): PlainRequest[] {
+    const [best] = this.#members.ranked;
+    return best ? [this.connections.describe(request, best, this.#token)] : [];
   }
 
   recordFailure(endpoint: Endpoint): void {

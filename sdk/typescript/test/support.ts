@@ -24,7 +24,7 @@ export async function command(...args: string[]): Promise<string> {
 }
 
 export async function until(condition: () => unknown): Promise<void> {
-  for (const deadline = Date.now() + longMs; !condition(); await sleep(20)) assert(Date.now() < deadline, String(condition));
+  for (const deadline = Date.now() + longMs; !(await condition()); await sleep(20)) assert(Date.now() < deadline, String(condition));
 }
 
 /**

@@ -97,8 +97,9 @@ def parse_nested(parse: Callable[[dict[str, Any]], T], texts: dict[str, str]) ->
         try:
             return parse(_nest({name: both[name in second] for name, both in readings.items()}))
         except Exception as error:
-            mistyped = {name for name, kind in rejected_keys(error, texts) if kind.endswith(("_type", "_parsing", "literal_error", "enum"))}
-            mistyped -= {name for name, kind in rejected_keys(error, texts) if kind == "item"}  # a list with a wrong item is no text
+            rejected = list(_rejected_keys(error, texts))
+            mistyped = {name for name, kind in rejected if kind.endswith(("_type", "_parsing", "literal_error", "enum"))}
+            mistyped -= {name for name, kind in rejected if kind == "item"}  # a list with a wrong item is no text
             if isinstance(error, AttributeError) and hasattr(str, error.name or ""):  # a validator has expected text
                 mistyped |= {name for name, both in readings.items() if both[0] is error.obj}
             if not (changed := {name for name in mistyped - second if len(readings.get(name, [])) > 1}):
@@ -106,7 +107,7 @@ def parse_nested(parse: Callable[[dict[str, Any]], T], texts: dict[str, str]) ->
             second |= changed
 
 
-def rejected_keys(error: BaseException, texts: dict[str, str]) -> Iterator[tuple[str, str]]:
+def _rejected_keys(error: BaseException, texts: dict[str, str]) -> Iterator[tuple[str, str]]:
     """Yield the keys in a ValidationError of pydantic, each with the kind of its problem."""
     if not type(error).__module__.startswith("pydantic") or not (errors := getattr(error, "errors", None)):
         return

@@ -100,7 +100,7 @@ class AsyncLive(Resource, Generic[T]):
         self._transport.resources.discard(self)
         self._stream.close()
         self._task.cancel()
-        self._reporter.abandon()
+        self._reporter.stop()
         self._state, self._disconnected, changed = object(), None, self._changed
         self._valid_state = None
         await self._start(transport)

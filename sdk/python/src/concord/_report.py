@@ -1,22 +1,28 @@
 """Tells the cluster which revision of a configuration this process uses. A failure never affects the program."""
 
 import asyncio
+import atexit
 import os
 import random
 import secrets
 import socket
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from queue import Empty
 from time import monotonic
 from typing import Any
 
-from ._config import ConfigKeys, rejected_keys
+from ._config import ConfigKeys
 from ._errors import ConcordError
 from ._failures import Failures, sleep
+from ._threads import original
 from ._transport import PATIENCE, Transport
 from ._wire import Request
 
 _RENEWAL_SECONDS = 5
+
+_running: dict[asyncio.Task[None], int] = {}
+"""The tasks that send reports, each with the ID of its process. A forked child must not withdraw the reports of its parent."""
 
 
 @dataclass(frozen=True)
@@ -40,26 +46,39 @@ class Reporter:
             return
         before, settings = dict(self._state), self._report.keys
         self._state |= {"name": self._report.name, "prefixes": [settings.prefix]}
-        if error:  # its message can contain values
-            keys = ", ".join(sorted({name for name, _ in rejected_keys(error, settings.texts)}))
-            reason = type(error).__name__ + (f" for {keys[:150]!a}" if keys else "")
-            self._state |= {"rejected": settings.revision, "reason": reason}
+        if error:
+            # The reason omits values and key names, because a reader of only one of the keys
+            # sees it.
+            self._state |= {"rejected": settings.revision, "reason": type(error).__name__}
         else:
             self._state |= {"revision": settings.revision, "rejected": 0, "reason": ""}
         if self._state != before:
             self._changed.set()
-        self._task = self._task or asyncio.create_task(self._run())
+        if not self._task:
+            self._task = asyncio.create_task(self._run())
+            _running[self._task] = os.getpid()
+            self._task.add_done_callback(_running.pop)
 
-    def abandon(self) -> bool:
-        """Let the report expire. Return whether there was one."""
-        return bool(self._task and self._task.cancel())
+    def stop(self) -> None:
+        """Start to withdraw the report."""
+        if self._task:
+            _cancel_once(self._task)
 
     async def close(self) -> None:
-        if self.abandon():
-            with suppress(ConcordError):  # the report expires instead
-                await self._transport.send(replace(self._request, method="DELETE", body=b""), timeout=PATIENCE)
+        self.stop()
+        if self._task:
+            await asyncio.wait([self._task])
 
     async def _run(self) -> None:
+        """A cancellation withdraws the report. asyncio.run cancels all tasks at its end."""
+        try:
+            await self._renew()
+        except asyncio.CancelledError:
+            with suppress(ConcordError):  # the report expires instead
+                await self._transport.send(replace(self._request, method="DELETE", body=b""), timeout=PATIENCE)
+            raise
+
+    async def _renew(self) -> None:
         failures = Failures("cannot report the state of the configuration", "can report the state of the configuration again")
         # The renewals have a random phase, which a change does not move. One change reaches all
         # programs at once, and would otherwise synchronize their renewals.
@@ -72,3 +91,25 @@ class Reporter:
             except Exception as error:
                 failures.record(error)
             await sleep(_RENEWAL_SECONDS - (monotonic() + phase) % _RENEWAL_SECONDS, unless=self._changed)
+
+
+def _cancel_once(task: asyncio.Task[None]) -> None:
+    if not task.cancelling():  # a second cancellation would interrupt the withdrawal
+        task.cancel()
+
+
+@atexit.register
+def _withdraw_all() -> None:
+    """Withdraw the reports of clients that are still open. 'concord apply --wait' would otherwise wait for their expiry."""
+    ended = original("queue", "SimpleQueue")()
+
+    def withdraw(task: asyncio.Task[None]) -> None:
+        task.add_done_callback(ended.put)
+        _cancel_once(task)
+
+    tasks = [task for task, pid in _running.copy().items() if pid == os.getpid() and task.get_loop().is_running()]
+    for task in tasks:
+        task.get_loop().call_soon_threadsafe(withdraw, task)
+    with suppress(Empty):
+        for _ in tasks:
+            ended.get(timeout=PATIENCE)
