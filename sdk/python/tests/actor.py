@@ -37,7 +37,12 @@ def run_job(job: concord.Job) -> None:
 def follow(live: concord.Live[T], number_of: Callable[[T], object]) -> None:
     last = ""
     while True:
-        state = "outdated" if live.error else f"value-{number_of(live.value)}"
+        if live.from_cache:
+            state = f"cached-{number_of(live.value)}"
+        elif live.error:
+            state = "outdated"
+        else:
+            state = f"value-{number_of(live.value)}"
         if state != last:
             report(state)
         last = state
@@ -62,8 +67,9 @@ def act(client: concord.Client, action: str, name: str, ttl: float) -> None:
             check = None if action == "register" else {"url": "tcp", "remove_after": "1h"}
             with client.register(name, address, int(port), id="a", check=check, ttl=ttl):
                 hold(None)
-        case "config":
-            follow(client.config(f"{name}/", report=name), lambda values: values.get("value", 0))
+        case "config" | "cached":
+            cache = "state/cache" if action == "cached" else None
+            follow(client.config(f"{name}/", lambda values: int(values.get("value", 0)), report=name, cache=cache), int)
         case "instances":
             follow(client.follow_instances(name), lambda instances: instances[0].port if instances else 0)
         case "leader":

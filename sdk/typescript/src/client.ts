@@ -1,4 +1,6 @@
 import { hostname } from 'node:os';
+import { Cache } from './cache.js';
+import { CacheFile, type Saved } from './cachefile.js';
 import { ConfigKeys, parseNested, type ConfigOptions, type ConfigValues, type NestedValues } from './config.js';
 import { ConcordError, ConditionFailedError, LockHeldError, LostError, SettingsError } from './errors.js';
 import { acquire, Keeper, type LeaseOptions, type WaitOptions } from './keeper.js';
@@ -157,7 +159,7 @@ export class Client implements AsyncDisposable {
   config<T>(prefix: string, parse: (values: ConfigValues) => T | Promise<T>, options?: Flat): Promise<Live<T>>;
   config<T>(prefix: string, parse: (values: NestedValues) => T | Promise<T>, options: ConfigOptions): Promise<Live<T>>;
   async config(prefix: string, parse: (values: never) => unknown = identity, options: ConfigOptions = {}): Promise<Live<unknown>> {
-    const { nested, report, signal, ...rest } = options;
+    const { nested, report, cache, signal, ...rest } = options;
     rejectUnknown(rest);
     if (prefix && !prefix.endsWith('/')) {
       if (nested) throw new TypeError('the prefix of a nested configuration must end with a slash');
@@ -169,7 +171,8 @@ export class Client implements AsyncDisposable {
     const keys = new ConfigKeys(prefix);
     stream.digest = () => keys.digest();
     let hadSettings = false;
-    const decode = decoder((data: Schemas['Changes']) => keys.update(data, stream.position), (texts) => {
+    const textsOf = (data: Schemas['Changes'] | Saved) => ('settings' in data ? keys.restore(data) : keys.update(data, stream.position));
+    const decode = decoder(textsOf, (texts) => {
       const convert = async () => {
         const missing = Object.keys(texts).length === 0;
         // A deleted prefix or an empty cluster must not switch a running program to its defaults.
@@ -182,7 +185,9 @@ export class Client implements AsyncDisposable {
       return reporter ? reporter.judge(convert) : convert();
     });
     const what = `the configuration ${JSON.stringify(prefix)}`;
-    return Live.start(what, stream, (data) => decode(data).finally(() => reporter?.record(keys.revision)), signal);
+    const decodeAndReport: typeof decode = (data) => decode(data).finally(() => reporter?.record(keys.revision));
+    const lastGood = cache ? new Cache(new CacheFile(cache), keys, stream, decodeAndReport) : undefined;
+    return Live.start(what, stream, decodeAndReport, signal, lastGood);
   }
 
   /** Creates a lease, and renews it until it is released. */

@@ -1,6 +1,7 @@
 // Converts the keys of a prefix to the value of a configuration.
 
 import { createHash } from 'node:crypto';
+import type { Saved } from './cachefile.js';
 import { Entry } from './keys.js';
 import type { Abortable } from './signals.js';
 import { decodeText, type Schemas } from './wire.js';
@@ -16,6 +17,12 @@ export interface ConfigOptions extends Abortable {
   nested?: boolean;
   /** Tells `concord apply --wait` under this name whether `parse` has accepted a change. */
   report?: string | undefined;
+  /**
+   * Saves the accepted values in this file, and starts with them if the cluster is unavailable for
+   * 5 seconds, or its values are invalid or gone. The directory must exist. Several processes can
+   * share the file.
+   */
+  cache?: string | undefined;
 }
 
 /** The settings below a prefix. */
@@ -30,9 +37,22 @@ export class ConfigKeys {
   revision = 0;
   /** The last settings have vanished at once, or together with their cluster. */
   lost = false;
-  #cluster: string | undefined;
+  cluster = '';
 
   constructor(readonly prefix: string) {}
+
+  get texts(): ConfigValues {
+    return Object.fromEntries(this.#texts);
+  }
+
+  /** Replaces the settings by those of a cache. The next event must contain all keys. */
+  restore({ settings, cluster, revision }: Saved): ConfigValues {
+    this.#texts.clear();
+    for (const [name, text = ''] of Object.entries(settings)) this.#texts.set(name, text);
+    this.cluster = cluster;
+    this.revision = revision;
+    return this.texts;
+  }
 
   /** Returns the parameter `digest` of /v1/watch. */
   digest(): string {
@@ -42,9 +62,9 @@ export class ConfigKeys {
 
   /** `position` is the ID of the event. */
   update({ reset, events, revision }: Schemas['Changes'], position = ''): ConfigValues {
-    const cluster = position.split('@')[1];
-    const replaced = cluster !== this.#cluster || revision <= this.revision;
-    this.#cluster = cluster;
+    const cluster = position.split('@')[1] ?? '';
+    const replaced = cluster !== this.cluster || revision <= this.revision;
+    this.cluster = cluster;
     if (this.#texts.size > 0) this.lost = this.#texts.size > 1 || replaced;
     if (reset) {
       this.#texts.clear();
@@ -65,7 +85,7 @@ export class ConfigKeys {
       }
     }
     if (changed) this.revision = revision;
-    return Object.fromEntries(this.#texts);
+    return this.texts;
   }
 }
 

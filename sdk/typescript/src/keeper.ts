@@ -184,7 +184,7 @@ export async function acquire<T extends object>(
       transport.closing.signal.throwIfAborted();
       const temporary = error instanceof LostError || error instanceof UnavailableError;
       // Without any response, the settings are probably wrong.
-      if (!temporary || performance.now() >= deadline || !transport.lastSuccess) throw error;
+      if (!temporary || performance.now() >= deadline || !transport.hasWorked) throw error;
       failures.record(error);
       await sleep(100, options.signal);
     }

@@ -11,6 +11,30 @@ import { defaultPatienceMs } from './transport.js';
 /** Converts an event to the new value. It returns undefined if nothing has changed. */
 export type Decoder<Data, T> = (data: Data) => Promise<{ value: T } | undefined>;
 
+/** The first value. If it is from a cache, one of the errors is the reason. */
+export interface Start<T> {
+  first: { value: T } | undefined;
+  disconnected?: Error;
+  invalid?: Error;
+}
+
+/** A cache with which a value can start. Only `start` can fail. */
+export interface Fallback<T> {
+  /** The value is from the cache. */
+  readonly inUse: boolean;
+  /** Returns the value of the cluster, or else the saved one. */
+  start(): Promise<Start<T>>;
+  /** Notes that the program has accepted the current state of the cluster. */
+  accept(): void;
+  /**
+   * Writes the accepted state if the cache lacks it. It is called after each event, which proves
+   * that the access still exists.
+   */
+  save(): Promise<void>;
+  /** Receives each error of the stream. */
+  review(error: unknown): Promise<unknown>;
+}
+
 /**
  * A value that is updated in the background. Iteration yields the current value, and then the
  * latest value after each change. A slow reader skips values. The `signal` of the call ends only
@@ -18,24 +42,37 @@ export type Decoder<Data, T> = (data: Data) => Promise<{ value: T } | undefined>
  */
 export class Live<T> implements AsyncIterable<T>, Disposable {
   readonly #stream: Stream<unknown>;
+  readonly #cache: Fallback<T> | undefined;
   readonly #readers: (() => void)[] = [];
   #current: { value: T };
   #invalid: Error | undefined;
   #disconnected: Error | undefined;
 
-  private constructor(stream: Stream<unknown>, first: { value: T }) {
+  private constructor(stream: Stream<unknown>, first: { value: T }, cache: Fallback<T> | undefined) {
     this.#stream = stream;
+    this.#cache = cache;
     this.#current = first;
   }
 
   /** @internal */
-  static async start<Data, T>(what: string, stream: Stream<Data>, decode: Decoder<Data, T>, signal?: AbortSignal): Promise<Live<T>> {
+  static async start<Data, T>(
+    what: string, stream: Stream<Data>, decode: Decoder<Data, T>, signal?: AbortSignal, cache?: Fallback<T>,
+  ): Promise<Live<T>> {
+    const readFirst = async (): Promise<Start<T>> => {
+      const data = await stream.read();
+      return { first: data ? await decode(data) : undefined };
+    };
     try {
       for (;;) {
-        const next = stream.read().then((data) => data && decode(data));
-        const first = await unlessAborted(next, signal);
+        const { first, disconnected, invalid } = await unlessAborted(cache ? cache.start() : readFirst(), signal);
         if (!first) continue;
-        const live = new Live(stream, first);
+        if (cache && !cache.inUse) {
+          cache.accept();
+          await unlessAborted(cache.save(), signal);
+        }
+        const live = new Live(stream, first, cache);
+        live.#disconnected = disconnected;
+        live.#invalid = invalid;
         void live.#follow(what, stream, decode);
         return live;
       }
@@ -57,6 +94,14 @@ export class Live<T> implements AsyncIterable<T>, Disposable {
   get error(): Error | undefined {
     const { since = Infinity, error } = this.#stream.interruption ?? {};
     return this.#disconnected ?? (performance.now() - since > defaultPatienceMs ? error : this.#invalid);
+  }
+
+  /**
+   * Whether `value` is still the one with which a configuration has started from its cache. `error`
+   * has the reason.
+   */
+  get fromCache(): boolean {
+    return this.#cache?.inUse ?? false;
   }
 
   /** Stops the updates, and ends all iterations. */
@@ -81,24 +126,29 @@ export class Live<T> implements AsyncIterable<T>, Disposable {
     const failures = new Failures(stream.transport, `cannot follow ${what}; the last value remains in use`, `can follow ${what} again`);
     while (!signal.aborted) {
       let data: Data | undefined;
+      let hasEvent = false;
       try {
         data = await stream.read();
+        hasEvent = true;
         this.#disconnected = undefined;
         failures.end();
       } catch (error) {
         if (!signal.aborted) failures.record(error);
         this.#disconnected = toError(error);
+        await this.#cache?.review(error);
         await sleep(failures.pauseMs(), signal);
         if (signal.aborted) this.#disconnected = toError(signal.reason);
       }
       try {
         const next = data && (await decode(data));
         if (next) [this.#current, this.#invalid] = [next, undefined];
+        if (data && !this.#invalid) this.#cache?.accept();
       } catch (error) {
         this.#invalid = toError(error);
         stream.transport.warn(`${what} is invalid; the last valid value remains in use`, error);
       }
       for (const wake of this.#readers.splice(0)) wake();
+      if (hasEvent) await this.#cache?.save();
     }
   }
 }
@@ -109,10 +159,13 @@ export class Live<T> implements AsyncIterable<T>, Disposable {
  */
 export function decoder<Data, State, T>(stateOf: (data: Data) => State, convert: (state: State) => T | Promise<T>): Decoder<Data, T> {
   let last: [State] | undefined;
+  let hasValue = false; // until then, a repeated invalid state must fail again
   return async (data) => {
     const state = stateOf(data);
-    if (isDeepStrictEqual([state], last)) return undefined;
+    if (hasValue && isDeepStrictEqual([state], last)) return undefined;
     last = [state];
-    return { value: await convert(state) };
+    const value = await convert(state);
+    hasValue = true;
+    return { value };
   };
 }

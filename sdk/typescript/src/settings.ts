@@ -39,14 +39,14 @@ const followable = ['endpoints', 'token', 'authorities', 'tlsServerName'] as con
 
 export interface Settings extends ConnectionOptions {
   authorities?: string | undefined;
-  /** The absolute path of the profile, and the name of its cluster. */
-  source?: { path: string; cluster: string | undefined };
+  /** The absolute path of the profile, and the name and the ID of its cluster. */
+  source?: { path: string; cluster: string | undefined; clusterID: string | undefined };
   /** The fields that have their values from the profile. */
   followed?: (typeof followable)[number][];
 }
 
 type Profile = { version?: number; endpoints?: string[]; endpoint_order?: Settings['endpointOrder'] } & Partial<
-  Record<'cluster' | 'authorities' | 'server_name' | 'token' | 'jwt_source' | 'user' | 'tls_cert' | 'tls_key', string>
+  Record<'cluster' | 'cluster_id' | 'authorities' | 'server_name' | 'token' | 'jwt_source' | 'user' | 'tls_cert' | 'tls_key', string>
 >;
 
 interface Caller {
@@ -115,6 +115,11 @@ export function reloaded(settings: Settings): Settings {
   } catch {
     return settings;
   }
+}
+
+/** Returns the cluster ID of the profile. It is empty if the endpoints are not from a profile. */
+export function expectedCluster({ source, followed }: Settings): string {
+  return followed?.includes('endpoints') ? (source?.clusterID ?? '') : '';
 }
 
 export function members({ endpoints, authorities, tlsCa, tlsCert, tlsServerName }: Settings): URL[] {
@@ -194,7 +199,7 @@ function readProfile(name: string, ownLogin: boolean): Settings {
     throw new SettingsError(`invalid profile ${path}: it needs the version 1 and at least one endpoint`);
   }
   const { endpoints, authorities, token, user, server_name: tlsServerName, tls_cert: tlsCert, tls_key: tlsKey } = profile;
-  const source = { path: absolute(path), cluster: profile.cluster };
+  const source = { path: absolute(path), cluster: profile.cluster, clusterID: profile.cluster_id };
   const replaced = { ...rotatedKeys(dirname(source.path), token), ...parentCredentials(path, ownLogin) };
   const { endpoint_order: endpointOrder, jwt_source: jwtSource } = profile;
   return { endpoints, endpointOrder, authorities, token, user, jwtSource, tlsServerName, tlsCert, tlsKey, source, ...replaced };

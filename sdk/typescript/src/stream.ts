@@ -44,15 +44,15 @@ export class Stream<Data> {
 
   /**
    * Returns the data of the next event, or undefined if it has only a position. The stream remains
-   * usable after an error.
+   * usable after an error. `timeoutMs` limits the attempts to connect.
    */
-  async read(): Promise<Data | undefined> {
-    const { id, data } = await this.#readEvent();
+  async read(timeoutMs = this.transport.timeoutMs): Promise<Data | undefined> {
+    const { id, data } = await this.#readEvent(timeoutMs);
     this.position = id ?? this.position;
     return data as Data | undefined;
   }
 
-  async #readEvent(): Promise<Event> {
+  async #readEvent(timeoutMs: number): Promise<Event> {
     const { signal } = this.scope;
     signal.throwIfAborted();
     if (this.#source) {
@@ -72,7 +72,7 @@ export class Stream<Data> {
     }
     const digest = this.interruption && this.digest?.();
     const request = withQuery(this.#request, { heartbeat, after: this.position, digest });
-    return this.transport.retry({ signal }, async (attempt) => {
+    return this.transport.retry({ signal, timeoutMs }, async (attempt) => {
       const events = readEvents(await this.#open(request, attempt));
       const first = await events.next();
       this.#source = { endpoint: attempt.endpoint, events };

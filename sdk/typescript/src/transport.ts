@@ -32,7 +32,8 @@ export class Transport implements Log {
   readonly resources = new Set<{ close(): Promise<void> }>();
   /** Aborts at the start of `close`. Requests that release resources are still possible then. */
   readonly closing = new Scope();
-  lastSuccess = 0;
+  /** These settings have reached a member, in this process or in one that has saved a cache. */
+  hasWorked = false;
 
   readonly #closed = new Scope();
   readonly #members: Members;
@@ -45,6 +46,8 @@ export class Transport implements Log {
   #renewal: NodeJS.Timeout | undefined;
   #token: string;
   #needsLogin: boolean;
+  #lastSuccess = 0;
+  #denier: Endpoint | undefined;
   readonly #logins = new Map<Endpoint, Promise<void>>();
   readonly #tokenFailures = new Failures(this, 'the client keeps its old token', 'the client can read its token again');
 
@@ -85,7 +88,7 @@ export class Transport implements Log {
     const started = performance.now();
     return this.#calls.run(async () => {
       this.closing.signal.throwIfAborted();
-      const timeoutMs = Math.max(started, this.lastSuccess) + this.timeoutMs - performance.now();
+      const timeoutMs = Math.max(started, this.#lastSuccess) + this.timeoutMs - performance.now();
       return (await this.send<T>(request, { signal, timeoutMs })).body;
     }, signal);
   }
@@ -176,12 +179,14 @@ export class Transport implements Log {
         }
         attempt.token = lastToken = this.#token;
         const result = await run(attempt);
-        this.lastSuccess = performance.now();
+        this.#lastSuccess = performance.now();
+        this.hasWorked = true;
         return result;
       } catch (error) {
         if (!(error instanceof ConcordError)) throw error;
         outcomeUnknown ||= writes && error.outcomeUnknown;
         if (signal.aborted) break;
+        if (error instanceof AccessError) this.#denier = endpoint;
         if (error instanceof AccessError && ++rejections <= 3 && this.#replaceToken(attempt.token, error)) continue;
         if (!isTemporary(error)) {
           // An earlier attempt can still wait in a member that is cut off, and members do not
@@ -197,6 +202,21 @@ export class Transport implements Log {
     throw signal.aborted ? abortReason(signal, outcomeUnknown) : timeoutError(failures, this.#members.problems, outcomeUnknown);
   }
 
+  /**
+   * Reports whether the member that has last denied access belongs to the cluster with this ID.
+   * The result undefined means unknown.
+   */
+  async wasDeniedBy(cluster: string): Promise<boolean | undefined> {
+    if (!this.#denier) return undefined;
+    const request: Request = { method: 'GET', path: '/v1/login', headers: { 'Concord-Cluster': cluster } }; // needs no credentials
+    try {
+      await this.#sendOnce(request, { endpoint: this.#denier, token: '', patienceMs: defaultPatienceMs, signal: this.#closed.signal });
+      return true;
+    } catch (error) {
+      return hasReason(error, 'OTHER_CLUSTER') ? false : undefined;
+    }
+  }
+
   /** Returns one attempt of a request at the best member, or none if no member has an address. */
   describe(request: Request): PlainRequest[] {
     const [best] = this.#members.ranked;
@@ -209,8 +229,12 @@ export class Transport implements Log {
     this.#members.refresh();
   }
 
-  get #settings(): Settings {
+  get settings(): Settings {
     return this.#members.settings;
+  }
+
+  get token(): string {
+    return this.#token;
   }
 
   /**
@@ -238,7 +262,7 @@ export class Transport implements Log {
   }
 
   async #sendPassword(attempt: Attempt): Promise<void> {
-    const { user, password } = this.#settings;
+    const { user, password } = this.settings;
     const request: Request = { method: 'POST', path: '/v1/login', body: { user, password }, headers: { 'Concord-Cookie': 'true' } };
     const response = await this.connections.open(request, attempt);
     await response.json(attempt.patienceMs);
@@ -251,7 +275,7 @@ export class Transport implements Log {
    */
   async #sendJWT(attempt: Attempt): Promise<void> {
     const jwt = await this.#readJWT?.(Math.max(attempt.patienceMs, defaultPatienceMs));
-    const body = { jwt, token: attempt.token, awaits_jwt: Boolean(this.#renewal && this.#settings.jwtSource?.startsWith('file:')) };
+    const body = { jwt, token: attempt.token, awaits_jwt: Boolean(this.#renewal && this.settings.jwtSource?.startsWith('file:')) };
     const response = await this.connections.open({ method: 'POST', path: '/v1/login/jwt', body }, attempt);
     const { token, ttl_ms: ttlMs } = await response.json<Schemas['ExternalLogin']>(attempt.patienceMs);
     this.#token = token;
@@ -277,7 +301,7 @@ export class Transport implements Log {
       return true;
     }
     try {
-      this.#token = readToken(reloaded(this.#settings));
+      this.#token = readToken(reloaded(this.settings));
       this.#tokenFailures.end();
     } catch (cause) {
       this.#tokenFailures.record(cause);

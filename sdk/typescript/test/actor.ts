@@ -31,11 +31,17 @@ async function register(more: Partial<NewInstance>) {
 async function follow<T>(live: Live<T>, numberOf: (value: T) => string | number | undefined) {
   let last = '';
   for (;;) {
-    const state = live.error ? 'outdated' : `value-${numberOf(live.value) ?? 0}`;
+    const number = numberOf(live.value) ?? 0;
+    let state = live.error ? 'outdated' : `value-${number}`;
+    if (live.fromCache) state = `cached-${number}`;
     if (state !== last) console.log(state);
     last = state;
     await sleep(100);
   }
+}
+
+async function followConfig(cache?: string) {
+  await follow(await client.config(`${name}/`, ({ value = 0 }) => BigInt(value), { report: name, cache }), Number);
 }
 
 const actions: Partial<Record<string, () => Promise<unknown>>> = {
@@ -49,7 +55,8 @@ const actions: Partial<Record<string, () => Promise<unknown>>> = {
   }),
   register: () => register({}),
   'register-checked': () => register({ check: { url: 'tcp', remove_after: '1h' } }),
-  config: async () => follow(await client.config(`${name}/`, undefined, { report: name }), (values) => values.value),
+  config: () => followConfig(),
+  cached: () => followConfig('state/cache'),
   instances: async () => follow(await client.followInstances(name), (instances) => instances[0]?.port),
   leader: async () => follow(await client.followLeader(name), (leader) => leader?.value),
 };

@@ -45,8 +45,9 @@ export async function relayed(t: TestContext, others: string[], options: ClientO
     }
   });
   await once(server.listen(0, '127.0.0.1'), 'listening');
-  const client = open({ endpoints: [`127.0.0.1:${(server.address() as AddressInfo).port}`, ...others], ...options });
+  const endpoint = `127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const client = open({ endpoints: [endpoint, ...others], ...options });
   t.after(() => client.close().then(() => server.close()));
   await client.get('any');
-  return { relay, client };
+  return { relay, client, endpoint };
 }

@@ -29,9 +29,10 @@ import (
 //   - register keeps the instance "a" registered while it calls hold. register-checked adds a
 //     health check that can remove the instance. Its address is the first of CONCORD_ENDPOINTS.
 //   - config, cached, instances and leader follow a number: the key NAME/value, the same key with
-//     the file "cache", the port of an instance, and the value of a leader. They print
-//     "value-NUMBER" after each change, with 0 for no value, and "outdated" when the value has an
-//     error. config and cached also report their revision under the name NAME. They never end.
+//     the file "state/cache", the port of an instance, and the value of a leader. They print
+//     "value-NUMBER" after each change, with 0 for no value, "cached-NUMBER" when the value is from
+//     the cache, and "outdated" when it has another error. config and cached also report their
+//     revision under the name NAME. They never end.
 //
 // An actor then prints the outcome: "ok", "unknown" or "failed". A library keeps its client open,
 // so that the end of the process does not hide a key that was left behind.

@@ -50,7 +50,7 @@ work) "$CONCORD" queue work "$name" "$ttl" "$timeout" -- bash -c 'echo job-$(($(
 register) register ;;
 register-checked) register --check tcp --check-remove-after 1h ;;
 config) follow_config ;;
-cached) follow_config --cache cache ;;
+cached) follow_config --cache state/cache ;;
 instances) follow_instances ;;
 *) false ;;
 esac

@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"net/url"
@@ -25,7 +26,10 @@ func (a *actor) showBinding(ctx context.Context, b *config.Binding[settings]) er
 	}
 	for last := ""; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
 		state := fmt.Sprint("value-", b.Get().Value)
-		if b.Err() != nil {
+		err := b.Err()
+		if errors.As(err, new(*config.CachedError)) {
+			state = fmt.Sprint("cached-", b.Get().Value)
+		} else if err != nil {
 			state = "outdated"
 		}
 		if state != last {
@@ -45,7 +49,7 @@ func (a *actor) bind(ctx context.Context) error {
 }
 
 func (a *actor) bindCached(ctx context.Context) error {
-	b, err := config.BindCached(ctx, a.client, a.name+"/", settings{}, config.Cache{File: "cache"})
+	b, err := config.BindCached(ctx, a.client, a.name+"/", settings{}, config.Cache{File: cacheFile})
 	if err != nil {
 		return err
 	}

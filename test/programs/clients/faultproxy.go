@@ -47,6 +47,7 @@ type faultProxy struct {
 	// beforeResponse is called after the member has executed a call. It can block, or be nil.
 	beforeResponse func()
 
+	member       atomic.Pointer[string] // its address
 	server       *httptest.Server
 	http1, http2 http.Transport
 	// down breaks all new calls. If refusing is set, they receive the status 403.
@@ -58,10 +59,11 @@ type faultProxy struct {
 }
 
 func (p *faultProxy) start(member string) {
+	p.member.Store(&member)
 	p.http2.Protocols = new(http.Protocols)
 	p.http2.Protocols.SetUnencryptedHTTP2(true)
 	p.server = httptest.NewUnstartedServer(&httputil.ReverseProxy{
-		Rewrite:      func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: member}) },
+		Rewrite:      func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: *p.member.Load()}) },
 		Transport:    p,
 		ErrorLog:     log.New(io.Discard, "", 0),
 		ErrorHandler: func(http.ResponseWriter, *http.Request, error) { panic(http.ErrAbortHandler) },

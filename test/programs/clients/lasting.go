@@ -180,14 +180,16 @@ func clearAlarm(ctx context.Context, t *trial) error {
 
 // restrictActor turns on authentication, and gives the actor a token with the role NAME.
 func restrictActor(ctx context.Context, t *trial) error {
+	return errors.Join(errorOf(t.Client.AddRole(ctx, t.name)), grantPermissions(ctx, t), issueToken(ctx, t), enableAuth(ctx, t))
+}
+
+// enableAuth turns on authentication, and gives the steps a root token.
+func enableAuth(ctx context.Context, t *trial) error {
 	root, err := t.createToken(ctx, "root", "root")
 	if err != nil {
 		return err
 	}
-	return errors.Join(
-		errorOf(t.Client.AddRole(ctx, t.name)), grantPermissions(ctx, t), issueToken(ctx, t),
-		errorOf(t.Client.EnableAuth(ctx)), t.Connect(client.Config{Token: root}),
-	)
+	return errors.Join(errorOf(t.Client.EnableAuth(ctx)), t.Connect(client.Config{Token: root}))
 }
 
 func (t *trial) createToken(ctx context.Context, name, role string) (secret string, err error) {

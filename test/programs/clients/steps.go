@@ -8,7 +8,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"sync/atomic"
 	"time"
 
@@ -62,11 +61,8 @@ func afterWrite(steps ...step) step {
 			if hasKeys(1)(ctx, t) != nil || started.Swap(true) {
 				return
 			}
-			for _, step := range steps {
-				if err := step(ctx, t); err != nil {
-					t.abort(err)
-					return
-				}
+			if err := inOrder(steps...)(ctx, t); err != nil {
+				t.abort(err)
 			}
 		}
 		return nil
@@ -191,7 +187,8 @@ func publish(n int) step {
 	})
 }
 
-// isReported checks that the cluster has a report with the newest value.
+// isReported checks that the cluster has a report with the newest value. The report of a killed
+// actor expires first.
 func isReported(ctx context.Context, t *trial) error {
 	readers, err := t.Client.Readers(ctx, t.name+"/")
 	if err := cmp.Or(err, expect("reports", len(readers), 1)); err != nil {
@@ -200,11 +197,4 @@ func isReported(ctx context.Context, t *trial) error {
 	return t.withKey(ctx, func(k kv.KeyValue) error {
 		return expect("the report has the newest value", readers[0].Revision >= int64(k.ModRevision), true)
 	})
-}
-
-func cacheIsErased(want bool) step {
-	return func(_ context.Context, t *trial) error {
-		cache, err := os.ReadFile(t.path("cache"))
-		return cmp.Or(err, expect("the cache is erased", bytes.Contains(cache, []byte(`"Erased":true`)), want))
-	}
 }

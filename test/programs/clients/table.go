@@ -32,6 +32,7 @@ func table() []row {
 		}
 	}
 	return slices.Concat(rows, outcomeRows(), ownerRows(), registrationRows(),
+		cacheRows(), deniedCacheRows(lostPermission), deniedCacheRows(revokedToken),
 		oneFullDiskRows(), noSpaceRows(fullDisks), noSpaceRows(alarm), accessRows(lostPermission), accessRows(revokedToken))
 }
 
@@ -133,13 +134,11 @@ func followerRows(rule string, steps ...step) []row {
 	all := slices.Concat([]step{publish(1), start, prints("value-1")}, steps, []step{prints("value-2")})
 	return []row{
 		{title: "a configuration with a report " + rule, action: "config", steps: slices.Concat(all, []step{eventually(isReported)})},
-		{title: "a cached configuration " + rule, action: "cached", without: withoutCache, steps: all},
+		{title: "a cached configuration " + rule, action: "cached", steps: all},
 		{title: "a followed service " + rule, action: "instances", steps: all},
 		{title: "a followed leader " + rule, action: "leader", without: []string{"go", "shell"}, steps: all},
 	}
 }
-
-var withoutCache = []string{"python", "typescript"}
 
 // oneFullDiskRows returns the rules for a full disk on the first endpoint: the others take over.
 func oneFullDiskRows() []row {
@@ -194,7 +193,7 @@ func accessRows(f lasting) []row {
 		{title: "a report resumes", action: "config", steps: []step{
 			publish(1), start, eventually(isReported), f.begin, logs("cannot report"), publish(2), f.repair, eventually(isReported),
 		}},
-		{title: "a cache is erased, and saved again", action: "cached", without: withoutCache, steps: []step{
+		{title: "a cache is erased, and saved again", action: "cached", steps: []step{
 			publish(1), start, eventually(cacheIsErased(false)), f.begin, eventually(cacheIsErased(true)),
 			f.repair, eventually(cacheIsErased(false)),
 		}},

@@ -39,6 +39,9 @@ type trial struct {
 	abort    context.CancelCauseFunc
 	actor    *cluster.Process // nil before start
 	election *coord.Election  // nil before the first leader
+	// nameSuffix extends the name that the actor receives, but not that of the steps.
+	nameSuffix string
+	cleanups   []func() // run after the actor has ended
 }
 
 // step is a part of a row. It changes the surroundings of the actor, or checks a rule.
@@ -48,7 +51,7 @@ type step func(context.Context, *trial) error
 var errFinished = errors.New("finished")
 
 func (t *trial) execute(ctx context.Context) error {
-	if err := errors.Join(os.Mkdir(t.path(""), 0o700), os.WriteFile(t.path("data"), t.data(), 0o600)); err != nil {
+	if err := errors.Join(os.MkdirAll(t.path(cacheDir), 0o700), os.WriteFile(t.path("data"), t.data(), 0o600)); err != nil {
 		return err
 	}
 	if t.members > 0 {
@@ -79,10 +82,12 @@ func (t *trial) data() []byte { return bytes.Repeat([]byte("x"), max(t.bytes, 1)
 func start(_ context.Context, t *trial) (err error) {
 	endpoints := t.Endpoints()
 	if t.members == 0 {
-		t.proxy.start(endpoints[0])
+		if t.proxy.server == nil {
+			t.proxy.start(endpoints[0])
+		}
 		endpoints = []string{t.proxy.server.Listener.Addr().String()}
 	}
-	cmd := exec.Command(t.command[0], t.command[1], t.action, t.name, fmt.Sprint(t.ttl.Seconds()))
+	cmd := exec.Command(t.command[0], t.command[1], t.action, t.name+t.nameSuffix, fmt.Sprint(t.ttl.Seconds()))
 	cmd.Dir = t.path("")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Env = append(os.Environ(), "CONCORD="+t.run.Program, "CONCORD_ENDPOINTS="+strings.Join(endpoints, ","),
@@ -94,14 +99,27 @@ func start(_ context.Context, t *trial) (err error) {
 	return err
 }
 
+// killActor permits another start. The steps then see only the output of the new actor.
+func killActor(_ context.Context, t *trial) error {
+	t.kill()
+	return nil
+}
+
+func (t *trial) kill() {
+	_ = syscall.Kill(-t.actor.Cmd.Process.Pid, syscall.SIGKILL) // the group may have ended
+	<-t.actor.Ended
+}
+
 func (t *trial) stop() {
 	if t.actor != nil {
-		_ = os.WriteFile(t.path("stop"), nil, 0o600)                // for programs in other process groups
-		_ = syscall.Kill(-t.actor.Cmd.Process.Pid, syscall.SIGKILL) // the group may have ended
-		<-t.actor.Ended
+		_ = os.WriteFile(t.path("stop"), nil, 0o600) // for programs in other process groups
+		t.kill()
 	}
 	if t.proxy.server != nil {
 		t.proxy.close()
+	}
+	for _, cleanup := range t.cleanups {
+		cleanup()
 	}
 }
 
@@ -134,6 +152,17 @@ func (t *trial) keys(ctx context.Context) ([]kv.KeyValue, error) {
 	}
 	res, err := t.Client.Range(ctx, r)
 	return res.KVs, err
+}
+
+func inOrder(steps ...step) step {
+	return func(ctx context.Context, t *trial) error {
+		for _, step := range steps {
+			if err := step(ctx, t); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
 }
 
 // eventually repeats a check until it passes.

@@ -17,7 +17,7 @@ from ._locks import AsyncLeadership, AsyncLease, AsyncLock, AsyncOwned, Leader
 from ._queues import AsyncJob, AsyncQueue, JobContent, Stop, logged_failure
 from ._resource import Resource
 from ._services import AsyncRegistration, Instance
-from ._settings import Options
+from ._settings import Options, StrPath
 from ._watch import AsyncWatch, Batch
 
 P = ParamSpec("P")
@@ -117,6 +117,11 @@ class Live(_Handle[AsyncLive[T]]):
     def error(self) -> Exception | None:
         """The reason why ``value`` is outdated: the newest state is invalid, no member provides it, or the updates were stopped."""
         return self._async.error
+
+    @property
+    def from_cache(self) -> bool:
+        """Whether ``value`` is still the one with which a configuration has started from its cache. ``error`` has the reason."""
+        return self._async.from_cache
 
     def __iter__(self) -> Iterator[T]:
         return iterate(aiter(self._async))
@@ -283,16 +288,32 @@ class Client:
             conflicts += 1
 
     @overload
-    def config(self, prefix: str, *, nested: Literal[False] = False, report: str | None = None) -> Live[dict[str, str]]: ...
-    @overload
-    def config(self, prefix: str, *, nested: bool, report: str | None = None) -> Live[dict[str, Any]]: ...
-    @overload
-    def config(self, prefix: str, parse: Callable[[dict[str, Any]], T], *, nested: bool = False, report: str | None = None) -> Live[T]: ...
     def config(
-        self, prefix: str, parse: Callable[[dict[str, Any]], Any] = dict, *, nested: bool = False, report: str | None = None
+        self, prefix: str, *, nested: Literal[False] = False, report: str | None = None, cache: StrPath | None = None
+    ) -> Live[dict[str, str]]: ...
+    @overload
+    def config(self, prefix: str, *, nested: bool, report: str | None = None, cache: StrPath | None = None) -> Live[dict[str, Any]]: ...
+    @overload
+    def config(
+        self,
+        prefix: str,
+        parse: Callable[[dict[str, Any]], T],
+        *,
+        nested: bool = False,
+        report: str | None = None,
+        cache: StrPath | None = None,
+    ) -> Live[T]: ...
+    def config(
+        self,
+        prefix: str,
+        parse: Callable[[dict[str, Any]], Any] = dict,
+        *,
+        nested: bool = False,
+        report: str | None = None,
+        cache: StrPath | None = None,
     ) -> Live[Any]:
         """Follow the keys that start with ``prefix``. See AsyncClient.config."""
-        return Live(self._async, self._async.config(prefix, parse, nested=nested, report=report))
+        return Live(self._async, self._async.config(prefix, parse, nested=nested, report=report, cache=cache))
 
     def follow_leader(self, name: str) -> Live[Leader | None]:
         """Follow the result of ``leader``."""

@@ -10,6 +10,8 @@ from types import TracebackType
 from typing import Any, ClassVar, Literal, TypeVar, Unpack, overload
 
 from . import _keys
+from ._cache import Cache
+from ._cachefile import CacheFile
 from ._config import ConfigKeys, parse_nested
 from ._errors import ClosedError, ConcordError, ConditionFailedError, LockHeldError, is_orderly_stop
 from ._failures import log
@@ -21,7 +23,7 @@ from ._queues import AsyncQueue
 from ._report import Report
 from ._resource import Opening, Resource, opening
 from ._services import AsyncRegistration, Instance, InstanceCopy, decode_instances, tag_list
-from ._settings import Options, Settings, resolve
+from ._settings import Options, Settings, StrPath, resolve
 from ._stream import Stream
 from ._threads import in_thread
 from ._transport import Transport, now
@@ -171,16 +173,32 @@ class AsyncClient(Resource):
         return await AsyncWatch(Stream(self._transport(), request, None if after is None else str(after)))._start()
 
     @overload
-    def config(self, prefix: str, *, nested: Literal[False] = False, report: str | None = None) -> Opening[AsyncLive[dict[str, str]]]: ...
-    @overload
-    def config(self, prefix: str, *, nested: bool, report: str | None = None) -> Opening[AsyncLive[dict[str, Any]]]: ...
+    def config(
+        self, prefix: str, *, nested: Literal[False] = False, report: str | None = None, cache: StrPath | None = None
+    ) -> Opening[AsyncLive[dict[str, str]]]: ...
     @overload
     def config(
-        self, prefix: str, parse: Callable[[dict[str, Any]], T], *, nested: bool = False, report: str | None = None
+        self, prefix: str, *, nested: bool, report: str | None = None, cache: StrPath | None = None
+    ) -> Opening[AsyncLive[dict[str, Any]]]: ...
+    @overload
+    def config(
+        self,
+        prefix: str,
+        parse: Callable[[dict[str, Any]], T],
+        *,
+        nested: bool = False,
+        report: str | None = None,
+        cache: StrPath | None = None,
     ) -> Opening[AsyncLive[T]]: ...
     @opening
     async def config(
-        self, prefix: str, parse: Callable[[dict[str, Any]], Any] = dict, *, nested: bool = False, report: str | None = None
+        self,
+        prefix: str,
+        parse: Callable[[dict[str, Any]], Any] = dict,
+        *,
+        nested: bool = False,
+        report: str | None = None,
+        cache: StrPath | None = None,
     ) -> AsyncLive[Any]:
         """Follow the keys that start with ``prefix``.
 
@@ -192,6 +210,8 @@ class AsyncClient(Resource):
         Args:
             nested: Pass the values as in the file of 'concord apply': with maps, lists, numbers and booleans.
             report: Tell 'concord apply --wait' under this name whether ``parse`` has accepted a change.
+            cache: Save the accepted values in this file, and start with them if the cluster is unavailable for 5 seconds, or
+                its values are invalid or gone. The directory must exist. Several processes can share the file.
         """
         if prefix and not prefix.endswith("/"):
             if nested:
@@ -210,8 +230,10 @@ class AsyncClient(Resource):
 
         keys = ConfigKeys(prefix)
         reports = Report(str(report), keys) if report else None
+        # The values of a test must not replace those of the real cluster.
+        last_good = Cache(CacheFile(cache), keys) if cache and not self._redirection() else None
         request = Request("GET", "/v1/watch", {"prefix": to_bytes(prefix), "initial": True})
-        live = AsyncLive(f"the configuration {prefix!r}", request, keys.update, convert, reports, keys.digest)
+        live = AsyncLive(f"the configuration {prefix!r}", request, keys.update, convert, reports, keys.digest, last_good)
         return await live._start(self._transport())
 
     @opening

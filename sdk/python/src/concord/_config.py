@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any, TypeVar
 
+from ._cachefile import Saved
 from ._keys import Entry, entry_fields
 from ._wire import to_bytes
 
@@ -27,19 +28,26 @@ class ConfigKeys:
         self.texts: dict[str, str] = {}
         self.revision = 0
         """The last change of a setting. Locks and jobs do not advance it, because each of them would cause a report."""
+        self.accepted = 0
+        """The revision of the settings that the program uses."""
         self.lost = False
         """The last settings have vanished at once, or together with their cluster."""
-        self._cluster = ""
+        self.cluster = ""
         self._hashes: dict[bytes, bytes] = {}  # of all keys, not only of the settings
 
     def digest(self) -> str:
         """Return the parameter ``digest`` of /v1/watch."""
         return hashlib.sha256(b"".join(self._hashes[key] for key in sorted(self._hashes))).hexdigest()
 
+    def restore(self, saved: Saved) -> dict[str, str]:
+        """Replace the settings by those of a cache. The next event must contain all keys."""
+        self.texts, self.cluster, self.revision = dict(saved.settings), saved.cluster, saved.revision
+        return dict(self.texts)
+
     async def update(self, data: Any) -> dict[str, str]:
         cluster, before = data["position"].partition("@")[2], len(self.texts)
-        replaced = cluster != self._cluster or data["revision"] <= self.revision
-        self._cluster = cluster
+        replaced = cluster != self.cluster or data["revision"] <= self.revision
+        self.cluster = cluster
         if data.get("reset"):
             self.texts.clear()
             self._hashes.clear()

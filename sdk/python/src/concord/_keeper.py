@@ -172,7 +172,7 @@ async def acquire(
             return (keeper, body) if body else None
         except (LostError, UnavailableError) as error:
             transport.check_open()
-            if now() >= deadline or not transport.last_success:  # without any response, the settings are probably wrong
+            if now() >= deadline or not transport.has_worked:  # without any response, the settings are probably wrong
                 raise
             failures.record(error)
             await asyncio.sleep(0.1)

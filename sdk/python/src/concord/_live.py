@@ -5,7 +5,8 @@ import copy
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, Generic, Self, TypeVar
 
-from ._errors import ClosedError, unavailable
+from ._cache import Cache
+from ._errors import AccessError, ClosedError, unavailable
 from ._failures import Failures, log
 from ._report import Report, Reporter
 from ._resource import Resource
@@ -33,6 +34,7 @@ class AsyncLive(Resource, Generic[T]):
         parse: Callable[[Any, Any], Awaitable[T]] | None = None,
         report: Report | None = None,
         digest: Digest | None = None,
+        cache: Cache | None = None,
     ) -> None:
         """``state_of`` receives the data of an event, with its ID as "position".
 
@@ -43,6 +45,7 @@ class AsyncLive(Resource, Generic[T]):
         self._what = what
         self._request, self._digest = request, digest
         self._state_of, self._parse, self._report = state_of, parse, report
+        self._cache = cache
         self._state: object = object()
         self._valid_state: object = None
         self._invalid: Exception | None = None
@@ -57,6 +60,11 @@ class AsyncLive(Resource, Generic[T]):
         if (interruption := self._stream.interruption) and now() - interruption[0] > PATIENCE:
             return self._disconnected or interruption[1]
         return self._disconnected or self._invalid
+
+    @property
+    def from_cache(self) -> bool:
+        """Whether ``value`` is still the one with which a configuration has started from its cache. ``error`` has the reason."""
+        return bool(self._cache and self._cache.in_use)
 
     async def close(self) -> None:
         """Stop the updates, and end all iterations."""
@@ -77,19 +85,32 @@ class AsyncLive(Resource, Generic[T]):
     async def _start(self, transport: Transport) -> Self:
         stream = Stream(transport, self._request, digest=self._digest)
         try:
-            await self._update(await stream.read(), stream)
+            if self._cache:
+                await self._start_cached(self._cache, transport, stream)
+            else:
+                await self._update(await stream.read(), stream)
             transport.check_open()
         except BaseException:
             stream.close()
             raise
         self._follow(transport, stream)
-        self._reporter.record(None)
+        self._reporter.record(self._invalid)
         return self
+
+    async def _start_cached(self, cache: Cache, transport: Transport, stream: Stream) -> None:
+        start = await cache.start(transport, stream, self._adopt)
+        self._disconnected, self._invalid = start.disconnected, start.invalid
+        if not cache.in_use:
+            cache.accept()
+            await cache.save(transport)
 
     async def _restart(self, transport: Transport) -> None:
         """Continue in a forked process. The inherited value can be old, so wait briefly for the current one."""
         self._disconnected = unavailable("the value is from before the fork, and no member has responded since")
         self._follow(transport, Stream(transport, self._request, digest=self._digest))
+        if self.from_cache:  # the parent has waited already
+            transport.has_worked = True
+            return
         try:
             await asyncio.wait_for(self._received.wait(), 3 * PATIENCE)  # long enough to pass two paused members
         except TimeoutError:
@@ -103,6 +124,7 @@ class AsyncLive(Resource, Generic[T]):
         self._reporter.stop()
         self._state, self._disconnected, changed = object(), None, self._changed
         self._valid_state = None
+        self._cache = None  # the values of a test must not replace those of the real cluster
         await self._start(transport)
         changed.set()
 
@@ -123,26 +145,35 @@ class AsyncLive(Resource, Generic[T]):
                     return
                 self._disconnected = error
                 failures.record(error)
+                if self._cache and isinstance(error, AccessError):
+                    await self._cache.review_denial(self._transport)
                 await asyncio.sleep(failures.pause())
                 continue
             failures.end()
             if data is not None:
                 await self._apply(data)
+                if self._cache and not self._invalid:
+                    self._cache.accept()
                 self._reporter.record(self._invalid)
                 self._received.set()
             self._disconnected = None
+            if self._cache:
+                await self._cache.save(self._transport)
 
     async def _update(self, data: Any, stream: Stream) -> bool:
         """Report whether the state has changed. Parsed values can compare as equal although they differ."""
         state = await self._state_of({**data, "position": stream.position or ""})
         if state == self._state:
             return False
+        await self._adopt(state)
+        return True
+
+    async def _adopt(self, state: Any) -> None:
         try:
             self.value = await self._parse(state, self._valid_state) if self._parse else copy.deepcopy(state)
             self._valid_state, self._invalid = state, None
         finally:
             self._state = state  # not earlier: a child that is forked meanwhile must parse the state itself
-        return True
 
     async def _apply(self, data: Any) -> None:
         try:

@@ -49,8 +49,9 @@ class Reporter:
         if error:
             # The reason omits values and key names, because a reader of only one of the keys
             # sees it.
-            self._state |= {"rejected": settings.revision, "reason": type(error).__name__}
+            self._state |= {"revision": settings.accepted, "rejected": settings.revision, "reason": type(error).__name__}
         else:
+            settings.accepted = settings.revision
             self._state |= {"revision": settings.revision, "rejected": 0, "reason": ""}
         if self._state != before:
             self._changed.set()

@@ -83,6 +83,7 @@ class Settings:
     profile: str = ""
     """The absolute path of the profile."""
     cluster: str = ""
+    cluster_id: str = ""
     followed: frozenset[str] = frozenset()
     """The fields that have their values from the profile."""
 
@@ -95,6 +96,10 @@ class Settings:
                 if values["cluster"] == self.cluster and changed.members():
                     return changed
         return self
+
+    def expected_cluster(self) -> str:
+        """Return the cluster ID of the profile. It is empty if the endpoints are not those of a profile."""
+        return self.cluster_id if "endpoints" in self.followed else ""
 
     def members(self) -> list[Endpoint]:
         scheme = "https" if self.authorities or self.tls_ca or self.tls_cert or self.tls_server_name else "http"
@@ -202,6 +207,7 @@ def _read_profile(name: str, *, own_login: bool) -> dict[str, str]:
             raise ValueError("it needs the version 1 and at least one endpoint")
         values = {key: profile.get(key) or "" for key in ("cluster", "token", "jwt_source", "user", "authorities", "tls_cert", "tls_key")}
         values.update(endpoints=",".join(profile["endpoints"]), tls_server_name=profile.get("server_name", ""), token_file="")
+        values["cluster_id"] = profile.get("cluster_id") or ""
         values["endpoint_order"] = profile.get("endpoint_order") or ""
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise SettingsError(f"invalid profile {path}: {error}") from None

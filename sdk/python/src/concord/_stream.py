@@ -83,9 +83,12 @@ class Stream:
         self.interruption: tuple[float, ConcordError] | None = None
         """Since when and why the stream has no connection."""
 
-    async def read(self) -> Any:
-        """Return the data of the next event, or None if it has only a position. The stream remains usable after an error."""
-        position, data = await self._read_event()
+    async def read(self, timeout: float | None = None) -> Any:
+        """Return the data of the next event, or None if it has only a position. The stream remains usable after an error.
+
+        ``timeout`` limits the attempts to connect. The default is that of the client.
+        """
+        position, data = await self._read_event(timeout or self._transport.timeout)
         self.position = position or self.position
         return data
 
@@ -99,7 +102,7 @@ class Stream:
         if self._closed:
             raise ClosedError("the stream is closed")
 
-    async def _read_event(self) -> tuple[str | None, Any]:
+    async def _read_event(self, timeout: float) -> tuple[str | None, Any]:
         self._check_open()
         if reader := self._reader:
             try:
@@ -115,7 +118,7 @@ class Stream:
                 elif not (isinstance(error, AccessError) or error.reason == "COMPACTED"):  # a login or a reset can help
                     raise
             await asyncio.sleep(0.05)
-        return await self._transport.retry(self._open, timeout=self._transport.timeout)
+        return await self._transport.retry(self._open, timeout=timeout)
 
     async def _open(self, endpoint: Endpoint, patience: float) -> tuple[str | None, Any]:
         self._check_open()

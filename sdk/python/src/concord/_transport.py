@@ -60,6 +60,8 @@ class Transport:
     def __init__(self, settings: Settings, timeout: float) -> None:
         self.timeout = timeout
         self.last_success = 0.0
+        self.has_worked = False
+        """A request has succeeded with these settings, in this process or in one that has saved a cache."""
         self.resources: set[Resource] = set()
         self.closing = asyncio.Event()
         """Is set at the start of ``close``. Requests that release resources are still possible then."""
@@ -75,6 +77,7 @@ class Transport:
         self._renewing: asyncio.Task[None] | None = None
         self._logs_in = self._needs_login = bool(settings.user or self._jwt)
         self._logins: dict[Endpoint, asyncio.Task[ConcordError | None]] = {}
+        self._denier: Endpoint | None = None
         self._connections: WeakSet[Connection] = WeakSet()
         self._idle: dict[Endpoint, list[Connection]] = {}
         # Members retain only the latest results of each client ID, so each sequence has one open
@@ -83,8 +86,12 @@ class Transport:
         self._calls = asyncio.Semaphore(_MAX_CALLS)
 
     @property
-    def _settings(self) -> Settings:
+    def settings(self) -> Settings:
         return self._members.settings
+
+    @property
+    def token(self) -> str:
+        return self._token
 
     def bind(self) -> Self:
         """Use the current event loop. The loop would otherwise retain the connections of a client that was never closed."""
@@ -183,8 +190,11 @@ class Transport:
                 result = await attempt(endpoint, min(limit, started + timeout - now()))
             except ConcordError as error:
                 unknown |= request is not None and request.method != "GET" and error.outcome_unknown
-                if isinstance(error, AccessError) and (rejections := rejections + 1) <= 3 and self._replace_token(token, error):
-                    continue
+                if isinstance(error, AccessError):
+                    self._denier = endpoint
+                    rejections += 1
+                    if rejections <= 3 and self._replace_token(token, error):
+                        continue
                 if not is_temporary(error):
                     # An earlier attempt can still wait in a member that is cut off, and members do
                     # not retain errors.
@@ -195,6 +205,7 @@ class Transport:
                 self.record_failure(endpoint, error)
             else:
                 self.last_success = now()
+                self.has_worked = True
                 return result
             tried.add(endpoint)
         if self._closed.is_set():
@@ -204,6 +215,17 @@ class Transport:
         timed_out = unavailable(f"no member has completed the request in time{outcome}{causes}", outcome_unknown=unknown)
         timed_out.reason = next((error.reason for error in failures.values() if error.reason != "OTHER"), "OTHER")
         raise timed_out
+
+    async def was_denied_by(self, cluster: str) -> bool | None:
+        """Report whether the member that has last denied access belongs to the cluster with this ID. None means unknown."""
+        if not self._denier:
+            return None
+        request = Request("GET", "/v1/login", headers={"Concord-Cluster": cluster})  # needs no valid credentials
+        try:
+            await self._send_once(request, self._denier, PATIENCE)
+        except ConcordError as error:
+            return False if error.reason == "OTHER_CLUSTER" else None
+        return True
 
     def record_failure(self, endpoint: Endpoint, error: ConcordError) -> None:
         log.debug("request to %s failed: %s", endpoint, error)
@@ -254,13 +276,13 @@ class Transport:
         while self._idle.get(endpoint):
             if not (connection := self._idle[endpoint].pop()).closed:
                 return connection
-        outdated = (self._settings.tls_ca or self._settings.tls_cert) and now() - self._tls_read_at > _TLS_RELOAD_SECONDS
+        outdated = (self.settings.tls_ca or self.settings.tls_cert) and now() - self._tls_read_at > _TLS_RELOAD_SECONDS
         if endpoint.tls and not self._tls:
-            self._tls = self._settings.read_tls()
-        elif outdated or self._tls_settings != self._settings:
+            self._tls = self.settings.read_tls()
+        elif outdated or self._tls_settings != self.settings:
             with suppress(SettingsError):  # another program is replacing the files
-                self._tls, self._tls_read_at, self._tls_settings = self._settings.read_tls(), now(), self._settings
-        connection = await Connection.open(endpoint, self._tls if endpoint.tls else None, self._settings.tls_server_name, patience)
+                self._tls, self._tls_read_at, self._tls_settings = self.settings.read_tls(), now(), self.settings
+        connection = await Connection.open(endpoint, self._tls if endpoint.tls else None, self.settings.tls_server_name, patience)
         if self._closed.is_set():
             connection.close()
             raise unavailable("the client is closed")
@@ -294,7 +316,7 @@ class Transport:
         return None
 
     async def _send_password(self, endpoint: Endpoint, patience: float) -> None:
-        credentials = {"user": self._settings.user, "password": self._settings.password}
+        credentials = {"user": self.settings.user, "password": self.settings.password}
         request = Request("POST", "/v1/login", body=credentials, headers={"Concord-Cookie": "true"})
         async with self.exchange(endpoint, request, patience) as (connection, response):
             await self._read_json(connection, response, patience)
@@ -304,7 +326,7 @@ class Transport:
     async def _send_jwt(self, source: JWTSource, endpoint: Endpoint, patience: float) -> None:
         """Log in, or extend the token. An extended token remains the same, so streams continue."""
         jwt = await source.read(max(patience, PATIENCE))
-        awaits_jwt = self._renewal is not None and self._settings.jwt_source.startswith("file:")
+        awaits_jwt = self._renewal is not None and self.settings.jwt_source.startswith("file:")
         request = Request("POST", "/v1/login/jwt", body={"jwt": jwt, "token": self._token, "awaits_jwt": awaits_jwt})
         async with self.exchange(endpoint, request, patience) as (connection, response):
             login = await self._read_json(connection, response, patience)
@@ -333,7 +355,7 @@ class Transport:
         """Report whether the next attempt has another token."""
         if not self._logs_in:
             with suppress(SettingsError):
-                self._token = self._settings.reloaded().read_token()
+                self._token = self.settings.reloaded().read_token()
             return self._token != rejected
         if error.reason in ("AUTH_FAILED", "LOGIN_REFUSED") or (error.code == "permission_denied" and rejected):
             return False
