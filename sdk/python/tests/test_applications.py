@@ -62,7 +62,7 @@ class Applications(Case):
         source = """if True:
             import concord, pytest
             client = concord.Client()
-            config = client.config("real/")
+            config = client.config("real/", cache=__file__ + ".cache")
 
             @pytest.fixture(autouse=True, scope="module")
             def clean():
@@ -86,6 +86,7 @@ class Applications(Case):
         path.with_name("conftest.py").write_text("import concord; concord.Client().delete_prefix('real/')")
         subprocess.run([sys.executable, "-m", "pytest", *flags, "-o", "usefixtures=concord_member", path], check=True, timeout=600)
         self.assertIsNotNone(self.client.get("real/kept"))
+        self.assertIn('"settings":{"kept":"1"}', path.with_suffix(".py.cache").read_text())
 
     def test_signal_handler_during_the_first_call(self) -> None:
         source = """if True:
