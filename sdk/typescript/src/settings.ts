@@ -4,7 +4,7 @@ import { createHash } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { dirname, isAbsolute, join, resolve as absolute } from 'node:path';
-import { createSecureContext, type SecureContext } from 'node:tls';
+import { createSecureContext, type SecureContext, type SecureContextOptions } from 'node:tls';
 import { SettingsError, toError } from './errors.js';
 
 /** The options have the meaning of the flags with the same names. */
@@ -39,14 +39,14 @@ const followable = ['endpoints', 'token', 'authorities', 'tlsServerName'] as con
 
 export interface Settings extends ConnectionOptions {
   authorities?: string | undefined;
-  /** The absolute path of the profile, and the name of its cluster. */
-  source?: { path: string; cluster: string | undefined };
+  /** The absolute path of the profile, and the name and the ID of its cluster. */
+  source?: { path: string; cluster: string | undefined; clusterID: string | undefined };
   /** The fields that have their values from the profile. */
   followed?: (typeof followable)[number][];
 }
 
 type Profile = { version?: number; endpoints?: string[]; endpoint_order?: Settings['endpointOrder'] } & Partial<
-  Record<'cluster' | 'authorities' | 'server_name' | 'token' | 'jwt_source' | 'user' | 'tls_cert' | 'tls_key', string>
+  Record<'cluster' | 'cluster_id' | 'authorities' | 'server_name' | 'token' | 'jwt_source' | 'user' | 'tls_cert' | 'tls_key', string>
 >;
 
 interface Caller {
@@ -117,6 +117,11 @@ export function reloaded(settings: Settings): Settings {
   }
 }
 
+/** Returns the cluster ID of the profile. It is empty if the endpoints are not from a profile. */
+export function expectedCluster({ source, followed }: Settings): string {
+  return followed?.includes('endpoints') ? (source?.clusterID ?? '') : '';
+}
+
 export function members({ endpoints, authorities, tlsCa, tlsCert, tlsServerName }: Settings): URL[] {
   const scheme = authorities || tlsCa || tlsCert || tlsServerName ? 'https' : 'http';
   return String(endpoints || '127.0.0.1:2379').split(',').map((text) => {
@@ -136,11 +141,18 @@ export function readToken(settings: Settings): string {
   return token;
 }
 
-export function readTLS({ authorities, tlsCa, tlsCert, tlsKey }: Settings): SecureContext {
+export interface TLS {
+  context: SecureContext;
+  /** The source of the context. Unlike a context, it can be passed to another thread. */
+  options: SecureContextOptions;
+}
+
+export function readTLS({ authorities, tlsCa, tlsCert, tlsKey }: Settings): TLS {
   const [ca = authorities || undefined, cert, key] = [tlsCa, tlsCert, tlsKey].map((path) => (path ? readText(path) : undefined));
   try {
     if (ca?.includes('-----BEGIN CERTIFICATE-----') === false) throw new Error('no authority in the PEM format');
-    return createSecureContext({ ca, cert, key, allowPartialTrustChain: true }); // as in Go, an intermediate authority can be trusted
+    const options = { ca, cert, key, allowPartialTrustChain: true }; // as in Go, an intermediate authority can be trusted
+    return { context: createSecureContext(options), options };
   } catch (cause) {
     const files = [tlsCa, tlsCert, tlsKey].filter(Boolean).join(', ');
     throw new SettingsError(`cannot load the certificates in ${files || 'the profile'}: ${toError(cause).message}`, { cause });
@@ -187,7 +199,7 @@ function readProfile(name: string, ownLogin: boolean): Settings {
     throw new SettingsError(`invalid profile ${path}: it needs the version 1 and at least one endpoint`);
   }
   const { endpoints, authorities, token, user, server_name: tlsServerName, tls_cert: tlsCert, tls_key: tlsKey } = profile;
-  const source = { path: absolute(path), cluster: profile.cluster };
+  const source = { path: absolute(path), cluster: profile.cluster, clusterID: profile.cluster_id };
   const replaced = { ...rotatedKeys(dirname(source.path), token), ...parentCredentials(path, ownLogin) };
   const { endpoint_order: endpointOrder, jwt_source: jwtSource } = profile;
   return { endpoints, endpointOrder, authorities, token, user, jwtSource, tlsServerName, tlsCert, tlsKey, source, ...replaced };

@@ -24,7 +24,7 @@ export async function command(...args: string[]): Promise<string> {
 }
 
 export async function until(condition: () => unknown): Promise<void> {
-  for (const deadline = Date.now() + longMs; !condition(); await sleep(20)) assert(Date.now() < deadline, String(condition));
+  for (const deadline = Date.now() + longMs; !(await condition()); await sleep(20)) assert(Date.now() < deadline, String(condition));
 }
 
 /**
@@ -45,8 +45,9 @@ export async function relayed(t: TestContext, others: string[], options: ClientO
     }
   });
   await once(server.listen(0, '127.0.0.1'), 'listening');
-  const client = open({ endpoints: [`127.0.0.1:${(server.address() as AddressInfo).port}`, ...others], ...options });
+  const endpoint = `127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const client = open({ endpoints: [endpoint, ...others], ...options });
   t.after(() => client.close().then(() => server.close()));
   await client.get('any');
-  return { relay, client };
+  return { relay, client, endpoint };
 }

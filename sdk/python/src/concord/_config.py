@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any, TypeVar
 
+from ._cachefile import Saved
 from ._keys import Entry, entry_fields
 from ._wire import to_bytes
 
@@ -27,19 +28,26 @@ class ConfigKeys:
         self.texts: dict[str, str] = {}
         self.revision = 0
         """The last change of a setting. Locks and jobs do not advance it, because each of them would cause a report."""
+        self.accepted = 0
+        """The revision of the settings that the program uses."""
         self.lost = False
         """The last settings have vanished at once, or together with their cluster."""
-        self._cluster = ""
+        self.cluster = ""
         self._hashes: dict[bytes, bytes] = {}  # of all keys, not only of the settings
 
     def digest(self) -> str:
         """Return the parameter ``digest`` of /v1/watch."""
         return hashlib.sha256(b"".join(self._hashes[key] for key in sorted(self._hashes))).hexdigest()
 
+    def restore(self, saved: Saved) -> dict[str, str]:
+        """Replace the settings by those of a cache. The next event must contain all keys."""
+        self.texts, self.cluster, self.revision = dict(saved.settings), saved.cluster, saved.revision
+        return dict(self.texts)
+
     async def update(self, data: Any) -> dict[str, str]:
         cluster, before = data["position"].partition("@")[2], len(self.texts)
-        replaced = cluster != self._cluster or data["revision"] <= self.revision
-        self._cluster = cluster
+        replaced = cluster != self.cluster or data["revision"] <= self.revision
+        self.cluster = cluster
         if data.get("reset"):
             self.texts.clear()
             self._hashes.clear()
@@ -97,8 +105,9 @@ def parse_nested(parse: Callable[[dict[str, Any]], T], texts: dict[str, str]) ->
         try:
             return parse(_nest({name: both[name in second] for name, both in readings.items()}))
         except Exception as error:
-            mistyped = {name for name, kind in rejected_keys(error, texts) if kind.endswith(("_type", "_parsing", "literal_error", "enum"))}
-            mistyped -= {name for name, kind in rejected_keys(error, texts) if kind == "item"}  # a list with a wrong item is no text
+            rejected = list(_rejected_keys(error, texts))
+            mistyped = {name for name, kind in rejected if kind.endswith(("_type", "_parsing", "literal_error", "enum"))}
+            mistyped -= {name for name, kind in rejected if kind == "item"}  # a list with a wrong item is no text
             if isinstance(error, AttributeError) and hasattr(str, error.name or ""):  # a validator has expected text
                 mistyped |= {name for name, both in readings.items() if both[0] is error.obj}
             if not (changed := {name for name in mistyped - second if len(readings.get(name, [])) > 1}):
@@ -106,7 +115,7 @@ def parse_nested(parse: Callable[[dict[str, Any]], T], texts: dict[str, str]) ->
             second |= changed
 
 
-def rejected_keys(error: BaseException, texts: dict[str, str]) -> Iterator[tuple[str, str]]:
+def _rejected_keys(error: BaseException, texts: dict[str, str]) -> Iterator[tuple[str, str]]:
     """Yield the keys in a ValidationError of pydantic, each with the kind of its problem."""
     if not type(error).__module__.startswith("pydantic") or not (errors := getattr(error, "errors", None)):
         return
