@@ -1,10 +1,13 @@
 """What a configuration tells the cluster, and when its report ends."""
 
+import asyncio
 import subprocess
 import sys
 
 import pydantic
-from support import LONG, Case, command, until
+from support import LONG, Case, command, some, until
+
+import concord
 
 BLOCKING = """if True:
     import concord, os, sys
@@ -51,6 +54,19 @@ class Reports(Case):
 
     def test_end_of_the_event_loop_withdraws_the_report(self) -> None:
         self.finish(self.start(ASYNCIO))
+
+    def test_close_at_the_end_of_a_pause(self) -> None:
+        async def main() -> None:
+            async with concord.AsyncClient(timeout=LONG) as client:
+                reporter = (await client.config(f"{self.name}/", report="leaving"))._reporter
+                # asyncio ends a timeout with a cancellation, which lasts for one step of the loop.
+                while not some(reporter._task).cancelling():  # noqa: ASYNC110
+                    await asyncio.sleep(0)
+                async with asyncio.timeout(LONG):
+                    await reporter.close()
+
+        self.client.put(f"{self.name}/port", "1")
+        asyncio.run(main())
 
     def test_reason_names_no_keys(self) -> None:
         self.client.put("reason/public/port", "1")

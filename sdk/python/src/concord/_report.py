@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from queue import Empty
 from time import monotonic
 from typing import Any
+from weakref import WeakSet
 
 from ._config import ConfigKeys
 from ._errors import ConcordError
@@ -23,6 +24,8 @@ _RENEWAL_SECONDS = 5
 
 _running: dict[asyncio.Task[None], int] = {}
 """The tasks that send reports, each with the ID of its process. A forked child must not withdraw the reports of its parent."""
+_withdrawing: WeakSet[asyncio.Task[None]] = WeakSet()
+"""Task.cancelling cannot identify these tasks, because it also counts the expiry of a timeout."""
 
 
 @dataclass(frozen=True)
@@ -75,6 +78,8 @@ class Reporter:
         try:
             await self._renew()
         except asyncio.CancelledError:
+            assert self._task
+            _withdrawing.add(self._task)
             with suppress(ConcordError):  # the report expires instead
                 await self._transport.send(replace(self._request, method="DELETE", body=b""), timeout=PATIENCE)
             raise
@@ -95,7 +100,7 @@ class Reporter:
 
 
 def _cancel_once(task: asyncio.Task[None]) -> None:
-    if not task.cancelling():  # a second cancellation would interrupt the withdrawal
+    if task not in _withdrawing:  # a second cancellation would interrupt the withdrawal
         task.cancel()
 
 
