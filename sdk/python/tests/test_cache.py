@@ -5,13 +5,17 @@ import hashlib
 import json
 import os
 import random
+import subprocess
+import sys
 import tempfile
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 from support import LONG, Case, Relay, command, some, until
 
@@ -19,6 +23,16 @@ import concord
 from concord._cachefile import CacheFile, Saved, decode, encode
 
 SAMPLE = Path(__file__).parents[2].joinpath("testdata/format-1.cache").read_bytes()
+FORKING = """if True:
+    import concord, os, sys
+    config = concord.Client(profile=sys.argv[1], timeout=1).config(sys.argv[2], cache=sys.argv[3])
+    print(config.from_cache, flush=True)
+    if child := os.fork():
+        os.waitpid(child, 0)
+    else:
+        input()
+        print(config.value["port"])
+"""
 
 
 def port_of(values: dict[str, str]) -> int:
@@ -99,6 +113,30 @@ class Cache(Case):
             until(lambda: job.done() or any("-jobs" in line for line in logs.output))
             relay.loses_responses = False
             self.assertEqual(some(job.result(LONG)).text, "x")
+
+    def test_child_starts_with_the_values_of_a_cluster_that_has_returned(self) -> None:
+        self.save()
+        relay, profile = self.outage()
+        line = [sys.executable, "-c", FORKING, profile, self.prefix, str(self.path)]
+        with subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, bufsize=0) as process:
+            self.assertEqual(some(process.stdout).readline(), b"True\n")
+            self.client.put(f"{self.prefix}port", "2")
+            relay.loses_responses = False
+            self.assertEqual(process.communicate(b"\n", LONG)[0], b"2\n")
+
+    def test_hung_disk_stops_nothing(self) -> None:
+        recovered = threading.Event()
+        self.addCleanup(recovered.set)
+        flush = self.enterContext(mock.patch("os.fsync", side_effect=lambda _: recovered.wait(LONG)))
+        self.enterContext(mock.patch("concord._cache._DISK_SECONDS", 0.5))
+        with self.assertLogs("concord") as logs, self.client.config(self.prefix, port_of, cache=self.path) as config:
+            self.client.put(f"{self.prefix}port", "2")
+            until(lambda: config.value == 2)
+            self.assertIn("the disk does not respond", logs.output[0])
+            self.assertLessEqual(flush.call_count, 1, "each attempt has left another thread waiting")
+            recovered.set()
+            until(lambda: "up to date again" in logs.output[-1])
+        self.assertEqual(self.saved().settings, {"port": "2"})
 
     def test_profile_of_another_cluster(self) -> None:
         self.save()

@@ -10,6 +10,7 @@ import { AccessError, toError, UnavailableError } from './errors.js';
 import { Failures } from './failures.js';
 import type { Decoder, Fallback, Start } from './live.js';
 import { expectedCluster, members, type Settings } from './settings.js';
+import { unlessAborted } from './signals.js';
 import type { Stream } from './stream.js';
 import type { Transport } from './transport.js';
 import type { Schemas } from './wire.js';
@@ -20,6 +21,8 @@ import type { Schemas } from './wire.js';
 const startMs = 5000;
 /** The pause before a failed save is repeated, and between the checks for a file that is gone. */
 const checkMs = 2000;
+/** How long a start or an update waits for the file. */
+const diskMs = 5000;
 const passwordRounds = 100_000;
 
 type Changes = Schemas['Changes'];
@@ -38,6 +41,7 @@ export class Cache<T> implements Fallback<T> {
   #accepted: Pick<Saved, 'prefix' | 'cluster' | 'revision' | 'time_ms' | 'settings'> | undefined;
   #written: Saved | undefined;
   #checkedAt = -Infinity;
+  #isDiskBusy = false;
 
   constructor(file: CacheFile, keys: ConfigKeys, stream: Stream<Changes>, decode: Decoder<Changes | Saved, T>) {
     this.#file = file;
@@ -101,7 +105,7 @@ export class Cache<T> implements Fallback<T> {
    */
   async #fallBack(responding = '') {
     try {
-      const saved = await this.#file.read();
+      const saved = await this.#onDisk(() => this.#file.read());
       if (!saved) return undefined;
       const problem = this.#mismatch(saved, responding);
       if (problem) throw new Error(problem);
@@ -149,7 +153,8 @@ export class Cache<T> implements Fallback<T> {
     try {
       const { settings } = this.#transport;
       const source = { profile_cluster: expectedCluster(settings), endpoints: endpointsOf(settings), credential: await this.#credential() };
-      await this.#write({ ...this.#accepted, ...source });
+      const saved = { ...this.#accepted, ...source };
+      await this.#onDisk(() => this.#write(saved));
       this.#failures.end();
     } catch (error) {
       this.#failures.record(error);
@@ -159,7 +164,7 @@ export class Cache<T> implements Fallback<T> {
 
   async #write(saved: Saved): Promise<void> {
     if (isDeepStrictEqual(saved, this.#written) && !(await this.#file.isEmpty())) return;
-    const old = await this.#read();
+    const old = await this.#file.read().catch(() => undefined);
     try {
       if (!old || !isNewer(old, saved)) await this.#file.write(saved);
     } catch (error) {
@@ -182,7 +187,7 @@ export class Cache<T> implements Fallback<T> {
     await this.#credential();
     if (isOwnCluster && [...this.#credentials.values()].includes(saved.credential)) {
       try {
-        await this.#file.erase();
+        await this.#onDisk(() => this.#file.erase());
         this.#transport.warn(`the cache ${this.#file.path} was erased`, new AccessError('the cluster has denied access', error));
       } catch (cause) {
         this.#failures.record(cause);
@@ -192,7 +197,24 @@ export class Cache<T> implements Fallback<T> {
   }
 
   #read(): Promise<Saved | undefined> {
-    return this.#file.read().catch(() => undefined); // a fallback logs the cause
+    return this.#onDisk(() => this.#file.read()).catch(() => undefined); // a fallback logs the cause
+  }
+
+  /**
+   * Waits a limited time for an operation. One that takes longer continues, and all others fail
+   * until its end.
+   */
+  async #onDisk<Result>(operation: () => Promise<Result>): Promise<Result> {
+    const hung = new Error('the disk does not respond');
+    if (this.#isDiskBusy) throw hung;
+    this.#isDiskBusy = true;
+    const limit = new AbortController();
+    const timer = setTimeout(() => limit.abort(hung), diskMs);
+    const running = operation().finally(() => {
+      this.#isDiskBusy = false;
+      clearTimeout(timer);
+    });
+    return unlessAborted(running, limit.signal);
   }
 
   /** Returns a hash that identifies the current credentials, and remembers it. */

@@ -8,7 +8,7 @@ import { existsSync, lstatSync, mkdtempSync, readFileSync, renameSync, rmSync, s
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test, type TestContext } from 'node:test';
-import { decode, encode } from '../src/cachefile.js';
+import { CacheFile, decode, encode } from '../src/cachefile.js';
 import { AccessError, UnavailableError, type ClientOptions } from '../src/index.js';
 import { command, open, relayed, until } from './support.js';
 
@@ -85,6 +85,24 @@ test('a worker starts in an outage', async (t) => {
   assert.equal((await job)?.text, 'x');
   await until(() => !config.fromCache);
   assert.deepEqual([config.value, config.error], [{ host: 'a' }, undefined]);
+});
+
+test('a hung disk stops nothing', async (t) => {
+  const { prefix, cache, client, saved, logged } = await prepare(t);
+  const config = await client.config(prefix, undefined, { cache });
+  let recover = (): void => undefined;
+  const hang = new Promise<void>((resolve) => (recover = resolve));
+  const write = t.mock.method(CacheFile.prototype, 'write', () => hang);
+  for (const port of ['2', '3', '4']) {
+    await client.put(`${prefix}port`, port);
+    await until(() => config.value.port === port);
+  }
+  assert(logged('the disk does not respond'));
+  assert.equal(write.mock.callCount(), 1, 'each attempt has left another thread waiting');
+  write.mock.restore();
+  recover();
+  await until(() => logged('up to date again'));
+  assert.deepEqual(saved().settings, { port: '4' });
 });
 
 test('a profile of another cluster', async (t) => {

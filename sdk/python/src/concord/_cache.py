@@ -1,13 +1,15 @@
 """Decides when a configuration starts from its cache, and when the cache is saved or erased. A failure of the file is only logged."""
 
+import asyncio
 import hashlib
 import math
+import os
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from ._cachefile import CacheFile, Saved
 from ._config import ConfigKeys
@@ -19,10 +21,14 @@ from ._threads import in_thread
 from ._transport import Transport
 from ._wire import to_bytes
 
+T = TypeVar("T")
+
 _START_SECONDS = 5
 """How long a start with a usable cache waits for the cluster. It is longer than an election takes."""
 _CHECK_SECONDS = 2
 """The pause before a failed save is repeated, and between the checks for a file that is gone."""
+_DISK_SECONDS = 5
+"""How long a start or an update waits for the file."""
 _PASSWORD_ROUNDS = 100_000
 
 Adopt = Callable[[dict[str, str]], Awaitable[object]]
@@ -45,6 +51,8 @@ class Cache:
         self._accepted: Saved | None = None
         self._written: Saved | None = None
         self._checked_at = -math.inf
+        self._busy_pid: int | None = None
+        """The process in which a thread is using the file. A forked child does not inherit this thread."""
         self._credentials: dict[str, str] = {}
         """The hashes of all credentials that this configuration has used, by their secrets."""
         self._failures = Failures(f"cannot update the cache {file.path}", f"the cache {file.path} is up to date again")
@@ -95,7 +103,7 @@ class Cache:
     async def _fall_back(self, transport: Transport, adopt: Adopt, responding: str = "") -> bool:
         """Adopt the saved settings, and report whether that was possible. ``responding`` is the ID of a cluster that has responded."""
         try:
-            if not (saved := await in_thread(self._file.read)):
+            if not (saved := await self._on_disk(self._file.read)):
                 return False
             if problem := self._mismatch(saved, transport.settings, responding):
                 raise ValueError(problem)
@@ -150,7 +158,7 @@ class Cache:
         saved = replace(self._accepted, profile_cluster=transport.settings.expected_cluster(), endpoints=_endpoints(transport.settings))
         try:
             saved = replace(saved, credential=await self._credential(transport))
-            await in_thread(lambda: self._write(saved))
+            await self._on_disk(lambda: self._write(saved))
             self._failures.end()
         except Exception as error:
             self._failures.record(error)
@@ -180,7 +188,7 @@ class Cache:
         await self._credential(transport)
         if is_own_cluster and saved.credential in self._credentials.values():
             try:
-                await in_thread(self._file.erase)
+                await self._on_disk(self._file.erase)
                 log.warning("the cache %s was erased, because the cluster has denied access", self._file.path)
             except Exception as error:
                 self._failures.record(error)
@@ -188,8 +196,24 @@ class Cache:
 
     async def _read(self) -> Saved | None:
         with suppress(Exception):  # a fallback logs the cause
-            return await in_thread(self._file.read)
+            return await self._on_disk(self._file.read)
         return None
+
+    async def _on_disk(self, operation: Callable[[], T]) -> T:
+        """Wait a limited time for an operation. One that takes longer continues, and all others fail until its end."""
+
+        def run() -> T:
+            self._busy_pid = os.getpid()
+            try:
+                return operation()
+            finally:
+                self._busy_pid = None
+
+        if self._busy_pid != os.getpid():
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_DISK_SECONDS):
+                    return await in_thread(run)
+        raise TimeoutError("the disk does not respond")
 
     async def _credential(self, transport: Transport) -> str:
         """Return a hash that identifies the current credentials, and remember it."""

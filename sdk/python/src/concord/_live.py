@@ -108,9 +108,7 @@ class AsyncLive(Resource, Generic[T]):
         """Continue in a forked process. The inherited value can be old, so wait briefly for the current one."""
         self._disconnected = unavailable("the value is from before the fork, and no member has responded since")
         self._follow(transport, Stream(transport, self._request, digest=self._digest))
-        if self.from_cache:  # the parent has waited already
-            transport.has_worked = True
-            return
+        transport.has_worked |= self.from_cache
         try:
             await asyncio.wait_for(self._received.wait(), 3 * PATIENCE)  # long enough to pass two paused members
         except TimeoutError:
