@@ -365,7 +365,7 @@ func programEvents() map[string]func(*invocation, programCommand) {
 			c.startJob()
 			_, err := c.keyboard.WriteString(key)
 			c.check(err)
-			if p.source == "config/edit.go" { // it reports where the text is
+			if p.source == "config/edit.go" && s == syscall.SIGQUIT { // it reports the failure of the editor
 				c.wantEnd(1)
 			} else {
 				c.wantEnd(128 + int(s))

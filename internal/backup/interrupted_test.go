@@ -312,3 +312,30 @@ func (f *stageFS) SyncDir(dir string) error {
 func loader(backup []byte) func() (*State, error) {
 	return func() (*State, error) { return Load(bytes.NewReader(backup)) }
 }
+
+// Loading is the longest step of a restore. A failed repetition must not remove the mark either.
+func TestRestoreMarksDirectoryBeforeLoading(t *testing.T) {
+	for _, interrupted := range []bool{false, true} {
+		fsys, dir := vfs.OS(), t.TempDir()
+		if interrupted {
+			must(t, fsys.MkdirAll(filepath.Join(dir, datadir.BuildingDir, "wal")))
+		}
+		refusesStart := func() bool {
+			_, err := datadir.FinishReplace(fsys, dir)
+			return kv.CodeOf(err) == kv.FailedPrecondition
+		}
+		damaged := errors.New("damaged backup")
+		_, err := RestoreState(dir, func() (*State, error) {
+			if !refusesStart() {
+				t.Error("a member can start while the backup is loaded")
+			}
+			return nil, damaged
+		}, Plan{})
+		if !errors.Is(err, damaged) {
+			t.Errorf("restore = %v; want %v", err, damaged)
+		}
+		if got := refusesStart(); got != interrupted {
+			t.Errorf("after the failure, a start is refused = %v; want %v", got, interrupted)
+		}
+	}
+}

@@ -143,15 +143,17 @@ func restoreState(fsys vfs.FS, dir string, load func() (*State, error), p Plan) 
 	if err := checkEmpty(fsys, dir); err != nil { // another restore can have finished before the lock was taken
 		return done, errors.Join(err, unlock())
 	}
+	// Mark the directory before the backup is loaded, which takes longest. After an interruption, a
+	// member would otherwise start there as a new, empty cluster.
 	build := filepath.Join(dir, datadir.BuildingDir)
-	err = datadir.RemoveAll(fsys, build) // an interrupted restore can have left it
+	wasMarked, err := datadir.BeginReplace(fsys, dir)
 	if err == nil {
 		done, err = buildFromBackup(fsys, build, load, p)
 	}
 	if err == nil {
 		_, err = datadir.Replace(fsys, dir)
 	}
-	if err != nil {
+	if err != nil && !wasMarked { // the mark of an earlier, interrupted restore remains
 		err = errors.Join(err, datadir.RemoveAll(fsys, build))
 		if created {
 			_ = fsys.Remove(filepath.Join(dir, "LOCK"))

@@ -28,7 +28,8 @@ import (
 	"github.com/concord-kv/concord/internal/text/pasttime"
 )
 
-// Main runs the command in the arguments of this process, and returns its exit code.
+// Main runs the command in the arguments of this process, and returns its exit code. It does not
+// return if Ctrl-C has cut the command short; see [cmdutil.CutShort].
 func Main() int {
 	childprocess.RunGuard()
 	cmdline.Hide()
@@ -54,10 +55,15 @@ func Main() int {
 	if cmdutil.Has(cmd, cmdutil.RunsMembers) {
 		background.Go(func() { process.ReleaseIdleMemory(ctx) })
 	}
-	code := execute(ctx, root, args)
+	err := execute(ctx, root, args)
+	code := clierr.Report(std.Err, err)
+	interrupted := cmdutil.ReceivedSignal() == syscall.SIGINT
 	stop()
 	background.Wait()
 	flush()
+	if interrupted && cmdutil.CutShort(cmd, err) {
+		cmdutil.DieFromInterrupt()
+	}
 	return code
 }
 
@@ -91,13 +97,14 @@ func discardGRPCLog() {
 
 // Run runs the command in args, and returns its exit code.
 func Run(ctx context.Context, args []string, std cmdutil.Streams) int {
-	return execute(ctx, newRootFor(args, std), args)
+	root := newRootFor(args, std)
+	return clierr.Report(root.ErrOrStderr(), execute(ctx, root, args))
 }
 
-func execute(ctx context.Context, root *cobra.Command, args []string) int {
+func execute(ctx context.Context, root *cobra.Command, args []string) error {
 	if cmd, rest, err := root.Find(args); err == nil {
 		if err := checkCommandName(cmd, rest); err != nil {
-			return clierr.Report(root.ErrOrStderr(), err)
+			return err
 		}
 		if cmdutil.Has(cmd, cmdutil.TwoLevelFlags) {
 			args = keys.ResolveLevelFlag(args)
@@ -108,5 +115,5 @@ func execute(ctx context.Context, root *cobra.Command, args []string) int {
 	if cmd.CommandPath() == "concord serve" {
 		serve.ReportInvalidArgs(ctx, args, err)
 	}
-	return clierr.Report(root.ErrOrStderr(), cmdutil.NameProfile(cmd, err))
+	return cmdutil.NameProfile(cmd, cmdutil.ExplainInterruption(ctx, cmd, err))
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -235,6 +236,9 @@ func runImport(ctx context.Context, env *cmdutil.Env, o *importOptions) error {
 	started := time.Now()
 	if o.watch {
 		err = whileTargetRemains(ctx, target, firstKey, run.copyAndFollow)
+		if err == nil && cmdutil.ReceivedSignal() == syscall.SIGHUP { // a closed terminal does not mean that the source is out of use
+			err = ctx.Err()
+		}
 		ctx = context.WithoutCancel(ctx) // a second signal ends the process
 		if err == nil {
 			fmt.Fprintln(env.Err, "catching up and comparing; interrupt again to abort")

@@ -26,6 +26,7 @@ const (
 	ExitConflict    = 4
 	ExitUnavailable = 5
 	ExitDenied      = 6
+	ExitInterrupted = 130
 )
 
 // ExitCodesHelp is the text of the help topic exit-codes.
@@ -37,6 +38,8 @@ const ExitCodesHelp = `Exit codes:
   4  conflict: a condition is not met, or the item exists already
   5  unavailable: no member responds, or the cluster has no leader
   6  permission denied, or not logged in
+
+A command that Ctrl-C has cut short dies from SIGINT, which shells report as 130.
 `
 
 // exitCodes maps error codes to exit codes. The exit code for all other errors is
@@ -96,6 +99,26 @@ func (e *exitCodeError) Error() string { return fmt.Sprintf("exit code %d", e.co
 // Exit returns an error that sets the exit code and prints no message.
 func Exit(code int) error { return &exitCodeError{code} }
 
+// interruptedWriteError has the exit code of its cause.
+type interruptedWriteError struct{ cause error }
+
+func (e *interruptedWriteError) Error() string {
+	text := e.cause.Error()
+	if errors.Is(e.cause, kv.ErrUnavailable) { // that message blames the members
+		text = interrupted
+	}
+	return text + "; the change may have happened"
+}
+
+func (e *interruptedWriteError) Unwrap() error { return e.cause }
+
+const interrupted = "interrupted by a signal"
+
+// InterruptedWrite returns the error for a write whose response a signal has prevented.
+func InterruptedWrite(cause error) error {
+	return usererr.WithHint(&interruptedWriteError{cause}, "Check the result before you repeat the command.")
+}
+
 // errorText returns the message of err as one line.
 func errorText(err error) string {
 	text := err.Error()
@@ -114,7 +137,7 @@ func errorText(err error) string {
 		trim(h.is)
 	}
 	if errors.Is(err, context.Canceled) { // only a signal cancels the context of a command
-		text = strings.ReplaceAll(text, context.Canceled.Error(), "interrupted by a signal")
+		text = strings.ReplaceAll(text, context.Canceled.Error(), interrupted)
 	}
 	return strings.Join(strings.Fields(text), " ")
 }

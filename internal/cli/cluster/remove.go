@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -26,7 +27,9 @@ func newClusterRemoveCommand(std cmdutil.Streams) *cobra.Command {
 			"leader transfers the leadership first.\n\n" +
 			"For a machine of 'concord init --start' or 'concord join', the command also revokes its root\n" +
 			"tokens and the unused join tokens that it has created, if the caller has the role root. It\n" +
-			"never revokes the last root credential. It prints the access that the machine still has.\n\n" +
+			"never revokes the last root credential. It prints the access that the machine still has.\n" +
+			"If MEMBER is the name of a machine that was already removed, the command revokes the tokens\n" +
+			"that remain, and exits with 3.\n\n" +
 			"The request is rejected if the remaining members would have no quorum. No flag\n" +
 			"overrides this check. If the quorum is already lost, see 'concord cluster recover'.",
 		Example:     "  concord cluster remove n3\n  concord cluster remove 8e9e05c52164694d",
@@ -72,7 +75,7 @@ func runRemove(ctx context.Context, env *cmdutil.Env, member string) error {
 	}
 	m, err := c.ClusterRemove(ctx, member)
 	if errors.Is(err, kv.ErrMemberNotFound) && id.Authorities != "" {
-		return usererr.WithHint(err, "If the autopilot has removed this machine, its credentials still work. "+lockOutAdvice(member))
+		return completeRemoval(ctx, env, c, cfg, member, err)
 	}
 	if err != nil {
 		return err
@@ -91,10 +94,35 @@ func runRemove(ctx context.Context, env *cmdutil.Env, member string) error {
 	if err := env.PrintValue(result, text); err != nil || env.Format == "json" {
 		return err
 	}
-	for _, note := range result.Notes {
-		fmt.Fprintln(env.Err, output.ReplaceUnprintable(note))
-	}
+	result.printNotes(env.Err)
 	return nil
+}
+
+// completeRemoval revokes the tokens of a machine that is no member any more. They remain after an
+// interrupted removal, and after a removal by the autopilot. It still returns notFound, because
+// scripts rely on that exit code.
+func completeRemoval(ctx context.Context, env *cmdutil.Env, c *client.Client, cfg client.Config, name string, notFound error) error {
+	all, _, _ := c.AccessTokens(ctx) // a caller that may not list the tokens does not revoke any
+	tokens := cmdutil.CredentialsOf(name, all)
+	if len(tokens) == 0 {
+		return usererr.WithHint(notFound, "If this machine was a member, it can still have credentials. "+lockOutAdvice(name))
+	}
+	if err := env.Confirm(ctx, name+" is no member; revoke its tokens: "+cmdutil.NameList(cmdutil.TokenNames(tokens))); err != nil {
+		return err
+	}
+	var result removal
+	result.lockOut(ctx, cfg, name, nil)
+	if len(result.Revoked) > 0 {
+		fmt.Fprintln(env.Err, "Revoked its tokens:", cmdutil.NameList(result.Revoked))
+	}
+	result.printNotes(env.Err)
+	return notFound
+}
+
+func (r *removal) printNotes(w io.Writer) {
+	for _, note := range r.Notes {
+		fmt.Fprintln(w, output.ReplaceUnprintable(note))
+	}
 }
 
 // confirmRevocation prints the tokens that the removal of a member revokes, and asks the user for

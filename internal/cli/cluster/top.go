@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -151,14 +150,12 @@ func (t *top) addSample(next statusSample) {
 // print writes a table after each interval. If once is true, it writes only one table.
 func (t *top) print(ctx context.Context, once bool) error {
 	for first := true; ; first = false {
-		if !retry.Sleep(ctx, t.interval) {
-			return nil
-		}
+		retry.Sleep(ctx, t.interval) // after an interrupt, the request fails at once
 		next, err := t.client.status(ctx)
-		switch {
-		case errors.Is(err, context.Canceled):
-			return nil
-		case err != nil:
+		if ctx.Err() != nil && !once {
+			return nil // an interrupt is the normal end
+		}
+		if err != nil {
 			return err
 		}
 		t.addSample(next)

@@ -167,8 +167,12 @@ func dumpEntries(ctx context.Context, printer *cmdutil.Printer, s *cmdutil.State
 	if dir == "" {
 		return printFile(printer, entries, typed)
 	}
-	err := keyfiles.WriteDirectory(dir, entries)
+	progress := output.NewProgress(printer.Err, "dump", "files", int64(len(entries)))
+	err := keyfiles.WriteDirectory(ctx, dir, entries, progress)
+	progress.End()
 	switch {
+	case errors.Is(err, context.Canceled):
+		return usererr.WithHint(err, "The incomplete files were deleted.")
 	case errors.Is(err, keyfiles.ErrInUse):
 		return usererr.Usage(err, "Specify another directory.")
 	case errors.Is(err, keyfiles.ErrNotEmpty):

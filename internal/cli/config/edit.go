@@ -1,6 +1,7 @@
 package config
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -74,6 +75,9 @@ func runEdit(ctx context.Context, env *cmdutil.Env, s kv.Store, key string) erro
 		fmt.Fprintln(printer.Err, "the value has not changed; nothing was written")
 		return os.Remove(path)
 	}
+	if err != nil && hasContent(path, old.Value) { // the value can be a secret, and the user loses no work
+		return usererr.WithHint(errors.Join(err, os.Remove(path)), "Nothing was written.")
+	}
 	if err == nil {
 		err = checkDocument(format, value)
 	}
@@ -102,6 +106,11 @@ func runEdit(ctx context.Context, env *cmdutil.Env, s kv.Store, key string) erro
 	return errors.Join(cmdutil.PrintPut(printer, res), os.Remove(path))
 }
 
+func hasContent(path string, content []byte) bool {
+	data, err := os.ReadFile(path)
+	return err == nil && bytes.Equal(data, content)
+}
+
 // editFile runs the editor and returns the new text. Many editors add a line end to the last line,
 // and some add a byte-order mark; editFile removes both if the old text does not have them.
 func editFile(ctx context.Context, env *cmdutil.Env, path, old string) (string, error) {
@@ -122,6 +131,7 @@ func editFile(ctx context.Context, env *cmdutil.Env, path, old string) (string, 
 	if err != nil {
 		return "", fmt.Errorf("start the editor: %w", err)
 	}
+	cmdutil.ShareInterrupt(status)
 	if status.Code != 0 {
 		return "", fmt.Errorf("the editor ended with exit code %d", status.Code)
 	}

@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -106,7 +107,11 @@ func NewTemplateCommand(std cmdutil.Streams) *cobra.Command {
 			}
 		}
 		defer r.reserved.Release()
-		return env.WithClient(cmd.Context(), r.run)
+		err = env.WithClient(cmd.Context(), r.run)
+		if cmdutil.ReceivedSignal() == syscall.SIGHUP {
+			fmt.Fprintln(env.Err, "note: SIGHUP ends this command, so the file is no longer updated; to load a new template, start it again")
+		}
+		return err
 	}
 	return cmd
 }
@@ -242,6 +247,9 @@ func (r *renderer) run(ctx context.Context, s *client.Client) error {
 // update renders the template with keys from the cluster, and writes the output file.
 func (r *renderer) update(ctx context.Context, read func(use func(*keymirror.Snapshot) error) error) (rejected bool, err error) {
 	defer r.awaitTurn(ctx)()
+	if !r.started && ctx.Err() == nil { // after the end of ctx, another process can have the turn
+		r.removeLeftovers()
+	}
 	// If the update fails, fall back to the cached keys. This is allowed only at startup, until the
 	// first update has succeeded.
 	fallback := r.cache

@@ -11,7 +11,9 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/config/keyfiles"
+	"github.com/concord-kv/concord/internal/sys/atomicfile"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/kv"
 )
@@ -62,6 +64,14 @@ func (r *renderer) awaitTurn(ctx context.Context) (end func()) {
 	end()
 	fmt.Fprintf(r.env.Err, "note: the command waits for another 'concord template' that writes %s\n", r.file.Path)
 	return r.reserved.AwaitTurn(ctx)
+}
+
+// removeLeftovers deletes the temporary files of a run that was killed, for example during its
+// check. Call it only during the turn of this process.
+func (r *renderer) removeLeftovers() {
+	if target, _, err := r.file.Target(); err == nil { // install reports an error
+		atomicfile.RemoveLeftovers(target)
+	}
 }
 
 // install replaces the output file with the rendered template, if the two differ. The new content
@@ -197,11 +207,11 @@ func (r *renderer) runCommand(ctx context.Context, flag, command string) error {
 	return c.run(context.WithoutCancel(ctx), func(limited context.Context, cmd *exec.Cmd) (childprocess.Status, error) {
 		status, err := childprocess.Run(limited, cmd, childprocess.Options{Interrupted: ctx})
 		// If Ctrl-C has killed the user's --reload command, raise the same signal in this process.
-		// After a --check command, this process must keep running to delete the temporary file that
-		// was checked.
+		// After a --check command, this process must first delete the temporary file.
 		if flag == "--reload" {
 			status.Raise()
 		}
+		cmdutil.ShareInterrupt(status)
 		return status, err
 	})
 }

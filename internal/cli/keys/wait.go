@@ -46,7 +46,8 @@ func NewWaitCommand(std cmdutil.Streams) *cobra.Command {
 		if cmd.Flags().Changed("timeout") {
 			limit = env.Timeout
 		}
-		return runWait(ctx, env, &opts, []byte(args[0]), limit)
+		err := runWait(ctx, env, &opts, []byte(args[0]), limit)
+		return cmp.Or(ctx.Err(), err) // Ctrl-C is never the normal end of this command
 	})
 	cmdutil.ShowFlag(cmd, "timeout")
 	cmd.Flags().Lookup("timeout").Usage = "time limit of the command; 0 means no limit"

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -19,6 +20,7 @@ import (
 	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/setup"
+	"github.com/concord-kv/concord/internal/sys/atomicfile"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
@@ -59,6 +61,7 @@ func (m *machine) start(ctx context.Context, state *setup.State, report reportFu
 		if err := m.Finish(state); err != nil {
 			return usererr.WithHint(err, "Remove the cause, and repeat the command. It continues where it has stopped.")
 		}
+		m.removeLeftovers(state)
 		if err := m.readSettings(true); err != nil {
 			return err
 		}
@@ -83,6 +86,17 @@ func (m *machine) start(ctx context.Context, state *setup.State, report reportFu
 		_ = setup.StartService(context.WithoutCancel(ctx), false) // err names the cause of a failure
 	}
 	return err
+}
+
+// removeLeftovers deletes the temporary copies of the keys and the root token that a killed run of
+// this command has left.
+func (m *machine) removeLeftovers(state *setup.State) {
+	atomicfile.RemoveLeftovers(m.StateFile())
+	atomicfile.RemoveLeftovers(m.ProfileFile(state.Cluster))
+	keys, _ := os.ReadDir(m.KeysDir()) // the member reports an unreadable directory
+	for _, key := range keys {
+		atomicfile.RemoveLeftovers(filepath.Join(m.KeysDir(), key.Name()))
+	}
 }
 
 // runService starts the systemd service, and waits until it is ready. It returns true and an error
@@ -236,6 +250,9 @@ func (m *machine) await(ctx context.Context, state *setup.State, s *daemon.Setti
 	settled := time.Now().Add(voteTimeout)
 	for (running.getsVote(ctx) || running.awaitsLinks()) && time.Now().Before(settled) && retry.Sleep(ctx, pollInterval) {
 		_ = running.update(ctx) // after an error, the earlier status is reported
+	}
+	if err := ctx.Err(); err != nil {
+		return usererr.WithHint(err, "The member runs. '"+m.command("cluster status")+"' shows its state.")
 	}
 	return report(ctx, running)
 }

@@ -70,6 +70,9 @@ func (r request) joinSteps(l setup.Layout, state *setup.State) ([]step, error) {
 	switch phase := state.Phase(); {
 	case phase == setup.Absent:
 		return []step{receiveKeys}, nil
+	case phase == setup.NeedsData:
+		return nil, kv.WithNextStep(kv.Errorf(kv.Exists, "an interrupted command has begun to create the cluster %s; nothing was changed",
+			state.Cluster), "repeat that 'concord init --start', or move away "+l.StateFile()+", "+l.KeysDir()+" and the data directory")
 	case state.ClusterID != r.token.Cluster.String():
 		return nil, kv.WithNextStep(kv.Errorf(kv.Exists, "this machine belongs to another cluster, %s with the ID %s; nothing was changed",
 			state.Cluster, state.ClusterID), fmt.Sprintf("if that member is not needed any more, stop it, and move away its data, %s, %s and %s",
@@ -129,7 +132,7 @@ func (m *machine) prepare(ctx context.Context, r request) (*setup.State, error) 
 		case createCluster:
 			state, err = m.createCluster(ctx, state, r)
 		case createData:
-			err = m.createData(ctx, state)
+			err = m.resumeData(ctx, state)
 		case receiveKeys:
 			state, err = m.receiveKeys(ctx, r.token)
 		case renewKeys:

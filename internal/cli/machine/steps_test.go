@@ -35,7 +35,7 @@ func TestSteps(t *testing.T) {
 		"other time":         {restored, request{nil, "b", "--at 2h"}, [4]string{1: interrupted, interrupted, again}},
 		"same token":         {joined, request{token: used}, [4]string{"[receive keys]", "", resume, resume}},
 		"new token":          {joined, request{token: token(1)}, [4]string{2: resume, repeat + " renew keys]"}},
-		"join after init":    {first, request{token: used}, [4]string{1: other, resume, repeat + " renew keys]"}},
+		"join after init":    {first, request{token: used}, [4]string{1: interrupted, resume, repeat + " renew keys]"}},
 		"other cluster":      {joined, request{token: token(2)}, [4]string{2: other, other}},
 	} {
 		noData, noFiles, complete := c.state, c.state, c.state

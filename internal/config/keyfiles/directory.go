@@ -3,8 +3,10 @@
 package keyfiles
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -134,9 +136,9 @@ func incompleteError(dir string) error {
 
 // WriteDirectory writes one file per entry to dir, which must be new or empty. Only the current
 // user can read the files, because values can be secrets. If a key cannot be used as a file name,
-// WriteDirectory writes no files and returns a [configfile.KeyError]. After a failed write, it
-// deletes its files.
-func WriteDirectory(dir string, entries []configfile.Entry) error {
+// WriteDirectory writes no files and returns a [configfile.KeyError]. After a failed write, or if
+// ctx ends, it deletes its files. It writes one byte per file to progress.
+func WriteDirectory(ctx context.Context, dir string, entries []configfile.Entry, progress io.Writer) error {
 	names, err := fileNames(keysOf(entries))
 	if err != nil {
 		return err
@@ -158,7 +160,7 @@ func WriteDirectory(dir string, entries []configfile.Entry) error {
 	} else if slices.ContainsFunc(existing, func(f fs.DirEntry) bool { return !ignoredName(f.Name()) }) {
 		return fmt.Errorf("%s: %w", dir, ErrNotEmpty)
 	}
-	err = writeFiles(dir, names, entries)
+	err = writeFiles(ctx, dir, names, entries, progress)
 	if err != nil { // a part of the files would look like a complete configuration
 		for _, name := range names {
 			top, _, _ := strings.Cut(name, "/")
@@ -168,9 +170,12 @@ func WriteDirectory(dir string, entries []configfile.Entry) error {
 	return err
 }
 
-func writeFiles(dir string, names []string, entries []configfile.Entry) error {
+func writeFiles(ctx context.Context, dir string, names []string, entries []configfile.Entry, progress io.Writer) error {
 	created := map[string]bool{}
 	for i, name := range names {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
 		path := filepath.Join(dir, filepath.FromSlash(name))
 		if parent := filepath.Dir(path); !created[parent] {
 			if err := os.MkdirAll(parent, 0o700); err != nil {
@@ -181,6 +186,7 @@ func writeFiles(dir string, names []string, entries []configfile.Entry) error {
 		if err := os.WriteFile(path, entries[i].Value, 0o600); err != nil {
 			return err
 		}
+		_, _ = progress.Write([]byte{0})
 	}
 	return nil
 }

@@ -1,8 +1,10 @@
 package keyfiles
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -34,7 +36,7 @@ func TestDirectoryIsLossless(t *testing.T) {
 	for seed := range uint64(200) {
 		entries := oddEntries(seed)
 		dir := filepath.Join(t.TempDir(), "config")
-		if err := WriteDirectory(dir, entries); err != nil {
+		if err := WriteDirectory(t.Context(), dir, entries, io.Discard); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 		got, err := ReadDirectory(dir)
@@ -108,7 +110,7 @@ func TestReadDirectory(t *testing.T) {
 	if _, err := ReadDirectory(dir); err == nil || !strings.Contains(err.Error(), "refers to a directory that contains it") {
 		t.Errorf("a link to a parent directory: got %v", err)
 	}
-	if err := WriteDirectory(dir, nil); !errors.Is(err, ErrNotEmpty) {
+	if err := WriteDirectory(t.Context(), dir, nil, io.Discard); !errors.Is(err, ErrNotEmpty) {
 		t.Errorf("got %v, want ErrNotEmpty", err)
 	}
 }
@@ -127,12 +129,33 @@ func TestDirectoryRejectsDuplicates(t *testing.T) {
 
 func TestWriteDirectoryRejectsLongNames(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "config")
-	err := WriteDirectory(dir, []configfile.Entry{{Key: "short"}, {Key: strings.Repeat("x", 300)}})
+	err := WriteDirectory(t.Context(), dir, []configfile.Entry{{Key: "short"}, {Key: strings.Repeat("x", 300)}}, io.Discard)
 	if invalid := (*configfile.KeyError)(nil); !errors.As(err, &invalid) {
 		t.Errorf("got %v, want an error that names the key", err)
 	}
 	if _, err := os.Stat(dir); !os.IsNotExist(err) {
 		t.Error("the directory exists after an error")
+	}
+}
+
+// cancelingWriter ends a context at its first write.
+type cancelingWriter context.CancelFunc
+
+func (cancel cancelingWriter) Write(p []byte) (int, error) {
+	cancel()
+	return len(p), nil
+}
+
+func TestInterruptedWriteDirectoryLeavesNoFiles(t *testing.T) {
+	dir := t.TempDir()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	err := WriteDirectory(ctx, dir, []configfile.Entry{{Key: "a/1"}, {Key: "b"}}, cancelingWriter(cancel))
+	if !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v, want %v", err, context.Canceled)
+	}
+	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
+		t.Errorf("the directory has %v (%v), want no files", left, err)
 	}
 }
 

@@ -73,6 +73,23 @@ func isAuxiliary(name string) bool {
 	return strings.HasPrefix(name, "aside-")
 }
 
+// BeginReplace durably creates an empty BuildingDir. If an interrupted command has left one,
+// BeginReplace empties it, so that dir is never without this mark. dir must be locked.
+func BeginReplace(fsys vfs.FS, dir string) (existed bool, _ error) {
+	build := filepath.Join(dir, BuildingDir)
+	names, err := fsys.ReadDir(build)
+	if errors.Is(err, fs.ErrNotExist) {
+		if err := fsys.MkdirAll(build); err != nil {
+			return false, err
+		}
+		return false, fsys.SyncDir(dir)
+	}
+	for _, name := range names {
+		err = errors.Join(err, RemoveAll(fsys, filepath.Join(build, name)))
+	}
+	return true, err
+}
+
 // Replace replaces the data in dir by the data in the subdirectory BuildingDir. It returns the new
 // path of the old data, or "" if there was none. dir must be locked.
 func Replace(fsys vfs.FS, dir string) (aside string, err error) {
@@ -142,6 +159,21 @@ func FinishReplace(fsys vfs.FS, dir string) (aside string, err error) {
 		return moveAside(fsys, dir)
 	}
 	return "", nil
+}
+
+// InstallComplete locks dir and calls [FinishReplace] if an interrupted command has left complete
+// new data there. Otherwise it does nothing.
+func InstallComplete(fsys vfs.FS, dir string) error {
+	names, _ := fsys.ReadDir(dir) // the caller reports an error when it opens the directory
+	if !slices.Contains(names, CompleteDir) && !slices.Contains(names, InstallingDir) {
+		return nil
+	}
+	unlock, err := fsys.Lock(filepath.Join(dir, "LOCK"))
+	if err != nil {
+		return err
+	}
+	_, err = FinishReplace(fsys, dir)
+	return errors.Join(err, unlock.Close())
 }
 
 // installNew moves the files in InstallingDir to dir, and removes InstallingDir. The removal needs

@@ -4,11 +4,13 @@ package atomicfile
 
 import (
 	"crypto/rand"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 
 	"github.com/concord-kv/concord/internal/storage/vfs"
@@ -22,7 +24,7 @@ type Options struct {
 	Access Access
 	// Suffix gives the temporary file a fixed name: the target path plus Suffix. If a crash leaves
 	// this file behind, the next write deletes it. Without Suffix, the temporary file has a hidden,
-	// random name, which patterns such as *.conf do not match.
+	// random name, which patterns such as *.conf do not match; see [RemoveLeftovers].
 	Suffix string
 	// NoSync omits the fsync calls. Use it for a file that need not survive a power failure,
 	// because it is written again after each boot.
@@ -38,7 +40,7 @@ var errSecondWriter = errors.New("another process writes the same file")
 // temporary file, and then renames that file. If the path is a symbolic link, Write replaces the
 // link, not its target.
 func Write(path string, o Options, write func(*os.File) error) error {
-	temporary, mode := filepath.Join(filepath.Dir(path), ".concord-"+rand.Text()+".tmp"), fs.FileMode(0o600)
+	temporary, mode := filepath.Join(filepath.Dir(path), temporaryPrefix(path)+rand.Text()+".tmp"), fs.FileMode(0o600)
 	if o.Suffix != "" {
 		temporary = path + o.Suffix
 		_ = os.Remove(temporary) // O_EXCL reports a file that remains
@@ -78,6 +80,25 @@ func Write(path string, o Options, write func(*os.File) error) error {
 		return err
 	}
 	return nil
+}
+
+// temporaryPrefix returns the start of the random names of the temporary files for path.
+func temporaryPrefix(path string) string {
+	digest := sha256.Sum256([]byte(filepath.Base(path)))
+	return fmt.Sprintf(".concord-%x-", digest[:8])
+}
+
+// RemoveLeftovers deletes the temporary files that killed processes have left when they wrote path.
+// These files can contain secrets. A concurrent [Write] of path would fail, so call RemoveLeftovers
+// only as the sole writer. It ignores errors, because the files have no effect.
+func RemoveLeftovers(path string) {
+	dir, prefix := filepath.Dir(path), temporaryPrefix(path)
+	files, _ := os.ReadDir(dir)
+	for _, f := range files {
+		if strings.HasPrefix(f.Name(), prefix) {
+			_ = os.Remove(filepath.Join(dir, f.Name()))
+		}
+	}
 }
 
 // HasName reports whether the name with which f was opened still refers to f.

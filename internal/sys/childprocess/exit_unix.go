@@ -28,6 +28,33 @@ func (s Status) Raise() {
 	exitBy(s.keyboard)
 }
 
+// ShareInterrupt sends SIGINT to the process group of this process if Ctrl-C has ended a program
+// that had the terminal to itself. This process and its script then react as if they had received
+// the key. Unlike [Status.Raise], it returns, after the context of [NotifyContext] has ended.
+func (s Status) ShareInterrupt() {
+	i := command.Load()
+	endedByKey := s.KeyPressed && s.Code == 128+int(syscall.SIGINT)
+	if i == nil || !endedByKey || Received() != 0 { // a second signal would prevent the cleanup
+		return
+	}
+	if syscall.Kill(0, syscall.SIGINT) == nil {
+		<-i.canceled
+	}
+}
+
+// Received returns the signal that has ended the context of [NotifyContext], or 0.
+func Received() syscall.Signal {
+	i := command.Load()
+	if i == nil {
+		return 0
+	}
+	new(Options).interrupted() // waits until a pending signal is handled
+	return syscall.Signal(i.signal.Load())
+}
+
+// RaiseInterrupt makes this process die from SIGINT, so that a calling shell script ends too.
+func RaiseInterrupt() { exitBy(syscall.SIGINT) }
+
 // startedIgnoringInterrupt is true if this process was started with SIGINT ignored, as the
 // background commands of a script are. In that case, [signal.Reset] makes the process ignore SIGINT
 // again.
