@@ -21,6 +21,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/etcd"
 	"github.com/concord-kv/concord/internal/cli/keys"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/cli/serve"
 	"github.com/concord-kv/concord/internal/daemon/process"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
@@ -49,6 +50,11 @@ func Main() int {
 		std.Out, std.Err, flush = process.MemberOutput()
 		root = newRootFor(args, std)
 	}
+	if escapesOutput(cmd, std) {
+		std.Out, std.Err = output.Escaped(std.Out), output.Escaped(std.Err)
+		root = newRootFor(args, std)
+		cmd, _, _ = root.Find(args)
+	}
 	ctx, stop := signalContext(cmd)
 	discardGRPCLog()
 	var background sync.WaitGroup
@@ -56,7 +62,7 @@ func Main() int {
 		background.Go(func() { process.ReleaseIdleMemory(ctx) })
 	}
 	err := execute(ctx, root, args)
-	code := clierr.Report(std.Err, err)
+	code := clierr.Report(output.Escaped(std.Err), err)
 	interrupted := cmdutil.ReceivedSignal() == syscall.SIGINT
 	stop()
 	background.Wait()
@@ -65,6 +71,15 @@ func Main() int {
 		cmdutil.DieFromInterrupt()
 	}
 	return code
+}
+
+// escapesOutput reports whether all output of cmd passes [output.Escaped]. A long-running command
+// can lend its terminal to a program, so it escapes only the results that it prints itself.
+func escapesOutput(cmd *cobra.Command, std cmdutil.Streams) bool {
+	if cmdutil.Has(cmd, cmdutil.LongRunning) || cmdutil.Has(cmd, cmdutil.RunsMembers) {
+		return false
+	}
+	return output.IsTerminal(std.Out) || output.IsTerminal(std.Err)
 }
 
 // signalContext returns a context that is canceled when the process receives a signal such as

@@ -42,14 +42,14 @@ func startProgress(stderr io.Writer, runs int, duration time.Duration) *progress
 	if columns, _, err := term.GetSize(int(terminal.Fd())); err == nil && columns > 0 {
 		p.width = max(0, min(barWidth, columns-labelWidth-1)) // a line that wraps cannot be overwritten
 	}
-	fmt.Fprint(stderr, "\r", p.line())
+	fmt.Fprint(terminal, "\r", p.line())
 	p.drawing.Go(func() {
 		for tick := time.Tick(200 * time.Millisecond); ; {
 			select {
 			case <-tick:
-				fmt.Fprint(stderr, "\r", p.line())
+				fmt.Fprint(terminal, "\r", p.line())
 			case <-p.stop:
-				fmt.Fprint(stderr, "\r", strings.Repeat(" ", len(p.line())), "\r")
+				fmt.Fprint(terminal, "\r", strings.Repeat(" ", len(p.line())), "\r")
 				return
 			}
 		}

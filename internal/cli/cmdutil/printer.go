@@ -28,13 +28,14 @@ func NewPrinter(std Streams) *Printer { return &Printer{Streams: std} }
 // PrintValue prints its first argument as JSON if the output format is json or jsonl. Otherwise it
 // prints its second argument as a line of text.
 func (printer *Printer) PrintValue(result any, value string) error {
+	out := output.Escaped(printer.Out)
 	switch printer.Format {
 	case "json":
-		return output.PrintJSON(printer.Out, result)
+		return output.PrintJSON(out, result)
 	case "jsonl":
-		return output.PrintJSONLine(printer.Out, result)
+		return output.PrintJSONLine(out, result)
 	}
-	_, err := fmt.Fprintln(printer.Out, value)
+	_, err := fmt.Fprintln(out, value)
 	return err
 }
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/config/keyfiles"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
@@ -166,8 +167,8 @@ func (r *renderer) reloadIfPending(ctx context.Context) error {
 // preview prints the rendered template instead of writing the output file. It then runs the user's
 // --check command on a temporary copy. That copy is next to the output file, so that relative paths
 // in it resolve as usual.
-func (r *renderer) preview(ctx context.Context, output []byte) error {
-	if _, err := r.env.Out.Write(output); err != nil || r.check == "" {
+func (r *renderer) preview(ctx context.Context, text []byte) error {
+	if _, err := output.Escaped(r.env.Out).Write(text); err != nil || r.check == "" {
 		return err
 	}
 	var target string
@@ -182,7 +183,7 @@ func (r *renderer) preview(ctx context.Context, output []byte) error {
 		return err
 	}
 	defer os.Remove(f.Name())
-	_, err = f.Write(output)
+	_, err = f.Write(text)
 	path, unknown := filepath.Abs(f.Name())
 	if err := errors.Join(err, f.Close(), unknown); err != nil {
 		return err

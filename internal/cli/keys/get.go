@@ -177,12 +177,13 @@ func printCount(printer *cmdutil.Printer, res kv.RangeResult) error {
 }
 
 func printKVs(printer *cmdutil.Printer, res kv.RangeResult, values bool) error {
-	out := printer.Out
+	out := output.Escaped(printer.Out)
 	switch printer.Format {
 	case "value", "raw":
 		end := "\n"
 		if printer.Format == "raw" {
 			end = ""
+			out = output.Unescaped(out)
 		}
 		for i := range res.KVs {
 			text := string(res.KVs[i].Value)

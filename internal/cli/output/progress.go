@@ -20,7 +20,7 @@ type Progress struct {
 func NewProgress(stderr io.Writer, task, unit string, total int64) *Progress {
 	p := &Progress{task: task, unit: unit, total: total, next: time.Now().Add(time.Second)}
 	if IsTerminal(stderr) {
-		p.terminal = stderr
+		p.terminal = Unescaped(stderr)
 	}
 	return p
 }

@@ -10,6 +10,9 @@ import (
 
 // Terminal returns the file of a reader or writer that is a terminal, otherwise nil.
 func Terminal(stream any) *os.File {
+	if e, ok := stream.(*escaper); ok {
+		stream = e.out
+	}
 	if f := childprocess.File(stream); f != nil && term.IsTerminal(int(f.Fd())) {
 		return f
 	}

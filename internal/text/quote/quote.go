@@ -8,7 +8,8 @@ import (
 )
 
 // OneLine returns a key or name for output with one item per line. It quotes text with line breaks:
-// otherwise a script that reads the lines would process the wrong keys.
+// otherwise a script that reads the lines would process the wrong keys. It does not protect a
+// terminal, because a pipe must receive all other keys unchanged; see [Text].
 func OneLine[T string | []byte](text T) string {
 	if strings.ContainsAny(string(text), "\r\n") {
 		return strconv.Quote(string(text))
