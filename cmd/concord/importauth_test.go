@@ -88,7 +88,8 @@ func TestImportAuthReportsExtraAccess(t *testing.T) {
 	a.copy("")
 	a.revokeInSource()
 	a.wantText(a.copy("--delete"), `target has the user "bob"`, `target has the role "web" of user "alice"`,
-		`target has the permission of role "web" for "secret"`, "equal, except for the listed access", "passwords  of existing users")
+		`target has the permission of role "web" for "secret"`, "equal, except for the listed access", "passwords  of existing users",
+		"equal names are merged")
 	a.wantText(a.copy("-o json"), `"equal": false`, "bob")
 	a.run(a.target, "user delete bob", "user revoke alice web", "role revoke web secret")
 	a.wantSame("user get alice", "role get web")

@@ -66,7 +66,8 @@ func newTokenCreateCommand(std cmdutil.Streams) *cobra.Command {
 	flags.StringArrayVar(&opts.prefixes, "prefix", nil, "permit access to all keys that start with this prefix, see --allow; can be repeated")
 	flagvalue.OnEmpty(flags, flagvalue.Accept, "prefix")
 	flags.StringArrayVar(&opts.keys, "key", nil, "permit access to this key, see --allow; can be repeated")
-	flags.StringVar(&opts.allow, "allow", "", "access to the keys of --prefix and --key: read, write or readwrite")
+	flags.StringVar(&opts.allow, "allow", "",
+		"access to all keys of --prefix and --key: read, write or readwrite; for different kinds of access, use --role")
 	flagvalue.WarnIfReplaced(flags.Lookup("allow"), std.Err)
 	flags.BoolVar(&opts.login, "login", false, "print a code for 'concord login', which also contains the addresses of the cluster")
 	env.AddYesFlag(flags)

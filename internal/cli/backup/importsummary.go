@@ -109,6 +109,7 @@ func warnOfAccessDifferences(w io.Writer, differences []string) {
 		return
 	}
 	listKeys(w, "warning: the target gives other access than the source", differences)
+	fmt.Fprintln(w, "  Roles and users with equal names are merged: their tokens in the target gain the permissions of the source.")
 	fmt.Fprintln(w, "  Unless you need these differences, correct them with 'concord user' and 'concord role'.")
 }
 
