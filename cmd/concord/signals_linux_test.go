@@ -35,6 +35,8 @@ type programCommand struct {
 	// endCode, if not nil, is the exit code after a signal has ended the program. Otherwise, the
 	// command returns the exit code of the program.
 	endCode *int
+	// cutShort is true if the command dies from SIGINT, despite endCode.
+	cutShort bool
 }
 
 var programCommands = map[string]programCommand{
@@ -45,7 +47,7 @@ var programCommands = map[string]programCommand{
 	"service run": {source: "coordination/service_run.go", args: "service run NAME --address 127.0.0.1 --port PORT --drain 0 -- sh job", reloads: true},
 	"watch":       {source: "keys/watchexec.go", args: "watch NAME/key --rev 1 --exec $VISUAL", endCode: new(0)},
 	"template":    {source: "config/templatefile.go", args: "template job rendered --reload $VISUAL", endCode: new(0)},
-	"edit":        {source: "config/edit.go", args: "edit NAME/key", endCode: new(1)},
+	"edit":        {source: "config/edit.go", args: "edit NAME/key", endCode: new(1), cutShort: true},
 }
 
 // inputCommands maps the commands that read input to the file that reads it. Their standard input
@@ -326,6 +328,9 @@ func (c *invocation) breakLock() {
 }
 
 func (p programCommand) codeAfter(s syscall.Signal) int {
+	if s == syscall.SIGINT && p.cutShort {
+		return 130
+	}
 	return *cmp.Or(p.endCode, new(128+int(s)))
 }
 
