@@ -21,6 +21,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/etcd"
 	"github.com/concord-kv/concord/internal/cli/keys"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/cli/serve"
 	"github.com/concord-kv/concord/internal/daemon/process"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
@@ -28,7 +29,8 @@ import (
 	"github.com/concord-kv/concord/internal/text/pasttime"
 )
 
-// Main runs the command in the arguments of this process, and returns its exit code.
+// Main runs the command in the arguments of this process, and returns its exit code. It does not
+// return if Ctrl-C has cut the command short; see [cmdutil.CutShort].
 func Main() int {
 	childprocess.RunGuard()
 	cmdline.Hide()
@@ -48,17 +50,36 @@ func Main() int {
 		std.Out, std.Err, flush = process.MemberOutput()
 		root = newRootFor(args, std)
 	}
+	if escapesOutput(cmd, std) {
+		std.Out, std.Err = output.Escaped(std.Out), output.Escaped(std.Err)
+		root = newRootFor(args, std)
+		cmd, _, _ = root.Find(args)
+	}
 	ctx, stop := signalContext(cmd)
 	discardGRPCLog()
 	var background sync.WaitGroup
 	if cmdutil.Has(cmd, cmdutil.RunsMembers) {
 		background.Go(func() { process.ReleaseIdleMemory(ctx) })
 	}
-	code := execute(ctx, root, args)
+	err := execute(ctx, root, args)
+	code := clierr.Report(output.Escaped(std.Err), err)
+	interrupted := cmdutil.ReceivedSignal() == syscall.SIGINT
 	stop()
 	background.Wait()
 	flush()
+	if interrupted && cmdutil.CutShort(cmd, err) {
+		cmdutil.DieFromInterrupt()
+	}
 	return code
+}
+
+// escapesOutput reports whether all output of cmd passes [output.Escaped]. A long-running command
+// can lend its terminal to a program, so it escapes only the results that it prints itself.
+func escapesOutput(cmd *cobra.Command, std cmdutil.Streams) bool {
+	if cmdutil.Has(cmd, cmdutil.LongRunning) || cmdutil.Has(cmd, cmdutil.RunsMembers) {
+		return false
+	}
+	return output.IsTerminal(std.Out) || output.IsTerminal(std.Err)
 }
 
 // signalContext returns a context that is canceled when the process receives a signal such as
@@ -91,13 +112,14 @@ func discardGRPCLog() {
 
 // Run runs the command in args, and returns its exit code.
 func Run(ctx context.Context, args []string, std cmdutil.Streams) int {
-	return execute(ctx, newRootFor(args, std), args)
+	root := newRootFor(args, std)
+	return clierr.Report(root.ErrOrStderr(), execute(ctx, root, args))
 }
 
-func execute(ctx context.Context, root *cobra.Command, args []string) int {
+func execute(ctx context.Context, root *cobra.Command, args []string) error {
 	if cmd, rest, err := root.Find(args); err == nil {
 		if err := checkCommandName(cmd, rest); err != nil {
-			return clierr.Report(root.ErrOrStderr(), err)
+			return err
 		}
 		if cmdutil.Has(cmd, cmdutil.TwoLevelFlags) {
 			args = keys.ResolveLevelFlag(args)
@@ -108,5 +130,5 @@ func execute(ctx context.Context, root *cobra.Command, args []string) int {
 	if cmd.CommandPath() == "concord serve" {
 		serve.ReportInvalidArgs(ctx, args, err)
 	}
-	return clierr.Report(root.ErrOrStderr(), cmdutil.NameProfile(cmd, err))
+	return cmdutil.NameProfile(cmd, cmdutil.ExplainInterruption(ctx, cmd, err))
 }
