@@ -100,6 +100,10 @@ func RestoreState(dir string, load func() (*State, error), p Plan) (Restored, er
 	return done, copyDirOwner(dir, err, "")
 }
 
+// FinishRestore completes a restore that was interrupted after it had written all files to dir. It
+// does nothing in any other directory.
+func FinishRestore(dir string) error { return datadir.InstallComplete(vfs.OS(), dir) }
+
 // copyDirOwner changes the owner of all files in dir to the owner of dir. This lets the member use
 // files that root has created. The argument "aside" can name a second directory to change.
 //

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -49,9 +48,7 @@ func ExplainInterruption(ctx context.Context, cmd *cobra.Command, err error) err
 	if ctx.Err() == nil || hasAdvice || endsByInterrupt(cmd) {
 		return err
 	}
-	// Text after the cancellation already describes the outcome.
-	unexplained := errors.Is(err, context.Canceled) && strings.HasSuffix(err.Error(), context.Canceled.Error())
-	canceledWrite := Has(cmd, Writes) && unexplained
+	canceledWrite := Has(cmd, Writes) && errors.Is(err, context.Canceled)
 	if canceledWrite || errors.Is(err, kv.ErrUnavailable) {
 		return clierr.InterruptedWrite(err)
 	}

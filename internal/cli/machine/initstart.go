@@ -23,8 +23,6 @@ import (
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/internal/setup/rotation"
-	"github.com/concord-kv/concord/internal/storage/datadir"
-	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/internal/text/quote"
 	"github.com/concord-kv/concord/kv"
 )
@@ -145,7 +143,7 @@ func (m *machine) createData(ctx context.Context, state *setup.State) (err error
 // resumeData continues [machine.createData] after an interruption.
 func (m *machine) resumeData(ctx context.Context, state *setup.State) error {
 	dir := m.DataDir(state.Pending.DataDir, state.Cluster, state.Pending.Member)
-	if err := datadir.InstallComplete(vfs.OS(), dir); err != nil {
+	if err := backup.FinishRestore(dir); err != nil {
 		return err
 	}
 	return m.createData(ctx, state)
