@@ -102,6 +102,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 			_, _, copying := n.replica.Receiving()
 			return copying || n.transport.Receiving(from, 2*n.cfg.ElectionTimeout)
 		}
+		cfg.AwaitsRest = n.transport.AwaitsRest
 	}
 	if n.transport != nil && n.cfg.Hooks.WrapTransport != nil {
 		cfg.Transport = n.cfg.Hooks.WrapTransport(n.transport)

@@ -55,6 +55,9 @@ type Config struct {
 	// Receiving reports whether a large message from a member is arriving slowly. It distinguishes
 	// a slow link from a broken one. It may be nil, and must not block.
 	Receiving func(from uint64) bool
+	// AwaitsRest reports whether such a message is incomplete, even if its parts have stopped
+	// arriving. It may be nil, and must not block.
+	AwaitsRest func(from uint64) bool
 	// Logger may be nil.
 	Logger *slog.Logger
 	// Observer may be the zero value.
@@ -154,6 +157,7 @@ func New(cfg Config) (*Replica, error) {
 		Options:     opt,
 		Rank:        cfg.Rank,
 		Receiving:   cfg.Receiving,
+		AwaitsRest:  cfg.AwaitsRest,
 		LostIndex:   cfg.LostIndex,
 		Logger:      raftLogger{cfg.Logger},
 	})

@@ -106,6 +106,27 @@ func TestLeaderWithoutCommitsStepsDownWithTLS(t *testing.T) {
 	}
 }
 
+// The parts of a large message arrive more than two election timeouts apart, as behind the queue
+// of a congested router. Each of them must not excuse the leader again.
+func TestLeaderWithoutCommitsStepsDownDespitePauses(t *testing.T) {
+	withCluster(t, 3, nil, func(t *testing.T, c *cluster, members []*member) {
+		leader := members[0]
+		clients := c.newLoad()
+		defer clients.stop()
+		for _, follower := range members[1:] {
+			follower.rate.Store(7 << 10) // 2.3 s for each part
+		}
+		term := leader.Status().Term
+		clients.put(leader, 1<<20)
+		c.waitFor("the end of the term", progressLimit, func(context.Context) error {
+			if leader.Status().Term == term {
+				return errors.New("the leader stays")
+			}
+			return nil
+		})
+	})
+}
+
 // A link breaks in the middle of a message, and heals. No leader was slow, so the three voters
 // still have their one trial.
 func TestBrokenLinkUsesNoTrial(t *testing.T) {

@@ -38,10 +38,16 @@ func (a *arrival) end(now, slow time.Duration) {
 	a.began.Store(0)
 }
 
+// isUnfinished reports whether a slow arrival has not ended, however old its last part is.
+func (a *arrival) isUnfinished(now, slow time.Duration) bool {
+	began := a.began.Load()
+	return began != 0 && now-time.Duration(began) >= slow
+}
+
 // isSlow reports whether a part of a slow arrival is younger than memory.
 func (a *arrival) isSlow(now, slow, memory time.Duration) bool {
 	last := a.lastSlow.Load()
-	if began := a.began.Load(); began != 0 && now-time.Duration(began) >= slow {
+	if a.isUnfinished(now, slow) {
 		last = a.lastPart.Load()
 	}
 	return last != 0 && now-time.Duration(last) < memory

@@ -23,8 +23,14 @@ func TestOnlyLongArrivalsAreSlow(t *testing.T) {
 	a.partReceived(2000 * ms)
 	want("before the second part of a slow frame", 2300*ms, true)
 	want("after the parts have stopped", 4100*ms, false)
+	if !a.isUnfinished(4100*ms, slow) {
+		t.Error("a pause between two parts has finished the arrival")
+	}
 	a.partReceived(5000 * ms)
 	a.end(5100*ms, slow)
+	if a.isUnfinished(5100*ms, slow) {
+		t.Error("the arrival is unfinished after its end")
+	}
 	want("soon after a slow frame", 6000*ms, true)
 	want("long after a slow frame", 7100*ms, false)
 }

@@ -189,7 +189,7 @@ func (l *inboundLink) receive(conn net.Conn, ch Channel) error {
 			}
 		}
 		// TLS returns nothing of a record until all of it has arrived, which can take seconds. Such
-		// pauses would make a slow link look broken, and renew the excuse of a slow leader.
+		// pauses would make a slow link look broken.
 		if c, ok := conn.(interface{ OnReceive(func()) }); ok {
 			c.OnReceive(r.partial)
 		}

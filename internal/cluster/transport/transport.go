@@ -477,6 +477,13 @@ func (t *Transport) Receiving(from uint64, d time.Duration) bool {
 	return p != nil && p.appends.isSlow(t.now(), t.slowArrival(), d)
 }
 
+// AwaitsRest reports whether a slow message from the given peer is incomplete on the Append
+// channel. Unlike Receiving, it stays true during a long pause between two parts.
+func (t *Transport) AwaitsRest(from uint64) bool {
+	p := t.findPeer(from)
+	return p != nil && p.appends.isUnfinished(t.now(), t.slowArrival())
+}
+
 func (t *Transport) slowArrival() time.Duration { return t.cfg.PeerTimeout / slowArrivalDivisor }
 
 // now returns the time since the Transport was created. Pings contain this time.

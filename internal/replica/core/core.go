@@ -32,8 +32,8 @@ type Config struct {
 	Options Options
 	// Rank returns [Standing.Rank] for a voter. It may be nil.
 	Rank func(voter uint64) int
-	// Receiving is the same as in [detector.Config].
-	Receiving func(from uint64) bool
+	// Receiving and AwaitsRest are the same as in [detector.Config].
+	Receiving, AwaitsRest func(from uint64) bool
 	// LostIndex is the [State.LostIndex] that an earlier process has found, or 0.
 	LostIndex uint64
 	// Logger receives the messages of raft. It may be nil.
@@ -142,6 +142,7 @@ func New(cfg Config) (*Core, error) {
 		ElectionTimeout:   opt.ElectionTimeout,
 		JumboFrames:       opt.JumboFrames,
 		Receiving:         cfg.Receiving,
+		AwaitsRest:        cfg.AwaitsRest,
 	}, c.conf.roster(), cfg.Now)
 	c.startElections(cfg.Seed)
 	c.state.LostIndex = cfg.LostIndex

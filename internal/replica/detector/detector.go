@@ -30,6 +30,9 @@ type Config struct {
 	JumboFrames       bool // see core.Options.JumboFrames
 	// Receiving reports whether a large message from a member is arriving slowly. It may be nil.
 	Receiving func(from uint64) bool
+	// AwaitsRest reports whether such a message is incomplete, even if its parts have stopped
+	// arriving. It may be nil.
+	AwaitsRest func(from uint64) bool
 }
 
 // Roster contains the member IDs of a Raft configuration.

@@ -16,7 +16,7 @@ const (
 // excuse describes this member's wait for a large message on a link of the leader.
 type excuse struct {
 	leader, commit uint64 // at the last check
-	since          int64  // when one of them last changed, or no message was arriving
+	since          int64  // when one of them last changed, or this member waited for no message
 	ended          bool
 }
 
@@ -26,18 +26,24 @@ func (d *Detector) checkExcuse(f OwnFacts) {
 	if e.ended && f.Leader != e.leader {
 		d.peer(e.leader).blamedAt = d.now
 	}
-	isArriving := d.isReceivingFromLeader(f.Leader)
+	senders := []uint64{f.Leader}
 	if f.IsLeader {
-		isArriving = slices.ContainsFunc(d.roster.Voters, d.isReceiving)
+		senders = d.roster.Voters
 	}
-	if !isArriving || f.Leader != e.leader || f.Commit != e.commit {
+	isArriving := slices.ContainsFunc(senders, d.isReceiving)
+	// A pause between two parts does not restart the time, or each part would be a new excuse.
+	isWaiting := isArriving || slices.ContainsFunc(senders, d.awaitsRest)
+	if !isWaiting || f.Leader != e.leader || f.Commit != e.commit {
 		e.leader = f.Leader
 		e.commit = f.Commit
 		e.since = d.now
 	}
 	isOverdue := f.Leader != 0 && !d.Within(excuseLimit, e.since)
-	e.ended = isOverdue && d.hasUntriedMajority(f.Leader)
+	// During a pause, the link may be broken instead of slow, and blame would waste a trial.
+	e.ended = isOverdue && isArriving && d.hasUntriedMajority(f.Leader)
 }
+
+func (d *Detector) awaitsRest(from uint64) bool { return d.AwaitsRest != nil && d.AwaitsRest(from) }
 
 // hasUntriedMajority reports whether the voters could commit without the leader, and without those
 // that were recently given up as leaders. A commit does not clear that blame, because a slow
