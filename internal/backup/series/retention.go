@@ -32,8 +32,9 @@ func (s *Series) Expired(r Retention, interval time.Duration, term uint64) (name
 		return names
 	}
 	slices.Reverse(verified)
-	base := oldestBase(verified, r.All, interval)
-	kept := r.calendar(verified)
+	oldest := oldestBase(verified, r.All, interval)
+	base := verified[oldest]
+	kept := r.calendar(verified, clockJumps(verified, oldest, interval))
 	for _, o := range s.Fulls {
 		if compare(o, base) >= 0 || kept[o.Name()] {
 			continue
@@ -54,29 +55,73 @@ func (s *Series) Expired(r Retention, interval time.Duration, term uint64) (name
 	return names
 }
 
-// oldestBase returns the oldest full backup that is needed to cover the given retention period. The
-// backups must be sorted, newest first.
-func oldestBase(verified []Object, all, interval time.Duration) Object {
-	i := 0
-	for ; all > 0 && i+1 < len(verified); i++ {
-		// Count a long pause between two backups as only two backup intervals. One outage or clock
-		// jump could otherwise use up the whole retention period, and all older backups would
-		// expire.
-		all -= min(max(verified[i].To.Sub(verified[i+1].To), 0), 2*interval)
+// oldestBase returns the position of the oldest full backup that is needed to cover the period all.
+// The backups must be sorted, newest first.
+//
+// The times of the backups are no proof of their age, because a clock that jumps ahead looks like
+// time that has passed. The longest step between two backups therefore does not count.
+func oldestBase(verified []Object, all, interval time.Duration) (base int) {
+	ages := make([]time.Duration, len(verified))
+	var longest time.Duration
+	for i := range len(verified) - 1 {
+		if ages[i]-longest < all {
+			base = i + 1
+		}
+		newer := successor(verified, i+1)
+		// A step counts as at most two intervals in either direction. A jump of the clock and its
+		// correction then cancel each other, and an outage does not use up the period.
+		step := min(max(verified[newer].To.Sub(verified[i+1].To), -2*interval), 2*interval)
+		ages[i+1] = ages[newer] + step
+		longest = max(longest, step)
 	}
-	return verified[i]
+	return base
+}
+
+// successor returns the position of the backup that follows verified[i]. It skips backups with an
+// earlier time, unless there are only such backups.
+func successor(verified []Object, i int) int {
+	for newer := i - 1; newer >= 0; newer-- {
+		if !verified[newer].To.Before(verified[i].To) {
+			return newer
+		}
+	}
+	return i - 1
+}
+
+// clockJumps returns how many of the dates of the backups may come from a wrong clock. A clock that
+// was corrected has stepped back once. A clock that is still ahead has left only a late backup,
+// which counts up to the position base, because the older backups are thinned out.
+func clockJumps(verified []Object, base int, interval time.Duration) (jumps int) {
+	paused := false
+	for i := range len(verified) - 1 {
+		step := verified[i].To.Sub(verified[i+1].To)
+		if step < 0 {
+			jumps++
+		}
+		if i < base && step > interval+interval/10 {
+			paused = true
+		}
+	}
+	if paused {
+		jumps++
+	}
+	return jumps
 }
 
 // calendar returns the names of the full backups that r keeps as daily, weekly or monthly backups.
-// verified must be sorted, newest first.
-func (r Retention) calendar(verified []Object) map[string]bool {
+// verified must be sorted, newest first. Each kind gets spare additional periods, so that a backup
+// with a wrong date displaces no other one.
+func (r Retention) calendar(verified []Object, spare int) map[string]bool {
 	kept := map[string]bool{}
 	keep := func(count int, unit func(t time.Time) (year, number int)) {
+		if count == 0 {
+			return
+		}
 		seen := map[[2]int]bool{}
 		for _, o := range verified {
 			year, number := unit(o.To.UTC())
 			period := [2]int{year, number}
-			if len(seen) < count && !seen[period] {
+			if len(seen)-spare < count && !seen[period] {
 				seen[period] = true
 				kept[o.Name()] = true
 			}

@@ -250,16 +250,10 @@ func TestRetentionOfOneYear(t *testing.T) {
 	}
 	want := []string{
 		"01-31T18", "02-28T18", "03-31T18", "04-30T18", "05-31T18", "06-30T18", "07-31T18", "08-31T18", "09-30T18", "10-31T18", "11-30T18",
-		"12-13T18", "12-20T18", "12-25T18", "12-26T18", "12-27T18", "12-28T18",
+		"12-13T18", "12-20T18", "12-25T18", "12-26T18", "12-27T18", "12-28T12",
 	}
 	if !slices.Equal(got, want) || len(afterGap) > 0 {
 		t.Errorf("starts of the periods: got %v and %d uploads after a gap, want %v", got, len(afterGap), want)
-	}
-	// A backup with a wrong time shortens the period by at most two intervals.
-	objects = append(objects, fullAt(10*4*365+10, 20*365*24*time.Hour))
-	periods, _ = seriesOf(objects, nil, seriesOf(objects, nil, nil).Expired(r, interval, 2)).Periods()
-	if got := periods[len(periods)-1].From.Format("01-02T15"); got != "12-29T06" {
-		t.Errorf("start of the last period after a jump of the clock: got %s, want 12-29T06", got)
 	}
 }
 

@@ -1,0 +1,49 @@
+package series
+
+import (
+	"slices"
+	"testing"
+	"time"
+)
+
+// A leader with a wrong clock stores a backup, and another one after the correction.
+func TestWrongClockDeletesNoBackupEarly(t *testing.T) {
+	const interval, day, year = 6 * time.Hour, 24 * time.Hour, 365 * 24 * time.Hour
+	r := Retention{All: 3 * day, Daily: 7, Weekly: 4, Monthly: 12}
+	for _, skew := range []time.Duration{-30 * year, -2 * day, -8 * time.Hour, 8 * time.Hour, 2 * day, 10 * year} {
+		var fulls []Object
+		var index uint64
+		store := func(at time.Duration) {
+			index++
+			fulls = append(fulls, fullAt(index, at))
+		}
+		expire := func() { fulls = seriesOf(fulls, nil, (&Series{Fulls: fulls}).Expired(r, interval, 2)).Fulls }
+		now := time.Duration(0)
+		for ; now < 400*day; now += interval {
+			store(now)
+		}
+		now -= interval
+		expire()
+		usual := len(fulls)
+		isSpare := func(o Object) bool { return o.To.Equal(fullAt(0, now-r.All-interval).To) }
+		needed := slices.DeleteFunc(slices.Clone(fulls), isSpare)
+		for boot := range 12 {
+			now += time.Second
+			store(now + skew*time.Duration(1-boot%2))
+			expire()
+			for _, o := range needed {
+				if !slices.Contains(fulls, o) {
+					t.Fatalf("clock off by %v: backup %d after the first jump has displaced %s", skew, boot+1, o.Name())
+				}
+			}
+		}
+		for end := now + 600*day; now < end; now += interval {
+			store(now)
+		}
+		expire()
+		expire() // the spare periods end when the backups with wrong dates are gone
+		if len(fulls) > usual+3 {
+			t.Errorf("clock off by %v: %d backups remain long after the correction, want about %d", skew, len(fulls), usual)
+		}
+	}
+}
