@@ -50,7 +50,7 @@ func (t *term) list(ctx context.Context) error {
 		return err
 	}
 	s := branches.Latest()
-	t.recallNewer(ctx, s)
+	t.recallNewer(ctx, s, now.Index)
 	t.listed = true
 	t.branch = s.Branch
 	t.checks = checkState{last: time.Now(), sizes: map[string]int64{}}
@@ -63,6 +63,12 @@ func (t *term) list(ctx context.Context) error {
 	case precedesRecovery(t.member, s):
 		t.startBranch(branches, errors.New("the cluster was recovered, so its backups continue in a new branch"))
 		return nil
+	case !s.Empty() && !logContains(t.member, s.Newest()):
+		// The cluster may have been rolled back. In the same branch, the retention would then
+		// delete the only copy of the lost writes.
+		t.startBranch(branches, fmt.Errorf("the log no longer has the entry %d, with which the backups end, "+
+			"so they continue in a new branch", s.Newest().Last))
+		return nil
 	case !verified:
 		t.needed = now.Index
 		return nil
@@ -70,14 +76,14 @@ func (t *term) list(ctx context.Context) error {
 	t.verified = base
 	t.inspection.inherited = base
 	t.uploaded, t.logBytes = s.End(base)
-	t.linked = t.uploaded.Sum != 0 && t.uploaded.Sum == entrySum(t.member, t.uploaded.Last)
+	t.linked = logContains(t.member, t.uploaded)
 	cause := t.defect(s)
 	switch {
 	case cause != nil:
 		t.revokeChecksum(ctx, cause)
 		t.requestFull(cause)
 	case !t.linked:
-		t.requestFull(fmt.Errorf("the log no longer has the entry %d, with which the backups end", t.uploaded.Last))
+		t.requestFull(fmt.Errorf("the log no longer has the entry %d, after which the backups have a gap", t.uploaded.Last))
 	}
 	t.publish()
 	return nil

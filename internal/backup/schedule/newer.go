@@ -44,6 +44,11 @@ func diverges(member Member, s *series.Series, committed uint64) bool {
 	})
 }
 
+// logContains reports whether the log of member provably has the last entry of o.
+func logContains(member Member, o series.Object) bool {
+	return o.Sum != 0 && o.Sum == entrySum(member, o.Last)
+}
+
 // precedesRecovery reports whether s began before the last recovery of the cluster.
 func precedesRecovery(member Member, s *series.Series) bool {
 	r := member.LastRecovery()
@@ -56,9 +61,7 @@ func precedesRecovery(member Member, s *series.Series) bool {
 	}
 	// The old cluster can have stored all of s while the survivor was away. A clock can be wrong,
 	// so the time decides only if the log does not prove that s is the cluster's own.
-	newest := s.Newest()
-	isOwn := newest.Sum != 0 && newest.Sum == entrySum(member, newest.Last)
-	return !isOwn && s.Start().Before(time.UnixMilli(r.UnixMilli))
+	return !logContains(member, s.Newest()) && s.Start().Before(time.UnixMilli(r.UnixMilli))
 }
 
 // exceedsSurvivor reports whether s has entries that the member of the last recovery lacked.
@@ -105,7 +108,7 @@ func reportNewer(ctx context.Context, member Member, store destination.Store, s 
 }
 
 // recallNewer continues the report of an earlier leader that has recently started a branch.
-func (t *term) recallNewer(ctx context.Context, current *series.Series) {
+func (t *term) recallNewer(ctx context.Context, current *series.Series, committed uint64) {
 	if current.Empty() || time.Since(current.Start()) > reportPeriod {
 		return
 	}
@@ -113,8 +116,10 @@ func (t *term) recallNewer(ctx context.Context, current *series.Series) {
 	if err != nil || previous.Empty() { // an old branch must not prevent new backups
 		return
 	}
-	nothingLost := precedesRecovery(t.member, previous) && !exceedsSurvivor(t.member, previous)
-	if !nothingLost && time.Since(previous.Newest().To) < recallLimit {
+	// A branch alone proves no loss: a leader also starts one if it cannot compare the backups.
+	wentBack := len(current.Fulls) > 0 && current.Fulls[0].Last < previous.Newest().Last
+	lost := wentBack || lacksChanges(t.member, previous, committed)
+	if lost && time.Since(previous.Newest().To) < recallLimit {
 		reportNewer(ctx, t.member, t.Store, previous, current.Start())
 	}
 }

@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"io"
 	"os"
 	"slices"
 	"testing"
@@ -76,6 +77,31 @@ func TestBranchThatOutlivesTheOtherIsNoCopy(t *testing.T) {
 			if got, err := isCopy(t.Context(), store, second); got != want || err != nil {
 				t.Errorf("%v after the end of the first branch: got %v and the error %v, want %v", lasted, got, err, want)
 			}
+		}
+	})
+}
+
+// After a rollback of all members, such backups would be the only copy of the lost writes.
+func TestBackupsThatCannotBeComparedAreKept(t *testing.T) {
+	withUploads(t, func(t *testing.T, f *fixture) {
+		f.stop[0]()
+		old := f.series()
+		f.until("the member removes the entries", func() bool {
+			f.put("a", "2")
+			must(t, f.leader().Backup(t.Context(), io.Discard))
+			return uint64(f.leader().Figures().Log.First) > old.Newest().Last+1
+		})
+		f.cfg.Retention = &series.Retention{}
+		for range 2 { // the second run finds the branch of the first one
+			f.put("a", "3")
+			f.run(0)
+			f.await()
+			f.checkLosses()
+			f.stop[0]()
+		}
+		b := f.branches()
+		if len(b) != 2 || !slices.Equal(b[0].Fulls, old.Fulls) || !slices.Equal(b[0].Logs, old.Logs) {
+			t.Errorf("got %d branches and the first one %+v, want 2 and %+v", len(b), b[0], old)
 		}
 	})
 }

@@ -69,7 +69,8 @@ func (b Branches) At(at time.Time) (*Series, error) {
 		return nil, &LimitError{Cause: errors.New("there is no full backup before the uploaded log entries"), Last: b[:i].lastRestorable()}
 	}
 	if i < len(b)-1 && at.Sub(end) > tolerance {
-		return nil, &LimitError{Cause: errors.New("the backups have a gap, after which the cluster ran with an old copy of its data"), Last: end}
+		gap := errors.New("the backups have a gap, after which the cluster may have run with an old copy of its data")
+		return nil, &LimitError{Cause: gap, Last: end}
 	}
 	return s, nil
 }

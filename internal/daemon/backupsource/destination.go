@@ -172,7 +172,7 @@ func (o *Options) OpenSeries(
 func WarnAboutBranch(stderr io.Writer, b series.Branches, s *series.Series) {
 	next := slices.IndexFunc(b, func(other *series.Series) bool { return other.Branch > s.Branch })
 	if next >= 0 {
-		fmt.Fprintf(stderr, "warning: %s does not continue %s, and lacks its last changes before %s\n",
+		fmt.Fprintf(stderr, "warning: %s does not continue %s, and may lack its last changes before %s\n",
 			b[next].ID(), s.ID(), FormatTime(s.Newest().To))
 	}
 }
