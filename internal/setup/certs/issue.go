@@ -37,6 +37,20 @@ const (
 // accept it.
 const clockSkew = time.Hour
 
+// earliestDate is a time before the first release. A clock that shows less is certainly wrong.
+var earliestDate = time.Date(2025, time.January, 1, 0, 0, 0, 0, time.UTC)
+
+// authorityValidity returns the validity of a new authority. It begins in 1970, and its lifetime
+// counts from earliestDate at the earliest. An authority that is created under a wrong clock would
+// otherwise lock out all clients as soon as the clock is corrected.
+func authorityValidity(life time.Duration) (notBefore, notAfter time.Time) {
+	now := time.Now()
+	if now.Before(earliestDate) {
+		now = earliestDate
+	}
+	return time.Unix(0, 0), now.Add(life)
+}
+
 // maxCommonName is the maximum size of a common name (RFC 5280, appendix A.1, ub-common-name).
 const maxCommonName = 64
 
@@ -75,6 +89,7 @@ func newAuthority(name string, life time.Duration) (*Authority, error) {
 	if err != nil {
 		return nil, err
 	}
+	template.NotBefore, template.NotAfter = authorityValidity(life)
 	template.IsCA, template.MaxPathLenZero = true, true
 	template.KeyUsage = x509.KeyUsageCertSign | x509.KeyUsageCRLSign
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
