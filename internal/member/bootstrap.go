@@ -124,6 +124,9 @@ func (n *Node) newBootstrapper(store *bootstrapStore, h *peerHandler) (*bootstra
 		for name, addr := range n.cfg.Peers {
 			set.Peers[name] = []string{addr}
 		}
+		if n.recognizesCallers() {
+			set.Listen = listenUnits * peercall.Unit(n.cfg.ElectionTimeout)
+		}
 	}
 	b, err := bootstrap.New(bootstrap.Config{
 		Settings: set, Record: record, Client: bootstrapClient{Transport: n.transport}, Store: store, Logger: n.log,
@@ -143,16 +146,26 @@ func (n *Node) newBootstrapper(store *bootstrapStore, h *peerHandler) (*bootstra
 	return b, nil
 }
 
-// callerUnits is how long a rejected connection shows that its cluster runs, as a multiple of
-// [peercall.Unit].
-const callerUnits = 8
+// Times as multiples of [peercall.Unit].
+const (
+	// callerUnits is how long a rejected connection shows that its cluster runs.
+	callerUnits = 8
+	// listenUnits is how long a member with a list waits for such a connection. The members of a
+	// cluster pause for at most 1.5 s between their attempts to reach a voter.
+	listenUnits = 2
+)
+
+// recognizesCallers reports whether a connection to the peer port shows that this member's cluster
+// exists. Only the keys from a secret prove that the caller has this cluster name. Other callers
+// can belong to any cluster that once had this address.
+func (n *Node) recognizesCallers() bool {
+	usesSecret := n.keys != nil && n.cfg.PeerTLS.Server == nil
+	return n.transport != nil && usesSecret && !n.cfg.OperatorManaged
+}
 
 // whyClusterMayExist returns why this member without data must not form a cluster yet, or "".
 func (n *Node) whyClusterMayExist() string {
-	// Only the keys from a secret show that the caller has this cluster name. Other callers can
-	// belong to any cluster that once had this address.
-	usesSecret := n.keys != nil && n.cfg.PeerTLS.Server == nil
-	if n.transport != nil && usesSecret && !n.cfg.OperatorManaged {
+	if n.recognizesCallers() {
 		c := n.transport.LastClusterCaller()
 		if c != nil && time.Since(c.At) < callerUnits*peercall.Unit(n.cfg.ElectionTimeout) {
 			return fmt.Sprintf("a member of cluster %v on %s connects to this address; "+

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/cluster/secret"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/poll"
@@ -50,6 +51,36 @@ func TestNoSecondClusterBesideLoadingMember(t *testing.T) {
 			f.open(1)
 			f.checkKeys(1, "n1")
 		})
+	})
+}
+
+// The cluster has grown from n1, whose list still names only itself.
+func TestEmptyFounderWaitsForItsCluster(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 3, Secret(secret.New()))
+		alone := Peers(c.peers["n1"], map[string]string{"n1": c.peers["n1"]})
+		c.open(0, alone)
+		c.open(1)
+		c.open(2)
+		c.waitFor(func() error {
+			o := overviewOf(t, c.nodes[1])
+			if h := o.Health(); h.Survives != 1 {
+				return errors.New(h.Summary)
+			}
+			return nil
+		})
+		c.close(0)
+		time.Sleep(5 * time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		defer cancel()
+		n, err := openWith(ctx, c.dirs[0]+"-empty", c.options(0, alone)...)
+		if err != nil {
+			return // it waits
+		}
+		defer n.Close()
+		if got, want := n.machine.Cluster(), c.nodes[1].machine.Cluster(); got != want {
+			t.Errorf("the empty member has formed the cluster %v beside %v", got, want)
+		}
 	})
 }
 

@@ -48,6 +48,9 @@ type Settings struct {
 	// WasMember is true if this process has been a member, and has discarded its data to join
 	// again; see [Status.WasMember].
 	WasMember bool
+	// Listen is how long a process waits after its start before it makes or accepts a proposal, so
+	// that the members of an existing cluster can connect to it; see [Input.MayExist].
+	Listen time.Duration
 	Timeouts
 }
 
@@ -327,7 +330,8 @@ func (m *Machine) advance(out *Output) bool {
 	}
 	switch m.rec.Phase {
 	case Free:
-		if m.settings.JoinOnly || m.mayExist {
+		listens := m.now-m.startedAt < m.settings.Listen
+		if m.settings.JoinOnly || m.mayExist || listens {
 			return false
 		}
 		if m.promise() {
