@@ -2,6 +2,7 @@ package member
 
 import (
 	"context"
+	"strings"
 	"testing"
 
 	"github.com/concord-kv/concord/internal/state/machine"
@@ -86,4 +87,15 @@ func TestCopyOfNamespacePausesItsBackups(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A higher feature level cannot be undone, and would not help.
+func TestMissingSchedulerIsReportedBeforeTheLevel(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		n := open(t, t.TempDir(), withLevel(2))
+		err := n.Backups.ChangeBackupSchedule(t.Context(), kv.BackupScheduleChange{})
+		if err == nil || !strings.Contains(kv.NextStep(err), "creates no scheduled backups") {
+			t.Errorf("got %v, want an error about the program", err)
+		}
+	})
 }

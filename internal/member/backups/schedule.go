@@ -52,9 +52,6 @@ func (h *Host) ChangeBackupSchedule(ctx context.Context, c kv.BackupScheduleChan
 	if err != nil {
 		return err
 	}
-	if err := h.Machine.RequireLevel(machine.Level3, "a stored backup schedule"); err != nil {
-		return err
-	}
 	scheduler := h.scheduler.Load()
 	if scheduler == nil {
 		return kv.WithNextStep(kv.ErrUnsupported, "the program that runs this member creates no scheduled backups")
@@ -69,6 +66,10 @@ func (h *Host) ChangeBackupSchedule(ctx context.Context, c kv.BackupScheduleChan
 	}
 	if !slices.ContainsFunc(o.Members, mayUpload) {
 		return kv.WithNextStep(kv.ErrUnsupported, "the leader creates scheduled backups, but the programs of all voters create none")
+	}
+	// The level comes last, because its error advises a step that cannot be undone.
+	if err := h.Machine.RequireLevel(machine.Level3, "a stored backup schedule"); err != nil {
+		return err
 	}
 	next, err := (*scheduler).Prepare(ctx, old, c)
 	if err != nil {
