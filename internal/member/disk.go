@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/diagnosis/logged"
+	"github.com/concord-kv/concord/internal/member/journaling"
+	"github.com/concord-kv/concord/internal/member/stats"
 	"github.com/concord-kv/concord/internal/sys/posix"
 	"github.com/concord-kv/concord/internal/sys/wakeup"
 	"github.com/concord-kv/concord/observe"
@@ -73,6 +75,15 @@ func (n *Node) diskUse() int64 {
 	return used
 }
 
+// logHeadroom is the free space that the log needs for its next two files, in bytes.
+const logHeadroom = 34 << 20
+
+// diskIsLow reports whether the next snapshot and the next files of the log would fill the disk.
+func (n *Node) diskIsLow() bool {
+	size, free := stats.Space(n.cfg.Hooks.Files, n.cfg.Dir)
+	return size > 0 && free < journaling.SnapshotSize(n.machine)+logHeadroom
+}
+
 // limitDiskUse removes old files if the disk is nearly full, or if they use too much space: first
 // the heartbeats in the journal, then old snapshots and log entries, and then the rest of the
 // journal. A removal of snapshots is expensive, because it may have to write a new snapshot first.
@@ -81,6 +92,7 @@ func (n *Node) diskUse() int64 {
 func (n *Node) limitDiskUse(ctx context.Context) error {
 	var notBefore time.Time
 	var dataAtFailure int64
+	var released uint64 // a snapshot has replaced the files of the log before the one with this number
 	for {
 		select {
 		case <-ctx.Done():
@@ -89,20 +101,26 @@ func (n *Node) limitDiskUse(ctx context.Context) error {
 		}
 		used := n.diskUse()
 		data := n.machine.MemoryBytes()
+		oldest, current := n.wal.SegmentNumbers()
+		hasObsoleteLog := current > max(oldest, released)
 		mayTry := !time.Now().Before(notBefore) || data < dataAtFailure/2
 		_, journalTooLarge := n.journal.Limit()
-		needsSpace := journalTooLarge || n.wal.DiskFull() || used > n.maxDiskUse()
+		needsSpace := journalTooLarge || n.wal.DiskFull() || used > n.maxDiskUse() || hasObsoleteLog && n.diskIsLow()
 		if needsSpace && mayTry {
 			began := time.Now()
+			takesSnapshot := len(n.snapshots.List()) < 2
 			err := n.replica.FreeDiskSpace(ctx)
 			if err != nil {
 				n.log.Debug("cannot remove old snapshots and log entries", "error", err)
+			} else if takesSnapshot {
+				released = current
 			}
-			if err != nil || n.diskUse() >= used {
+			freed := err == nil && (hasObsoleteLog || n.diskUse() < used)
+			if !freed {
 				notBefore = time.Now().Add(max(time.Second, 10*time.Since(began)))
 				dataAtFailure = data
-			} else if n.wal.DiskFull() {
-				continue // the log needs a moment to notice the free space
+			} else if hasObsoleteLog || n.wal.DiskFull() {
+				continue // the log needs a moment to remove its files, and to notice the free space
 			}
 		}
 		if journalTooLarge && ctx.Err() == nil {

@@ -65,6 +65,30 @@ func TestFullDisk(t *testing.T) {
 	})
 }
 
+func TestSmallDiskKeepsTheHistoryInsteadOfObsoleteLog(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		files := new(vfs.Mem)
+		files.Capacity = 100 << 20
+		n := open(t, "/data", withFS(files), withDefaultLogFiles, func(c *Config) { c.History = true })
+		mustPut(t, n, "first")
+		value := make([]byte, 256<<10)
+		for i := range 500 {
+			res, err := kv.Put(t.Context(), n, "sensor", value)
+			checkErr(t, fmt.Sprint("put ", i), err, nil)
+			_, err = n.Compact(t.Context(), res.Revision)
+			checkErr(t, "compact", err, nil)
+			time.Sleep(50 * time.Millisecond)
+			if n.wal.DiskFull() {
+				t.Fatalf("the disk is full after %d puts", i)
+			}
+		}
+		page, err := n.journal.Records(t.Context(), kv.HistoryQuery{Key: []byte("first")})
+		if err != nil || len(page.Records) != 1 {
+			t.Errorf("got the history %+v and the error %v, want the first put", page, err)
+		}
+	})
+}
+
 // TestFollowerWithFullDisk checks that the other members accept puts while the disk of a follower
 // is full, and that the follower continues when there is space.
 func TestFollowerWithFullDisk(t *testing.T) {

@@ -201,7 +201,7 @@ func (c *checker) sampleFiles() {
 func (c *checker) probeDisk(ctx context.Context) error {
 	var loggedIndex uint64 // the last index of the log at the previous check
 	for idle := 0; sleep(ctx, c.unit); idle++ {
-		size, free := c.diskSpace()
+		size, free := stats.Space(c.host.Files, c.host.Dir)
 		c.full.Store(size > 0 && free < minFree)
 		s := c.host.Replica.Status()
 		if s.LastIndex != loggedIndex && !c.unwritable.Load() {
@@ -222,15 +222,6 @@ func (c *checker) probeDisk(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// diskSpace returns the size and the free bytes of the file system that the member writes to. The
-// size is not positive if it is unknown.
-func (c *checker) diskSpace() (size, free int64) {
-	if simulated, ok := c.host.Files.(interface{ Space() (size, free int64) }); ok {
-		return simulated.Space()
-	}
-	return stats.DiskSpace(c.host.Dir)
 }
 
 // pacer is an io.Writer that discards its input. It accepts at most readRate bytes per second, and

@@ -227,21 +227,23 @@ const (
 	// fullDiskStep is the number of bytes that are deleted from the journal at a time while the
 	// disk is too full for the Raft log.
 	fullDiskStep = 32 << 20
-	// A journal of at most smallJournal bytes is kept even on a nearly full disk. Deleting it would
-	// lose the latest history, and free too little space for a snapshot. It is deleted only if the
-	// Raft log runs out of space.
+	// A journal of at most smallJournal bytes is kept even on a full disk. Deleting it would lose
+	// the latest history, and free too little space for a snapshot or a file of the Raft log.
 	smallJournal = 1 << 20
 )
 
 // journalSpace returns the limits that the disk sets for the journal. The journal uses at most a
 // tenth of the file system, and leaves space for the next snapshot and for the log.
 func (s *Service) journalSpace() journal.Space {
-	m := s.machine.Status()
-	d := journalDisk{
-		journal: s.journal.Stats().Bytes, snapshot: min(m.MemoryBytes, m.LiveBytes+m.HistoryBytes+32*m.Keys), logFull: s.host.WAL.DiskFull(),
-	}
+	d := journalDisk{journal: s.journal.Stats().Bytes, snapshot: SnapshotSize(s.machine), logFull: s.host.WAL.DiskFull()}
 	d.size, d.free = stats.DiskSpace(s.host.Dir)
 	return d.space()
+}
+
+// SnapshotSize estimates the size of the next snapshot of m, in bytes.
+func SnapshotSize(m *machine.Machine) int64 {
+	s := m.Status()
+	return min(s.MemoryBytes, s.LiveBytes+s.HistoryBytes+32*s.Keys)
 }
 
 // journalDisk describes the disk that holds the journal, in bytes: its total size (0 if unknown),
@@ -257,7 +259,7 @@ func (d journalDisk) space() journal.Space {
 		space = journal.Space{Limit: d.size / 10, Budget: max(smallJournal, d.journal+d.free-d.snapshot-min(logReserve, d.size/8))}
 	}
 	if d.logFull {
-		space.Budget = min(space.Budget, d.journal-fullDiskStep)
+		space.Budget = max(smallJournal, min(space.Budget, d.journal-fullDiskStep))
 	}
 	return space
 }

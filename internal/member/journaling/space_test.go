@@ -12,7 +12,7 @@ func TestJournalBudget(t *testing.T) {
 	}{
 		"large disk":             {journalDisk{size: 8000 * mib, free: 1000 * mib, journal: 50 * mib, snapshot: 100 * mib}, 822 * mib},
 		"no space for snapshots": {journalDisk{size: 200 * mib, free: 20 * mib, journal: 572, snapshot: 100 * mib}, mib},
-		"no space for the log":   {journalDisk{size: 200 * mib, journal: 20 * mib, logFull: true}, -12 * mib},
+		"no space for the log":   {journalDisk{size: 200 * mib, journal: 20 * mib, logFull: true}, mib},
 		"quota":                  {journalDisk{size: 8000 * mib, free: 1000 * mib, journal: 50 * mib, logFull: true}, 18 * mib},
 	} {
 		if got := c.disk.space().Budget; got != c.want {

@@ -102,6 +102,17 @@ func (l *Log) DiskSize() int64 {
 	return n
 }
 
+// SegmentNumbers returns the numbers of the oldest segment and of the one that is being written.
+// Both are 0 if there is none.
+func (l *Log) SegmentNumbers() (oldest, current uint64) {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	if len(l.segments) == 0 {
+		return 0, 0
+	}
+	return l.segments[0].header.number, l.segments[len(l.segments)-1].header.number
+}
+
 // DiskFull reports whether the disk is full. The log can then write only into the space that it has
 // preallocated: its prepared segments and its reserve file. Meanwhile, the caller should reject all
 // requests that do not free space.
