@@ -78,6 +78,8 @@ func (c *Cluster) open(ctx context.Context, m *member) error {
 		Files: m.disk,
 		Dial:  func(ctx context.Context, addr string) (net.Conn, error) { return c.net.Dial(ctx, m.addr, addr) },
 		Now:   func() int64 { return int64(time.Since(c.startTime)) },
+
+		AdvancesTime: true,
 	}
 	peers := map[string]string{}
 	for _, other := range c.members {

@@ -92,7 +92,7 @@ func BenchmarkFullJournal(b *testing.B) {
 	})
 	b.Run("time", func(b *testing.B) {
 		for b.Loop() {
-			if _, err := l.RevisionAtTime(b.Context(), time.UnixMilli(epoch+int64(l.index/3)), nil); err != nil {
+			if _, err := l.RevisionAtTime(b.Context(), time.UnixMilli(epoch+int64(l.index/3)), nil, Now{Wall: time.UnixMilli(epoch)}); err != nil {
 				b.Fatal(err)
 			}
 		}

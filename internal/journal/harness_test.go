@@ -27,6 +27,7 @@ type cluster struct {
 	members []*member
 	log     []entry
 	now     int64 // cluster time
+	outages int64 // during which the cluster time has stood still
 	skew    int64 // of the leader's clock
 	author  kv.Author
 	states  map[kv.Revision]map[string]kv.KeyValue // nil if the test needs no model
@@ -96,12 +97,17 @@ func (c *cluster) takeSnapshot(m *member) []byte {
 
 func (c *cluster) revision() kv.Revision { return c.members[0].machine.Status().Revision }
 
+// present returns the time by a correct clock.
+func (c *cluster) present() Now {
+	return Now{Wall: time.UnixMilli(epoch + c.now + c.outages), Cluster: kv.Time(c.now)}
+}
+
 // apply applies a command on all members, one second after the previous one.
 func (c *cluster) apply(command []byte) {
 	c.t.Helper()
 	c.now += 1000
 	first := c.members[0].machine
-	e := entry{machine.Position{Index: uint64(len(c.log) + 2), Term: 1, Now: c.now, Wall: epoch + c.now + c.skew}, first.AppendAuthor(command, &c.author)}
+	e := entry{machine.Position{Index: uint64(len(c.log) + 2), Term: 1, Now: c.now, Wall: epoch + c.now + c.outages + c.skew}, first.AppendAuthor(command, &c.author)}
 	c.log = append(c.log, e)
 	for _, m := range c.members {
 		results := make([]any, 1)

@@ -182,12 +182,12 @@ func TestTimes(t *testing.T) {
 		times = append(times, r.Time)
 	}
 	wantEqual(t, "times", times, []time.Time{at(1), at(2), at(2), at(4), at(3605), at(6)})
-	for seconds, want := range map[int64]kv.Revision{1: 2, 3: 4, 5: 5, 9999: 7} {
-		if got, err := m.RevisionAtTime(t.Context(), at(seconds), nil); got != want || err != nil {
+	for seconds, want := range map[int64]kv.Revision{1: 2, 3: 4, 6: 7, 9999: 7} {
+		if got, err := m.RevisionAtTime(t.Context(), at(seconds), nil, c.present()); got != want || err != nil {
 			t.Errorf("revision after %d s: %d, %v; want %d", seconds, got, err, want)
 		}
 	}
-	if _, err := m.RevisionAtTime(t.Context(), at(0), nil); !errors.Is(err, kv.ErrHistoryGap) {
+	if _, err := m.RevisionAtTime(t.Context(), at(0), nil, c.present()); !errors.Is(err, kv.ErrHistoryGap) {
 		t.Errorf("revision before the start: %v", err)
 	}
 
@@ -197,11 +197,11 @@ func TestTimes(t *testing.T) {
 	wantEqual(t, "size", m.Stats().Bytes, 0)
 	c.txn(put("a", "wrong"))
 	c.compact()
-	if got, err := m.RevisionAtTime(t.Context(), at(9999), nil); got != 7 || err != nil {
+	if got, err := m.RevisionAtTime(t.Context(), at(9999), nil, c.present()); got != 7 || err != nil {
 		t.Errorf("revision in the pause: %d, %v; want 7", got, err)
 	}
 	wantEqual(t, "keys in the pause", m.rangeAt(t, 7, 0), kv.PastRangeResult{KVs: []kv.KeyValue{c.states[7]["a"]}})
-	if _, err := m.RevisionAtTime(t.Context(), at(3), nil); !errors.Is(err, kv.ErrHistoryGap) || !strings.Contains(err.Error(), "revisions 2 to 7") {
+	if _, err := m.RevisionAtTime(t.Context(), at(3), nil, c.present()); !errors.Is(err, kv.ErrHistoryGap) || !strings.Contains(err.Error(), "revisions 2 to 7") {
 		t.Errorf("revision in the expired records: %v", err)
 	}
 }

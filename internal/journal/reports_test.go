@@ -54,7 +54,7 @@ func TestTimeInGapOfBusySeries(t *testing.T) {
 	}
 	m.Flush()
 	m.Shrink(0, kv.SeriesBusy)
-	if rev, err := m.RevisionAtTime(t.Context(), time.UnixMilli(epoch+2000), nil); !errors.Is(err, kv.ErrHistoryGap) {
+	if rev, err := m.RevisionAtTime(t.Context(), time.UnixMilli(epoch+2000), nil, c.present()); !errors.Is(err, kv.ErrHistoryGap) {
 		t.Errorf("got revision %d and %v, want a gap", rev, err)
 	}
 }

@@ -11,7 +11,7 @@ import (
 
 // RevisionAtTime implements [kv.History.RevisionAtTime] for a caller that can read only the keys in
 // the scope.
-func (j *Journal) RevisionAtTime(ctx context.Context, t time.Time, scope Scope) (kv.Revision, error) {
+func (j *Journal) RevisionAtTime(ctx context.Context, t time.Time, scope Scope, now Now) (kv.Revision, error) {
 	return read(j, func(s *snapshot) (kv.Revision, error) {
 		found := kv.Revision(0) // the newest revision that is known not to be after t
 		f := newFilter(nil, nil)
@@ -47,7 +47,17 @@ func (j *Journal) RevisionAtTime(ctx context.Context, t time.Time, scope Scope) 
 		if found == 0 {
 			return 0, kv.Errorf(kv.OutOfRange, "%w: it starts at %s, with revision %d", kv.ErrHistoryGap, timeText(h.Started), h.Start)
 		}
-		return found, s.checkNext(ctx, found, scope)
+		if err := s.checkNext(ctx, found, scope); err != nil {
+			return 0, err
+		}
+		l, err := s.timeline(ctx, found, now)
+		if err != nil {
+			return 0, err
+		}
+		if err := l.checkRevision(found, f.maxWall); err != nil {
+			return 0, kv.WithNextStep(err, "select the state by its revision; 'concord history' lists the revisions")
+		}
+		return found, nil
 	})
 }
 

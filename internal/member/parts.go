@@ -4,6 +4,7 @@ import (
 	"context"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/concord-kv/concord/internal/member/access"
 	"github.com/concord-kv/concord/internal/member/backups"
@@ -38,7 +39,9 @@ func (n *Node) newAccess() *access.Access {
 		Records: func(ctx context.Context, q kv.HistoryQuery) (kv.HistoryPage, error) {
 			return n.journal.Records(ctx, q) // the journal is created later
 		},
-		Leader: leader{Node: n},
+		CheckAuditBefore: func(ctx context.Context, t time.Time) error { return n.journal.CheckAuditBefore(ctx, t) },
+		Overview:         func(ctx context.Context) (kv.Overview, error) { return n.Overview(ctx) },
+		Leader:           leader{Node: n},
 	})
 }
 
@@ -174,6 +177,8 @@ func (n *Node) recoveries() []memberfile.Recovery {
 // before n.replica is set.
 func (n *Node) journalHost() journaling.Host {
 	return journaling.Host{
+		TrustsClocks: n.cfg.Hooks.AdvancesTime,
+
 		ID: n.id, Dir: n.cfg.Dir, Files: n.cfg.Hooks.Files, Limits: n.cfg.Limits, Log: n.log, WAL: n.wal, Done: n.done,
 		Path: n.path, Caller: n.Caller, Authorize: n.Authorize, PeerAddrs: n.peerAddrs, CallAddr: n.callPeer,
 		CallLimit: n.callLimit, ElectionTimeout: n.cfg.ElectionTimeout,

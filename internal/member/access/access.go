@@ -29,6 +29,10 @@ type Host struct {
 	Put func(ctx context.Context, key, value string, opts ...kv.PutOption) (kv.PutResult, error)
 	// Records reads the history with the rights of the caller.
 	Records func(context.Context, kv.HistoryQuery) (kv.HistoryPage, error)
+	// CheckAuditBefore returns an error with the code [kv.FailedPrecondition] if an audit record
+	// that is dated before t may be newer.
+	CheckAuditBefore func(ctx context.Context, t time.Time) error
+	Overview         func(context.Context) (kv.Overview, error)
 }
 
 // Access implements [kv.AuthStore] and [kv.AccessTokenStore]. It is safe for concurrent use.

@@ -41,7 +41,7 @@ func (a *Access) CreateToken(ctx context.Context, t kv.NewAccessToken) (kv.Acces
 	if created.IsJoinToken() && !isInvitation(&created) {
 		err = a.recordRevocation(ctx, t.ID)
 	}
-	return created, h, err
+	return withRealExpiry(a.host.Machine.AuthTables(), h.Time, created)[0], h, err
 }
 
 var invitationName = regexp.MustCompile(`^` + kv.JoinTokenPrefix + `[0-9a-f]{8}-[0-9]+$`)

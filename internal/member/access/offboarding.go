@@ -23,6 +23,7 @@ func (a *Access) Offboard(ctx context.Context, r wiring.Offboarding) (all []wiri
 		return nil, kv.Errorf(kv.InvalidArgument, "the time up to which credentials are kept is in the future; nothing was changed")
 	}
 	o := &auth.Offboarding{Who: r.Who, Keep: r.Keep}
+	var logouts []logout
 	// Until it is revoked, a credential can be used to create new ones. So repeat until nothing is
 	// left to revoke.
 	for round := range maxRounds {
@@ -51,6 +52,9 @@ func (a *Access) Offboard(ctx context.Context, r wiring.Offboarding) (all []wiri
 				undecided = append(undecided, s.Credential)
 			case s.Ends():
 				changed = true
+				if s.Identity != "" {
+					logouts = append(logouts, logout{identity: s.Identity, began: time.Now(), lastLogin: o.Logins.LastLogin(s.Identity)})
+				}
 				group.Go(func() error { return a.end(ctx, &s) })
 			}
 		}
@@ -58,6 +62,9 @@ func (a *Access) Offboard(ctx context.Context, r wiring.Offboarding) (all []wiri
 			return all, err
 		}
 		if !changed {
+			if err := a.checkLogouts(ctx, logouts); err != nil {
+				return all, err
+			}
 			return all, checkDecided(undecided)
 		}
 	}
@@ -165,7 +172,11 @@ func (a *Access) changedSince(ctx context.Context, since time.Time) (changed map
 	if started := a.host.Machine.History().Started; started == 0 || started > since.UnixMilli() {
 		gap = "the audit has started after that time"
 	}
-	return changed, gap, nil
+	err = a.host.CheckAuditBefore(ctx, since)
+	if kv.CodeOf(err) == kv.FailedPrecondition {
+		return changed, err.Error(), nil
+	}
+	return changed, gap, err
 }
 
 // end executes one action of an offboarding (the removal of someone's access), such as revoking a

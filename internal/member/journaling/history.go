@@ -138,7 +138,7 @@ func (s *Service) RevisionAtTime(ctx context.Context, t time.Time) (rev kv.Revis
 		subject := s.machine.Subject(s.host.Caller(ctx))
 		permitted, err := subject.Prefixes(false)
 		if err == nil {
-			rev, err = s.journal.RevisionAtTime(ctx, t, permitted)
+			rev, err = s.journal.RevisionAtTime(ctx, t, permitted, s.now())
 		}
 		return err
 	})
@@ -149,6 +149,11 @@ func (s *Service) RevisionAtTime(ctx context.Context, t time.Time) (rev kv.Revis
 		return 0, kv.Errorf(kv.OutOfRange, "%w; revision %d is the last known one before this time", e, e.Before)
 	}
 	return rev, err
+}
+
+// CheckAuditBefore is [journal.Journal.CheckAuditBefore]. It checks no rights.
+func (s *Service) CheckAuditBefore(ctx context.Context, t time.Time) error {
+	return s.query(ctx, kv.Strong, func() error { return s.journal.CheckAuditBefore(ctx, t, s.now()) })
 }
 
 func (s *Service) HistoryStatus(ctx context.Context) (out kv.HistoryStatus, err error) {

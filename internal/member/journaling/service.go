@@ -11,9 +11,11 @@ import (
 	"math"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/concord-kv/concord/internal/journal"
+	"github.com/concord-kv/concord/internal/keys/clusterclock"
 	"github.com/concord-kv/concord/internal/member/stats"
 	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/replica"
@@ -36,6 +38,9 @@ type Host struct {
 		LastIndex() uint64
 		DiskFull() bool
 	}
+	// TrustsClocks turns the detection of wrong clocks off, for tests that advance the cluster
+	// time.
+	TrustsClocks bool
 	// Done is closed when the member has ended.
 	Done <-chan struct{}
 
@@ -73,6 +78,8 @@ type Service struct {
 	// silent lists the members that did not answer when asked which history records they lack. It
 	// maps the member ID to the time of the last failed request.
 	silent sync.Map
+	// lastEntry is the newest cluster time that Maintain has seen, and when it has first seen it.
+	lastEntry atomic.Pointer[clusterclock.Reading]
 }
 
 // New returns the service that keeps the journal of the state machine m. Call it before m applies
@@ -176,27 +183,33 @@ func (s *Service) replayed() bool {
 	return s.host.Path.CaughtUp() || uint64(s.machine.Status().Applied) >= s.replayEnd
 }
 
+// now returns the present time. It estimates the cluster time as the timestamp of the last log
+// entry, plus the time that has passed since then with a leader.
+func (s *Service) now() journal.Now {
+	now := journal.Now{Wall: time.Now(), Cluster: s.machine.Status().Time, Trusted: s.host.TrustsClocks}
+	if last := s.lastEntry.Load(); last != nil && last.Cluster == now.Cluster {
+		now.Cluster = now.Cluster.Add(time.Since(last.Local))
+	}
+	return now
+}
+
 var errFiles = errors.New("files of the journal cannot be written or read; the log names them")
 
 // Maintain runs the background upkeep of the change history on disk. It deletes expired records,
 // erases purged values, and checks the files for damage.
 func (s *Service) Maintain(ctx context.Context) error {
-	var entryTime kv.Time
-	var entrySeen, verified time.Time
+	var verified time.Time
 	var failures uint64
 	for {
 		changed := s.machine.ConfigChanged()
 		again := true
 		if s.replayed() {
-			// Estimate the time on the cluster's clock: the timestamp of the last log entry, plus
-			// the time that has passed since. Add nothing while there is no leader.
 			t := s.machine.Status().Time
-			if t != entryTime || entrySeen.IsZero() || s.host.Leader() == 0 {
-				entryTime = t
-				entrySeen = time.Now()
+			if last := s.lastEntry.Load(); last == nil || last.Cluster != t || s.host.Leader() == 0 {
+				s.lastEntry.Store(&clusterclock.Reading{Cluster: t, Local: time.Now()})
 			}
 			s.journal.Purge(ctx)
-			again = s.journal.Expire(entryTime.Add(time.Since(entrySeen)))
+			again = s.journal.Expire(s.now().Cluster)
 			if time.Since(verified) >= journalVerify {
 				s.journal.Verify()
 				verified = time.Now()

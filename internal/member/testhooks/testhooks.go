@@ -24,6 +24,9 @@ type Environment struct {
 	LookupHost func(ctx context.Context, host string) ([]string, error)
 	// Now returns monotonic time in nanoseconds.
 	Now func() int64
+	// AdvancesTime is true if the test may call [MemberHooks.AdvanceTo] on any member. The cluster
+	// time then runs ahead of the wall clock, which is no sign of a wrong clock.
+	AdvancesTime bool
 	// Member is set when the member has been opened.
 	Member MemberHooks
 }

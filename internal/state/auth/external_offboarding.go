@@ -56,6 +56,15 @@ func (t *LoginTokens) of(identity string) []*LoginToken {
 	return slices.DeleteFunc(t.byMark.Values(), func(token *LoginToken) bool { return trust.Identity(token.User) != identity })
 }
 
+// LastLogin returns the wall-clock time of the newest login of a [trust.Identity] in milliseconds
+// since 1970, or 0 if it has none.
+func (t *LoginTokens) LastLogin(identity string) (wall int64) {
+	for _, token := range t.of(identity) {
+		wall = max(wall, token.WallDeadline-int64(token.TTL))
+	}
+	return wall
+}
+
 func (t *Tables) loginIsRoot(token *LoginToken) bool {
 	u := t.userOfRules(token.rules)
 	return u != nil && u.grants.root
