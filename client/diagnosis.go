@@ -3,13 +3,13 @@ package client
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/api/clockdiff"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/diagnosis"
 	"github.com/concord-kv/concord/internal/diagnosis/cause"
@@ -32,14 +32,13 @@ func (c *Client) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (kv.Diagno
 	if best.endpoint != nil {
 		c.current.Store(best.endpoint)
 	}
-	var date string
-	sent := time.Now()
-	d, err := sendTo(context.WithValue(ctx, responseDate{}, &date), c, &wire.GetDiagnosis, "", query, wire.None{})
+	measured, clocks := clockdiff.Measure(ctx)
+	d, err := sendTo(measured, c, &wire.GetDiagnosis, "", query, wire.None{})
 	if err != nil {
 		return d, sinceVersion(err, "0.4.0")
 	}
 	d.Findings = released.Read(d.Findings)
-	own := clockFindings(date, sent, time.Now())
+	own := clockFindings(clocks)
 	if d.Serving && len(d.Missing) == 0 { // otherwise a finding explains the silent endpoints
 		own = append(own, endpointFindings(views)...)
 	}
@@ -68,20 +67,15 @@ func insertFinding(all []kv.Finding, own kv.Finding) []kv.Finding {
 	return slices.Insert(all, i, own)
 }
 
-// clockFindings compares the header Date of a response with the local clock. The members cannot
-// notice that all their clocks are wrong. The severity is info, because the local one may be.
-func clockFindings(date string, sent, received time.Time) []kv.Finding {
+// clockFindings reports a member's clock that differs from the local one. The members cannot notice
+// that all their clocks are wrong. The severity is info, because the local one may be.
+func clockFindings(clocks *clockdiff.Difference) []kv.Finding {
 	const tolerance = 10 * time.Second
-	theirs, err := http.ParseTime(date)
-	offset, direction := theirs.Sub(received), "ahead of"
-	if offset < 0 {
-		offset, direction = sent.Sub(theirs), "behind"
-	}
-	if err != nil || offset < tolerance {
+	if clocks.Ahead().Abs() < tolerance {
 		return nil
 	}
-	problem := fmt.Sprintf("the clock of the answering member is %s %s that of this client", kv.FormatDuration(offset), direction)
-	return []kv.Finding{kv.NewFinding(kinds.CallerClock, "", problem, "synchronize the clocks of the members and of this machine with NTP")}
+	const next = "synchronize the clocks of the members and of this machine with NTP"
+	return []kv.Finding{kv.NewFinding(kinds.CallerClock, "", clocks.String(), next)}
 }
 
 // askAbsentMembers completes the findings about members that answer this client, but not the member

@@ -14,9 +14,11 @@ import (
 	"net/url"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/concord-kv/concord/internal/api/clockdiff"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 )
@@ -190,9 +192,6 @@ func (e *endpoint) newHTTPEndpoint(cfg *Config, secure bool) httpEndpoint {
 	}}
 }
 
-// responseDate is the context key of a *string that receives the header Date of a response.
-type responseDate struct{}
-
 // callHTTP makes one request. sent reports whether the server may have received it.
 func (e *endpoint) callHTTP(ctx context.Context, method, path string, body []byte) (text []byte, sent bool, err error) {
 	var connected atomic.Bool
@@ -210,12 +209,11 @@ func (e *endpoint) callHTTP(ctx context.Context, method, path string, body []byt
 	for name, value := range e.author.of(ctx) { // the order does not matter
 		req.Header.Set(name, value)
 	}
+	requested := time.Now()
 	resp, err := e.http.client.Do(req)
 	if err == nil {
 		defer resp.Body.Close()
-		if date, ok := ctx.Value(responseDate{}).(*string); ok {
-			*date = resp.Header.Get("Date")
-		}
+		clockdiff.Record(ctx, requested, resp.Header)
 		text, err = io.ReadAll(io.LimitReader(resp.Body, maxHTTPResponse(path)+1))
 	}
 	switch {

@@ -86,7 +86,7 @@ var mayImport = map[string]string{
 	"internal/api/httpapi": anyStore + "coord history service internal/api/httpapi internal/api/wire " +
 		"internal/api/oidc internal/api/requestbody internal/setup/certs internal/setup/invitation",
 	"client": anyStore + "internal/api/extension internal/api/wire internal/setup/certs internal/setup/jwtsource " +
-		"internal/setup/profile internal/diagnosis/released",
+		"internal/setup/profile internal/diagnosis/released internal/api/clockdiff",
 	"internal/telemetry": helpers + "kv observe internal/telemetry/... internal/api/grpcwrap",
 	"internal/server": anyStore + "observe api internal/api/... internal/server/... internal/setup/certs internal/state/auth " +
 		"internal/telemetry/metrics internal/diagnosis/clients",
@@ -110,7 +110,7 @@ var mayImport = map[string]string{
 	"internal/cli": anyStore + ". client coord docs history schema service server internal/cli/... internal/config/... " +
 		"internal/setup/... internal/api/dnsapi internal/api/wire internal/backup/... internal/cluster/discovery internal/cluster/secret " +
 		"internal/daemon/... internal/input/... internal/member internal/registry/target internal/storage/vfs internal/telemetry/tracing " +
-		"internal/diagnosis/released internal/diagnosis/startnote",
+		"internal/diagnosis/released internal/diagnosis/startnote internal/api/clockdiff",
 	"cmd/concord": "internal/cli",
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/api/clockdiff"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
@@ -69,6 +70,7 @@ func ending(steps []client.OffboardingStep) (names []string) {
 }
 
 func runOffboard(ctx context.Context, env *cmdutil.Env, c *client.Client, r client.OffboardRequest) error {
+	ctx, clocks := clockdiff.Measure(ctx)
 	plan := r
 	plan.DryRun = true
 	steps, err := c.Offboard(ctx, plan)
@@ -107,7 +109,28 @@ func runOffboard(ctx context.Context, env *cmdutil.Env, c *client.Client, r clie
 		fmt.Fprintln(env.Err, "The role root can obtain the keys of the cluster. Replace them with 'concord cluster rotate-keys --now'.")
 	}
 	if env.Format == "json" {
-		return output.PrintJSON(env.Out, wire.Offboarding{Steps: steps})
+		if err := output.PrintJSON(env.Out, wire.Offboarding{Steps: steps}); err != nil {
+			return err
+		}
+	}
+	return checkClocks(clocks, r, steps)
+}
+
+// checkClocks returns an error if the result of an offboarding depends on the time, and this
+// machine disagrees with the cluster about it. The members cannot notice that all their clocks are
+// wrong.
+func checkClocks(clocks *clockdiff.Difference, r client.OffboardRequest, steps []client.OffboardingStep) error {
+	identities := slices.DeleteFunc(ending(steps), func(name string) bool { return !strings.HasPrefix(name, trust.NamePrefix) })
+	switch {
+	case r.DryRun || !clocks.IsLarge():
+		return nil
+	case len(identities) > 0:
+		err := kv.Errorf(kv.FailedPrecondition, "the lockout may be incomplete: %v, so the cluster may accept old JWTs of %q, or refuse new ones",
+			clocks, identities)
+		return usererr.WithHint(err, "Synchronize the clocks, and repeat the command with these names.")
+	case !r.KeepBefore.IsZero():
+		err := kv.Errorf(kv.FailedPrecondition, "the lockout may be incomplete: %v, so --keep-before may have kept too much", clocks)
+		return usererr.WithHint(err, "Synchronize the clocks, and repeat the command.")
 	}
 	return nil
 }

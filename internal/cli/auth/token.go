@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/api/clockdiff"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
@@ -144,9 +145,13 @@ func runTokenCreate(ctx context.Context, env *cmdutil.Env, opts *tokenOptions) e
 				return err
 			}
 		}
+		ctx, clocks := clockdiff.Measure(ctx)
 		t, h, err := c.CreateToken(ctx, request)
 		if err != nil {
 			return err
+		}
+		if t.Expires != 0 {
+			warnAboutEarlyExpiry(env, request.TTL, t.Expires.Sub(h.Time)+clocks.Ahead())
 		}
 		if env.Format == "json" {
 			return output.PrintJSON(env.Out, wire.CreatedToken{Token: wire.FromToken(&t, h.Time), Secret: secret, Header: wire.FromHeader(h)})
@@ -162,6 +167,15 @@ func runTokenCreate(ctx context.Context, env *cmdutil.Env, opts *tokenOptions) e
 		_, err = fmt.Fprintln(env.Out, secret)
 		return err
 	})
+}
+
+// warnAboutEarlyExpiry warns if a new token has clearly less time left by the local clock than its
+// TTL. The leader's clock determines its deadline, which stays when that clock is corrected.
+func warnAboutEarlyExpiry(env *cmdutil.Env, ttl, left time.Duration) {
+	if early := ttl - left; early > clockdiff.Tolerance {
+		fmt.Fprintf(env.Err, "warning: the clocks differ, so the token may expire at least %s early; synchronize them, and create a new token\n",
+			kv.FormatDuration(min(early, ttl).Round(time.Second)))
+	}
 }
 
 // loginCode returns the text that a user pastes into 'concord login'. It encodes the access token

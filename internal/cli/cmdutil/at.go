@@ -11,6 +11,7 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/history"
+	"github.com/concord-kv/concord/internal/api/clockdiff"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/internal/input/usererr"
@@ -20,7 +21,10 @@ import (
 )
 
 // PastTime is a flag value: a moment in the past. It is zero without the flag.
-type PastTime struct{ time.Time }
+type PastTime struct {
+	time.Time
+	relative bool // the user has given a duration, so Time depends on the local clock
+}
 
 // TimeFormats describes a [PastTime] in the help of a flag.
 const TimeFormats = "a duration before now, such as 90s or 1d, or a time, such as 14:05, 'yesterday 17:00' or '2026-01-31 12:00'"
@@ -28,6 +32,7 @@ const TimeFormats = "a duration before now, such as 90s or 1d, or a time, such a
 func (p *PastTime) Set(text string) error {
 	m, err := pasttime.ParseLocal(text)
 	p.Time = m.Time
+	p.relative = m.Relative
 	return err
 }
 
@@ -43,10 +48,21 @@ func (p PastTime) Type() string { return "time" }
 // LocalTime returns t in the local time zone, with the name of the zone.
 func LocalTime(t time.Time) string { return pasttime.Format(t.Local()) }
 
+// RecordedRevision returns the revision that was current at the time p by the cluster's history.
+func (p PastTime) RecordedRevision(ctx context.Context, c *client.Client) (kv.Revision, error) {
+	ctx, clocks := clockdiff.Measure(ctx)
+	rev, err := c.RevisionAtTime(ctx, p.Time)
+	if err == nil && p.relative && clocks.IsLarge() {
+		return 0, usererr.WithHint(kv.Errorf(kv.FailedPrecondition, "a duration before now is ambiguous, because %v", clocks),
+			"Synchronize the clocks, or specify a date and a time, or a revision.")
+	}
+	return rev, err
+}
+
 // Revision returns the revision that was current at the time p. If the cluster's history is
 // disabled or does not cover p, the result can be from a few seconds before p.
 func (p PastTime) Revision(ctx context.Context, c *client.Client) (kv.Revision, error) {
-	rev, err := c.RevisionAtTime(ctx, p.Time)
+	rev, err := p.RecordedRevision(ctx, c)
 	if errors.Is(err, kv.ErrHistoryDisabled) || errors.Is(err, kv.ErrHistoryGap) || kv.CodeOf(err) == kv.Unsupported {
 		rev, err = c.RevisionAgo(ctx, max(0, time.Since(p.Time)))
 	}
