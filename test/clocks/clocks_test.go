@@ -1,0 +1,202 @@
+//go:build long
+
+package clocks
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/concord-kv/concord/test/harness/cluster"
+	"github.com/concord-kv/concord/test/harness/fakeissuer"
+)
+
+var (
+	enabled  = flag.Bool("clocks", false, "run the test, which compiles the program again")
+	prebuilt = flag.String("clocks.program", "", "use this program, whose clock follows $WALL_OFFSET_FILE, instead of building one")
+)
+
+// fixture is a cluster of three members with scheduled backups and an issuer of JWTs. Each member
+// has its own clock, and the command line has the clock "client".
+type fixture struct {
+	*cluster.Cluster
+	program, dir, token string
+	issuer              *fakeissuer.Issuer
+}
+
+func newFixture(t *testing.T) *fixture {
+	f := &fixture{program: *prebuilt, dir: t.TempDir(), issuer: fakeissuer.Start()}
+	t.Cleanup(f.issuer.Close)
+	if f.program == "" {
+		f.program = buildWithWrongClock(t)
+	}
+	f.Cluster = cluster.NewFor(t, cluster.Config{Program: f.program, Size: 3})
+	for _, m := range f.Members {
+		m.BeforeStart = func(cmd *exec.Cmd) { cmd.Env = append(cmd.Environ(), f.clockVariable(m.Name)) }
+	}
+	must(t, f.Start(t.Context()))
+	f.token = f.ok(t, f.Members[0], "token", "create", "--role", "root", "--name", "admin")
+	for _, command := range []string{
+		"user add root --no-password", "user grant root root", "auth enable",
+		"issuer set idp " + f.issuer.URL + " --audience concord --yes",
+		"issuer rule set staff --issuer idp --claim team=ops --role root --yes",
+		"backup schedule backups --interval 1h --keep-all 90m --keep-daily 0 --keep-weekly 0 --keep-monthly 0",
+	} {
+		f.ok(t, f.Members[0], strings.Fields(strings.Replace(command, " backups ", " "+filepath.Join(f.dir, "backups")+" ", 1))...)
+	}
+	return f
+}
+
+func (f *fixture) clockVariable(machine string) string {
+	return "WALL_OFFSET_FILE=" + filepath.Join(f.dir, machine+".clock")
+}
+
+func (f *fixture) setClock(t *testing.T, machine string, ahead time.Duration) {
+	must(t, os.WriteFile(filepath.Join(f.dir, machine+".clock"), fmt.Append(nil, int64(ahead.Seconds())), 0o600))
+	time.Sleep(time.Second) // processes poll the file
+}
+
+// run runs a command against one member.
+func (f *fixture) run(m *cluster.Member, args ...string) (stdout, stderr string, err error) {
+	cmd := exec.Command(f.program, append(args, "--endpoints", m.ClientAddr, "--timeout", "1m")...)
+	cmd.Env = []string{"HOME=" + f.dir, "CONCORD_PROFILE_DIR=" + filepath.Join(f.dir, "profiles"), f.clockVariable("client")}
+	if f.token != "" && !strings.Contains(cmd.String(), "--jwt-source") {
+		cmd.Env = append(cmd.Env, "CONCORD_TOKEN="+f.token)
+	}
+	var messages strings.Builder
+	cmd.Stderr = &messages
+	out, err := cmd.Output()
+	return strings.TrimSpace(string(out)), messages.String(), err
+}
+
+func (f *fixture) ok(t *testing.T, m *cluster.Member, args ...string) string {
+	t.Helper()
+	stdout, stderr, err := f.run(m, args...)
+	if err != nil {
+		t.Fatalf("%s: %v: %s", args, err, stderr)
+	}
+	return stdout
+}
+
+// put writes a value, and returns a correct time at which the key has this value.
+func (f *fixture) put(t *testing.T, m *cluster.Member, key, value string) string {
+	f.ok(t, m, "put", key, value)
+	at := time.Now().Add(100 * time.Millisecond)
+	time.Sleep(200 * time.Millisecond)
+	return at.UTC().Format(time.RFC3339Nano)
+}
+
+// checkRead checks that a read by time returns the right value, or fails because of a clock.
+func (f *fixture) checkRead(t *testing.T, m *cluster.Member, key, at, want string) {
+	t.Helper()
+	got, stderr, err := f.run(m, "get", key, "--at", at)
+	refused := err != nil && strings.Contains(stderr, "clock")
+	if !refused && (got != want || err != nil) {
+		t.Errorf("get --at %s: got %q and %v (%s), want %q", at, got, err, stderr, want)
+	}
+}
+
+// awaitBackups waits until more than count full backups are verified, and returns their files.
+func (f *fixture) awaitBackups(t *testing.T, count int) (files []string) {
+	cluster.Until(t, "a full backup", func(context.Context) (err error) {
+		files, err = filepath.Glob(filepath.Join(f.dir, "backups/*/full/*.sha256"))
+		if len(files) <= count {
+			return fmt.Errorf("the backups are %q, want more than %d", files, count)
+		}
+		return err
+	})
+	return files
+}
+
+func (f *fixture) roles(t *testing.T) (leader, follower *cluster.Member) {
+	status := f.ok(t, f.Members[0], "cluster", "status")
+	for line := range strings.Lines(status) {
+		for _, m := range f.Members {
+			if strings.HasPrefix(strings.Join(strings.Fields(line), " "), m.Name+" leader") {
+				return m, f.Others(m)[0]
+			}
+		}
+	}
+	t.Fatalf("no leader in:\n%s", status)
+	return nil, nil
+}
+
+func TestWrongClocks(t *testing.T) {
+	if !*enabled {
+		t.Skip("run 'make campaign SUITE=clocks'")
+	}
+	f := newFixture(t)
+	first := f.awaitBackups(t, 0)[0]
+	for _, role := range []string{"leader", "follower", "client"} {
+		for _, ahead := range []time.Duration{-8 * time.Hour, 8 * time.Hour} {
+			t.Run(fmt.Sprint(role, "_", ahead), func(t *testing.T) { f.testEpisode(t, role, ahead) })
+		}
+	}
+	if _, err := os.Stat(first); err != nil {
+		t.Errorf("a backup was deleted within --keep-all: %v", err)
+	}
+}
+
+// testEpisode works with the cluster while one clock is wrong, and checks the results after the
+// correction. Commands go to a follower.
+func (f *fixture) testEpisode(t *testing.T, role string, ahead time.Duration) {
+	leader, m := f.roles(t)
+	machine := map[string]string{"leader": leader.Name, "follower": m.Name, "client": "client"}[role]
+	name := fmt.Sprint(role, ahead)
+	jwt := filepath.Join(f.dir, name+".jwt")
+	must(t, os.WriteFile(jwt, []byte(f.issuer.Sign(fakeissuer.Claims{"sub": name, "team": "ops", "iat": time.Now().Unix()})), 0o600))
+	useJWT := []string{"put", "login", name, "--jwt-source", "file:" + jwt}
+	f.ok(t, m, useJWT...)
+	backups := len(f.awaitBackups(t, 0))
+	before := f.put(t, m, name, "before")
+
+	f.setClock(t, machine, ahead)
+	during := f.put(t, m, name, "during")
+	if role == "client" {
+		f.checkRead(t, m, name, "0s", "during")
+		_, stderr, err := f.run(m, "undo", "--prefix", name, "--at", "1s", "--dry-run")
+		if err == nil {
+			t.Errorf("undo has accepted a duration from a wrong clock: %s", stderr)
+		}
+	}
+	offboard := []string{"auth", "offboard", "oidc:idp:" + name, "--yes"}
+	_, refusal, offboardErr := f.run(m, offboard...)
+	_, tokenWarning, err := f.run(m, "token", "create", "--role", "root", "--ttl", "1h")
+	must(t, err)
+	if role == "leader" {
+		f.awaitBackups(t, backups)
+	}
+
+	f.setClock(t, machine, 0)
+	after := f.put(t, m, name, "after")
+	f.put(t, m, name, "last")
+	if role == "leader" {
+		f.awaitBackups(t, backups+1)
+	}
+	f.checkRead(t, m, name, before, "before")
+	f.checkRead(t, m, name, during, "during")
+	if got := f.ok(t, m, "get", name, "--at", after); got != "after" {
+		t.Errorf("got %q for a time after the correction", got)
+	}
+	if role == "leader" && offboardErr == nil {
+		t.Error("the offboarding has reported success under a wrong clock of the leader")
+	}
+	if offboardErr != nil {
+		if !strings.Contains(refusal, "clock") {
+			t.Errorf("the failed offboarding names no clock: %s", refusal)
+		}
+		f.ok(t, m, offboard...)
+	}
+	if _, _, err := f.run(m, useJWT...); err == nil {
+		t.Error("the JWT works after the offboarding")
+	}
+	if role == "leader" && ahead < 0 && !strings.Contains(tokenWarning, "early") {
+		t.Errorf("no warning about the token that has expired: %s", tokenWarning)
+	}
+}

@@ -1,0 +1,2 @@
+// Package clocks tests real processes whose wall clocks are wrong: make campaign SUITE=clocks.
+package clocks
