@@ -63,9 +63,13 @@ func (s *Series) Expired(r Retention, interval time.Duration, term uint64) (name
 func oldestBase(verified []Object, all, interval time.Duration) (base int) {
 	ages := make([]time.Duration, len(verified))
 	var longest time.Duration
-	for i := range len(verified) - 1 {
+	last := len(verified) - 1
+	for i := range verified {
 		if ages[i]-longest < all {
-			base = i + 1
+			base = min(i+1, last)
+		}
+		if i == last {
+			break
 		}
 		newer := successor(verified, i+1)
 		// A step counts as at most two intervals in either direction. A jump of the clock and its

@@ -47,3 +47,10 @@ func TestWrongClockDeletesNoBackupEarly(t *testing.T) {
 		}
 	}
 }
+
+func TestOldestBackupSurvivesJumpsInBothDirections(t *testing.T) {
+	s := &Series{Fulls: []Object{fullAt(1, 0), fullAt(2, -8*time.Hour), fullAt(3, time.Second), fullAt(4, 8*time.Hour)}}
+	if expired := s.Expired(Retention{All: 90 * time.Minute}, time.Hour, 2); len(expired) > 0 {
+		t.Errorf("got the expired objects %q, want none", expired)
+	}
+}
