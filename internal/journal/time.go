@@ -55,7 +55,7 @@ func (j *Journal) RevisionAtTime(ctx context.Context, t time.Time, scope Scope, 
 			return 0, err
 		}
 		if err := l.checkRevision(found, f.maxWall); err != nil {
-			return 0, kv.WithNextStep(err, "select the state by its revision; 'concord history' lists the revisions")
+			return 0, kv.WithNextStep(err, "select the state by its revision, which the history shows")
 		}
 		return found, nil
 	})

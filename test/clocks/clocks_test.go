@@ -1,4 +1,4 @@
-//go:build long
+//go:build netns
 
 package clocks
 
@@ -17,10 +17,7 @@ import (
 	"github.com/concord-kv/concord/test/harness/fakeissuer"
 )
 
-var (
-	enabled  = flag.Bool("clocks", false, "run the test, which compiles the program again")
-	prebuilt = flag.String("clocks.program", "", "use this program, whose clock follows $WALL_OFFSET_FILE, instead of building one")
-)
+var prebuilt = flag.String("clocks.program", "", "use this program, whose clock follows $WALL_OFFSET_FILE, instead of building one")
 
 // fixture is a cluster of three members with scheduled backups and an issuer of JWTs. Each member
 // has its own clock, and the command line has the clock "client".
@@ -128,9 +125,6 @@ func (f *fixture) roles(t *testing.T) (leader, follower *cluster.Member) {
 }
 
 func TestWrongClocks(t *testing.T) {
-	if !*enabled {
-		t.Skip("run 'make campaign SUITE=clocks'")
-	}
 	f := newFixture(t)
 	first := f.awaitBackups(t, 0)[0]
 	for _, role := range []string{"leader", "follower", "client"} {

@@ -105,7 +105,7 @@ slowlink: ## let a follower with a backlog of 1 GB catch up at 100 Mbit/s under 
 	go -C test/programs run ./slowlink -binary "$(CURDIR)/bin/concord"
 
 clocks: ## test reads by time, backups and offboarding while the clock of a leader, a follower or a client is wrong
-	go test -tags long ./test/clocks -count=1 -v -timeout 30m -clocks
+	go test -tags netns ./test/clocks -count=1 -v -timeout 30m
 
 backups: ## destroy a cluster and restore its scheduled backups, and test the credentials for S3; needs root and iproute2
 	go test -tags netns ./internal/backup/destination -run '^TestNetns' -count=1 -v
