@@ -23,7 +23,8 @@ type History interface {
 	// after t. If records of [SeriesBusy] are missing, the result can be an earlier revision, which
 	// differs only by such changes; a read at this revision then reports the gap. It returns
 	// [ErrHistoryDisabled], and [ErrHistoryGap] if t is before the start of the history or in
-	// another gap. The caller needs the right [AnyUser]. The read is linearizable.
+	// another gap. It fails with the code [FailedPrecondition] if a wrong clock has dated the
+	// changes around t. The caller needs the right [AnyUser]. The read is linearizable.
 	RevisionAtTime(ctx context.Context, t time.Time) (Revision, error)
 
 	// HistoryStatus returns the history settings, and the state of this member's recorded history.
