@@ -45,12 +45,17 @@ type seenReader struct {
 	// owesVerdict is true from the wait for a turn until the reader has accepted or rejected the
 	// values. The revisions do not show this if the change has only deleted keys.
 	owesVerdict bool
+	// takesTurns is true once the reader was seen waiting for its turn.
+	takesTurns bool
+	// isNew is true if the reader has appeared later than the first ones.
+	isNew bool
 }
 
 // update records the newest report of the reader.
 func (r *seenReader) update(current *kv.ConfigReader) {
 	hasJudged := current.Revision != r.Revision || current.Rejected != 0
 	r.owesVerdict = report.IsWaiting(current) || r.owesVerdict && !hasJudged
+	r.takesTurns = r.takesTurns || report.IsWaiting(current)
 	r.ConfigReader = *current
 	r.gone = current.Ended
 }
@@ -166,7 +171,7 @@ func (r *rollout) refresh(ctx context.Context) error {
 		i, seen := index[[2]string{reader.Caller, reader.ID}]
 		if !seen {
 			i = len(r.readers)
-			r.readers = append(r.readers, seenReader{})
+			r.readers = append(r.readers, seenReader{isNew: len(index) > 0})
 		}
 		r.readers[i].update(&reader)
 	}
@@ -291,7 +296,11 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 			v.refusals = append(v.refusals, quote.OneLine(reader.label()))
 			continue
 		case reader.Rejected >= needed:
-			problem = fmt.Sprintf("has rejected revision %d: %s", reader.Rejected, reader.Reason)
+			// Rejected can be a later write to other keys, which the user must not undo.
+			problem = "has rejected the stored values: " + reader.Reason
+			if needed == int64(written) {
+				problem = fmt.Sprintf("has rejected revision %d: %s", written, reader.Reason)
+			}
 			v.undo = v.undo || canUndo
 		// The application has accepted the change. Rejected must be 0: if the application has
 		// rejected a revision below reader.Revision, then reader.Revision is left over from a
@@ -331,6 +340,10 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 func (r *rollout) hasSuccessor(gone seenReader, revision int64) bool {
 	host, _, _ := strings.Cut(gone.Instance, ",")
 	return slices.ContainsFunc(r.readers, func(s seenReader) bool {
+		// A value can kill one instance after the other, and a survivor says nothing about those.
+		if (gone.takesTurns || s.takesTurns) && !s.isNew {
+			return false
+		}
 		return !s.gone && s.Revision >= revision && s.Name == gone.Name && s.Caller == gone.Caller && strings.HasPrefix(s.Instance, host+",")
 	})
 }
@@ -405,14 +418,18 @@ func (r *rollout) await(ctx context.Context, p *apply.Plan, written kv.Revision)
 	return nil
 }
 
-// withUndoHint adds to err that --undo-if has not undone the change, and names the command that
-// does. Without that flag, it returns err.
+// withUndoHint adds to err the command that undoes the change. For the change of an earlier run, it
+// does so only with --undo-if, which has no effect then.
 func (r *rollout) withUndoHint(err error, p *apply.Plan, written kv.Revision, v *verdicts) error {
+	if written != 0 {
+		hint := "To undo the change, run: " + r.env.CommandLine("undo", fmt.Sprint(written))
+		if len(r.undoIf) > 0 {
+			hint = "--undo-if no longer applies. " + hint
+		}
+		return usererr.WithHint(err, hint)
+	}
 	if len(r.undoIf) == 0 {
 		return err
-	}
-	if written != 0 {
-		return usererr.WithHint(err, "--undo-if no longer applies. To undo the change, run: "+r.env.CommandLine("undo", fmt.Sprint(written)))
 	}
 	const cause = "--undo-if undoes only what the same run has written. "
 	earlier := unacceptedChange(p, v.unsettled)

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/concord-kv/concord/internal/keys/report"
@@ -79,6 +80,47 @@ func TestRepetitionWaitsFromTheQueueUntilTheVerdict(t *testing.T) {
 		v := r.judge(map[string]kv.Revision{"a/n": 3}, 0)
 		if v.accepted != step.accepted || v.pending != 1-step.accepted {
 			t.Errorf("%s: %d accepted and %d pending, want %d accepted", step.name, v.accepted, v.pending, step.accepted)
+		}
+	}
+}
+
+// An instance dies in its turn. Another one on the same host has accepted the change.
+func TestInstanceThatTakesTurnsIsNoSuccessor(t *testing.T) {
+	const written = 7
+	instance := func(pid string, revision int64, reason string) *kv.ConfigReader {
+		return &kv.ConfigReader{Name: "web", Instance: "host, pid " + pid, Prefixes: []string{"a/"}, Revision: revision, Reason: reason}
+	}
+	for name, c := range map[string]struct {
+		deadReason, otherReason string
+		otherIsNew, succeeds    bool
+	}{
+		"the dead one has waited":  {deadReason: report.WaitingReason},
+		"the other one has waited": {otherReason: report.WaitingReason},
+		"a new start":              {deadReason: report.WaitingReason, otherIsNew: true, succeeds: true},
+		"no turns":                 {succeeds: true},
+	} {
+		dead, other := seenReader{}, seenReader{isNew: c.otherIsNew}
+		dead.update(instance("1", 1, c.deadReason))
+		dead.gone = true
+		other.update(instance("2", 1, c.otherReason))
+		other.update(instance("2", written, ""))
+		r := rollout{applyOptions: &applyOptions{}, readers: []seenReader{dead, other}}
+		v := r.judge(map[string]kv.Revision{"a/n": written}, written)
+		if succeeds := len(v.unsettled) == 0; succeeds != c.succeeds {
+			t.Errorf("%s: the rollout succeeds: %v, want %v", name, succeeds, c.succeeds)
+		}
+	}
+}
+
+// A report names the revision at which its program has read the keys. With turns, that is a write
+// of the lock, whose undo would let the next instance try the values.
+func TestRejectionNamesTheRevisionOfTheChange(t *testing.T) {
+	rejecting := seenReader{ConfigReader: kv.ConfigReader{Name: "web", Prefixes: []string{"a/"}, Rejected: 9, Reason: "failed"}}
+	r := rollout{applyOptions: &applyOptions{}, readers: []seenReader{rejecting}}
+	for written, want := range map[kv.Revision]string{7: "has rejected revision 7: failed", 0: "has rejected the stored values: failed"} {
+		v := r.judge(map[string]kv.Revision{"a/n": 7}, written)
+		if len(v.problems) != 1 || !strings.HasSuffix(v.problems[0], want) {
+			t.Errorf("got %q, want %q", v.problems, want)
 		}
 	}
 }
