@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -14,6 +15,7 @@ func TestForeignTextCannotControlTerminal(t *testing.T) {
 	for _, args := range []string{
 		"ls NAME/", "ls NAME/ -o json", "get NAME/key", "get --prefix NAME/ --keys-only -o value", "del --prefix NAME/ --prev --yes",
 		"put NAME/key 1 --prev", "wait NAME/key", "watch NAME/key --rev 1 --limit 1", "dump --prefix NAME/ -o jsonl",
+		"elect NAME-leader --watch --limit 1", "elect NAME-leader --watch --limit 1 -o json", "cp --prefix NAME/ NAME-copy/ --dry-run",
 	} {
 		t.Run(args, func(t *testing.T) {
 			t.Parallel()
@@ -21,6 +23,9 @@ func TestForeignTextCannotControlTerminal(t *testing.T) {
 			c.put(foreign)
 			_, err := kv.Put(t.Context(), server.node, c.name+"/"+foreign, "1")
 			c.check(err)
+			leader, err := coord.NewElection(server.node, c.name+"-leader").Campaign(t.Context(), foreign)
+			c.check(err)
+			defer func() { c.check(leader.Release(t.Context())) }()
 			c.useTerminal()
 			c.start()
 			c.awaitOutput("hidden")
@@ -44,4 +49,24 @@ func TestForeignTextCannotControlTerminal(t *testing.T) {
 		c.start()
 		c.awaitOutput(foreign)
 	})
+}
+
+func TestProgramWritesToTerminalItself(t *testing.T) {
+	t.Parallel()
+	server := startSignalServer(t)
+	for _, args := range []string{
+		"lock NAME-lock -- sh job", "run --prefix NAME/ -- sh job", "watch NAME/key --rev 1 --limit 1 --exec $VISUAL",
+		"template job rendered --once --reload $VISUAL", "edit NAME/key",
+	} {
+		t.Run(args, func(t *testing.T) {
+			t.Parallel()
+			c := server.command(t, args)
+			c.writeFile("job", `test -t 1 && test -t 2 && printf '\033[1mbold\n'`)
+			c.put("1")
+			c.useTerminal()
+			c.start()
+			c.awaitOutput("\x1b[1mbold")
+			c.wantEnd(0)
+		})
+	}
 }

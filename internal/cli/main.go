@@ -39,6 +39,7 @@ func Main() int {
 	}
 	args := etcd.CommandArgs(os.Args)
 	std, flush := cmdutil.Streams{In: childprocess.Input(os.Stdin), Out: os.Stdout, Err: os.Stderr}, func() {}
+	std.Out, std.Err = output.Escaped(std.Out), output.Escaped(std.Err)
 	root := newRootFor(args, std)
 	cmd, _, _ := root.Find(args) // execute reports an unknown command
 	if cmdutil.Has(cmd, cmdutil.RunsMembers) || cmdutil.Has(cmd, cmdutil.MayRunMember) {
@@ -50,11 +51,6 @@ func Main() int {
 		std.Out, std.Err, flush = process.MemberOutput()
 		root = newRootFor(args, std)
 	}
-	if escapesOutput(cmd, std) {
-		std.Out, std.Err = output.Escaped(std.Out), output.Escaped(std.Err)
-		root = newRootFor(args, std)
-		cmd, _, _ = root.Find(args)
-	}
 	ctx, stop := signalContext(cmd)
 	discardGRPCLog()
 	var background sync.WaitGroup
@@ -62,7 +58,7 @@ func Main() int {
 		background.Go(func() { process.ReleaseIdleMemory(ctx) })
 	}
 	err := execute(ctx, root, args)
-	code := clierr.Report(output.Escaped(std.Err), err)
+	code := clierr.Report(std.Err, err)
 	interrupted := cmdutil.ReceivedSignal() == syscall.SIGINT
 	stop()
 	background.Wait()
@@ -71,15 +67,6 @@ func Main() int {
 		cmdutil.DieFromInterrupt()
 	}
 	return code
-}
-
-// escapesOutput reports whether all output of cmd passes [output.Escaped]. A long-running command
-// can lend its terminal to a program, so it escapes only the results that it prints itself.
-func escapesOutput(cmd *cobra.Command, std cmdutil.Streams) bool {
-	if cmdutil.Has(cmd, cmdutil.LongRunning) || cmdutil.Has(cmd, cmdutil.RunsMembers) {
-		return false
-	}
-	return output.IsTerminal(std.Out) || output.IsTerminal(std.Err)
 }
 
 // signalContext returns a context that is canceled when the process receives a signal such as

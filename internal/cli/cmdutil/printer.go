@@ -28,14 +28,13 @@ func NewPrinter(std Streams) *Printer { return &Printer{Streams: std} }
 // PrintValue prints its first argument as JSON if the output format is json or jsonl. Otherwise it
 // prints its second argument as a line of text.
 func (printer *Printer) PrintValue(result any, value string) error {
-	out := output.Escaped(printer.Out)
 	switch printer.Format {
 	case "json":
-		return output.PrintJSON(out, result)
+		return output.PrintJSON(printer.Out, result)
 	case "jsonl":
-		return output.PrintJSONLine(out, result)
+		return output.PrintJSONLine(printer.Out, result)
 	}
-	_, err := fmt.Fprintln(out, value)
+	_, err := fmt.Fprintln(printer.Out, value)
 	return err
 }
 

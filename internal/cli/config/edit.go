@@ -126,7 +126,7 @@ func editFile(ctx context.Context, env *cmdutil.Env, path, old string) (string, 
 		cmd = exec.Command("sh", "-c", "trap : INT QUIT; "+cmp.Or(editor, "vi")+` "$1"`, "sh", path)
 	}
 	cmd.Env = append(os.Environ(), env.ProfileVariables()...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = env.In, output.Unescaped(env.Out), output.Unescaped(env.Err)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = env.In, env.Out, env.Err
 	status, err := childprocess.Run(context.WithoutCancel(ctx), cmd, childprocess.Options{Interrupted: ctx})
 	if err != nil {
 		return "", fmt.Errorf("start the editor: %w", err)

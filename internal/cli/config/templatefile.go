@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/config/keyfiles"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
@@ -168,7 +167,7 @@ func (r *renderer) reloadIfPending(ctx context.Context) error {
 // --check command on a temporary copy. That copy is next to the output file, so that relative paths
 // in it resolve as usual.
 func (r *renderer) preview(ctx context.Context, text []byte) error {
-	if _, err := output.Escaped(r.env.Out).Write(text); err != nil || r.check == "" {
+	if _, err := r.env.Out.Write(text); err != nil || r.check == "" {
 		return err
 	}
 	var target string

@@ -177,7 +177,7 @@ func printCount(printer *cmdutil.Printer, res kv.RangeResult) error {
 }
 
 func printKVs(printer *cmdutil.Printer, res kv.RangeResult, values bool) error {
-	out := output.Escaped(printer.Out)
+	out := printer.Out
 	switch printer.Format {
 	case "value", "raw":
 		end := "\n"

@@ -80,8 +80,6 @@ func runWatch(ctx context.Context, env *cmdutil.Env, opts *watchOptions, args []
 	}
 	if opts.exec != "" {
 		w.PrevKV = true
-	} else {
-		env.Out = output.Escaped(env.Out)
 	}
 	return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error { return followChanges(ctx, env, opts, c, w) })
 }

@@ -7,6 +7,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/internal/text/quote"
 )
 
@@ -20,11 +21,10 @@ func Escaped(w io.Writer) io.Writer {
 	return w
 }
 
-// Unescaped returns the writer behind [Escaped]. Use it to draw on a terminal, and for the output
-// of a child process.
+// Unescaped returns the writer behind [Escaped]. Use it to draw on a terminal.
 func Unescaped(w io.Writer) io.Writer {
-	if e, ok := w.(*escaper); ok {
-		return e.out
+	if filter, ok := w.(childprocess.Filter); ok {
+		return filter.Unfiltered()
 	}
 	return w
 }
@@ -35,6 +35,9 @@ type escaper struct {
 	mu      sync.Mutex
 	partial []byte // the start of a character that the next write completes
 }
+
+// Unfiltered implements [childprocess.Filter].
+func (e *escaper) Unfiltered() io.Writer { return e.out }
 
 func (e *escaper) Write(p []byte) (int, error) {
 	e.mu.Lock()

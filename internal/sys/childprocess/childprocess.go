@@ -6,6 +6,7 @@ package childprocess
 import (
 	"context"
 	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -128,6 +129,7 @@ func Run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
 	if f := File(cmd.Stdin); f != nil {
 		cmd.Stdin = f // the program reads the file itself, not a copy of its data
 	}
+	removeFilters(cmd)
 	if o.Grace == 0 {
 		o.Grace = defaultGrace
 	}
@@ -141,7 +143,23 @@ func Run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
 // RunHelper runs a short command. It may be called while [Run] is active. The command gets no
 // terminal and no forwarded signals. When the command exits or ctx ends, its process group and all
 // descendants are killed.
-func RunHelper(ctx context.Context, cmd *exec.Cmd) (Status, error) { return runHelper(ctx, cmd) }
+func RunHelper(ctx context.Context, cmd *exec.Cmd) (Status, error) {
+	removeFilters(cmd)
+	return runHelper(ctx, cmd)
+}
+
+// A Filter is an output that changes only the text of this process. A program gets the writer
+// behind it, because the program would otherwise see a pipe instead of the terminal.
+type Filter interface{ Unfiltered() io.Writer }
+
+func removeFilters(cmd *exec.Cmd) {
+	if filter, ok := cmd.Stdout.(Filter); ok {
+		cmd.Stdout = filter.Unfiltered()
+	}
+	if filter, ok := cmd.Stderr.(Filter); ok {
+		cmd.Stderr = filter.Unfiltered()
+	}
+}
 
 // Prepare performs the one-time initialization of [Run], so that Run starts and returns faster.
 // Call it before acquiring a lock, so that the lock is held for a shorter time.
