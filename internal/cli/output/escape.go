@@ -36,7 +36,6 @@ type escaper struct {
 	partial []byte // the start of a character that the next write completes
 }
 
-// Unfiltered implements [childprocess.Filter].
 func (e *escaper) Unfiltered() io.Writer { return e.out }
 
 func (e *escaper) Write(p []byte) (int, error) {
