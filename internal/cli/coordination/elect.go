@@ -176,15 +176,14 @@ func watchElection(ctx context.Context, printer *cmdutil.Printer, e *coord.Elect
 }
 
 func printLeader(printer *cmdutil.Printer, name string, leader *coord.Leader) error {
-	out := output.Escaped(printer.Out)
 	if printer.Format == "json" {
-		return output.PrintJSONLine(out,
+		return output.PrintJSONLine(printer.Out,
 			electResult{lockResult{name, leader.Key, int64(leader.Token), leader.Lease.String()}, leader.Value})
 	}
 	if leader.Key == "" {
 		fmt.Fprintln(printer.Err, "no leader")
 		return nil
 	}
-	_, err := fmt.Fprintln(out, quote.OneLine(leader.Value))
+	_, err := fmt.Fprintln(printer.Out, quote.OneLine(leader.Value))
 	return err
 }
