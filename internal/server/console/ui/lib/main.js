@@ -499,7 +499,7 @@ ${n?i`<button onClick=${()=>f(Yf,{name:e})}>Discard</button>`:i`<a class="button
 ${k}`}var _i,Al,Yf,Bl=v(()=>{C();I();P();B();te();ce();X();Jn();Vt();to();oe();q();pt();Oe();yo();Kn();ro();Tt();Io();_i="The key has expired or was deleted. Saving creates a permanent key, without its TTL or lease.",Al=e=>yt(e?.value)?.stored??"";Yf=({name:e,onClose:t})=>i`
 <${U} title="Discard your changes" verb="Discard changes" danger onClose=${t} run=${async()=>Pe(e,void 0)}>
 <p>The unsaved text of <code>${S(e)}</code> is lost.</p>
-<//>`});function jl({name:e,entry:t,onClose:o}){let[n,r]=_(""),{message:s,messageField:a}=$e(),c=T(n.trim())||void 0,l=$o(t),u=!!l&&!c;async function m(){await Wt("PUT",e,t,{body:To(t.value??""),lifetime:{ttl:c},message:s}).catch(cn),J(c?`${S(e)} expires in ${n.trim()}`:`${S(e)} no longer expires`)}let d=t.item.mod_revision,p=E("get",[e],{output:"raw"}),h=E("put",[e,"-"],{"if-rev":d,ttl:c,message:s}),$=p&&`(umask 077; value=$(mktemp) && ${p} > "$value" && ${h} < "$value"; rm -f "$value")`;return i`
+<//>`});function jl({name:e,entry:t,onClose:o}){let[n,r]=_(""),{message:s,messageField:a}=$e(),c=T(n.trim())||void 0,l=$o(t),u=!!l&&!c;async function m(){await Wt("PUT",e,t,{body:To(t.value??""),lifetime:{ttl:c},message:s}).catch(cn),J(c?`${S(e)} expires in ${n.trim()}`:`${S(e)} no longer expires`)}let d=t.item.mod_revision,p=E("get",[e],{output:"raw"}),h=E("put",[e,"-"],{"if-rev":d,ttl:c,message:s}),$=p&&`(value=$(mktemp) && trap 'rm -f "$value"' EXIT && ${p} > "$value" && ${h} < "$value")`;return i`
 <${U} title="Change the TTL" verb=${u?"Remove TTL":"Set TTL"} disabled=${!c&&!l} equivalent=${{concord:$}}
 ...${{run:m,onClose:o}}>
 <p><code>${S(e)}</code> ${l?`expires in ${Ke(l)}`:"does not expire"}.</p>

@@ -27,7 +27,7 @@ export function ChangeTTL({ name, entry, onClose }) {
   const reading = concord('get', [name], { output: 'raw' });
   const writing = concord('put', [name, '-'], { 'if-rev': revision, ttl, message });
   // put would store the empty input of a failed get.
-  const line = reading && `(umask 077; value=$(mktemp) && ${reading} > "$value" && ${writing} < "$value"; rm -f "$value")`;
+  const line = reading && `(value=$(mktemp) && trap 'rm -f "$value"' EXIT && ${reading} > "$value" && ${writing} < "$value")`;
   return html`
     <${Confirm} title="Change the TTL" verb=${removes ? 'Remove TTL' : 'Set TTL'} disabled=${!ttl && !left} equivalent=${{ concord: line }}
       ...${{ run, onClose }}>
