@@ -78,10 +78,13 @@ func (n *Node) diskUse() int64 {
 // logHeadroom is the free space that the log needs for its next two files, in bytes.
 const logHeadroom = 34 << 20
 
-// diskIsLow reports whether the next snapshot and the next files of the log would fill the disk.
-func (n *Node) diskIsLow() bool {
+// diskIsLow reports whether the next snapshot and the next files of the log would fill the disk,
+// and a removal of old files can prevent that. A snapshot that does not fit would only fill it.
+func (n *Node) diskIsLow(takesSnapshot bool) bool {
 	size, free := stats.Space(n.cfg.Hooks.Files, n.cfg.Dir)
-	return size > 0 && free < journaling.SnapshotSize(n.machine)+logHeadroom
+	snapshot := journaling.SnapshotSize(n.machine)
+	canRemove := !takesSnapshot || snapshot < free
+	return size > 0 && free < snapshot+logHeadroom && canRemove
 }
 
 // limitDiskUse removes old files if the disk is nearly full, or if they use too much space: first
@@ -103,12 +106,12 @@ func (n *Node) limitDiskUse(ctx context.Context) error {
 		data := n.machine.MemoryBytes()
 		oldest, current := n.wal.SegmentNumbers()
 		hasObsoleteLog := current > max(oldest, released)
+		takesSnapshot := len(n.snapshots.List()) < 2
 		mayTry := !time.Now().Before(notBefore) || data < dataAtFailure/2
 		_, journalTooLarge := n.journal.Limit()
-		needsSpace := journalTooLarge || n.wal.DiskFull() || used > n.maxDiskUse() || hasObsoleteLog && n.diskIsLow()
+		needsSpace := journalTooLarge || n.wal.DiskFull() || used > n.maxDiskUse() || hasObsoleteLog && n.diskIsLow(takesSnapshot)
 		if needsSpace && mayTry {
 			began := time.Now()
-			takesSnapshot := len(n.snapshots.List()) < 2
 			err := n.replica.FreeDiskSpace(ctx)
 			if err != nil {
 				n.log.Debug("cannot remove old snapshots and log entries", "error", err)

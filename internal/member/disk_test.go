@@ -89,6 +89,32 @@ func TestSmallDiskKeepsTheHistoryInsteadOfObsoleteLog(t *testing.T) {
 	})
 }
 
+// Each attempt would fill the disk, also for other programs.
+func TestLowDiskStartsNoSnapshotThatCannotFit(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		var snapshotWrites atomic.Int64
+		files := &vfs.Mem{Capacity: 400 << 20, Hook: func(op vfs.Op) error {
+			if op.Kind == vfs.OpWrite && strings.Contains(op.Name, "snap") {
+				snapshotWrites.Add(1)
+			}
+			return nil
+		}}
+		n := open(t, "/data", withFS(files), withDefaultLogFiles)
+		for i := range 80 {
+			_, err := kv.Put(t.Context(), n, fmt.Sprint(i), make([]byte, 512<<10))
+			checkErr(t, "put", err, nil)
+		}
+		time.Sleep(time.Second)
+		snapshotWrites.Store(0)
+		size, free := files.Space()
+		files.Resize(size - free + 30<<20)
+		time.Sleep(10 * time.Second)
+		if got := snapshotWrites.Load(); got > 0 {
+			t.Errorf("got %d writes to snapshots of 40 MiB with 30 MiB of free space, want none", got)
+		}
+	})
+}
+
 // TestFollowerWithFullDisk checks that the other members accept puts while the disk of a follower
 // is full, and that the follower continues when there is space.
 func TestFollowerWithFullDisk(t *testing.T) {
