@@ -5,10 +5,12 @@ import (
 	"os"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/backup/series"
+	"github.com/concord-kv/concord/internal/member/backups"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -102,6 +104,24 @@ func TestBackupsThatCannotBeComparedAreKept(t *testing.T) {
 		b := f.branches()
 		if len(b) != 2 || !slices.Equal(b[0].Fulls, old.Fulls) || !slices.Equal(b[0].Logs, old.Logs) {
 			t.Errorf("got %d branches and the first one %+v, want 2 and %+v", len(b), b[0], old)
+		}
+	})
+}
+
+// A leader that frees disk space keeps the entry that its next term compares with the backups.
+func TestFreeingDiskSpaceStartsNoBranch(t *testing.T) {
+	withUploads(t, func(t *testing.T, f *fixture) {
+		time.Sleep(f.cfg.UploadInterval)
+		for range 2 { // the first call only removes the older snapshot
+			must(t, backups.HostOf(f.leader()).Replica.FreeDiskSpace(t.Context()))
+			synctest.Wait()
+		}
+		f.stop[0]()
+		f.put("a", "2")
+		f.run(0)
+		f.await()
+		if got := len(f.branches()); got != 1 {
+			t.Errorf("got %d branches, want 1", got)
 		}
 	})
 }

@@ -133,13 +133,14 @@ func (t *term) step(ctx context.Context) {
 	}
 }
 
-// keepLog tells the member which log entries the next upload needs.
+// keepLog tells the member which log entries the next upload needs. It includes the last uploaded
+// entry, because a new term that cannot compare this entry with the backups starts a branch.
 func (t *term) keepLog() {
 	switch {
 	case !t.listed: // the backups can end at any entry
 		t.member.KeepLogFrom(1)
 	case t.linked:
-		t.member.KeepLogFrom(t.uploaded.Last + 1)
+		t.member.KeepLogFrom(t.uploaded.Last)
 	default:
 		t.member.KeepLogFrom(0)
 	}
