@@ -21,10 +21,7 @@ import (
 )
 
 // PastTime is a flag value: a moment in the past. It is zero without the flag.
-type PastTime struct {
-	time.Time
-	relative bool // the user has given a duration, so Time depends on the local clock
-}
+type PastTime struct{ time.Time }
 
 // TimeFormats describes a [PastTime] in the help of a flag.
 const TimeFormats = "a duration before now, such as 90s or 1d, or a time, such as 14:05, 'yesterday 17:00' or '2026-01-31 12:00'"
@@ -32,7 +29,6 @@ const TimeFormats = "a duration before now, such as 90s or 1d, or a time, such a
 func (p *PastTime) Set(text string) error {
 	m, err := pasttime.ParseLocal(text)
 	p.Time = m.Time
-	p.relative = m.Relative
 	return err
 }
 
@@ -49,12 +45,13 @@ func (p PastTime) Type() string { return "time" }
 func LocalTime(t time.Time) string { return pasttime.Format(t.Local()) }
 
 // RecordedRevision returns the revision that was current at the time p by the cluster's history.
+// It fails while the clocks differ, because a member cannot notice that its own one is still wrong.
 func (p PastTime) RecordedRevision(ctx context.Context, c *client.Client) (kv.Revision, error) {
 	ctx, clocks := clockdiff.Measure(ctx)
 	rev, err := c.RevisionAtTime(ctx, p.Time)
-	if err == nil && p.relative && clocks.IsLarge() {
-		return 0, usererr.WithHint(kv.Errorf(kv.FailedPrecondition, "a duration before now is ambiguous, because %v", clocks),
-			"Synchronize the clocks, or specify a date and a time, or a revision.")
+	if err == nil && clocks.IsLarge() {
+		return 0, usererr.WithHint(kv.Errorf(kv.FailedPrecondition, "the time is ambiguous, because %v", clocks),
+			"Synchronize the clocks, or select the state by its revision.")
 	}
 	return rev, err
 }
