@@ -118,11 +118,13 @@ func (l *load) checkBackups(ctx context.Context) error {
 	}
 	newest, _ := s.NewestVerified()
 	period := periods[len(periods)-1]
+	// The retention does not count the longest step between two backups.
+	margin := l.backups.Interval + outage
 	err = errors.Join(
 		within("age of the last full backup", time.Since(newest.To), 0, l.backups.Interval+outage),
 		within("age of the last upload", time.Since(period.To), 0, 15*time.Second),
 		within("time without a gap", time.Since(period.From), min(l.age()-time.Minute, l.backups.KeepAll), l.age()),
-		l.checkBackupRetention(s, newest.To.Add(-l.backups.KeepAll)))
+		l.checkBackupRetention(s, newest.To.Add(-l.backups.KeepAll-margin)))
 	if followsOutage := l.age()%l.backups.Interval < 2*checkInterval; err == nil && followsOutage {
 		return l.checkRestore(ctx, s)
 	}
