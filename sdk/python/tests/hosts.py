@@ -30,6 +30,11 @@ LISTENING = re.compile(r"http://(127.0.0.1:\d+)\s")
 WORKERS = {"python": "python3 worker.py", "node": "node worker.js"}
 
 
+def has_traceback(log: str) -> bool:
+    # With --preload, an exiting gevent worker can fail to remove a log handler, also without Concord.
+    return log.count("Traceback") > log.count("<function _removeHandlerRef")
+
+
 @contextmanager
 def running(line: str, **variables: str) -> Iterator[Path]:
     """Provide the log of a program, which must end by itself after SIGTERM."""
@@ -41,7 +46,7 @@ def running(line: str, **variables: str) -> Iterator[Path]:
         finally:
             process.terminate()
             code = process.wait(LONG)
-            assert (code == 0 or line.startswith("uvicorn")) and "Traceback" not in log.read_text(), log.read_text()
+            assert (code == 0 or line.startswith("uvicorn")) and not has_traceback(log.read_text()), log.read_text()
     print("ok:", line)
 
 
