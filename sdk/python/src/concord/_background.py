@@ -7,6 +7,7 @@ import sys
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from contextlib import suppress
+from queue import Empty
 from typing import Any, TypeVar
 
 from ._resource import Resource
@@ -16,10 +17,14 @@ T = TypeVar("T")
 
 _CLEANUP_SECONDS = 1
 """An interrupted call waits this long for its operation to end, because the program often exits next."""
+_FORK_SECONDS = 2
+"""The longest time for which a fork waits for the loop, and the loop for a fork."""
 
 _lock = threading.RLock()
 _loop: asyncio.AbstractEventLoop | None = None
 _tasks: set[asyncio.Task[Any]] = set()
+_forking: dict[int, Callable[[None], object]] = {}
+"""Each thread that is forking has a function here that lets the loop continue."""
 
 
 def _serve(started: Callable[[asyncio.AbstractEventLoop | OSError], object]) -> None:
@@ -48,13 +53,36 @@ def _running_loop() -> asyncio.AbstractEventLoop:
         return _loop
 
 
+def _pause_loop() -> None:
+    """Keep the loop out of OpenSSL during a fork. The child would wait forever for a lock that it holds there."""
+    if not _loop or asyncio._get_running_loop() is _loop:
+        return
+    paused, resumed = original("queue", "SimpleQueue")(), original("queue", "SimpleQueue")()
+
+    def pause() -> None:
+        paused.put(None)
+        with suppress(Empty):
+            resumed.get(timeout=_FORK_SECONDS)
+
+    _forking[threading.get_ident()] = resumed.put
+    _loop.call_soon_threadsafe(pause)
+    with suppress(Empty):
+        paused.get(timeout=_FORK_SECONDS)
+
+
+def _resume_loop() -> None:
+    if resume := _forking.pop(threading.get_ident(), None):
+        resume(None)
+
+
 def _forget_loop() -> None:
     global _lock, _loop
     _lock, _loop = threading.RLock(), None
+    _forking.clear()
 
 
 if sys.platform != "win32":
-    os.register_at_fork(after_in_child=_forget_loop)
+    os.register_at_fork(before=_pause_loop, after_in_parent=_resume_loop, after_in_child=_forget_loop)
 
 
 def _spawn(awaitable: Awaitable[T]) -> asyncio.Task[T]:
