@@ -31,7 +31,8 @@ WORKERS = {"python": "python3 worker.py", "node": "node worker.js"}
 
 
 def has_traceback(log: str) -> bool:
-    # With --preload, an exiting gevent worker can fail to remove a log handler, also without Concord.
+    # With --preload, an exiting gevent worker can fail to remove a log handler, also without
+    # Concord.
     return log.count("Traceback") > log.count("<function _removeHandlerRef")
 
 
