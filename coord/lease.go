@@ -254,13 +254,17 @@ func (l *Lease) extend(sent time.Time, ttl time.Duration) {
 	l.ttl = ttl
 	l.expires = expires
 	l.deadline = expires.Add(-ttl / 5)
-	l.nextRenewal = sent.Add(retry.Jitter(ttl / 3))
+	// After a slow response, the next renewal has already started, and must not start again.
+	next := sent.Add(retry.Jitter(ttl / 3))
+	if l.nextRenewal.IsZero() || next.After(leaseNow()) {
+		l.nextRenewal = next
+	}
 }
 
 // renew sends one keep-alive request. The next renewal starts on time, even if this request is
 // still waiting for its response.
 func (l *Lease) renew(sent time.Time) {
-	ctx, cancel := context.WithDeadline(l.ctx, l.Deadline())
+	ctx, cancel := context.WithDeadline(l.ctx, l.renewalDeadline())
 	defer cancel()
 	res, err := l.store.KeepAlive(ctx, l.id)
 	if errors.Is(err, kv.ErrLeaseNotFound) {
@@ -280,6 +284,16 @@ func (l *Lease) renew(sent time.Time) {
 		l.nextRenewal = soon
 		l.keeper.wakeAt(soon)
 	}
+}
+
+// renewalDeadline returns the deadline of a renewal that starts now. It is at least as far away as
+// that of a punctual renewal, because an earlier one that is still open may extend the lease. If
+// the lease is lost instead, its context ends the renewal.
+func (l *Lease) renewalDeadline() time.Time {
+	l.keeper.mu.Lock()
+	usualTime := l.ttl - l.ttl/5 - l.ttl/3
+	l.keeper.mu.Unlock()
+	return time.Now().Add(max(usualTime, time.Until(l.Deadline())))
 }
 
 func (l *Lease) setRevoked() {
