@@ -257,13 +257,18 @@ func (r *Registration) keepAlive(ctx context.Context) {
 			// Do not revoke the lease after an error. It can still be valid after an outage of the
 			// cluster.
 			failures.Record(err)
-			if retry.Temporary(err) {
+			// A timeout must not shorten the interval, or a slow cluster would get more renewals.
+			if retry.Temporary(err) && !timedOut(err) {
 				timer.Reset(min(pause.Next(), interval()))
 			} else {
 				pause.Reset()
 			}
 		}
 	}
+}
+
+func timedOut(err error) bool {
+	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, kv.ErrTimeout)
 }
 
 // renew renews the lease. If the lease has expired, renew writes all instances with a new lease.

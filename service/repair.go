@@ -18,8 +18,9 @@ type registered struct {
 	// deregistered is true after another client has deregistered the instance.
 	deregistered bool
 	// watch is nil while no watch shows that the key is unchanged.
-	watch    *keyWatch
-	renewals int
+	watch      *keyWatch
+	renewals   int
+	isWatchDue bool // the next read of the key may start a watch
 }
 
 // repair recreates the missing keys of service instances, unless a client has deregistered them.
